@@ -51,12 +51,16 @@ struct NodeServices {
 
 impl CatalogFilter {
     fn request(&self, path: &str) -> ApiRequest {
+        self.request_at(format!("/v1/catalog/{path}"))
+    }
+
+    pub(crate) fn request_at(&self, path: String) -> ApiRequest {
         let mut parameters = vec![("filter", self.expression.clone()), ("near", self.near.clone())];
         parameters.retain(|(_, value)| !value.is_empty());
         parameters.extend(
             self.node_meta.iter().map(|(key, value)| ("node-meta", format!("{key}:{value}"))),
         );
-        ApiRequest::new(Method::GET, format!("/v1/catalog/{path}")).parameters(parameters)
+        ApiRequest::new(Method::GET, path).parameters(parameters)
     }
 }
 

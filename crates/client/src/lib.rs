@@ -24,6 +24,7 @@
 //! | datacenter, token and consistency of one call | [`QueryOptions`], [`WriteOptions`] |
 //! | one blocking query | [`Wait`], with the index of the last [`Answer`] |
 //! | following changes | [`Watch`], and the example `watch_service`; [`JsonWatch`] for whole responses |
+//! | metadata, weights and the other fields of a current Consul | [`InstanceDetails`], [`ServiceRegistration`] |
 //! | who changed what, earlier versions, undo | [`history`] |
 //! | electing a leader | [`Lock`], [`Semaphore`], and the example `hold_lock` |
 //! | tokens that expire or are replaced | [`TokenSource`] |
@@ -43,6 +44,7 @@ mod catalog_filter;
 mod clock;
 mod comparison;
 mod coordinate;
+mod details;
 mod doctor;
 mod document;
 mod error;
@@ -81,6 +83,9 @@ pub use catalog::{CatalogNode, CatalogServices};
 pub use catalog_filter::{CatalogFilter, NodeDetails};
 pub use comparison::{ComparedServer, StateComparison};
 pub use coordinate::{Coordinate, CoordinateEntry, DatacenterCoordinates};
+pub use details::{
+    CheckDetails, InstanceDetails, Locality, ServiceAddress, ServiceDetails, ServicePort, Weights,
+};
 pub use error::{ConnectionFault, Error};
 pub use event::{NewEvent, UserEvent};
 pub use health::{HealthCheck, HealthService, ServiceEntry};
@@ -91,7 +96,7 @@ pub use model::backup::{Change as BackupChange, Rules as BackupRules};
 pub use model::{BehaviorVersion, Lane, PartError, PartParams, RestoreMode, RestorePart, Section};
 pub use operator::{KeyChange, Keyring, RaftConfiguration, RaftServer};
 pub use options::{Answer, Consistency, Meta, QueryOptions, Wait, WriteOptions};
-pub use registration::{CheckStatus, NewService, NewTtlCheck};
+pub use registration::{CheckStatus, NewService, NewTtlCheck, ServiceRegistration};
 pub use request::{Client, Config, Credentials};
 pub use reqwest::Method;
 pub use semaphore::{HeldSlot, SEMAPHORE_FLAGS, Semaphore, SemaphoreOptions};

@@ -1,5 +1,6 @@
 //! Registration of services and checks at an agent: `/v1/agent/service/` and `/v1/agent/check/`.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use gocompat::GoDuration;
@@ -8,7 +9,7 @@ use serde::Serialize;
 
 use crate::path;
 use crate::request::ApiRequest;
-use crate::{Client, Error};
+use crate::{Client, Error, Locality, ServiceAddress, ServicePort, Weights};
 
 /// A service to register, without checks; checks are registered separately.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
@@ -25,6 +26,76 @@ pub struct NewService {
     pub address: String,
     /// Its port; 0 for none.
     pub port: u16,
+}
+
+/// A service to register, with the fields of a current Consul. Begin with [`Self::new`], and set what you need.
+///
+/// Fields that keep their default aren't sent, so that an older agent accepts the rest.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+#[non_exhaustive]
+pub struct ServiceRegistration {
+    /// Its id, unique on the node. Default: the name.
+    #[serde(rename = "ID")]
+    pub id: String,
+    /// Its name, shared by all instances.
+    pub name: String,
+    /// Its tags.
+    pub tags: Vec<String>,
+    /// Its address; empty for the address of the node.
+    pub address: String,
+    /// Its port; 0 for none.
+    pub port: u16,
+    /// Its named ports, instead of `port`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub ports: Vec<ServicePort>,
+    /// The path of its Unix socket, instead of `address` and `port`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub socket_path: String,
+    /// Further addresses by kind, such as `wan`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub tagged_addresses: BTreeMap<String, ServiceAddress>,
+    /// Its metadata.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub meta: BTreeMap<String, String>,
+    /// Its share of the traffic.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub weights: Option<Weights>,
+    /// Where it runs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub locality: Option<Locality>,
+    /// Whether the agent keeps tags that were changed in the catalog.
+    pub enable_tag_override: bool,
+    /// Its checks, as objects with the names of the API, such as `{"TCP": "localhost:80", "Interval": "10s"}`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub checks: Vec<serde_json::Value>,
+}
+
+impl ServiceRegistration {
+    /// Creates the registration of a service that has only a name.
+    pub fn new(name: impl Into<String>) -> Self {
+        NewService { name: name.into(), ..NewService::default() }.into()
+    }
+}
+
+impl From<NewService> for ServiceRegistration {
+    fn from(NewService { id, name, tags, address, port }: NewService) -> Self {
+        Self {
+            id,
+            name,
+            tags,
+            address,
+            port,
+            ports: Vec::new(),
+            socket_path: String::new(),
+            tagged_addresses: BTreeMap::new(),
+            meta: BTreeMap::new(),
+            weights: None,
+            locality: None,
+            enable_tag_override: false,
+            checks: Vec::new(),
+        }
+    }
 }
 
 /// A TTL check to register: it has to be updated regularly, and becomes critical otherwise.
@@ -87,6 +158,17 @@ impl Client {
     /// # Errors
     /// If the request fails or is refused.
     pub async fn agent_service_register(&self, service: &NewService) -> Result<(), Error> {
+        self.put_json("/v1/agent/service/register".to_owned(), service).await
+    }
+
+    /// Registers or updates a service with its metadata, weights and checks.
+    ///
+    /// # Errors
+    /// If the request fails or is refused.
+    pub async fn agent_service_register_details(
+        &self,
+        service: &ServiceRegistration,
+    ) -> Result<(), Error> {
         self.put_json("/v1/agent/service/register".to_owned(), service).await
     }
 

@@ -150,6 +150,14 @@ impl JsonChange {
         self.write(self.fields, CompactFormatter)
     }
 
+    /// Decodes the value, for example that of a watch of a service as a list of [`InstanceDetails`](crate::InstanceDetails).
+    ///
+    /// # Errors
+    /// If the value doesn't fit the type.
+    pub fn decode<T: serde::de::DeserializeOwned>(&self) -> Result<T, Error> {
+        T::deserialize(&self.value).map_err(|reason| Error::Decode(reason.to_string()))
+    }
+
     /// Returns the same JSON, indented by four spaces.
     pub fn json_indented(&self) -> String {
         self.write(self.fields, PrettyFormatter::with_indent(b"    "))

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a panic reports where the test failed")]
 
+mod details;
 mod lock;
 mod semaphore;
 mod servers;
