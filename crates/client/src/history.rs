@@ -92,7 +92,13 @@ impl Client {
             ("limit", (*limit != 0).then(|| limit.to_string())),
         ];
         let request = read_request("/v1/history/changes", options).parameters(given(parameters));
-        self.history_json(request).await
+        let response = self.send(request).await?;
+        let may_hide = crate::AclNotices::may_hide(&response);
+        let outcome = self.history_outcome::<Changes>(response).await?;
+        if may_hide && outcome.as_ref().is_ok_and(|page| page.changes.is_empty()) {
+            self.acl_notices().raise(crate::AclNotice::EmptyWithoutToken);
+        }
+        Ok(outcome)
     }
 
     /// Counts the keys with a prefix that the record at `index` has changed, without listing them.
@@ -252,7 +258,13 @@ impl Client {
         &self,
         request: ApiRequest,
     ) -> Result<Outcome<T>, Error> {
-        let response = self.send(request).await?;
+        self.history_outcome(self.send(request).await?).await
+    }
+
+    async fn history_outcome<T: DeserializeOwned>(
+        &self,
+        response: Response,
+    ) -> Result<Outcome<T>, Error> {
         if response.status() == StatusCode::OK {
             self.json(response).await.map(Ok)
         } else {

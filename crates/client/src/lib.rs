@@ -25,6 +25,7 @@
 //! | one blocking query | [`Wait`], with the index of the last [`Answer`] |
 //! | following changes | [`Watch`], and the example `watch_service`; [`JsonWatch`] for whole responses |
 //! | metadata, weights and the other fields of a current Consul | [`InstanceDetails`], [`ServiceRegistration`] |
+//! | results that ACLs hide | [`AclNotices`] |
 //! | who changed what, earlier versions, undo | [`history`] |
 //! | electing a leader | [`Lock`], [`Semaphore`], and the example `hold_lock` |
 //! | tokens that expire or are replaced | [`TokenSource`] |
@@ -33,6 +34,7 @@
 
 // The calls of each subject are in the file of that name. A new call is a method there that sends an `ApiRequest`.
 mod acl;
+mod acl_notice;
 mod acl_replication;
 mod address;
 mod agent;
@@ -72,6 +74,7 @@ mod watch;
 mod webhook;
 
 pub use acl::{AclKind, AclObject};
+pub use acl_notice::{AclNotice, AclNotices};
 pub use acl_replication::AclReplication;
 pub use address::Address;
 pub use agent::{AgentService, LogStream, Maintenance, Member};

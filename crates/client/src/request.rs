@@ -19,7 +19,7 @@ use crate::error::{ConnectionFault, Error};
 use crate::retry::{RETRY_TIMEOUT, retry_delay};
 use crate::token_source::{TokenSource, Tokens};
 use crate::transport::{Body, HttpTransport, Pieces, Request, Response, Transport};
-use crate::{Address, Answer, BehaviorVersion, Meta, QueryOptions, Tls};
+use crate::{AclNotice, AclNotices, Address, Answer, BehaviorVersion, Meta, QueryOptions, Tls};
 
 /// The configuration of a client.
 #[derive(Clone)]
@@ -86,8 +86,7 @@ pub struct Client {
     fault: Arc<Mutex<Option<ConnectionFault>>>,
     /// The version in the agent's last response.
     behavior: Arc<Mutex<BehaviorVersion>>,
-    /// Whether ACLs have denied or filtered a request without a token.
-    has_lacked_token: Arc<std::sync::atomic::AtomicBool>,
+    acl_notices: AclNotices,
     /// What takes the place of the token in `config`.
     tokens: Option<Arc<Tokens>>,
 }
@@ -178,7 +177,7 @@ impl Client {
             retry_timeout: RETRY_TIMEOUT,
             fault: Arc::default(),
             behavior: Arc::default(),
-            has_lacked_token: Arc::default(),
+            acl_notices: AclNotices::default(),
             tokens: None,
         };
         client.headers("")?;
@@ -201,7 +200,7 @@ impl Client {
     pub fn with_token_source(self, source: Arc<dyn TokenSource>) -> Self {
         let tokens = Some(Arc::new(Tokens::new(source)));
         // The source may log in through a clone, whose requests have no token on purpose.
-        Self { tokens, has_lacked_token: Arc::default(), ..self }
+        Self { tokens, acl_notices: AclNotices::default(), ..self }
     }
 
     /// Returns why the last request of this client or a clone got no response, if the cause is a common one.
@@ -220,7 +219,18 @@ impl Client {
 
     /// Returns whether ACLs have denied a request without a token, or have removed results from its response.
     pub fn has_lacked_token(&self) -> bool {
-        self.has_lacked_token.load(Ordering::Relaxed)
+        self.acl_notices.greatest() == Some(AclNotice::NoToken)
+    }
+
+    /// Returns what the responses to this client and its clones have told about access control.
+    pub fn acl_notices(&self) -> &AclNotices {
+        &self.acl_notices
+    }
+
+    /// Collects what responses tell about access control in `acl_notices`: apart from clones, or together with other clients.
+    #[must_use]
+    pub fn with_acl_notices(self, acl_notices: AclNotices) -> Self {
+        Self { acl_notices, ..self }
     }
 
     /// Returns the `behavior_version` that the agent named in its last response, and the default before the first.
@@ -281,15 +291,12 @@ impl Client {
         let response = self.unless_idle(&request.sent, response).await;
         let error = response.as_ref().and_then(|it| it.as_ref().err());
         *self.fault.lock() = error.and_then(ConnectionFault::within);
-        let response = match response {
+        let mut response = match response {
             Some(response) => response.map_err(|why| failed(why.to_string()))?,
             None => return Err(failed("i/o timeout".to_owned())),
         };
-        let is_limited = response.status() == 403
-            || response.headers().contains_key("X-Consul-Results-Filtered-By-ACLs");
-        if is_limited && token.is_empty() && self.config.token.is_empty() {
-            self.has_lacked_token.store(true, Ordering::Relaxed);
-        }
+        let has_token = !token.is_empty() || !self.config.token.is_empty();
+        self.acl_notices.on_head(&request.method, has_token, &mut response);
         let named = response.headers().get(BehaviorVersion::HEADER);
         let named = named.and_then(|value| BehaviorVersion::parse(value.to_str().ok()?));
         *self.behavior.lock() = named.unwrap_or_default();
@@ -359,6 +366,7 @@ impl Client {
             }
             body.extend_from_slice(&chunk);
         }
+        self.acl_notices.on_body(&response, &body);
         Ok(body.freeze())
     }
 

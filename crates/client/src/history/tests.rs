@@ -113,3 +113,17 @@ async fn a_snapshot_names_its_place_in_history() {
         assert_eq!(download.unwrap().history(), expected);
     }
 }
+
+#[tokio::test]
+async fn an_empty_list_without_a_token_may_be_hidden() {
+    let body = format!(r#"{{"Changes":[],"Cursor":"{END}","More":false,"Gaps":[]}}"#);
+    for (token, notice) in [("", Some(crate::AclNotice::EmptyWithoutToken)), ("t", None)] {
+        let headers = &[("x-consul-default-acl-policy", "deny")];
+        let agent = Agent(200, headers, body.clone(), Arc::default());
+        let config = Config { token: token.to_owned(), ..Config::default() };
+        let client = Client::with_transport(agent, config).unwrap();
+        let (read, options) = (HistoryChanges::default(), QueryOptions::default());
+        client.history_changes(&read, &options).await.unwrap().unwrap();
+        assert_eq!(client.acl_notices().take(), notice);
+    }
+}

@@ -131,6 +131,20 @@ impl Plan {
         Ok(Self { kind, datacenter, token, stale, filter })
     }
 
+    /// Returns the key, prefix, service, state or event that it watches; empty for a whole list.
+    pub fn subject(&self) -> &str {
+        match &self.kind {
+            Kind::Services | Kind::Nodes => "",
+            Kind::Key(name)
+            | Kind::KeyPrefix(name)
+            | Kind::Service { service: name, .. }
+            | Kind::ServiceChecks(name)
+            | Kind::StateChecks(name)
+            | Kind::Event(name)
+            | Kind::AgentService(name) => name,
+        }
+    }
+
     /// Returns the name of its type.
     pub fn name(&self) -> &'static str {
         match self.kind {

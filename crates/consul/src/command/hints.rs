@@ -42,11 +42,73 @@ pub(super) fn about_connection(error: &anyhow::Error, console: &mut Console<'_>)
     console.eprintln(remedy);
 }
 
-/// Says that the command had no token, if ACLs have denied it or hidden results.
+/// Says at the end of a command that it had no token, or that ACLs have hidden results.
 pub(super) fn about_token(syntax: &Syntax, console: &mut Console<'_>) {
     // These are meant to run without one.
-    let needs_token = !["login", "acl bootstrap"].contains(&syntax.name);
-    if console.client.take().is_some_and(|it| it.has_lacked_token()) && needs_token {
-        console.eprintln("No ACL token was given, and access control denies or hides results: set CONSUL_HTTP_TOKEN, or use -token-file");
+    if !["login", "acl bootstrap"].contains(&syntax.name) {
+        about_acls(console);
+    }
+    console.client = None;
+}
+
+/// Says what the responses so far have told about access control, unless it was said. A command that runs long calls it earlier.
+pub(super) fn about_acls(console: &mut Console<'_>) {
+    if let Some(notice) = console.client.as_ref().and_then(|it| it.acl_notices().take()) {
+        console.eprintln(acl_hint(notice));
+    }
+}
+
+/// Returns the line for a notice of the client.
+pub(super) fn acl_hint(notice: client::AclNotice) -> &'static str {
+    match notice {
+        client::AclNotice::NoToken => {
+            "No ACL token was given, and access control denies or hides results: set CONSUL_HTTP_TOKEN, or use -token-file"
+        }
+        client::AclNotice::EmptyWithoutToken => {
+            "No ACL token was given, so access control may hide results: set CONSUL_HTTP_TOKEN, or use -token-file"
+        }
+        _ => {
+            "Access control hides what this ACL token may not read, so the results may be incomplete"
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hidden_results_are_told_from_empty_ones() {
+        use client::AclNotice::{EmptyWithoutToken, Filtered, NoToken};
+
+        use crate::command::mock_agent::{MockAgent, MockResponse};
+
+        type Headers = &'static [(&'static str, &'static str)];
+        const FILTERED: Headers = &[("X-Consul-Results-Filtered-By-ACLs", "true")];
+        const DENY: Headers = &[("X-Consul-Default-Acl-Policy", "deny"), ("X-Consul-Index", "1")];
+        const ALLOW: Headers = &[("X-Consul-Default-Acl-Policy", "allow")];
+        for (line, status, headers, body, notice) in [
+            ("catalog services", 200, FILTERED, "{}", Some(NoToken)),
+            ("catalog services -token=t", 200, FILTERED, r#"{"web":[]}"#, Some(Filtered)),
+            ("kv export -token=t", 404, FILTERED, "", Some(Filtered)),
+            ("watch -type=nodes -token=t", 200, FILTERED, "[]", Some(Filtered)),
+            ("watch -type=event", 200, DENY, "[]", Some(EmptyWithoutToken)),
+            ("kv get -recurse", 404, DENY, "", Some(EmptyWithoutToken)),
+            ("catalog services", 200, DENY, r#"{"web":[]}"#, None),
+            ("catalog services -token=t", 200, DENY, "{}", None),
+            ("catalog services", 200, ALLOW, "{}", None),
+        ] {
+            let run = |headers: Headers| {
+                let mock = MockAgent::tcp(move |_| MockResponse {
+                    headers,
+                    ..MockResponse::status(status, body)
+                });
+                let words = Vec::from_iter(line.split(' '));
+                crate::console::tests::consul(&words, b"", &[("CONSUL_HTTP_ADDR", &mock.address)])
+            };
+            let (told, mut expected) = (run(headers), run(&[]));
+            expected.stderr.extend(notice.map(|it| format!("{}\n", acl_hint(it))));
+            assert_eq!(told, expected, "{line} {headers:?}");
+        }
     }
 }

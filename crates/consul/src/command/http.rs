@@ -131,7 +131,11 @@ pub(super) fn client_with_token(
     };
     let config = Config { address, token, tls, ..Config::default() };
     let config = client_env::apply(config, &console.env, console.stderr);
-    Client::new(config).inspect(|client| console.client = Some(client.clone()))
+    // A command with several clients reports what ACLs have hidden from any of them.
+    let notices = console.client.as_ref().map(|earlier| earlier.acl_notices().clone());
+    let client = Client::new(config)?.with_acl_notices(notices.unwrap_or_default());
+    console.client = Some(client.clone());
+    Ok(client)
 }
 
 /// Creates a client for a command that used the original's RPC protocol, and so takes `-rpc-addr` and `CONSUL_RPC_ADDR`.

@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 use super::child::{self, Child, Stdin};
 use super::outcome::{Failure, OK, Status};
-use super::{http, long_running};
+use super::{hints, http, long_running};
 use crate::console::Console;
 use crate::flags::fields::Field;
 use crate::flags::{Flag, Parsed, Syntax, Value, flags};
@@ -98,10 +98,12 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, 
         };
         let mut watch = JsonWatch::new(client.clone(), plan).with_legacy_fields(is_legacy);
         loop {
+            // ACLs may begin to hide results while the value stays the same.
+            let report = |notice| console.eprintln(hints::acl_hint(notice));
             let next = tokio::select! {
                 biased;
                 _ = &mut stopped => return Ok(()),
-                next = watch.next() => next,
+                next = client.acl_notices().reporting(report, watch.next()) => next,
             };
             match next {
                 Ok(change) => {

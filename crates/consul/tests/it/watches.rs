@@ -257,6 +257,31 @@ fn printed(output: &Output) -> (Option<i32>, String, String) {
 }
 
 #[test]
+fn the_log_names_each_watch_from_which_acls_hide_results() {
+    let dir = tempfile::tempdir().unwrap();
+    let (file, seen) = (dir.path().join("acl.json"), dir.path().join("seen"));
+    let config = json!({
+        "acl_datacenter": "dc1", "acl_default_policy": "deny", "acl_master_token": "root",
+        "watches": [
+            {"type": "service", "service": "web", "args": ["true"]},
+            {"type": "keyprefix", "prefix": "app/", "token": "anonymous", "args": ["true"]},
+            {"type": "services", "token": "root", "handler": format!("cat > {}", seen.display())},
+        ],
+    });
+    std::fs::write(&file, config.to_string()).unwrap();
+    let flags = ["-bootstrap", &format!("-config-file={}", file.display())];
+    let agent = Agent::start_without_leader(dir.path(), "one", &flags);
+    wait_for_content(&seen, "consul", &agent);
+    for line in ["Watch (service web) has no token", "Watch (keyprefix app/) gets only the results"]
+    {
+        harness::wait_until(TIMEOUT, line, || {
+            agent.log().contains(line).then_some(()).ok_or_else(|| agent.log())
+        });
+    }
+    assert!(!agent.log().contains("Watch (services)"), "{}", agent.log());
+}
+
+#[test]
 fn the_command_prints_the_value_or_runs_a_program() {
     let dir = tempfile::tempdir().unwrap();
     let agent = Agent::start(dir.path());

@@ -129,6 +129,7 @@ impl<'a> Follower<'a> {
                 Ok(page) => page,
                 Err(refusal) => return Ok(Some(refusal)),
             };
+            crate::command::hints::about_acls(console);
             let lines = self.lines(&page)?;
             for restore in &page.restores {
                 let is_line = page.changes.contains(restore) && self.filter.keeps(restore)?;

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use client::{Address, Client, JsonChange, JsonWatch, Tls, Webhook};
+use client::{AclNotice, AclNotices, Address, Client, JsonChange, JsonWatch, Tls, Webhook};
 use config::{Handler, Listener, Settings, WatchDefinition};
 use locks::watch;
 use tokio::sync::Mutex;
@@ -37,6 +37,8 @@ struct PreparedWatch {
     definition: WatchDefinition,
     watch: JsonWatch,
     invoker: Invoker,
+    /// What ACLs hide from this watch alone.
+    notices: AclNotices,
 }
 
 /// The running watches.
@@ -93,9 +95,12 @@ impl Prepared {
                     label: config.to_string(),
                 },
             };
+            let notices = AclNotices::default();
+            let client = client.clone().with_acl_notices(notices.clone());
             anyhow::Ok(PreparedWatch {
+                notices,
                 definition: definition.clone(),
-                watch: JsonWatch::new(client.clone(), definition.plan.clone())
+                watch: JsonWatch::new(client, definition.plan.clone())
                     .with_legacy_fields(running.api.legacy_responses),
                 invoker,
             })
@@ -113,7 +118,8 @@ impl Watches {
         self.tasks.retain(|task| !task.is_finished());
         let (retire, retired) = watch::channel(false);
         self.retire = retire;
-        for PreparedWatch { definition, watch, invoker } in prepared.0 {
+        for PreparedWatch { definition, watch, invoker, notices } in prepared.0 {
+            let report = acl_reporter(&definition.plan);
             let predecessor = previous.iter().position(|(old, _)| {
                 old.handler == definition.handler && old.plan.has_subject_of(&definition.plan)
             });
@@ -121,6 +127,7 @@ impl Watches {
                 predecessor.map_or_else(RunLock::default, |at| previous.swap_remove(at).1);
             self.run_locks.push((definition, Arc::clone(&run_lock)));
             let work = run_watch(watch, invoker, run_lock, retired.clone());
+            let work = async move { notices.reporting(report, work).await };
             self.tasks.push(spawn_until(&self.stop.subscribe(), work));
         }
     }
@@ -133,6 +140,23 @@ impl Watches {
                 tracing::error!("a watch panicked");
             }
         }
+    }
+}
+
+/// Returns a function that logs what ACLs hide from a watch, whose handler would take that for an empty result.
+fn acl_reporter(plan: &client::Plan) -> impl Fn(AclNotice) + Send + use<> {
+    const REMEDY: &str = r#"set "token" in the watch's definition, or let the agent's default token read what it watches"#;
+    let name = format!("{} {}", plan.name(), plan.subject()).trim_end().to_owned();
+    move |notice| {
+        let (cause, remedy) = match notice {
+            AclNotice::NoToken => ("has no token, and ACLs deny or hide its results", REMEDY),
+            AclNotice::EmptyWithoutToken => ("has no token, so ACLs may hide its results", REMEDY),
+            _ => (
+                "gets only the results that its ACL token may read",
+                "grant it more if the handler needs all",
+            ),
+        };
+        tracing::warn!(target: "consul.watch", "Watch ({name}) {cause}: {remedy}");
     }
 }
 
