@@ -4,7 +4,7 @@ use bytes::Bytes;
 use reqwest::Method;
 
 use crate::request::ApiRequest;
-use crate::{Client, Error};
+use crate::{Body, Client, Error, Response};
 
 impl Client {
     /// Returns the body of a `GET` of a path such as `/v1/agent/self`.
@@ -19,6 +19,31 @@ impl Client {
         let parameters = parameters.iter().map(|&(name, value)| (name, value.to_owned()));
         let request = ApiRequest::new(Method::GET, path).parameters(parameters.collect());
         self.bytes(self.send_ok(request).await?).await
+    }
+
+    /// Sends a request as a proxy does, and returns the response, whatever its status.
+    ///
+    /// `target` is an escaped path with its query, such as `/v1/kv/a%20b?raw`. An empty token stands for the client's.
+    ///
+    /// # Errors
+    /// If the target doesn't begin with a slash, or no response arrives.
+    pub async fn send_raw(
+        &self,
+        method: Method,
+        target: &str,
+        token: &str,
+        body: Body,
+    ) -> Result<Response, Error> {
+        // Anything else would continue the agent's host or port.
+        if !target.starts_with('/') {
+            return Err(Error::Address(target.to_owned()));
+        }
+        let request = ApiRequest::new(method, target).token(token);
+        self.send(match body {
+            Body::Whole(bytes) => request.body(bytes),
+            Body::Pieces(pieces) => request.stream(pieces),
+        })
+        .await
     }
 
     /// Sends JSON to an endpoint that has no method here, and returns the JSON of the response.

@@ -62,6 +62,7 @@ mod table;
 mod tls;
 mod troubleshoot;
 mod typos;
+mod ui;
 pub mod unsupported;
 mod version;
 mod watch;
@@ -244,6 +245,7 @@ impl Command {
         Self::new(&tls::ROTATE, |parsed, console| http::flags_only(parsed, console, tls::rotate)),
         Self::new(&tls::STATUS, |parsed, console| http::flags_only(parsed, console, tls::status)),
         Self::new(&troubleshoot::PORTS, troubleshoot::ports),
+        Self::new(&ui::SYNTAX, ui::run),
         Self::new(&configtest::VALIDATE, configtest::validate),
         Self::new(&version::SYNTAX, version::run),
         Self::new(&watch::SYNTAX, watch::run),
@@ -695,6 +697,7 @@ mod tests {
             ("tls rotate", &[&flag]),
             ("tls status", &[&flag]),
             ("troubleshoot ports", &[]),
+            ("ui", &[&flag, "-no-browser"]),
             ("validate", &["/nonexistent"]),
             ("watch", &[&flag, "-type=nodes"]),
         ];

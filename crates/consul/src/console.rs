@@ -19,7 +19,7 @@ pub struct Console<'a> {
     pub stdout_is_terminal: bool,
     /// Whether standard error is a terminal; a progress bar is drawn only there.
     pub stderr_is_terminal: bool,
-    /// The environment variables whose names begin with `CONSUL_`, `AWS_`, `AZURE_` or `GOOGLE_`, and `SHELL`.
+    /// The environment variables whose names begin with `CONSUL_`, `AWS_`, `AZURE_` or `GOOGLE_`, and `SHELL`, `HOME` and `BROWSER`.
     pub env: BTreeMap<String, String>,
     /// The command's client, once it has one. What that has seen may explain the outcome.
     pub client: Option<client::Client>,

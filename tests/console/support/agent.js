@@ -107,7 +107,13 @@ export class Agent {
 
   /** Runs the program against this agent. @param {...string} words */
   spawn(...words) {
+    return this.spawnWith({}, ...words);
+  }
+
+  /** Like `spawn`, with more variables. @param {Record<string, string>} variables @param {...string} words */
+  spawnWith(variables, ...words) {
     const env = {
+      ...variables,
       PATH: process.env.PATH,
       CONSUL_HTTP_ADDR: `${this.host}:${this.ports.http}`,
       CONSUL_HTTP_TOKEN: MASTER_TOKEN,

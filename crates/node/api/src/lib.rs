@@ -78,6 +78,7 @@ use rpc::Cluster;
 
 pub use config::{Config, Diagnose, KeepGeneration, Readiness, UiFiles};
 pub use endpoints::history::{PointError, parse_point, render_change};
+pub use endpoints::ui::serve as serve_ui;
 pub use restrictions::Restrictions;
 pub use router::Router;
 pub use router::routes::endpoints;

@@ -8,6 +8,7 @@
 
 pub mod allocator;
 pub mod client_env;
+pub mod console;
 pub mod doctor;
 pub mod release;
 pub mod run;

@@ -28,7 +28,7 @@ const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; st
     frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'";
 
 /// Responds to a request for the console; `None` if it has another path.
-pub(crate) fn serve(files: &UiFiles, request: &Request) -> Option<ServiceResponse> {
+pub fn serve(files: &UiFiles, request: &Request) -> Option<ServiceResponse> {
     if matches!(request.path(), b"/" | b"/ui") {
         return Some(redirect(request, ROOT).into());
     }

@@ -17,7 +17,8 @@ export async function loadAgent() {
 export async function loadTokenName() {
   const secret = currentToken();
   identity.tokenName = secret && "Signed in";
-  if (!secret) return;
+  // `consul ui` sets this cookie if it adds a token.
+  if (!secret && !document.cookie.includes("consul-ui-has-token")) return;
   const name = await readSelf(secret).then(tokenName, (error) =>
     isUnknownToken(error) ? "Invalid token" : "Signed in",
   );

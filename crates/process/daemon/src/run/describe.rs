@@ -71,8 +71,7 @@ pub(super) fn agent_settings(settings: &Settings) -> agent::Settings {
 
 /// Builds the configuration of the HTTP API.
 pub(super) fn api_config(settings: &Settings, tokens: &TokenStore) -> api::Config {
-    let embedded =
-        settings.api.ui.then_some(api::UiFiles::Embedded { digest: ui::DIGEST, find: ui::find });
+    let embedded = settings.api.ui.then_some(crate::console::FILES);
     api::Config {
         acl_datacenter: settings.acl.server.datacenter.as_str().into(),
         acl_token: tokens.shared(agent::TokenKind::Default),
