@@ -4,6 +4,7 @@ mod acl;
 pub(crate) mod acl_replication;
 pub(crate) mod autopilot;
 pub(crate) mod comparison;
+pub(crate) mod external_checks;
 pub(crate) mod kv_replication;
 mod lock_delays;
 mod peers;
@@ -55,6 +56,7 @@ pub(crate) struct Duties {
     pub(crate) comparisons: Arc<Comparisons>,
     pub(crate) acl_replication: acl_replication::Progress,
     pub(crate) kv_replication: kv_replication::ProgressTable,
+    pub(crate) runners: external_checks::Runners,
 }
 
 impl Duties {
@@ -70,6 +72,7 @@ impl Duties {
             comparisons,
             acl_replication: acl_replication::Progress::default(),
             kv_replication: kv_replication::ProgressTable::default(),
+            runners: external_checks::Runners::default(),
         }
     }
 }
@@ -228,6 +231,7 @@ async fn run_restartable_duties(
             () = label("datacenter tokens", crate::trust::datacenters::run(core)) => {}
             () = label("eviction", crate::trust::eviction::run(core)) => {}
             () = label("backups", crate::backups::duty::run(core)) => {}
+            () = label("external checks", Box::pin(external_checks::run(local, proposer, &duties.runners))) => {}
             () = label("token expiry", token_expiry::run(local, proposer)) => {}
             () = label("acl replication", acl_replicator.run()) => {}
             () = label("kv replication", kv_replication::run(core)) => {}

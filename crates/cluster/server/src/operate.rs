@@ -14,7 +14,7 @@ use crate::core::Core;
 use crate::directory::{self, ServerInfo};
 use crate::history;
 use crate::keyring;
-use crate::leader::{self, acl_replication, comparison};
+use crate::leader::{self, acl_replication, comparison, external_checks};
 use crate::leadership::LeaderTracker;
 use crate::local::LocalServer;
 use crate::read::ensure_consistency;
@@ -127,6 +127,14 @@ async fn operate_local(
         Operation::Backup(request) => {
             let response = Box::pin(crate::backups::execute(core, request, options)).await?;
             Ok(OperationResponse::Backup(Box::new(response)))
+        }
+        Operation::RunExternalChecks(heartbeat) => {
+            let update = Box::pin(external_checks::heartbeat(core, heartbeat)).await?;
+            Ok(OperationResponse::ShareUpdate(update))
+        }
+        Operation::UnattendedChecks => {
+            let checks = Box::pin(external_checks::unattended(core, &permissions)).await?;
+            Ok(OperationResponse::UnattendedChecks(checks))
         }
         Operation::Login(login) => {
             Box::pin(crate::acl::login::login(core, login)).await.map(OperationResponse::Token)

@@ -15,6 +15,7 @@ mod acl_token;
 mod catalog;
 mod catalog_filter;
 mod coordinate;
+mod external;
 mod health;
 pub(crate) mod key_path;
 mod kv;

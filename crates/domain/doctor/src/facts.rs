@@ -382,6 +382,26 @@ pub struct Catalog {
     pub rejected: BTreeMap<String, Vec<String>>,
     /// The nodes that are not members of the LAN pool.
     pub without_agent: Vec<String>,
+    /// Their checks that nothing runs; `None` without such nodes.
+    pub unattended: Option<Observed<UnattendedChecks>>,
+}
+
+/// The checks of nodes without an agent that have a definition, and that no agent runs.
+#[derive(Debug, Clone, Default)]
+pub struct UnattendedChecks {
+    /// Those that an agent with `external_checks.enabled` would run.
+    pub without_runner: CheckNames,
+    /// Those of other kinds than HTTP, TCP and gRPC.
+    pub unsupported: CheckNames,
+}
+
+/// The first checks of a list.
+#[derive(Debug, Clone, Default)]
+pub struct CheckNames {
+    /// The id and the node of each.
+    pub first: Vec<String>,
+    /// The length of the whole list.
+    pub total: usize,
 }
 
 /// The load on an agent.

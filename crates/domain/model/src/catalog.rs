@@ -2,6 +2,7 @@
 
 pub(crate) mod check_details;
 pub(crate) mod dual_stack;
+pub mod external;
 pub(crate) mod family_tags;
 pub(crate) mod filter;
 pub(crate) mod health;

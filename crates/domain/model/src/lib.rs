@@ -65,6 +65,7 @@ pub use acl::{
 pub use behavior::{BehaviorChange, BehaviorVersion};
 pub use catalog::check_details::{CheckDetails, CheckType};
 pub use catalog::dual_stack::{DualStack, Precedence};
+pub use catalog::external;
 pub use catalog::family_tags::family_tags;
 pub use catalog::filter::{CheckList, MatchedServices, MatchingChecks, MatchingServices};
 pub use catalog::health::{

@@ -221,6 +221,12 @@ operations! {
         token if **request == crate::backup::Request::Status { Exists } else { Management },
         leader true,
         idempotent !matches!(**request, crate::backup::Request::Configure(_));
+    /// Reports the results of an agent's external checks, and returns how its share of them has changed.
+    RunExternalChecks(heartbeat: Box<crate::external::Heartbeat>)
+        => ShareUpdate(crate::external::ShareUpdate), token Exists, leader true, idempotent false;
+    /// Lists the external checks that nothing runs.
+    UnattendedChecks => UnattendedChecks(crate::external::UnattendedChecks),
+        token Exists, leader true, idempotent true;
 }
 
 /// The response to an [`Operation`].
@@ -270,4 +276,8 @@ pub enum OperationResponse {
     Token(Arc<Token>),
     /// The response to a request about backups.
     Backup(Box<crate::backup::Response>),
+    /// The changes of an agent's share of the external checks.
+    ShareUpdate(crate::external::ShareUpdate),
+    /// The external checks that nothing runs.
+    UnattendedChecks(crate::external::UnattendedChecks),
 }

@@ -379,7 +379,10 @@ impl Leveled for Operation {
             | Self::Login(_)
             | Self::Logout
             | Self::ReportArchives(_) => FeatureLevel::Five,
-            Self::Undo(_) | Self::Backup(_) => FeatureLevel::Six,
+            Self::Undo(_)
+            | Self::Backup(_)
+            | Self::RunExternalChecks(_)
+            | Self::UnattendedChecks => FeatureLevel::Six,
         }
     }
 }

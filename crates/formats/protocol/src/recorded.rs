@@ -20,6 +20,7 @@ mod behavior;
 mod catalog;
 mod comparison;
 mod envelope;
+mod external;
 mod history;
 mod identity;
 mod pages;
@@ -949,14 +950,15 @@ fn messages_match_their_recordings() {
             AutopilotConfig, AutopilotHealth, Limits,
             AclVersion, AclReplication, AclReplicationAcceptLoss, ResolveRules,
             CompareStates, RequestDigests, ReportDigests, Revert, Undo, ReportArchives,
-            Trust, Login, Logout, Backup,
-        } of [operations(), history::operations(), identity::operations(), vec![backup::operation()]].concat())),
+            Trust, Login, Logout, Backup, RunExternalChecks, UnattendedChecks,
+        } of [operations(), history::operations(), identity::operations(), vec![backup::operation()], external::operations()].concat())),
         encoded(each_variant!(OperationResponse {
             Nothing, Peers, RaftConfiguration, Keyring, Policy, Fired, Session,
             Datacenters, DatacenterCoordinates, Role, KvReplication,
             AutopilotConfig, AutopilotHealth, Limits,
             AclVersion, AclReplication, StateComparison, Verdict, Reverted, Trust, Token, Backup,
-        } of operated().into_iter().chain(identity::operated()).chain([backup::operated()]))),
+            ShareUpdate, UnattendedChecks,
+        } of operated().into_iter().chain(identity::operated()).chain([backup::operated()]).chain(external::operated()))),
         parts().concat(),
         behavior::fields(),
         catalog::fields(),

@@ -76,6 +76,7 @@ pub mod checks;
 pub mod coordinates;
 pub mod events;
 pub mod exec;
+pub mod external;
 pub mod host;
 pub mod local;
 pub mod member_events;

@@ -179,6 +179,7 @@ fn samples() -> Vec<(&'static str, Value, Value)> {
         alone("follow_redirects", json!(true)),
         alone("enable_agent_tls_for_checks", json!(true)),
         alone("discard_check_output", json!(true)),
+        alone("external_checks.enabled", json!(true)),
         alone("enable_syslog", json!(true)),
         ("syslog_facility", json!({"enable_syslog": true}), json!("daemon")),
         alone("telemetry.statsite_address", json!("h:8125")),

@@ -12,6 +12,7 @@ mod comparison;
 mod datacenters;
 mod events;
 mod eviction;
+mod external_checks;
 mod failover;
 mod federation;
 mod filtered;

@@ -426,3 +426,23 @@ fn a_failing_replication_of_acls_is_a_warning() {
     assert_eq!(finding.severity, crate::Severity::Warning);
     assert!(format!("{finding:?}").contains("ACL not found"));
 }
+
+#[test]
+fn external_checks_that_nothing_runs_are_named() {
+    let names = |name: &str, total| CheckNames { first: vec![name.to_owned()], total };
+    let checks = UnattendedChecks {
+        without_runner: names("port on pg", 3),
+        unsupported: names("sh on pg", 1),
+    };
+    let findings = |unattended| {
+        let catalog = Catalog { unattended: Some(unattended), ..Catalog::default() };
+        Vec::from_iter(
+            workload::catalog(&Ok(catalog)).into_iter().map(|it| (it.severity, it.message)),
+        )
+    };
+    let expected = ["port on pg and 2 more", "sh on pg"]
+        .map(|it| (Severity::Info, format!("no agent runs the external checks {it}")));
+    assert_eq!(findings(Ok(checks)), expected);
+    assert_eq!(findings(Ok(UnattendedChecks::default())), []);
+    assert_eq!(findings(Err("too old".into()))[0].0, Severity::Unchecked);
+}

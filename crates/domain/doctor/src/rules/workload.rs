@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use super::list;
 use crate::Finding;
 use crate::Severity::{Critical, Info, Unchecked, Warning};
-use crate::facts::{Catalog, Consumer, Limit, Load, Observed, Traffic};
+use crate::facts::{Catalog, Consumer, Limit, Load, Observed, Traffic, UnattendedChecks};
 
 pub(super) fn catalog(observed: &Observed<Catalog>) -> Vec<Finding> {
     let catalog = match observed {
@@ -56,7 +56,38 @@ pub(super) fn catalog(observed: &Observed<Catalog>) -> Vec<Finding> {
                 .remedy("Deregister those that are not external services"),
         );
     }
+    findings.extend(catalog.unattended.iter().flat_map(unattended));
     findings
+}
+
+fn unattended(observed: &Observed<UnattendedChecks>) -> Vec<Finding> {
+    let checks = match observed {
+        Ok(checks) => checks,
+        Err(reason) => {
+            let message = format!("whether anything runs the checks of external nodes: {reason}");
+            let remedy = "Try again when there is a leader, and all servers are upgraded";
+            return vec![Unchecked.finding("services", message).remedy(remedy)];
+        }
+    };
+    let kinds = [
+        (
+            &checks.without_runner,
+            "Set external_checks.enabled on two or three agents, unless consul-esm runs them; if it is set, read those agents' logs",
+        ),
+        (
+            &checks.unsupported,
+            "Agents run only HTTP, TCP and gRPC checks of external nodes; define one of these",
+        ),
+    ];
+    let findings = kinds.into_iter().filter(|(names, _)| names.total > 0).map(|(names, remedy)| {
+        let more = match names.total.saturating_sub(names.first.len()) {
+            0 => String::new(),
+            more => format!(" and {more} more"),
+        };
+        let message = format!("no agent runs the external checks {}{more}", names.first.join(", "));
+        Info.finding("services", message).remedy(remedy)
+    });
+    findings.collect()
 }
 
 pub(super) fn load(observed: &Observed<Load>) -> Vec<Finding> {

@@ -255,6 +255,9 @@ impl Operation {
             | Self::Logout
             | Self::SessionRenew(_) => Ok(()),
             Self::Trust(request) if request.is_open() => Ok(()),
+            Self::RunExternalChecks(heartbeat) => heartbeat.authorize(permissions),
+            // The response is filtered.
+            Self::UnattendedChecks => permissions.unresolved_denial().map_or(Ok(()), Err),
             // The status is also the response to a change of the settings.
             Self::Backup(request)
                 if **request == crate::backup::Request::Status

@@ -10,7 +10,7 @@ use crate::{Check, CheckType, Text};
 pub type StoredDefinition = BTreeMap<Text, DefinitionValue>;
 
 /// The value of a field of a [`StoredDefinition`].
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum DefinitionValue {
     /// A string.
     Text(Text),
@@ -36,6 +36,17 @@ impl DefinitionValue {
             Self::Duration(nanos) => *nanos != 0,
             Self::List(list) => !list.is_empty(),
             Self::Header(header) => !header.is_empty(),
+        }
+    }
+
+    /// Returns its approximate size in bytes.
+    pub fn size(&self) -> usize {
+        let of_list = |list: &[Text]| list.iter().map(|it| it.len() + 2).sum::<usize>();
+        match self {
+            Self::Text(text) => text.len(),
+            Self::Flag(_) | Self::Size(_) | Self::Duration(_) => 8,
+            Self::List(list) => of_list(list),
+            Self::Header(header) => header.iter().map(|(name, it)| name.len() + of_list(it)).sum(),
         }
     }
 }

@@ -83,6 +83,9 @@ pub(super) async fn operate(
         Operation::KvReplication => return Err(server.unsupported("replicas of keys")),
         Operation::Limits => return Err(server.unsupported("limits of lanes")),
         Operation::Backup(_) => return Err(server.unsupported("verdicts on backups")),
+        Operation::RunExternalChecks(_) | Operation::UnattendedChecks => {
+            return Err(server.unsupported("runners of external checks"));
+        }
         Operation::CompareStates => return Err(server.unsupported("comparisons of states")),
         Operation::AclReplicationAcceptLoss => return Err(server.unsupported("retained tokens")),
         Operation::Trust(_) => return Err(server.unsupported("certificates and join tokens")),

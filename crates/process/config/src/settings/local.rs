@@ -38,6 +38,8 @@ pub struct LocalConfig {
     pub enable_agent_tls_for_checks: bool,
     /// Whether the output of checks is dropped. Default: no.
     pub discard_check_output: bool,
+    /// Whether this agent runs checks of nodes without an agent. Default: no.
+    pub runs_external_checks: bool,
 }
 
 impl LocalConfig {
@@ -76,5 +78,6 @@ pub(super) fn read(
         follow_redirects: values.follow_redirects.get(),
         enable_agent_tls_for_checks: values.enable_agent_tls_for_checks.get(),
         discard_check_output: values.discard_check_output.get(),
+        runs_external_checks: values.external_checks_enabled.get(),
     })
 }

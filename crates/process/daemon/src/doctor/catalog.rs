@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use agent::{AclResolver, Agent};
-use doctor::facts::Catalog;
+use doctor::facts::{Catalog, CheckNames, UnattendedChecks};
 use model::{CatalogNode, CatalogNodes, Error, HealthState, SERF_HEALTH, Text};
-use rpc::{Cluster, ReadOptions};
+use rpc::{Cluster, OperateOptions, ReadOptions};
 use scheduler::{Priority, offload};
 
 /// The most failed nodes whose services are read.
@@ -30,7 +30,8 @@ pub(super) async fn collect(
         disowned.retain(|id| !own.contains_key(id.as_bytes()));
         let failed = critical.response.iter().filter(|it| it.check_id == SERF_HEALTH);
         let names = all.response.iter().map(|it| it.name.to_string());
-        let without_agent = names.filter(|it| agent.membership().member(it).is_none()).collect();
+        let without_agent: Vec<_> =
+            names.filter(|it| agent.membership().member(it).is_none()).collect();
         (disowned, failed.map(|it| it.node.clone()).collect::<Vec<_>>(), without_agent)
     };
     let (disowned, nodes, without_agent) = offload(Priority::Low, compare).await;
@@ -38,12 +39,31 @@ pub(super) async fn collect(
     for node in nodes.iter().take(NODES_MAX) {
         failed.push((node.to_string(), services(cluster, node.clone(), &options).await?));
     }
+    let unattended = if without_agent.is_empty() {
+        None
+    } else {
+        Some(unattended(cluster, options.token).await.map_err(|error| error.to_string()))
+    };
     Ok(Catalog {
         failed_omitted: nodes.len() - failed.len(),
         failed,
         disowned,
         rejected,
         without_agent,
+        unattended,
+    })
+}
+
+async fn unattended(cluster: &Cluster, token: Text) -> Result<UnattendedChecks, Error> {
+    let options = OperateOptions { token, ..OperateOptions::default() };
+    let found = cluster.operate(model::operation::UnattendedChecks, options).await?;
+    let names = |model::external::CheckNames { first, total }| CheckNames {
+        first: first.iter().map(|(node, id)| format!("{id} on {node}")).collect(),
+        total,
+    };
+    Ok(UnattendedChecks {
+        without_runner: names(found.without_runner),
+        unsupported: names(found.unsupported),
     })
 }
 

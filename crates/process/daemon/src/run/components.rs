@@ -116,6 +116,7 @@ impl Components {
             return joined.transpose().map(|_| None);
         }
         local_tasks.start_sync();
+        local::start_external_checks(settings, &node, &tokens, tls);
         super::backups::start(settings, &node, &agent);
 
         let (stop, stopped) = watch::channel(false);

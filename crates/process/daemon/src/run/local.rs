@@ -120,14 +120,6 @@ pub(super) fn config(
     tokens: &TokenStore,
     tls: &Tls,
 ) -> LocalConfig {
-    let mut checks = agent::checks::Config::new(|name| std::env::var(name).ok());
-    checks.allow_link_local = settings.local.enable_link_local_checks;
-    checks.output_max = settings.local.check_output_max_size;
-    checks.follow_redirects = settings.local.follow_redirects;
-    checks.discards_output = settings.local.discard_check_output;
-    checks.agent_tls = settings.local.enable_agent_tls_for_checks.then(|| tls.clone());
-    checks.has_legacy_timeouts = settings.api.legacy_responses;
-    checks.behavior = settings.behavior;
     LocalConfig {
         node: identity.node.as_str().into(),
         address: identity.address.to_string().into(),
@@ -152,10 +144,43 @@ pub(super) fn config(
         hides_own_service: settings.behavior.has(BehaviorChange::OwnService),
         api_scripts: api_scripts(settings),
         disables_file_scripts: !settings.local.runs_file_scripts(settings.behavior),
-        checks,
+        checks: checks_config(settings, tls),
         is_legacy: settings.api.legacy_responses,
         seed: rand::random(),
     }
+}
+
+fn checks_config(settings: &Settings, tls: &Tls) -> agent::checks::Config {
+    let mut checks = agent::checks::Config::new(|name| std::env::var(name).ok());
+    checks.allow_link_local = settings.local.enable_link_local_checks;
+    checks.output_max = settings.local.check_output_max_size;
+    checks.follow_redirects = settings.local.follow_redirects;
+    checks.discards_output = settings.local.discard_check_output;
+    checks.agent_tls = settings.local.enable_agent_tls_for_checks.then(|| tls.clone());
+    checks.has_legacy_timeouts = settings.api.legacy_responses;
+    checks.behavior = settings.behavior;
+    checks
+}
+
+/// Starts running the checks of nodes without an agent, if that is enabled.
+pub(super) fn start_external_checks(
+    settings: &Settings,
+    node: &Node,
+    tokens: &TokenStore,
+    tls: &Tls,
+) {
+    if !settings.local.runs_external_checks {
+        return;
+    }
+    let config = agent::external::Config {
+        node: settings.node.name.as_str().into(),
+        token: tokens.shared(TokenKind::Agent),
+        checks: checks_config(settings, tls),
+        update_interval: settings.local.check_update_interval,
+        seed: rand::random(),
+    };
+    let run = agent::external::run(node.cluster.clone(), config);
+    node.add_task(|stopped| spawn_until(stopped, run));
 }
 
 /// Builds the ACL resolver for the endpoints that the agent answers itself.
