@@ -1,6 +1,7 @@
 //! `consul services`: register, deregister.
 
 pub(super) mod check;
+mod external;
 
 use std::path::PathBuf;
 
@@ -10,6 +11,7 @@ use serde_json::{Map, Value as Json, json};
 
 use self::check::CheckFlags;
 use self::external::ExternalFlags;
+use super::http;
 use super::outcome::{Failure, Status};
 use super::{http, output};
 use crate::console::Console;
@@ -46,14 +48,9 @@ pub(super) const REGISTER: Syntax = Syntax {
             -token.",
     example: "consul services register -name=web -port=8080 -meta=v=2\n\
               consul services register -name=web -port=8080 -check-http=http://localhost:8080/health\n\
+              consul services register -external -name=db -address=db.example.com -port=5432 -check-tcp=db.example.com:5432\n\
               consul services register web.hcl",
-    flags: &[
-        RegisterFlags::TABLE,
-        CheckFlags::TABLE,
-        ExternalFlags::TABLE,
-        output::FORMAT,
-        http::AGENT,
-    ],
+    flags: &[RegisterFlags::TABLE, CheckFlags::TABLE, ExternalFlags::TABLE, http::AGENT],
 };
 
 flags! {
@@ -71,7 +68,7 @@ pub(super) const DEREGISTER: Syntax = Syntax {
     about: "Deregister the service with -id, or the services of configuration files, with their checks. A service of the \
             agent's own configuration returns at its next reload.",
     example: "consul services deregister -id=web\nconsul services deregister -external -id=db\nconsul services deregister web.hcl",
-    flags: &[DeregisterFlags::TABLE, ExternalFlags::TABLE, output::FORMAT, http::AGENT],
+    flags: &[DeregisterFlags::TABLE, ExternalFlags::TABLE, http::AGENT],
 };
 
 /// A service from a file or from flags.
@@ -88,6 +85,10 @@ pub(super) fn register(parsed: &Parsed, console: &mut Console<'_>) -> Result<Sta
     let flags = RegisterFlags::read(parsed);
     let has_flags = parsed.has_any(RegisterFlags::TABLE) || parsed.has_any(CheckFlags::TABLE);
     let check = CheckFlags::read(parsed).definition()?;
+    let is_external = ExternalFlags::read(parsed).external;
+    if is_external {
+        external::validate(&flags.address, check.as_ref())?;
+    }
     let services = match parsed.arguments.as_slice() {
         [] if !flags.name.is_empty() => from_flags(flags, check).map(|service| vec![service]),
         [_, ..] if !has_flags => from_files(&parsed.arguments, console),
@@ -105,7 +106,11 @@ pub(super) fn register(parsed: &Parsed, console: &mut Console<'_>) -> Result<Sta
         let names = Vec::from_iter(services.iter().map(|service| &service.name));
         let registered = json!({"Registered": names});
         for Service { name, token, body, .. } in services {
-            let result = client.agent_service_register_json(&body, &token).await;
+            let result = if is_external {
+                external::register(client, console, &name, body).await
+            } else {
+                client.agent_service_register_json(&body, &token).await.map_err(Into::into)
+            };
             result.with_context(|| format!("Error registering service {name:?}"))?;
             output::say(parsed, console, format!("Registered service: {name}"));
         }
@@ -115,8 +120,10 @@ pub(super) fn register(parsed: &Parsed, console: &mut Console<'_>) -> Result<Sta
 }
 
 pub(super) fn deregister(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
+    let is_external = ExternalFlags::read(parsed).external;
     let services = match (parsed.arguments.as_slice(), DeregisterFlags::read(parsed).id.as_str()) {
         ([], id) if !id.is_empty() => Ok(vec![Service { id: id.to_owned(), ..Service::default() }]),
+        _ if is_external => return Err(Failure::usage("-external needs -id, and takes no files")),
         ([_, ..], "") => from_files(&parsed.arguments, console),
         _ => {
             return Err(Failure::usage("Service deregistration requires either files or -id"));
@@ -125,7 +132,11 @@ pub(super) fn deregister(parsed: &Parsed, console: &mut Console<'_>) -> Result<S
     http::with_client(parsed, console, async |client, console| {
         let mut ids = Vec::new();
         for Service { id, token, .. } in services? {
-            let result = client.agent_service_deregister_as(&id, &token).await;
+            let result = if is_external {
+                external::deregister(client, &id).await
+            } else {
+                client.agent_service_deregister_as(&id, &token).await.map_err(Into::into)
+            };
             result.with_context(|| format!("Error deregistering service {id:?}"))?;
             output::say(parsed, console, format!("Deregistered service: {id}"));
             ids.push(id);
