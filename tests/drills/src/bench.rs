@@ -16,6 +16,7 @@ mod console;
 mod datacenter;
 mod dns;
 mod event_loop;
+mod external;
 mod filter;
 mod history;
 mod identity;
@@ -113,6 +114,11 @@ const BENCHMARKS: &[Benchmark] = &[
         measure: kv::transactions,
     },
     Benchmark { name: "kv-sync", about: "kv sync of 20,000 files", measure: kv_sync::kv_sync },
+    Benchmark {
+        name: "external",
+        about: "5,000 checks of services without an agent, while nothing changes",
+        measure: external::unchanged,
+    },
     Benchmark { name: "renew", about: "renewals of 1,000 sessions", measure: locks::renew },
     Benchmark {
         name: "hand-over",
