@@ -345,6 +345,9 @@ fn lan_tags(
     reported: &agent::Settings,
 ) -> std::collections::BTreeMap<String, String> {
     let mut tags = identity.member(reported).tags;
+    if !settings.api.legacy_responses {
+        tags.insert(crate::release::TAG.to_owned(), identity.build.clone());
+    }
     if settings.identity.is_enrolled && !settings.server.enabled {
         let level = rpc::FeatureLevel::NEWEST.number().to_string();
         tags.insert(rpc::FeatureLevel::TAG.to_owned(), level);
