@@ -63,6 +63,7 @@ mod registration;
 mod request;
 mod retry;
 mod semaphore;
+mod service_health;
 mod session;
 mod session_lock;
 mod snapshot;
@@ -103,6 +104,7 @@ pub use registration::{CheckStatus, NewService, NewTtlCheck, ServiceRegistration
 pub use request::{Client, Config, Credentials};
 pub use reqwest::Method;
 pub use semaphore::{HeldSlot, SEMAPHORE_FLAGS, Semaphore, SemaphoreOptions};
+pub use service_health::{FailingCheck, ServiceHealth, StatusSince};
 pub use session::{NewSession, Session, SessionBehavior, SessionEnd, SessionEntry};
 pub use session_lock::{LockError, Loss};
 pub use snapshot::{RestoreOptions, RestoreReport, Skipped, SnapshotDownload};

@@ -22,6 +22,7 @@ mod entrypoint;
 mod event;
 mod exec;
 mod force_leave;
+mod health;
 mod help;
 mod hints;
 mod history;
@@ -57,6 +58,7 @@ mod rtt;
 mod secret_file;
 mod services;
 mod snapshot;
+mod status;
 mod supervisor;
 mod table;
 mod tls;
@@ -153,6 +155,7 @@ impl Command {
         Self::new(&event::SYNTAX, event::run),
         Self::new(&exec::SYNTAX, exec::run),
         Self::new(&force_leave::SYNTAX, force_leave::run),
+        Self::new(&health::SYNTAX, health::run),
         Self::new(&help::SYNTAX, help::run),
         Self::new(&history::settings::DISABLE, |parsed, console| {
             http::flags_only(parsed, console, history::settings::disable)
@@ -239,6 +242,7 @@ impl Command {
             http::flags_only(parsed, console, snapshot::sync)
         }),
         Self::new(&snapshot::VERIFY, snapshot::verify),
+        Self::new(&status::SYNTAX, status::run),
         Self::new(&tls::create::AUTHORITY, tls::create::authority),
         Self::new(&tls::create::CERTIFICATE, tls::create::certificate),
         Self::new(&tls::REVOKE, tls::revoke),
@@ -630,6 +634,7 @@ mod tests {
             ("event", &[&flag, "-name=e"]),
             ("exec", &[&flag, "true"]),
             ("force-leave", &[&flag, "n"]),
+            ("health", &[&flag]),
             ("help", &["nonsense"]),
             ("history disable", &[&flag]),
             ("history enable", &[&flag]),
@@ -691,6 +696,7 @@ mod tests {
             ("snapshot status", &[&flag]),
             ("snapshot sync", &[&flag]),
             ("snapshot verify", &["/nonexistent"]),
+            ("status", &[&flag]),
             ("tls ca create", &["-days=0"]),
             ("tls cert create", &["-server", "-ca=/nonexistent"]),
             ("tls revoke", &[&flag, "n"]),

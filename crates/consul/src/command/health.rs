@@ -1,0 +1,350 @@
+//! `consul health`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, anyhow, bail};
+use client::{
+    Answer, Client, Consistency, FailingCheck, QueryOptions, ServiceEntry, ServiceHealth, Wait,
+};
+use serde::Serialize;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::outcome::{Failure, OK, Status};
+use super::table::Table;
+use super::{cause, http, output};
+use crate::console::Console;
+use crate::flags::{GoTime, Parsed, Syntax, flags};
+
+flags! {
+    /// Flags of `health`.
+    struct HealthFlags {
+        /// Healthy instances that the service, or each service, needs.
+        min: u64 as "number" = "1",
+        /// How long to wait for them, and for the agent and a leader.
+        wait: GoTime as "duration" = "0s",
+    }
+}
+
+pub(super) const SYNTAX: Syntax = Syntax {
+    name: "health",
+    arguments: "[SERVICE]",
+    summary: "Show the health of services and their instances",
+    about: "List the services, or the instances of one, with the output of failing checks and since when they fail. An \
+            instance is healthy unless a check of it or of its node is critical.\n\n\
+            The exit status is 0 if the service, or each service, has a healthy instance, 2 if not, and 1 on an error.",
+    example: "consul health\nconsul health -wait=30s -min=2 web",
+    flags: &[HealthFlags::TABLE, output::FORMAT, http::STALE, http::DATACENTER, http::AGENT],
+};
+
+/// The exit status if a service has too few healthy instances.
+const UNHEALTHY: Status = Status(2);
+
+/// The time for a response, beyond that of a blocking query. An agent holds a request for 7 s while there is no leader.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The longest blocking query, after which a connection that has broken silently is noticed.
+const BLOCK_MAX: Duration = Duration::from_secs(10);
+
+/// The time between two requests.
+const PAUSE: Duration = Duration::from_millis(250);
+
+/// The characters of a check's output that a line shows.
+const OUTPUT_MAX: usize = 200;
+
+pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
+    let service = match parsed.arguments.as_slice() {
+        [] => None,
+        [name] if !name.is_empty() => Some(name.as_str()),
+        _ => return Err(Failure::usage("Expected the name of one service, or no argument.")),
+    };
+    let HealthFlags { min, wait } = HealthFlags::read(parsed);
+    let wait = wait.to_std().ok_or_else(|| Failure::usage("-wait must not be negative."))?;
+    if min == 0 {
+        return Err(Failure::usage("-min must be at least 1."));
+    }
+    let (client, options) = (http::client(parsed, console)?, http::query_options(parsed));
+    let report = http::block_on(async {
+        let mut report = await_health(&client, &options, service, min, wait).await?;
+        if let Report::Instances(service, instances) = &mut report
+            && let Err(error) = add_times(&client, &options, service, instances).await
+        {
+            console.eprintln(format_args!("Since when the checks fail is unknown: {error:#}"));
+        }
+        Ok(report)
+    });
+    let report = report.context("Error querying the health of services")?;
+    match &report {
+        Report::Services(it) => output::print(parsed, console, it, |to| print_services(it, to)),
+        Report::Instances(_, it) => {
+            output::print(parsed, console, it, |to| print_instances(it, to))
+        }
+    }?;
+    match report.shortfall(min) {
+        Some(shortfall) => Err(Failure::new(console.escape(&shortfall)).with_status(UNHEALTHY)),
+        None => Ok(OK),
+    }
+}
+
+/// What the command prints.
+enum Report {
+    Services(Vec<ServiceHealth>),
+    /// The name of a service, and its instances.
+    Instances(String, Vec<Instance>),
+}
+
+impl Report {
+    /// Says what lacks `min` healthy instances, if anything does.
+    fn shortfall(&self, min: u64) -> Option<String> {
+        match self {
+            Self::Services(all) if all.is_empty() => {
+                Some("No service is registered, or the token may read none".to_owned())
+            }
+            Self::Services(all) => {
+                let short = all.iter().filter(|it| it.instances_healthy < min);
+                let names = Vec::from_iter(short.map(|it| it.name.as_str()));
+                (!names.is_empty())
+                    .then(|| format!("Too few healthy instances ({min} needed): {}", few(&names)))
+            }
+            Self::Instances(name, all) if all.is_empty() => {
+                Some(format!("No instance of {name} is registered, or the token may read none"))
+            }
+            Self::Instances(name, all) => {
+                let healthy = all.iter().filter(|it| it.status != State::Critical).count() as u64;
+                (healthy < min).then(|| {
+                    format!("Too few healthy instances ({min} needed): {name} has {healthy}")
+                })
+            }
+        }
+    }
+}
+
+/// The worst status among the checks of an instance. The worst sorts first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum State {
+    Critical,
+    Warning,
+    Passing,
+}
+
+impl State {
+    /// An unknown status counts as critical.
+    fn of(status: &str) -> Self {
+        match status {
+            "passing" => Self::Passing,
+            "warning" => Self::Warning,
+            _ => Self::Critical,
+        }
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Critical => "critical",
+            Self::Warning => "warning",
+            Self::Passing => "passing",
+        }
+    }
+}
+
+/// An instance of a service.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Instance {
+    node: String,
+    #[serde(rename = "ID")]
+    id: String,
+    address: String,
+    port: i64,
+    status: State,
+    /// The worst comes first.
+    failing_checks: Vec<FailingCheck>,
+}
+
+impl From<ServiceEntry> for Instance {
+    fn from(entry: ServiceEntry) -> Self {
+        let failing = entry.checks.iter().filter(|it| State::of(&it.status) != State::Passing);
+        let mut failing_checks = Vec::from_iter(failing.map(FailingCheck::from));
+        failing_checks.sort_by_key(|it| State::of(&it.status));
+        let (node, service) = (entry.node, entry.service);
+        Self {
+            node: node.node,
+            id: service.id,
+            address: if service.address.is_empty() { node.address } else { service.address },
+            port: service.port,
+            status: failing_checks.first().map_or(State::Passing, |it| State::of(&it.status)),
+            failing_checks,
+        }
+    }
+}
+
+/// Reads until nothing lacks healthy instances or the time is up, and returns the last result.
+async fn await_health(
+    client: &Client,
+    options: &QueryOptions,
+    service: Option<&str>,
+    min: u64,
+    wait: Duration,
+) -> Result<Report> {
+    let (began, mut index) = (Instant::now(), None);
+    loop {
+        let time = wait.saturating_sub(began.elapsed()).min(BLOCK_MAX);
+        // To the servers, a time of 0 ms means their default of minutes.
+        let blocking = index.filter(|_| time >= PAUSE).map(|index| Wait { index, time });
+        let options = QueryOptions { wait: blocking, ..options.clone() };
+        let response = read(client, &options, service).await;
+        let is_last = began.elapsed() >= wait;
+        index = match response {
+            Ok(it) if is_last || it.value.shortfall(min).is_none() => return Ok(it.value),
+            Ok(it) => Some(it.meta.index),
+            Err(error) if is_last || is_refusal(&error) => return Err(error),
+            Err(_) => None,
+        };
+        sleep(PAUSE).await;
+    }
+}
+
+/// Returns whether the agent has refused the request itself, which waiting doesn't change.
+fn is_refusal(error: &anyhow::Error) -> bool {
+    matches!(cause::client_error(error), Some(client::Error::Unexpected { code: 400..=405, .. }))
+}
+
+async fn read(
+    client: &Client,
+    options: &QueryOptions,
+    service: Option<&str>,
+) -> Result<Answer<Report>> {
+    let blocked = options.wait.map_or(Duration::ZERO, |it| it.time);
+    within(blocked + TIMEOUT, async {
+        let Some(name) = service else {
+            return Ok(services(client, options).await?.map(Report::Services));
+        };
+        let entries = client.health_service(name, "", false, options).await?;
+        Ok(entries.map(|entries| {
+            let mut instances = Vec::from_iter(entries.into_iter().map(Instance::from));
+            instances.sort_by_key(|it| it.status);
+            Report::Instances(name.to_owned(), instances)
+        }))
+    })
+    .await
+}
+
+/// Reads the health of all services; without a leader only if the options allow stale results.
+pub(super) async fn services(
+    client: &Client,
+    options: &QueryOptions,
+) -> Result<Answer<Vec<ServiceHealth>>> {
+    match client.health_services(options).await {
+        Ok(it) if !it.meta.known_leader && options.consistency != Consistency::Stale => {
+            bail!("No cluster leader")
+        }
+        Err(error @ client::Error::Unexpected { code: 404, .. }) => {
+            let message = "the agent lacks /v1/health/services; upgrade it, or name a service to `consul health`";
+            Err(cause::reword(message.to_owned(), error))
+        }
+        response => Ok(response?),
+    }
+}
+
+/// Fails if requests to the agent take longer than `limit`.
+pub(super) async fn within<T>(limit: Duration, work: impl Future<Output = Result<T>>) -> Result<T> {
+    let late = |_| anyhow!("the agent has not responded within {} s", limit.as_secs());
+    timeout(limit, Box::pin(work)).await.map_err(late)?
+}
+
+/// Adds since when each check fails, which only the summaries have.
+async fn add_times(
+    client: &Client,
+    options: &QueryOptions,
+    service: &str,
+    instances: &mut [Instance],
+) -> Result<()> {
+    if instances.iter().all(|it| it.failing_checks.is_empty()) {
+        return Ok(());
+    }
+    let timed =
+        within(TIMEOUT, async { Ok(client.health_failing_checks(service, options).await?) })
+            .await?;
+    // A check may have changed its status between the two reads.
+    let key = |it: &FailingCheck| (it.node.clone(), it.check_id.clone(), it.status.clone());
+    let times: BTreeMap<_, _> = timed.into_iter().map(|it| (key(&it), it.status_since)).collect();
+    for check in instances.iter_mut().flat_map(|it| &mut it.failing_checks) {
+        check.status_since = times.get(&key(check)).cloned().flatten();
+    }
+    Ok(())
+}
+
+fn print_services(services: &[ServiceHealth], console: &mut Console<'_>) {
+    let mut table = Table::new(["Service", "Status", "Healthy", "Since", "Failing check"]);
+    for it in services {
+        let status = match it.instances_healthy {
+            0 => "down",
+            _ if it.instances_passing < it.instance_count => "degraded",
+            _ => "passing",
+        };
+        let check = it.failing_check.as_ref();
+        let failure = check.map(|it| format!("{} on {}: {}", it.check_id, it.node, reason(it)));
+        table.row([
+            &it.name,
+            status,
+            &format!("{}/{}", it.instances_healthy, it.instance_count),
+            &check.map(since).unwrap_or_default(),
+            &failure.unwrap_or_default(),
+        ]);
+    }
+    if !services.is_empty() {
+        table.print(console);
+    }
+}
+
+fn print_instances(instances: &[Instance], console: &mut Console<'_>) {
+    let mut table = Table::new(["Node", "ID", "Address", "Status", "Since", "Failing check"]);
+    for it in instances {
+        let address = match it.port {
+            0 => it.address.clone(),
+            port if it.address.contains(':') => format!("[{}]:{port}", it.address),
+            port => format!("{}:{port}", it.address),
+        };
+        let mut checks = (it.failing_checks.iter())
+            .map(|check| (since(check), format!("{}: {}", check.check_id, reason(check))));
+        let (time, failure) = checks.next().unwrap_or_default();
+        table.row([&it.node, &it.id, &address, it.status.name(), &time, &failure]);
+        for (time, failure) in checks {
+            table.row(["", "", "", "", &time, &failure]);
+        }
+    }
+    if !instances.is_empty() {
+        table.print(console);
+    }
+}
+
+/// Returns since when a check fails.
+pub(super) fn since(check: &FailingCheck) -> String {
+    match &check.status_since {
+        Some(it) if it.exact => it.time.clone(),
+        Some(it) => format!("{} or earlier", it.time),
+        None => "unknown".to_owned(),
+    }
+}
+
+/// Returns the beginning of a check's output on one line. A maintenance has its reason in the notes instead.
+pub(super) fn reason(check: &FailingCheck) -> String {
+    let text = [&check.output, &check.notes].into_iter().find(|it| !it.trim().is_empty());
+    let words = text.map_or("no output", String::as_str).split_whitespace();
+    let line = Vec::from_iter(words).join(" ");
+    match line.char_indices().nth(OUTPUT_MAX) {
+        Some((end, _)) => format!("{}...", &line[..end]),
+        None => line,
+    }
+}
+
+/// Lists the first names, and counts the others.
+pub(super) fn few(names: &[&str]) -> String {
+    match names.split_at(names.len().min(5)) {
+        (first, []) => first.join(", "),
+        (first, rest) => format!("{} and {} more", first.join(", "), rest.len()),
+    }
+}
+
+#[cfg(test)]
+mod tests;

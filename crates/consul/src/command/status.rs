@@ -1,0 +1,312 @@
+//! `consul status`.
+//!
+//! Each part is a request of its own, so that an outage, an old agent or a missing permission hides only that part.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use client::{AutopilotState, BackupStatus, Client, Member, QueryOptions, ServiceHealth};
+use doctor::Finding;
+use doctor::Severity::{Critical, Info, Unchecked, Warning};
+use model::member_tags::MemberTags;
+use serde::Serialize;
+
+use super::health::{self, few, within};
+use super::outcome::{FAILED, Failure, OK, Status};
+use super::table::Table;
+use super::{cause, http, output};
+use crate::console::Console;
+use crate::flags::{Parsed, Syntax};
+
+pub(super) const SYNTAX: Syntax = Syntax {
+    name: "status",
+    arguments: "",
+    summary: "Show the state of the cluster and what is broken",
+    about: "Show the leader of the agent's datacenter, how many servers may fail, the releases of the agents, the state of \
+            the backup, and what is broken: services, agents, and the findings of consul doctor.\n\n\
+            The exit status is 2 if a problem is critical, else 1 if a part could not be read, and else 0.",
+    example: "consul status",
+    flags: &[output::FORMAT, http::AGENT],
+};
+
+/// The exit status if a problem is critical.
+const BROKEN: Status = Status(2);
+
+/// The time for each response. Resolving the token may wait 7 s for a leader, and the read as long again.
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// How many problems of one kind are printed, so that all fits on a screen.
+const SHOWN_MAX: usize = 4;
+
+pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
+    http::refuse_arguments(parsed)?;
+    let client = http::client(parsed, console)?;
+    let report = http::block_on(collect(&client)).context(http::QUERY_ERROR)?;
+    output::print(parsed, console, &report, |console| report.print(console))?;
+    Ok(match report.problems.first() {
+        Some(worst) if worst.severity == Critical => BROKEN,
+        _ if report.is_complete => OK,
+        _ => FAILED,
+    })
+}
+
+/// What the command prints. A part that could not be read is `None`, and has a problem that says why.
+#[derive(Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Report {
+    /// The address of the leader; empty without one.
+    leader: Option<String>,
+    servers: Option<Servers>,
+    releases: Option<Vec<Release>>,
+    /// The state of the servers' verdict.
+    backup: Option<String>,
+    services: Option<Services>,
+    /// The worst comes first.
+    problems: Vec<Finding>,
+    /// Whether all parts could be read.
+    #[serde(rename = "Complete")]
+    is_complete: bool,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Servers {
+    leader_name: String,
+    failure_tolerance: u64,
+    voters: usize,
+}
+
+/// The running agents of one release.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Release {
+    /// `None` for agents that announce none: HashiCorp's, and ours before 0.5.0.
+    release: Option<String>,
+    consul_version: String,
+    servers: usize,
+    clients: usize,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Services {
+    count: usize,
+    /// Those without a healthy instance.
+    down: usize,
+    /// The others that have a failing check.
+    degraded: usize,
+}
+
+/// Reads all parts at once. Fails if none can be read.
+async fn collect(client: &Client) -> Result<Report> {
+    let options = &QueryOptions::default();
+    let (leader, servers, members, backup, services, findings) = tokio::join!(
+        ask(client.status_leader()),
+        ask(client.autopilot_state(options)),
+        ask(client.agent_members(false)),
+        ask(client.backup_status(options)),
+        within(TIMEOUT, health::services(client, options)),
+        ask(client.agent_doctor::<Vec<Finding>>()),
+    );
+    let leader = match leader {
+        Err(error) if members.is_err() && findings.is_err() => return Err(error),
+        leader => leader,
+    };
+    let mut report = Report { is_complete: true, ..Report::default() };
+    report.leader = report.known("leader", leader);
+    if let Some(state) = report.known("servers", servers) {
+        report.add_servers(&state);
+    }
+    // An empty list is what a token without permissions gets.
+    let members = members.and_then(|it| visible(it, "node"));
+    if let Some(members) = report.known("agents", members) {
+        report.add_members(&members);
+    }
+    if let Some(backup) = report.known("backup", backup) {
+        report.add_backup(backup);
+    }
+    let services = services.and_then(|it| visible(it.value, "service"));
+    if let Some(services) = report.known("services", services) {
+        report.add_services(&services);
+    }
+    let findings = report.known("doctor", findings).unwrap_or_default();
+    report.add_findings(findings);
+    report.problems.sort_by_key(|it| it.severity);
+    Ok(report)
+}
+
+async fn ask<T>(request: impl Future<Output = Result<T, client::Error>>) -> Result<T> {
+    match within(TIMEOUT, async { Ok(request.await) }).await? {
+        Err(error @ client::Error::Unexpected { code: 404, .. }) => {
+            Err(cause::reword("the agent is too old to tell, or HashiCorp's".to_owned(), error))
+        }
+        response => Ok(response?),
+    }
+}
+
+fn visible<T>(rows: Vec<T>, kind: &str) -> Result<Vec<T>> {
+    anyhow::ensure!(!rows.is_empty(), "the token may read no {kind}");
+    Ok(rows)
+}
+
+impl Report {
+    /// Returns a part, or notes why it is unknown.
+    fn known<T>(&mut self, part: &str, result: Result<T>) -> Option<T> {
+        let note = |error: &anyhow::Error| {
+            self.is_complete = false;
+            self.problems.push(Unchecked.finding(part, format!("{error:#}")));
+        };
+        result.inspect_err(note).ok()
+    }
+
+    fn add_servers(&mut self, state: &AutopilotState) {
+        let leader = state.servers.get(&state.leader).and_then(|it| it["Name"].as_str());
+        self.servers = Some(Servers {
+            leader_name: leader.unwrap_or_default().to_owned(),
+            failure_tolerance: state.failure_tolerance,
+            voters: state.voters.len(),
+        });
+        let unhealthy = state.servers.values().filter(|it| it["Healthy"] != true);
+        let names = Vec::from_iter(unhealthy.filter_map(|it| it["Name"].as_str()));
+        if !names.is_empty() {
+            self.problems.push(Warning.finding("servers", format!("not healthy: {}", few(&names))));
+        }
+    }
+
+    fn add_members(&mut self, members: &[Member]) {
+        let mut counts = BTreeMap::<_, (usize, usize)>::new();
+        for member in members.iter().filter(|it| it.status == Member::ALIVE) {
+            let version = member.tags.get("build").and_then(|it| it.split(':').next());
+            let release = member.tags.get(daemon::release::TAG);
+            let (servers, clients) = counts.entry((release, version)).or_default();
+            *(if MemberTags::parse(&member.tags).is_server() { servers } else { clients }) += 1;
+        }
+        let releases = counts.into_iter().map(|((release, version), (servers, clients))| Release {
+            release: release.cloned(),
+            consul_version: version.unwrap_or_default().to_owned(),
+            servers,
+            clients,
+        });
+        self.releases = Some(releases.collect());
+        let failed = members.iter().filter(|it| it.status == Member::FAILED);
+        let mut failed = Vec::from_iter(failed.map(|it| it.name.as_str()));
+        failed.sort_unstable();
+        if !failed.is_empty() {
+            self.problems.push(Warning.finding("agents", format!("failed: {}", few(&failed))));
+        }
+    }
+
+    fn add_backup(&mut self, backup: BackupStatus) {
+        if backup.state == model::backup::State::Failing.name() {
+            let of_stores = backup.destinations.iter().flat_map(|store| {
+                store.problems.iter().map(move |problem| format!("{}: {problem}", store.name))
+            });
+            let problems = Vec::from_iter(of_stores.chain(backup.problems));
+            let problems = Vec::from_iter(problems.iter().map(String::as_str));
+            let finding = Critical.finding("backup", format!("failing: {}", few(&problems)));
+            self.problems.push(finding.remedy("See `consul snapshot status`"));
+        }
+        self.backup = Some(backup.state);
+    }
+
+    fn add_services(&mut self, all: &[ServiceHealth]) {
+        let mut services = Services { count: all.len(), down: 0, degraded: 0 };
+        for it in all.iter().filter(|it| it.instances_passing < it.instance_count) {
+            let (count, severity) = match it.instances_healthy {
+                0 => (&mut services.down, Critical),
+                _ => (&mut services.degraded, Warning),
+            };
+            *count += 1;
+            let cause = it.failing_check.as_ref().map(|check| {
+                let (since, reason) = (health::since(check), health::reason(check));
+                format!("; {} on {} since {since}: {reason}", check.check_id, check.node)
+            });
+            let (name, healthy, total) = (&it.name, it.instances_healthy, it.instance_count);
+            let message =
+                format!("{name} has {healthy}/{total} healthy{}", cause.unwrap_or_default());
+            self.problems.push(severity.finding("health", message));
+        }
+        self.services = Some(services);
+    }
+
+    fn add_findings(&mut self, mut findings: Vec<Finding>) {
+        // The doctor repeats the verdict on backups.
+        findings
+            .retain(|it| it.severity != Info && (it.check != "backup" || self.backup.is_none()));
+        let is_explained =
+            findings.iter().any(|it| it.severity == Critical && it.check == "leader");
+        if self.leader.as_deref() == Some("") && !is_explained {
+            self.problems.insert(0, Critical.finding("leader", "the datacenter has no leader"));
+        }
+        let (unchecked, found): (Vec<_>, Vec<_>) =
+            findings.into_iter().partition(|it| it.severity == Unchecked);
+        self.problems.extend(found);
+        // A client agent never sees the servers' disks, for example. One line is enough to say so.
+        let checks = BTreeSet::from_iter(unchecked.iter().map(|it| it.check.as_str()));
+        if !checks.is_empty() {
+            let message = format!("not all was examined of: {}", few(&Vec::from_iter(checks)));
+            self.problems.push(Unchecked.finding("doctor", message).remedy("See `consul doctor`"));
+        }
+    }
+
+    fn print(&self, console: &mut Console<'_>) {
+        let leader = self.leader.as_deref().map(|address| match &self.servers {
+            _ if address.is_empty() => "none".to_owned(),
+            Some(it) if !it.leader_name.is_empty() => format!("{} ({address})", it.leader_name),
+            _ => address.to_owned(),
+        });
+        let tolerance = (self.servers.as_ref())
+            .map(|it| format!("{} (voters: {})", it.failure_tolerance, it.voters));
+        let releases = self.releases.as_ref().map(|all| {
+            let all = Vec::from_iter(all.iter().map(Release::describe));
+            few(&Vec::from_iter(all.iter().map(String::as_str)))
+        });
+        let backup = self.backup.as_deref().map(|state| match state {
+            "none" => "none; start one with `consul snapshot configure`".to_owned(),
+            state => state.to_owned(),
+        });
+        let services = (self.services.as_ref())
+            .map(|it| format!("{} ({} down, {} degraded)", it.count, it.down, it.degraded));
+        let mut table = Table::default();
+        for (label, text) in [
+            ("Leader:", leader),
+            ("Failure tolerance:", tolerance),
+            ("Releases:", releases),
+            ("Backup:", backup),
+            ("Services:", services),
+        ] {
+            table.row([label, text.as_deref().unwrap_or("unknown")]);
+        }
+        table.print(console);
+        let is_sound = self.is_complete && self.problems.iter().all(|it| it.severity == Unchecked);
+        console.println(if is_sound { "\nNo problem was found." } else { "" });
+        let (mut shown, mut omitted) = (BTreeMap::<&str, usize>::new(), 0);
+        for problem in &self.problems {
+            let count = shown.entry(&problem.check).or_default();
+            *count += 1;
+            if *count <= SHOWN_MAX {
+                console.println(telemetry::escape::line(&problem.to_string()));
+            } else {
+                omitted += 1;
+            }
+        }
+        if omitted > 0 {
+            console.println(format_args!(
+                "... and {omitted} more: see `consul health` and `consul doctor`"
+            ));
+        }
+    }
+}
+
+impl Release {
+    fn describe(&self) -> String {
+        let Self { release, consul_version, servers, clients } = self;
+        let unnamed = || format!("before 0.5.0 or HashiCorp's, as Consul {consul_version}");
+        let name = release.clone().unwrap_or_else(unnamed);
+        format!("{name} (servers: {servers}, clients: {clients})")
+    }
+}
+
+#[cfg(test)]
+mod tests;

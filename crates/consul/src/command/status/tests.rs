@@ -1,0 +1,121 @@
+use serde_json::{Value, json};
+
+use crate::command::mock_agent::{MockAgent, MockResponse};
+use crate::console::tests::{Output, consul};
+
+fn member(name: &str, role: &str, status: u8) -> Value {
+    let tags = json!({"role": role, "build": "1.8.0:", "release": "0.5.0"});
+    json!({"Name": name, "Status": status, "Tags": tags})
+}
+
+fn service(name: &str, healthy: u64) -> Value {
+    json!({
+        "Name": name,
+        "InstanceCount": 2,
+        "InstancesHealthy": healthy,
+        "InstancesPassing": healthy,
+        "InstancesWarning": 0,
+        "InstancesCritical": 2 - healthy,
+        "FailingCheck": (healthy < 2).then(|| json!({"Node": "n1", "CheckID": "up", "Output": "refused"})),
+    })
+}
+
+/// Runs the command against a sound cluster, in which `changes` replace responses by path. `null` denies the request.
+fn run(changes: &Value, format: &str) -> Output {
+    let mut responses = json!({
+        "/v1/status/leader": "10.0.0.1:8300",
+        "/v1/operator/autopilot/state": {
+            "FailureTolerance": 1,
+            "Leader": "a",
+            "Voters": ["a", "b", "c"],
+            "Servers": {"a": {"Name": "s1", "Healthy": true}},
+        },
+        "/v1/agent/members": [member("s1", "consul", 1), member("n1", "node", 1), member("gone", "node", 3)],
+        "/v1/operator/backup": {"State": "ok"},
+        "/v1/health/services": [service("web", 2)],
+        "/v1/agent/doctor": [{"Severity": "info", "Check": "disk", "Message": "free", "Remedy": ""}],
+    });
+    responses.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
+    let mock = MockAgent::tcp(move |request| {
+        let headers = &[("X-Consul-Knownleader", "true")];
+        match &responses[request.line.trim_start_matches("GET ")] {
+            Value::Null => MockResponse::status(403, "Permission denied"),
+            body => MockResponse { headers, ..MockResponse::ok(body.to_string()) },
+        }
+    });
+    consul(&["status", "-http-addr", &mock.address, "-format", format], b"", &[])
+}
+
+#[test]
+fn a_sound_cluster_takes_seven_lines() {
+    let expected = "\
+Leader:             s1 (10.0.0.1:8300)
+Failure tolerance:  1 (voters: 3)
+Releases:           0.5.0 (servers: 1, clients: 1)
+Backup:             ok
+Services:           1 (0 down, 0 degraded)
+
+No problem was found.
+";
+    assert_eq!(run(&json!({}), "pretty").outcome(), (0, expected.to_owned()));
+}
+
+#[test]
+fn what_is_broken_or_unknown_is_named() {
+    let old = json!({"Name": "s2", "Status": 1, "Tags": {"role": "consul", "build": "1.7.3:ab"}});
+    let store = json!({"Name": "s3://b", "Problems": ["denied"]});
+    let finding = json!({"Severity": "critical", "Check": "disk", "Message": "full", "Remedy": ""});
+    let unchecked = json!({"Severity": "unchecked", "Check": "state", "Message": "", "Remedy": ""});
+    for (path, body, status, expected) in [
+        ("status/leader", json!(""), 2, "CRITICAL  leader: the datacenter has no leader"),
+        (
+            "health/services",
+            json!([service("db", 0)]),
+            2,
+            "CRITICAL  health: db has 0/2 healthy; up on n1 since unknown: refused",
+        ),
+        ("health/services", json!([service("web", 1)]), 0, "WARNING   health: web has 1/2"),
+        ("health/services", json!([]), 1, "UNCHECKED services: the token may read no service"),
+        ("agent/members", json!([member("n\n2", "node", 4)]), 0, r"agents: failed: n\n2"),
+        (
+            "agent/members",
+            json!([old, member("s1", "consul", 1)]),
+            0,
+            "as Consul 1.7.3 (servers: 1",
+        ),
+        (
+            "operator/backup",
+            json!({"State": "failing", "Destinations": [store]}),
+            2,
+            "s3://b: denied",
+        ),
+        ("operator/backup", Value::Null, 1, "Backup:             unknown"),
+        (
+            "operator/autopilot/state",
+            json!({"Servers": {"c": {"Name": "s3"}}}),
+            0,
+            "not healthy: s3",
+        ),
+        ("operator/autopilot/state", Value::Null, 1, "Failure tolerance:  unknown"),
+        ("agent/doctor", json!([finding]), 2, "CRITICAL  disk: full"),
+        ("agent/doctor", json!([unchecked, unchecked]), 0, "not all was examined of: state. See"),
+        ("agent/doctor", Value::Null, 1, "UNCHECKED doctor: "),
+    ] {
+        let changes = json!({format!("/v1/{path}"): body});
+        let printed = run(&changes, "pretty");
+        assert!(printed.status == status && printed.stdout.contains(expected), "{printed:?}");
+        let printed = run(&changes, "json");
+        let report: Value = serde_json::from_str(&printed.stdout).unwrap();
+        assert_eq!((printed.status, &report["Complete"]), (status, &json!(status != 1)));
+    }
+}
+
+#[test]
+fn many_problems_fit_on_a_screen_and_are_all_in_the_json() {
+    let services = Vec::from_iter((0..100).map(|number| service(&format!("s{number}"), 0)));
+    let changes = json!({"/v1/health/services": services});
+    let screen = run(&changes, "pretty").stdout;
+    assert!(screen.lines().count() == 11 && screen.contains("and 96 more"), "{screen}");
+    let report: Value = serde_json::from_str(&run(&changes, "json").stdout).unwrap();
+    assert_eq!(report["Problems"].as_array().unwrap().len(), 100);
+}
