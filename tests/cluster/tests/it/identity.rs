@@ -96,3 +96,27 @@ fn the_commands_of_run_in_production_work() {
     assert!(blocks >= 7, "the page has {blocks} blocks");
     run(&(script + "check_outcome\n"));
 }
+
+/// Writes each block `file=NAME` of the page, and runs each block `sh on=MACHINE`. Only the intervals are shorter.
+#[test]
+fn deploy_an_application_works_with_haproxy_dnsmasq_and_prometheus() {
+    if !["haproxy", "dnsmasq", "prometheus", "ip"].iter().all(|name| tool(name).is_some()) {
+        return;
+    }
+    let write = |name: &str, text: &str| format!("cat > {name} << 'END'\n{text}\nEND\n");
+    let rules = read("../../packaging/prometheus/alerts.yml").replace("for: 1m", "for: 1s");
+    let (mut files, mut commands) = (write("alerts.yml", &rules), String::new());
+    let page = read("../../docs/guides/deploy.md").replace("5s", "3s");
+    for item in manual::items(&page) {
+        let Item::Block { info, code } = item else { continue };
+        if let Some(machine) = info.strip_prefix("sh on=") {
+            commands += &format!("machine {machine}\n{}\n", code.replace("/var/lib/consul", "s1"));
+        } else {
+            files += &write(info.split_once(" file=").expect("each block is used").1, code);
+        }
+    }
+    let words = Vec::from_iter(commands.split_whitespace());
+    assert!(words.iter().filter(|it| **it == "consul").count() <= 8, "{commands}");
+    assert!(!words.iter().any(|it| ["jq", "awk", "curl"].contains(it)), "{commands}");
+    run(&[files, read("tests/it/identity/deploy.sh"), commands, "check_outcome\n".into()].concat());
+}
