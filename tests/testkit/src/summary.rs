@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use model::{
-    ChangeTime, Check, CheckSummary, HealthCounts, KeyMetadata, KeySummary, LastChange, Node,
-    NodeSummary, ReadResponse, Service, ServiceSummary, Summary, Uuid,
+    ChangeTime, Check, CheckSummary, HealthCounts, HealthRow, KeyMetadata, KeySummary, LastChange,
+    Node, NodeSummary, ReadResponse, Service, ServiceHealth, ServiceSummary, Summary, Uuid,
 };
 
-/// Returns the sample `services`, `nodes`, `no-nodes`, `problems` or `keys`.
+/// Returns the sample `services`, `health`, `health-rows`, `nodes`, `no-nodes`, `problems` or `keys`.
 ///
 /// # Panics
 /// For any other name.
@@ -26,6 +26,21 @@ pub fn sample(name: &str) -> ReadResponse {
             failing_check: Some(check),
             failing_nodes: vec!["b".into()],
         }])),
+        "health" => ReadResponse::HealthServices(summary(vec![
+            ServiceHealth {
+                name: "db".into(),
+                tags: Vec::new(),
+                instances: HealthCounts { critical: 1, ..HealthCounts::default() },
+                failing_check: Some(check),
+            },
+            ServiceHealth {
+                name: "web".into(),
+                tags: vec!["v1".into()],
+                instances: HealthCounts { passing: 2, ..HealthCounts::default() },
+                failing_check: None,
+            },
+        ])),
+        "health-rows" => ReadResponse::HealthRows(summary(health_rows())),
         "nodes" => ReadResponse::NodeSummaries(summary(vec![NodeSummary {
             node: Arc::new(Node { name: "b".into(), ..Node::default() }),
             services: vec![Arc::new(Service { name: "web".into(), ..Service::default() })],
@@ -44,6 +59,30 @@ pub fn sample(name: &str) -> ReadResponse {
         }
         other => panic!("unknown summary {other:?}"),
     }
+}
+
+fn health_rows() -> Vec<HealthRow> {
+    let instances = HealthCounts { passing: 3, warning: 4, critical: 5 };
+    vec![
+        HealthRow::Totals { nodes: 1, services: 2 },
+        HealthRow::Service { name: "web".into(), instances },
+        HealthRow::Check {
+            node: "a".into(),
+            id: "b".into(),
+            name: "c".into(),
+            status: "passing".into(),
+            service_id: "d".into(),
+            service_name: "web".into(),
+        },
+        HealthRow::Instance {
+            node: "a".into(),
+            id: "d".into(),
+            service_name: "web".into(),
+            is_passing: true,
+            tags: vec!["v1".into()],
+            meta: [("k".into(), "v".into())].into(),
+        },
+    ]
 }
 
 fn summary<T>(rows: Vec<T>) -> Summary<T> {

@@ -108,14 +108,26 @@ impl ChangeTimes {
 
 /// Returns whether the response to this request has the times of changes.
 pub(crate) fn has_times(request: &ReadRequest) -> bool {
-    use ReadRequest::{FailingChecks, KeySummaries, NodeSummaries, ServiceSummaries};
-    matches!(request, ServiceSummaries(_) | NodeSummaries(_) | FailingChecks(_) | KeySummaries(_))
+    use ReadRequest::{
+        FailingChecks, HealthServices, KeySummaries, NodeSummaries, ServiceSummaries,
+    };
+    matches!(
+        request,
+        ServiceSummaries(_)
+            | HealthServices(_)
+            | NodeSummaries(_)
+            | FailingChecks(_)
+            | KeySummaries(_)
+    )
 }
 
 fn for_each_change(response: &mut ReadResponse, mut set: impl FnMut(&mut LastChange)) {
     let set_check = |check: &mut CheckSummary| check.status_since.iter_mut().for_each(&mut set);
     match response {
         ReadResponse::ServiceSummaries(services) => {
+            services.rows.iter_mut().flat_map(|it| &mut it.failing_check).for_each(set_check);
+        }
+        ReadResponse::HealthServices(services) => {
             services.rows.iter_mut().flat_map(|it| &mut it.failing_check).for_each(set_check);
         }
         ReadResponse::NodeSummaries(nodes) => {

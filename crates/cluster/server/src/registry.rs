@@ -58,6 +58,8 @@ pub(crate) fn read(
         ReadRequest::ReverseLookup(request) => read_for(request, view, cx),
         ReadRequest::ServiceLookup(request) => read_for(request, view, cx),
         ReadRequest::ServiceSummaries(request) => read_for(request, view, cx),
+        ReadRequest::HealthServices(request) => read_for(request, view, cx),
+        ReadRequest::HealthRows(request) => read_for(request, view, cx),
         ReadRequest::NodeSummaries(request) => read_for(request, view, cx),
         ReadRequest::FailingChecks(request) => read_for(request, view, cx),
         ReadRequest::KeySummaries(request) => read_for(request, view, cx),
@@ -76,6 +78,7 @@ pub(crate) fn is_table_summary(request: &ReadRequest) -> bool {
     matches!(
         request,
         ReadRequest::ServiceSummaries(_)
+            | ReadRequest::HealthServices(_)
             | ReadRequest::NodeSummaries(NodeSummaries::All)
             | ReadRequest::FailingChecks(_)
             | ReadRequest::MatchingServices(_)

@@ -6,6 +6,7 @@ pub mod external;
 pub(crate) mod family_tags;
 pub(crate) mod filter;
 pub(crate) mod health;
+pub(crate) mod health_report;
 pub(crate) mod locality;
 pub(crate) mod lookup;
 pub mod node_meta;

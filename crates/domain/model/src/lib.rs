@@ -72,6 +72,9 @@ pub use catalog::health::{
     CRITICAL, Check, CheckRole, DERIVED_CHECK, HealthChecks, HealthNode, HealthService,
     HealthState, NODE_MAINTENANCE, PASSING, SERF_HEALTH, SERVICE_MAINTENANCE,
 };
+pub use catalog::health_report::{
+    HealthRow, HealthRowKind, HealthRows, HealthServices, ServiceHealth,
+};
 pub use catalog::locality::Locality;
 pub use catalog::lookup::{
     AddressLookup, AddressOwner, Endpoint, NodeLookup, RecordType, ReverseLookup, ServiceEndpoints,

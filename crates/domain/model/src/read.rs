@@ -29,6 +29,7 @@ use crate::{
     AddressOwner, AuthMethod, AuthMethodGet, AuthMethodList, BindingRule, BindingRuleGet,
     BindingRuleList, LinkedObjects, ReverseLookup, TokenLinks,
 };
+use crate::{HealthRow, HealthRows, HealthServices, ServiceHealth};
 
 /// A read request whose response type is known at compile time.
 pub trait TypedRead: Into<ReadRequest> + Send {
@@ -146,6 +147,8 @@ read_requests! {
     CatalogUsage => Usage, token Exists;
     KvChanges => KvPage, token Exists;
     ServiceSummaries => Summary<ServiceSummary>, token Exists;
+    HealthServices => Summary<ServiceHealth>, token Exists;
+    HealthRows => Summary<HealthRow>, token Exists;
     NodeSummaries => Summary<NodeSummary>, token Exists;
     FailingChecks => Summary<CheckSummary>, token Exists;
     KeySummaries => Summary<KeySummary>, token Exists;

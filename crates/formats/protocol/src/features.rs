@@ -282,7 +282,10 @@ impl Leveled for ReadRequest {
             | Self::TokenLinks(_)
             | Self::ListChanges(_)
             | Self::ListPage(_) => FeatureLevel::Five,
-            Self::HistoryKeyCount(_) | Self::KvListPage(_) => FeatureLevel::Six,
+            Self::HistoryKeyCount(_)
+            | Self::KvListPage(_)
+            | Self::HealthServices(_)
+            | Self::HealthRows(_) => FeatureLevel::Six,
             Self::QueryExecuteRemote(read) if read.service.details.is_some() => FeatureLevel::Four,
             Self::KvGet(_)
             | Self::KvList(_)

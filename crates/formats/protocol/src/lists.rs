@@ -96,6 +96,8 @@ pub(crate) fn list_of_read(response: &mut ReadResponse) -> Option<&mut dyn List>
             model::KvRows::Keys(keys) => Some(keys),
         },
         R::ServiceSummaries(summary) => Some(&mut summary.rows),
+        R::HealthServices(summary) => Some(&mut summary.rows),
+        R::HealthRows(summary) => Some(&mut summary.rows),
         R::NodeSummaries(summary) => Some(&mut summary.rows),
         R::FailingChecks(summary) => Some(&mut summary.rows),
         R::KeySummaries(summary) => Some(&mut summary.rows),

@@ -407,6 +407,12 @@ fn read_requests() -> Vec<ReadRequest> {
         QueryExplain { query: "near-api".into() }.into(),
         CoordinateNodes.into(),
         ServiceSummaries.into(),
+        model::HealthServices { node_meta: [("k".into(), "v".into())].into() }.into(),
+        model::HealthRows {
+            kind: HealthRowKind::Instances { meta_keys: vec!["k".into()] },
+            after: Some(("a".into(), "b".into())),
+        }
+        .into(),
         NodeSummaries::All.into(),
         FailingChecks.into(),
         MatchingServices {
@@ -519,6 +525,8 @@ pub(crate) fn answers() -> Vec<ReadResponse> {
         ReadResponse::ServiceLookup(placements()),
         ReadResponse::KvChanges(kv_page()),
         testkit::summary::sample("services"),
+        testkit::summary::sample("health"),
+        testkit::summary::sample("health-rows"),
         testkit::summary::sample("nodes"),
         testkit::summary::sample("problems"),
         testkit::summary::sample("keys"),
@@ -862,6 +870,13 @@ fn parts() -> Vec<Messages> {
     let behaviors = [Behavior::Release, Behavior::Delete];
     let modes = [RestoreMode::Replace, RestoreMode::Merge];
     let nodes = [NodeSummaries::All, NodeSummaries::Node(text()), NodeSummaries::Service(text())];
+    let kinds = [
+        HealthRowKind::Totals,
+        HealthRowKind::Services,
+        HealthRowKind::NodeChecks,
+        HealthRowKind::ServiceChecks,
+        HealthRowKind::Instances { meta_keys: Vec::new() },
+    ];
     let roles = [ServerRole::Leader, ServerRole::Follower, ServerRole::Leaderless];
     vec![
         encoded(each_variant!(KvVerb {
@@ -896,6 +911,9 @@ fn parts() -> Vec<Messages> {
         encoded(each_variant!(RestoreMode { Replace, Merge } of modes)),
         encoded(each_variant!(Consistency { Default, Consistent, Stale } of levels)),
         encoded(each_variant!(NodeSummaries { All, Node, Service } of nodes)),
+        encoded(
+            each_variant!(HealthRowKind { Totals, Services, NodeChecks, ServiceChecks, Instances } of kinds),
+        ),
         encoded(each_variant!(ServerRole { Leader, Follower, Leaderless } of roles)),
         error_kinds(),
     ]
@@ -926,7 +944,7 @@ fn messages_match_their_recordings() {
             TokenGet, TokenSelf, TokenList, PolicyGet, PolicyList, RoleGet, RoleList, AclObjects,
             QueryExecuteRemote, QueryExplain, CoordinateNodes, CoordinateLookup, NodeLookup,
             AddressLookup, ServiceLookup, KvChanges, CatalogTxnRead, CatalogUsage,
-            ServiceSummaries, NodeSummaries, FailingChecks, KeySummaries,
+            ServiceSummaries, NodeSummaries, FailingChecks, KeySummaries, HealthServices, HealthRows,
             MatchingServices, MatchingChecks, ReverseLookup,
             HistoryChanges, HistoryKeyCount, HistoryKv, HistoryStatus, HistoryExport, ListChanges, ListPage,
             AuthMethodGet, AuthMethodList, BindingRuleGet, BindingRuleList, TokenLinks,
@@ -938,7 +956,7 @@ fn messages_match_their_recordings() {
             TokenGet, TokenSelf, TokenList, PolicyGet, PolicyList, RoleGet, RoleList, AclObjects,
             QueryExecuteRemote, QueryExplain, CoordinateNodes, CoordinateLookup, NodeLookup,
             AddressLookup, ServiceLookup, KvChanges, CatalogTxnRead, CatalogUsage,
-            ServiceSummaries, NodeSummaries, FailingChecks, KeySummaries,
+            ServiceSummaries, NodeSummaries, FailingChecks, KeySummaries, HealthServices, HealthRows,
             MatchingServices, MatchingChecks, ReverseLookup,
             HistoryChanges, HistoryKeyCount, HistoryKv, HistoryStatus, HistoryExport, ListChanges, ListPage,
             AuthMethodGet, AuthMethodList, BindingRuleGet, BindingRuleList, TokenLinks,

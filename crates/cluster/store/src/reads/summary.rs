@@ -11,6 +11,7 @@ use crate::tables::Table;
 use crate::tables::catalog::Catalog;
 use crate::view::{IndexedResponse, Read, ReadContext, View};
 
+mod health;
 mod keys;
 mod nodes;
 mod services;
@@ -40,13 +41,16 @@ impl<'a> Scan<'a> {
         &self,
         rows: impl IntoIterator<Item = &'r R>,
     ) -> impl Iterator<Item = &'r R> {
-        self.budget.take(rows.into_iter()).filter(|row| {
-            let is_visible = self.permissions.is_unlimited() || row.is_visible(self.permissions);
-            if !is_visible {
-                self.is_filtered.set(true);
-            }
-            is_visible
-        })
+        self.budget.take(rows.into_iter()).filter(|row| self.is_visible(*row))
+    }
+
+    /// Returns whether the caller may read a row, and notes if not.
+    fn is_visible(&self, row: &impl Row) -> bool {
+        let is_visible = self.permissions.is_unlimited() || row.is_visible(self.permissions);
+        if !is_visible {
+            self.is_filtered.set(true);
+        }
+        is_visible
     }
 
     fn check(&self, check: &Arc<Check>) -> CheckSummary {

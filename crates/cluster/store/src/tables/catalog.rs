@@ -1,6 +1,7 @@
 //! The tables of the catalog: nodes, services and checks.
 
 use std::collections::BTreeSet;
+use std::ops::Bound;
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
@@ -20,6 +21,7 @@ mod part;
 mod revert;
 mod rows;
 mod sums;
+pub(crate) mod tallies;
 mod txn;
 mod unchanged;
 
@@ -30,6 +32,7 @@ use instances::InstanceRow;
 use names::ServiceNames;
 pub(crate) use rows::CatalogRows;
 use sums::{CatalogSums, hash_service};
+use tallies::Tallies;
 
 /// The key of a service or a check: lower-case node name and lower-case id.
 type Key = (Text, Text);
@@ -50,6 +53,7 @@ pub(crate) struct Catalog {
     /// The healthy instances by lower-case service name.
     healthy: OrdMap<Text, HealthyInstances>,
     service_names: ServiceNames,
+    tallies: Tallies,
     addresses: AddressIndex,
     node_ids: ids::NodeIds,
     /// The checks by exact status.
@@ -186,6 +190,11 @@ impl Catalog {
         &self.service_names
     }
 
+    /// Returns the health of all services.
+    pub(crate) fn tallies(&self) -> &Tallies {
+        &self.tallies
+    }
+
     /// Returns the node with this lower-case name.
     pub(crate) fn node(&self, lower: &Text) -> Option<&Arc<Node>> {
         self.nodes.get(lower)
@@ -194,6 +203,11 @@ impl Catalog {
     /// Returns all nodes, sorted by lower-case name.
     pub(crate) fn nodes(&self) -> impl Iterator<Item = &Arc<Node>> {
         self.nodes.values()
+    }
+
+    /// Returns the number of nodes.
+    pub(crate) fn node_count(&self) -> usize {
+        self.nodes.len()
     }
 
     /// Returns the service with this lower-case node name and id.
@@ -247,6 +261,19 @@ impl Catalog {
         self.checks.values()
     }
 
+    /// Returns the checks after a key, or all, sorted by node and id.
+    pub(crate) fn checks_after(&self, key: Option<Key>) -> impl Iterator<Item = &Arc<Check>> {
+        self.checks.range::<_, Key>(after(key)).map(|(_, check)| check)
+    }
+
+    /// Like [`Self::checks_after`], for the checks of the nodes themselves.
+    pub(crate) fn node_checks_after(&self, key: Option<Key>) -> impl Iterator<Item = &Arc<Check>> {
+        self.by_service_id
+            .range::<_, IndexKey>(after(key.map(|(node, id)| (Text::default(), node, id))))
+            .take_while(|(service_id, _, _)| service_id.is_empty())
+            .map(|index_key| self.indexed_check(index_key))
+    }
+
     /// Returns all checks, sorted by status, node and id.
     pub(crate) fn checks_by_status(&self) -> impl Iterator<Item = &Arc<Check>> {
         self.by_status.iter().map(|index_key| self.indexed_check(index_key))
@@ -271,6 +298,11 @@ impl Catalog {
     fn indexed_check(&self, (_, node, id): &IndexKey) -> &Arc<Check> {
         self.check(node, id).expect("the lists of checks hold only checks that exist")
     }
+}
+
+/// Returns the range of the keys after one, or of all.
+fn after<K>(key: Option<K>) -> (Bound<K>, Bound<K>) {
+    (key.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded)
 }
 
 /// Returns whether `lower` is the lower-case form of a text. It doesn't allocate for ASCII texts.

@@ -8,6 +8,7 @@ mod catalog_filter;
 mod catalog_txn;
 mod checkpoint;
 mod decode;
+mod health;
 mod history;
 mod import;
 mod kv_pages;

@@ -726,6 +726,8 @@ impl Naive {
             | ReadRequest::RoleList(_)
             | ReadRequest::AclObjects(_)
             | ReadRequest::ServiceSummaries(_)
+            | ReadRequest::HealthServices(_)
+            | ReadRequest::HealthRows(_)
             | ReadRequest::NodeSummaries(_)
             | ReadRequest::FailingChecks(_)
             | ReadRequest::MatchingServices(_)

@@ -211,6 +211,8 @@ impl ReadRequest {
             | Self::QueryExplain(_)
             | Self::CoordinateNodes(_)
             | Self::ServiceSummaries(_)
+            | Self::HealthServices(_)
+            | Self::HealthRows(_)
             | Self::NodeSummaries(_)
             | Self::FailingChecks(_)
             | Self::MatchingServices(_)

@@ -93,10 +93,29 @@ pub struct HealthCounts {
 impl HealthCounts {
     /// Counts one check or instance.
     pub fn add(&mut self, health: Health) {
+        *self.count_mut(health) += 1;
+    }
+
+    /// Stops counting one that was added.
+    pub fn remove(&mut self, health: Health) {
+        *self.count_mut(health) -= 1;
+    }
+
+    /// Returns how many are not critical. DNS answers with such instances.
+    pub fn healthy(&self) -> usize {
+        self.passing + self.warning
+    }
+
+    /// Returns how many there are.
+    pub fn total(&self) -> usize {
+        self.healthy() + self.critical
+    }
+
+    fn count_mut(&mut self, health: Health) -> &mut usize {
         match health {
-            Health::Passing => self.passing += 1,
-            Health::Warning => self.warning += 1,
-            Health::Critical => self.critical += 1,
+            Health::Passing => &mut self.passing,
+            Health::Warning => &mut self.warning,
+            Health::Critical => &mut self.critical,
         }
     }
 }

@@ -125,7 +125,10 @@ pub(super) async fn read(
         Q::CatalogUsage(_) => return Err(server.unsupported("usage reports")),
         Q::KvChanges(_) => return Err(server.unsupported("replicas of keys")),
         Q::ServiceSummaries(_) | Q::NodeSummaries(_) | Q::FailingChecks(_) | Q::KeySummaries(_) => {
-            return Err(server.unsupported("the lists of the web console"));
+            return Err(server.unsupported("summaries of the catalog and the keys"));
+        }
+        Q::HealthServices(_) | Q::HealthRows(_) => {
+            return Err(server.unsupported("reports of the health of all services"));
         }
         Q::HistoryChanges(_)
         | Q::HistoryKeyCount(_)

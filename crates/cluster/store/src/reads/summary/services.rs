@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use model::{Check, Health, Instance, SERF_HEALTH, ServiceSummaries, ServiceSummary, Text};
+use model::{Check, Health, Instance, ServiceSummaries, ServiceSummary, Text};
 
 use super::{CATALOG_TABLES, Scan};
+use crate::tables::catalog::tallies::severity;
 use crate::view::{IndexedResponse, Read, ReadContext, View};
 
 impl Read for ServiceSummaries {
@@ -55,9 +56,4 @@ fn summarize(scan: &Scan<'_>, name: &Text, mut instances: Vec<&Instance>) -> Ser
     summary.failing_check = worst_check.map(|check| scan.check(check));
     summary.tags = tags.into_iter().cloned().collect();
     summary
-}
-
-/// Orders checks by how well they explain a failure. A failed node explains the failures of its other checks.
-fn severity(check: &Check) -> (Health, bool) {
-    (Health::of(check).unwrap_or(Health::Critical), check.check_id == SERF_HEALTH)
 }

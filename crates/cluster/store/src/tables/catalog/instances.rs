@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use model::{Check, Index, Instance, Node, Service, Text};
 
-use super::{Catalog, HealthyInstance, HealthyInstances, IndexKey};
+use super::{Catalog, HealthyInstance, HealthyInstances, IndexKey, Key, after};
 use crate::budget::RowBudget;
 
 /// The maximum number of services on a node for which a new modify index of the node alone updates all their instances.
@@ -49,6 +49,25 @@ impl Catalog {
     /// Returns the instances of all services. The modify indexes of their nodes may be outdated.
     pub(crate) fn all_instances(&self) -> impl Iterator<Item = &Arc<Instance>> {
         self.instances.values().map(|row| &row.instance)
+    }
+
+    /// Like [`Self::all_instances`], for those after a key, sorted by node and id.
+    pub(crate) fn instances_after(&self, key: Option<Key>) -> impl Iterator<Item = &Arc<Instance>> {
+        self.services.range::<_, Key>(after(key)).filter_map(|((node, id), service)| {
+            let row = self.instances.get(&(service.name.to_lowercase(), node.clone(), id.clone()));
+            row.map(|row| &row.instance)
+        })
+    }
+
+    /// Like [`Self::all_instances`], for the service with a lower-case name.
+    pub(crate) fn stored_instances_of(
+        &self,
+        name_lower: Text,
+    ) -> impl Iterator<Item = &Arc<Instance>> {
+        self.instances
+            .range((name_lower.clone(), Text::default(), Text::default())..)
+            .take_while(move |((name, _, _), _)| *name == name_lower)
+            .map(|(_, row)| &row.instance)
     }
 
     /// Returns the instances of the service with a lower-case name, sorted by node and id.
@@ -171,11 +190,15 @@ impl Catalog {
             (Some(position), None) => self.remove_healthy(&key.0, position),
             (None, None) => {}
         }
-        self.instances.insert(key, row);
+        let instance = Arc::clone(&row.instance);
+        let before = self.instances.insert(key, row);
+        self.tallies.replace(before.as_ref().map(|row| &*row.instance), Some(&instance));
     }
 
     pub(super) fn remove_instance(&mut self, key: &IndexKey) {
-        if let Some(position) = self.instances.remove(key).and_then(|row| row.healthy_position) {
+        let Some(row) = self.instances.remove(key) else { return };
+        self.tallies.replace(Some(&row.instance), None);
+        if let Some(position) = row.healthy_position {
             self.remove_healthy(&key.0, position);
         }
     }
