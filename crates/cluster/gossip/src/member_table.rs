@@ -124,6 +124,11 @@ impl MemberSnapshot {
         self.sorted().map(|member| member.member()).collect()
     }
 
+    /// Passes the name, tags and status of each member to `visit`, sorted by name.
+    pub fn visit(self, mut visit: impl FnMut(&str, &BTreeMap<String, String>, Status)) {
+        self.sorted().for_each(|it| visit(&it.record.name, &it.record.tags, it.status));
+    }
+
     /// Returns the sorted names.
     pub fn into_names(self) -> Vec<String> {
         self.sorted().map(|member| member.record.name.clone()).collect()

@@ -17,6 +17,7 @@ mod entrypoint;
 mod events;
 mod files;
 mod guide;
+mod health_metrics;
 mod history;
 mod installation;
 mod lock;

@@ -7,7 +7,7 @@ use gossip::Gossip;
 use model::Coordinate;
 
 use crate::join::{self, JoinAddress, SystemResolver};
-use crate::{JoinError, Member, MemberStatus, Membership};
+use crate::{JoinError, Member, MemberStatus, MemberVisitor, Membership};
 
 /// The prefix of internal tags, which are not shown to clients.
 const HIDDEN_TAG_PREFIX: char = '_';
@@ -37,6 +37,10 @@ impl GossipPool {
 impl Membership for GossipPool {
     fn members(&self) -> Vec<Member> {
         self.gossip.members().into_iter().map(to_member).collect()
+    }
+
+    fn visit_members(&self, visit: MemberVisitor<'_>) {
+        self.gossip.snapshot().visit(|name, tags, status| visit(name, tags, to_status(status)));
     }
 
     fn member_count(&self) -> usize {
@@ -107,14 +111,18 @@ fn to_member(member: gossip::Member) -> Member {
         address: member.address.ip(),
         port: member.address.port(),
         tags,
-        status: match member.status {
-            gossip::Status::Alive => MemberStatus::Alive,
-            gossip::Status::Leaving => MemberStatus::Leaving,
-            gossip::Status::Left => MemberStatus::Left,
-            gossip::Status::Failed => MemberStatus::Failed,
-        },
+        status: to_status(member.status),
         protocol: member.protocol,
         delegate: member.delegate,
+    }
+}
+
+fn to_status(status: gossip::Status) -> MemberStatus {
+    match status {
+        gossip::Status::Alive => MemberStatus::Alive,
+        gossip::Status::Leaving => MemberStatus::Leaving,
+        gossip::Status::Left => MemberStatus::Left,
+        gossip::Status::Failed => MemberStatus::Failed,
     }
 }
 

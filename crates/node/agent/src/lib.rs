@@ -110,7 +110,7 @@ pub use local::{
     ApiScripts, Definitions, LocalConfig, LocalCounts, LocalError, LocalState, LocalStateTask,
     Registrations, TokenSetting, Unregistered,
 };
-pub use membership::{JoinError, Membership};
+pub use membership::{JoinError, MemberVisitor, Membership};
 pub use readings::{
     Gauge, Labels, LogBuffer, LogStream, METRICS_INTERVAL_SECONDS, MetricsSnapshot, MetricsSource,
     SampledValue, Severity, Total, Totals, log_json,

@@ -1,9 +1,14 @@
 //! The gossip pools, as the HTTP API sees them.
 
+use std::collections::BTreeMap;
+
 use futures::future::BoxFuture;
 use model::Coordinate;
 
-use crate::Member;
+use crate::{Member, MemberStatus};
+
+/// A function that takes the name, the gossip tags and the status of a member.
+pub type MemberVisitor<'a> = &'a mut dyn FnMut(&str, &BTreeMap<String, String>, MemberStatus);
 
 /// The members of a gossip pool.
 ///
@@ -12,6 +17,11 @@ pub trait Membership: Send + Sync + 'static {
     /// All members by name, including this node. Members that have left or failed stay listed until
     /// they are reaped.
     fn members(&self) -> Vec<Member>;
+
+    /// Visits the [members](Self::members) without copying them. Their tags may include internal ones.
+    fn visit_members(&self, visit: MemberVisitor<'_>) {
+        self.members().iter().for_each(|member| visit(&member.name, &member.tags, member.status));
+    }
 
     /// The number of members.
     fn member_count(&self) -> usize {

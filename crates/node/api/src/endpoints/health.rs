@@ -16,6 +16,9 @@ use crate::endpoints::catalog::RowFormat;
 use crate::error::bad_request;
 use crate::json::Encode;
 
+pub(crate) mod metrics;
+pub(crate) mod services;
+
 /// Returns the checks of a node.
 pub(crate) fn node(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let options = call.read_options()?;

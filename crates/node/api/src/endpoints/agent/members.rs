@@ -84,7 +84,8 @@ impl Encode for Member {
     }
 }
 
-fn status_code(status: MemberStatus) -> u8 {
+/// Returns the number of a status in the API.
+pub(crate) fn status_code(status: MemberStatus) -> u8 {
     match status {
         MemberStatus::Alive => 1,
         MemberStatus::Leaving => 2,

@@ -17,7 +17,7 @@ use crate::call::{Call, ResponseFuture, json};
 use crate::json::{Encode, object, render, table};
 
 /// The content type of the Prometheus text format. Without the version Prometheus guesses the format.
-const PROMETHEUS_CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+pub(crate) const PROMETHEUS_CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// Returns the metrics of the last complete interval as JSON, or for Prometheus the totals since the start.
 pub(crate) fn metrics(call: Call<'_>) -> Result<ResponseFuture, Response> {
@@ -238,7 +238,7 @@ fn sanitize_name(name: &str, colons: bool) -> String {
 }
 
 /// A number in the format of Prometheus.
-struct Number(f64);
+pub(crate) struct Number(pub(crate) f64);
 
 impl std::fmt::Display for Number {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
