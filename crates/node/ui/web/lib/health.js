@@ -1,5 +1,5 @@
 /**
- * The catalog as `/v1/internal/ui` returns it, and the health that follows from it.
+ * The catalog as the API returns it, and the health that follows from it.
  *
  * @typedef {"critical" | "warning" | "passing"} Status
  * @typedef {{ Time: string, Exact: boolean }} ChangeTime
@@ -11,7 +11,7 @@
  * @typedef {{ Node: string, Address: string, TaggedAddresses: Record<string, string> | null,
  *   Meta?: Record<string, string>, Services: Instance[], Checks: Check[] }} CatalogNode
  * @typedef {{ Name: string, Nodes: string[], Tags: string[], InstanceCount: number, InstancesWarning: number,
- *   InstancesCritical: number, FailingCheck?: Check, FailingNodes?: string[] }} ServiceSummary
+ *   InstancesHealthy: number, InstancesCritical: number, FailingCheck?: Check, FailingNodes?: string[] }} ServiceSummary
  */
 
 /** Worst first. @type {Status[]} */
@@ -33,7 +33,7 @@ export const isUnreachable = (check) => check.CheckID === "serfHealth" && check.
 export const failsNode = (check) => !check.ServiceID && statusOf(check) === "critical";
 
 /** Returns whether a service has no healthy instance. @param {ServiceSummary} [service] */
-export const isDown = (service) => !!service && service.InstancesCritical === service.InstanceCount;
+export const isDown = (service) => !!service && !service.InstancesHealthy;
 
 /** @param {Check[]} checks */
 export const worstFirst = (checks) =>
@@ -44,8 +44,7 @@ export const checksOf = (node, serviceId = "") =>
   worstFirst(node.Checks.filter((check) => !check.ServiceID || check.ServiceID === serviceId));
 
 /** Counts instances that DNS returns, which includes those with warnings. @param {ServiceSummary} service */
-export const healthyShare = (service) =>
-  `${service.InstanceCount - service.InstancesCritical} of ${service.InstanceCount}`;
+export const healthyShare = (service) => `${service.InstancesHealthy} of ${service.InstanceCount}`;
 
 /** @param {CatalogNode} node */
 export const isServer = (node) => node.Services.some((instance) => instance.Service === "consul");

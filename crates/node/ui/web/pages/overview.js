@@ -40,7 +40,7 @@ export function open(page) {
   let limit = PAGE_SIZE;
   const timeline = new Timeline(page);
 
-  page.watch("internal/ui/services", async (/** @type {ServiceSummary[]} */ data) => {
+  page.watch("health/services?nodes", async (/** @type {ServiceSummary[]} */ data) => {
     health = (await page.readList("internal/ui/problems")).data;
     services = new Map(data.map((service) => [service.Name, service]));
     problems = groupProblems(health.Checks, data);

@@ -37,7 +37,7 @@ export function open(page) {
       }))
       .sort((a, b) => +b.isOutage - +a.isOutage);
   };
-  page.watch("internal/ui/services", (data) => {
+  page.watch("health/services?nodes", (data) => {
     services = data;
     update();
   });
