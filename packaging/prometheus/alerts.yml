@@ -181,3 +181,33 @@ groups:
         annotations:
           summary: "Deletions under {{ $labels.prefix }} wait for an operator"
           description: Restore the source keys, or accept the deletions.
+  # These need a job that scrapes /v1/health/metrics, with or without the series of instances.
+  - name: consul-services
+    rules:
+      - alert: ConsulServiceDown
+        expr: min by (job, service_name) (sum without (status) (consul_health_service_instances{status!="critical"})) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.service_name }} has no healthy instance"
+          description: "Run consul health {{ $labels.service_name }}."
+      # A service loses its series with its last instance, which would end the alert above.
+      - alert: ConsulServiceGone
+        expr: >-
+          group by (job, service_name) (last_over_time(consul_health_service_instances{status="passing"}[1h]))
+          unless on (job, service_name) consul_health_service_instances
+          and on (job) consul_up == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.service_name }} has no instance any more"
+          description: Start its instances and their agents. If it was removed on purpose, the alert ends within an hour.
+      - alert: ConsulServiceHealthUnknown
+        expr: >-
+          group by (job, instance)
+          (consul_up == 0 or consul_raft_leader == 0 or consul_serf_lan_members == 0 or consul_catalog_services == 0)
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot tell whether the services are healthy"
+          description: Run consul doctor on this agent, and check that the token of Prometheus may read nodes and services.

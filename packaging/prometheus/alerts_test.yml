@@ -99,3 +99,39 @@ tests:
           - {labels: '{alertname="ConsulStaleDns",job="consul-faulty"}', value: 1}
           - {labels: '{alertname="ConsulKeyReplicationLagging",job="consul-faulty"}', value: 1}
           - {labels: '{alertname="ConsulKeyDeletionsHeld",job="consul-faulty"}', value: 1}
+  - name: services
+    interval: 1m
+    input_series:
+      - {series: 'consul_health_service_instances{job="a",service_name="web",status="passing"}', values: 2x30}
+      - {series: 'consul_health_service_instances{job="a",service_name="web",status="warning"}', values: 0x30}
+      - {series: 'consul_health_service_instances{job="a",service_name="web",status="critical"}', values: 1x30}
+      - {series: 'consul_health_service_instances{job="a",service_name="slow",status="passing"}', values: 0x30}
+      - {series: 'consul_health_service_instances{job="a",service_name="slow",status="warning"}', values: 1x30}
+      - {series: 'consul_health_service_instances{job="a",service_name="slow",status="critical"}', values: 1x30}
+      - {series: 'consul_health_service_instances{job="a",service_name="db",status="passing"}', values: 1x20 0x9}
+      - {series: 'consul_health_service_instances{job="a",service_name="db",status="warning"}', values: 0x30}
+      - {series: 'consul_health_service_instances{job="a",service_name="db",status="critical"}', values: 0x20 1x9}
+      - {series: 'consul_health_service_instances{job="a",service_name="restarted",status="passing"}', values: 1x29 0}
+      - {series: 'consul_health_service_instances{job="a",service_name="restarted",status="warning"}', values: 0x30}
+      - {series: 'consul_health_service_instances{job="a",service_name="restarted",status="critical"}', values: 0x29 1}
+      - {series: 'consul_health_service_instances{job="a",service_name="left",status="passing"}', values: 1x10 stale}
+      - {series: 'consul_up{job="a"}', values: 1x30}
+      # The services of a failing scrape are unknown, not gone.
+      - {series: 'consul_health_service_instances{job="cut-off",service_name="web",status="passing"}', values: 1x10 stale}
+      - {series: 'consul_up{job="cut-off"}', values: 1x10 0x19}
+      - {series: 'consul_raft_leader{job="a"}', values: 1x30}
+      - {series: 'consul_raft_leader{job="no-leader"}', values: 0x30}
+      - {series: 'consul_serf_lan_members{job="a"}', values: 1x30}
+      - {series: 'consul_serf_lan_members{job="no-nodes"}', values: 0x30}
+      - {series: 'consul_catalog_services{job="a"}', values: 1x30}
+      - {series: 'consul_catalog_services{job="no-services"}', values: 0x30}
+    promql_expr_test:
+      - expr: count by (alertname, job, service_name) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="ConsulServiceDown",job="a",service_name="db"}', value: 1}
+          - {labels: '{alertname="ConsulServiceGone",job="a",service_name="left"}', value: 1}
+          - {labels: '{alertname="ConsulServiceHealthUnknown",job="cut-off"}', value: 1}
+          - {labels: '{alertname="ConsulServiceHealthUnknown",job="no-leader"}', value: 1}
+          - {labels: '{alertname="ConsulServiceHealthUnknown",job="no-nodes"}', value: 1}
+          - {labels: '{alertname="ConsulServiceHealthUnknown",job="no-services"}', value: 1}

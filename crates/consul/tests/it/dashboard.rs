@@ -129,7 +129,10 @@ fn the_dashboard_is_current_and_every_metric_exists() {
         let suffixes = if kind == "sample" { ["_sum", "_count"] } else { [""; 2] };
         suffixes.map(|suffix| prometheus_name(name) + suffix)
     });
-    let known: BTreeSet<String> = series.collect();
+    // The series of `/v1/health/metrics` are listed under their names in Prometheus.
+    let of_health = MANUAL.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next());
+    let of_health = of_health.filter(|name| name.starts_with("consul_")).map(str::to_owned);
+    let known: BTreeSet<String> = series.chain(of_health).collect();
     for text in [written, fs::read_to_string(format!("{PACKAGING}/prometheus/alerts.yml")).unwrap()]
     {
         let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
