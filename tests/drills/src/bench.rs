@@ -18,6 +18,7 @@ mod dns;
 mod event_loop;
 mod external;
 mod filter;
+mod health;
 mod history;
 mod identity;
 mod idle;
@@ -163,6 +164,11 @@ const BENCHMARKS: &[Benchmark] = &[
         name: "large",
         about: "a datacenter of 100, 1,000 and 10,000 nodes",
         measure: large::large,
+    },
+    Benchmark {
+        name: "health",
+        about: "consul health and the metrics of health, with 172,000 instances",
+        measure: health::health,
     },
     Benchmark {
         name: "large-kv",

@@ -55,6 +55,15 @@ impl Instance {
         request(out, "PUT", "/v1/catalog/register", body.as_bytes());
     }
 
+    /// Writes the request that adds a passing check to the n-th node itself.
+    pub(super) fn register_node_check(node: u64, out: &mut Vec<u8>) {
+        let body = format!(
+            r#"{{"Node":"node-{node:05}","Address":"10.1.0.1","SkipNodeUpdate":true,
+            "Check":{{"CheckID":"node-health","Name":"health","Status":"passing"}}}}"#
+        );
+        request(out, "PUT", "/v1/catalog/register", body.as_bytes());
+    }
+
     pub(super) fn deregister(&self, out: &mut Vec<u8>) {
         let body = format!(r#"{{"Node":"node-{:05}","ServiceID":"{}"}}"#, self.node, self.id);
         request(out, "PUT", "/v1/catalog/deregister", body.as_bytes());
