@@ -118,3 +118,23 @@ fn datacenters_without_a_leader_or_a_response() {
         assert!(output.contains(text), "{output}");
     }
 }
+
+#[test]
+fn an_external_check_is_named_until_an_agent_runs_it() {
+    let dirs = [(); 2].map(|()| tempdir().unwrap());
+    let server = Agent::start_as(dirs[0].path(), "s", &[]);
+    let database = TcpListener::bind("127.0.0.1:0").unwrap();
+    let definition = serde_json::json!({"TCP": database.local_addr().unwrap(), "Interval": "1s"});
+    let check = serde_json::json!({"Name": "pg-port", "Definition": definition});
+    let node = serde_json::json!({"Node": "pg", "Address": "127.0.0.1", "Check": check});
+    server.request_ok("PUT", "/v1/catalog/register", node.to_string().as_bytes());
+    wait_for(&[&at(&server)], 0, "no agent runs the external checks pg-port on pg");
+
+    let enabled = "-hcl=external_checks { enabled = true }";
+    let _runner = Agent::start_client(dirs[1].path(), "c", &server, &[enabled]);
+    server.wait_for_body("/v1/health/state/passing", "pg-port");
+    drop(database);
+    server.wait_for_body("/v1/health/state/critical", "pg-port");
+    let (_, output) = doctor(&[&at(&server)]);
+    assert!(!output.contains("pg-port"), "{output}");
+}
