@@ -200,6 +200,22 @@ mod tests {
     }
 
     #[test]
+    fn expectations_need_level_6_and_a_leader_that_knows_them() {
+        use protocol::{FeatureLevel, Leveled as _};
+        let node = Node { name: "n".into(), ..Node::default() };
+        let plain = Check { check_id: "a".into(), status: "passing".into(), ..Check::default() };
+        let mut check = plain.clone();
+        let text = model::DefinitionValue::Text("up".into());
+        check.set_definition([(model::EXPECTED_TEXT.into(), text)].into());
+        let (mut record, mut room) = (Vec::new(), Vec::new());
+        encode(&mut record, &node, None, Some(&check));
+
+        let restored = decode(to_chunk(&record, &mut room).unwrap()).unwrap();
+        assert_eq!((restored.level(), restored.checks), (FeatureLevel::Six, vec![check]));
+        assert_eq!(decode(&strip_unmarked(&record).unwrap()).unwrap().checks, [plain]);
+    }
+
+    #[test]
     fn a_record_of_consul_1_22_keeps_its_locality_and_gets_the_default_port() {
         let mut record = Vec::new();
         let mut out = Encoder::new(&mut record);
