@@ -73,8 +73,6 @@ enum HttpError {
 /// Why a redirect is not followed.
 #[derive(Debug, thiserror::Error)]
 enum NotFollowed {
-    #[error("invalid UTF-8")]
-    Encoding,
     #[error(transparent)]
     Url(#[from] UrlError),
     #[error(transparent)]
@@ -305,8 +303,7 @@ impl Http {
         peer: IpAddr,
         location: &[u8],
     ) -> Result<Endpoint, NotFollowed> {
-        let location = str::from_utf8(location).map_err(|_| NotFollowed::Encoding)?;
-        let next = url.join(location)?;
+        let next = url.join(&url::as_text(location))?;
         let addresses = self.addresses(&next).await?;
         let is_same_name = next.host.eq_ignore_ascii_case(&url.host);
         let addresses = if is_same_name || self.follow_redirects {

@@ -46,7 +46,7 @@ fn handshake_text(error: &io::Error) -> String {
             rustls::Error::PeerIncompatible(_)
             | rustls::Error::AlertReceived(HandshakeFailure | InsufficientSecurity | ProtocolVersion),
         ) => format!(
-            "{text}; checks need TLS 1.2 or 1.3 with ECDHE on X25519, P-256 or P-384, and AES-GCM or ChaCha20; the server may also want a client certificate"
+            "{text}; checks need TLS 1.2 or 1.3 with ECDHE on X25519, P-256 or P-384, and AES-GCM or ChaCha20; a key on P-521 needs TLS 1.3 and tls_skip_verify; the server may also want a client certificate"
         ),
         _ => text,
     }

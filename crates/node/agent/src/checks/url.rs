@@ -291,6 +291,18 @@ fn percent_encoded(text: &str, is_literal: fn(u8) -> bool) -> Cow<'_, str> {
     Cow::Owned(escaped)
 }
 
+/// Converts a URL from a header, in which old servers send Latin-1. Bytes that are not UTF-8 are percent-encoded.
+pub(super) fn as_text(bytes: &[u8]) -> String {
+    let mut text = String::with_capacity(bytes.len());
+    for chunk in bytes.utf8_chunks() {
+        text.push_str(chunk.valid());
+        for byte in chunk.invalid() {
+            let _ = write!(text, "%{byte:02X}");
+        }
+    }
+    text
+}
+
 /// Decodes percent-encoded bytes. Invalid sequences are preserved.
 pub(super) fn percent_decoded(text: &str) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(text.len());

@@ -38,6 +38,17 @@ async fn unusual_responses_pass() {
 }
 
 #[tokio::test]
+async fn a_redirect_may_be_in_latin_1() {
+    let server = MockServer::start(|request| match request.target.as_str() {
+        "/caf%E9" => answer("200 OK", "up"),
+        _ => Response::raw(b"HTTP/1.1 302 Found\r\nLocation: /caf\xe9\r\n\r\n"),
+    });
+    let kind = check(format!("http://{}/", server.address()));
+    let result = run_check(&kind, &Config::default()).await;
+    assert_eq!(result.status, Status::Passing, "{result:?}");
+}
+
+#[tokio::test]
 async fn a_response_may_precede_the_request() {
     let (near, mut far) = duplex(1024);
     far.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").await.unwrap();
