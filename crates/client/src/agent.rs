@@ -295,8 +295,15 @@ impl Client {
     /// # Errors
     /// If the request fails, or the configuration is invalid.
     pub async fn agent_reload_with_report(&self) -> Result<Option<serde_json::Value>, Error> {
-        let request = ApiRequest::new(Method::PUT, "/v1/agent/reload").parameter("report", "");
-        let body = self.bytes(self.send_ok(request).await?).await?;
+        self.send_for_report(ApiRequest::new(Method::PUT, "/v1/agent/reload")).await
+    }
+
+    /// Sends a request with `?report`, which older agents ignore.
+    pub(crate) async fn send_for_report(
+        &self,
+        request: ApiRequest,
+    ) -> Result<Option<serde_json::Value>, Error> {
+        let body = self.bytes(self.send_ok(request.parameter("report", "")).await?).await?;
         Ok(serde_json::from_slice::<serde_json::Value>(&body).ok().filter(|it| it.is_object()))
     }
 

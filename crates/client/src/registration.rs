@@ -203,6 +203,38 @@ impl Client {
         self.send_ok(request).await.map(drop)
     }
 
+    /// Like [`Self::agent_service_register_json`], and returns the JSON that tells whether the servers have accepted it.
+    /// With `resets_changed_checks`, a check that gets another target loses its status. An older agent does neither.
+    ///
+    /// # Errors
+    /// If the request fails or is refused.
+    pub async fn agent_service_register_with_report(
+        &self,
+        definition: &serde_json::Value,
+        token: &str,
+        resets_changed_checks: bool,
+    ) -> Result<Option<serde_json::Value>, Error> {
+        let mut request = ApiRequest::new(Method::PUT, "/v1/agent/service/register").token(token);
+        if resets_changed_checks {
+            request = request.parameter("reset-changed-checks", "");
+        }
+        self.send_for_report(request.body(definition.to_string())).await
+    }
+
+    /// Like [`Self::agent_service_deregister_as`], and returns the JSON that tells whether the servers have accepted it.
+    /// An older agent has no such report.
+    ///
+    /// # Errors
+    /// If the request fails or is refused.
+    pub async fn agent_service_deregister_with_report(
+        &self,
+        id: &str,
+        token: &str,
+    ) -> Result<Option<serde_json::Value>, Error> {
+        let request = ApiRequest::new(Method::PUT, agent_path("service/deregister", id));
+        self.send_for_report(request.token(token)).await
+    }
+
     /// Registers or updates a check.
     ///
     /// # Errors

@@ -2,6 +2,7 @@
 
 pub(super) mod check;
 mod external;
+mod report;
 
 use std::path::PathBuf;
 
@@ -45,7 +46,8 @@ pub(super) const REGISTER: Syntax = Syntax {
     summary: "Register services with the agent",
     about: "Register the service and the check that the flags define, or the services of configuration files in HCL or \
             JSON with their checks. The agent keeps them across restarts. A token in a definition takes precedence over \
-            -token.",
+            -token. A check of the flags that gets another target is critical until its first result.\n\n\
+            A change that the servers have not accepted gets a warning on standard error, and leaves the exit status 0.",
     example: "consul services register -name=web -port=8080 -meta=v=2\n\
               consul services register -name=web -port=8080 -check-http=http://localhost:8080/health\n\
               consul services register -external -name=db -address=db.example.com -port=5432 -check-tcp=db.example.com:5432\n\
@@ -66,7 +68,8 @@ pub(super) const DEREGISTER: Syntax = Syntax {
     arguments: "[FILE...]",
     summary: "Deregister services from the agent",
     about: "Deregister the service with -id, or the services of configuration files, with their checks. A service of the \
-            agent's own configuration returns at its next reload.",
+            agent's own configuration returns at its next reload.\n\n\
+            A change that the servers have not accepted gets a warning on standard error, and leaves the exit status 0.",
     example: "consul services deregister -id=web\nconsul services deregister -external -id=db\nconsul services deregister web.hcl",
     flags: &[DeregisterFlags::TABLE, ExternalFlags::TABLE, http::AGENT],
 };
@@ -85,6 +88,7 @@ pub(super) fn register(parsed: &Parsed, console: &mut Console<'_>) -> Result<Sta
     let flags = RegisterFlags::read(parsed);
     let has_flags = parsed.has_any(RegisterFlags::TABLE) || parsed.has_any(CheckFlags::TABLE);
     let check = CheckFlags::read(parsed).definition()?;
+    let has_check_flags = check.is_some();
     let is_external = ExternalFlags::read(parsed).external;
     if is_external {
         external::validate(&flags.address, check.as_ref())?;
@@ -109,7 +113,10 @@ pub(super) fn register(parsed: &Parsed, console: &mut Console<'_>) -> Result<Sta
             let result = if is_external {
                 external::register(client, console, &name, body).await
             } else {
-                client.agent_service_register_json(&body, &token).await.map_err(Into::into)
+                let sent =
+                    client.agent_service_register_with_report(&body, &token, has_check_flags).await;
+                sent.map(|it| report::of_registration(it, &name, has_check_flags, console))
+                    .map_err(Into::into)
             };
             result.with_context(|| format!("Error registering service {name:?}"))?;
             output::say(parsed, console, format!("Registered service: {name}"));
@@ -135,7 +142,8 @@ pub(super) fn deregister(parsed: &Parsed, console: &mut Console<'_>) -> Result<S
             let result = if is_external {
                 external::deregister(client, &id).await
             } else {
-                client.agent_service_deregister_as(&id, &token).await.map_err(Into::into)
+                let sent = client.agent_service_deregister_with_report(&id, &token).await;
+                sent.map(|it| report::of_deregistration(it, &id, console)).map_err(Into::into)
             };
             result.with_context(|| format!("Error deregistering service {id:?}"))?;
             output::say(parsed, console, format!("Deregistered service: {id}"));
@@ -339,7 +347,7 @@ mod tests {
             "checks": [{"checkid": "c", "ttl": "5s", "outputmaxsize": 9}],
         });
         assert_eq!(serde_json::from_slice::<Value>(&requests[0].body).unwrap(), expected);
-        assert_eq!(requests[1].line, "PUT /v1/agent/service/deregister/web");
+        assert_eq!(requests[1].line, "PUT /v1/agent/service/deregister/web?report=");
         assert!(requests.iter().all(|request| request.headers["x-consul-token"] == "t"));
     }
 }

@@ -108,7 +108,7 @@ pub use gossip::Versions;
 pub use gossip_pool::{GossipPool, join_through};
 pub use local::{
     ApiScripts, Definitions, LocalConfig, LocalCounts, LocalError, LocalState, LocalStateTask,
-    Registrations, TokenSetting, Unregistered,
+    RegisterOptions, Registrations, ServiceSync, TokenSetting, Unregistered,
 };
 pub use membership::{JoinError, MemberVisitor, Membership};
 pub use readings::{

@@ -39,7 +39,7 @@ pub(crate) use files::fuzz as fuzz_files;
 pub use lookup::ServiceHealth;
 pub use rejections::Rejection;
 pub use task::LocalStateTask;
-pub use unregistered::{Registrations, TokenSetting, Unregistered};
+pub use unregistered::{Registrations, ServiceSync, TokenSetting, Unregistered};
 
 use state::{Requester, State};
 
@@ -112,6 +112,15 @@ pub enum ApiScripts {
     /// Their registration is rejected.
     #[default]
     Refused,
+}
+
+/// What the registration of a service does to the checks that it has already.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct RegisterOptions {
+    /// Whether those that the definition doesn't contain are deregistered. Maintenance mode stays.
+    pub replaces_checks: bool,
+    /// Whether one that gets another kind or target loses its status, and begins like a new check.
+    pub resets_changed_checks: bool,
 }
 
 /// The numbers of services and checks.
@@ -212,7 +221,7 @@ struct Request {
 /// The changes that a handle can request.
 enum Change {
     RegisterService(Box<ServiceDefinition>),
-    ReplaceService(Box<ServiceDefinition>),
+    RegisterServiceWith(Box<ServiceDefinition>, RegisterOptions),
     DeregisterService(Text),
     RegisterCheck(Box<CheckDefinition>),
     DeregisterCheck(Text),
@@ -324,13 +333,16 @@ impl LocalState {
         self.request(Change::RegisterService(Box::new(definition))).await
     }
 
-    /// Like [`register_service`](Self::register_service), but deregisters the service's checks that
-    /// the definition doesn't contain. Maintenance mode stays.
+    /// Like [`register_service`](Self::register_service), with options for the checks that exist.
     ///
     /// # Errors
     /// Those of [`register_service`](Self::register_service).
-    pub async fn replace_service(&self, definition: ServiceDefinition) -> Result<(), LocalError> {
-        self.request(Change::ReplaceService(Box::new(definition))).await
+    pub async fn register_service_with(
+        &self,
+        definition: ServiceDefinition,
+        options: RegisterOptions,
+    ) -> Result<(), LocalError> {
+        self.request(Change::RegisterServiceWith(Box::new(definition), options)).await
     }
 
     /// Deregisters a service and its checks. An unknown id is no error.

@@ -40,7 +40,7 @@ impl State {
         let permissions = authorization.permissions();
         let access = NodeAccess::new(&permissions, &self.node.name, self);
         match change {
-            Change::RegisterService(definition) | Change::ReplaceService(definition) => {
+            Change::RegisterService(definition) | Change::RegisterServiceWith(definition, _) => {
                 let service = &definition.service;
                 let id = if service.id.is_empty() { &service.name } else { &service.id };
                 access.set_service(id, &service.name)?;

@@ -17,7 +17,9 @@ pub struct Rejection {
 impl State {
     /// Records the final result of an item's update in the catalog.
     pub(super) fn record_result(&mut self, item: &Item, error: Option<&Error>) {
-        match error.filter(|_| self.describe(item).is_some()) {
+        // The rejected removal of a service is kept for the report to its requester.
+        let is_removal = matches!(item, Item::Service(_)) && self.removals.contains_key(item);
+        match error.filter(|_| is_removal || self.describe(item).is_some()) {
             Some(error) => self.rejections.insert(item.clone(), error.clone()),
             None => self.rejections.remove(item),
         };

@@ -95,6 +95,8 @@ pub(super) struct State {
     checks_of: BTreeSet<(Text, Text)>,
     /// Updates to send to the catalog, in order.
     pub(super) queue: Queue,
+    /// The items that have left the queue, and that the servers have not answered yet.
+    pub(super) sending: Vec<Item>,
     /// Items to remove from the catalog. Each one is queued or being sent.
     pub(super) removals: BTreeMap<Item, Removal>,
     /// Why the servers rejected the last update of an item.
@@ -255,6 +257,7 @@ impl State {
             checks: BTreeMap::new(),
             checks_of: BTreeSet::new(),
             queue: Queue::default(),
+            sending: Vec::new(),
             removals: BTreeMap::new(),
             rejections: BTreeMap::new(),
             fallbacks: Fallbacks::default(),

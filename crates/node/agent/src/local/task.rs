@@ -328,6 +328,7 @@ impl RunningTask {
                 for (push, answer) in answers {
                     self.finish_push(push, answer, now, members);
                 }
+                self.state_mut().sending.clear();
             }
             Event::Written(outcome) => self.finish_write(outcome),
             Event::CheckReport(report) => {
@@ -526,6 +527,8 @@ impl RunningTask {
     /// Sends the next queued items to the servers.
     fn start_push(&mut self) -> Option<ServerCall> {
         let pushes = Some(self.state_mut().next_pushes()).filter(|it| !it.is_empty())?;
+        let covers = pushes.iter().flat_map(|push| &push.covers);
+        self.state_mut().sending.extend(covers.map(|(_, item)| item.clone()));
         let first_position = pushes.iter().filter_map(Push::oldest).min();
         let send = |push: Push| {
             let (cluster, behavior) = (self.cluster.clone(), self.config.behavior);
@@ -619,7 +622,9 @@ impl State {
     fn apply_change(&mut self, change: Change, now: Instant) -> Result<u64, LocalError> {
         match change {
             Change::RegisterService(definition) => self.register_service(*definition, now),
-            Change::ReplaceService(definition) => self.replace_service(*definition, now),
+            Change::RegisterServiceWith(definition, options) => {
+                self.register_service_with(*definition, options, now)
+            }
             Change::DeregisterService(id) => self.deregister_service(&id),
             Change::RegisterCheck(definition) => self.register_check(*definition, now),
             Change::DeregisterCheck(id) => self.deregister_check(&id),

@@ -1,4 +1,4 @@
-//! The definitions of the configuration files that the catalog lacks, for the report of a reload.
+//! The changes that the catalog lacks, for the reports of a reload and of the registration of a service.
 
 use std::time::Duration;
 
@@ -43,6 +43,17 @@ pub enum TokenSetting {
     Definition,
     /// Among the agent's tokens.
     Agent(TokenKind),
+}
+
+/// What has become of the last registration or deregistration of a service.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ServiceSync {
+    /// The catalog has it.
+    Accepted,
+    /// No server has taken it yet, and the agent keeps trying.
+    Pending,
+    /// The servers have rejected it.
+    Rejected(Error),
 }
 
 impl State {
@@ -93,6 +104,15 @@ impl State {
 }
 
 impl LocalState {
+    /// Returns the result for a service that the caller has just registered or deregistered. It is not filtered.
+    pub fn service_sync(&self, id: &Text) -> ServiceSync {
+        let (state, item) = (self.shared.state(), Item::Service(id.to_lowercase()));
+        if state.queue.contains(&item) || state.sending.contains(&item) {
+            return ServiceSync::Pending;
+        }
+        state.rejections.get(&item).cloned().map_or(ServiceSync::Accepted, ServiceSync::Rejected)
+    }
+
     /// Waits until the servers have answered all that is due, and returns the result for the configured definitions.
     ///
     /// The result is not filtered: the log has the same names.

@@ -9,16 +9,20 @@ use tokio::time::Instant;
 use super::validate::validate_check;
 use super::{LocalCheck, NODE_MAINTENANCE, Origin, SERVICE_MAINTENANCE, State};
 use crate::definition::{CheckDefinition, CheckKind, ServiceDefinition, Status};
-use crate::local::LocalError;
+use crate::local::{LocalError, RegisterOptions};
 
 impl State {
-    /// Like [`register_service`](Self::register_service), but removes the service's other checks.
-    pub(in crate::local) fn replace_service(
+    /// Like [`register_service`](Self::register_service), with options for the checks that exist.
+    pub(in crate::local) fn register_service_with(
         &mut self,
         definition: ServiceDefinition,
+        options: RegisterOptions,
         now: Instant,
     ) -> Result<u64, LocalError> {
-        let (key, kept) = self.put_service(definition, Origin::Api, now)?;
+        let (key, kept) = self.put_service_with(definition, Origin::Api, options, now)?;
+        if !options.replaces_checks {
+            return Ok(self.last_position(&key));
+        }
         let kept = BTreeSet::from_iter(kept);
         for check in self.keys_of_checks(&key) {
             if !kept.contains(&check) && !is_maintenance(&check) {

@@ -8,9 +8,9 @@ use tokio::time::Instant;
 use super::service_checks::keys_if_named;
 use super::validate::{too_many, validate_service, warn_about_dns_names};
 use super::{Effect, ITEMS_MAX, Item, LocalService, Origin, PreviousResult, State};
-use crate::definition::ServiceDefinition;
-use crate::local::LocalError;
+use crate::definition::{CheckKind, ServiceDefinition};
 use crate::local::files::FileChange;
+use crate::local::{LocalError, RegisterOptions};
 
 impl State {
     /// Registers a service on behalf of an API client, and returns its position in the queue.
@@ -85,6 +85,17 @@ impl State {
         origin: Origin,
         now: Instant,
     ) -> Result<(Text, Vec<Text>), LocalError> {
+        self.put_service_with(definition, origin, RegisterOptions::default(), now)
+    }
+
+    /// Like [`put_service`](Self::put_service), but may reset the checks whose target changes.
+    pub(super) fn put_service_with(
+        &mut self,
+        definition: ServiceDefinition,
+        origin: Origin,
+        options: RegisterOptions,
+        now: Instant,
+    ) -> Result<(Text, Vec<Text>), LocalError> {
         let ServiceDefinition { mut service, checks, token } = definition;
         if service.name.is_empty() {
             return Err(LocalError::Refused("Service name missing".to_owned()));
@@ -134,8 +145,13 @@ impl State {
         let earlier = std::mem::take(&mut self.untimed);
         let mut keys = Vec::with_capacity(checks.len());
         for check in checks {
-            let before = self.checks.contains_key(&check.id.to_lowercase());
-            let put = self.insert_check(check, origin, PreviousResult::Kept, now);
+            let old = self.checks.get(&check.id.to_lowercase());
+            let before = old.is_some();
+            let kinds = old.and_then(|old| old.kind.as_ref()).zip(check.kind.as_ref());
+            let resets = options.resets_changed_checks
+                && kinds.is_some_and(|(old, new)| !has_same_target(old, new));
+            let previous = if resets { PreviousResult::Discarded } else { PreviousResult::Kept };
+            let put = self.insert_check(check, origin, previous, now);
             if before && self.untimed.contains(&put) {
                 self.start_reap_timer(&put, now);
             }
@@ -243,5 +259,23 @@ impl State {
         for check in checks {
             self.remove_check(&check);
         }
+    }
+}
+
+/// Whether two checks examine the same thing in the same protocol, however often.
+fn has_same_target(old: &CheckKind, new: &CheckKind) -> bool {
+    use CheckKind::{Docker, Grpc, H2Ping, Http, Script, Tcp, Ttl, Udp};
+    match (old, new) {
+        (Ttl(_), Ttl(_)) => true,
+        (Http { url: old, .. }, Http { url: new, .. })
+        | (Tcp { address: old, .. }, Tcp { address: new, .. })
+        | (Udp { address: old, .. }, Udp { address: new, .. })
+        | (Grpc { target: old, .. }, Grpc { target: new, .. })
+        | (H2Ping { address: old, .. }, H2Ping { address: new, .. }) => old == new,
+        (Script { script: old, .. }, Script { script: new, .. }) => old == new,
+        (Docker { container, script, .. }, Docker { container: other, script: new, .. }) => {
+            container == other && script == new
+        }
+        _ => old == new,
     }
 }

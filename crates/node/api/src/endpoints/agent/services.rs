@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use agent::checks::OUTPUT_BYTES_DEFAULT;
 use agent::definition::Status;
-use agent::local::{LocalError, LocalState};
+use agent::local::{LocalError, LocalState, RegisterOptions, ServiceSync};
 use http_server::{Response, StatusCode};
 use model::{BehaviorChange, Service, Text};
 
@@ -18,7 +18,7 @@ use crate::endpoints::agent::origin;
 use crate::endpoints::catalog::{EncodeRow, RowFormat};
 use crate::error::permission_denied;
 use crate::error::{bad_request, internal_error, not_found};
-use crate::json::{Decode, Object, decode, table};
+use crate::json::{Decode, Encode, Object, decode, object, table};
 
 impl Call<'_> {
     /// The local state of the agent, with the permissions of the request's token, which is the author of changes.
@@ -75,8 +75,12 @@ pub(crate) fn checks(call: Call<'_>) -> Result<ResponseFuture, Response> {
 pub(crate) fn register_service(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let (api, token) = (call.api.clone(), call.request_token());
     let (local, verify_origin) = (call.local(), origin::verifier(&call));
-    let replaces = call.query.get("replace-existing-checks");
-    let replaces = replaces.is_some_and(|it| it.is_empty() || it.eq_ignore_ascii_case(b"true"));
+    let is_true = |it: &[u8]| it.is_empty() || it.eq_ignore_ascii_case(b"true");
+    let options = RegisterOptions {
+        replaces_checks: call.query.get("replace-existing-checks").is_some_and(is_true),
+        resets_changed_checks: call.query.get("reset-changed-checks").is_some_and(is_true),
+    };
+    let (reports, pretty) = (call.query.has("report"), call.pretty());
     Ok(ResponseFuture::new(async move {
         let body = collect_json(&api, call.body).await?;
         let service = decode_body(&body, read_service)?;
@@ -87,12 +91,23 @@ pub(crate) fn register_service(call: Call<'_>) -> Result<ResponseFuture, Respons
         let service = service.definition(token, api.config.legacy_responses)?;
         verify_origin(&service.checks)?;
         let local = local.await?;
-        to_response(if replaces {
-            local.replace_service(service).await
-        } else {
-            local.register_service(service).await
-        })
+        let Service { id, name, .. } = &service.service;
+        let id = if id.is_empty() { name.clone() } else { id.clone() };
+        let response = to_response(local.register_service_with(service, options).await)?;
+        Ok(if reports { json(&local.service_sync(&id), pretty) } else { response })
     }))
+}
+
+impl Encode for ServiceSync {
+    fn encode(&self, out: &mut Vec<u8>) {
+        let error = match self {
+            Self::Rejected(error) => Some(error.to_string()),
+            Self::Accepted | Self::Pending => None,
+        };
+        object(out, |o| {
+            o.field("Accepted", &(*self == Self::Accepted)).field("Error", &error);
+        });
+    }
 }
 
 /// Registers a check, or replaces the definition of an existing one.
@@ -117,10 +132,12 @@ pub(crate) fn register_check(call: Call<'_>) -> Result<ResponseFuture, Response>
 pub(crate) fn deregister_service(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let id = Text::from(call.path_param);
     let (local, ids) = (call.local(), call.unknown_ids());
+    let (reports, pretty) = (call.query.has("report"), call.pretty());
     Ok(ResponseFuture::new(async move {
         let local = local.await?;
         ids.refuse(local.require_service(&id))?;
-        ids.respond(local.deregister_service(id).await)
+        let response = ids.respond(local.deregister_service(id.clone()).await)?;
+        Ok(if reports { json(&local.service_sync(&id), pretty) } else { response })
     }))
 }
 

@@ -148,7 +148,11 @@ fn replaced_checks_leave_the_disk_and_the_catalog() {
     fixture.service("web", vec![ttl("a"), ttl("b")]);
     fixture.check(ttl("node"));
     fixture.drain_queue();
-    fixture.state.replace_service(service("web", vec![ttl("b")]), fixture.now).unwrap();
+    let options = crate::RegisterOptions { replaces_checks: true, resets_changed_checks: false };
+    fixture
+        .state
+        .register_service_with(service("web", vec![ttl("b")]), options, fixture.now)
+        .unwrap();
     assert_eq!(fixture.ids(), ["web", "b", "node"]);
     assert_eq!(fixture.drain_queue(), ["web", "check b", "-check a"]);
     assert!(fixture.file_changes().contains(&FileChange::RemoveCheck("a".into())));
@@ -207,4 +211,23 @@ fn maintenance_replaces_another_check_with_its_id() {
     let begin = Maintenance::new(None, true, Text::default());
     fixture.state.node_maintenance(begin, fixture.now).unwrap();
     assert_eq!(fixture.status("_node_maintenance"), "critical");
+}
+
+#[test]
+fn a_check_loses_its_status_on_request_if_its_target_changes() {
+    let tcp = |address: &str, seconds, status| {
+        let interval = Duration::from_secs(seconds);
+        let timing = Timing { interval, timeout: interval };
+        let kind = Some(CheckKind::Tcp { address: address.to_owned(), tls: None, timing });
+        service("web", vec![CheckDefinition { kind, status, ..ttl("a") }])
+    };
+    for (resets_changed_checks, address, expected) in
+        [(true, "h:2", "critical"), (true, "h:1", "passing"), (false, "h:2", "passing")]
+    {
+        let mut fixture = Fixture::new();
+        fixture.state.register_service(tcp("h:1", 10, Some(Status::Passing)), fixture.now).unwrap();
+        let options = crate::RegisterOptions { replaces_checks: false, resets_changed_checks };
+        fixture.state.register_service_with(tcp(address, 5, None), options, fixture.now).unwrap();
+        assert_eq!(fixture.state.checks()[&Text::from("a")].status.to_string(), expected);
+    }
 }

@@ -146,7 +146,9 @@ async fn a_change_has_the_token_and_the_address_of_its_request() {
         by("a").service_maintenance("web".into(), None, true, "a".into()).await.unwrap();
         by("b").service_maintenance("web".into(), None, false, "b".into()).await.unwrap();
         let bare = ServiceDefinition { token: "c".into(), checks: vec![], ..service("web", 80) };
-        by("c").replace_service(bare).await.unwrap();
+        let options =
+            crate::RegisterOptions { replaces_checks: true, resets_changed_checks: false };
+        by("c").register_service_with(bare, options).await.unwrap();
         by("cleaner").deregister_service("web".into()).await.unwrap();
     };
     rpc::with_source(Source::Address([192, 0, 2, 7].into()), requests).await;

@@ -1,9 +1,9 @@
-//! The report of a reload.
+//! The reports of a reload and of a registration.
 
 use specs::TokenKind;
 
 use super::*;
-use crate::local::TokenSetting;
+use crate::local::{ServiceSync, TokenSetting};
 
 async fn reload(agent: &Agent, services: Vec<ServiceDefinition>) -> crate::Registrations {
     let definitions = Definitions { services, ..Definitions::default() };
@@ -47,4 +47,28 @@ async fn missing_and_silent_servers_are_no_success() {
     assert!(matches!(&report.unregistered[..], [it] if it.error.is_none()), "{report:?}");
     servers.with(|inner| (inner.error, inner.delay) = (None, 50 * SECOND));
     assert!(!reload(&agent, vec![service("a", 80)]).await.is_complete);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_change_of_a_service_is_accepted_rejected_or_pending() {
+    let servers = MockServers::default();
+    let agent = Agent::start(&servers, config()).await;
+    let result = || agent.local.service_sync(&"WEB".into());
+    agent.register("web", 80).await.unwrap();
+    assert_eq!(result(), ServiceSync::Accepted);
+
+    servers.with(|inner| inner.refused = Some("agent".into()));
+    agent.register("web", 81).await.unwrap();
+    assert!(matches!(result(), ServiceSync::Rejected(_)), "{:?}", result());
+    agent.local.deregister_service("web".into()).await.unwrap();
+    assert!(matches!(result(), ServiceSync::Rejected(_)), "{:?}", result());
+
+    servers.with(|inner| (inner.refused, inner.error) = (None, Some(Error::NoLeader)));
+    agent.register("web", 82).await.unwrap();
+    assert_eq!(result(), ServiceSync::Pending);
+    agent.local.deregister_service("web".into()).await.unwrap();
+    assert_eq!(result(), ServiceSync::Pending);
+    servers.with(|inner| (inner.error, inner.delay) = (None, SECOND));
+    until("accepted", || result() == ServiceSync::Accepted).await;
+    assert!(!servers.with(|inner| inner.model.lines()).iter().any(|it| it.starts_with("web")));
 }

@@ -1,0 +1,98 @@
+//! The warnings of `consul services` about a change that the agent has made, and the servers have not accepted.
+
+use serde::Deserialize;
+use serde_json::Value as Json;
+use telemetry::escape;
+
+use crate::console::Console;
+
+/// The response to `?report`. Older agents send none.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Report {
+    accepted: bool,
+    error: Option<String>,
+}
+
+impl Report {
+    fn read(response: Option<Json>) -> Option<Self> {
+        serde_json::from_value(response?).ok()
+    }
+
+    fn warn(&self, service: &str, change: &str, console: &mut Console<'_>) {
+        if self.accepted {
+            return;
+        }
+        let reason =
+            self.error.as_deref().unwrap_or("no server has taken it yet; the agent keeps trying");
+        console.eprintln(format_args!(
+            "Warning: service {service:?} is {change} at the agent, but not in the catalog: {}",
+            escape::field(reason)
+        ));
+    }
+}
+
+pub(super) fn of_registration(
+    response: Option<Json>,
+    name: &str,
+    has_check_flags: bool,
+    console: &mut Console<'_>,
+) {
+    match Report::read(response) {
+        Some(report) => report.warn(name, "registered", console),
+        None if has_check_flags => console.eprintln(
+            "Warning: the agent is too old to reset a check. If this one had another target before, it keeps that status until its next result.",
+        ),
+        None => {}
+    }
+}
+
+pub(super) fn of_deregistration(response: Option<Json>, id: &str, console: &mut Console<'_>) {
+    if let Some(report) = Report::read(response) {
+        report.warn(id, "deregistered", console);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::command::mock_agent::{MockAgent, MockResponse};
+    use crate::console::tests::consul;
+
+    #[test]
+    fn a_change_that_the_catalog_lacks_gets_a_warning_and_stays_a_success() {
+        for (body, warning) in [
+            (r#"{"Accepted":false,"Error":"ACL not found"}"#, "not in the catalog: ACL not found"),
+            (r#"{"Accepted":false,"Error":null}"#, "the agent keeps trying"),
+            (r#"{"Accepted":true,"Error":null}"#, ""),
+            ("", ""),
+        ] {
+            let mock = MockAgent::tcp(move |_| MockResponse::ok(body));
+            let address = format!("-http-addr={}", mock.address);
+            for (verb, flag, result) in [
+                ("register", "-name=web", "Registered service: web\n"),
+                ("deregister", "-id=web", "Deregistered service: web\n"),
+            ] {
+                let printed = consul(&["services", verb, &address, flag], b"", &[]);
+                assert_eq!((printed.status, printed.stdout.as_str()), (0, result));
+                assert!(printed.stderr.contains(warning), "{printed:?}");
+                assert_eq!(printed.stderr.is_empty(), warning.is_empty(), "{printed:?}");
+            }
+            assert_eq!(mock.request_lines()[0], "PUT /v1/agent/service/register?report=");
+        }
+    }
+
+    #[test]
+    fn a_check_of_flags_is_reset_unless_the_agent_is_too_old() {
+        for body in [r#"{"Accepted":true,"Error":null}"#, ""] {
+            let mock = MockAgent::tcp(move |_| MockResponse::ok(body));
+            let address = format!("-http-addr={}", mock.address);
+            let printed = consul(
+                &["services", "register", &address, "-name=web", "-check-tcp=h:1"],
+                b"",
+                &[],
+            );
+            assert_eq!((printed.status, printed.stderr.contains("too old")), (0, body.is_empty()));
+            assert!(mock.request_lines()[0].contains("reset-changed-checks="));
+        }
+    }
+}
