@@ -80,7 +80,20 @@ fn a_sync_prints_the_command_that_undoes_it() {
     }
     let undo = sync();
     assert_eq!(keys().lines().count(), 71);
-    consul(&agent, 0, &undo);
+    // It takes back neither another key below the prefix, nor a later value of one of its own.
+    consul(&agent, 0, "kv put app/other theirs");
+    consul(&agent, 0, "kv put app/0 theirs");
+    let refused = consul(&agent, 1, &undo);
+    assert!(
+        refused.contains("kv app/0\n") && refused.contains("has stopped at index"),
+        "{refused}"
+    );
+    let undone = consul(&agent, 0, &undo.replace("undo", "undo -skip-changed"));
+    assert!(undone.contains("Undid 2 writes: 0 created, 0 changed, 63 deleted"), "{undone}");
+    for key in ["app/other", "app/0"] {
+        assert_eq!(consul(&agent, 0, &format!("kv get {key}")), "theirs\n");
+        consul(&agent, 0, &format!("kv delete {key}"));
+    }
     assert_eq!(keys(), before);
 
     // The undo of one transaction, here of a deletion, leaves what others write later.

@@ -386,7 +386,7 @@ fn invalid_command_lines_send_no_request() {
         ("history undo -author=6f1c20aa", "Error! -author and -since need each other"),
         ("history undo -author=6f1c20aa -since=5 7", "Error! Give either"),
         ("history undo -author=6f -since=5", "Invalid -author"),
-        ("history undo 7 8", "Too many arguments"),
+        ("history undo 7 x", "Invalid INDEX"),
         ("history purge -recurse", "Error! Missing NAME"),
         ("kv get -at= a", "Invalid -at"),
         ("kv revert a", "Error! Missing -at"),

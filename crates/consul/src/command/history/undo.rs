@@ -7,7 +7,7 @@ use telemetry::escape;
 
 use super::{author, explain, point, settings};
 use crate::command::outcome::{Failure, OK, Status};
-use crate::command::{http, kv, output};
+use crate::command::{cause, http, kv, output};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 
@@ -48,13 +48,13 @@ flags! {
 
 pub(in crate::command) const UNDO: Syntax = Syntax {
     name: "history undo",
-    arguments: "[INDEX]",
+    arguments: "[INDEX...]",
     summary: "Reverse the changes of one write, or of one token",
     about: "Reverse the changes of the write with this index, which 'consul history list' shows, or with -author and \
             -since all that one token has written. Keys, access control, prepared queries, and nodes without an agent with \
             their services and checks are written together or not at all. The keys of sessions and the rows of agents \
             are listed and left alone. Nothing is written if an object has changed since. An undo is a new write, which \
-            can be undone too.",
+            can be undone too. Several indexes are undone one by one from the newest, up to the first that is refused.",
     example: "consul history undo -dry-run 4711\n\
               consul history undo 4711\n\
               consul history undo -author=6f1c20aa -since=-10m -skip-changed",
@@ -79,27 +79,39 @@ pub(in crate::command) fn undo(
     console: &mut Console<'_>,
 ) -> Result<Status, Failure> {
     let UndoFlags { author, force, since, skip_changed } = UndoFlags::read(parsed);
-    let scope = match (&parsed.arguments[..], author, since) {
-        ([text], None, None) => {
-            UndoScope::Record(text.parse().map_err(|_| {
+    let mut earlier = Vec::new();
+    for text in &parsed.arguments {
+        earlier.push(
+            text.parse::<u64>().map_err(|_| {
                 Failure::usage(format!("Invalid INDEX {text:?}: expected a number"))
-            })?)
-        }
-        ([], Some(text), Some(since)) => {
+            })?,
+        );
+    }
+    earlier.sort_unstable();
+    earlier.dedup();
+    let scope = match (earlier.pop(), author, since) {
+        (Some(newest), None, None) => UndoScope::Record(newest),
+        (None, Some(text), Some(since)) => {
             author::check(&text).map_err(Failure::usage)?;
             let since = point("since", &since).map_err(Failure::usage)?;
             let (client, options) = (http::client(parsed, console)?, http::query_options(parsed));
             let accessor = http::block_on(author::resolve(&client, &options, &text, since))?;
             UndoScope::Author { accessor, since }
         }
-        ([], None, None) => {
+        (None, None, None) => {
             return Err(Failure::usage("Error! Missing INDEX argument, or -author and -since"));
         }
-        ([], ..) => return Err(Failure::usage("Error! -author and -since need each other")),
-        ([_], ..) => return Err(Failure::usage("Error! Give either INDEX, or -author and -since")),
-        (more, ..) => return Err(Failure::usage(kv::too_many("1", more.len()))),
+        (None, ..) => return Err(Failure::usage("Error! -author and -since need each other")),
+        (Some(_), ..) => {
+            return Err(Failure::usage("Error! Give either INDEX, or -author and -since"));
+        }
     };
-    reverse(parsed, console, UndoRequest { force, skip_changed, ..UndoRequest::new(scope) })
+    reverse(
+        parsed,
+        console,
+        UndoRequest { force, skip_changed, ..UndoRequest::new(scope) },
+        &earlier,
+    )
 }
 
 pub(in crate::command) fn revert(
@@ -107,7 +119,7 @@ pub(in crate::command) fn revert(
     console: &mut Console<'_>,
 ) -> Result<Status, Failure> {
     let (scope, force) = (keys(parsed).map_err(Failure::usage)?, RevertFlags::read(parsed).force);
-    reverse(parsed, console, UndoRequest { force, ..UndoRequest::new(scope) })
+    reverse(parsed, console, UndoRequest { force, ..UndoRequest::new(scope) }, &[])
 }
 
 fn keys(parsed: &Parsed) -> Result<UndoScope> {
@@ -126,11 +138,12 @@ fn keys(parsed: &Parsed) -> Result<UndoScope> {
     Ok(UndoScope::Keys { key, recurse, at: point("at", &at)?, merge })
 }
 
-/// Sends the request, prints its result, and returns the exit status.
+/// Sends the request and then the same for the `earlier` records from the last, prints the result, and returns the exit status.
 fn reverse(
     parsed: &Parsed,
     console: &mut Console<'_>,
     mut request: UndoRequest,
+    earlier: &[u64],
 ) -> Result<Status, Failure> {
     request.dry_run = DryRunFlag::read(parsed).dry_run;
     let client = &http::client(parsed, console)?;
@@ -154,9 +167,16 @@ fn reverse(
         ) {
             bail!("Error! -author needs release 0.5.0 or later on the agent and on all servers.");
         }
-        let reverted = explain::outcome(result, needs)?;
+        let mut reverted = explain::outcome(result, needs)?;
+        for index in earlier.iter().rev() {
+            request.scope = UndoScope::Record(*index);
+            let result = client.history_undo(&request, &http::write_options(parsed)).await;
+            let more = explain::outcome(result, needs)
+                .map_err(|error| stopped(error, *index, request.dry_run))?;
+            add(&mut reverted, more);
+        }
         output::print(parsed, console, &reverted, |console| {
-            print(&request, &reverted, console);
+            print(&request, earlier.len() + 1, &reverted, console);
             print_left(&reverted, console);
         })?;
         if !matches!(request.scope, UndoScope::Keys { .. }) {
@@ -183,9 +203,31 @@ fn count(reverted: &Reverted) -> u64 {
     reverted.created + reverted.changed + reverted.deleted
 }
 
-fn print(request: &UndoRequest, reverted: &Reverted, console: &mut Console<'_>) {
+/// Adds the result of one more undo.
+fn add(total: &mut Reverted, more: Reverted) {
+    total.index = total.index.max(more.index);
+    total.created += more.created;
+    total.changed += more.changed;
+    total.deleted += more.deleted;
+    total.skipped += more.skipped;
+    total.objects.extend(more.objects);
+    total.left.extend(more.left);
+    total.left.sort_by(|one, other| one.reason.cmp(&other.reason));
+}
+
+/// Returns the error of an undo of several records that has failed at this one.
+fn stopped(error: anyhow::Error, index: u64, is_dry_run: bool) -> anyhow::Error {
+    let done = if is_dry_run { "would be" } else { "were" };
+    let message = format!(
+        "{error:#}\nThe undo has stopped at index {index}; the newer ones {done} undone. Repeating those changes nothing."
+    );
+    cause::reword(message, error)
+}
+
+fn print(request: &UndoRequest, records: usize, reverted: &Reverted, console: &mut Console<'_>) {
     let Reverted { created, changed, deleted, objects, .. } = reverted;
     let (verb, done, subject) = match &request.scope {
+        UndoScope::Record(_) if records > 1 => ("undo", "Undid", format!("{records} writes")),
         UndoScope::Record(index) => ("undo", "Undid", format!("index {index}")),
         UndoScope::Author { accessor, .. } => {
             ("undo", "Undid", format!("the changes of token {accessor}"))

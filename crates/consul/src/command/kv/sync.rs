@@ -82,7 +82,7 @@ pub(in crate::command) fn sync(
             Report::new(&plan, plan.changes.len(), dry_run, None).print(is_json, console);
             return Ok(if plan.changes.is_empty() { OK } else { WOULD_CHANGE });
         }
-        let mut search = UndoSearch::begin(&client, parsed, &prefix).await;
+        let mut search = UndoSearch::begin(&client, parsed).await;
         let mut progress = Progress::of_keys("Writing", plan.changes.len(), console);
         let (options, mut count) = (http::write_options(parsed), Count::default());
         let written = http::interruptible(async {
@@ -97,7 +97,7 @@ pub(in crate::command) fn sync(
         })
         .await;
         drop(progress);
-        let undo = search.finish(&plan.changes[0].write, count).await;
+        let undo = search.finish(&plan.changes, count).await;
         if let Some(warning) = &undo.warning {
             console.eprintln(format_args!("Warning: {warning}"));
         }

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow};
 use client::history::{
-    ChangeFilter, Cursor, HistoryChanges, Kind, Outcome, Point, Position, Refusal, UndoRequest,
+    Change, ChangeFilter, HistoryChanges, Kind, Outcome, Point, Position, Refusal, UndoRequest,
     UndoScope,
 };
 use client::{Client, KvCas};
 
-use super::Count;
+use super::{Count, plan};
 use crate::command::history::explain;
 use crate::command::http::{self, AgentFlags};
 use crate::flags::Parsed;
@@ -26,25 +26,21 @@ pub(super) struct Undo {
     pub(super) warning: Option<String>,
 }
 
-/// Follows the transactions of a sync.
+/// Finds the records of the transactions of a sync. Their undo takes back nothing that others have written.
 pub(super) struct UndoSearch<'a> {
     client: &'a Client,
     parsed: &'a Parsed,
-    prefix: &'a str,
-    transactions: usize,
-    start: Result<Start>,
-}
-
-/// What is known about the place of the first transaction in history.
-#[derive(Clone, Copy)]
-enum Start {
-    After(Cursor),
-    At(u64),
+    /// The first write of each transaction that was applied.
+    firsts: Vec<&'a KvCas>,
+    /// The indexes of those that were found in history.
+    indexes: Vec<u64>,
+    /// Where the search for the next one begins, or why it has ended.
+    after: Result<Position>,
 }
 
 impl<'a> UndoSearch<'a> {
     /// Notes where history ends before the first write.
-    pub(super) async fn begin(client: &'a Client, parsed: &'a Parsed, prefix: &'a str) -> Self {
+    pub(super) async fn begin(client: &'a Client, parsed: &'a Parsed) -> Self {
         let request = HistoryChanges {
             after: Some(Position::Point(Point::Age(0))),
             omits_values: true,
@@ -52,88 +48,106 @@ impl<'a> UndoSearch<'a> {
             ..HistoryChanges::default()
         };
         let page = ask(client.history_changes(&request, &http::query_options(parsed))).await;
-        let start = page.and_then(accepted).map(|page| Start::After(page.cursor));
-        Self { client, parsed, prefix, transactions: 0, start }
+        let after = page.and_then(accepted).map(|page| Position::Cursor(page.cursor));
+        Self { client, parsed, firsts: Vec::new(), indexes: Vec::new(), after }
     }
 
-    /// Counts a transaction that was applied. The first is looked up at once, since the agent may be gone later.
-    pub(super) async fn note_transaction(&mut self, write: &KvCas) {
-        self.transactions += 1;
-        self.locate(write).await;
+    /// Notes a transaction that was applied. It is looked up at once, since the agent may be gone later.
+    pub(super) async fn note_transaction(&mut self, first: &'a KvCas) {
+        self.firsts.push(first);
+        self.locate().await;
     }
 
-    async fn locate(&mut self, write: &KvCas) {
-        if let Ok(Start::After(cursor)) = self.start {
-            self.start = self.index_of(write, cursor).await.map(Start::At);
+    async fn locate(&mut self) {
+        while let (Ok(after), Some(write)) = (&self.after, self.firsts.get(self.indexes.len())) {
+            let found = self.index_of(write, *after).await.and_then(|index| {
+                index.with_context(|| {
+                    format!("history has no record of {:?}; it may be excluded", write.key)
+                })
+            });
+            self.indexes.extend(found.as_ref().ok());
+            self.after = found.map(|index| Position::Point(Point::Index(index)));
         }
     }
 
-    /// Returns the index of a write, which the response to a deletion lacks. Its condition makes it the key's next change.
-    async fn index_of(&self, write: &KvCas, after: Cursor) -> Result<u64> {
+    /// Returns the index of a write, which the response to a deletion lacks. If it was applied, its condition has made it
+    /// the key's next change.
+    async fn index_of(&self, write: &KvCas, after: Position) -> Result<Option<u64>> {
         let name = Some(write.key.as_str().into());
         let request = HistoryChanges {
             filter: ChangeFilter { kinds: vec![Kind::Kv], name, ..ChangeFilter::default() },
-            after: Some(Position::Cursor(after)),
-            omits_values: true,
+            after: Some(after),
             ..HistoryChanges::default()
         };
         let options = http::query_options(self.parsed);
         let page = accepted(ask(self.client.history_changes(&request, &options)).await?)?;
-        let index = page.changes.iter().map(|it| it.index).find(|index| *index > write.index);
-        index.with_context(|| {
-            format!("history has no record of {:?}; it may be excluded", write.key)
-        })
+        let next = page.changes.iter().find(|it| it.index > write.index);
+        let value = write.value.as_ref().map(|it| base64_simd::STANDARD.encode_to_string(it));
+        let has_value = |change: &&Change| {
+            change.after.as_ref().map(|it| it["Value"].as_str().unwrap_or_default())
+                == value.as_deref()
+        };
+        Ok(next.filter(has_value).map(|it| it.index))
     }
 
-    /// Returns the command for the changes that were written, beginning with `first`.
-    pub(super) async fn finish(mut self, first: &KvCas, count: Count) -> Undo {
-        if count.done == 0 {
-            return Undo::default();
+    /// Returns the command for those of the planned changes that were written.
+    pub(super) async fn finish(mut self, changes: &[plan::Change], count: Count) -> Undo {
+        // A signal may have cancelled the last attempt.
+        self.locate().await;
+        let (mut written, mut warnings) = (count.done, Vec::new());
+        if let (Ok(after), 1..) = (&self.after, count.unknown) {
+            if let Ok(Some(index)) = self.index_of(&changes[count.done].write, *after).await {
+                self.indexes.push(index);
+                written += count.unknown;
+            } else {
+                warnings.push(format!(
+                    "the undo leaves the {} changes that got no answer, if they are written",
+                    count.unknown
+                ));
+            }
         }
-        // A signal may have cancelled the first attempt.
-        self.locate(first).await;
         let without_command = |reason: &anyhow::Error| Undo {
             command: None,
             warning: Some(format!("no command undoes this sync: {reason:#}")),
         };
-        let index = match &self.start {
-            Ok(Start::At(index)) => *index,
-            Ok(Start::After(_)) => unreachable!("`locate` replaces the cursor"),
-            Err(reason) => return without_command(reason),
-        };
-        // An undo takes back one transaction. Several need a revert, which returns the whole prefix.
-        let (scope, name, arguments) = if self.transactions == 1 && count.unknown == 0 {
-            (UndoScope::Record(index), "history undo", index.to_string())
-        } else {
-            let at = index - 1;
-            let (key, point) = (self.prefix.into(), Point::Index(at));
-            let dashes = if self.prefix.starts_with('-') { "-- " } else { "" };
-            let arguments = format!("-at={at} -recurse {dashes}{}", shell_word(self.prefix));
-            (
-                UndoScope::Keys { key, recurse: true, at: point, merge: false },
-                "kv revert",
-                arguments,
-            )
-        };
-        let request = UndoRequest { dry_run: true, ..UndoRequest::new(scope) };
-        let tried =
-            ask(self.client.history_undo(&request, &http::write_options(self.parsed))).await;
-        let warning = match tried {
-            Ok(Ok(undone)) => {
-                let (keys, done) = (undone.created + undone.changed + undone.deleted, count.done);
-                let is_exact = (done as u64..=(done + count.unknown) as u64).contains(&keys);
-                (!is_exact).then(|| {
-                    format!("the undo would change {keys} keys, and the sync has changed {done}; try it with -dry-run")
-                })
-            }
-            Ok(Err(Refusal::Changed(..))) => {
-                Some("others have changed some of the keys since".into())
-            }
+        match (&self.after, self.indexes.len()) {
+            (Err(reason), 0) if written > 0 => return without_command(reason),
+            (_, 0) => return Undo::default(),
+            (Err(reason), found) => warnings
+                .push(format!("the undo covers only the first {found} transactions: {reason:#}")),
+            (Ok(_), _) => {}
+        }
+        match self.dry_run().await {
+            Ok(Ok(keys)) if keys == written as u64 => {}
+            Ok(Ok(keys)) => warnings.push(format!(
+                "the undo would change {keys} keys, and the sync has changed {written}; try it with -dry-run"
+            )),
+            Ok(Err(Refusal::Changed(..))) => warnings.push(
+                "others have changed some of the keys since; the undo names them and stops, or leaves them with -skip-changed".into(),
+            ),
             Ok(Err(refusal)) => return without_command(&explained(&refusal)),
-            Err(error) => Some(format!("a dry run of the undo has failed: {error:#}")),
-        };
-        let command = format!("consul {name} {}{arguments}", connection_flags(self.parsed));
-        Undo { command: Some(command), warning }
+            Err(error) => warnings.push(format!("a dry run of the undo has failed: {error:#}")),
+        }
+        let indexes = Vec::from_iter(self.indexes.iter().map(u64::to_string)).join(" ");
+        let command = format!("consul history undo {}{indexes}", connection_flags(self.parsed));
+        Undo {
+            command: Some(command),
+            warning: (!warnings.is_empty()).then(|| warnings.join("; ")),
+        }
+    }
+
+    /// Returns the number of keys that the undo would change.
+    async fn dry_run(&self) -> Result<Outcome<u64>> {
+        let (options, mut keys) = (http::write_options(self.parsed), 0);
+        for index in &self.indexes {
+            let request =
+                UndoRequest { dry_run: true, ..UndoRequest::new(UndoScope::Record(*index)) };
+            match ask(self.client.history_undo(&request, &options)).await? {
+                Ok(undone) => keys += undone.created + undone.changed + undone.deleted,
+                Err(refusal) => return Ok(Err(refusal)),
+            }
+        }
+        Ok(Ok(keys))
     }
 }
 
