@@ -211,3 +211,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot tell whether the services are healthy"
           description: Run consul doctor on this agent, and check that the token of Prometheus may read nodes and services.
+      # It stays quiet where no agent has been a runner, since consul-esm may run the checks there.
+      - alert: ConsulExternalChecksUnattended
+        expr: >-
+          max by (job) (consul_external_checks_unattended{reason="no_runner"}) > 0
+          and on (job) max_over_time(consul_external_checks_runners[7d]) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "No agent runs {{ $value }} external checks, so they keep their last status"
+          description: Start the agents that have external_checks.enabled, or read their logs.

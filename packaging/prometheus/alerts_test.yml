@@ -125,11 +125,19 @@ tests:
       - {series: 'consul_serf_lan_members{job="no-nodes"}', values: 0x30}
       - {series: 'consul_catalog_services{job="a"}', values: 1x30}
       - {series: 'consul_catalog_services{job="no-services"}', values: 0x30}
+      - {series: 'consul_external_checks_unattended{job="a",reason="no_runner"}', values: 0x30}
+      - {series: 'consul_external_checks_unattended{job="a",reason="unsupported"}', values: 1x30}
+      - {series: 'consul_external_checks_runners{job="a"}', values: 2x30}
+      - {series: 'consul_external_checks_unattended{job="left",reason="no_runner"}', values: 0x10 3x19}
+      - {series: 'consul_external_checks_runners{job="left"}', values: 2x10 0x19}
+      - {series: 'consul_external_checks_unattended{job="esm",reason="no_runner"}', values: 0x10 3x19}
+      - {series: 'consul_external_checks_runners{job="esm"}', values: 0x30}
     promql_expr_test:
       - expr: count by (alertname, job, service_name) (ALERTS{alertstate="firing"})
         eval_time: 30m
         exp_samples:
           - {labels: '{alertname="ConsulServiceDown",job="a",service_name="db"}', value: 1}
+          - {labels: '{alertname="ConsulExternalChecksUnattended",job="left"}', value: 1}
           - {labels: '{alertname="ConsulServiceGone",job="a",service_name="left"}', value: 1}
           - {labels: '{alertname="ConsulServiceHealthUnknown",job="cut-off"}', value: 1}
           - {labels: '{alertname="ConsulServiceHealthUnknown",job="no-leader"}', value: 1}

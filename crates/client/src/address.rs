@@ -28,6 +28,17 @@ impl Address {
         }
     }
 
+    /// Returns the port of the scheme, if the address names none.
+    pub(crate) fn implied_port(&self) -> Option<u16> {
+        let (address, port) = match self {
+            Self::Http(address) => (address, 80),
+            Self::Https(address) => (address, 443),
+            Self::Unix(_) => return None,
+        };
+        let after_ipv6 = address.split('/').next()?.rsplit(']').next()?;
+        (!after_ipv6.contains(':')).then_some(port)
+    }
+
     /// The scheme and authority of a URL to this address.
     pub(crate) fn base(&self) -> String {
         match self {

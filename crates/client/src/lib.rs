@@ -104,7 +104,7 @@ pub use registration::{CheckStatus, NewService, NewTtlCheck, ServiceRegistration
 pub use request::{Client, Config, Credentials};
 pub use reqwest::Method;
 pub use semaphore::{HeldSlot, SEMAPHORE_FLAGS, Semaphore, SemaphoreOptions};
-pub use service_health::{FailingCheck, ServiceHealth, StatusSince};
+pub use service_health::{CheckName, FailingCheck, ServiceHealth, StatusSince, UnattendedChecks};
 pub use session::{NewSession, Session, SessionBehavior, SessionEnd, SessionEntry};
 pub use session_lock::{LockError, Loss};
 pub use snapshot::{RestoreOptions, RestoreReport, Skipped, SnapshotDownload};

@@ -203,6 +203,11 @@ impl Client {
         Self { tokens, acl_notices: AclNotices::default(), ..self }
     }
 
+    /// Returns the port that the client uses because its address names none.
+    pub fn implied_port(&self) -> Option<u16> {
+        self.config.address.implied_port()
+    }
+
     /// Returns why the last request of this client or a clone got no response, if the cause is a common one.
     pub fn connection_fault(&self) -> Option<ConnectionFault> {
         *self.fault.lock()

@@ -72,7 +72,49 @@ pub struct StatusSince {
     pub exact: bool,
 }
 
+/// Checks of external nodes that no agent runs, so that their status may be outdated.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+#[non_exhaustive]
+pub struct UnattendedChecks {
+    /// `no_runner`, or `unsupported` for a kind of check that runners don't run.
+    pub reason: String,
+    /// How many there are.
+    pub count: usize,
+    /// The first of them.
+    pub checks: Vec<CheckName>,
+}
+
+/// Identifies a check.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+#[non_exhaustive]
+pub struct CheckName {
+    /// The name of the node.
+    pub node: String,
+    /// Its id, unique on the node.
+    #[serde(rename = "CheckID")]
+    pub check_id: String,
+}
+
 impl Client {
+    /// Returns the external checks that no agent runs, by reason: those of `service`, or all if that is empty.
+    ///
+    /// # Errors
+    /// If the request fails, or the response is not the expected one; status 404 if the agent is too old, and 501 if a
+    /// server is.
+    pub async fn health_unattended(
+        &self,
+        service: &str,
+        options: &QueryOptions,
+    ) -> Result<Vec<UnattendedChecks>, Error> {
+        let mut request = ApiRequest::new(Method::GET, "/v1/health/unattended");
+        if !service.is_empty() {
+            request = request.parameter("service", service);
+        }
+        Ok(self.read(request, options).await?.value)
+    }
+
     /// Returns the health of each service that the token may read, sorted by name.
     ///
     /// An agent of release 0.4.0 lacks `/v1/health/services`, and is asked for the summary of its console instead.

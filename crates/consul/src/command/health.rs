@@ -7,6 +7,7 @@ use anyhow::{Context as _, Result, anyhow, bail};
 use client::{
     Answer, Client, Consistency, FailingCheck, QueryOptions, ServiceEntry, ServiceHealth, Wait,
 };
+use doctor::{Finding, Severity};
 use serde::Serialize;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -31,7 +32,9 @@ pub(super) const SYNTAX: Syntax = Syntax {
     arguments: "[SERVICE]",
     summary: "Show the health of services and their instances",
     about: "List the services, or the instances of one, with the output of failing checks and since when they fail. An \
-            instance is healthy unless a check of it or of its node is critical.\n\n\
+            instance is healthy unless a check of it or of its node is critical. Since may be up to 10 s later than \
+            the change, or a minute if that is over an hour ago. External checks that no agent runs keep their last \
+            status, and are named on standard error.\n\n\
             The exit status is 0 if the service, or each service, has a healthy instance, 2 if not, and 1 on an error.",
     example: "consul health\nconsul health -wait=30s -min=2 web",
     flags: &[HealthFlags::TABLE, output::FORMAT, http::STALE, http::DATACENTER, http::AGENT],
@@ -42,6 +45,12 @@ const UNHEALTHY: Status = Status(2);
 
 /// The time for a response, beyond that of a blocking query. An agent holds a request for 7 s while there is no leader.
 const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long a request may be under way without `-wait`, before the agent is asked whether it lacks a leader.
+const ELECTION: Duration = Duration::from_secs(8);
+
+/// The time for the list of checks that no agent runs, which needs a leader even with `-stale`.
+const UNATTENDED_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The longest blocking query, after which a connection that has broken silently is noticed.
 const BLOCK_MAX: Duration = Duration::from_secs(10);
@@ -71,6 +80,20 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, 
         {
             console.eprintln(format_args!("Since when the checks fail is unknown: {error:#}"));
         }
+        if report.may_be_external() {
+            let found = unattended(&client, &options, service.unwrap_or_default());
+            match within(UNATTENDED_TIMEOUT, found).await {
+                Ok(findings) => {
+                    for it in findings {
+                        let line = format!("Warning: {}. {}.", it.message, it.remedy);
+                        console.eprintln(telemetry::escape::line(&line));
+                    }
+                }
+                Err(error) => console.eprintln(format_args!(
+                    "Whether an agent runs the external checks is unknown: {error:#}"
+                )),
+            }
+        }
         Ok(report)
     });
     let report = report.context("Error querying the health of services")?;
@@ -94,6 +117,14 @@ enum Report {
 }
 
 impl Report {
+    /// Returns whether a shown service may have checks on a node without an agent.
+    fn may_be_external(&self) -> bool {
+        match self {
+            Self::Services(all) => !all.is_empty(),
+            Self::Instances(_, all) => all.iter().any(|it| it.has_external_checks),
+        }
+    }
+
     /// Says what lacks `min` healthy instances, if anything does.
     fn shortfall(&self, min: u64) -> Option<String> {
         match self {
@@ -159,6 +190,8 @@ struct Instance {
     status: State,
     /// The worst comes first.
     failing_checks: Vec<FailingCheck>,
+    #[serde(skip)]
+    has_external_checks: bool,
 }
 
 impl From<ServiceEntry> for Instance {
@@ -166,6 +199,8 @@ impl From<ServiceEntry> for Instance {
         let failing = entry.checks.iter().filter(|it| State::of(&it.status) != State::Passing);
         let mut failing_checks = Vec::from_iter(failing.map(FailingCheck::from));
         failing_checks.sort_by_key(|it| State::of(&it.status));
+        let has_agent = entry.checks.iter().any(|it| it.check_id == model::SERF_HEALTH);
+        let has_external_checks = !has_agent && !entry.checks.is_empty();
         let (node, service) = (entry.node, entry.service);
         Self {
             node: node.node,
@@ -174,6 +209,7 @@ impl From<ServiceEntry> for Instance {
             port: service.port,
             status: failing_checks.first().map_or(State::Passing, |it| State::of(&it.status)),
             failing_checks,
+            has_external_checks,
         }
     }
 }
@@ -187,12 +223,16 @@ async fn await_health(
     wait: Duration,
 ) -> Result<Report> {
     let (began, mut index) = (Instant::now(), None);
+    let patience = if wait.is_zero() { ELECTION } else { wait.saturating_add(PAUSE) };
     loop {
         let time = wait.saturating_sub(began.elapsed()).min(BLOCK_MAX);
         // To the servers, a time of 0 ms means their default of minutes.
         let blocking = index.filter(|_| time >= PAUSE).map(|index| Wait { index, time });
         let options = QueryOptions { wait: blocking, ..options.clone() };
-        let response = read(client, &options, service).await;
+        let response = tokio::select! {
+            response = read(client, &options, service) => response,
+            error = no_leader(client, &options, patience.saturating_sub(began.elapsed())) => Err(error),
+        };
         let is_last = began.elapsed() >= wait;
         index = match response {
             Ok(it) if is_last || it.value.shortfall(min).is_none() => return Ok(it.value),
@@ -202,6 +242,54 @@ async fn await_health(
         };
         sleep(PAUSE).await;
     }
+}
+
+/// Returns once the agent says, after `delay`, that it has no leader for a read with these options.
+///
+/// The agent itself says so only after holding the read, and before it the look-up of the token, for 7 s each.
+async fn no_leader(client: &Client, options: &QueryOptions, delay: Duration) -> anyhow::Error {
+    if options.consistency == Consistency::Stale || !options.datacenter.is_empty() {
+        return std::future::pending().await;
+    }
+    sleep(delay).await;
+    loop {
+        match Box::pin(client.status_leader()).await {
+            Ok(leader) if leader.is_empty() => return anyhow!("No cluster leader"),
+            Err(error @ client::Error::Unexpected { code: 500, .. }) => return error.into(),
+            _ => sleep(PAUSE).await,
+        }
+    }
+}
+
+/// Describes the external checks that no agent runs: those of `service`, or all if that is empty.
+///
+/// Older agents and servers have no runners, and yield nothing.
+pub(super) async fn unattended(
+    client: &Client,
+    options: &QueryOptions,
+    service: &str,
+) -> Result<Vec<Finding>> {
+    let kinds = match client.health_unattended(service, options).await {
+        Err(client::Error::Unexpected { code: 404 | 501, .. }) => Vec::new(),
+        response => response?,
+    };
+    let findings = kinds.iter().map(|kind| {
+        let names = kind.checks.iter().take(5).map(|it| format!("{} on {}", it.check_id, it.node));
+        let names = Vec::from_iter(names);
+        let more = match kind.count.saturating_sub(names.len()) {
+            0 => String::new(),
+            more => format!(" and {more} more"),
+        };
+        let message =
+            format!("no agent runs {}{more}, so the true status is unknown", names.join(", "));
+        Severity::Unchecked.finding("health", message).remedy(match kind.reason.as_str() {
+            "no_runner" => {
+                "Start an agent with external_checks.enabled, unless consul-esm runs the checks"
+            }
+            _ => "Agents run only HTTP, TCP and gRPC checks of external nodes",
+        })
+    });
+    Ok(findings.collect())
 }
 
 /// Returns whether the agent has refused the request itself, which waiting doesn't change.
@@ -330,7 +418,8 @@ pub(super) fn since(check: &FailingCheck) -> String {
 /// Returns the beginning of a check's output on one line. A maintenance has its reason in the notes instead.
 pub(super) fn reason(check: &FailingCheck) -> String {
     let text = [&check.output, &check.notes].into_iter().find(|it| !it.trim().is_empty());
-    let words = text.map_or("no output", String::as_str).split_whitespace();
+    let words =
+        text.map_or("no output; it may not have run yet", String::as_str).split_whitespace();
     let line = Vec::from_iter(words).join(" ");
     match line.char_indices().nth(OUTPUT_MAX) {
         Some((end, _)) => format!("{}...", &line[..end]),

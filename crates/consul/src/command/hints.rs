@@ -10,6 +10,28 @@ use crate::flags::Syntax;
 pub(super) const NO_AGENT: &str = "No agent listens there. Start one, for a trial with 'consul agent -dev', or name a \
     running one with -http-addr or CONSUL_HTTP_ADDR";
 
+/// What to do if the servers don't know the token.
+pub(super) const UNKNOWN_TOKEN: &str = "The token is unknown: it may have expired or been deleted. Check -token, \
+    -token-file or CONSUL_HTTP_TOKEN";
+
+/// Returns whether a request has failed because the servers don't know its token.
+pub(super) fn is_unknown_token(error: &anyhow::Error) -> bool {
+    cause::client_error(error).is_some_and(|it| {
+        cause::is_acl_not_found(it) && !it.to_string().contains(model::NOT_BOOTSTRAPPED)
+    })
+}
+
+/// Returns what to do if nothing listens at the client's address.
+fn no_listener(client: Option<&Client>) -> String {
+    match client.and_then(Client::implied_port) {
+        Some(port) => format!(
+            "The address has no port, so {port} was tried. Add the agent's port to -http-addr or CONSUL_HTTP_ADDR: \
+             usually 8500, or 8501 for HTTPS"
+        ),
+        None => NO_AGENT.to_owned(),
+    }
+}
+
 /// Prints what mends the connection to the agent, if the command has failed for it.
 ///
 /// A client from the snapshot agent's files is not the command's, since the flags don't apply to it.
@@ -18,7 +40,7 @@ pub(super) fn about_connection(error: &anyhow::Error, console: &mut Console<'_>)
         return;
     }
     let remedy = match console.client.as_ref().and_then(Client::connection_fault) {
-        Some(ConnectionFault::NoListener) => NO_AGENT,
+        Some(ConnectionFault::NoListener) => &no_listener(console.client.as_ref()),
         Some(ConnectionFault::NotHttp) => {
             "The agent may speak HTTPS on this port: begin -http-addr or CONSUL_HTTP_ADDR with https://"
         }
@@ -76,6 +98,22 @@ pub(super) fn acl_hint(notice: client::AclNotice) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_missing_port_is_named() {
+        for (address, expected) in [
+            ("127.0.0.11", "no port, so 80 "),
+            ("https://[::1]/a:b", "no port, so 443 "),
+            ("127.0.0.11:8500", NO_AGENT),
+            ("[::1]:8500", NO_AGENT),
+            ("unix:///a", NO_AGENT),
+        ] {
+            let config =
+                client::Config { address: address.parse().unwrap(), ..client::Config::default() };
+            let hint = no_listener(Some(&Client::new(config).unwrap()));
+            assert!(hint.contains(expected), "{address}: {hint}");
+        }
+    }
 
     #[test]
     fn hidden_results_are_told_from_empty_ones() {

@@ -50,6 +50,10 @@ impl Failure {
         if self.is_usage {
             console.eprintln(syntax.hint());
         }
+        // A login gets the same response for an unknown auth method.
+        if syntax.name != "login" && hints::is_unknown_token(&self.cause) {
+            console.eprintln(hints::UNKNOWN_TOKEN);
+        }
         hints::about_connection(&self.cause, console);
         self.status
     }

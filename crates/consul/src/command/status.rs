@@ -15,7 +15,7 @@ use serde::Serialize;
 use super::health::{self, few, within};
 use super::outcome::{FAILED, Failure, OK, Status};
 use super::table::Table;
-use super::{cause, http, output};
+use super::{cause, hints, http, output};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax};
 
@@ -25,7 +25,8 @@ pub(super) const SYNTAX: Syntax = Syntax {
     summary: "Show the state of the cluster and what is broken",
     about: "Show the leader of the agent's datacenter, how many servers may fail, the releases of the agents, the state of \
             the backup, and what is broken: services, agents, and the findings of consul doctor.\n\n\
-            The exit status is 2 if a problem is critical, else 1 if a part could not be read, and else 0.",
+            The exit status is 2 if a problem is critical, else 1 if a line says UNCHECKED, and else 0. Such a line \
+            names a part that could not be read, or external checks that no agent runs.",
     example: "consul status",
     flags: &[output::FORMAT, http::AGENT],
 };
@@ -64,7 +65,9 @@ struct Report {
     services: Option<Services>,
     /// The worst comes first.
     problems: Vec<Finding>,
-    /// Whether all parts could be read.
+    /// What this agent can never examine.
+    notes: Vec<String>,
+    /// Whether no problem is `Unchecked`.
     #[serde(rename = "Complete")]
     is_complete: bool,
 }
@@ -101,19 +104,20 @@ struct Services {
 /// Reads all parts at once. Fails if none can be read.
 async fn collect(client: &Client) -> Result<Report> {
     let options = &QueryOptions::default();
-    let (leader, servers, members, backup, services, findings) = tokio::join!(
+    let (leader, servers, members, backup, services, unattended, findings) = tokio::join!(
         ask(client.status_leader()),
         ask(client.autopilot_state(options)),
         ask(client.agent_members(false)),
         ask(client.backup_status(options)),
         within(TIMEOUT, health::services(client, options)),
+        within(TIMEOUT, health::unattended(client, options, "")),
         ask(client.agent_doctor::<Vec<Finding>>()),
     );
     let leader = match leader {
         Err(error) if members.is_err() && findings.is_err() => return Err(error),
         leader => leader,
     };
-    let mut report = Report { is_complete: true, ..Report::default() };
+    let mut report = Report::default();
     report.leader = report.known("leader", leader);
     if let Some(state) = report.known("servers", servers) {
         report.add_servers(&state);
@@ -129,10 +133,13 @@ async fn collect(client: &Client) -> Result<Report> {
     let services = services.and_then(|it| visible(it.value, "service"));
     if let Some(services) = report.known("services", services) {
         report.add_services(&services);
+        let unattended = report.known("external checks", unattended);
+        report.problems.extend(unattended.into_iter().flatten());
     }
     let findings = report.known("doctor", findings).unwrap_or_default();
     report.add_findings(findings);
     report.problems.sort_by_key(|it| it.severity);
+    report.is_complete = report.problems.iter().all(|it| it.severity != Unchecked);
     Ok(report)
 }
 
@@ -154,8 +161,8 @@ impl Report {
     /// Returns a part, or notes why it is unknown.
     fn known<T>(&mut self, part: &str, result: Result<T>) -> Option<T> {
         let note = |error: &anyhow::Error| {
-            self.is_complete = false;
-            self.problems.push(Unchecked.finding(part, format!("{error:#}")));
+            let remedy = if hints::is_unknown_token(error) { hints::UNKNOWN_TOKEN } else { "" };
+            self.problems.push(Unchecked.finding(part, format!("{error:#}")).remedy(remedy));
         };
         result.inspect_err(note).ok()
     }
@@ -231,6 +238,8 @@ impl Report {
     }
 
     fn add_findings(&mut self, mut findings: Vec<Finding>) {
+        let notes = findings.extract_if(.., |it| it.check == Finding::SCOPE);
+        self.notes.extend(notes.map(|it| format!("{}. {}.", it.message, it.remedy)));
         // The doctor repeats the verdict on backups.
         findings
             .retain(|it| it.severity != Info && (it.check != "backup" || self.backup.is_none()));
@@ -242,7 +251,7 @@ impl Report {
         let (unchecked, found): (Vec<_>, Vec<_>) =
             findings.into_iter().partition(|it| it.severity == Unchecked);
         self.problems.extend(found);
-        // A client agent never sees the servers' disks, for example. One line is enough to say so.
+        // One cause, such as an outage, hides many facts. One line is enough to say so.
         let checks = BTreeSet::from_iter(unchecked.iter().map(|it| it.check.as_str()));
         if !checks.is_empty() {
             let message = format!("not all was examined of: {}", few(&Vec::from_iter(checks)));
@@ -279,8 +288,7 @@ impl Report {
             table.row([label, text.as_deref().unwrap_or("unknown")]);
         }
         table.print(console);
-        let is_sound = self.is_complete && self.problems.iter().all(|it| it.severity == Unchecked);
-        console.println(if is_sound { "\nNo problem was found." } else { "" });
+        console.println(if self.problems.is_empty() { "\nNo problem was found." } else { "" });
         let (mut shown, mut omitted) = (BTreeMap::<&str, usize>::new(), 0);
         for problem in &self.problems {
             let count = shown.entry(&problem.check).or_default();
@@ -295,6 +303,9 @@ impl Report {
             console.println(format_args!(
                 "... and {omitted} more: see `consul health` and `consul doctor`"
             ));
+        }
+        for note in &self.notes {
+            console.println(format_args!("Note: {}", telemetry::escape::line(note)));
         }
     }
 }

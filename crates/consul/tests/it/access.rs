@@ -74,7 +74,7 @@ fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Request)>> {
         ("ANY", "/v1/health/service/") => vec![get("/v1/health/service/web")],
         ("ANY", "/v1/health/checks/") => vec![get("/v1/health/checks/web")],
         ("ANY", "/v1/health/node/") => vec![get("/v1/health/node/other")],
-        ("GET", "/v1/health/services" | "/v1/health/metrics") => same(),
+        ("GET", "/v1/health/services" | "/v1/health/metrics" | "/v1/health/unattended") => same(),
         ("ANY", "/v1/health/state/") => vec![get("/v1/health/state/any")],
         ("ANY", "/v1/catalog/register") => {
             vec![put(path, &node.replace("NODE", "{fresh}")), put(path, web), put(path, check)]

@@ -45,6 +45,7 @@ fn shared_series(text: &str) -> String {
         line.starts_with("consul_")
             && !line.starts_with(OWN_FAMILY)
             && !line.starts_with("consul_exporter_")
+            && !line.starts_with("consul_external_checks_")
     };
     let without_version = |line: &str| match line.split_once(",version=\"") {
         Some((start, rest)) => format!("{start}{}\n", rest.split_once('"').unwrap().1),
@@ -117,4 +118,28 @@ fn the_series_are_those_of_the_exporter() {
     let down = client.request("GET", "/v1/health/services?filter=InstancesHealthy==0", b"").json();
     assert_eq!((&down[0]["Name"], down.get(1)), (&json!("dä"), None));
     assert!(down[0]["FailingCheck"]["StatusSince"]["Time"].is_string(), "{down}");
+
+    let unattended =
+        |query: &str| client.request("GET", &format!("/v1/health/unattended{query}"), b"").json();
+    assert_eq!(unattended(""), json!([]));
+    let external = json!({
+        "Node": "x", "Address": "127.0.0.1", "Service": {"Service": "ext"},
+        "Check": {"CheckID": "up", "Name": "up", "ServiceID": "ext", "Status": "passing",
+                  "Definition": {"TCP": server.address.to_string()}},
+    });
+    server.request_ok("PUT", "/v1/catalog/register", external.to_string().as_bytes());
+    let named =
+        json!([{"Reason": "no_runner", "Count": 1, "Checks": [{"Node": "x", "CheckID": "up"}]}]);
+    assert_eq!(["", "?service=ext"].map(unattended), [named.clone(), named]);
+    assert_eq!(unattended("?service=web"), json!([]));
+    let text = scrape(&client, "");
+    assert!(text.contains("_unattended{reason=\"no_runner\"} 1\n"), "{text}");
+    assert!(text.contains("\nconsul_external_checks_runners 0\n"), "{text}");
+
+    let dir = tempfile::tempdir().unwrap();
+    let setting = ["-hcl", "external_checks { enabled = true }"];
+    let _runner = Agent::start_client(dir.path(), "three", &server, &setting);
+    server.wait_for_body("/v1/health/metrics", "\nconsul_external_checks_runners 1\n");
+    server.wait_for_body("/v1/health/metrics", "_unattended{reason=\"no_runner\"} 0\n");
+    assert_eq!(unattended("?service=ext"), json!([]));
 }

@@ -39,6 +39,8 @@ pub struct Agent {
     pub generations: Vec<(String, Vec<String>)>,
     /// Whether it is a client agent that has no server to send requests to.
     pub uses_no_server: bool,
+    /// Whether it is a client agent whose servers give their reports only to servers.
+    pub gets_no_reports: bool,
 }
 
 /// The servers' verdict on backups.

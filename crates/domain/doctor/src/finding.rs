@@ -43,6 +43,9 @@ impl Severity {
 }
 
 impl Finding {
+    /// The check that says what a client agent can never see of the servers. It is no sign of a fault.
+    pub const SCOPE: &str = "scope";
+
     /// Sets the remedy.
     pub fn remedy(self, remedy: impl Into<String>) -> Self {
         Self { remedy: remedy.into(), ..self }

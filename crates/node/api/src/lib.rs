@@ -83,6 +83,9 @@ pub use restrictions::Restrictions;
 pub use router::Router;
 pub use router::routes::endpoints;
 
+/// The gossip tag of an agent that is set to run the checks of external nodes.
+pub const RUNNER_TAG: &str = "external_checks";
+
 /// Creates the service for an [`http_server::Server`] that responds to API requests.
 pub fn service(cluster: Cluster, agent: Agent, config: Config) -> Router {
     Router::new(state::Api::new(cluster, agent, config))

@@ -121,6 +121,7 @@ impl Examiner {
             security,
             hashicorp,
             generations,
+            gets_no_reports: self.reporter.gets_no_reports(),
             uses_no_server: self.remote.as_ref().is_some_and(|it| it.servers().all().is_empty()),
         }
     }

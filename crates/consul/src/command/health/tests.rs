@@ -1,3 +1,5 @@
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpListener;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use serde_json::{Value, json};
@@ -26,7 +28,7 @@ fn instances(statuses: &str) -> Value {
         json!({
             "Node": {"Node": node, "Address": "10.0.0.1"},
             "Service": {"ID": "web", "Port": 80},
-            "Checks": [check(&node, status)],
+            "Checks": [check(&node, status), {"CheckID": "serfHealth", "Status": "passing"}],
         })
     };
     statuses.split_whitespace().enumerate().map(instance).collect()
@@ -63,7 +65,9 @@ fn the_status_says_whether_enough_instances_are_healthy() {
         (json!([]), "-wait=-1s", 1),
         (json!([]), "web db", 1),
     ] {
-        let mock = MockAgent::tcp(move |_| ok(&body));
+        let mock = MockAgent::tcp(move |request| {
+            if request.line.contains("/unattended") { ok(&json!([])) } else { ok(&body) }
+        });
         for format in ["pretty", "json"] {
             let printed = run(&mock, &format!("-format={format} {arguments}"));
             assert_eq!(printed.status, expected, "{arguments}: {printed:?}");
@@ -114,7 +118,11 @@ fn waiting_outlasts_an_outage_and_blocks_on_the_index() {
     assert_eq!(mock.request_lines(), [path, path, &format!("{path}?index=7&wait=10000ms")]);
 
     let denying = MockAgent::tcp(|_| MockResponse::status(403, "ACL not found"));
-    assert_eq!(run(&denying, "-wait=1h web").status, 1);
+    let printed = run(&denying, "-wait=1h web");
+    assert!(
+        printed.status == 1 && printed.stderr.contains("expired or been deleted"),
+        "{printed:?}"
+    );
 }
 
 #[test]
@@ -135,4 +143,52 @@ fn an_older_agent_is_asked_for_its_summary() {
         let printed = run(&mock, arguments);
         assert!(printed.status == status && printed.text().contains(expected), "{printed:?}");
     }
+}
+
+#[test]
+fn checks_that_no_agent_runs_are_named() {
+    let kinds =
+        json!([{"Reason": "no_runner", "Count": 1, "Checks": [{"Node": "n0", "CheckID": "up"}]}]);
+    for (response, expected) in [
+        (ok(&kinds), "Warning: no agent runs up on n0, so the true status is unknown"),
+        (MockResponse::status(500, "No cluster leader"), "Whether an agent runs"),
+        (MockResponse::status(501, "s2 is older"), ""),
+        (MockResponse::status(404, ""), ""),
+    ] {
+        let mock = MockAgent::tcp(move |request| match request.line.as_str() {
+            "GET /v1/health/services" => ok(&json!([service("db", 1, 0)])),
+            "GET /v1/health/service/db" => {
+                let mut external = instances("passing");
+                external[0]["Checks"] = json!([check("n0", "passing")]);
+                ok(&external)
+            }
+            _ => response.clone(),
+        });
+        for arguments in ["", "db"] {
+            let Output { status, stderr, .. } = run(&mock, arguments);
+            assert!(status == 0 && stderr.starts_with(expected), "{stderr}");
+            assert_eq!(stderr.is_empty(), expected.is_empty(), "{stderr}");
+        }
+    }
+}
+
+#[test]
+fn a_read_that_is_held_beyond_the_wait_names_the_missing_leader() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    // A `MockAgent` cannot hold one request while it responds to another.
+    let agent = std::thread::spawn(move || {
+        let connections = [(); 2].map(|()| listener.accept().unwrap().0);
+        for mut stream in &connections {
+            let mut line = String::new();
+            BufReader::new(stream).read_line(&mut line).unwrap();
+            if line.contains("/v1/status/leader") {
+                stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n\"\"").unwrap();
+            }
+        }
+        connections
+    });
+    let printed = consul(&["health", "-http-addr", &address, "-wait=1ms", "web"], b"", &[]);
+    assert!(printed.status == 1 && printed.stderr.contains("No cluster leader"), "{printed:?}");
+    agent.join().unwrap();
 }

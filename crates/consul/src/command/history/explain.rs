@@ -34,8 +34,6 @@ pub(super) fn failure(error: client::Error, needs: &str) -> anyhow::Error {
     let text = escape::field(body.trim_end().trim_start_matches("rpc error: "));
     let message = if cause::is_permission_denied(&error) {
         format!("Error! {text}\nNote: {needs}; pass one with -token or CONSUL_HTTP_TOKEN.")
-    } else if cause::is_acl_not_found(&error) {
-        format!("Error! {text}\nThe token is unknown; check -token or CONSUL_HTTP_TOKEN.")
     } else {
         format!("Error! {text}")
     };

@@ -33,6 +33,7 @@ fn run(changes: &Value, format: &str) -> Output {
         "/v1/agent/members": [member("s1", "consul", 1), member("n1", "node", 1), member("gone", "node", 3)],
         "/v1/operator/backup": {"State": "ok"},
         "/v1/health/services": [service("web", 2)],
+        "/v1/health/unattended": [],
         "/v1/agent/doctor": [{"Severity": "info", "Check": "disk", "Message": "free", "Remedy": ""}],
     });
     responses.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
@@ -65,7 +66,7 @@ fn what_is_broken_or_unknown_is_named() {
     let old = json!({"Name": "s2", "Status": 1, "Tags": {"role": "consul", "build": "1.7.3:ab"}});
     let store = json!({"Name": "s3://b", "Problems": ["denied"]});
     let finding = json!({"Severity": "critical", "Check": "disk", "Message": "full", "Remedy": ""});
-    let unchecked = json!({"Severity": "unchecked", "Check": "state", "Message": "", "Remedy": ""});
+    let unchecked = |check: &str| json!([{"Severity": "unchecked", "Check": check, "Message": "disks", "Remedy": "Ask"}]);
     for (path, body, status, expected) in [
         ("status/leader", json!(""), 2, "CRITICAL  leader: the datacenter has no leader"),
         (
@@ -98,7 +99,15 @@ fn what_is_broken_or_unknown_is_named() {
         ),
         ("operator/autopilot/state", Value::Null, 1, "Failure tolerance:  unknown"),
         ("agent/doctor", json!([finding]), 2, "CRITICAL  disk: full"),
-        ("agent/doctor", json!([unchecked, unchecked]), 0, "not all was examined of: state. See"),
+        (
+            "health/unattended",
+            json!([{"Reason": "no_runner", "Count": 3, "Checks": [{"Node": "x", "CheckID": "up"}]}]),
+            1,
+            "UNCHECKED health: no agent runs up on x and 2 more, so the true status is unknown",
+        ),
+        ("health/unattended", Value::Null, 1, "UNCHECKED external checks: "),
+        ("agent/doctor", unchecked("server"), 1, "not all was examined of: server. See"),
+        ("agent/doctor", unchecked("scope"), 0, "No problem was found.\nNote: disks. Ask."),
         ("agent/doctor", Value::Null, 1, "UNCHECKED doctor: "),
     ] {
         let changes = json!({format!("/v1/{path}"): body});

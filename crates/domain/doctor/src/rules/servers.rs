@@ -87,14 +87,19 @@ pub(super) fn availability(facts: &Agent) -> Vec<Finding> {
                 let remedy = format!("Start it, or check its RPC port and certificate; {if_gone}");
                 findings.push(Warning.finding("server", message).remedy(remedy));
             }
-            (_, Err(reason)) => {
+            (_, Err(reason)) if !facts.gets_no_reports => {
                 let message =
                     format!("vote, log, disk, clock and certificates of {name}: {reason}");
                 let remedy = format!("Run `consul doctor` on {name}, with release 0.2.0 or later");
                 findings.push(Unchecked.finding("server", message).remedy(remedy));
             }
-            (_, Ok(_)) => {}
+            _ => {}
         }
+    }
+    if facts.gets_no_reports {
+        let message = "with verify_server_hostname, a client agent cannot examine the servers' votes, logs, disks, clocks and certificates";
+        let finding = Unchecked.finding(Finding::SCOPE, message);
+        findings.push(finding.remedy("Run `consul doctor` on a server"));
     }
     findings.extend(quorum(facts));
     findings

@@ -37,6 +37,7 @@ fn healthy() -> Agent {
         hashicorp: Default::default(),
         generations: Vec::new(),
         uses_no_server: false,
+        gets_no_reports: false,
         client: None,
         servers: peers.iter().map(server).collect(),
         catalog: Ok(Catalog::default()),
@@ -445,4 +446,14 @@ fn external_checks_that_nothing_runs_are_named() {
     assert_eq!(findings(Ok(checks)), expected);
     assert_eq!(findings(Ok(UnattendedChecks::default())), []);
     assert_eq!(findings(Err("too old".into()))[0].0, Severity::Unchecked);
+}
+
+#[test]
+fn a_client_agent_that_gets_no_reports_says_so_once() {
+    let mut facts = Agent { gets_no_reports: true, ..healthy() };
+    for server in &mut facts.servers {
+        server.report = Err("it reports only to servers".to_owned());
+    }
+    let [finding] = &super::servers::availability(&facts)[..] else { panic!() };
+    assert_eq!((finding.severity, &*finding.check), (crate::Severity::Unchecked, "scope"));
 }

@@ -18,6 +18,7 @@ use crate::json::Encode;
 
 pub(crate) mod metrics;
 pub(crate) mod services;
+pub(crate) mod unattended;
 
 /// Returns the checks of a node.
 pub(crate) fn node(call: Call<'_>) -> Result<ResponseFuture, Response> {

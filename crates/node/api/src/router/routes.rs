@@ -74,6 +74,7 @@ pub(super) const ROUTES: &[Route] = &[
     route(Any, Prefix("/v1/health/state/"), Read, health::state),
     route(Get, Exact("/v1/health/services"), Read, health::services::services),
     route(Get, Exact("/v1/health/metrics"), Read, health::metrics::metrics),
+    route(Get, Exact("/v1/health/unattended"), Read, health::unattended::unattended),
     route(Any, Exact("/v1/catalog/register"), Write, catalog::register),
     route(Any, Exact("/v1/catalog/deregister"), Write, catalog::deregister),
     route(Any, Exact("/v1/catalog/datacenters"), Read, catalog::datacenters),

@@ -56,6 +56,7 @@ pub fn diagnose_report(bytes: &[u8]) -> Vec<Finding> {
         hashicorp: Default::default(),
         generations: Vec::new(),
         uses_no_server: false,
+        gets_no_reports: false,
         client: None,
         security: Default::default(),
         servers: bytes.split(|it| *it == b'\n').take(5).map(server).collect(),

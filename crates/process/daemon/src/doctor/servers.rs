@@ -223,6 +223,11 @@ impl Reporter {
         }
     }
 
+    /// Returns whether this agent lacks the certificate for which servers make reports.
+    pub(super) fn gets_no_reports(&self) -> bool {
+        self.consensus.is_none() && self.tls.raft_needs_server_certificate()
+    }
+
     async fn fetch_report(&self, pool: &Pool, target: &Target) -> Observed<Report> {
         if target.member.is_none() {
             return Err("gossip does not list it; run `consul join`".to_owned());
@@ -231,7 +236,7 @@ impl Reporter {
         if level < message::LEVEL {
             return Err("it runs a release before 0.2.0".to_owned());
         }
-        if self.consensus.is_none() && self.tls.raft_needs_server_certificate() {
+        if self.gets_no_reports() {
             return Err("with verify_server_hostname, it reports only to servers".to_owned());
         }
         let request = message::request(&self.node, level);

@@ -348,6 +348,9 @@ fn lan_tags(
     if !settings.api.legacy_responses {
         tags.insert(crate::release::TAG.to_owned(), identity.build.clone());
     }
+    if settings.local.runs_external_checks {
+        tags.insert(api::RUNNER_TAG.to_owned(), "1".to_owned());
+    }
     if settings.identity.is_enrolled && !settings.server.enabled {
         let level = rpc::FeatureLevel::NEWEST.number().to_string();
         tags.insert(rpc::FeatureLevel::TAG.to_owned(), level);

@@ -4,6 +4,7 @@
 //! scrape doesn't grow with the catalog.
 
 use std::convert::Infallible;
+use std::time::Duration;
 
 use agent::Agent;
 use bytes::Bytes;
@@ -14,7 +15,9 @@ use http_server::{Response, StatusCode};
 use model::{Error, HealthRow, HealthRowKind, HealthRows, KvList, Text, operation};
 use rpc::{Cluster, Consistency, OperateOptions, ReadOptions, WithMeta};
 use scheduler::Priority;
+use tokio::time::timeout;
 
+use super::unattended;
 use crate::call::{Call, ResponseFuture, mark_filtered};
 use crate::endpoints::agent::metrics::PROMETHEUS_CONTENT_TYPE;
 use crate::error::{bad_request, cluster_error};
@@ -25,6 +28,9 @@ use series::Family;
 
 /// The most `?meta` parameters, which is the most pairs of metadata that a service has.
 const META_KEYS_MAX: usize = 64;
+
+/// How long a scrape waits for a leader that may just have failed.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Parts of the response.
 type Chunks = BoxStream<'static, Result<Bytes, Error>>;
@@ -132,7 +138,7 @@ fn end_with_up(chunks: Chunks) -> BoxStream<'static, Result<Bytes, Infallible>> 
 }
 
 impl Scrape {
-    /// Returns the series without labels, and whether ACLs hide a node or a service.
+    /// Returns the series of the whole datacenter, and whether ACLs hide a node or a service.
     async fn totals(&self) -> Result<(Bytes, bool), Error> {
         let request = HealthRows { kind: HealthRowKind::Totals, after: None };
         let WithMeta { response, meta } = self.cluster.read(request, self.options.clone()).await?;
@@ -145,7 +151,15 @@ impl Scrape {
         // The rows may come from another server than the peers, and are outdated if it knows no leader.
         let has_leader = meta.known_leader && !peers.leader.is_empty();
         let chunk = series::totals(peers.servers.len(), has_leader, nodes, services);
-        Ok((chunk, response.is_filtered))
+        // Only the leader knows the runners. Without its response the series are missing, and not 0.
+        let mut chunk = Vec::from(chunk);
+        if has_leader {
+            let asked = timeout(LEADER_TIMEOUT, unattended::all(&self.cluster, &self.options));
+            if let Ok(Ok(checks)) = asked.await {
+                chunk.extend_from_slice(&series::unattended(&checks));
+            }
+        }
+        Ok((chunk.into(), response.is_filtered))
     }
 
     /// Streams a family, a page at a time.

@@ -1,12 +1,13 @@
 //! The series of `consul_exporter` in the text format of Prometheus.
 //!
 //! Names, labels and values follow `pkg/exporter/consul_exporter.go` of <https://github.com/prometheus/consul_exporter>,
-//! release 0.13. Only `consul_health_service_instances` is this program's own.
+//! release 0.13. `consul_health_service_instances` and the series of external checks are this program's own.
 
 use std::collections::BTreeSet;
 
 use agent::{Authorization, Membership};
 use bytes::Bytes;
+use model::external::UnattendedChecks;
 use model::{Access, Error, HealthRow, KvEntry, Resource};
 
 use crate::endpoints::agent::members::status_code;
@@ -125,6 +126,15 @@ pub(super) fn totals(peers: usize, has_leader: bool, nodes: usize, services: usi
     out.text.into()
 }
 
+/// Encodes the numbers of external checks that no agent runs.
+pub(super) fn unattended(checks: &UnattendedChecks) -> Bytes {
+    let mut out = Writer::default();
+    out.begin("external_checks_unattended", "Checks of external nodes that no agent runs.");
+    out.series(&[("reason", b"no_runner")], checks.without_runner.total);
+    out.series(&[("reason", b"unsupported")], checks.unsupported.total);
+    out.text.into()
+}
+
 /// Encodes `consul_up`, after a comment with the error that has ended the series.
 pub(super) fn up(error: Option<&Error>) -> Bytes {
     let mut out = Writer::default();
@@ -141,7 +151,7 @@ pub(super) fn up(error: Option<&Error>) -> Bytes {
 /// Encodes the members of the LAN pool, and on a server those of the WAN pool.
 pub(super) fn members(lan: &dyn Membership, authorization: &Authorization) -> Bytes {
     const HELP: &str = "The status of a member: 1 alive, 2 leaving, 3 left, 4 failed.";
-    let mut text = String::new();
+    let (mut text, mut runners) = (String::new(), 0);
     for (pool, names, is_wan) in [
         (Some(lan), ["serf_lan_member_info", "serf_lan_member_status"], false),
         (lan.wan(), ["serf_wan_member_info", "serf_wan_member_status"], true),
@@ -162,12 +172,17 @@ pub(super) fn members(lan: &dyn Membership, authorization: &Authorization) -> By
                 [("dc", tag("dc")), ("member", name), ("role", tag("role")), ("version", version)]
                     .map(|(name, value)| (name, value.as_bytes()));
             let (first, status) = (usize::from(!is_wan), usize::from(status_code(status)));
+            let is_alive = status == 1;
+            runners += usize::from(!is_wan && is_alive && tags.contains_key(crate::RUNNER_TAG));
             infos.series(&labels[first..], status);
             statuses.series(&labels[first..2], status);
         });
         text.extend([infos.text, statuses.text]);
     }
-    text.into()
+    let mut out = Writer { text, ..Writer::default() };
+    out.begin("external_checks_runners", "Alive agents with external_checks.enabled.");
+    out.series(&[], runners);
+    out.text.into()
 }
 
 /// Encodes the keys whose values are numbers.
