@@ -143,7 +143,8 @@ pub(super) fn deregister(parsed: &Parsed, console: &mut Console<'_>) -> Result<S
                 external::deregister(client, &id).await
             } else {
                 let sent = client.agent_service_deregister_with_report(&id, &token).await;
-                sent.map(|it| report::of_deregistration(it, &id, console)).map_err(Into::into)
+                sent.map(|it| report::of_deregistration(it, &id, console))
+                    .map_err(external::suggest)
             };
             result.with_context(|| format!("Error deregistering service {id:?}"))?;
             output::say(parsed, console, format!("Deregistered service: {id}"));

@@ -2,7 +2,7 @@
 //!
 //! Each instance has a node of its own, whose name follows from the instance's id.
 
-use anyhow::{Result, bail};
+use anyhow::{Result, anyhow, bail};
 use client::{Client, Method, WriteOptions};
 use model::{CRITICAL, DERIVED_CHECK, SERF_HEALTH};
 use serde_json::{Value as Json, json};
@@ -102,6 +102,16 @@ pub(super) async fn deregister(client: &Client, id: &str) -> Result<()> {
     write(client, "/v1/catalog/deregister", &json!({"Node": node, "ServiceID": service})).await
 }
 
+/// Mentions `-external` if the agent doesn't know the service that it should deregister.
+pub(super) fn suggest(error: client::Error) -> anyhow::Error {
+    match error {
+        client::Error::Unexpected { code: 404, .. } => {
+            anyhow!("{error}; a service without an agent needs -external")
+        }
+        other => other.into(),
+    }
+}
+
 /// Returns the checks of a node, or fails if it has an agent, which would undo the change.
 async fn checks_of(client: &Client, node: &str) -> Result<Vec<Json>> {
     let checks: Option<Vec<Json>> =
@@ -191,6 +201,13 @@ mod tests {
             assert!(status == 1 && text.contains(reason), "{flags}: {text}");
         }
         assert!(mock.request_lines().iter().all(|line| line.starts_with("GET")));
+    }
+
+    #[test]
+    fn an_id_that_the_agent_lacks_may_be_external() {
+        let mock = MockAgent::tcp(|_| MockResponse::status(404, "Unknown service ID"));
+        let (status, text) = mock.run("services deregister", "-id=db");
+        assert!(status == 1 && text.contains("needs -external"), "{text}");
     }
 
     #[test]
