@@ -61,7 +61,7 @@ impl TestAgent {
         let running = task.run(fake.cluster(), Definitions::default(), || 1, started);
         let task = tokio::spawn(running);
         is_started.await.unwrap().unwrap();
-        let agent = fixtures::agent_with_local_state(local.clone(), tokens);
+        let agent = fixtures::agent_with_local_state(local.clone(), tokens, true);
         let config = api::Config { legacy_responses: true, ..api::Config::default() };
         let api = api::service(fake.cluster(), agent, config);
         Self { api, cluster: fake, local, _task: task }
@@ -115,6 +115,25 @@ impl TestAgent {
     /// Returns the JSON of a GET request.
     pub(crate) async fn get(&self, path: &str) -> Value {
         let (status, body) = self.request(&format!("GET {path}"), "").await;
+        assert_eq!(status, 200, "{body}");
+        serde_json::from_str(&body).unwrap()
+    }
+
+    /// Returns the report of a reload whose service the servers deny.
+    pub(crate) async fn report_of_denied_reload() -> Value {
+        let fake = FakeCluster::new();
+        for empty in [ReadResponse::CatalogNode(None), ReadResponse::HealthNode(Vec::new())] {
+            fake.push_response(FakeResponse::Read(empty, Meta::default()));
+        }
+        for _ in 0..50 {
+            fake.push_response(FakeResponse::Error(Error::PermissionDenied));
+        }
+        let node = Self::with_cluster(fake, LocalConfig::default()).await;
+        let service = model::Service { name: "web".into(), ..Default::default() };
+        let services = vec![agent::definition::ServiceDefinition { service, ..Default::default() }];
+        let definitions = Definitions { services, checks: Vec::new() };
+        node.local.reload(definitions, model::TextMap::default()).await.unwrap();
+        let (status, body) = node.request("PUT reload?report", "").await;
         assert_eq!(status, 200, "{body}");
         serde_json::from_str(&body).unwrap()
     }

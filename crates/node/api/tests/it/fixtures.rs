@@ -528,7 +528,11 @@ pub(crate) fn agent() -> Agent {
 
 /// An agent with this ACL resolver.
 pub(crate) fn agent_with_acl(tokens: ::agent::AclResolver) -> Agent {
-    agent_with_local_state(::agent::LocalState::new(::agent::LocalConfig::default()).0, tokens)
+    agent_with_local_state(
+        ::agent::LocalState::new(::agent::LocalConfig::default()).0,
+        tokens,
+        false,
+    )
 }
 
 /// An ACL resolver that gets this grant for every token.
@@ -583,10 +587,11 @@ pub(crate) fn grant(text: &str) -> Grant {
     Grant::Rules(Policy::new(rules, Access::Deny))
 }
 
-/// An agent with this local state and ACL resolver.
+/// An agent with this local state and ACL resolver. Unless it `reloads`, its configuration is invalid.
 pub(crate) fn agent_with_local_state(
     local: ::agent::LocalState,
     tokens: ::agent::AclResolver,
+    reloads: bool,
 ) -> Agent {
     let address: IpAddr = [10, 0, 0, 1].into();
     let identity = Identity {
@@ -624,6 +629,7 @@ pub(crate) fn agent_with_local_state(
                 ControlRequest::Leave(response) | ControlRequest::SetToken(_, _, response) => {
                     (response, Ok(()))
                 }
+                ControlRequest::Reload(response) if reloads => (response, Ok(())),
                 ControlRequest::Reload(response) => {
                     (response, Err("Config has invalid keys: x".to_owned()))
                 }

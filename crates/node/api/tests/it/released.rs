@@ -93,6 +93,9 @@ async fn no_field_of_an_answer_is_gone() {
         let before = format!("ANY /v1/agent/{path} ");
         add_fields(&node.get(path).await, &before, &mut fields);
     }
+    let report = TestAgent::report_of_denied_reload().await;
+    assert_eq!(report["Unregistered"][0]["ID"], "web", "{report}");
+    add_fields(&report, "PUT /v1/agent/reload ", &mut fields);
 
     let shown: BTreeSet<&str> =
         fields.iter().filter_map(|field| field.rsplit([' ', '.']).next()).collect();

@@ -125,7 +125,7 @@ fn run_script(script: &str) -> String {
             let tokens = grants.clone().map_or(AclResolver::unenforced(), fixtures::acl_resolver);
             let entered = runtime.enter();
             let agent = match local.clone() {
-                Some(local) => fixtures::agent_with_local_state(local, tokens),
+                Some(local) => fixtures::agent_with_local_state(local, tokens, false),
                 None => fixtures::agent_with_acl(tokens),
             };
             let service = api::service(fake.cluster(), agent, config.clone());
