@@ -64,6 +64,10 @@ async fn changes_are_copied_within_a_second_and_survive_the_leader() {
     }
     env.heal();
     sleep(2 * PASS).await;
+    if tokens(&env, 21).await.0.len() < 120 {
+        // The cut has met a fetch. This network never delivers that, so it ends only by its timeout of two minutes.
+        sleep(120 * SECOND).await;
+    }
     delete_token(&env, "t0").await;
     sleep(SECOND).await;
     let (ids, index) = tokens(&env, 11).await;
