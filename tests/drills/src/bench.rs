@@ -166,7 +166,7 @@ const BENCHMARKS: &[Benchmark] = &[
         measure: large::large,
     },
     Benchmark {
-        name: "health",
+        name: "health-report",
         about: "consul health and the metrics of health, with 172,000 instances",
         measure: health::health,
     },

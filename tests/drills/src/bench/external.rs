@@ -47,7 +47,7 @@ fn measure(agent: &Agent, target: &str, runs: &AtomicU64) -> Result<Vec<Measure>
     }
     let started = Instant::now();
     let critical = || succeed(agent.address, "GET", "/v1/health/state/critical", b"");
-    while serde_json::from_slice::<Value>(critical()?.body())? != json!([]) {
+    while serde_json::from_slice::<Value>(&critical()?.into_body()?)? != json!([]) {
         ensure!(started.elapsed() < Duration::from_secs(120), "the checks don't all pass");
         std::thread::sleep(Duration::from_secs(1));
     }

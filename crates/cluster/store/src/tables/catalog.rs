@@ -62,6 +62,8 @@ pub(crate) struct Catalog {
     by_service: OrdSet<IndexKey>,
     /// The checks by lower-case service id, which is empty for those of a node.
     by_service_id: OrdSet<IndexKey>,
+    /// The checks that have a definition, under an empty text.
+    defined: OrdSet<IndexKey>,
     /// The index of the last change of status, for failing checks that were written again since. Checkpoints omit it,
     /// and no command depends on it.
     status_indexes: OrdMap<Key, Index>,
@@ -170,6 +172,7 @@ impl Catalog {
         };
         update(&mut self.by_status, |check| Some(check.status.clone()));
         update(&mut self.by_service_id, |check| Some(check.service_id.to_lowercase()));
+        update(&mut self.defined, |check| (!check.definition().is_empty()).then(Text::default));
         update(&mut self.by_service, |check| {
             Some(check.service_name.to_lowercase()).filter(|name| !name.is_empty())
         });
@@ -272,6 +275,11 @@ impl Catalog {
             .range::<_, IndexKey>(after(key.map(|(node, id)| (Text::default(), node, id))))
             .take_while(|(service_id, _, _)| service_id.is_empty())
             .map(|index_key| self.indexed_check(index_key))
+    }
+
+    /// Returns the checks that have a definition, sorted by node and id.
+    pub(crate) fn defined_checks(&self) -> impl Iterator<Item = &Arc<Check>> {
+        self.defined.iter().map(|index_key| self.indexed_check(index_key))
     }
 
     /// Returns all checks, sorted by status, node and id.
