@@ -12,7 +12,6 @@ use serde_json::{Map, Value as Json, json};
 
 use self::check::CheckFlags;
 use self::external::ExternalFlags;
-use super::http;
 use super::outcome::{Failure, Status};
 use super::{http, output};
 use crate::console::Console;
@@ -52,7 +51,13 @@ pub(super) const REGISTER: Syntax = Syntax {
               consul services register -name=web -port=8080 -check-http=http://localhost:8080/health\n\
               consul services register -external -name=db -address=db.example.com -port=5432 -check-tcp=db.example.com:5432\n\
               consul services register web.hcl",
-    flags: &[RegisterFlags::TABLE, CheckFlags::TABLE, ExternalFlags::TABLE, http::AGENT],
+    flags: &[
+        RegisterFlags::TABLE,
+        CheckFlags::TABLE,
+        ExternalFlags::TABLE,
+        output::FORMAT,
+        http::AGENT,
+    ],
 };
 
 flags! {
@@ -71,7 +76,7 @@ pub(super) const DEREGISTER: Syntax = Syntax {
             agent's own configuration returns at its next reload.\n\n\
             A change that the servers have not accepted gets a warning on standard error, and leaves the exit status 0.",
     example: "consul services deregister -id=web\nconsul services deregister -external -id=db\nconsul services deregister web.hcl",
-    flags: &[DeregisterFlags::TABLE, ExternalFlags::TABLE, http::AGENT],
+    flags: &[DeregisterFlags::TABLE, ExternalFlags::TABLE, output::FORMAT, http::AGENT],
 };
 
 /// A service from a file or from flags.
