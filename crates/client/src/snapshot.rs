@@ -124,7 +124,7 @@ impl Client {
     ) -> Result<RestoreReport, Error> {
         // A server without support for parts would restore everything if the request went to the usual path.
         let path = if options.part.is_some() { "/v1/snapshot/part" } else { "/v1/snapshot" };
-        match self.restore_at(path, archive, options).await {
+        match self.restore_at(path, archive, options, None).await {
             Err(Error::Unexpected { code: 404, .. }) if options.part.is_some() => {
                 Err(Error::NoParts)
             }
@@ -141,7 +141,21 @@ impl Client {
         archive: impl TryStream<Ok = Bytes, Error = io::Error> + Send + 'static,
         options: &RestoreOptions,
     ) -> Result<RestoreReport, Error> {
-        self.restore_at("/v1/snapshot/keep-deleted-tokens", archive, options).await
+        self.restore_at("/v1/snapshot/keep-deleted-tokens", archive, options, None).await
+    }
+
+    /// Restores a whole archive, if the cluster awaits a takeover whose [`modify_index`](crate::TakeoverStatus::modify_index)
+    /// is `cas`. Read that from the same agent: one without [`Client::takeover`] ignores the condition.
+    ///
+    /// # Errors
+    /// If the request fails, the archive is refused, or the takeover has changed.
+    pub async fn restore_for_takeover(
+        &self,
+        archive: impl TryStream<Ok = Bytes, Error = io::Error> + Send + 'static,
+        options: &RestoreOptions,
+        cas: u64,
+    ) -> Result<RestoreReport, Error> {
+        self.restore_at("/v1/snapshot", archive, options, Some(cas)).await
     }
 
     async fn restore_at(
@@ -149,6 +163,7 @@ impl Client {
         path: &'static str,
         archive: impl TryStream<Ok = Bytes, Error = io::Error> + Send + 'static,
         options: &RestoreOptions,
+        takeover: Option<u64>,
     ) -> Result<RestoreReport, Error> {
         let of_part = options.part.as_ref().map(parameters).transpose()?.unwrap_or_default();
         let mut request = ApiRequest::new(Method::PUT, path)
@@ -156,6 +171,9 @@ impl Client {
             .parameters(of_part)
             .token(&options.write.token)
             .stream(archive);
+        if let Some(index) = takeover {
+            request = request.parameter("takeover", index.to_string());
+        }
         if options.skip_unknown {
             request = request.parameter("skip-unknown", "");
         }

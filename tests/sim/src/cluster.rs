@@ -924,6 +924,7 @@ pub(crate) fn plain_config(
         behavior,
         level: FeatureLevel::NEWEST,
         is_cleanup_explicit: false,
+        awaited_takeover: None,
         compress_threads: 1,
         snapshot_execution: SnapshotExecution::InPlace,
         step_rows_max: step_rows_max(slot),

@@ -237,6 +237,7 @@ impl World {
                 }
                 Error::NoLeader
                 | Error::NoServers
+                | Error::NotServing(_)
                 | Error::NoPath
                 | Error::PermissionDenied
                 | Error::PermissionDeniedBecause(_)

@@ -319,6 +319,7 @@ fn is_server_fault(error: &CallError, is_foreign: bool) -> bool {
             Error::NoLeader
             | Error::Unavailable(_)
             | Error::Busy(_)
+            | Error::NotServing(_)
             | Error::ServerTooOld(_)
             | Error::Internal(_) => true,
             // Every server forwards to the same leader.

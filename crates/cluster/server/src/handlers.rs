@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use model::takeover::Phase;
 use model::{
     Command, CommandResponse, Error, Operation, OperationResponse, ReadRequest, ReadResponse,
 };
@@ -16,7 +17,7 @@ use rpc::{
 };
 
 use crate::core::Core;
-use crate::{access, acl, directory, generation, operate, read, restore, save, write};
+use crate::{access, acl, directory, generation, hold, operate, read, restore, save, write};
 
 /// Serves in-process requests.
 pub(crate) struct LocalBackend(pub(crate) Arc<Core>);
@@ -57,6 +58,9 @@ impl Backend for LocalBackend {
     ) -> BoxFuture<'static, Result<CommandResponse, Error>> {
         let core = self.begin();
         Box::pin(async move {
+            if hold::delays(&core.local, &options.datacenter, |phase| phase.accepts(&command)) {
+                Box::pin(hold::wait(&core.local)).await;
+            }
             let reply = write::write(&core, Hop::First, command, options).await;
             reply.map_err(caller_error).inspect_err(client_metrics::count_if_exceeded)
         })
@@ -89,6 +93,11 @@ impl Backend for LocalBackend {
     ) -> BoxFuture<'static, Result<OperationResponse, Error>> {
         let core = self.begin();
         Box::pin(async move {
+            if hold::delays(&core.local, &options.datacenter, |phase| {
+                hold::executes(phase, &operation)
+            }) {
+                Box::pin(hold::wait(&core.local)).await;
+            }
             let is_anonymous_lookup = options.token.is_empty()
                 && core.local.serves(&options.datacenter)
                 && matches!(operation, Operation::ResolveToken | Operation::ResolveRules(_));
@@ -111,6 +120,26 @@ pub(crate) fn caller_error(error: ServerError) -> Error {
     }
 }
 
+/// Converts a refusal by the phase into the error after which members of all releases try another server.
+fn member_error(error: ServerError) -> ServerError {
+    match error {
+        ServerError::Failed(Error::NotServing(_)) => ServerError::NotLeader,
+        other => other,
+    }
+}
+
+/// Records that a member's read or write was answered.
+fn note_answer(core: &Core, hop: Hop) {
+    core.local.hold.note_answer(&|| matches!(hop, Hop::First | Hop::Direct));
+}
+
+/// Returns whether an operation would tell an agent that its token doesn't exist, while the tokens have yet to arrive.
+fn resolves_too_early(core: &Core, hop: Hop, operation: &Operation) -> bool {
+    core.local.hold.phase() == Phase::Awaiting
+        && hop != Hop::Forwarded
+        && matches!(operation, Operation::ResolveToken | Operation::ResolveRules(_))
+}
+
 /// Serves RPCs from other members.
 pub(crate) struct MemberHandler(pub(crate) Arc<Core>);
 
@@ -129,7 +158,8 @@ impl RpcHandler for MemberHandler {
         match request {
             Request::Read(request, options) => Box::pin(async move {
                 let WithMeta { mut response, meta } =
-                    read::read(&core, hop, &request, &options).await?;
+                    read::read(&core, hop, &request, &options).await.map_err(member_error)?;
+                note_answer(&core, hop);
                 // Requests for pages go to the datacenter of the read.
                 if options.accepts_pages && core.local.serves(&options.datacenter) {
                     response = core.lists.divide(&core.local, response).await;
@@ -139,11 +169,18 @@ impl RpcHandler for MemberHandler {
             Request::Write(command, options) => Box::pin(async move {
                 let _running = core.stopping.admit()?;
                 acl::older_senders::check_update(&core, hop, &command, &options).await?;
-                write::write(&core, hop, command, options).await.map(Response::Write)
+                let reply =
+                    write::write(&core, hop, command, options).await.map_err(member_error)?;
+                note_answer(&core, hop);
+                Ok(Response::Write(reply))
             }),
             Request::Operate(operation, options) => Box::pin(async move {
                 let _running = (!is_idempotent).then(|| core.stopping.admit()).transpose()?;
-                operate::operate(&core, hop, operation, options).await.map(Response::Operate)
+                if resolves_too_early(&core, hop, &operation) {
+                    return Err(ServerError::NotLeader);
+                }
+                let response = operate::operate(&core, hop, operation, options).await;
+                response.map(Response::Operate).map_err(member_error)
             }),
             Request::Ping => Box::pin(std::future::ready(Ok(Response::Ping))),
         }

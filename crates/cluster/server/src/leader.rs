@@ -23,6 +23,7 @@ use consensus::NodeId;
 use gossip::{Event, Events, Gossip, Member, Status};
 use locks::watch;
 use model::Error;
+use model::takeover::Phase;
 use scheduler::profile::label;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -79,7 +80,7 @@ impl Duties {
 
 /// The state machine's notifications of background work.
 pub(crate) struct MachineSignals {
-    /// Counts the replacements of the state.
+    /// Counts the replacements of the state, and the changes of its phase.
     pub(crate) replaced: watch::Receiver<u64>,
     /// Notified when an invalidated session leaves lock-delays that have not started yet.
     pub(crate) lock_delays_pending: Arc<Notify>,
@@ -159,6 +160,7 @@ async fn lead(
         metrics::record(&metrics::BARRIER, started);
         metrics::BARRIERS.increment(1);
         proposer.resume_log_clock();
+        Box::pin(crate::takeover::found(local, proposer)).await;
         while let Err(error) = history::settings::start_timeline(local, proposer).await {
             tracing::warn!("cannot start a timeline of history: {error}");
             if !matches!(error, Error::NoLeader | Error::OutcomeUnknown) {
@@ -217,6 +219,9 @@ async fn run_restartable_duties(
     }
     let mut replaced = signals.replaced.clone();
     loop {
+        while !local.hold.is_serving() {
+            Box::pin(pause_duties(core)).await;
+        }
         replaced.borrow_and_update();
         Box::pin(crate::backups::orphans::release(local, proposer)).await;
         tokio::select! {
@@ -236,9 +241,31 @@ async fn run_restartable_duties(
             () = label("acl replication", acl_replicator.run()) => {}
             () = label("kv replication", kv_replication::run(core)) => {}
         }
-        tracing::info!("a snapshot was restored; restarting the leader duties");
-        announce(local, RESTORED).await;
+        if local.hold.is_serving() {
+            tracing::info!("a snapshot was restored; restarting the leader duties");
+            announce(local, RESTORED).await;
+        }
     }
+}
+
+/// Waits until the cluster serves. Meanwhile no token expires, no node is marked or removed, and the voters stay.
+async fn pause_duties(core: &Core) {
+    let Core { local, proposer, snapshots, .. } = core;
+    loop {
+        let phase = local.hold.phase();
+        tracing::info!("this cluster {}", phase.description());
+        if phase == Phase::Serving {
+            break;
+        }
+        tokio::select! {
+            biased;
+            () = local.hold.until_left(phase) => {}
+            () = restore::abort_abandoned(snapshots, proposer) => {}
+        }
+    }
+    // HashiCorp's agents know only the first event. They compare their services with the catalog after it.
+    announce(local, NEW_LEADER).await;
+    announce(local, RESTORED).await;
 }
 
 /// Sends an event with this server's name to all members.

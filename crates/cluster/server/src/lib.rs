@@ -62,6 +62,7 @@ mod space;
 mod state_age;
 mod stopping;
 mod subscriptions;
+mod takeover;
 mod tombstones;
 mod transport;
 mod trust;
@@ -74,6 +75,7 @@ pub use backups::{
 pub use clock::{SystemClock, WallClock};
 pub use config::{Config, SnapshotExecution};
 pub use generation::{KeepError, generations_in, judge_statements};
+pub use hold::Hold;
 pub use journal::{HistoryConfig, Journal, Limits as JournalLimits};
 pub use leader::acl_replication::ReplicationToken;
 pub use machine::Observer;

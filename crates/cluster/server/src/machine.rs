@@ -21,6 +21,7 @@ use tokio::task::{JoinSet, yield_now};
 use tokio::time::Instant;
 
 use crate::comparison::History;
+use crate::hold::Hold;
 use crate::leader::SessionTimers;
 use crate::metrics;
 
@@ -46,12 +47,13 @@ pub(crate) struct Machine {
     slice: Slice,
     /// The tasks that wake the blocking queries of earlier versions.
     waking: JoinSet<()>,
-    /// Counts replacements of the whole state. Each one restarts the leader duties.
+    /// Counts replacements of the whole state, and changes of its phase. Each one restarts the leader duties.
     replaced: Arc<watch::Sender<u64>>,
     timers: Arc<SessionTimers>,
     /// Notified when an invalidated session leaves lock-delays that have not started yet.
     lock_delays_pending: Arc<Notify>,
     digests: Arc<History>,
+    hold: Arc<Hold>,
     journal: Journal,
     pub(crate) observer: Option<Box<dyn Observer>>,
 }
@@ -73,6 +75,7 @@ impl Machine {
         replaced: Arc<watch::Sender<u64>>,
         timers: Arc<SessionTimers>,
         lock_delays_pending: Arc<Notify>,
+        hold: Arc<Hold>,
         journal: Journal,
     ) -> Self {
         let (slice, waking, digests) = (Slice::default(), JoinSet::new(), Arc::default());
@@ -86,6 +89,7 @@ impl Machine {
             timers,
             lock_delays_pending,
             digests,
+            hold,
             journal,
             observer: None,
         }
@@ -174,7 +178,7 @@ impl Machine {
                 Effect::SessionCreated { id } => self.timers.session_created(id, session_ttl),
                 Effect::SessionDestroyed { id } => self.slice.ended.push(id),
                 Effect::LockDelaysPending => self.slice.lock_delays_pending = true,
-                Effect::StateReplaced => self.slice.replaced = true,
+                Effect::StateReplaced | Effect::PhaseChanged => self.slice.replaced = true,
                 _ => {}
             }
         }
@@ -210,6 +214,7 @@ impl Machine {
     }
 
     fn notify_replaced(&self) {
+        self.hold.follow(&self.store.reader().view());
         self.timers.state_replaced();
         self.lock_delays_pending.notify_waiters();
         self.replaced.send_modify(|count| *count += 1);
@@ -301,7 +306,9 @@ mod tests {
         let replaced = Arc::new(watch::Sender::new(0));
         let (store, disk) = (Store::new(), Arc::new(consensus::MemoryDisk::new()));
         let (journal, _) = Journal::start(disk, store.reader(), journal::Limits::default()).await;
-        let mut machine = Machine::new(store, 8, replaced, Arc::default(), Arc::default(), journal);
+        let hold = Arc::new(Hold::new(model::takeover::Phase::Serving));
+        let mut machine =
+            Machine::new(store, 8, replaced, Arc::default(), Arc::default(), hold, journal);
         let entry = LogEntry::new(1, Command::TombstoneReap(0));
         let bytes = protocol::log::encode(entry).unwrap();
         let other = tokio::spawn(async {});

@@ -181,6 +181,7 @@ pub(crate) fn write_timer(command: &Command) -> Option<&'static Histogram> {
         | Command::KvReplication(_)
         | Command::AutopilotSet(_)
         | Command::LimitsSet(_)
+        | Command::Takeover(_)
         | Command::BackupSet(_)
         | Command::History(_)
         | Command::RestoreBegin(_)
@@ -214,7 +215,7 @@ pub(crate) fn apply_timer(command: &Command) -> &'static Histogram {
         Command::Txn(_) | Command::CatalogTxn(_) => &FSM_TXN,
         Command::AutopilotSet(_) => &FSM_AUTOPILOT,
         Command::LimitsSet(_) => &FSM_LIMITS,
-        Command::History(_) | Command::BackupSet(_) => &FSM_HISTORY,
+        Command::History(_) | Command::BackupSet(_) | Command::Takeover(_) => &FSM_HISTORY,
         Command::KvReplication(_) => &FSM_KV_REPLICATION,
         Command::SessionCreate(_) => &FSM_CREATE,
         Command::SessionDestroy(_) | Command::SessionExpire { .. } => &FSM_DESTROY,

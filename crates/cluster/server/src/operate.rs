@@ -30,9 +30,7 @@ pub(crate) async fn operate(
     if !core.local.serves(&options.datacenter) {
         return Box::pin(core.datacenters.operate(hop, &operation, &options)).await;
     }
-    if matches!(operation, Operation::SessionRenew(_)) {
-        crate::hold::check(&core.local)?;
-    }
+    crate::hold::check_operation(&core.local, &operation)?;
     let needs_leader = operation.needs_leader() || source::is_remote_lookup(&operation, &options);
     // The members are in the log, not in the state, and help to find out why there is no leader.
     let can_answer = || core.local.has_state() || matches!(operation, Operation::RaftConfiguration);
@@ -136,6 +134,10 @@ async fn operate_local(
             let checks = Box::pin(external_checks::unattended(core, &permissions)).await?;
             Ok(OperationResponse::UnattendedChecks(checks))
         }
+        Operation::Takeover => {
+            let status = Box::pin(crate::takeover::status(core, hop, options)).await;
+            Ok(OperationResponse::Takeover(Box::new(status)))
+        }
         Operation::Login(login) => {
             Box::pin(crate::acl::login::login(core, login)).await.map(OperationResponse::Token)
         }
@@ -212,6 +214,8 @@ async fn operate_local(
             let (timers, state) = (&core.duties.timers, &core.local.state);
             let confirm_lease = || ensure_consistency(core, Consistency::Default);
             let session = leader::renew(timers, state, *id, &permissions, confirm_lease).await?;
+            // The phase may have changed while the request waited.
+            crate::hold::check_phase(&core.local, |_| false)?;
             Ok(OperationResponse::Session(session))
         }
         Operation::UpdateCoordinate(coordinate) => {

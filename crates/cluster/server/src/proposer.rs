@@ -42,6 +42,11 @@ impl Proposer {
         self.clock.resume(self.local.state.view().clock_ms());
     }
 
+    /// Returns whether the phase of a takeover lets all commands through.
+    pub(crate) fn is_serving(&self) -> bool {
+        self.local.hold.is_serving()
+    }
+
     /// Proposes a prepared command and waits for its result.
     ///
     /// [`Error::NoLeader`] means that this server lost leadership and the command reached no log.
@@ -65,6 +70,7 @@ impl Proposer {
         mut command: Command,
         claim: &Claim,
     ) -> Result<ApplyResult, Error> {
+        crate::hold::check_phase(&self.local, |phase| phase.applies(&command))?;
         // An older server stops at a log entry that it cannot decode.
         directory::require_level(&self.local, command.level())?;
         let (mut node_lock, mut agent) = (None, None);

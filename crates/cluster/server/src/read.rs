@@ -13,6 +13,7 @@ use crate::change_times;
 use crate::core::Core;
 use crate::failover;
 use crate::history;
+use crate::hold;
 use crate::leader::kv_replication;
 use crate::metrics;
 use crate::read_executor::{Attempt, Outcome};
@@ -44,7 +45,7 @@ pub(crate) async fn read(
         // Boxed so that it doesn't enlarge the futures of local requests.
         return Box::pin(crate::trust::dns::relay_read(core, hop, request, options)).await;
     }
-    crate::hold::check(&core.local)?;
+    hold::check_read(&core.local, request)?;
     if let ReadRequest::ListPage(request) = request {
         return Box::pin(core.lists.read(&core.local, hop, request, options)).await;
     }
@@ -112,6 +113,9 @@ pub(crate) async fn read_in_process(
     request: &ReadRequest,
     options: &ReadOptions,
 ) -> Result<WithMeta<ReadResponse>, ServerError> {
+    if hold::delays(&core.local, &options.datacenter, |phase| hold::answers_read(phase, request)) {
+        Box::pin(hold::wait(&core.local)).await;
+    }
     let can_answer = || {
         let has_state = core.local.has_state() && !core.repair.is_quarantined();
         (has_state || core.leadership.knows_leader()) && !awaits_own_journal(core, request, options)
@@ -158,6 +162,7 @@ async fn read_local(
         metrics::QUERIES.increment(1);
         ensure_consistency(core, options.consistency).await?;
         let view = core.local.state.view();
+        hold::check_phase(&core.local, |phase| hold::answers_read(phase, request))?;
         if acl::is_global_read(core, &view, request, &options.token) {
             drop(view);
             return Box::pin(acl::forward_read(core, request, options)).await;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use model::takeover::Phase;
 use model::{
     Command, Error, Index, RestoreBegin, RestoreChunk, RestoreCommit, RestorePart, TokenCheck,
 };
@@ -87,10 +88,13 @@ async fn restore_local(
     if options.dry_run {
         return restore_preview::preview(core, options, archive).await;
     }
+    let (takeover, is_whole) = (options.takeover, options.part.is_none());
+    crate::hold::check_phase(&core.local, |phase| phase == Phase::Awaiting && is_whole)?;
+    crate::takeover::require_awaiting(&core.local, takeover)?;
     let _slot = core.snapshots.admit_upload()?;
 
     let (checked, review) = verify_upload(&core.local, options, archive).await?;
-    replicate(core, &author, checked, Some(review)).await
+    replicate(core, &author, VerifiedArchive { takeover, ..checked }, Some(review)).await
 }
 
 /// Passes a verified archive through the log. Without a review, there is no former state to compare it with.
@@ -111,7 +115,7 @@ pub(crate) async fn replicate(
     let mut open = core.snapshots.open_restore();
     let started = tokio::time::Instant::now();
     crate::metrics::RESTORES.increment(1);
-    let sent = send(&core.proposer, author, id, checked, review).await;
+    let sent = send(core, author, id, checked, review).await;
     crate::metrics::record(&crate::metrics::RESTORE, started);
     open.is_closed = sent.is_ok() || abort_open_restore(&core.proposer).await;
     // The snapshot may lack the master token, which the next request may use.
@@ -238,13 +242,14 @@ async fn abort_open_restore(proposer: &Proposer) -> bool {
 ///
 /// If it breaks off before the commit, nothing has changed.
 async fn send(
-    proposer: &Proposer,
+    core: &Core,
     author: &Author,
     id: Uuid,
     checked: VerifiedArchive,
     review: Option<Review>,
 ) -> Result<Vec<String>, Error> {
-    let VerifiedArchive { state, snapshot_index, verified, part, credentials } = checked;
+    let VerifiedArchive { state, snapshot_index, verified, part, credentials, takeover } = checked;
+    let proposer = &core.proposer;
     let begin =
         RestoreBegin { id, last_index: verified.last_index, snapshot_index, part: part.clone() };
     proposer.propose_for(author, Command::RestoreBegin(begin)).await.map_err(
@@ -254,6 +259,8 @@ async fn send(
             other => interrupted(other),
         },
     )?;
+    // From here on, a change of the entry ends the restore on all servers.
+    crate::takeover::require_awaiting(&core.local, takeover)?;
     // The file was just written and is in the page cache, so reading inline is cheaper than using a
     // blocking thread.
     let unreadable = |error| {
@@ -308,6 +315,8 @@ pub(crate) struct VerifiedArchive {
     pub(crate) part: Option<RestorePart>,
     /// The tokens and the authority in the part, before any revision.
     pub(crate) credentials: Arc<Credentials>,
+    /// The index of the awaited takeover that it is for.
+    pub(crate) takeover: Option<Index>,
 }
 
 /// Unpacks the archive into an unlinked file and decodes every record. Blocks for a time
@@ -356,7 +365,14 @@ fn verify(
         state.rewind().map_err(failed)?;
     }
     let credentials = Arc::new(credentials);
-    Ok(VerifiedArchive { state, snapshot_index: meta.index, verified, part, credentials })
+    Ok(VerifiedArchive {
+        state,
+        snapshot_index: meta.index,
+        verified,
+        part,
+        credentials,
+        takeover: None,
+    })
 }
 
 /// Returns an unlinked copy of a verified state with the revision, at its start.

@@ -9,6 +9,7 @@ use gossip::Gossip;
 use journal::{Journal, WriterTask};
 use locks::watch;
 use model::Error;
+use model::takeover::{Entry, Phase};
 use rpc::{Cluster, RpcClient, RpcHandler};
 use store::Store;
 use tokio::sync::{Mutex, Notify};
@@ -20,6 +21,7 @@ use crate::comparison::repair::Repair;
 use crate::core::Core;
 use crate::generation::{self, Generations, KeepError};
 use crate::handlers::{LocalBackend, MemberHandler};
+use crate::hold::Hold;
 use crate::leader::{MachineSignals, SessionTimers};
 use crate::levels::{self, Levels};
 use crate::local::{IdGenerator, LocalServer};
@@ -149,12 +151,16 @@ impl Server {
             replaced: replaced.subscribe(),
             lock_delays_pending: Arc::new(Notify::new()),
         };
+        let phase =
+            if config.awaited_takeover.is_some() { Phase::Awaiting } else { Phase::Serving };
+        let hold = Arc::new(Hold::new(phase));
         let mut machine = Machine::new(
             store,
             config.step_rows_max,
             replaced,
             Arc::clone(&timers),
             Arc::clone(&signals.lock_delays_pending),
+            Arc::clone(&hold),
             journal.clone(),
         );
         machine.observer = observer;
@@ -204,7 +210,7 @@ impl Server {
             clock,
             started: Instant::now(),
             relayed_index: 0.into(),
-            hold: crate::hold::Hold::default(),
+            hold,
             key_replacement: crate::trust::gossip_keys::Progress::default(),
             revocation: std::sync::OnceLock::new(),
         };
@@ -293,7 +299,22 @@ impl Server {
 
     /// Sets whether reads and writes are refused until a restore. That needs a state without keys, sessions and services.
     pub fn set_held(&self, is_held: bool) {
-        self.core.local.hold.set(&self.core.local.state.view(), is_held);
+        self.core.local.hold.require_restore(&self.core.local.state.view(), is_held);
+    }
+
+    /// Returns the handle through which other protocols follow the phase of a takeover.
+    pub fn hold(&self) -> Arc<Hold> {
+        Arc::clone(&self.core.local.hold)
+    }
+
+    /// Returns the phase of a takeover, as far as this server has applied the log.
+    pub fn phase(&self) -> Phase {
+        self.core.local.hold.phase()
+    }
+
+    /// Returns this server's copy of the entry of a takeover.
+    pub fn takeover(&self) -> Entry {
+        crate::takeover::entry(&self.core.local)
     }
 
     /// Returns whether a snapshot has ever been restored into this server's state.

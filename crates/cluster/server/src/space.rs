@@ -50,6 +50,8 @@ pub(crate) fn needed_by(command: &Command) -> Space {
         | Command::Trust(_)
         // A backup matters most when the disks are about to fail.
         | Command::BackupSet(_)
+        // The way back to the former servers must stay open.
+        | Command::Takeover(_)
         // It also aborts a restore, which prevents checkpoints while it is open.
         | Command::RestoreCommit(_) => true,
         Command::Register(_)

@@ -32,9 +32,9 @@ pub(crate) async fn write(
     if !core.local.serves(&options.datacenter) {
         return Box::pin(core.datacenters.write(hop, &command, &options)).await;
     }
-    crate::hold::check_write(&core.local, &command)?;
     let mut routing = LeaderRequest::new(&core.leadership, hop);
     loop {
+        crate::hold::check_write(&core.local, &command)?;
         // Servers that can't store may have no leader, and the caller should learn why.
         if !core.leadership.knows_leader() {
             space::require(&core.local.consensus, space::needed_by(&command))

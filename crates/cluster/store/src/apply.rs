@@ -35,6 +35,8 @@ pub enum Effect {
     },
     /// A restore has replaced the state, or so much of it that the leader has to check everything again.
     StateReplaced,
+    /// The entry of a takeover has another phase, or has been written for the first time.
+    PhaseChanged,
 }
 
 /// The context for applying one log entry: the state, the entry's index, and the collected changes and side effects.
@@ -78,7 +80,7 @@ impl<'a> Applier<'a> {
 impl Applier<'_> {
     /// Applies a command. If it fails, the state is unchanged.
     ///
-    /// Restores and reverts span several entries, so [`crate::Store`] handles them instead.
+    /// Restores and reverts span several entries, and a takeover ends them, so [`crate::Store`] handles them instead.
     pub(crate) fn apply(&mut self, command: Command) -> ApplyResult {
         let result = self.change_rows(command);
         self.state.catalog.update_instances();
@@ -105,6 +107,9 @@ impl Applier<'_> {
             Command::BackupSet(settings) => {
                 self.state.backup = Some(settings.into());
                 Ok(CommandResponse::Nothing)
+            }
+            Command::Takeover(_) => {
+                Err(Error::Internal("takeover applied to the tables".to_owned()))
             }
             Command::KvReplication(op) => self.kv_replication(op),
             Command::Txn(ops) => Ok(CommandResponse::Txn(self.txn(&ops))),

@@ -64,6 +64,7 @@ mod kind {
     pub(super) const BINDING_RULE: u8 = 26;
     pub(super) const TRUST: u8 = 27;
     pub(super) const BACKUP: u8 = 28;
+    pub(super) const TAKEOVER: u8 = 29;
     pub(super) const END: u8 = 255;
 }
 
@@ -205,6 +206,9 @@ fn write_state(state: &State, out: &mut dyn Write) -> io::Result<()> {
     }
     if let Some(settings) = &state.backup {
         out.record(kind::BACKUP, settings)?;
+    }
+    if let Some(entry) = &state.takeover {
+        out.record(kind::TAKEOVER, entry)?;
     }
     out.end()
 }
@@ -464,6 +468,7 @@ fn insert(
         kind::AUTOPILOT => state.autopilot = Some(row(record)?),
         kind::LANE_LIMITS => state.lane_limits = row(record)?,
         kind::BACKUP => state.backup = Some(row(record)?),
+        kind::TAKEOVER => state.takeover = Some(row(record)?),
         kind::HISTORY => state.history = Some(row(record)?),
         kind::REPLICATED_KEY => state.kv_replicas.insert_key(row(record)?),
         kind => {

@@ -74,6 +74,7 @@ pub(crate) fn charge(state: &State, command: &Command, budget: &RowBudget) {
         | Command::History(_)
         | Command::AutopilotSet(_)
         | Command::LimitsSet(_)
+        | Command::Takeover(_)
         | Command::BackupSet(_)
         | Command::AclDelete(_)
         | Command::QuerySet(_)

@@ -226,6 +226,9 @@ fn settings(state: &State) -> RowSum {
     if let Some(settings) = &state.backup {
         sum.add(hash_row(settings));
     }
+    if let Some(entry) = &state.takeover {
+        sum.add(hash_row(entry));
+    }
     if let Some(history) = &state.history {
         let ((high, low), last) = (history.timeline.id.as_u64_pair(), history.last);
         let purge = history.purges.last().map_or(0, |purge| purge.index);

@@ -21,6 +21,8 @@ pub(crate) struct OpenRestore {
     begun_ms: u64,
     /// The highest index in the archive's header and metadata.
     archive_index: Index,
+    /// The index in its metadata.
+    snapshot_index: Index,
     chunks: u32,
     hash: Sha256,
     loader: Loader,
@@ -55,6 +57,7 @@ impl OpenRestore {
             term,
             begun_ms: now_ms,
             archive_index: claimed,
+            snapshot_index: begin.snapshot_index,
             chunks: 0,
             hash: Sha256::new(),
             loader: Loader::new(begin.last_index),
@@ -132,6 +135,7 @@ impl OpenRestore {
         state.clock_ms = live.clock_ms;
         state.index_offset = index - live.log_index;
         state.restore_index = index;
+        state.keep_takeover(live, self.snapshot_index);
         Ok(RestoredState::State(state))
     }
 }

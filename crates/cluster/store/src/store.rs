@@ -3,6 +3,7 @@
 use std::io;
 
 use model::history::{HistoryOp, Origin, Record, Revert};
+use model::takeover::{Change, Phase};
 use model::{
     ApplyResult, Command, CommandResponse, Error, Index, LogEntry, RestoreBegin, RestoreChunk,
     RestoreCommit, Uuid,
@@ -80,7 +81,12 @@ impl Store {
         self.advance(log_index, term);
         self.state.format = self.state.format.max(entry.command.level().format());
         let (operation, mut outputs) = (history::operation(&entry.command), Outputs::default());
+        let phase = self.state.phase();
         let result = match entry.command {
+            command if phase != Phase::Serving && !phase.applies(&command) => {
+                Err(Error::NotServing(phase))
+            }
+            Command::Takeover(change) => Ok(self.set_takeover(*change, &mut outputs)),
             Command::RestoreBegin(begin) => self.begin_restore(&begin),
             Command::RestoreChunk(chunk) => self.add_restore_chunk(&chunk),
             Command::RestoreCommit(commit) => self.commit_restore(&commit, &mut outputs),
@@ -98,6 +104,24 @@ impl Store {
             effects: outputs.effects,
             record,
         }
+    }
+
+    fn set_takeover(&mut self, change: Change, outputs: &mut Outputs) -> CommandResponse {
+        let (before, after) = (self.state.takeover.as_ref().map(|it| it.phase), change.phase);
+        if !self.state.set_takeover(change) {
+            return CommandResponse::Applied(false);
+        }
+        // A restore that has begun under another entry must not replace what clients write from now on.
+        if before.unwrap_or_default() != Phase::Serving || after != Phase::Serving {
+            (self.restore, self.revert) = (None, None);
+        }
+        if before != Some(after) {
+            outputs.effects.push(Effect::PhaseChanged);
+            if after == Phase::Awaiting {
+                self.changed.mark_everything();
+            }
+        }
+        CommandResponse::Applied(true)
     }
 
     fn apply_command(&mut self, command: Command, outputs: &mut Outputs) -> ApplyResult {

@@ -23,6 +23,7 @@ mod op_error;
 pub(crate) mod query;
 mod rows;
 pub(crate) mod session;
+mod takeover;
 pub(crate) mod tombstone;
 pub(crate) mod trust;
 

@@ -203,6 +203,9 @@ fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Request)>> {
         ("PUT", "/v1/operator/authority/token/replication/") => {
             vec![put(&format!("{path}dc2"), "")]
         }
+        ("PUT", "/v1/operator/takeover") => {
+            vec![put(&format!("{path}?cas=1"), r#"{"Phase":"serving","Plan":null}"#)]
+        }
         ("PUT", "/v1/operator/backup/rehearsal") => vec![put(path, r#"{"Store":"s"}"#)],
         ("PUT", "/v1/acl/update") => vec![put(path, r#"{"ID":"extra"}"#)],
         ("PUT", "/v1/acl/destroy/") => vec![put("/v1/acl/destroy/extra", "")],
@@ -263,6 +266,7 @@ fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Request)>> {
             | "/v1/operator/backup"
             | "/v1/operator/backup/syncs"
             | "/v1/operator/limits"
+            | "/v1/operator/takeover"
             | "/v1/operator/usage"
             | "/v1/operator/verify"
             | "/v1/agent/configuration"

@@ -115,6 +115,8 @@ commands! {
     Trust(change: Box<crate::trust::TrustChange>), token Management, lane Consensus;
     /// Replaces the settings of the servers' backup. Only the leader proposes it. Returns [`CommandResponse::Nothing`].
     BackupSet(settings: Box<crate::backup::Settings>), token Management, lane Consensus;
+    /// Replaces the entry of a takeover by check-and-set. Returns [`CommandResponse::Applied`].
+    Takeover(change: Box<crate::takeover::Change>), token Management, lane Consensus;
 }
 
 /// Before version 8 of the ACL rules, everyone may register nodes and checks, even with an unknown token.

@@ -57,6 +57,9 @@ pub enum Error {
     /// A server doesn't understand the request. Nothing was changed.
     #[error("{0}")]
     ServerTooOld(Box<OlderServer>),
+    /// The phase of a takeover refuses the request. Nothing was changed.
+    #[error("this cluster {}; nothing was changed", .0.description())]
+    NotServing(crate::takeover::Phase),
     /// The request is about ACLs, which are disabled.
     #[error("ACL support disabled")]
     AclsDisabled,

@@ -33,6 +33,7 @@ mod restore;
 mod session;
 mod shuffle;
 pub mod subscription;
+pub mod takeover;
 mod text;
 pub mod trust;
 

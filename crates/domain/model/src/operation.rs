@@ -227,6 +227,8 @@ operations! {
     /// Lists the external checks that nothing runs.
     UnattendedChecks => UnattendedChecks(crate::external::UnattendedChecks),
         token Exists, leader true, idempotent true;
+    /// Returns where a takeover stands: as the leader confirms it, or else as the receiving server knows it.
+    Takeover => Takeover(Box<crate::takeover::Status>), token Exists, leader false, idempotent true;
 }
 
 /// The response to an [`Operation`].
@@ -280,4 +282,6 @@ pub enum OperationResponse {
     ShareUpdate(crate::external::ShareUpdate),
     /// The external checks that nothing runs.
     UnattendedChecks(crate::external::UnattendedChecks),
+    /// Where a takeover stands.
+    Takeover(Box<crate::takeover::Status>),
 }

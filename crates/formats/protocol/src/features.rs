@@ -240,7 +240,7 @@ impl Leveled for Command {
                 batch.changes.iter().map(change_level).max().unwrap_or(FeatureLevel::Three)
             }
             Self::LimitsSet(_) => FeatureLevel::Four,
-            Self::BackupSet(_) => FeatureLevel::Six,
+            Self::BackupSet(_) | Self::Takeover(_) => FeatureLevel::Six,
         }
     }
 }
@@ -385,6 +385,7 @@ impl Leveled for Operation {
             Self::Undo(_)
             | Self::Backup(_)
             | Self::RunExternalChecks(_)
+            | Self::Takeover
             | Self::UnattendedChecks => FeatureLevel::Six,
         }
     }
@@ -392,7 +393,7 @@ impl Leveled for Operation {
 
 impl Leveled for RestoreOptions {
     fn level(&self) -> FeatureLevel {
-        if self.keeps_deleted_tokens {
+        if self.keeps_deleted_tokens || self.takeover.is_some() {
             FeatureLevel::Six
         } else if self.dry_run {
             FeatureLevel::Three

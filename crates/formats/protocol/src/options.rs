@@ -85,6 +85,9 @@ pub struct RestoreOptions {
     /// Leave out the tokens that the cluster doesn't have.
     #[serde(default, skip_serializing_if = "model::is_default")]
     pub keeps_deleted_tokens: bool,
+    /// Restore only while the cluster awaits a takeover whose entry has this index.
+    #[serde(default, skip_serializing_if = "model::is_default")]
+    pub takeover: Option<Index>,
 }
 
 /// Metadata of a response, as in the `X-Consul-*` headers.
@@ -152,6 +155,6 @@ shown_without_token! {
     ReadOptions { datacenter, consistency, index, wait, behavior, accepts_pages }
     WriteOptions { datacenter, behavior }
     SaveOptions { datacenter, stale }
-    RestoreOptions { datacenter, skip_unknown, part, dry_run, keeps_deleted_tokens; without source }
+    RestoreOptions { datacenter, skip_unknown, part, dry_run, keeps_deleted_tokens, takeover; without source }
     OperateOptions { datacenter, stale }
 }

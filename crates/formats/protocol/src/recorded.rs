@@ -25,6 +25,7 @@ mod history;
 mod identity;
 mod pages;
 pub(crate) mod subscription;
+mod takeover;
 
 mod acl;
 mod autopilot;
@@ -679,6 +680,7 @@ fn errors() -> Vec<Error> {
         too_old.clone(),
         too_old.for_feature(Some("roles")),
         Error::AclsDisabled,
+        Error::NotServing(model::takeover::Phase::Awaiting),
     ]
 }
 
@@ -687,7 +689,7 @@ fn error_kinds() -> Messages {
     let kinds = each_variant!(Error {
         NoLeader, NoServers, NoPath, PermissionDenied, PermissionDeniedBecause, AclNotFound,
         NotFound, Invalid, Restored, OutcomeUnknown, Unavailable, Internal, Remote,
-        Busy, Overloaded, ServerTooOld, AclsDisabled,
+        Busy, Overloaded, ServerTooOld, AclsDisabled, NotServing,
     } of errors());
     let is_general =
         |(_, it): &(String, Error)| crate::format1::errors::generalize(it.clone()) == *it;
@@ -774,14 +776,17 @@ fn snapshots() -> Messages {
         dry_run: false,
         source: None,
         keeps_deleted_tokens: false,
+        takeover: None,
     };
     let restore_part = RestoreOptions { part: Some(part()), ..restore.clone() };
     let dry_run = RestoreOptions { dry_run: true, ..restore.clone() };
+    let of_takeover = RestoreOptions { takeover: Some(7), ..restore.clone() };
     let snapshot_requests = [
         SnapshotRequest::Save(Hop::First, save),
         SnapshotRequest::Restore(Hop::Forwarded, restore),
         SnapshotRequest::Restore(Hop::Forwarded, restore_part),
         SnapshotRequest::Restore(Hop::First, dry_run),
+        SnapshotRequest::Restore(Hop::First, of_takeover),
     ];
     let saved: Result<Saved, ServerError> = Ok(Saved::new(Meta::default(), None));
     let restored: Result<RestoreSummary, ServerError> =
@@ -936,7 +941,8 @@ fn messages_match_their_recordings() {
             QuerySet, QueryDelete, Coordinates, SessionExpire, LockDelaysBegin, TombstoneReap,
             RestoreBegin, RestoreChunk, RestoreCommit, KvReplication, CatalogTxn,
             AclReplicate, Acl, AutopilotSet, LimitsSet, KeepUnchanged, History, Trust, BackupSet,
-        } of commands().into_iter().chain([identity::command(), backup::command()]))),
+            Takeover,
+        } of commands().into_iter().chain([identity::command(), backup::command(), takeover::command()]))),
         encoded(each_variant!(ReadRequest {
             KvGet, KvList, KvKeys, KvListPage, TxnRead, CatalogNodes, CatalogServices, CatalogService,
             CatalogNode, HealthNode, HealthChecks, HealthState, HealthService, SessionInfo,
@@ -968,15 +974,15 @@ fn messages_match_their_recordings() {
             AutopilotConfig, AutopilotHealth, Limits,
             AclVersion, AclReplication, AclReplicationAcceptLoss, ResolveRules,
             CompareStates, RequestDigests, ReportDigests, Revert, Undo, ReportArchives,
-            Trust, Login, Logout, Backup, RunExternalChecks, UnattendedChecks,
-        } of [operations(), history::operations(), identity::operations(), vec![backup::operation()], external::operations()].concat())),
+            Trust, Login, Logout, Backup, RunExternalChecks, UnattendedChecks, Takeover,
+        } of [operations(), history::operations(), identity::operations(), vec![backup::operation(), Operation::Takeover], external::operations()].concat())),
         encoded(each_variant!(OperationResponse {
             Nothing, Peers, RaftConfiguration, Keyring, Policy, Fired, Session,
             Datacenters, DatacenterCoordinates, Role, KvReplication,
             AutopilotConfig, AutopilotHealth, Limits,
             AclVersion, AclReplication, StateComparison, Verdict, Reverted, Trust, Token, Backup,
-            ShareUpdate, UnattendedChecks,
-        } of operated().into_iter().chain(identity::operated()).chain([backup::operated()]).chain(external::operated()))),
+            ShareUpdate, UnattendedChecks, Takeover,
+        } of operated().into_iter().chain(identity::operated()).chain([backup::operated(), takeover::operated()]).chain(external::operated()))),
         parts().concat(),
         behavior::fields(),
         catalog::fields(),
@@ -985,6 +991,7 @@ fn messages_match_their_recordings() {
         history::parts(),
         identity::parts(),
         backup::parts(),
+        takeover::parts(),
     ];
     for (format, recorded) in [
         (Format::One, include_str!("recorded/format1.txt")),

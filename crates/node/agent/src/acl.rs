@@ -217,6 +217,7 @@ impl AclResolver {
                 | Error::NoServers
                 | Error::NoPath
                 | Error::Restored
+                | Error::NotServing(_)
                 | Error::OutcomeUnknown
                 | Error::Unavailable(_)
                 | Error::Busy(_)

@@ -436,6 +436,7 @@ fn is_transient(error: &Error) -> bool {
         Error::NoLeader
         | Error::NoServers
         | Error::Restored
+        | Error::NotServing(_)
         | Error::OutcomeUnknown
         | Error::Unavailable(_)
         | Error::Busy(_)

@@ -48,6 +48,7 @@ fn status(error: &Error) -> StatusCode {
         | Error::Invalid(_)
         | Error::AclsDisabled
         | Error::Restored
+        | Error::NotServing(_)
         | Error::OutcomeUnknown
         | Error::Unavailable(_)
         | Error::Busy(_)

@@ -56,6 +56,8 @@ pub struct Config {
     pub auto_encrypt: Option<tls::Tls>,
     /// Whether this cluster must not answer yet, because it lacks the state of the one that it replaces.
     pub is_held: IsHeld,
+    /// Takes the address of each agent whose call has succeeded, except for those by which servers examine each other.
+    pub on_answer: Arc<dyn Fn(IpAddr) + Send + Sync>,
     /// Returns the behaviour that the agent at an address expects. Most requests don't tell the release of their sender.
     pub behavior_of: Arc<dyn Fn(IpAddr) -> BehaviorVersion + Send + Sync>,
     /// Returns the datacenter of the agent at an address, unless that is in doubt.

@@ -275,6 +275,7 @@ fn is_outage(error: &Error) -> bool {
         | Error::Unavailable(_)
         | Error::Busy(_)
         | Error::Overloaded { .. }
+        | Error::NotServing(_)
         | Error::OutcomeUnknown
         | Error::Internal(_) => true,
         Error::PermissionDenied

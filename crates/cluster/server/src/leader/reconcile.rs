@@ -543,6 +543,7 @@ mod tests {
             autopilot: model::AutopilotConfig::default(),
             behavior: model::BehaviorVersion::default(),
             is_cleanup_explicit: false,
+            awaited_takeover: None,
             compress_threads: 1,
             snapshot_execution: crate::SnapshotExecution::InPlace,
             trust: crate::TrustConfig::default(),

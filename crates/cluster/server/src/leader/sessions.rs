@@ -391,13 +391,15 @@ pub(super) async fn run(
             let lifetime = |id| state.view().session(id)?.lifetime();
             timers.load(session_ids(&view), lifetime).await;
         }
-        while expirations.len() < EXPIRING_MAX
+        // The end of a takeover gives all sessions their full time again.
+        let limit = if proposer.is_serving() { EXPIRING_MAX } else { 0 };
+        while expirations.len() < limit
             && let Some(id) = timers.due()
         {
             expirations.push(expire(state, proposer, id, term));
         }
         // At the in-flight limit, overdue timers must wait for an expiration to complete.
-        let next_wakeup = if expirations.len() < EXPIRING_MAX {
+        let next_wakeup = if expirations.len() < limit {
             timers.next_wakeup()
         } else {
             Some(Instant::now() + CLOCK_CHECK_INTERVAL)

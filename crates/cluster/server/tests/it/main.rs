@@ -44,6 +44,7 @@ mod setup;
 mod snapshots;
 mod suite;
 mod summary;
+mod takeover;
 mod traces;
 mod wan_pool;
 mod without_state;

@@ -33,7 +33,7 @@ fn create(ttl: &str, lock_delay: Duration) -> Command {
     }))
 }
 
-fn lock(id: Uuid) -> Command {
+pub(crate) fn lock(id: Uuid) -> Command {
     Command::Kv(KvOp {
         verb: KvVerb::Lock(Text::from(id.to_string())),
         key: Text::from("lock"),
@@ -46,7 +46,7 @@ async fn write(cluster: &Cluster, command: Command) -> Result<CommandResponse, E
     cluster.write(command, WriteOptions::default()).await
 }
 
-async fn create_session(cluster: &Cluster, ttl: &str, lock_delay: Duration) -> Uuid {
+pub(crate) async fn create_session(cluster: &Cluster, ttl: &str, lock_delay: Duration) -> Uuid {
     write(cluster, register()).await.unwrap();
     match write(cluster, create(ttl, lock_delay)).await {
         Ok(CommandResponse::Id(id)) => parse_uuid(&id).unwrap(),
@@ -54,7 +54,7 @@ async fn create_session(cluster: &Cluster, ttl: &str, lock_delay: Duration) -> U
     }
 }
 
-async fn renew(cluster: &Cluster, id: Uuid) -> Result<Option<Arc<Session>>, Error> {
+pub(crate) async fn renew(cluster: &Cluster, id: Uuid) -> Result<Option<Arc<Session>>, Error> {
     cluster.operate(operation::SessionRenew(id), OperateOptions::default()).await
 }
 

@@ -35,6 +35,7 @@ pub(crate) fn config(node: &str) -> Config {
         autopilot: model::AutopilotConfig::default(),
         behavior: model::BehaviorVersion::default(),
         is_cleanup_explicit: false,
+        awaited_takeover: None,
         compress_threads: 1,
         snapshot_execution: server::SnapshotExecution::OnAThread,
         trust: server::TrustConfig::default(),

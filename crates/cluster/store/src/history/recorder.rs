@@ -146,6 +146,7 @@ pub(crate) fn operation(command: &Command) -> &'static str {
         Command::Coordinates(_)
         | Command::LockDelaysBegin(_)
         | Command::TombstoneReap(_)
+        | Command::Takeover(_)
         | Command::BackupSet(_) => "",
     }
 }

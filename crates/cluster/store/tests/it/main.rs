@@ -21,4 +21,5 @@ mod released;
 mod scale;
 mod script;
 mod summary;
+mod takeover;
 mod waking;

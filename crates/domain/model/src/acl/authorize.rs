@@ -99,6 +99,7 @@ impl Command {
             | Self::History(_)
             | Self::Trust(_)
             | Self::BackupSet(_)
+            | Self::Takeover(_)
             | Self::RestoreBegin(_)
             | Self::RestoreChunk(_)
             | Self::RestoreCommit(_) => permissions.require_management()?,
@@ -285,6 +286,7 @@ impl Operation {
             | Self::KvReplication
             | Self::AutopilotConfig
             | Self::Limits
+            | Self::Takeover
             | Self::CompareStates
             | Self::AutopilotHealth => permissions.require(Resource::Operator, b"", Access::Read),
             Self::RaftRemovePeer(_) | Self::TransferLeader(_) => {

@@ -37,9 +37,10 @@ impl Limit {
 /// Returns the error as one of the kinds that every release has, with the same text.
 pub(crate) fn generalize(error: Error) -> Error {
     match error {
-        Error::Busy(_) | Error::Overloaded { .. } | Error::ServerTooOld(_) => {
-            Error::Unavailable(error.to_string())
-        }
+        Error::Busy(_)
+        | Error::Overloaded { .. }
+        | Error::NotServing(_)
+        | Error::ServerTooOld(_) => Error::Unavailable(error.to_string()),
         Error::AclsDisabled => Error::Invalid(error.to_string()),
         Error::Remote(inner) => generalize(*inner).into_remote(),
         Error::NoLeader

@@ -20,8 +20,22 @@ pub(crate) fn encode(hop: Hop, options: &RestoreOptions) -> Result<Vec<u8>, Enco
         dry_run,
         source: _,
         keeps_deleted_tokens,
+        takeover,
     } = options;
     let one = Format::One;
+    if takeover.is_some() {
+        let all = (
+            token,
+            datacenter,
+            skip,
+            part,
+            dry_run,
+            None::<Source>,
+            keeps_deleted_tokens,
+            takeover,
+        );
+        return one.encode(&Request::Restore(hop, all));
+    }
     if *keeps_deleted_tokens {
         let all = (token, datacenter, skip, part, dry_run, None::<Source>, true);
         return one.encode(&Request::Restore(hop, all));

@@ -224,6 +224,7 @@ impl Outcome {
                 | Error::NoServers
                 | Error::NoPath
                 | Error::Restored
+                | Error::NotServing(_)
                 | Error::OutcomeUnknown
                 | Error::Unavailable(_)
                 | Error::Busy(_)

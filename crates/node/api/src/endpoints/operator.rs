@@ -20,6 +20,7 @@ pub(crate) mod comparison;
 pub(crate) mod generation;
 pub(crate) mod kv_replication;
 pub(crate) mod lanes;
+pub(crate) mod takeover;
 pub(crate) mod usage;
 
 /// The version of HashiCorp's Raft protocol whose features servers have: ids, learners and autopilot.

@@ -8,6 +8,7 @@ use rpc::{
     byte_stream,
 };
 
+use crate::call::options::parse_u64;
 use crate::call::{Call, ResponseFuture, json, with_meta};
 use crate::error::{bad_request, cluster_error, internal_error};
 use crate::json::{Encode, object};
@@ -120,12 +121,16 @@ pub(crate) fn restore_options(
     let (token, datacenter) = (call.token(), call.datacenter());
     let skip_unknown = call.query.has("skip-unknown");
     let source = rpc::current_source();
+    let invalid = || bad_request("takeover must be the ModifyIndex of /v1/operator/takeover");
+    let takeover =
+        call.query.get("takeover").map(|text| parse_u64(text).ok_or_else(invalid)).transpose()?;
     Ok(RestoreOptions {
         token,
         datacenter,
         skip_unknown,
         part,
         source,
+        takeover,
         ..RestoreOptions::default()
     })
 }

@@ -72,6 +72,7 @@ pub(crate) fn response(name: &str, meta: &Meta) -> FakeResponse {
         }
         "comparison" => return FakeResponse::Operate(comparison()),
         "backup" => return FakeResponse::Operate(backup(rest)),
+        "takeover" => return FakeResponse::Operate(takeover(rest)),
         "limits" => return FakeResponse::Operate(limits()),
         "autopilot" => return FakeResponse::Operate(autopilot(rest)),
         "usage" => ReadResponse::CatalogUsage(model::Usage {
@@ -223,6 +224,7 @@ fn error(name: &str) -> Error {
         "invalid" => Error::Invalid(text),
         "acls-disabled" => Error::AclsDisabled,
         "restored" => Error::Restored,
+        "handed-back" => Error::NotServing(model::takeover::Phase::HandedBack),
         "unknown" => Error::OutcomeUnknown,
         "too-old" => Error::ServerTooOld(Box::new(model::OlderServer {
             name: "s2".to_owned(),
@@ -834,6 +836,16 @@ fn backup(kind: &str) -> OperationResponse {
         }),
         _ => Response::Status(Box::new(status)),
     }))
+}
+
+fn takeover(plan: &str) -> OperationResponse {
+    let mut status = model::takeover::Status::default();
+    if !plan.is_empty() {
+        let (phase, plan) = (model::takeover::Phase::Awaiting, plan.to_owned());
+        status.entry = model::takeover::Entry { phase, restored: Some(90), plan, modify_index: 91 };
+        status.is_confirmed = true;
+    }
+    OperationResponse::Takeover(Box::new(status))
 }
 
 fn limits() -> OperationResponse {

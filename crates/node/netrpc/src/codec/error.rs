@@ -17,6 +17,8 @@ pub fn error_text(error: &Error) -> String {
         Error::Busy(cause) | Error::Overloaded { cause, .. } => {
             format!("{RETRY_ELSEWHERE}: {cause}")
         }
+        // Agents then try another server, which may be one of their own.
+        Error::NotServing(_) => Error::NoLeader.to_string(),
         // Without the prefixes of forwarding servers, since some releases compare whole texts.
         error => error.to_string(),
     };

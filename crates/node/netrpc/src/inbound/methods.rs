@@ -49,10 +49,14 @@ macro_rules! methods {
             method: &str,
             body: Bytes,
         ) -> Option<BoxFuture<'static, CallResult>> {
+            let is_reported = !caller.is_insecure && !method.starts_with("Status.");
             match method {
                 $($name => Some(Box::pin(async move {
                     let request = decode_request(body).await.map_err(|it| error_text(&it))?;
                     let reply = $function(Call { methods: &methods, caller: &caller, behavior }, request).await;
+                    if is_reported && reply.is_ok() {
+                        (methods.config.on_answer)(caller.address);
+                    }
                     reply.map_err(|it| error_text(&it))
                 })),)*
                 _ => None,

@@ -38,6 +38,7 @@ fn config() -> Config {
         wait_max: Duration::from_secs(600),
         auto_encrypt: None,
         is_held: Arc::new(|| false),
+        on_answer: Arc::new(|_| ()),
         behavior_of: Arc::new(|_| BehaviorVersion::V1_22),
         datacenter_of: Arc::new(|_| Some("dc1".into())),
     }
@@ -82,6 +83,7 @@ impl Subject {
             behavior: Default::default(),
             autopilot: Default::default(),
             is_cleanup_explicit: false,
+            awaited_takeover: None,
             session_ttl_min: Duration::from_secs(10),
             rpc_hold_timeout: server::Config::RPC_HOLD_TIMEOUT,
             scratch_dir: std::env::temp_dir(),
@@ -154,6 +156,24 @@ async fn a_held_cluster_answers_only_pings() {
     assert!(cluster.take_requests().is_empty());
     is_held.store(false, Ordering::Relaxed);
     assert_eq!(subject.call("Status.Leader", json!({})).await, json!(""));
+}
+
+#[tokio::test]
+async fn only_the_answered_calls_of_clients_are_reported() {
+    let (cluster, is_reported) = (FakeCluster::new(), Arc::new(AtomicBool::new(false)));
+    let flag = Arc::clone(&is_reported);
+    let on_answer = Arc::new(move |_: std::net::IpAddr| flag.store(true, Ordering::Relaxed));
+    let subject = Subject::fake(&cluster, Config { on_answer, ..config() });
+    let put = || json!({"Op": "set", "DirEnt": {"Key": "a"}});
+    subject.call("Status.Leader", json!({})).await;
+    let refusal = Error::NotServing(model::takeover::Phase::HandedBack);
+    cluster.push_response(testkit::FakeResponse::Error(refusal));
+    let refused = subject.call_as(ROOT, "KVS.Apply", put()).await;
+    assert_eq!(refused.unwrap_err(), "No cluster leader");
+    assert!(!is_reported.load(Ordering::Relaxed));
+    cluster.push_response(testkit::FakeResponse::Write(model::CommandResponse::Applied(true)));
+    subject.call("KVS.Apply", put()).await;
+    assert!(is_reported.load(Ordering::Relaxed));
 }
 
 #[tokio::test]

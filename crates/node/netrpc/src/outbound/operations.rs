@@ -81,6 +81,7 @@ pub(super) async fn operate(
         Operation::Logout => server.send("ACL.Logout", &options).await.map(|()| R::Nothing)?,
         Operation::TransferLeader(_) => return Err(server.unsupported("transfers of leadership")),
         Operation::KvReplication => return Err(server.unsupported("replicas of keys")),
+        Operation::Takeover => return Err(server.unsupported("takeovers")),
         Operation::Limits => return Err(server.unsupported("limits of lanes")),
         Operation::Backup(_) => return Err(server.unsupported("verdicts on backups")),
         Operation::RunExternalChecks(_) | Operation::UnattendedChecks => {

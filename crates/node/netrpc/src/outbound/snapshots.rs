@@ -47,7 +47,11 @@ pub(crate) async fn restore(
         dry_run,
         source: _,
         keeps_deleted_tokens,
+        takeover,
     } = options;
+    if takeover.is_some() {
+        return Err(errors::unsupported(server, "takeovers"));
+    }
     if keeps_deleted_tokens {
         return Err(errors::unsupported(server, "restores that keep tokens deleted"));
     }

@@ -89,6 +89,7 @@ pub(super) async fn write(
         | Command::KeepUnchanged(_)
         | Command::BackupSet(_)
         | Command::Trust(_) => Err(server.unsupported("the commands of a leader")),
+        Command::Takeover(_) => Err(server.unsupported("takeovers")),
     }
 }
 

@@ -1,5 +1,6 @@
 //! Connects this agent to HashiCorp's: the calls to their servers, and those of their agents.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use agent::SharedToken;
@@ -7,7 +8,9 @@ use agent::callers::Callers;
 use config::Settings;
 use gossip::Gossip;
 use model::Text;
-use rpc::{Cluster, Dialer, HashicorpHandler, Pool, PoolConfig, ServerAddress};
+use model::takeover::Phase;
+use rpc::{Dialer, HashicorpHandler, Pool, PoolConfig, ServerAddress};
+use server::Server;
 use tls::Tls;
 use tokio::runtime::Handle;
 
@@ -15,12 +18,18 @@ use tokio::runtime::Handle;
 pub(super) fn handler(
     settings: &Settings,
     tls: &Tls,
-    cluster: Cluster,
+    server: &Server,
     callers: Callers,
-    is_held: netrpc::IsHeld,
+    is_guarded: netrpc::IsHeld,
 ) -> HashicorpHandler {
     let api::Config { wait_default, wait_max, .. } = super::describe::api_limits(settings);
     let (known, own) = (callers.clone(), Text::from(settings.node.datacenter.as_str()));
+    let hold = server.hold();
+    let is_held = Arc::new(move || hold.phase() == Phase::Awaiting || is_guarded());
+    let (hold, agents, here) = (server.hold(), callers.clone(), own.clone());
+    let on_answer = Arc::new(move |address: IpAddr| {
+        hold.note_answer(&|| agents.datacenter_of(address, &here).is_none_or(|it| it == here));
+    });
     let config = netrpc::inbound::Config {
         datacenter: own.clone(),
         acl_datacenter: settings.acl.server.datacenter.as_str().into(),
@@ -28,10 +37,11 @@ pub(super) fn handler(
         wait_max,
         auto_encrypt: settings.identity.allows_auto_encrypt.then(|| tls.clone()),
         is_held,
+        on_answer,
         behavior_of: Arc::new(move |address| callers.behavior_of(address)),
         datacenter_of: Arc::new(move |address| known.datacenter_of(address, &own)),
     };
-    netrpc::handler(cluster, config)
+    netrpc::handler(server.cluster(), config)
 }
 
 /// Returns the client for all requests to servers. It uses `pool` for those that gossip doesn't list as HashiCorp's.

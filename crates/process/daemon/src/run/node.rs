@@ -184,7 +184,7 @@ impl Node {
             let callers = agent::callers::Callers::default();
             let track = |pool: &Gossip| spawn_until(&stopped, callers.clone().track(pool.clone()));
             tasks.extend(wan.iter().chain([&gossip]).map(track));
-            let theirs = hashicorp::handler(settings, tls, server.cluster(), callers, is_held);
+            let theirs = hashicorp::handler(settings, tls, &server, callers, is_held);
             let serving =
                 listener.with_hashicorp(theirs).serve(counted, Some(tls.clone()), until(&stopped));
             tasks.push(workers.spawn(serving));
@@ -389,6 +389,7 @@ pub(super) fn server_config(
         autopilot: settings.server.autopilot,
         compress_threads: settings.process.cores().min(2),
         is_cleanup_explicit: settings.server.is_cleanup_explicit,
+        awaited_takeover: None,
         snapshot_execution: server::SnapshotExecution::OnAThread,
         step_rows_max: server::Config::STEP_ROWS_MAX,
         level: rpc::FeatureLevel::NEWEST,

@@ -1,0 +1,69 @@
+//! `/v1/operator/takeover`: the phase and the plan of a takeover.
+
+use http_server::Response;
+use model::takeover::{Change, Phase, Status};
+use model::{Command, CommandResponse, Index, operation};
+use serde_json::Value;
+
+use crate::call::options::parse_u64;
+use crate::call::{Call, ResponseFuture, collect_json, json};
+use crate::endpoints::operator::operate;
+use crate::error::{bad_request, cluster_error};
+use crate::json::{Encode, object};
+
+/// Returns where the takeover stands.
+pub(crate) fn status(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let pretty = call.pretty();
+    Ok(operate(&call, operation::Takeover, move |status| json(&*status, pretty)))
+}
+
+/// Replaces the phase and the plan, if the entry has the index in `?cas`.
+pub(crate) fn set(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let invalid =
+        || bad_request("Error parsing cas value: expected the ModifyIndex of the takeover");
+    let cas = call.query.get("cas").and_then(parse_u64).ok_or_else(invalid)?;
+    let (api, options, pretty) = (call.api.clone(), call.write_options(), call.pretty());
+    Ok(ResponseFuture::new(async move {
+        let change = decode_change(&collect_json(&api, call.body).await?, cas)?;
+        let result = api.cluster.write(Command::Takeover(Box::new(change)), options).await;
+        let response = result.map_err(|error| cluster_error(&error))?;
+        Ok(json(&(response == CommandResponse::Applied(true)), pretty))
+    }))
+}
+
+/// Decodes the body. Both fields are required, so that a misspelled one doesn't erase the plan.
+fn decode_change(body: &[u8], cas: Index) -> Result<Change, Response> {
+    let invalid = |cause: &str| bad_request(format!("Error parsing takeover: {cause}"));
+    let body: Value = serde_json::from_slice(body).map_err(|error| invalid(&error.to_string()))?;
+    let phase = Phase::ALL.into_iter().find(|phase| body["Phase"] == phase.name());
+    let phase = phase.ok_or_else(|| invalid("Phase must be awaiting, serving or handed-back"))?;
+    let plan = body.pointer("/Plan").ok_or_else(|| invalid("Plan is missing"))?.to_string();
+    let change = Change { phase, plan, cas };
+    change.validate().map_err(|error| invalid(&error.to_string()))?;
+    Ok(change)
+}
+
+impl Encode for Status {
+    fn encode(&self, out: &mut Vec<u8>) {
+        object(out, |o| {
+            o.field("Phase", self.entry.phase.name())
+                .field("RestoredIndex", &self.entry.restored)
+                .field("Plan", &Plan(&self.entry.plan))
+                .field("ModifyIndex", &self.entry.modify_index)
+                .field("Confirmed", &self.is_confirmed)
+                .field("ClientsServed", &self.has_served_clients);
+        });
+    }
+}
+
+/// A stored plan. One that isn't JSON, as from a damaged ticket, is shown as a string.
+struct Plan<'a>(&'a str);
+
+impl Encode for Plan<'_> {
+    fn encode(&self, out: &mut Vec<u8>) {
+        match serde_json::from_str::<Value>(self.0) {
+            Ok(plan) => out.extend_from_slice(plan.to_string().as_bytes()),
+            Err(_) => Some(self.0).filter(|text| !text.is_empty()).encode(out),
+        }
+    }
+}
