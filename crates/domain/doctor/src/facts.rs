@@ -35,6 +35,8 @@ pub struct Agent {
     pub security: Security,
     /// What gossip tells of a takeover.
     pub hashicorp: Hashicorp,
+    /// What the log says of it.
+    pub takeover: Observed<TakeoverPhase>,
     /// The id of each generation that alive servers have, and their names.
     pub generations: Vec<(String, Vec<String>)>,
     /// Whether it is a client agent that has no server to send requests to.
@@ -59,6 +61,17 @@ pub enum Backup {
         /// Those of single servers.
         servers: Vec<String>,
     },
+}
+
+/// What a cluster does for its clients.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TakeoverPhase {
+    /// It waits for the state of HashiCorp's servers.
+    Awaiting,
+    /// It answers reads and writes, as does every cluster without a takeover.
+    Serving,
+    /// Its state goes back to HashiCorp's servers.
+    HandedBack,
 }
 
 /// The state of a takeover from HashiCorp's servers. The default is that there is none.

@@ -15,6 +15,7 @@ mod replication;
 mod security;
 mod servers;
 mod startup;
+mod takeover;
 mod timeout;
 mod traffic;
 
@@ -95,6 +96,7 @@ impl Examiner {
             states,
             load,
             security,
+            takeover,
         ) = tokio::join!(
             traffic::collect(&self.cluster, &token).boxed(),
             self.reporter.survey().boxed(),
@@ -105,6 +107,7 @@ impl Examiner {
             comparison::collect(&self.cluster, token.clone()).boxed(),
             load::collect(self.agent.clone(), self.limits.clone()),
             self.protection.collect(&self.agent).boxed(),
+            takeover::collect(&self.cluster, token.clone()).boxed(),
         );
         let hashicorp = self.reporter.hashicorp();
         let generations = self.reporter.generations();
@@ -120,6 +123,7 @@ impl Examiner {
             states,
             security,
             hashicorp,
+            takeover,
             generations,
             gets_no_reports: self.reporter.gets_no_reports(),
             uses_no_server: self.remote.as_ref().is_some_and(|it| it.servers().all().is_empty()),

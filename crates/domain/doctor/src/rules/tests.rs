@@ -37,6 +37,7 @@ fn healthy() -> Agent {
         hashicorp: Default::default(),
         generations: Vec::new(),
         uses_no_server: false,
+        takeover: Ok(crate::facts::TakeoverPhase::Serving),
         gets_no_reports: false,
         client: None,
         servers: peers.iter().map(server).collect(),
@@ -235,6 +236,18 @@ fn faults_beside_a_leader() {
             (
                 |it| it.hashicorp.servers.push("old".into()),
                 "CRITICAL  takeover: servers of HashiCorp are alive",
+            ),
+            (
+                |it| it.takeover = Ok(crate::facts::TakeoverPhase::Awaiting),
+                "CRITICAL  takeover: this cluster awaits a takeover",
+            ),
+            (
+                |it| it.takeover = Ok(crate::facts::TakeoverPhase::HandedBack),
+                "CRITICAL  takeover: this cluster has handed its state back",
+            ),
+            (
+                |it| it.takeover = Err("denied".into()),
+                "UNCHECKED takeover: whether this cluster serves: denied",
             ),
             (
                 |it| it.hashicorp.is_held = true,

@@ -54,6 +54,7 @@ pub fn diagnose_report(bytes: &[u8]) -> Vec<Finding> {
     };
     doctor::diagnose_agent(&Agent {
         hashicorp: Default::default(),
+        takeover: Err(String::new()),
         generations: Vec::new(),
         uses_no_server: false,
         gets_no_reports: false,

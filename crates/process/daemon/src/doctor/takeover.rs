@@ -1,0 +1,24 @@
+//! Asks a server for the phase of a takeover, with the caller's token.
+
+use doctor::facts::{Observed, TakeoverPhase};
+use model::takeover::Phase;
+use model::{Text, operation};
+use rpc::{Cluster, OperateOptions};
+
+use super::timeout::bounded;
+
+pub(super) async fn collect(cluster: &Cluster, token: Text) -> Observed<TakeoverPhase> {
+    let options = OperateOptions { token, ..OperateOptions::default() };
+    let phase = async {
+        match cluster.operate(operation::Takeover, options).await {
+            // Such servers could not have applied an entry.
+            Err(error) if error.is_server_too_old() => Ok(Phase::Serving),
+            status => status.map(|it| it.entry.phase),
+        }
+    };
+    Ok(match bounded(phase).await? {
+        Phase::Awaiting => TakeoverPhase::Awaiting,
+        Phase::Serving => TakeoverPhase::Serving,
+        Phase::HandedBack => TakeoverPhase::HandedBack,
+    })
+}
