@@ -130,8 +130,8 @@ const COMMANDS: &[Command] = &[
     #[cfg(target_os = "linux")]
     Command {
         name: "takeover",
-        operands: "HASHICORP_BINARY [--rounds N] [--kills] [--tls] [--auto-encrypt] [--our-client] [--role primary|secondary] [--clients N] [--seed S] [--jobs N] [--binary PATH]",
-        about: "take a datacenter over from HashiCorp's servers and hand it back, under writes, locks, watches and DNS lookups (default 20 rounds); --kills: kill the command or a server at a random moment; --role: beside another datacenter of HashiCorp's; --jobs: rounds at once",
+        operands: "HASHICORP_BINARY [--in-place] [--rounds N] [--kills] [--large] [--tls] [--auto-encrypt] [--our-client] [--role primary|secondary] [--clients N] [--seed S] [--jobs N] [--binary PATH]",
+        about: "take a datacenter over from HashiCorp's servers and hand it back, under writes, locks, watches and DNS lookups (default 20 rounds); --in-place: on the same hosts, under a supervisor; --kills: kill the command or a server at a random moment; --large: with 3,000 nodes and 100,000 keys; --role: beside another datacenter of HashiCorp's; --jobs: rounds at once",
         run: in_drills,
     },
     #[cfg(target_os = "linux")]

@@ -40,7 +40,7 @@ mod services;
 mod snapshots;
 pub(crate) mod soak;
 pub(crate) mod table;
-mod takeover;
+pub(crate) mod takeover;
 mod wan;
 mod watchers;
 

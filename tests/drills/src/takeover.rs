@@ -3,24 +3,28 @@
 
 pub(crate) mod agent;
 pub(crate) mod federation;
+mod in_place;
 pub(crate) mod load;
 pub(crate) mod operator;
 pub(crate) mod pool;
 pub(crate) mod site;
+mod supervisor;
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use harness::namespace;
 use tempfile::TempDir;
 
 use self::federation::{Role, Tokens};
-use self::load::Load;
+use self::in_place::{Direction, Kill, Residents};
+use self::load::{Load, Tally};
 use self::operator::{BACK_STEPS, Fault, Operator, TAKEOVER_STEPS};
-use self::site::{Layout, Site};
+use self::site::{Layout, Site, Way, leader};
 use crate::bench::random::Rng;
+use crate::bench::takeover::fill;
 use xtask::arguments::{Arguments, UsageError, unknown_name};
 use xtask::cargo::{cargo, root, run};
 
@@ -45,7 +49,7 @@ impl Programs {
             run(&mut cargo(&["build", "-p", "consul", "--locked"]))?;
         }
         let ours = binary.unwrap_or_else(|| root().join("target/debug/consul"));
-        Ok(Self { hashicorp: std::path::absolute(hashicorp)?, ours })
+        Ok(Self { hashicorp: std::path::absolute(hashicorp)?, ours: std::path::absolute(ours)? })
     }
 }
 
@@ -54,7 +58,9 @@ pub(crate) fn takeover(mut arguments: Arguments) -> Result<()> {
     let rounds = arguments.number("--rounds")?.unwrap_or(20);
     let first = arguments.number("--seed")?.unwrap_or(1);
     let jobs = u8::try_from(arguments.number("--jobs")?.unwrap_or(1).clamp(1, 16))?;
-    let has_kills = arguments.switch("--kills");
+    let trial =
+        Trial { has_kills: arguments.switch("--kills"), is_large: arguments.switch("--large") };
+    let way = if arguments.switch("--in-place") { Way::InPlace } else { Way::NewMachines };
     let clients = u8::try_from(arguments.number("--clients")?.unwrap_or(2).clamp(2, 100))?;
     let has_auto_encrypt = arguments.switch("--auto-encrypt");
     let has_tls = arguments.switch("--tls") || has_auto_encrypt;
@@ -72,9 +78,10 @@ pub(crate) fn takeover(mut arguments: Arguments) -> Result<()> {
     let next = AtomicU64::new(first);
     let work = |subnet| {
         let seeds = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
-        let layout = Layout { subnet, clients, has_tls, has_auto_encrypt, has_our_client, role };
+        let layout =
+            Layout { subnet, clients, has_tls, has_auto_encrypt, has_our_client, role, way };
         let play = |seed| {
-            with_logs("takeover-", |folder| round(&programs, folder, layout, seed, has_kills))
+            with_logs("takeover-", |folder| round(&programs, folder, layout, seed, trial))
                 .inspect_err(|error| println!("seed {seed}: FAILED: {error:#}"))
                 .ok()
         };
@@ -85,46 +92,96 @@ pub(crate) fn takeover(mut arguments: Arguments) -> Result<()> {
         Vec::from_iter(workers.into_iter().flat_map(|it| it.join().unwrap_or_default()))
     });
     for (at, name) in ["takeover", "way back"].into_iter().enumerate() {
-        let mut pauses = Vec::from_iter(passed.iter().map(|it| it[at]));
-        pauses.sort();
-        if let (Some(median), Some(longest)) = (pauses.get(pauses.len() / 2), pauses.last()) {
-            println!("{name}: writes paused for {median:.1?} (median), {longest:.1?} at most");
-        }
+        summarize(name, "writes", passed.iter().map(|it| it[at].pause).collect());
+        summarize(name, "DNS", passed.iter().map(|it| it[at].dns_pause).collect());
     }
     println!("{} of {rounds} rounds passed", passed.len());
     ensure!(passed.len() as u64 == rounds, "some rounds have failed");
     Ok(())
 }
 
-/// Runs a takeover and a way back on a new site, and returns the pause of writes in each.
+fn summarize(direction: &str, what: &str, mut pauses: Vec<Duration>) {
+    pauses.sort();
+    if let (Some(median), Some(longest)) = (pauses.get(pauses.len() / 2), pauses.last()) {
+        println!("{direction}: {what} paused for {median:.1?} (median), {longest:.1?} at most");
+    }
+}
+
+/// What makes a round harder.
+#[derive(Debug, Clone, Copy)]
+struct Trial {
+    has_kills: bool,
+    /// Whether the state has 3,000 nodes and 100,000 keys.
+    is_large: bool,
+}
+
+/// Runs a takeover and a way back on a new site, and returns what the applications have seen in each.
 fn round(
     programs: &Programs,
     folder: &Path,
     layout: Layout,
     seed: u64,
-    has_kills: bool,
-) -> Result<[Duration; 2]> {
-    let mut rng = Rng::new(seed);
+    trial: Trial,
+) -> Result<[Tally; 2]> {
     let mut site = Site::start(programs, folder, layout)?;
+    if trial.is_large {
+        fill(&site.old[leader(&site.old)?])?;
+    }
     let mut tokens = Tokens::default();
     tokens.check(&site).context("before the takeover")?;
     let load = Load::start(&site)?;
     let mut operator = Operator::new(&mut site);
-    let fault = has_kills.then(|| Fault::random(&mut rng, TAKEOVER_STEPS));
+    let play = match layout.way {
+        Way::InPlace => round_in_place,
+        Way::NewMachines => round_with_new_machines,
+    };
+    let tallies = play(&mut operator, &load, &mut tokens, trial.has_kills.then_some(seed));
+    let events = String::from_iter(operator.events.iter().map(|it| format!("\n    {it}")));
+    let [there, back] = tallies.map_err(|error| anyhow!("{error:#}{events}"))?;
+    println!("seed {seed}: takeover: {there}; way back: {back}{events}");
+    Ok([there, back])
+}
+
+fn round_in_place(
+    operator: &mut Operator<'_, '_>,
+    load: &Load,
+    tokens: &mut Tokens,
+    seed_of_kills: Option<u64>,
+) -> Result<[Tally; 2]> {
+    let mut rng = seed_of_kills.map(harness::Rng::new);
+    let residents = Residents::start(operator.site)?;
+    operator.create_token()?;
+    let mut go = |direction| -> Result<Tally> {
+        let kills = rng.as_mut().map(|rng| Kill::random(rng, operator.site.old.len()));
+        operator.replace_servers(direction, kills.unwrap_or_default())?;
+        let tally = load.check()?;
+        residents.check(operator.site)?;
+        tokens.check(operator.site)?;
+        Ok(tally)
+    };
+    Ok([go(Direction::Takeover).context("takeover")?, go(Direction::Back).context("way back")?])
+}
+
+fn round_with_new_machines(
+    operator: &mut Operator<'_, '_>,
+    load: &Load,
+    tokens: &mut Tokens,
+    seed_of_kills: Option<u64>,
+) -> Result<[Tally; 2]> {
+    let mut rng = seed_of_kills.map(Rng::new);
+    let fault = rng.as_mut().map(|rng| Fault::random(rng, TAKEOVER_STEPS));
     operator.take_over(fault).context("takeover")?;
     let there = load.check().context("after the takeover")?;
-    if layout.role == Role::Secondary {
+    if operator.site.layout.role == Role::Secondary {
         operator.site.restart_as_secondary().context("restarts")?;
         load.check().context("after the restarts")?;
     }
     tokens.check(operator.site).context("after the takeover")?;
-    let fault = has_kills.then(|| Fault::random(&mut rng, BACK_STEPS));
+    let fault = rng.as_mut().map(|rng| Fault::random(rng, BACK_STEPS));
     operator.go_back(fault).context("way back")?;
     let back = load.check().context("after the way back")?;
     tokens.check(operator.site).context("after the way back")?;
-    let events = String::from_iter(operator.events.iter().map(|it| format!("\n    {it}")));
-    println!("seed {seed}: takeover: {there}; way back: {back}{events}");
-    Ok([there.pause, back.pause])
+    Ok([there, back])
 }
 
 /// Runs `work` in a new folder, which is kept only after a failure.

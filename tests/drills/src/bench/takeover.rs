@@ -18,7 +18,7 @@ use crate::takeover::agent::Agent;
 use crate::takeover::federation::Role;
 use crate::takeover::load::Load;
 use crate::takeover::operator::Operator;
-use crate::takeover::site::{Layout, Site, leader};
+use crate::takeover::site::{Layout, Site, Way, leader};
 
 pub(super) const BENCHMARKS: &[Benchmark] = &[
     Benchmark {
@@ -69,6 +69,7 @@ fn with_site<T>(
             has_auto_encrypt: false,
             has_our_client: false,
             role: Role::Alone,
+            way: Way::NewMachines,
         },
     )?)
 }
@@ -89,7 +90,7 @@ fn pause(
 }
 
 /// Adds 3,000 nodes with five services and checks each, and 100,000 keys of 256 bytes.
-fn fill(server: &Agent) -> Result<()> {
+pub(crate) fn fill(server: &Agent) -> Result<()> {
     run(server.http(), 32, Until::Count(15_000), |number, out| {
         let (node, service) = (number / 5, format!("service-{}", number % 500));
         let body = json!({

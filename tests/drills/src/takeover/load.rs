@@ -36,6 +36,8 @@ const QUERY: &[u8] = b"\0\0\x01\0\0\x01\0\0\0\0\0\0\x03web\x07service\x06consul\
 pub(crate) struct Tally {
     /// The longest time between two acknowledged writes of one writer.
     pub(crate) pause: Duration,
+    /// The longest time between two answers of one client agent in DNS.
+    pub(crate) dns_pause: Duration,
     writes: u64,
     locks: u64,
     lookups: u64,
@@ -45,10 +47,10 @@ pub(crate) struct Tally {
 
 impl fmt::Display for Tally {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { pause, writes, locks, lookups, failed_lookups } = self;
+        let Self { pause, dns_pause, writes, locks, lookups, failed_lookups } = self;
         write!(
             f,
-            "pause {pause:.1?}, {writes} writes, {locks} locks, {lookups} lookups and {failed_lookups} failed ones"
+            "pause {pause:.1?}, of DNS {dns_pause:.1?}, {writes} writes, {locks} locks, {lookups} lookups and {failed_lookups} failed ones"
         )
     }
 }
@@ -59,6 +61,8 @@ struct Record {
     acknowledged: Vec<String>,
     /// The time of each writer's last acknowledged write.
     last_writes: Vec<Instant>,
+    /// The time of each client agent's last answer in DNS.
+    last_answers: Vec<Instant>,
     /// The port of the first instance, as each watcher has last seen it.
     watched_ports: Vec<u64>,
     /// The worker that knows that it holds the contended lock.
@@ -99,6 +103,7 @@ impl Load {
         let (last_writes, watched_ports) = (vec![Instant::now(); busy], vec![0; busy]);
         let load = Self {
             record: Arc::new(Mutex::new(Record {
+                last_answers: last_writes.clone(),
                 last_writes,
                 watched_ports,
                 ..Record::default()
@@ -114,7 +119,7 @@ impl Load {
             load.repeat(move |record| worker.step(record));
             let mut watcher = Watcher { address, number, instances, index: 0 };
             load.repeat(move |record| watcher.step(record));
-            load.repeat(move |record| look_up(record, address));
+            load.repeat(move |record| look_up(record, address, number));
         }
         load.check().context("before the takeover")?;
         Ok(load)
@@ -138,9 +143,9 @@ impl Load {
         let (now, before) = (Instant::now(), lock(&self.record).tally);
         retry("writes, locks and lookups", || {
             let record = lock(&self.record);
-            let works = record.last_writes.iter().all(|last| *last > now)
-                && record.tally.locks > before.locks
-                && record.tally.lookups > before.lookups;
+            let works =
+                record.last_writes.iter().chain(&record.last_answers).all(|last| *last > now)
+                    && record.tally.locks > before.locks;
             ensure!(works || !record.violations.is_empty(), "{}", record.tally);
             Ok(())
         })?;
@@ -195,7 +200,7 @@ fn write(record: &Mutex<Record>, address: SocketAddr, number: usize, key: String
     Ok(())
 }
 
-fn look_up(record: &Mutex<Record>, address: SocketAddr) -> Result<()> {
+fn look_up(record: &Mutex<Record>, address: SocketAddr, number: usize) -> Result<()> {
     let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?;
     socket.set_read_timeout(Some(Duration::from_secs(2)))?;
     socket.send_to(QUERY, (address.ip(), 8600))?;
@@ -204,7 +209,11 @@ fn look_up(record: &Mutex<Record>, address: SocketAddr) -> Result<()> {
     let mut record = lock(record);
     // RFC 1035, section 4.1.1: the response code, and the number of answers.
     match (is_answered, response[3] & 15, response[7]) {
-        (true, 0, 1..) => record.tally.lookups += 1,
+        (true, 0, 1..) => {
+            let last = std::mem::replace(&mut record.last_answers[number], Instant::now());
+            record.tally.dns_pause = record.tally.dns_pause.max(last.elapsed());
+            record.tally.lookups += 1;
+        }
         (true, code @ (0 | 3), _) => {
             let what = if code == 3 { "NXDOMAIN" } else { "an empty answer" };
             record.violations.insert(format!("{what} for a healthy service at {}", address.ip()));

@@ -13,7 +13,10 @@ use harness::namespace::sh;
 use harness::{Process, Signal};
 
 /// How often a command is run before the operator gives up.
-const ATTEMPTS_MAX: usize = 5;
+pub(super) const ATTEMPTS_MAX: usize = 5;
+
+/// The flag that states that the old servers can't return.
+const FENCED: &str = "-fenced";
 
 /// What each command prints as it goes on. The empty text stands for its start.
 pub(super) const TAKEOVER_STEPS: &[&str] =
@@ -66,10 +69,10 @@ enum Side {
 }
 
 /// How a command has ended.
-struct Ending {
+pub(super) struct Ending {
     /// None after a kill.
-    code: Option<i32>,
-    output: String,
+    pub(super) code: Option<i32>,
+    pub(super) output: String,
 }
 
 impl Ending {
@@ -77,7 +80,7 @@ impl Ending {
         self.output.lines().last().unwrap_or_default()
     }
 
-    fn summary(&self) -> &str {
+    pub(super) fn summary(&self) -> &str {
         let error = self.output.lines().find(|line| line.starts_with("Error"));
         error.unwrap_or(if self.code.is_some() { self.last_line() } else { "killed" })
     }
@@ -85,7 +88,7 @@ impl Ending {
 
 pub(crate) struct Operator<'a, 'b> {
     pub(super) site: &'a mut Site<'b>,
-    commands: usize,
+    pub(super) commands: usize,
     /// The faults, and what was done about them.
     pub(super) events: Vec<String>,
 }
@@ -114,6 +117,14 @@ impl<'a, 'b> Operator<'a, 'b> {
             self.start_all(Side::New)?;
             match ending.code {
                 Some(0) => return self.site.old[survivor].kill(),
+                Some(2) if ending.output.contains(FENCED) => {
+                    // The operator fences them by never starting them with these directories again.
+                    self.site.old[survivor].kill()?;
+                    words.push(FENCED.to_owned());
+                    let ending = self.run(&words, Side::Old, survivor, None)?;
+                    ensure!(ending.code == Some(0), "with {FENCED}: {}", ending.output);
+                    return Ok(());
+                }
                 Some(2) => bail!("the command has findings: {}", ending.output),
                 _ if !has_fault => bail!("the command failed without a fault: {}", ending.output),
                 _ => self.events.push(format!("takeover: {}", ending.summary())),
@@ -148,8 +159,6 @@ impl<'a, 'b> Operator<'a, 'b> {
             }
             let source = self.site.folder.join("consul-takeover/raft");
             for (at, server) in self.site.old.iter_mut().enumerate() {
-                // With it, a server asks our killed ones for their peers, and finds no leader for minutes.
-                server.inner.spec.settings.remove("bootstrap_expect");
                 if has_fault && at == 0 {
                     self.events.push(format!("back: forgot the directory of {}", server.name));
                     continue;
@@ -177,6 +186,19 @@ impl<'a, 'b> Operator<'a, 'b> {
         leader(self.servers(side))
     }
 
+    /// Starts `consul migrate` in the site's folder.
+    pub(super) fn start(&mut self, words: &[String], token: &str) -> Result<Process> {
+        self.commands += 1;
+        let path = self.site.folder.join(format!("command-{}.log", self.commands));
+        let mut command = harness::command(&self.site.programs.ours);
+        command.arg("migrate").args(words).current_dir(self.site.folder);
+        // The operator's own CONSUL_ variables must not redirect it.
+        command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
+        command.env("CONSUL_HTTP_TOKEN", token);
+        command.envs(TLS_VARIABLES.into_iter().filter(|_| self.site.layout.has_tls));
+        Process::try_start(&mut command, path)
+    }
+
     /// Runs `consul migrate`, and kills all servers of `side` but `survivor` when it asks for that. A fault that is due
     /// after its end is left out.
     fn run(
@@ -186,19 +208,11 @@ impl<'a, 'b> Operator<'a, 'b> {
         survivor: usize,
         mut fault: Option<Fault>,
     ) -> Result<Ending> {
-        self.commands += 1;
-        let path = self.site.folder.join(format!("command-{}.log", self.commands));
-        let mut command = harness::command(&self.site.programs.ours);
-        command.arg("migrate").args(words).current_dir(self.site.folder);
-        // The operator's own CONSUL_ variables must not redirect it.
-        command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
         let token = match side {
             Side::Old => self.site.first_token(),
             Side::New => MANAGEMENT_TOKEN,
         };
-        command.env("CONSUL_HTTP_TOKEN", token);
-        command.envs(TLS_VARIABLES.into_iter().filter(|_| self.site.layout.has_tls));
-        let mut child = Process::try_start(&mut command, path)?;
+        let mut child = self.start(words, token)?;
         let (start, mut is_frozen, mut origin) = (Instant::now(), false, None);
         loop {
             let status = child.status();

@@ -1,5 +1,5 @@
-//! A datacenter before its takeover: three of HashiCorp's servers with their clients, and three of ours beside them, with a
-//! gossip key and ACLs that deny by default.
+//! A datacenter before its takeover: three of HashiCorp's servers with their clients, a gossip key and ACLs that deny by
+//! default. For a takeover with new machines, three of ours run beside them.
 
 use std::net::Ipv4Addr;
 use std::path::Path;
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::agent::{Agent, call, items};
 use super::federation::Role;
-use super::{Programs, retry};
+use super::{Programs, retry, supervisor};
 use harness::namespace::sh;
 
 /// The token of requests to servers.
@@ -40,6 +40,14 @@ const OLD: u8 = 11;
 const NEW: u8 = 21;
 const CLIENTS: u8 = 31;
 
+/// Where our servers run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Way {
+    /// On the hosts of the old servers, under a supervisor.
+    InPlace,
+    NewMachines,
+}
+
 /// What varies between sites.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Layout {
@@ -53,6 +61,7 @@ pub(crate) struct Layout {
     /// Whether a further client, the first of all, runs our program.
     pub(crate) has_our_client: bool,
     pub(crate) role: Role,
+    pub(crate) way: Way,
 }
 
 #[derive(Debug)]
@@ -60,6 +69,7 @@ pub(crate) struct Site<'a> {
     pub(super) programs: &'a Programs,
     pub(super) folder: &'a Path,
     pub(super) layout: Layout,
+    /// The hosts of the old servers, which run our program after a takeover in place.
     pub(crate) old: Vec<Agent>,
     pub(crate) new: Vec<Agent>,
     pub(crate) clients: Vec<Agent>,
@@ -93,20 +103,10 @@ impl<'a> Site<'a> {
             other["retry_join_wan"] = json!([site.address(OLD)]);
             site.other = Some(site.launch(&programs.hashicorp, "other", OTHER, other)?);
         }
-        for number in 0..3 {
-            // After the way back, only a client can lead them into the pool.
-            let mut old = site.server_settings(DATACENTER, &[OLD, OLD + 1, OLD + 2, CLIENTS]);
-            old["performance"] = json!({"raft_multiplier": 3});
-            old["retry_join_wan"] = json!(Vec::from_iter(site.other.iter().map(|it| it.ip)));
-            let mut new = site.server_settings(DATACENTER, &[NEW, NEW + 1, NEW + 2]);
-            new["behavior_version"] = json!("1.22");
-            new["primary_datacenter"] = json!(DATACENTER);
-            new["acl"] = acl(site.first_token());
-            new["acl"]["tokens"]["master"] = json!(site.first_token());
-            site.old.push(site.launch(&programs.hashicorp, "old", OLD + number, old)?);
-            site.new.push(site.launch(&programs.ours, "new", NEW + number, new)?);
+        match layout.way {
+            Way::InPlace => site.start_supervised_servers()?,
+            Way::NewMachines => site.start_both_sides()?,
         }
-        leader(&site.new)?;
         let entry = site.old[leader(&site.old)?].http();
         let policy = json!({"Name": "application", "Rules": RULES});
         retry("a policy", || call(entry, "PUT", "/v1/acl/policy", &policy))?;
@@ -117,6 +117,46 @@ impl<'a> Site<'a> {
             site.start_clients(&programs.hashicorp, CLIENTS, layout.clients, OLD, json!({}))?;
         site.clients.extend(theirs);
         Ok(site)
+    }
+
+    /// Starts the old servers with their default timing.
+    fn start_supervised_servers(&mut self) -> Result<()> {
+        let settings = self.old_settings(&[OLD, OLD + 1, OLD + 2]);
+        for number in OLD..OLD + 3 {
+            let mut server =
+                self.agent(&self.programs.hashicorp, "server", number, settings.clone())?;
+            supervisor::supervise(&mut server)?;
+            server.start()?;
+            self.old.push(server);
+        }
+        Ok(())
+    }
+
+    fn start_both_sides(&mut self) -> Result<()> {
+        // After the way back, only a client can lead them into the pool.
+        let mut old = self.old_settings(&[OLD, OLD + 1, OLD + 2, CLIENTS]);
+        old["performance"] = json!({"raft_multiplier": 3});
+        let mut new = self.server_settings(DATACENTER, &[NEW, NEW + 1, NEW + 2]);
+        new["behavior_version"] = json!("1.22");
+        new["primary_datacenter"] = json!(DATACENTER);
+        new["acl"] = acl(self.first_token());
+        new["acl"]["tokens"]["master"] = json!(self.first_token());
+        for number in 0..3 {
+            self.old.push(self.launch(
+                &self.programs.hashicorp,
+                "old",
+                OLD + number,
+                old.clone(),
+            )?);
+            self.new.push(self.launch(&self.programs.ours, "new", NEW + number, new.clone())?);
+        }
+        leader(&self.new).map(drop)
+    }
+
+    fn old_settings(&self, contacts: &[u8]) -> Value {
+        let mut settings = self.server_settings(DATACENTER, contacts);
+        settings["retry_join_wan"] = json!(Vec::from_iter(self.other.iter().map(|it| it.ip)));
+        settings
     }
 
     /// Returns the token that manages the new servers before the takeover.
@@ -209,7 +249,13 @@ impl<'a> Site<'a> {
         settings
     }
 
-    fn launch(&self, program: &Path, role: &str, number: u8, mut settings: Value) -> Result<Agent> {
+    fn launch(&self, program: &Path, role: &str, number: u8, settings: Value) -> Result<Agent> {
+        let mut agent = self.agent(program, role, number, settings)?;
+        agent.start()?;
+        Ok(agent)
+    }
+
+    fn agent(&self, program: &Path, role: &str, number: u8, mut settings: Value) -> Result<Agent> {
         if self.layout.has_tls {
             let is_server = settings["server"] == true;
             settings["ca_file"] = json!(self.folder.join("consul-agent-ca.pem"));
@@ -230,9 +276,7 @@ impl<'a> Site<'a> {
             }
         }
         let name = format!("{role}-{number}");
-        let mut agent = Agent::new(program, self.folder, name, self.address(number), &settings)?;
-        agent.start()?;
-        Ok(agent)
+        Agent::new(program, self.folder, name, self.address(number), &settings)
     }
 }
 
