@@ -5,7 +5,7 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::json;
 
@@ -65,17 +65,12 @@ fn scrape_exporter(program: &std::ffi::OsStr, agent: &Agent) -> String {
         .stderr(Stdio::null())
         .spawn()
         .unwrap();
-    let deadline = Instant::now() + TIMEOUT;
-    let response = loop {
-        let response = harness::http::request(address, "GET", "/metrics", b"", TIMEOUT);
-        if response.is_ok() || Instant::now() > deadline {
-            break response;
-        }
-        std::thread::sleep(Duration::from_millis(50));
-    };
+    let (response, _) = harness::wait_until(TIMEOUT, "the exporter responds", || {
+        harness::http::request(address, "GET", "/metrics", b"", TIMEOUT)
+    });
     exporter.kill().unwrap();
     exporter.wait().unwrap();
-    response.unwrap().text()
+    response.text()
 }
 
 #[test]

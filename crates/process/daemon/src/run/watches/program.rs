@@ -137,20 +137,21 @@ mod tests {
     async fn a_background_process_outlives_its_late_output() {
         let dir = tempfile::tempdir().unwrap();
         let (go, alive) = (dir.path().join("go"), dir.path().join("alive"));
+        let mode = rustix::fs::Mode::RUSR | rustix::fs::Mode::WUSR;
+        rustix::fs::mknodat(rustix::fs::CWD, &alive, rustix::fs::FileType::Fifo, mode, 0).unwrap();
+        let mut reader = pipe::OpenOptions::new().open_receiver(&alive).unwrap();
         // More than a pipe holds, so that it must be read.
         let line = format!(
-            "(for i in $(seq 600); do [ -e {} ] || sleep 0.1; done; head -c 200000 /dev/zero && touch {}) &",
+            "(for i in $(seq 600); do [ -e {} ] || sleep 0.1; done; head -c 200000 /dev/zero; echo $? > {}) &",
             go.display(),
             alive.display()
         );
         assert_eq!(run(&line, "").await, (String::new(), None));
         std::fs::write(&go, "").unwrap();
-        let written = async {
-            while !alive.exists() {
-                tokio::time::sleep(std::time::Duration::from_millis(20)).await;
-            }
-        };
-        tokio::time::timeout(std::time::Duration::from_secs(30), written).await.unwrap();
+        let mut status = [0; 2];
+        reader.read_exact(&mut status).await.unwrap();
+        assert_eq!(&status, b"0
+");
     }
 
     #[tokio::test]
