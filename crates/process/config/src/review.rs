@@ -2,6 +2,7 @@
 
 mod defaults;
 mod effect;
+mod roles;
 #[cfg(test)]
 mod tests;
 
@@ -21,6 +22,7 @@ use super::{
 /// The most invalid values that are reported. Each costs a validation of the whole configuration.
 const PROBLEMS_MAX: usize = 200;
 
+const SERVER: &str = keys::known("server");
 const DATA_DIR: &str = keys::known("data_dir");
 const ADVERTISE_ADDR: &str = keys::known("advertise_addr");
 
@@ -87,16 +89,29 @@ impl Finding {
         Self { key, line, verdict, message: format!("{prefix}{problem}") }
     }
 
+    fn is_fault(&self) -> bool {
+        !matches!(self.verdict, Verdict::Supported | Verdict::NoEffect)
+    }
+
     /// Whether this is a fault of the key, or of a value inside it.
     fn is_fault_within(&self, key: &str) -> bool {
         let rest = self.key.strip_prefix(key);
-        !matches!(self.verdict, Verdict::Supported | Verdict::NoEffect)
-            && rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
+        self.is_fault() && rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
     }
 }
 
 /// Reviews files and directories as the configuration of one agent on `host`.
+///
+/// If no file says whether the agent is a server, a flag may. Only what holds in both roles is then stated as a fact.
 pub fn review(sources: &[PathBuf], host: &Host) -> Review {
+    match review_as(sources, host, false) {
+        (review, true) => review,
+        (client, false) => roles::combine(&client, review_as(sources, host, true).0),
+    }
+}
+
+/// Returns the review, and whether the files name the role. `is_server` counts only if they don't.
+fn review_as(sources: &[PathBuf], host: &Host, is_server: bool) -> (Review, bool) {
     let (mut review, mut loaded) = (Review::default(), Loaded::default());
     let mut contents = Vec::new();
     for source in sources {
@@ -118,6 +133,10 @@ pub fn review(sources: &[PathBuf], host: &Host) -> Review {
     loaded.merge();
     review.warnings.append(&mut loaded.ignored_keys);
     let (written, is_legacy) = (loaded.document.clone(), loaded.is_legacy());
+    let names_role = written.get(SERVER).is_some();
+    if !names_role && is_server {
+        loaded.document.insert(SERVER, Value::Bool(true));
+    }
     let settings = review.validate(&mut loaded, host);
     let reasons = effect::reasons(&loaded.document, settings.as_ref());
     review.defaults = defaults::differences(&written, settings.as_ref());
@@ -140,7 +159,7 @@ pub fn review(sources: &[PathBuf], host: &Host) -> Review {
         }
         findings.sort_by_key(|finding| finding.line);
     }
-    review
+    (review, names_role)
 }
 
 /// Returns the findings about the fields of a file's services and checks. With `is_strict`, unknown keys are errors.

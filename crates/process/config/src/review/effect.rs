@@ -98,7 +98,7 @@ pub(super) fn conditions(values: &Values<'_>, settings: &Settings) -> Vec<Condit
 }
 
 fn of_role(values: &Values<'_>, settings: &Settings) -> Vec<Condition> {
-    const SERVERS: &str = "it acts only on servers, and no file sets server = true";
+    const SERVERS: &str = "it acts only on servers";
     let (is_server, acl) = (settings.server.enabled, &settings.acl.server);
     let is_source = acl.datacenter == settings.node.datacenter;
     vec![
@@ -197,7 +197,7 @@ fn of_tls(settings: &Settings) -> Vec<Condition> {
         (
             !rpc.server,
             "verify_incoming_rpc tls.internal_rpc.verify_incoming",
-            "only servers accept calls, and no file sets server = true",
+            "only servers accept calls",
         ),
         (
             !rpc.server && !rpc.https,

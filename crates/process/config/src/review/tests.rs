@@ -28,8 +28,9 @@ fn keys_with(review: &Review, verdict: Verdict) -> String {
 fn keys_without_effect_are_not_supported() {
     let cases: &[(&[&str], &str)] = &[
         (&["server = true session_ttl_min = \"1s\" ui = false"], ""),
-        (&["session_ttl_min = \"1s\""], "session_ttl_min"),
-        (&["gossip_wan { gossip_nodes = 2 }"], "gossip_wan.gossip_nodes"),
+        (&["server = false session_ttl_min = \"1s\""], "session_ttl_min"),
+        (&["session_ttl_min = \"1s\""], ""),
+        (&["server = false gossip_wan { gossip_nodes = 2 }"], "gossip_wan.gossip_nodes"),
         (&["server = true retry_max_wan = 3"], "retry_max_wan"),
         (&["disable_update_check = false\nsegment = \"\""], "disable_update_check segment"),
         (&["log_level = \"warn\"", "log_level = \"info\""], "log_level"),
@@ -68,6 +69,29 @@ fn keys_without_effect_are_not_supported() {
         let review = review_of(texts);
         assert_eq!(keys_with(&review, Verdict::NoEffect), *expected, "{texts:?}: {review:?}");
     }
+}
+
+#[test]
+fn a_role_that_no_file_names_is_not_assumed() {
+    let keys = "verify_incoming = true verify_outgoing = true ca_file = \"/a\" cert_file = \"/b\" key_file = \"/c\"
+        auto_encrypt { allow_tls = true } bootstrap_expect = 3 log_rotate_bytes = 9";
+    let review = review_of(&[keys]);
+    assert_eq!(keys_with(&review, Verdict::NoEffect), "log_rotate_bytes", "{review:?}");
+    assert_eq!(keys_with(&review, Verdict::Invalid), "", "{review:?}");
+    let warnings = review.warnings.join("\n");
+    assert!(!warnings.contains("no effect"), "{warnings}");
+    assert!(warnings.contains("a server needs verify_incoming"), "{warnings}");
+
+    let review = review_of(&[keys, "server = false"]);
+    assert!(keys_with(&review, Verdict::NoEffect).contains("verify_incoming"), "{review:?}");
+
+    // A fault of one role is a warning, and one of each an error.
+    let review = review_of(&["auto_encrypt { tls = true }"]);
+    assert_eq!(keys_with(&review, Verdict::Invalid), "", "{review:?}");
+    assert!(review.warnings.iter().any(|it| it.starts_with("a server would not start")));
+    let review = review_of(&["auto_encrypt { tls = true } bootstrap_expect = 3"]);
+    assert!(review.errors.iter().any(|it| it.starts_with("a server would not")), "{review:?}");
+    assert!(review.errors.iter().any(|it| it.starts_with("a client agent would")), "{review:?}");
 }
 
 #[test]
