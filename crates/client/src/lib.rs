@@ -71,6 +71,7 @@ mod takeover;
 mod tls;
 mod token_source;
 mod transport;
+mod trial;
 mod usage;
 mod watch;
 mod webhook;

@@ -300,6 +300,11 @@ impl Driver {
                     self.pool.join(now, join);
                 }
             }
+            DriverRequest::TryJoin { address, reply } => {
+                for join in self.joins.begin(&[address], false, self.pool.is_leaving(), reply) {
+                    self.pool.serf.try_join(join);
+                }
+            }
             DriverRequest::Leave { reply } => {
                 self.joins.end_rejoins();
                 if let Some(file) = &mut self.member_file {

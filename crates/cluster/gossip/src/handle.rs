@@ -228,6 +228,15 @@ impl Gossip {
         report
     }
 
+    /// Finds out whether the member at this address can be reached with this one's keys, and stays out of its pool.
+    pub async fn try_join(&self, address: SocketAddr) -> JoinReport {
+        let report = self.request(|reply| DriverRequest::TryJoin { address, reply }).await;
+        report.unwrap_or_else(|| JoinReport {
+            reached: 0,
+            failures: vec![(address, EventError::Closed.to_string())],
+        })
+    }
+
     /// Returns when the last [`join`](Self::join) ended, and its result with the first few failures.
     pub fn last_join(&self) -> Option<(Instant, JoinReport)> {
         self.shared.state.roster().last_join.clone()
@@ -388,6 +397,7 @@ impl Gossip {
 #[derive(Debug)]
 pub(crate) enum DriverRequest {
     Join { addresses: Vec<SocketAddr>, replay_events: bool, reply: oneshot::Sender<JoinReport> },
+    TryJoin { address: SocketAddr, reply: oneshot::Sender<JoinReport> },
     Leave { reply: oneshot::Sender<()> },
     ForceLeave { name: String, prune: bool, reply: oneshot::Sender<()> },
     UserEvent { name: String, payload: Bytes, coalesce: bool, reply: oneshot::Sender<u64> },

@@ -276,6 +276,9 @@ fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Request)>> {
             | "/v1/agent/version"
             | "/v1/agent/host",
         ) => vec![send("GET", path, "")],
+        ("POST", "/v1/agent/takeover/trial") => {
+            vec![send("POST", &format!("{path}?kind=rpc&address=127.0.0.1:1"), "")]
+        }
         ("POST", "/v1/operator/raft/transfer-leader") => vec![send("POST", path, "")],
         ("PUT", "/v1/operator/generation/keep") => {
             vec![send("PUT", &format!("{path}?id=00000000"), "")]

@@ -38,6 +38,8 @@ pub struct Config {
     pub ui: Option<UiFiles>,
     /// The source of `/v1/agent/doctor`. Default: none, so it responds 501.
     pub diagnose: Option<Diagnose>,
+    /// Acts on `/v1/agent/takeover/trial`. Default: none, as on a client agent.
+    pub try_connection: Option<TryConnection>,
     /// The source of `/v1/agent/ready`. Default: none, so the agent is never ready.
     pub readiness: Option<Readiness>,
     /// Acts on `/v1/operator/generation/keep`. Default: none, as on a client agent.
@@ -69,6 +71,13 @@ pub struct Config {
 
 /// Returns the findings as JSON. The argument is the token with which to read the catalog.
 pub type Diagnose = Arc<dyn Fn(Text) -> BoxFuture<'static, String> + Send + Sync>;
+
+/// Makes a connection, and closes it again.
+pub type TryConnection = Arc<
+    dyn Fn(crate::Trial) -> BoxFuture<'static, Result<(), Box<dyn std::error::Error + Send + Sync>>>
+        + Send
+        + Sync,
+>;
 
 /// Succeeds if the agent is ready, or returns the reason why not.
 pub type Readiness = Arc<dyn Fn() -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
@@ -120,6 +129,7 @@ impl Default for Config {
             translate_wan_addrs: false,
             ui: None,
             diagnose: None,
+            try_connection: None,
             readiness: None,
             keep_generation: None,
             value_bytes_max: model::VALUE_MAX,

@@ -76,7 +76,8 @@ mod state;
 use agent::Agent;
 use rpc::Cluster;
 
-pub use config::{Config, Diagnose, KeepGeneration, Readiness, UiFiles};
+pub use config::{Config, Diagnose, KeepGeneration, Readiness, TryConnection, UiFiles};
+pub use endpoints::agent::trial::{Trial, TrialKind};
 pub use endpoints::history::{PointError, parse_point, render_change};
 pub use endpoints::ui::serve as serve_ui;
 pub use restrictions::Restrictions;

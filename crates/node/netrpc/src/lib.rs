@@ -20,5 +20,7 @@ pub mod yamux;
 
 pub use caller::Caller;
 
-pub use outbound::{Client, ClientConfig, PeersError, certificate, peers};
+pub use outbound::{
+    Client, ClientConfig, PeersError, PingError, Transport, certificate, peers, ping,
+};
 pub use transport::{IsHeld, handler};

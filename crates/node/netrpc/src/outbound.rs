@@ -8,6 +8,7 @@ mod certificate;
 mod connection;
 mod errors;
 mod operations;
+mod ping;
 mod pool;
 mod query;
 mod reads;
@@ -33,6 +34,7 @@ use tokio::runtime::Handle;
 use tokio::time::Instant;
 
 pub use self::certificate::certificate;
+pub use self::ping::{PingError, Transport, ping};
 pub(crate) use self::pool::Pool;
 use self::server::Server;
 pub use self::status::{PeersError, peers};

@@ -47,6 +47,7 @@ mod stats;
 mod tasks;
 mod thread_cpu;
 mod tokens;
+mod trial;
 mod watchdog;
 mod watches;
 mod workers;

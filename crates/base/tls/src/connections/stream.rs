@@ -80,7 +80,8 @@ impl<T> Stream<T> {
         self.peer().key_hash()
     }
 
-    pub(super) fn peer(&self) -> PeerIdentity {
+    /// Returns the identity of the peer.
+    pub fn peer(&self) -> PeerIdentity {
         PeerIdentity::from_chain(self.get_ref().1.peer_certificates())
     }
 

@@ -61,6 +61,8 @@ pub(crate) enum Purpose {
     Sync,
     /// An exchange without members, which shows the other pool and doesn't enter it.
     Look(Join),
+    /// Such an exchange that no join follows. It proves the route and the keys.
+    Trial(Join),
     Join(Join),
 }
 
@@ -82,6 +84,11 @@ impl Pool {
         } else {
             self.continue_vetted(now, Vetted::Join(join), Ok(()));
         }
+    }
+
+    /// Finds out whether a join would be possible. Neither side learns a member.
+    pub(crate) fn try_join(&mut self, join: Join) {
+        self.request(join.to, State::default().encode(), false, Purpose::Trial(join));
     }
 
     pub(crate) fn continue_vetted(
@@ -179,7 +186,7 @@ impl Pool {
             (Err(reason), Purpose::Ping | Purpose::Sync) => {
                 tracing::debug!(%to, %reason, "a gossip request failed")
             }
-            (result, Purpose::Look(join) | Purpose::Join(join)) => {
+            (result, Purpose::Look(join) | Purpose::Trial(join) | Purpose::Join(join)) => {
                 self.outputs.push(Output::Joined(join, result))
             }
         }
@@ -202,9 +209,7 @@ impl Pool {
             }
         })?;
         let state = match (&*content, purpose) {
-            ([kind::STATE, rest @ ..], Purpose::Sync | Purpose::Look(_) | Purpose::Join(_)) => {
-                State::decode(rest)?
-            }
+            ([kind::STATE, rest @ ..], _) if purpose != Purpose::Ping => State::decode(rest)?,
             _ => {
                 return match Message::decode(&content)? {
                     Some(Message::Ack { sequence, .. }) if purpose == Purpose::Ping => {
@@ -221,7 +226,7 @@ impl Pool {
         };
         let state = State { is_join: purpose != Purpose::Sync, ..state };
         // One of ours judges the join itself, so that both sides log a refusal.
-        if !matches!(purpose, Purpose::Look(_)) || state.known.is_none() {
+        if !matches!(purpose, Purpose::Look(_) | Purpose::Trial(_)) || state.known.is_none() {
             self.check(now, to, &state)?;
         }
         match purpose {
@@ -229,6 +234,7 @@ impl Pool {
                 Some(encounter) => self.outputs.push(Output::Vet(encounter, Vetted::Join(join))),
                 None => self.continue_vetted(now, Vetted::Join(join), Ok(())),
             },
+            Purpose::Trial(_) => {}
             Purpose::Join(join) => {
                 self.introduce(&state);
                 // The clocks at an address that a caller has named are accepted however far they are ahead.

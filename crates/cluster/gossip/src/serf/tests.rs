@@ -413,6 +413,25 @@ async fn hashicorp_members_slow_the_timers() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_trial_shows_no_member_and_learns_none() {
+    let now = Instant::now();
+    let mut pool = Pool::new(config(), now);
+    pool.outputs();
+    let join = Join { to: at(2), caller: None, replay_events: false };
+    pool.try_join(join);
+    let [Output::Exchange { request, .. }] = &pool.outputs()[..] else { panic!() };
+    assert_eq!(State::decode(&request[1..]).unwrap(), State::default());
+
+    let nodes = vec![Node { alive: alive("b", 2, 1), state: SwimState::Alive, age: None }];
+    let theirs = State { nodes, ..State::default() }.encode();
+    for (response, is_possible) in [(theirs, true), (vec![kind::ENCRYPTED, 0, 0, 0, 0], false)] {
+        pool.handle_response(now, at(2), Purpose::Trial(join), Ok(response.into()));
+        let [Output::Joined(_, result)] = &pool.outputs()[..] else { panic!() };
+        assert_eq!((result.is_ok(), pool.is_alone()), (is_possible, true));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_gate_keeps_a_member_out_of_a_pool_of_hashicorp() {
     let now = Instant::now();
     let gate: crate::Gate = Arc::new(|_| Box::pin(async { Ok(()) }));

@@ -24,6 +24,7 @@ pub(crate) mod profile;
 pub(crate) mod readiness;
 pub(crate) mod reload;
 pub(crate) mod services;
+pub(crate) mod trial;
 
 /// Joins the gossip pool of another member.
 pub(crate) fn join(call: Call<'_>) -> Result<ResponseFuture, Response> {

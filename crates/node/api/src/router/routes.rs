@@ -152,6 +152,7 @@ pub(super) const ROUTES: &[Route] = &[
     route(Get, Exact("/v1/agent/configuration"), Read, agent::identity::configuration),
     route(Get, Exact("/v1/agent/host"), Read, agent::identity::host),
     route(Get, Exact("/v1/agent/doctor"), Read, agent::doctor::doctor),
+    route(Post, Exact("/v1/agent/takeover/trial"), Write, agent::trial::trial),
     route(Get, Exact("/v1/agent/profile"), Read, agent::profile::profile),
     route(Any, Exact("/v1/agent/members"), Read, agent::members::members),
     route(Any, Prefix("/v1/agent/join/"), Write, agent::join),

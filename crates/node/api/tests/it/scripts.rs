@@ -177,6 +177,15 @@ fn set(config: &mut Config, meta: &mut Meta, peers: &mut Peers, rest: &str) {
             peers.servers = value.split(' ').map(str::to_owned).collect();
             peers.leader = peers.servers[0].clone();
         }
+        "reachable" => {
+            let reachable = value.to_owned();
+            config.try_connection = Some(std::sync::Arc::new(move |trial| {
+                let api::Trial { kind, address, datacenter } = trial;
+                let failure = format!("refused: {kind:?} in {datacenter:?}");
+                let is_reached = address.to_string() == reachable;
+                Box::pin(async move { if is_reached { Ok(()) } else { Err(failure.into()) } })
+            }));
+        }
         "rival" => {
             let rivals = vec![value.to_owned()];
             config.keep_generation = Some(std::sync::Arc::new(move |id| {

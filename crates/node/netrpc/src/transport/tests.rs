@@ -59,7 +59,9 @@ impl Port {
                     wake.changed().await.unwrap();
                 }
                 match &*method {
-                    "Test.Echo" | "Test.Wait" | "Session.Renew" => Ok(body.to_vec()),
+                    "Test.Echo" | "Test.Wait" | "Session.Renew" | "Status.Ping" => {
+                        Ok(body.to_vec())
+                    }
                     "Test.Caller" => {
                         let text = format!("{} {:?}", caller.is_insecure, rpc::current_source());
                         Ok(raw(text.as_bytes()).to_vec())
@@ -322,6 +324,47 @@ async fn a_call_to_a_closed_port_is_not_sent() {
     let server = ServerAddress { address, node: "s1".into(), datacenter: "dc1".into() };
     let result = pool(None).call(&server, "Test.Echo", EMPTY_BODY).await;
     assert!(matches!(result, Err(CallError::NotSent(_))), "{result:?}");
+}
+
+#[tokio::test]
+async fn a_ping_tells_which_kinds_of_connection_a_server_serves() {
+    use crate::{PingError, Transport};
+
+    let (authority, foreign) = (Authority::new(), Authority::new());
+    let settings = |authority: &Authority, is_strict: bool| {
+        let files = authority.sign("server", &["server.dc1.consul"]);
+        let tls = Tls::load(tls::Config {
+            server: true,
+            admits_applicants: is_strict,
+            verify_incoming: is_strict,
+            verify_outgoing: true,
+            ca_file: Some(authority.ca_file()),
+            cert_file: Some(files.certificate.clone()),
+            key_file: Some(files.key.clone()),
+            ..tls::Config::default()
+        });
+        Some(tls.unwrap())
+    };
+    for is_strict in [true, false] {
+        let tls = settings(&authority, is_strict);
+        let port = Port::start(ListenerConfig::default(), tls.clone()).await;
+        let ping = async |tls: &Option<Tls>, transport| {
+            let timeout = Duration::from_secs(20);
+            let dialer = rpc::Dialer { tls: tls.clone(), datacenter: "dc1".to_owned(), timeout };
+            crate::ping(&dialer, port.server.address, transport).await
+        };
+        ping(&tls, Transport::Configured).await.unwrap();
+        ping(&tls, Transport::Tls(Some("consul."))).await.unwrap();
+        assert_eq!(ping(&tls, Transport::Plaintext).await.is_ok(), !is_strict);
+        assert_eq!(ping(&tls, Transport::AutoEncrypt).await.is_ok(), is_strict);
+        let named = ping(&tls, Transport::Tls(Some("other."))).await;
+        assert!(
+            matches!(&named, Err(PingError::Name(it)) if it == "server.dc1.other"),
+            "{named:?}"
+        );
+        assert!(matches!(ping(&None, Transport::Tls(None)).await, Err(PingError::NoTls)));
+        ping(&settings(&foreign, false), Transport::Configured).await.unwrap_err();
+    }
 }
 
 #[tokio::test]

@@ -105,6 +105,7 @@ impl Components {
         config.tracer = process.tracer.clone();
         config.keep_generation = node.role.keep_generation();
         config.diagnose = Some(examiner.into_endpoint());
+        config.try_connection = super::trial::endpoint(settings, tls, &node);
         config.readiness = Some(readiness::endpoint(&node));
         let api = api::service(node.cluster.clone(), agent.clone(), config);
         let http = http_server::Server::new(api.clone(), limits);
