@@ -20,6 +20,7 @@ use crate::tables::Table;
 use crate::view::View;
 
 mod acl;
+mod autopilot;
 mod catalog;
 mod coordinate;
 mod credentials;
@@ -43,6 +44,7 @@ mod validator;
 mod verify;
 
 pub use crate::tables::kv_replication::ReplicatedKey;
+pub use autopilot::encode_autopilot;
 pub use credentials::{AbsentTokens, Credentials, Revision};
 pub use error::{RecordPosition, StateError};
 pub use import::{RecordFilter, Warnings};

@@ -1,5 +1,6 @@
 //! `consul migrate check`: reports how an installation of HashiCorp's Consul would behave with this program.
 
+mod autopilot;
 mod back;
 mod cluster;
 mod freeze;

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::io::{self, BufWriter, Read, Write};
 
 use model::trust::TrustRow;
-use model::{AclToken, Text};
+use model::{AclToken, AutopilotConfig, Text};
 use store::archive::{Loader, Record, RecordFilter, RecordValidator, TypeName, Warnings};
 use wire::msgpack::RecordReader;
 
@@ -40,6 +40,8 @@ pub enum ConvertError {
 
 /// Writes a copy of a snapshot of `datacenter` that `release` can restore. Returns what the copy lacks, without secrets.
 ///
+/// The rules of `autopilot` are added for a release that has them; our snapshots have none.
+///
 /// The converted state passes through an unnamed temporary file.
 ///
 /// # Errors
@@ -49,11 +51,13 @@ pub fn convert(
     output: impl Write,
     release: Release,
     datacenter: &str,
+    autopilot: Option<AutopilotConfig>,
 ) -> Result<Vec<String>, ConvertError> {
     let mut scratch = tempfile::tempfile()?;
     let out = BufWriter::with_capacity(256 << 10, &mut scratch);
     let datacenter = Text::from(datacenter);
-    let (contents, losses) = unpack(input, |state| rewrite(state, out, release, &datacenter));
+    let (contents, losses) =
+        unpack(input, |state| rewrite(state, out, release, &datacenter, autopilot));
     let (meta, losses) = (contents.map_err(SnapshotError::from)?.meta, losses?);
     repack(scratch, meta, output)?;
     Ok(losses)
@@ -64,6 +68,7 @@ fn rewrite(
     mut out: impl Write,
     release: Release,
     datacenter: &Text,
+    autopilot: Option<AutopilotConfig>,
 ) -> Result<Vec<String>, ConvertError> {
     let mut reader = RecordReader::open(state).map_err(SnapshotError::state)?;
     out.write_all(reader.header())?;
@@ -119,6 +124,11 @@ fn rewrite(
     match release {
         Release::Original => original::write_acls(&acls, datacenter, &mut bytes, &mut losses),
         Release::Current => current::write_acls(&acls, &mut bytes, &mut losses),
+    }
+    match (autopilot, release) {
+        (Some(rules), Release::Current) => store::archive::encode_autopilot(&rules, &mut bytes),
+        (Some(_), Release::Original) => losses.count("rules of autopilot"),
+        (None, _) => {}
     }
     out.write_all(&bytes)?;
     out.flush()?;

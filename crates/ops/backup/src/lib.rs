@@ -18,6 +18,7 @@
 
 pub mod agent;
 mod aging;
+mod census;
 mod convert;
 mod decode;
 mod diff;
@@ -46,6 +47,7 @@ pub mod stores;
 mod survey;
 mod verifier;
 
+pub use census::{Census, NodeCensus, census};
 pub use convert::{ConvertError, Release, convert};
 pub use decode::{DecodeError, decode};
 pub use diff::diff;

@@ -45,7 +45,11 @@ pub(super) fn section(report: Report) -> Section {
             "Intention" | "ConfigEntry" => (&mut section.missing, "there is no service mesh"),
             "Peering" => (&mut section.missing, "there is no cluster peering"),
             "Area" => (&mut section.missing, "there are no network areas"),
-            "Autopilot" => (&mut section.changes, "the new cluster keeps its own settings"),
+            "Autopilot" => {
+                let effect = "moves with a takeover, and not with a restore";
+                section.changes.push(format!("{} {effect}", records(usage)));
+                continue;
+            }
             "ConnectCA" => {
                 let effect = "moves only to servers with auto_encrypt.allow_tls";
                 section.changes.push(format!("{} {effect}", records(usage)));

@@ -1,82 +1,64 @@
-//! The checks before a takeover. They change nothing.
+//! The checks before a takeover and before the way back. They change nothing.
 
-use std::collections::BTreeSet;
-use std::net::{IpAddr, SocketAddr};
-use std::time::{Duration, Instant};
+mod connections;
+mod settings;
+mod side;
+mod state;
+#[cfg(test)]
+mod tests;
+mod tokens;
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use client::{Client, Member, QueryOptions};
+use backup::Release;
+use client::{AutopilotConfiguration, Client, Member, QueryOptions};
 use model::member_tags::MemberTags;
 
-use super::freeze::{self, Servers, names};
-use super::journal::{Plan, Stage};
-use super::{Section, cluster};
+use self::side::{Side, contacts};
+use self::state::State;
+use super::{Section, autopilot, freeze};
 use crate::command::snapshot::printable;
 
-/// The most addresses that are tried in each pool.
-const CONTACTS_MAX: usize = 8;
-
-/// The time for the clients to learn of the new servers, and to give up on the old ones.
-const SWITCH_TIME: Duration = Duration::from_millis(1500);
-
-/// What an agent tells about its datacenter.
-struct Side {
-    node: String,
-    datacenter: String,
-    members: Vec<Member>,
-    is_encrypted: bool,
-    /// `allow` or `deny`, if the agent tells.
-    default_policy: Option<String>,
-    /// The datacenter that manages its ACLs; empty if it names none.
-    acl_datacenter: String,
-    /// The gossip keys of the LAN pool; `None` if a member hasn't answered, which fails the whole list.
-    keys: Option<BTreeSet<String>>,
+/// The findings of the checks, and what they have learned about the side that is to stop.
+pub(super) struct Checked {
+    /// The first is about the state, whose losses the operator may accept.
+    pub(super) sections: Vec<Section>,
+    pub(super) datacenter: String,
+    /// The datacenter that manages the ACLs, if new machines must be restarted for it.
+    pub(super) primary: Option<String>,
+    /// The gossip addresses to join, in the order of the attempts.
+    pub(super) lan: Vec<String>,
+    pub(super) wan: Vec<String>,
+    /// The release of the leader, such as `1.14.7`.
+    pub(super) release: String,
+    pub(super) autopilot: Option<AutopilotConfiguration>,
 }
 
-impl Side {
-    async fn read(client: &Client) -> Result<Self, client::Error> {
-        let (node, datacenter) = client.agent_node_and_datacenter().await?;
-        let is_encrypted = client
-            .agent_stats()
-            .await?
-            .get("serf_lan")
-            .and_then(|it| it.get("encrypted"))
-            .is_some_and(|it| it == "true");
-        let own: serde_json::Value =
-            serde_json::from_slice(&client.document("/v1/agent/self", &[]).await?)
-                .unwrap_or_default();
-        // It has moved twice between HashiCorp's releases.
-        let places =
-            [&own["Config"], &own["DebugConfig"], &own["DebugConfig"]["ACLResolverSettings"]];
-        let default_policy =
-            places.into_iter().find_map(|it| it["ACLDefaultPolicy"].as_str()).map(str::to_owned);
-        let named =
-            places.into_iter().flat_map(|it| [&it["ACLDatacenter"], &it["PrimaryDatacenter"]]);
-        let acl_datacenter = named.filter_map(serde_json::Value::as_str).find(|it| !it.is_empty());
-        let acl_datacenter = acl_datacenter.unwrap_or_default().to_owned();
-        let pools = if is_encrypted { client.keyring().await.ok() } else { Some(Vec::new()) };
-        let own =
-            pools.map(|all| all.into_iter().filter(|it| !it.wan && it.datacenter == datacenter));
-        let keys = own.map(|own| own.flat_map(|it| it.keys.into_keys()).collect());
-        Ok(Self {
-            members: client.agent_members(false).await?,
-            node,
-            datacenter,
-            is_encrypted,
-            default_policy,
-            acl_datacenter,
-            keys,
-        })
+impl Checked {
+    fn new(side: &Side, sections: [Section; 2], rules: Option<AutopilotConfiguration>) -> Self {
+        // A client stays, and passes the news on. The leader is the last resort.
+        let mut lan = contacts(side.clients());
+        lan.extend(contacts(side.own().into_iter()));
+        Self {
+            sections: sections.into(),
+            datacenter: side.datacenter.clone(),
+            primary: None,
+            lan,
+            wan: contacts(side.remote_servers()),
+            release: side.release().to_owned(),
+            autopilot: rules,
+        }
     }
 
-    /// Returns the other datacenter from which it takes its tokens.
-    fn primary(&self) -> Option<&str> {
-        let is_secondary = !["", &*self.datacenter].contains(&&*self.acl_datacenter);
-        (is_secondary && self.tag("acls") != Some("0")).then_some(&*self.acl_datacenter)
-    }
-
-    fn tag(&self, name: &str) -> Option<&str> {
-        self.members.iter().find(|it| it.name == self.node)?.tags.get(name).map(String::as_str)
+    /// Returns why the command must not go on.
+    pub(super) fn obstacle(&self, accept_losses: bool) -> Option<&'static str> {
+        let mut is_lacking = self.sections.iter().map(|it| !it.missing.is_empty());
+        let has_losses = is_lacking.next() == Some(true);
+        if is_lacking.any(|it| it) {
+            return Some("Correct what is missing first");
+        }
+        (has_losses && !accept_losses).then_some(
+            "This cluster can't be taken over whole; -accept-losses goes on without what is missing",
+        )
     }
 }
 
@@ -85,12 +67,183 @@ pub(super) fn is_client(member: &Member) -> bool {
     MemberTags::parse(&member.tags).is_client()
 }
 
-fn contacts<'a>(members: impl Iterator<Item = &'a Member>) -> Vec<String> {
-    let alive = members.filter(|it| it.status == Member::ALIVE);
-    let addresses = alive.filter_map(|it| {
-        Some(SocketAddr::new(it.addr.parse::<IpAddr>().ok()?, it.port).to_string())
-    });
-    addresses.take(CONTACTS_MAX).collect()
+/// Lists the first few of some names.
+fn some_of<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
+    const LISTED_MAX: usize = 8;
+    let mut names = names.into_iter();
+    let listed = Vec::from_iter(names.by_ref().take(LISTED_MAX).map(String::as_str)).join(", ");
+    match names.count() {
+        0 => listed,
+        more => format!("{listed} and {more} more"),
+    }
+}
+
+/// Checks a takeover by the servers of which `to` is one.
+pub(super) async fn new_machines(from: &Client, to: &Client) -> Result<Checked> {
+    let new = read_new(from, to).await?;
+    let old = read_old(from, "-from-token-file").await?;
+    let (old_peers, new_peers) = (peers(from, "the old leader").await?, peers(to, NEW).await?);
+    let occupant = state::of_target(to).await?;
+    let state = State::read(from, "the old leader", "-from-token-file").await?;
+    let rules = autopilot::read(from).await?;
+
+    let mut section = about_servers(&old, &old_peers);
+    settings::compare(&old, &new, &mut section);
+    settings::compare_pools((&old, from), (&new, to), &mut section).await;
+    settings::compare_new_servers(&new, to, &mut section).await;
+    state::demand_empty(occupant.as_ref(), (&old, &new), &mut section);
+    tokens::check(from, &old, &[&new.node], "-from-token-file", &mut section).await;
+    connections::try_all(to, (&old, &new), &new_peers, &mut section).await?;
+    if let Some(primary) = old.primary() {
+        section.changes.push(format!(
+            "changes of tokens in {primary} arrive only after a restart of the new servers with that primary_datacenter"
+        ));
+    }
+    let voters = new_peers.iter().filter(|it| it.voter).count();
+    if voters < old_peers.len() {
+        section.changes.push(format!("{voters} new voters replace {} servers", old_peers.len()));
+    }
+    section.changes.push(format!("{}, and up to 10 s longer without -stop-leader", state.pause()));
+
+    let mut losses = state.review(&old, rules.as_ref(), &mut section);
+    state.name_what_ends(&old_peers, occupant.as_ref(), &mut losses);
+    let primary = old.primary().map(str::to_owned);
+    Ok(Checked { primary, ..Checked::new(&old, [losses, section], rules) })
+}
+
+/// Checks a takeover in place of these servers, which are given by their names.
+pub(super) async fn in_place(leader: &Client, servers: &[(&str, &Client)]) -> Result<Checked> {
+    let old = read_old(leader, "-token-file").await?;
+    let mut section = about_servers(&old, &peers(leader, "the old leader").await?);
+    for (name, server) in servers {
+        let asked = Side::read(server).await;
+        let side = asked.map_err(|it| freeze::refusal(it, &printable(name), "-token-file"))?;
+        if side.node == *name && side.datacenter == old.datacenter {
+            settings::check_in_place(&side, &mut section);
+        } else {
+            section.missing.push(format!(
+                "the HTTP address of {name} leads to {} in {}; name the addresses with -server-http",
+                side.node, side.datacenter
+            ));
+        }
+    }
+    let names = Vec::from_iter(servers.iter().map(|(name, _)| *name));
+    tokens::check(leader, &old, &names, "-token-file", &mut section).await;
+    let state = State::read(leader, "the old leader", "-token-file").await?;
+    let rules = autopilot::read(leader).await?;
+    section.changes.push(
+        "the servers' files can't be read from here; the first replaced server tries them while the old ones still have a quorum"
+            .to_owned(),
+    );
+    section.changes.push(state.pause());
+    let losses = state.review(&old, rules.as_ref(), &mut section);
+    Ok(Checked::new(&old, [losses, section], rules))
+}
+
+/// Checks a server that was replaced in place, while the old ones still have a quorum.
+pub(super) async fn replaced(ours: &Client, old_leader: &Client) -> Result<Section> {
+    let new = Side::read(ours).await.map_err(|it| freeze::refusal(it, NEW, "-token-file"))?;
+    let old = read_old(old_leader, "-token-file").await?;
+    let mut section =
+        Section { source: format!("The replaced server {}", new.node), ..Section::default() };
+    settings::compare(&old, &new, &mut section);
+    let address = new.own().and_then(side::rpc_address).with_context(|| {
+        format!("Error: {} doesn't list itself as a server", printable(&new.node))
+    })?;
+    let own = client::RaftServer {
+        node: new.node.clone(),
+        address: address.to_string(),
+        ..client::RaftServer::default()
+    };
+    connections::try_all(ours, (&old, &new), &[own], &mut section).await?;
+    Ok(section)
+}
+
+/// Checks the way back from our servers to those of `release`.
+pub(super) async fn back(ours: &Client, release: Release, is_in_place: bool) -> Result<Checked> {
+    const OURS: &str = "our server";
+    let side = Side::read(ours).await.map_err(|it| freeze::refusal(it, OURS, "-token-file"))?;
+    let servers = peers(ours, OURS).await?;
+    let state = State::read(ours, OURS, "-token-file").await?;
+    let rules = autopilot::read(ours).await?;
+    let mut section = Section {
+        source: format!("Way back of datacenter {} from {}", side.datacenter, named(&servers)),
+        ..Section::default()
+    };
+    tokens::check_expiry(ours, "-token-file", &mut section).await;
+    section.changes.push(
+        "history, continuous backup, key replication, the limits of lanes, external checks and join tokens end, if they are in use"
+            .to_owned(),
+    );
+    let mut losses = Section {
+        source: format!("State of the cluster at index {}", state.index()),
+        ..Section::default()
+    };
+    if is_in_place {
+        section.changes.push(
+            "HashiCorp's agent refuses keys that only this program knows, such as behavior_version, and drops stored checks that it can't run"
+                .to_owned(),
+        );
+    } else {
+        state.name_what_ends(&servers, None, &mut losses);
+    }
+    // The way back is the remedy for a bad day, so no loss stops it.
+    losses.changes.append(&mut losses.missing);
+    losses.changes.extend(state.lost_on_way_back(release, &side.datacenter, rules.as_ref())?);
+    Ok(Checked::new(&side, [losses, section], rules))
+}
+
+const NEW: &str = "the new server";
+
+async fn peers(client: &Client, server: &str) -> Result<Vec<client::RaftServer>> {
+    let raft = client.raft_configuration(&QueryOptions::default()).await;
+    Ok(raft.with_context(|| format!("Error asking {server}"))?.servers)
+}
+
+fn named(servers: &[client::RaftServer]) -> String {
+    Vec::from_iter(servers.iter().map(|it| format!("{} ({})", it.node, it.address))).join(", ")
+}
+
+/// Begins the findings about the servers with those that both ways share.
+fn about_servers(old: &Side, servers: &[client::RaftServer]) -> Section {
+    let source = format!("Takeover of datacenter {} from {}", old.datacenter, named(servers));
+    let mut section = Section { source, ..Section::default() };
+    settings::name_releases(old, &mut section);
+    settings::check_features(old, &mut section);
+    section
+}
+
+async fn read_old(from: &Client, token_flag: &str) -> Result<Side> {
+    let old = Side::read(from).await.map_err(|it| freeze::refusal(it, "the leader", token_flag))?;
+    if old.own().is_none() {
+        bail!(
+            "Error: the token may not read the nodes of the old servers; name a management token of their cluster with {token_flag}"
+        );
+    }
+    Ok(old)
+}
+
+/// Reads the new side, and checks that the address is that of one of our servers.
+async fn read_new(from: &Client, to: &Client) -> Result<Side> {
+    let new = match Side::read(to).await {
+        Ok(new) => new,
+        Err(error) => return Err(explain(error, from, to).await),
+    };
+    let Some(own) = new.own() else {
+        bail!(
+            "Error: the token may not read the nodes of the new servers; name a management token of their cluster with -token-file"
+        );
+    };
+    // All further findings would be about the wrong agent.
+    if is_client(own) {
+        bail!("Error: -http-addr names a client agent; name a new server");
+    }
+    if new.tag("raft_vsn").is_some() {
+        bail!(
+            "Error: -http-addr names one of HashiCorp's servers; name a new one there, and the old leader with -from"
+        );
+    }
+    Ok(new)
 }
 
 /// Explains the first error of the new server.
@@ -110,228 +263,4 @@ async fn explain(error: client::Error, from: &Client, to: &Client) -> anyhow::Er
         }
     }
     freeze::refusal(error, "the new server", "-token-file")
-}
-
-/// Returns the plan, and the findings about the state and the servers.
-pub(super) async fn check(
-    address: &str,
-    from: &Client,
-    to: &Client,
-) -> Result<(Plan, [Section; 2])> {
-    let new = match Side::read(to).await {
-        Ok(new) => new,
-        Err(error) => return Err(explain(error, from, to).await),
-    };
-    if !new.members.iter().any(|it| it.name == new.node) {
-        bail!(
-            "Error: the token may not read the nodes of the new servers; name a management token of their cluster with -token-file"
-        );
-    }
-    // All further findings would be about the wrong agent.
-    if new.members.iter().find(|it| it.name == new.node).is_some_and(is_client) {
-        bail!("Error: -http-addr names a client agent; name a new server");
-    }
-    if new.tag("raft_vsn").is_some() {
-        bail!(
-            "Error: -http-addr names one of HashiCorp's servers; name a new one there, and the old leader with -from"
-        );
-    }
-    let servers = Servers::read(from, "-from-token-file").await?;
-    let old = Side::read(from).await.context("Error asking the old leader")?;
-    let voters = to
-        .raft_configuration(&QueryOptions::default())
-        .await
-        .context("Error asking the new server")?
-        .servers
-        .iter()
-        .filter(|it| it.voter)
-        .count();
-    freeze::check_rights(to, "the new server", "-token-file").await?;
-
-    let mut section = compare(&old, &new);
-    section.missing.extend(lacking_rights(from, &old, &new).await);
-    let primary = old.primary().map(str::to_owned);
-    if let Some(primary) = &primary {
-        section.changes.push(format!(
-            "changes of tokens in {primary} arrive only after a restart of the new servers with that primary_datacenter"
-        ));
-        if !has_replicated_tokens(from).await {
-            section.missing.push(format!(
-                "the old servers have no copy of the tokens of {primary}; give them a replication token and acl.enable_token_replication first"
-            ));
-        }
-    }
-    for Member { name, status, .. } in &new.members {
-        match *status {
-            Member::ALIVE => {}
-            Member::FAILED => section.missing.push(format!(
-                "{name} on the new side doesn't run; start it, or remove it there with 'consul force-leave'"
-            )),
-            _ => section.changes.push(format!("{name} has left the new side, or was removed")),
-        }
-    }
-    // The other new servers can't be asked from here, so the doctor compares them with this one.
-    match to.agent_doctor::<Vec<doctor::Finding>>().await {
-        Ok(findings) => {
-            let differences = findings.into_iter().filter(|it| it.check == "acl");
-            section
-                .missing
-                .extend(differences.map(|it| format!("on the new side, {}", it.message)));
-        }
-        Err(error) => section
-            .changes
-            .push(format!("the new servers were not compared with each other: {error}")),
-    }
-    if voters <= servers.followers.len() {
-        section
-            .changes
-            .push(format!("{voters} new voters replace {} servers", servers.followers.len() + 1));
-    }
-    let mut file = tempfile::tempfile().context("Error creating a temporary file")?;
-    let began = Instant::now();
-    let saved = from.snapshot_save(&QueryOptions::default()).await;
-    let saved = saved.map_err(|it| freeze::refusal(it, "the old leader", "-from-token-file"))?;
-    freeze::receive(saved, &mut file).await?;
-    let report = backup::inspect(&file, &backup::Options::default()).map_err(cluster::failed)?;
-    // Unlike the losses of a restore, this can't be accepted.
-    if report.fault.is_some() {
-        section.missing.push(
-            "the state can't be restored; delete or correct that record in the old cluster"
-                .to_owned(),
-        );
-    }
-    // The inspection has loaded the state as a restore would.
-    let pause = began.elapsed() + SWITCH_TIME;
-    section.changes.push(format!(
-        "writes will pause for about {:.0} s, and up to 10 s longer without -stop-leader",
-        pause.as_secs_f64().ceil()
-    ));
-
-    let is_no_server = |it: &&Member| !MemberTags::parse(&it.tags).is_server();
-    // A client stays, and passes the news on. The leader is the last resort.
-    let mut lan = contacts(old.members.iter().filter(is_no_server));
-    lan.extend(contacts(old.members.iter().filter(|it| it.name == old.node)));
-    let wan = from.agent_members(true).await.context("Error listing the WAN pool")?;
-    let wan = contacts(wan.iter().filter(|it| !MemberTags::parse(&it.tags).is_in(&old.datacenter)));
-    if !wan.is_empty() && to.agent_members(true).await.unwrap_or_default().is_empty() {
-        section
-            .missing
-            .push("the old servers are federated, and the new one has no WAN pool".to_owned());
-    }
-    section.source =
-        format!("Takeover of datacenter {} from {}", old.datacenter, names(servers.all()));
-    let plan = Plan {
-        stage: Stage::Checked,
-        was_split: false,
-        is_in_doubt: false,
-        datacenter: old.datacenter,
-        primary,
-        from: address.to_owned(),
-        servers,
-        successors: Vec::new(),
-        lan,
-        wan,
-    };
-    Ok((plan, [cluster::section(report), section]))
-}
-
-/// Whether the leader of a secondary datacenter has copied the tokens. Before Consul 1.4 there is nothing else to copy.
-async fn has_replicated_tokens(from: &Client) -> bool {
-    let status = from.document("/v1/acl/replication", &[]).await.unwrap_or_default();
-    let status: serde_json::Value = serde_json::from_slice(&status).unwrap_or_default();
-    let is_legacy = status["ReplicationType"].as_str().is_none_or(|it| it == "legacy");
-    let index = &status[if is_legacy { "ReplicatedIndex" } else { "ReplicatedTokenIndex" }];
-    status["Running"] == true && index.as_u64().is_some_and(|it| it > 0)
-}
-
-/// Returns a finding if the old token, which the new servers know after the restore, may not join the pools and tidy them.
-///
-/// Releases without this endpoint, and clusters without ACLs, answer with an error and give no finding.
-async fn lacking_rights(from: &Client, old: &Side, new: &Side) -> Option<String> {
-    let needs =
-        [("agent", &*new.node, "write"), ("node", &old.node, "read"), ("operator", "", "write")];
-    let actions = needs.map(|(resource, segment, access)| {
-        serde_json::json!({"Resource": resource, "Segment": segment, "Access": access})
-    });
-    let (path, options) = (("/v1/internal/acl/authorize", ""), client::WriteOptions::default());
-    let answers =
-        from.send_json(client::Method::POST, path, Some(&actions.into()), &options).await.ok()?;
-    let denied = needs.iter().zip(answers.as_array()?).filter(|(_, it)| it["Allow"] == false);
-    let denied =
-        Vec::from_iter(denied.map(|((resource, _, access), _)| format!("{resource}:{access}")));
-    (!denied.is_empty()).then(|| {
-        format!(
-            "the old cluster's token lacks {}, which it needs after the restore; name a management token with -from-token-file",
-            denied.join(" and ")
-        )
-    })
-}
-
-/// Compares the settings that the two sides must share.
-fn compare(old: &Side, new: &Side) -> Section {
-    let is_on = |side: &Side, tag: &str| side.tag(tag).map(|it| it != "0");
-    let shared =
-        new.members.iter().find(|it| old.members.iter().any(|other| other.name == it.name));
-    let mut section = Section::default();
-    for (is_fault, fault) in [
-        (
-            old.datacenter != new.datacenter,
-            format!("the new servers are in datacenter {}", new.datacenter),
-        ),
-        (
-            shared.is_some(),
-            format!(
-                "both sides have a member {}; the new servers need names of their own, and join only each other. \
-                 If it is left from an earlier attempt, stop the new servers, remove them with 'consul force-leave -prune' on the old side, \
-                 and start them empty",
-                shared.map_or("", |it| &it.name)
-            ),
-        ),
-        (
-            old.is_encrypted != new.is_encrypted
-                || old.keys.as_ref().zip(new.keys.as_ref()).is_some_and(|(old, new)| old != new),
-            "the gossip keys differ; give the new servers exactly those of 'consul keyring -list'"
-                .to_owned(),
-        ),
-        (
-            is_on(old, "acls").zip(is_on(new, "acls")).is_some_and(|(old, new)| old != new),
-            "only one side has ACLs enabled".to_owned(),
-        ),
-        (
-            is_on(old, "use_tls").is_some()
-                && is_on(new, "acls").is_some()
-                && is_on(new, "use_tls").is_none(),
-            "the old servers use TLS; give the new ones certificates of the same authority"
-                .to_owned(),
-        ),
-    ] {
-        section.missing.extend(is_fault.then_some(fault));
-    }
-    match (&old.default_policy, &new.default_policy) {
-        (Some(old), Some(new)) if old == new => {}
-        (Some(old), Some(new)) => section.missing.push(format!(
-            "acl.default_policy is {old} on the old servers, and {new} on the new ones"
-        )),
-        _ => section
-            .changes
-            .push("acl.default_policy was not compared, since one side doesn't tell it".to_owned()),
-    }
-    if old.keys.is_none() || new.keys.is_none() {
-        section.changes.push(
-            "the gossip keys were not compared, since 'consul keyring -list' fails on one side"
-                .to_owned(),
-        );
-    }
-    if new.tag("acls").is_none() {
-        section.changes.push(
-            "ACLs and TLS were not compared, since the new servers lack behavior_version 1.22"
-                .to_owned(),
-        );
-    }
-    let alive = old.members.iter().filter(|it| it.status == Member::ALIVE);
-    let releases = BTreeSet::from_iter(
-        alive.filter_map(|it| it.tags.get("build")?.split(':').next()).filter(|it| !it.is_empty()),
-    );
-    section.works.extend(releases.into_iter().map(|it| format!("agents of {it}")));
-    section
 }

@@ -158,15 +158,26 @@ impl Takeover {
                 plan
             }
             None => {
-                let (mut plan, sections) =
-                    preflight::check(&flags.from, &self.old, &self.new).await?;
-                print(&sections, console);
-                *checks = json!(sections);
-                let [state, servers] = sections.map(|it| it.missing.is_empty());
-                if !servers || !(state || flags.accept_losses) {
-                    console.eprintln(if servers { "This cluster can't be taken over whole; -accept-losses goes on without what is missing" } else { "Correct what is missing first" });
+                let checked = preflight::new_machines(&self.old, &self.new).await?;
+                let servers = freeze::Servers::read(&self.old, "-from-token-file").await?;
+                print(&checked.sections, console);
+                *checks = json!(checked.sections);
+                if let Some(obstacle) = checked.obstacle(flags.accept_losses) {
+                    console.eprintln(obstacle);
                     return Ok(INCOMPLETE);
                 }
+                let mut plan = Plan {
+                    stage: Stage::Checked,
+                    was_split: false,
+                    is_in_doubt: false,
+                    datacenter: checked.datacenter,
+                    primary: checked.primary,
+                    from: flags.from.clone(),
+                    servers,
+                    successors: Vec::new(),
+                    lan: checked.lan,
+                    wan: checked.wan,
+                };
                 if flags.dry_run {
                     return Ok(OK);
                 }

@@ -51,15 +51,26 @@ pub(in crate::command) async fn datacenter(client: &Client, parsed: &Parsed) -> 
 
 /// Converts a snapshot. Returns an unnamed file at its start, and the lines that say what it lacks.
 pub(in crate::command) fn convert(
+    snapshot: File,
+    release: Release,
+    datacenter: &str,
+) -> Result<(File, Vec<String>)> {
+    convert_with(snapshot, release, datacenter, None)
+}
+
+/// Like [`convert`], and adds the rules of autopilot.
+pub(in crate::command) fn convert_with(
     mut snapshot: File,
     release: Release,
     datacenter: &str,
+    autopilot: Option<model::AutopilotConfig>,
 ) -> Result<(File, Vec<String>)> {
     let writing = |error: io::Error| anyhow!("Error writing snapshot file: {}", reason(&error));
     let mut converted = tempfile::tempfile().map_err(writing)?;
     snapshot.rewind().map_err(writing)?;
-    let losses = backup::convert(snapshot, BufWriter::new(&mut converted), release, datacenter)
-        .map_err(|error| anyhow!("Error converting snapshot: {error}"))?;
+    let losses =
+        backup::convert(snapshot, BufWriter::new(&mut converted), release, datacenter, autopilot)
+            .map_err(|error| anyhow!("Error converting snapshot: {error}"))?;
     converted.rewind().map_err(writing)?;
     backup::digest(&converted)
         .map_err(|error| anyhow!("Error verifying snapshot file: {error}"))?;

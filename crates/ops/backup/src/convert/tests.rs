@@ -14,7 +14,7 @@ use crate::fixtures::{archive_of, snapshot};
 /// Returns the converted state, its loaded form, and the losses.
 fn converted(archive: &[u8], release: Release) -> (Vec<u8>, View, Vec<String>) {
     let (mut out, mut state) = (Vec::new(), Vec::new());
-    let losses = convert(archive, &mut out, release, "dc1").unwrap();
+    let losses = convert(archive, &mut out, release, "dc1", None).unwrap();
     crate::verify_restore(&out[..]).unwrap();
     wire::archive::unpack(&out[..], &mut state).unwrap();
     let view = load(&state[..], UnknownRecords::Skip, None).unwrap().into_view();
@@ -90,7 +90,7 @@ fn meta_keys_that_consul_rejects_are_left_out() {
 #[test]
 fn a_snapshot_of_the_original_loses_nothing() {
     let (archive, mut out) = (snapshot("full-0.7.1.snap"), Vec::new());
-    assert!(convert(&archive[..], &mut out, Release::Original, "dc1").unwrap().is_empty());
+    assert!(convert(&archive[..], &mut out, Release::Original, "dc1", None).unwrap().is_empty());
     let digest = |bytes: &[u8]| crate::digest(bytes).unwrap().digest;
     assert_eq!(digest(&out), digest(&archive));
     assert!(converted(&archive, Release::Current).2.is_empty());
@@ -204,5 +204,19 @@ proptest! {
                 prop_assert!(is == was || (has_exact && is < was), "{:?}", name);
             }
         }
+    }
+}
+
+#[test]
+fn the_rules_of_autopilot_go_to_a_release_that_has_them() {
+    let rules = AutopilotConfig { min_quorum: 3, ..AutopilotConfig::default() };
+    for (release, is_kept) in [(Release::Current, true), (Release::Original, false)] {
+        let (mut out, mut state) = (Vec::new(), Vec::new());
+        let losses = convert(&snapshot("empty.snap")[..], &mut out, release, "dc1", Some(rules));
+        assert_eq!(losses.unwrap() == ["rules of autopilot: 1"], !is_kept);
+        wire::archive::unpack(&out[..], &mut state).unwrap();
+        assert_eq!(occurrences(&state, b"\xa9MinQuorum\x03"), usize::from(is_kept));
+        let skipped = crate::inspect(&out[..], &crate::Options::default()).unwrap().skipped;
+        assert_eq!(skipped.iter().any(|it| it.name == "Autopilot"), is_kept);
     }
 }
