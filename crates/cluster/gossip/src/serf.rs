@@ -15,6 +15,7 @@ mod moves;
 mod probe;
 mod queries;
 mod receive;
+mod relocation;
 mod send;
 mod state;
 mod statements;
@@ -42,6 +43,7 @@ use self::probe::Prober;
 use self::queries::Queries;
 pub(crate) use self::queries::QueryKey;
 pub use self::receive::decode_any;
+use self::relocation::Relocation;
 pub(crate) use self::sync::{Join, Purpose, Vetted};
 use self::tags::Record;
 use self::verdicts::{Outdating, Verdict};
@@ -82,6 +84,7 @@ enum Timer {
     Reap,
     Reconnect,
     ReclaimName,
+    Relocation,
     /// The time for the statement of an unknown member at this address to arrive has passed.
     Stranger(SocketAddr),
     /// The end of this phase of a leave.
@@ -104,6 +107,8 @@ pub(crate) struct Pool {
     is_reclaim_scheduled: bool,
     /// The statements about new addresses that wait for a ping. The limit of pings bounds them.
     moves: BTreeMap<Id, Move>,
+    /// The statements about this member's own move, while HashiCorp's agents are told of it.
+    relocation: Option<Relocation>,
     members: Members,
     /// The last members that were pruned. An exchange with a member that has missed it must not bring them back.
     pruned: VecDeque<Id>,
@@ -188,6 +193,7 @@ impl Pool {
             claims: (0, now),
             is_reclaim_scheduled: false,
             moves: BTreeMap::new(),
+            relocation: None,
             members: Members::default(),
             pruned: VecDeque::new(),
             bans: Arc::default(),
@@ -308,6 +314,7 @@ impl Pool {
                     self.timers.schedule_wall(now + self.config.timing.reconnect_interval, due);
                 }
                 Timer::ReclaimName => self.reclaim_name(now),
+                Timer::Relocation => self.continue_relocation(now),
                 Timer::Stranger(to) => self.join_stranger(now, to),
                 Timer::Leave(phase) if phase == self.leave_phase => self.advance_leave(now),
                 Timer::Leave(_) => {}

@@ -69,15 +69,26 @@ impl Pool {
     pub(super) fn complete_move(&mut self, now: Instant, id: Id, sequence: Option<u32>) -> bool {
         let Some(claim) = self.take_move(id, sequence) else { return false };
         if id == self.id {
+            // Until the next claim, statements about the former address are echoes of this member's own.
+            if !self.is_reclaim_scheduled {
+                self.relocate(now, claim.address, claim.incarnation);
+            }
             if claim.incarnation >= self.local.incarnation {
                 self.announce(claim.incarnation);
             }
-            // Older releases and HashiCorp's agents accept the new address only after a failure at the former one.
+            // Older releases accept the new address only after a failure at the former one, and datagrams get lost.
             self.schedule_reclaim(now);
             return true;
         }
         self.members.get(id).is_some_and(|it| claim.incarnation > it.incarnation)
             && self.accept_alive(now, id, &claim.alive(), true)
+    }
+
+    /// Takes the leave of an incarnation before a pending move as the silence of the former address.
+    pub(super) fn complete_move_after_leave(&mut self, now: Instant, id: Id, incarnation: u32) {
+        if self.moves.get(&id).is_some_and(|it| it.incarnation > incarnation) {
+            self.complete_move(now, id, None);
+        }
     }
 
     fn take_move(&mut self, id: Id, sequence: Option<u32>) -> Option<Move> {

@@ -217,6 +217,9 @@ impl Pool {
         if id == self.id {
             return self.refute(now, dead);
         }
+        if has_left {
+            self.complete_move_after_leave(now, id, dead.incarnation);
+        }
         let is_news = |it: &Entry| {
             counts(dead, it)
                 && (!it.is_down() || (has_left && matches!(it.liveness, Liveness::Dead)))

@@ -411,6 +411,7 @@ impl Pool {
         for node in &state.nodes {
             self.merge_member(now, node, left.contains(node.alive.name));
         }
+        self.find_former_address(now, state);
         for &(name, time) in
             state.intents.iter().filter(|(name, time)| *time > 0 || left.contains(name))
         {

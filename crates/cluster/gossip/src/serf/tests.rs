@@ -13,16 +13,18 @@ use super::*;
 use crate::error::DecodeError;
 use crate::keyring::Keyring;
 
-const PACKETS: [&str; 2] = [
+const PACKETS: [&str; 3] = [
     include_str!("../../../../../fixtures/hashicorp-agents/0.7.1-packets.jsonl"),
     include_str!("../../../../../fixtures/hashicorp-agents/1.7.3-packets.jsonl"),
+    include_str!("../../../../../fixtures/hashicorp-agents/1.14-packets.jsonl"),
 ];
-const STREAMS: [&str; 2] = [
+const STREAMS: [&str; 3] = [
     include_str!("../../../../../fixtures/hashicorp-agents/0.7.1-streams.jsonl"),
     include_str!("../../../../../fixtures/hashicorp-agents/1.7.3-streams.jsonl"),
+    include_str!("../../../../../fixtures/hashicorp-agents/1.14-streams.jsonl"),
 ];
 
-fn lines(files: [&'static str; 2]) -> impl Iterator<Item = Value> {
+fn lines(files: [&'static str; 3]) -> impl Iterator<Item = Value> {
     files.into_iter().flat_map(str::lines).map(|line| serde_json::from_str(line).unwrap())
 }
 
@@ -471,4 +473,115 @@ async fn a_gate_keeps_a_member_out_of_a_pool_of_hashicorp() {
         );
     }
     assert!(!pool.is_alone());
+}
+
+/// What one of HashiCorp's agents knows of a member, by the rules of memberlist's `aliveNode` and `deadNode`.
+#[derive(Debug, PartialEq)]
+struct TheirView {
+    address: SocketAddr,
+    incarnation: u32,
+    state: SwimState,
+}
+
+impl TheirView {
+    fn hear(&mut self, message: &Message<'_>) {
+        match message {
+            Message::Alive(it) if it.name == "own" => {
+                let counts = if it.address == self.address {
+                    it.incarnation > self.incarnation
+                } else {
+                    self.state == SwimState::Left
+                };
+                if counts {
+                    let (address, incarnation) = (it.address, it.incarnation);
+                    *self = Self { address, incarnation, state: SwimState::Alive };
+                }
+            }
+            Message::Dead(it)
+                if (it.name, it.from) == ("own", "own")
+                    && it.incarnation >= self.incarnation
+                    && self.state < SwimState::Dead =>
+            {
+                (self.incarnation, self.state) = (it.incarnation, SwimState::Left);
+            }
+            _ => {}
+        }
+    }
+}
+
+/// Returns a member with an identity that has joined these agents of HashiCorp, which know it at the address 999.
+fn moved_pool(names: &[String], state: SwimState) -> Pool {
+    let tags = [("id".to_owned(), "1".to_owned())].into();
+    let mut pool = Pool::new(Config { tags, identity_tag: Some("id"), ..config() }, Instant::now());
+    let record = pool.local.record.clone();
+    let mut nodes = vec![Node { alive: record.alive(on_port(999), 7), state, age: None }];
+    nodes.extend(names.iter().zip(0..).map(|(name, index)| Node {
+        alive: Alive { address: on_port(1000 + index), ..alive(name, 2, 1) },
+        state: SwimState::Alive,
+        age: None,
+    }));
+    let join = Purpose::Join(Join { to: on_port(1000), caller: None, replay_events: false });
+    let response = State { nodes, ..State::default() }.encode();
+    pool.handle_response(Instant::now(), on_port(1000), join, Ok(response.into()));
+    pool
+}
+
+fn on_port(port: u16) -> SocketAddr {
+    SocketAddr::from(([10, 0, 1, 1], port))
+}
+
+#[tokio::test(start_paused = true)]
+async fn hashicorps_agents_follow_a_move_within_seconds() {
+    let names = Vec::from_iter((0..300).map(|number| format!("m{number}")));
+    for state in [SwimState::Alive, SwimState::Suspect, SwimState::Dead] {
+        let mut pool = moved_pool(&names, state);
+        let former = |_: &String| TheirView { address: on_port(999), incarnation: 7, state };
+        let mut views = Vec::from_iter(names.iter().map(former));
+        for (to, bytes) in run(&mut pool, 2_500).await {
+            if let Some(index) = to.port().checked_sub(1000) {
+                views[usize::from(index)].hear(&Message::decode(&bytes).unwrap().unwrap());
+            }
+        }
+        let incarnation = pool.local.incarnation;
+        let expected = TheirView { address: at(1), incarnation, state: SwimState::Alive };
+        assert_eq!(views.iter().find(|it| **it != expected), None, "{state:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_of_a_running_member_does_not_say_that_it_has_left() {
+    let mut pool = moved_pool(&["b".to_owned()], SwimState::Alive);
+    for output in pool.outputs() {
+        if let Output::Send { to, bytes } = output
+            && to == on_port(999)
+            && let Ok(Some(Message::Ping { sequence, .. })) =
+                Message::decode(split(&bytes).unwrap()[0])
+        {
+            receive(&mut pool, &Message::Ack { sequence, coordinate: None });
+        }
+    }
+    assert!(pool.has_name_conflict);
+    for (_, bytes) in run(&mut pool, 4_000).await {
+        assert!(
+            !matches!(Message::decode(&bytes), Ok(Some(Message::Dead(it))) if it.name == "own")
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_leave_of_a_former_address_is_no_leave_for_our_agents() {
+    let tags = [("id".to_owned(), "2".to_owned())].into();
+    let record =
+        Pool::new(Config { name: "b".to_owned(), tags, ..config() }, Instant::now()).local.record;
+    // The leave may arrive during the ping of the former address, or after it.
+    for milliseconds in [0, 1_000] {
+        let mut pool = Pool::new(Config { identity_tag: Some("id"), ..config() }, Instant::now());
+        receive(&mut pool, &Message::Alive(record.alive(at(3), 7)));
+        receive(&mut pool, &Message::Alive(record.alive(at(2), 9)));
+        run(&mut pool, milliseconds).await;
+        receive(&mut pool, &Message::Alive(record.alive(at(3), 8)));
+        receive(&mut pool, &Message::Dead(Accusation { name: "b", incarnation: 8, from: "b" }));
+        let entry = pool.members.get(Id::of("b")).unwrap();
+        assert_eq!((entry.address, entry.status), (at(2), Status::Alive));
+    }
 }
