@@ -5,6 +5,7 @@
 use std::net::IpAddr;
 
 use futures::future::BoxFuture;
+use model::Operation;
 use protocol::{Call, FeatureLevel, Format, Source, SpanIds, format1};
 use scheduler::Priority;
 use spans::SpanContext;
@@ -34,7 +35,7 @@ pub fn with_source_sync<T>(source: Source, work: impl FnOnce() -> T) -> T {
     SOURCE.sync_scope(source, work)
 }
 
-/// Returns the level of the member that has sent the running write.
+/// Returns the level of the member that has sent the running write, or operation on the keyring.
 pub fn sender_level() -> FeatureLevel {
     SENDER_LEVEL.try_with(|level| *level).unwrap_or(FeatureLevel::NEWEST)
 }
@@ -94,6 +95,10 @@ impl Envelope {
     ) -> BoxFuture<'static, Result<Response, ServerError>> {
         let Self { source, trace, level } = self;
         let has_source = request.has_source();
+        let is_keyring = matches!(
+            request,
+            Request::Operate(Operation::Keyring(_) | Operation::PoolKeyring { .. }, _)
+        );
         let mut response: BoxFuture<'static, _> = match trace {
             Some(parent) => Box::pin(parent.scope(|| handler.handle(hop, request))),
             None => handler.handle(hop, request),
@@ -101,6 +106,8 @@ impl Envelope {
         if has_source {
             let source = accept_source(source, sender);
             response = Box::pin(SENDER_LEVEL.scope(level, with_source(source, response)));
+        } else if is_keyring {
+            response = Box::pin(SENDER_LEVEL.scope(level, response));
         }
         match level.format() {
             Format::One => Box::pin(async move { Ok(reduce(response.await?, level).await) }),

@@ -87,7 +87,8 @@ async fn operate_local(
     let view = core.local.state.view();
     let permissions =
         core.resolver.authorize(&view, &options.token, operation.token_check()).await?;
-    access::log_denial(operation.authorize(&permissions, &view), operation.name())?;
+    access::log_denial(operation.authorize(&permissions, &view), operation.name())
+        .map_err(|error| crate::acl::older_senders::word_denial(operation, error))?;
     drop(view);
     match operation {
         Operation::Peers => {

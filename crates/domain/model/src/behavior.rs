@@ -74,6 +74,8 @@ macro_rules! changes {
 changes! {
     /// Reading a key without permission is an error, and doesn't look like a missing key.
     DeniedKeyRead => "a denied read of a key",
+    /// A denied operation on the keyring is a denial like any other.
+    DeniedKeyring => "a denied request for the keyring",
     /// `?raw` is plain text, and an invalid or conflicting `?max_stale` is refused.
     ReadParameters => "parameters of reads",
     /// A route accepts only its documented methods.

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::Index;
+use crate::{Error, Index};
 
 /// A server's relation to the leader of its datacenter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -72,6 +72,25 @@ pub enum KeyringVerb {
     Use(String),
     /// Removes a key.
     Remove(String),
+}
+
+impl KeyringVerb {
+    /// Returns a denial of this operation as Consul 0.7 has it: with a text of its own, and the status 500.
+    /// Other errors stay as they are.
+    pub fn original_denial(&self, error: Error) -> Error {
+        let refusal = if *self == Self::List {
+            "Reading keyring denied by ACLs"
+        } else {
+            "Modifying keyring denied due to ACLs"
+        };
+        match error {
+            Error::PermissionDeniedBecause(reason) => {
+                Error::Invalid(format!("{refusal}: {reason}"))
+            }
+            Error::Remote(inner) => self.original_denial(*inner).into_remote(),
+            error => error,
+        }
+    }
 }
 
 impl std::fmt::Debug for KeyringVerb {

@@ -1,11 +1,25 @@
-//! Updates of policies from members that don't know unenforced ones.
+//! Access control for members of older releases: their updates of policies, and their denials.
 
-use model::{AclLink, AclOp, Command, Error, PolicyGet, ReadRequest, ReadResponse, Uuid};
+use model::{
+    AclLink, AclOp, Command, Error, Operation, PolicyGet, ReadRequest, ReadResponse, Uuid,
+};
 use protocol::FeatureLevel;
 use rpc::{Hop, ReadOptions, ServerError, WriteOptions};
 
 use crate::core::Core;
 use crate::read;
+
+/// Words the denial of an operation for its sender. Older members leave the original's text for the keyring to the server.
+pub(crate) fn word_denial(operation: &Operation, error: Error) -> Error {
+    match operation {
+        Operation::Keyring(verb) | Operation::PoolKeyring { verb, .. }
+            if rpc::sender_level() < FeatureLevel::Six =>
+        {
+            verb.original_denial(error)
+        }
+        _ => error,
+    }
+}
 
 /// Refuses an older member's update of an unenforced policy. That member drops `"Enforce": true`, and would report success.
 ///

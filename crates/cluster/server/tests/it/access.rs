@@ -708,10 +708,8 @@ async fn operator_keyring_and_event_rules() {
             Operation::FireEvent(Box::new(NewEvent { name: name.into(), ..NewEvent::default() }))
         };
         let operator = |access| refused(&format!("{access} on the operator"));
-        let reading =
-            Error::invalid("Reading keyring denied by ACLs: requires read on the keyring");
-        let modifying =
-            Error::invalid("Modifying keyring denied due to ACLs: requires write on the keyring");
+        let reading = refused("read on the keyring");
+        let modifying = refused("write on the keyring");
         for (token, operation, denied) in [
             ("see", Operation::RaftConfiguration, None),
             ("see", remove(), Some(operator("write"))),

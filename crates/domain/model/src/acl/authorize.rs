@@ -292,16 +292,10 @@ impl Operation {
             Self::RaftRemovePeer(_) | Self::TransferLeader(_) => {
                 permissions.require(Resource::Operator, b"", Access::Write)
             }
-            // For the keyring, the original has its own error texts and another HTTP status.
-            Self::Keyring(KeyringVerb::List)
-            | Self::PoolKeyring { verb: KeyringVerb::List, .. } => {
-                authorize_keyring(permissions, Access::Read, "Reading keyring denied by ACLs")
+            Self::Keyring(verb) | Self::PoolKeyring { verb, .. } => {
+                let access = if *verb == KeyringVerb::List { Access::Read } else { Access::Write };
+                permissions.require(Resource::Keyring, b"", access)
             }
-            Self::Keyring(_) | Self::PoolKeyring { .. } => authorize_keyring(
-                permissions,
-                Access::Write,
-                "Modifying keyring denied due to ACLs",
-            ),
         }
     }
 }
@@ -322,19 +316,6 @@ fn authorize_undo(scope: &UndoScope, permissions: &Permissions) -> Result<(), Er
         UndoScope::Record(_) | UndoScope::Author { .. } => {
             permissions.unresolved_denial().map_or(Ok(()), Err)
         }
-    }
-}
-
-fn authorize_keyring(
-    permissions: &Permissions,
-    access: Access,
-    refusal: &str,
-) -> Result<(), Error> {
-    match permissions.require(Resource::Keyring, b"", access) {
-        Err(Error::PermissionDeniedBecause(reason)) => {
-            Err(Error::invalid(format!("{refusal}: {reason}")))
-        }
-        result => result,
     }
 }
 

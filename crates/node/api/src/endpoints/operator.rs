@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use http_server::{Response, StatusCode};
 use model::{
-    BehaviorChange, KeyringPool, KeyringVerb, RaftConfiguration, RaftServer, TypedOperation,
+    BehaviorChange, Error, KeyringPool, KeyringVerb, RaftConfiguration, RaftServer, TypedOperation,
     operation,
 };
 use rpc::OperateOptions;
@@ -12,6 +12,7 @@ use rpc::OperateOptions;
 use crate::call::{Call, ResponseFuture, collect_json, decode_body, json};
 use crate::error::{bad_request, cluster_error, internal_error};
 use crate::json::{DecodeError, Encode, Reader, decode, object};
+use crate::state::Api;
 
 pub(crate) mod authority;
 pub(crate) mod autopilot;
@@ -99,12 +100,24 @@ struct TransferResponse;
 pub(crate) fn keys(call: Call<'_>) -> Result<ResponseFuture, Response> {
     check_relay_factor(&call)?;
     let (format, pretty, verb) = (Format::of(&call), call.pretty(), KeyringVerb::List);
-    let respond = move |pools: Vec<KeyringPool>| json(&format.list(&pools), pretty);
-    Ok(if is_local_only(&call)? {
-        operate(&call, operation::PoolKeyring { wan: false, verb }, respond)
+    let (is_local_only, options, api) = (is_local_only(&call)?, options(&call), call.api.clone());
+    Ok(ResponseFuture::new(async move {
+        let result = if is_local_only {
+            api.cluster.operate(operation::PoolKeyring { wan: false, verb }, options).await
+        } else {
+            api.cluster.operate(operation::Keyring(verb), options).await
+        };
+        let pools = result.map_err(|error| keyring_error(&api, &KeyringVerb::List, error))?;
+        Ok(json(&format.list(&pools), pretty))
+    }))
+}
+
+fn keyring_error(api: &Api, verb: &KeyringVerb, error: Error) -> Response {
+    if api.config.behavior.has(BehaviorChange::DeniedKeyring) {
+        cluster_error(&error)
     } else {
-        operate(&call, operation::Keyring(verb), respond)
-    })
+        cluster_error(&verb.original_denial(error))
+    }
 }
 
 /// Installs a gossip key on all members. They then accept messages that are encrypted with it.
@@ -134,9 +147,9 @@ fn change_keys(
     let api = call.api.clone();
     Ok(ResponseFuture::new(async move {
         let body = collect_json(&api, call.body).await?;
-        let operation = operation::Keyring(verb(decode_body(&body, read_key)?));
-        let result = api.cluster.operate(operation, options).await;
-        match pool_errors(&result.map_err(|error| cluster_error(&error))?) {
+        let verb = verb(decode_body(&body, read_key)?);
+        let result = api.cluster.operate(operation::Keyring(verb.clone()), options).await;
+        match pool_errors(&result.map_err(|error| keyring_error(&api, &verb, error))?) {
             Some(text) => Err(internal_error(text)),
             None => Ok(Response::new(StatusCode::OK)),
         }

@@ -102,10 +102,12 @@ pub(super) async fn keyring(call: Call<'_>, request: KeyringRequest) -> Reply {
     }
     // The receiver runs it, whatever datacenter it names.
     let options = OperateOptions { token: request.options.token, ..OperateOptions::default() };
-    let pools = if request.forwarded || request.local_only {
-        call.operate(operation::PoolKeyring { wan: false, verb }, options).await?
+    let result = if request.forwarded || request.local_only {
+        call.operate(operation::PoolKeyring { wan: false, verb: verb.clone() }, options).await
     } else {
-        call.operate(operation::Keyring(verb), options).await?
+        call.operate(operation::Keyring(verb.clone()), options).await
     };
+    let is_plain = call.behavior.has(BehaviorChange::DeniedKeyring);
+    let pools = result.map_err(|it| if is_plain { it } else { verb.original_denial(it) })?;
     Ok(encode(&KeyringResponses { pools, meta: Meta::default() }))
 }
