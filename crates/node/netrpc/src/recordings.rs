@@ -2,6 +2,9 @@
 
 use serde_json::Value;
 
+/// The releases that were recorded.
+pub(crate) const RELEASES: [&str; 3] = ["0.7.1", "1.7.3", "1.14"];
+
 /// A line of a file of recordings.
 pub(crate) struct Recording(pub(crate) Value);
 
@@ -27,7 +30,7 @@ pub(crate) fn read_release(release: &str, kind: &str) -> Vec<Recording> {
     text.lines().map(|line| Recording(serde_json::from_str(line).unwrap())).collect()
 }
 
-/// Reads the recordings of this kind from both releases.
+/// Reads the recordings of this kind from all releases.
 pub(crate) fn read(kind: &str) -> Vec<Recording> {
-    ["0.7.1", "1.7.3"].into_iter().flat_map(|release| read_release(release, kind)).collect()
+    RELEASES.into_iter().flat_map(|release| read_release(release, kind)).collect()
 }

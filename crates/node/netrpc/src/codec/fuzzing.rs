@@ -85,6 +85,7 @@ methods! {
     "ACL.BindingRuleRead": acl_login::RuleRequest => acl_login::RuleResponse,
     "ACL.BindingRuleList": acl_login::RuleListRequest => acl_login::Rules,
     "ACL.Login": acl_login::LoginRequest => acl::Token,
+    "ACL.Logout": WriteRequest => bool,
     "ACL.Apply": acl_legacy::AclRequest => Text,
     "ACL.Get" | "ACL.List": acl_legacy::AclIdRequest => acl_legacy::Acls,
     "ACL.GetPolicy": acl_legacy::AclIdRequest => acl_legacy::ResolvedPolicy,

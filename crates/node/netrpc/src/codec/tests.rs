@@ -71,7 +71,8 @@ fn is_zero(json: &Json) -> bool {
 pub(crate) fn differences(path: &str, theirs: &Json, ours: &Json, ignored: &[&str]) -> Vec<String> {
     // Anti-entropy and the HTTP API tell nil from empty in these.
     let is_exact =
-        [".Tags", ".Meta", ".Value", ".Entries", ".Sessions"].iter().any(|it| path.ends_with(it));
+        [".Tags", ".Meta", ".Value", ".Entries", ".Sessions"].iter().any(|it| path.ends_with(it))
+            && !path.ends_with(".Auth.Meta");
     match (theirs, ours) {
         (Json::Object(map), Json::Object(_)) => (map.iter())
             .filter(|(key, _)| !ignored.contains(&key.as_str()))
@@ -83,6 +84,12 @@ pub(crate) fn differences(path: &str, theirs: &Json, ours: &Json, ignored: &[&st
                 .collect()
         }
         _ if theirs == ours || (is_zero(theirs) && is_zero(ours) && !is_exact) => Vec::new(),
+        // Go reads the numbers of an auth method from JSON as floats, and accepts integers too.
+        (Json::Number(a), Json::Number(b))
+            if path.contains(".Config.") && a.as_f64() == b.as_f64() =>
+        {
+            Vec::new()
+        }
         // Go has written a zone of 0 minutes where we write UTC.
         (Json::String(a), Json::String(b))
             if a.len() == 34

@@ -41,10 +41,15 @@ pub(super) async fn write(call: Call<'_>, mut op: AclOp, options: WriteRequest) 
     })
 }
 
-/// Executes a deletion. Callers ignore the response, and nil fits each of their types.
+/// Executes a deletion. Callers ignore the response, but fail on another type than that of their method.
 pub(super) async fn delete(call: Call<'_>, op: AclOp, options: QueryOptions) -> Reply {
-    call.write(Command::Acl(Box::new(op)), options.into()).await?;
-    Ok(encode(&None::<bool>))
+    let is_bool = matches!(op, AclOp::AuthMethodDelete(_) | AclOp::BindingRuleDelete(_));
+    match call.write(Command::Acl(Box::new(op)), options.into()).await {
+        // Agents before 1.15 expect success for a missing object, and would turn this error into 403.
+        Err(error) if !matches!(error.kind(), Error::NotFound(_)) => Err(error),
+        _ if is_bool => Ok(encode(&true)),
+        _ => Ok(encode(&Text::default())),
+    }
 }
 
 /// Reads a list on the leader, even if the caller allows a stale one.

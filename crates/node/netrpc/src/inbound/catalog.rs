@@ -25,8 +25,14 @@ pub(super) async fn register(call: Call<'_>, request: RegisterRequest) -> Reply 
     refuse_peer(&request.peer)?;
     let options = request.options.clone();
     let mut registration = Registration::try_from(request)?;
-    for check in registration.checks.iter_mut().filter(|check| check.node.is_empty()) {
-        check.node = registration.node.name.clone();
+    for check in &mut registration.checks {
+        if check.node.is_empty() {
+            check.node = registration.node.name.clone();
+        }
+        // Their agents leave this to the servers.
+        if *check.kind() == model::CheckType::Unspecified {
+            check.set_kind(model::CheckType::of_definition(check.definition()));
+        }
     }
     if call.behavior.has(BehaviorChange::Registrations) {
         model::validate::registration(&registration).map_err(Error::Invalid)?;

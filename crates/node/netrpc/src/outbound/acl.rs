@@ -10,11 +10,12 @@ use model::{
 use rpc::{CallError, WithMeta};
 
 use super::errors;
+use super::replication::BATCH_MAX;
 use super::server::{Read, ReadResult, Reading, Server};
 use crate::codec::acl::{
-    BootstrapRequest, Policies, Policy, PolicyRequest, PolicyResponse, PolicySetRequest, Role,
-    RoleRequest, RoleResponse, RoleSetRequest, Roles, Token, TokenListRequest, TokenRequest,
-    TokenResponse, TokenSetRequest, Tokens,
+    BootstrapRequest, Policies, Policy, PolicyBatchRequest, PolicyRequest, PolicyResponse,
+    PolicySetRequest, Role, RoleRequest, RoleResponse, RoleSetRequest, Roles, Token,
+    TokenListRequest, TokenRequest, TokenResponse, TokenSetRequest, Tokens,
 };
 use crate::codec::acl_legacy::{AclIdRequest, AclRequest, Acls};
 use crate::codec::acl_login::{
@@ -94,19 +95,26 @@ pub(super) async fn policy(read: &Read<'_>, link: AclLink) -> ReadResult {
     call.await
 }
 
-pub(super) fn policies<'a>(read: &'a Read<'_>) -> Reading<'a> {
-    read.call(
-        "ACL.PolicyList",
-        |options| options,
-        |it: Policies| {
-            (
-                ReadResponse::PolicyList(
-                    it.policies.into_iter().map(|it| Arc::new(it.row)).collect(),
-                ),
-                it.meta,
-            )
-        },
-    )
+/// Their list has no rules, so the policies in it are then read in batches.
+pub(super) async fn policies(read: &Read<'_>) -> ReadResult {
+    let listed = read.fetch("ACL.PolicyList", |options| options, |it: Policies| it).await?;
+    let mut rows = Vec::from_iter(listed.policies.into_iter().map(|it| it.row));
+    for batch in rows.chunks_mut(BATCH_MAX) {
+        let ids = batch.iter().map(|it| it.id).collect();
+        let options = QueryOptions { index: 0, ..read.options.clone() };
+        let request = PolicyBatchRequest { ids, options };
+        let found: Policies = read.server.call("ACL.PolicyBatchRead", &request).await?;
+        let mut found =
+            BTreeMap::from_iter(found.policies.into_iter().map(|it| (it.row.id, it.row)));
+        for row in batch {
+            // One that was deleted meanwhile stays as it was listed.
+            if let Some(whole) = found.remove(&row.id) {
+                *row = whole;
+            }
+        }
+    }
+    let response = ReadResponse::PolicyList(rows.into_iter().map(Arc::new).collect());
+    Ok(WithMeta { response, meta: listed.meta })
 }
 
 pub(super) fn role<'a>(read: &'a Read<'_>, AclLink { id, name }: AclLink) -> Reading<'a> {

@@ -56,9 +56,14 @@ pub(super) fn node<'a>(
 ) -> Reading<'a> {
     let request = |options| NodeRequest { node, options, ..NodeRequest::default() };
     read.call("Catalog.NodeServices", request, move |it: catalog::NodeServices| {
-        let found = it.found.map(|found| NodeServices {
-            node: Arc::new(found.node.into()),
-            services: found.services.into_values().collect(),
+        let found = it.found.map(|found| {
+            let node: Arc<Node> = Arc::new(found.node.into());
+            let mut services = Vec::from_iter(found.services.into_values());
+            // Their servers store the tags that ours derive, and anti-entropy compares rows without them.
+            for service in services.iter_mut().filter(|_| node.adds_family_tags()) {
+                Arc::make_mut(service).remove_family_tags();
+            }
+            NodeServices { node, services }
         });
         (wrap(found), it.meta)
     })

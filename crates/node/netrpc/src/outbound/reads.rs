@@ -115,7 +115,7 @@ pub(super) async fn read(
         Q::TokenLinks(it) => Box::pin(tokens::links(read, it.0.0)),
         Q::TokenList(_) => acl::tokens(read),
         Q::PolicyGet(it) => Box::pin(acl::policy(read, it.0)),
-        Q::PolicyList(_) => acl::policies(read),
+        Q::PolicyList(_) => Box::pin(acl::policies(read)),
         Q::RoleGet(it) => acl::role(read, it.0),
         Q::RoleList(_) => acl::roles(read),
         Q::AuthMethodGet(it) => acl::auth_method(read, it.0),

@@ -28,7 +28,7 @@ const VERSION_WAIT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The number of objects that one call reads.
-const BATCH_MAX: usize = 1024;
+pub(super) const BATCH_MAX: usize = 1024;
 
 /// The secret of a token that the caller may read but not use.
 const HIDDEN: &str = "<hidden>";

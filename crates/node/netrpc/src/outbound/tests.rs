@@ -172,7 +172,7 @@ async fn reads_have_the_recorded_rows() {
         ("Coordinate.ListNodes", CoordinateNodes.into(), "Coordinates"),
     ];
     let peer = Scripted::start().await;
-    for release in ["0.7.1", "1.7.3"] {
+    for release in recordings::RELEASES {
         let calls = recordings::read_release(release, "calls");
         for (name, request, field) in cases.clone() {
             let shown = &calls.iter().find(|it| it.name() == name).unwrap().0["response"];
@@ -191,6 +191,73 @@ async fn reads_have_the_recorded_rows() {
             assert_eq!(found, count.unwrap_or(0), "{name} of {release}");
         }
     }
+}
+
+#[tokio::test]
+async fn listed_policies_have_their_rules() {
+    let peer = Scripted::start().await;
+    let script = ["ACL.PolicyList", "ACL.PolicyBatchRead"].map(|name| recorded("1.14", name));
+    let request = Request::Read(model::PolicyList.into(), ReadOptions::default());
+    let Ok(Response::Read(found)) = peer.run(request, script.into()).await else { panic!() };
+    let ReadResponse::PolicyList(rows) = found.response else { panic!() };
+    assert_eq!(peer.last_request::<PolicyBatchRequest>().ids.len(), 2);
+    let management = rows.iter().find(|it| it.id == GLOBAL_MANAGEMENT_ID).unwrap();
+    assert!(!management.rules.is_empty());
+}
+
+#[tokio::test]
+async fn a_login_of_1_14_returns_its_token_or_its_denial() {
+    let peer = Scripted::start().await;
+    let login = || {
+        let (method, description) = ("jwt".into(), model::Login::DESCRIPTION.into());
+        let bearer = model::Secret("bearer".into());
+        Operation::Login(Box::new(model::Login { method, bearer, description }))
+    };
+    let response = peer.operate(login(), vec![recorded("1.14", "ACL.Login")]).await;
+    let Ok(OperationResponse::Token(token)) = response else { panic!("{response:?}") };
+    assert_eq!(token.details.auth_method, "jwt");
+    let denied =
+        peer.operate(login(), vec![recorded("1.14", "ACL.Login (Permission denied)")]).await;
+    assert_eq!(denied, Err(Error::PermissionDenied));
+    let logout = peer.operate(Operation::Logout, vec![recorded("1.14", "ACL.Logout")]).await;
+    assert_eq!(logout, Ok(OperationResponse::Nothing));
+}
+
+#[tokio::test]
+async fn an_agents_service_is_stored_with_its_family_tags_and_read_without() {
+    let peer = Scripted::start().await;
+    let meta = model::node_meta::of_agent("1.8.0");
+    let node = model::Node { name: "c1".into(), meta, ..Default::default() };
+    let service =
+        model::Service { id: "web".into(), address: "10.0.0.1".into(), ..Default::default() };
+    let registration =
+        model::Registration { node: node.clone(), service: Some(service), ..Default::default() };
+    let request =
+        Request::Write(Command::Register(Box::new(registration)), WriteOptions::default());
+    peer.run(request, vec![recorded("1.14", "Catalog.Register")]).await.unwrap();
+    let sent = peer.last_request::<codec::catalog::RegisterRequest>().service.unwrap().row;
+    assert_eq!(Vec::from_iter(sent.tagged_addresses().keys()), ["lan_ipv4", "wan_ipv4"]);
+
+    let stored = codec::catalog::ServicesById {
+        node: codec::catalog::Node::new(&node, &"dc1".into()),
+        services: [("web".into(), Arc::new(sent))].into(),
+    };
+    let response = codec::catalog::NodeServices { found: Some(stored), meta: Meta::default() };
+    let script = vec![answer("Catalog.NodeServices", &response)];
+    let found = peer.read(CatalogNode { node: "c1".into() }, script).await;
+    let Ok(ReadResponse::CatalogNode(Some(found))) = found else { panic!("{found:?}") };
+    assert!(found.services[0].tagged_addresses().is_empty());
+}
+
+#[tokio::test]
+async fn a_node_in_a_transaction_names_its_datacenter() {
+    let peer = Scripted::start().await;
+    let row = model::CatalogRow::Node(model::Node { name: "n1".into(), ..Default::default() });
+    let ops = vec![model::TxnOp::Catalog(model::CatalogVerb::Set, Box::new(row))];
+    let request = Request::Write(Command::CatalogTxn(ops), WriteOptions::default());
+    peer.run(request, vec![recorded("1.14", "Txn.Apply")]).await.unwrap();
+    let sent = peer.last_request::<codec::txn::TxnRequest>().ops.remove(0);
+    assert_eq!(sent.node.unwrap().node.row.datacenter, "dc1");
 }
 
 #[tokio::test]

@@ -1,5 +1,7 @@
 //! Commands.
 
+use std::sync::Arc;
+
 use model::{
     BehaviorVersion, CatalogTxnOutcome, Command, CommandResponse, KvOp, KvVerb, Text, TxnOp,
     TxnOutcome, TxnRow,
@@ -24,7 +26,10 @@ pub(super) async fn write(
     let options = server.write_options(options);
     let nothing = |()| CommandResponse::Nothing;
     match command {
-        Command::Register(it) => {
+        Command::Register(mut it) => {
+            // Their servers don't derive the tagged addresses by family.
+            let shown = it.service.take().map(|service| Arc::new(service).shown_on(&it.node));
+            it.service = shown.map(Arc::unwrap_or_clone);
             server.send("Catalog.Register", &RegisterRequest::new(&it, options)).await.map(nothing)
         }
         Command::Deregister(it) => {
@@ -105,8 +110,13 @@ async fn transact(
     ops: &[TxnOp],
     WriteRequest { datacenter, token }: WriteRequest,
 ) -> Result<TxnResponse, CallError> {
+    let mut ops = Vec::from_iter(ops.iter().map(Op::from));
+    // Their servers store a node's datacenter as it is given.
+    for op in ops.iter_mut().filter_map(|op| op.node.as_mut()) {
+        op.node.row.datacenter = datacenter.clone();
+    }
     let options = QueryOptions { datacenter, token, ..QueryOptions::default() };
-    server.call("Txn.Apply", &TxnRequest { ops: ops.iter().map(Op::from).collect(), options }).await
+    server.call("Txn.Apply", &TxnRequest { ops, options }).await
 }
 
 pub(super) fn outcome(response: TxnResponse) -> CatalogTxnOutcome {

@@ -296,3 +296,15 @@ fn reads_the_request_of_an_older_client() {
     assert_eq!(SubscribeRequest::decode(bytes), Ok(expected));
     assert_eq!(SubscribeRequest::decode(&[0xff; 11]), Err(ProtobufError));
 }
+
+#[test]
+fn the_recorded_subscription_of_1_14_names_its_service() {
+    let recorded = crate::recordings::read_release("1.14", "connections");
+    let bytes = recorded.iter().find(|it| it.name() == "subscribe-request").unwrap().bytes("asked");
+    let request = request::SubscribeRequest::decode(&bytes).unwrap();
+    assert_eq!((request.topic, request.index), (1, 0));
+    assert_eq!(
+        [&request.service, &request.datacenter, &request.token],
+        ["web", "dc1", "00000000-0000-0000-0000-00000000aaaa"]
+    );
+}

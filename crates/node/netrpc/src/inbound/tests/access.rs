@@ -41,6 +41,8 @@ async fn a_token_resolves_only_what_it_links() {
     assert!(updated["Hash"] != linked["Hash"] && updated["ModifyIndex"] != linked["ModifyIndex"]);
     subject.call("ACL.TokenDelete", json!({"TokenID": token["AccessorID"]})).await;
     assert_eq!(resolve(&linked["ID"]).await.unwrap_err(), "ACL not found");
+    let again = subject.call("ACL.TokenDelete", json!({"TokenID": token["AccessorID"]})).await;
+    assert_eq!(again, "");
 }
 
 #[tokio::test(start_paused = true)]

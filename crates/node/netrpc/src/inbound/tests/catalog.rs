@@ -165,3 +165,15 @@ async fn a_failover_from_another_datacenter_uses_the_token_of_its_query() {
         assert_eq!(column(&result.unwrap()["Nodes"], "/Node/Node"), expected);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_type_of_a_check_follows_from_its_definition() {
+    let subject = Subject::start(config()).await;
+    let definition = json!({"TCP": "10.0.0.1:80", "Interval": 10_000_000_000_i64});
+    let check = json!({"Name": "up", "Definition": definition});
+    subject
+        .call("Catalog.Register", json!({"Node": "a", "Address": "10.0.0.1", "Check": check}))
+        .await;
+    let found = subject.call("Health.NodeChecks", json!({"Node": "a"})).await;
+    assert_eq!(column(&found["HealthChecks"], "/Type"), json!(["tcp"]));
+}

@@ -62,7 +62,9 @@ impl Replay {
         let (method, request) = body(call, "asked");
         let result =
             self.subject.methods.call(&method, self.with_our_ids(&request).into(), caller()).await;
-        match (call.0["error"].as_str().unwrap(), result) {
+        // Later releases name the token in a denial, and a follower adds a prefix.
+        let error = call.0["error"].as_str().unwrap().trim_start_matches("rpc error making call: ");
+        match (error.split(": token with").next().unwrap(), result) {
             ("", Ok(ours)) => {
                 (to_json(&self.with_our_ids(&body(call, "answered").1)), to_json(&ours))
             }
@@ -76,7 +78,13 @@ impl Replay {
     }
 
     async fn compare_without(&mut self, name: &str, ignored: &[&str]) {
-        let (theirs, ours) = self.send(name).await;
+        let (mut theirs, mut ours) = self.send(name).await;
+        // The order of checks is not specified, and differs between their releases.
+        for response in [&mut theirs, &mut ours] {
+            if let Some(Json::Array(checks)) = response.get_mut("HealthChecks") {
+                checks.sort_by_key(|it| (it["Node"].to_string(), it["CheckID"].to_string()));
+            }
+        }
         self.found.extend(differences(name, &theirs, &ours, &[&VOLATILE, ignored].concat()));
     }
 
@@ -117,6 +125,14 @@ impl Replay {
                 .await;
             }
             self.write(Command::Register(Box::new(Registration { checks, ..node }))).await;
+        }
+        let listed = to_json(&body(self.recording("Coordinate.ListNodes"), "answered").1);
+        if let Some(rows) = listed["Coordinates"].as_array().filter(|rows| !rows.is_empty()) {
+            for row in rows {
+                self.subject.call("Coordinate.Update", row.clone()).await;
+            }
+            // The leader writes them in batches.
+            tokio::time::sleep(Duration::from_secs(11)).await;
         }
         for entry in self.response::<codec::kv::Entries>("KVS.List").entries.unwrap() {
             self.write(Command::Kv(
@@ -190,7 +206,7 @@ impl Replay {
         .await;
         self.create("PreparedQuery.Apply create", "").await;
         // Theirs has failed over to a second datacenter.
-        self.compare_without("PreparedQuery.Execute", &["Datacenter", "Failovers"]).await;
+        self.compare_without("PreparedQuery.Execute", &["Datacenter", "Failovers", "Nodes"]).await;
     }
 
     async fn registrations(&mut self) {
@@ -211,7 +227,39 @@ impl Replay {
 
 #[tokio::test(start_paused = true)]
 async fn calls_of_1_7_3_get_its_responses() {
-    let mut replay = Replay::new(Subject::start(config()).await, "1.7.3");
+    assert_eq!(Box::pin(replay_with_policies("1.7.3")).await.found, [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn calls_of_1_14_get_its_responses() {
+    let mut replay = Box::pin(replay_with_policies("1.14")).await;
+    replay.compare(&["ACL.AuthMethodSet", "ACL.AuthMethodRead", "ACL.AuthMethodList"]).await;
+    replay.create("ACL.BindingRuleSet", "/ID").await;
+    replay
+        .compare(&[
+            "ACL.BindingRuleRead",
+            "ACL.BindingRuleList",
+            "ACL.Login (Permission denied)",
+            "Internal.KeyringOperation (Permission denied)",
+        ])
+        .await;
+    // Our description also names the subject.
+    replay.compare_without("ACL.Login", &["AccessorID", "SecretID", "Description"]).await;
+    assert_eq!(replay.found, [""; 0]);
+
+    // Their clients fail to decode anything but a boolean here.
+    let rule = replay.response::<codec::acl_login::Rule>("ACL.BindingRuleSet").row.id;
+    for (method, request) in [
+        ("ACL.BindingRuleDelete", json!({"BindingRuleID": rule.to_string()})),
+        ("ACL.AuthMethodDelete", json!({"AuthMethodName": "jwt"})),
+    ] {
+        assert_eq!(replay.subject.call(method, request).await, true, "{method}");
+    }
+}
+
+/// Replays the calls that all releases with policies have.
+async fn replay_with_policies(release: &str) -> Replay {
+    let mut replay = Replay::new(Subject::start(config()).await, release);
     replay.compare(&["ACL.RoleList", "ACL.TokenRead absent", "ACL.ReplicationStatus"]).await;
     replay.create("ACL.PolicySet", "/ID").await;
     replay.create("ACL.RoleSet", "/ID").await;
@@ -222,6 +270,11 @@ async fn calls_of_1_7_3_get_its_responses() {
         replay.compare_without(name, &["Rules"]).await;
     }
     replay.create("ACL.TokenRead", "/Token/AccessorID").await;
+    // In 1.14, the first management token has another description, and no legacy type.
+    let renamed = [
+        r#"Description: expected "Initial Management Token", found "Master Token""#,
+        r#"ACL.TokenRead.Token.Type: expected "", found "management""#,
+    ];
     for (name, list, key) in [
         ("ACL.TokenList", "Tokens", "AccessorID"),
         ("ACL.TokenBatchRead", "Tokens", "AccessorID"),
@@ -240,12 +293,13 @@ async fn calls_of_1_7_3_get_its_responses() {
             ));
         }
     }
+    replay.found.retain(|it| !renamed.iter().any(|known| it.ends_with(known)));
     replay.catalog_and_keys().await;
     replay.compare(&["Catalog.NodeServices"]).await;
     replay.sessions().await;
     replay.queries().await;
     replay.registrations().await;
-    assert_eq!(replay.found, [""; 0]);
+    replay
 }
 
 #[tokio::test(start_paused = true)]
