@@ -6,7 +6,6 @@ mod cluster;
 mod freeze;
 mod journal;
 mod preflight;
-mod raft_directory;
 mod takeover;
 #[cfg(test)]
 mod takeover_tests;

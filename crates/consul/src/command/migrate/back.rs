@@ -4,6 +4,8 @@ use std::fs::File;
 use std::io::Seek as _;
 use std::path::Path;
 
+use ::takeover::raft_directory;
+use ::takeover::ticket::Voter;
 use anyhow::{Context as _, Result, anyhow, bail};
 use backup::Release;
 use client::Client;
@@ -13,7 +15,6 @@ use wire::archive::{Configuration, Meta};
 
 use super::freeze::{Server, Servers, check_rights, names, refusal, running_beside};
 use super::journal::{DIR, Journal, Plan, Stage};
-use super::raft_directory;
 use crate::command::outcome::{Failure, Status};
 use crate::command::snapshot::{convert, printable};
 use crate::command::{cause, http, output};
@@ -143,7 +144,9 @@ fn prepare(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure
         losses.iter().for_each(|line| console.println(line));
         // Elections take longer than a millisecond, so this exceeds every term so far, also after an earlier way back.
         let term = Timestamp::now().as_millisecond().unsigned_abs();
-        raft_directory::write(&raft, converted, &servers, term).map_err(|it| journal.failed(it))?;
+        let voter = |Server { name, id, address }| Voter { id, name, address };
+        let voters = Vec::from_iter(servers.iter().cloned().map(voter));
+        raft_directory::write(&raft, converted, &voters, term).map_err(|it| journal.failed(it))?;
         if let Some(mut plan) = plan {
             journal.advance(&mut plan, Stage::HandedBack)?;
         }
@@ -153,7 +156,7 @@ fn prepare(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure
         };
         console.println(format_args!(
             "Wrote {} for {release}. For each of {}, keep it stopped, and replace 'raft' in its data directory with a copy, owned by its user. Then kill {last}. {wait}\
-             Start the old servers, with a client in retry_join and without bootstrap_expect.\nUntil then, starting our servers undoes everything.",
+             Start the old servers, with a client in retry_join.\nUntil then, starting our servers undoes everything.",
             raft.display(),
             names(&servers)
         ));
