@@ -38,6 +38,7 @@ mod acl_notice;
 mod acl_replication;
 mod address;
 mod agent;
+mod agent_takeover;
 mod autopilot;
 mod backup;
 mod base64;
@@ -81,6 +82,7 @@ pub use acl_notice::{AclNotice, AclNotices};
 pub use acl_replication::AclReplication;
 pub use address::Address;
 pub use agent::{AgentService, LogStream, Maintenance, Member};
+pub use agent_takeover::{TakeoverDirectories, TakeoverRelease};
 pub use autopilot::{AutopilotConfiguration, AutopilotState};
 pub use backup::{
     BackupDestination, BackupSettings, BackupStatus, BackupSynced, LastRehearsal, Rehearsal,

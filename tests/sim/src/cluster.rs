@@ -926,6 +926,7 @@ pub(crate) fn plain_config(
         is_cleanup_explicit: false,
         awaited_takeover: None,
         compress_threads: 1,
+        in_place: None,
         snapshot_execution: SnapshotExecution::InPlace,
         step_rows_max: step_rows_max(slot),
         seed: Some(seed),

@@ -433,6 +433,15 @@ impl Consensus {
         Ok(())
     }
 
+    /// Stands for election before the timeout, if a majority grants its pre-vote. That never deposes a leader with a lease.
+    pub async fn campaign(&self) {
+        let member = &*self.member;
+        if !member.lost_tail.is_incomplete() && !member.fence.is_raised() {
+            // It fails only when this server has stopped.
+            let _ = member.raft.trigger().elect(true).await;
+        }
+    }
+
     /// Proposes a command, and returns when it is committed and applied on this server.
     ///
     /// Dropping the future doesn't withdraw the command.

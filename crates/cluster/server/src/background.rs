@@ -42,6 +42,7 @@ pub(crate) async fn run(core: Arc<Core>, signals: MachineSignals, mut stop: watc
         () = job(repair::run(local, leadership, repair, &duties.comparisons)) => {}
         () = job(refresh_tokens(&core.resolver)) => {}
         () = job(core.bootstrapper.run()) => {}
+        () = job(crate::in_place::hasten_elections(local)) => {}
         () = job(label("tombstones", tombstones::run(local, leadership, proposer, &signals.replaced))) => {}
         () = job(label("wan", wan::run(local, leadership))) => {}
     }

@@ -49,6 +49,8 @@ pub struct Config {
     pub scratch_dir: PathBuf,
     /// How many threads compress a snapshot at the same time; 1 to 64, default as many as there are cores, at most 2.
     pub compress_threads: usize,
+    /// What it knows from its ticket, if it has taken the place of one of HashiCorp's servers.
+    pub in_place: Option<crate::InPlace>,
     /// How snapshots are verified and written.
     pub snapshot_execution: SnapshotExecution,
     /// The most rows that a read, or a slice of log entries, may visit on the event loop; default

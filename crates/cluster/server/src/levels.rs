@@ -69,6 +69,14 @@ impl Levels {
         Self { file, reports: Mutex::new(reports), supported: Mutex::new(None) }
     }
 
+    /// Sets the level of those of these servers that have not reported one.
+    pub(crate) fn assume(&self, servers: &[consensus::Peer], level: FeatureLevel) {
+        let mut reports = self.reports();
+        for server in servers {
+            reports.entry(server.id).or_insert_with(|| Report { name: server.name.clone(), level });
+        }
+    }
+
     fn reports(&self) -> MutexGuard<'_, Reports> {
         self.reports.lock()
     }

@@ -176,6 +176,12 @@ impl Server {
         let consensus = Consensus::start(log, disk, machine, transport.clone()).await?;
         let generations = Generations::load(generation_files, &consensus, clock.now_ms());
         let start = if generations.was_fenced() { BootstrapMode::Join } else { start };
+        let levels = Levels::load(levels_file);
+        if let Some(in_place) = &config.in_place {
+            in_place.bootstrap(&consensus).await.map_err(StartError::Bootstrap)?;
+            // No release below this level takes a ticket.
+            levels.assume(&in_place.voters, protocol::FeatureLevel::Six);
+        }
         // Without gossip, other servers cannot be discovered.
         let is_first = match start {
             BootstrapMode::Bootstrap => true,
@@ -205,7 +211,7 @@ impl Server {
             gossip,
             wan,
             addresses,
-            levels: Levels::load(levels_file),
+            levels,
             generations,
             clock,
             started: Instant::now(),

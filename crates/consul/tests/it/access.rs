@@ -220,6 +220,11 @@ fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Request)>> {
         }
         ("ANY", "/v1/agent/join/") => vec![put("/v1/agent/join/127.0.0.1:1", "")],
         ("ANY", "/v1/agent/force-leave/") => vec![put("/v1/agent/force-leave/nobody", "")],
+        ("GET", "/v1/agent/takeover") => vec![send("GET", "/v1/agent/takeover", "")],
+        ("PUT", "/v1/agent/takeover/stage") => {
+            vec![put("/v1/agent/takeover/stage?term=1&server=127.0.0.1:1", "")]
+        }
+        ("PUT", "/v1/agent/takeover/release") => vec![put("/v1/agent/takeover/release?kept", "")],
         ("PUT", "/v1/agent/leave") => vec![(Stops, ("PUT", path.to_owned(), String::new()))],
         ("PUT", "/v1/agent/reload" | "/v1/acl/replication/accept-loss") => vec![put(path, "")],
         ("GET", "/v1/agent/profile") => vec![send("GET", "/v1/agent/profile?sample=0s", "")],

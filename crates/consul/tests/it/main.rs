@@ -19,6 +19,7 @@ mod files;
 mod guide;
 mod health_metrics;
 mod history;
+mod in_place;
 mod installation;
 mod lock;
 mod notify;

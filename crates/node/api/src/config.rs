@@ -36,6 +36,8 @@ pub struct Config {
     pub translate_wan_addrs: bool,
     /// The files of the web console. Default: none, so `/ui/` responds 404.
     pub ui: Option<UiFiles>,
+    /// Acts on `/v1/agent/takeover`. Default: none, as on a client agent.
+    pub handover: Option<Arc<dyn crate::Handover>>,
     /// The source of `/v1/agent/doctor`. Default: none, so it responds 501.
     pub diagnose: Option<Diagnose>,
     /// Acts on `/v1/agent/takeover/trial`. Default: none, as on a client agent.
@@ -128,6 +130,7 @@ impl Default for Config {
             disable_coordinates: false,
             translate_wan_addrs: false,
             ui: None,
+            handover: None,
             diagnose: None,
             try_connection: None,
             readiness: None,

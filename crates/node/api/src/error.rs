@@ -35,6 +35,15 @@ pub(crate) fn history_error(error: &Error) -> Response {
     }
 }
 
+/// The response to a failed step of a handover.
+pub(crate) fn handover_error(error: crate::HandoverError) -> Response {
+    match error {
+        crate::HandoverError::Invalid(text) => bad_request(text),
+        crate::HandoverError::Refused(text) => Response::text(StatusCode::CONFLICT, text),
+        crate::HandoverError::Failed(text) => internal_error(text),
+    }
+}
+
 fn status(error: &Error) -> StatusCode {
     match error.kind() {
         Error::PermissionDenied | Error::PermissionDeniedBecause(_) | Error::AclNotFound => {

@@ -77,6 +77,7 @@ use agent::Agent;
 use rpc::Cluster;
 
 pub use config::{Config, Diagnose, KeepGeneration, Readiness, TryConnection, UiFiles};
+pub use endpoints::agent::handover::{Directories, Handover, HandoverError, Successor};
 pub use endpoints::agent::trial::{Trial, TrialKind};
 pub use endpoints::history::{PointError, parse_point, render_change};
 pub use endpoints::ui::serve as serve_ui;

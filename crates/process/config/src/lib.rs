@@ -14,6 +14,7 @@ pub mod field;
 mod foreign;
 mod hcl;
 pub mod host;
+mod in_place;
 pub mod key;
 #[cfg(test)]
 mod key_tests;
@@ -197,6 +198,25 @@ mod tests {
             name: "host".to_owned(),
             interfaces: vec![host::Interface::new("eth0", "10.0.0.1".parse().unwrap())],
         }
+    }
+
+    #[test]
+    fn a_ticket_sets_the_default_behavior() {
+        let dir = tempfile::tempdir().unwrap();
+        let (file, ticket) = (dir.path().join("a.hcl"), dir.path().join("takeover.json"));
+        let behavior = |more: &str| {
+            fs::write(&file, format!("data_dir = \"{}\"\n{more}", dir.path().display())).unwrap();
+            let loaded = load(arguments(std::slice::from_ref(&file)), &host());
+            loaded.map(|it| it.behavior.to_string())
+        };
+        assert_eq!(behavior("").unwrap(), "0.7");
+        let text = r#"{"id": "t", "plan": "{}", "token_sha256": "", "behavior_version": "1.22",
+            "voters": [{"id": "i", "name": "n", "address": "10.0.0.1:8300"}]}"#;
+        fs::write(&ticket, text).unwrap();
+        assert_eq!(behavior("").unwrap(), "1.22");
+        assert_eq!(behavior("behavior_version = \"0.7\"").unwrap(), "0.7");
+        fs::write(&ticket, "{").unwrap();
+        assert!(behavior("").unwrap_err().to_string().contains("takeover.json"));
     }
 
     #[test]

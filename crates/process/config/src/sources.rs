@@ -52,7 +52,7 @@ impl Loaded {
         self.files.add(path, parsed);
     }
 
-    /// Puts the settings of the agent's identity below all files. They decide the rules of merging, too.
+    /// Puts the settings of the agent's identity and of its ticket below all files. They decide the rules of merging, too.
     fn add_identity(&mut self) -> Result<(), ConfigError> {
         const DECIDING: [&str; 5] =
             ["data_dir", "init", "join_token", "join_token_file", "auto_encrypt.tls"];
@@ -64,6 +64,7 @@ impl Loaded {
         }
         self.enrolled = enrolled::find(&deciding)?;
         let defaults = enrolled::defaults(self.enrolled.as_ref(), &deciding)?;
+        let defaults = crate::in_place::defaults(&deciding)?.into_iter().chain(defaults);
         self.layers.splice(0..0, defaults.map(|it| (it, false)));
         Ok(())
     }

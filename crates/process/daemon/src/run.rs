@@ -21,10 +21,12 @@ mod describe;
 mod event_loop;
 mod file_changes;
 pub(crate) mod guards;
+mod handover;
 mod hashicorp;
 mod host_metrics;
 mod http_threads;
 mod identity;
+mod in_place;
 mod join;
 mod join_wan;
 mod listeners;
@@ -39,6 +41,7 @@ mod outage;
 mod pid_file;
 mod pools;
 mod process_metrics;
+mod raft_directories;
 mod readiness;
 mod reload;
 mod runtime_metrics;
@@ -163,7 +166,10 @@ async fn run(
             syslog = Syslog::open(facility, &paths, say) => process.log.set_syslog(syslog?),
         }
     }
-    let _data_dir_lock = data_dir::open(&settings)?;
+    let _data_dir_lock = data_dir::acquire(&settings)?;
+    if !in_place::is_due(&settings).await? {
+        data_dir::check(&settings)?;
+    }
     let identity = identity::open(&settings)?;
     let tls = Tls::load(settings.tls.clone())?;
     let configured_id = settings.node.id.take();

@@ -65,6 +65,9 @@ pub(super) async fn resolve(
     if ROOT_IDS.iter().any(|id| *token == *id) {
         return Err(Error::invalid("Cannot resolve root ACL"));
     }
+    if crate::in_place::is_managing_token(&resolver.local, view, token) {
+        return Ok(Resolved::without_expiry(Permissions::unlimited(), Duration::ZERO));
+    }
     let started = Instant::now();
     // The boxes keep the rarer cases out of the future of every request.
     let resolved = if !resolver.local.has_state() {

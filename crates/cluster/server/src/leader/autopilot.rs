@@ -140,6 +140,11 @@ impl Autopilot {
         if is_responsive(self.local.consensus.progress(peer.id).overdue, &self.config()) {
             return false;
         }
+        // In a takeover in place, a voter runs HashiCorp's program until its turn comes.
+        if gossip.member(&peer.name).is_some_and(|it| it.is_hashicorp && it.status != Status::Left)
+        {
+            return false;
+        }
         // A server that is starting has neither its id in gossip nor shown its certificate.
         let is_starting = |it: &ServerInfo| {
             it.id.is_none() && it.name == peer.name && it.address.to_string() == peer.address

@@ -545,6 +545,7 @@ mod tests {
             is_cleanup_explicit: false,
             awaited_takeover: None,
             compress_threads: 1,
+            in_place: None,
             snapshot_execution: crate::SnapshotExecution::InPlace,
             trust: crate::TrustConfig::default(),
             backup: crate::BackupConfig::default(),

@@ -23,6 +23,7 @@ mod gossip_keys;
 mod hidden;
 mod history;
 mod hold;
+mod in_place;
 mod keyring;
 mod kv_replication;
 mod lanes;

@@ -15,6 +15,7 @@ mod debug_config;
 pub(crate) mod definition;
 pub(crate) mod doctor;
 pub(crate) mod force_leave;
+pub(crate) mod handover;
 pub(crate) mod health;
 pub(crate) mod identity;
 pub(crate) mod members;

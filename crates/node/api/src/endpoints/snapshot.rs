@@ -180,7 +180,7 @@ impl Encode for SkippedKind<'_> {
 }
 
 /// Forwards the request body to the restore until either of them ends.
-async fn forward_body(mut body: Body, archive: ByteSender) {
+pub(crate) async fn forward_body(mut body: Body, archive: ByteSender) {
     while let Some(chunk) = body.next().await {
         let chunk = chunk.map_err(|error| StreamError(error.to_string()));
         let is_broken = chunk.is_err();

@@ -8,6 +8,7 @@ mod agent_services;
 mod end_to_end;
 mod filtering;
 mod fixtures;
+mod handover;
 mod history_fixtures;
 mod near;
 mod openapi;

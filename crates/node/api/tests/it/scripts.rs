@@ -172,6 +172,7 @@ fn set(config: &mut Config, meta: &mut Meta, peers: &mut Peers, rest: &str) {
             meta.known_leader = parts[1] == "leader";
             meta.last_contact = std::time::Duration::from_micros(parts[2].parse().unwrap());
         }
+        "handover" => config.handover = Some(std::sync::Arc::new(crate::handover::Staged)),
         "filtered" => meta.is_filtered = value == "on",
         "peers" => {
             peers.servers = value.split(' ').map(str::to_owned).collect();

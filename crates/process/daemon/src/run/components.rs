@@ -10,6 +10,7 @@ use tls::Tls;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
+use super::handover::{Handover, Release};
 use super::local::{self, LocalTasks};
 use super::node::{Node, Role};
 use super::open_files::{http_config, rpc_config};
@@ -31,6 +32,8 @@ pub(super) struct Components {
     pub(super) http: Arc<http_server::Server<Router>>,
     /// Leave and reload requests from the HTTP API.
     pub(super) requests: mpsc::Receiver<ControlRequest>,
+    /// Requests to leave the data directory to HashiCorp's program.
+    pub(super) releases: mpsc::Receiver<Release>,
     /// Receives user events. It outlives a graceful leave, which a remote exec job may have requested.
     pub(super) user_events: JoinHandle<()>,
     /// Stops the HTTP and DNS servers and `user_events`.
@@ -102,6 +105,10 @@ impl Components {
             ),
         };
         let mut config = describe::api_config(settings, &tokens);
+        let (release, releases) = mpsc::channel(1);
+        if let (Role::Server(server), Some(dir)) = (&node.role, &settings.node.data_dir) {
+            config.handover = Some(Arc::new(Handover::new(dir, Arc::clone(server), release)));
+        }
         config.tracer = process.tracer.clone();
         config.keep_generation = node.role.keep_generation();
         config.diagnose = Some(examiner.into_endpoint());
@@ -126,7 +133,18 @@ impl Components {
         let receive =
             agent::events::receive(node.gossip.clone(), agent.local().clone(), events, exec);
         let user_events = spawn_until(&stopped, receive);
-        Ok(Some(Self { node, local_tasks, agent, tokens, api, http, requests, user_events, stop }))
+        Ok(Some(Self {
+            node,
+            local_tasks,
+            agent,
+            tokens,
+            api,
+            http,
+            requests,
+            releases,
+            user_events,
+            stop,
+        }))
     }
 }
 

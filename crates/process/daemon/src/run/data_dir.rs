@@ -10,17 +10,28 @@ use super::{original_data, say};
 
 /// Creates, locks and checks the data directory, if there is one. The returned file holds the lock.
 pub(super) fn open(settings: &Settings) -> anyhow::Result<Option<fs::File>> {
+    let lock = acquire(settings)?;
+    check(settings)?;
+    Ok(lock)
+}
+
+/// Like [`open`], without the check.
+pub(super) fn acquire(settings: &Settings) -> anyhow::Result<Option<fs::File>> {
     let Some(dir) = &settings.node.data_dir else {
         return Ok(None);
     };
     create_private(dir)?;
-    let lock = lock(dir)?;
-    if settings.server.enabled
+    lock(dir).map(Some)
+}
+
+/// Fails if a server would start empty beside the state of HashiCorp's program.
+pub(super) fn check(settings: &Settings) -> anyhow::Result<()> {
+    if let Some(dir) = settings.node.data_dir.as_ref().filter(|_| settings.server.enabled)
         && let Some(warning) = original_data::check(dir)?
     {
         say(&format!("==> WARNING: {warning}"));
     }
-    Ok(Some(lock))
+    Ok(())
 }
 
 /// Creates a directory that only its owner can access, since it holds the cluster's secrets.

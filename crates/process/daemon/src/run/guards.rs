@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep};
 pub(crate) const HELD: &str = "_held";
 
 /// The file with the [`Verdict`], in the data directory.
-const FILE: &str = "serf/hashicorp-agents";
+pub(super) const FILE: &str = "serf/hashicorp-agents";
 
 /// How long the other servers get to notice the tag, before HashiCorp's agents learn of them.
 const TAG_DELAY: Duration = Duration::from_secs(2);
@@ -52,6 +52,8 @@ pub(super) struct Guards {
     dialer: Dialer,
     file: Option<PathBuf>,
     serves_without_restore: bool,
+    /// In a takeover in place, the voters of the old cluster. They are this cluster's too, and its log holds its state back.
+    shared_voters: Vec<SocketAddr>,
     tags: Vec<(&'static str, &'static str)>,
     /// `None` until this server meets HashiCorp's agents.
     verdict: Mutex<Option<Verdict>>,
@@ -82,7 +84,7 @@ fn has_quorum(answers: &[(SocketAddr, Vec<String>)]) -> bool {
 }
 
 impl Guards {
-    pub(super) fn new(settings: &Settings, tls: &Tls) -> Arc<Self> {
+    pub(super) fn new(settings: &Settings, tls: &Tls, shared_voters: Vec<SocketAddr>) -> Arc<Self> {
         let file = settings.node.data_dir.as_ref().map(|dir| dir.join(FILE));
         let saved = file.as_ref().and_then(|it| std::fs::read(it).ok());
         Arc::new(Self {
@@ -96,6 +98,7 @@ impl Guards {
             tags: super::hashicorp::server_tags(settings),
             file,
             serves_without_restore: settings.gossip.serve_without_restore,
+            shared_voters,
             verdict: Mutex::new(
                 saved.map(|it| if it.starts_with(b"open") { Verdict::Open } else { Verdict::Held }),
             ),
@@ -134,7 +137,7 @@ impl Guards {
             .iter()
             .filter(|it| !it.is_hashicorp)
             .filter_map(|it| server_address(it, &self.datacenter));
-        let ours = BTreeSet::from_iter(ours.chain([self.own]));
+        let ours = BTreeSet::from_iter(ours.chain([self.own]).chain(self.shared_voters.clone()));
         let theirs =
             encounter.members.iter().filter(|it| it.is_hashicorp && it.status == Status::Alive);
         let theirs = theirs
@@ -178,9 +181,10 @@ impl Guards {
         }
     }
 
-    /// Whether a restore or the operator has lifted any hold.
+    /// Whether a restore, a ticket or the operator has lifted any hold.
     fn is_released(&self) -> bool {
         self.serves_without_restore
+            || !self.shared_voters.is_empty()
             || self.server.get().and_then(Weak::upgrade).is_some_and(|it| it.was_restored())
     }
 
@@ -266,13 +270,23 @@ impl Guards {
                 self.decide(verdict).await;
             }
             self.hold_own_agents();
-            if has_met && Instant::now() >= *next_log.get_or_insert(Instant::now() + GRACE) {
+            // Unless this cluster serves, HashiCorp's servers are meant to run.
+            let server = self.server.get().and_then(Weak::upgrade);
+            if server.is_some_and(|it| it.phase() != model::takeover::Phase::Serving) {
+                next_log = None;
+            } else if has_met && Instant::now() >= *next_log.get_or_insert(Instant::now() + GRACE) {
                 for rival in
                     self.servers().iter().filter(|it| it.is_hashicorp && it.status == Status::Alive)
                 {
                     next_log = Some(Instant::now() + LOG_INTERVAL);
+                    let address = server_address(rival, &self.datacenter);
+                    let remedy = if address.is_some_and(|it| self.shared_voters.contains(&it)) {
+                        "replace it by repeating `consul migrate takeover -in-place`"
+                    } else {
+                        "stop it, and move its raft directory away"
+                    };
                     tracing::error!(
-                        "HashiCorp's server {} at {} is alive in this datacenter, and its clients may use it; stop it, and move its raft directory away",
+                        "HashiCorp's server {} at {} is alive in this datacenter, and its clients may use it; {remedy}",
                         rival.name,
                         rival.address.ip()
                     );

@@ -11,6 +11,7 @@ use futures::future::OptionFuture;
 
 use super::components::Components;
 use super::file_changes::FileChanges;
+use super::handover::Release;
 use super::listeners::Servers;
 use super::outage::Outage;
 use super::reload::Reload;
@@ -32,6 +33,8 @@ enum Exit {
     Signal(Stop),
     /// A client requested a graceful leave and waits for the reply.
     Leave(agent::ControlReply),
+    /// The data directory goes back to HashiCorp's program, which gossips under the same name.
+    Release(Release),
     /// A component failed; a supervisor should restart the agent.
     Failed(String),
     /// `retry_join` ran out of attempts, and has logged that.
@@ -58,7 +61,7 @@ impl Running<'_> {
         let is_leaving = match &exit {
             Exit::Leave(_) => true,
             Exit::Signal(signal) => leaves(&self.reload.current, *signal),
-            Exit::Failed(_) | Exit::JoinFailed | Exit::HttpEnded(_) => false,
+            Exit::Release(_) | Exit::Failed(_) | Exit::JoinFailed | Exit::HttpEnded(_) => false,
         };
         process.notifier.stopping(if is_leaving { "Leaving the cluster" } else { "Stopping" });
         tokio::select! {
@@ -72,7 +75,8 @@ impl Running<'_> {
     /// Serves HTTP, retries joins and handles reloads.
     async fn serve(&mut self, settings: &Settings, process: &mut Process<'_>) -> Exit {
         let Process { signals, notifier, .. } = process;
-        let Components { node, local_tasks, requests, agent, tokens, .. } = &mut self.components;
+        let Components { node, local_tasks, requests, releases, agent, tokens, .. } =
+            &mut self.components;
         let mut retry_join = pin!(join::retry_join(settings, &node.gossip));
         let mut retry_join_wan = pin!(join_wan::retry_join(settings, node.wan.as_ref()));
         let (mut outage, mut reload_error) = (node.outage.clone(), None);
@@ -101,6 +105,7 @@ impl Running<'_> {
                         continue;
                     }
                 },
+                Some(release) = releases.recv() => return Exit::Release(release),
                 Some(()) = OptionFuture::from(files.as_mut().map(FileChanges::settled)) => None,
                 Ok(()) = replaced_tokens.changed() => {
                     tokens.replace(replaced_tokens.borrow().clone());
@@ -153,6 +158,13 @@ impl Running<'_> {
                 let _ = reply.send(Ok(()));
                 self.stop().await?;
             }
+            Exit::Release(release) => {
+                self.components.local_tasks.stop().await;
+                self.components.node.halt().await;
+                let is_released = release.finish();
+                self.stop().await?;
+                return Ok(if is_released { EXIT_LEFT } else { EXIT_STOPPED });
+            }
             Exit::Failed(reason) => {
                 self.stop().await?;
                 say(&format!("==> Agent stopped after a failure: {reason}"));
@@ -202,6 +214,8 @@ impl Running<'_> {
         components.stop.send_replace(true);
         // Otherwise a `consul monitor` stream would delay the shutdown.
         reload.log.buffer().close();
+        // HTTP waits for a request to release, which waits for its reply.
+        drop(components.releases);
         servers.http.await.context("serving HTTP")?;
         // Dropping a leave or reload request tells its client that the agent is already stopping.
         components.requests.close();

@@ -22,6 +22,7 @@ use tokio::task::JoinHandle;
 use super::guards::Guards;
 use super::identity::keeper::Keeper;
 use super::identity::{revocations, secured};
+use super::in_place::Place;
 use super::outage::{self, Outage};
 use super::pools::BoundPool;
 use super::runtime_metrics::{self, CountingHandler};
@@ -121,7 +122,9 @@ impl Node {
         tags.extend(revocations::holder_tag(settings, enrolled.as_ref())?);
         let lan = BoundPool::lan(settings, tags)?;
         let wan = BoundPool::wan(settings, &lan)?;
-        let guards = Guards::new(settings, tls);
+        // After all ports are bound, so that a start that fails there leaves HashiCorp's directory in place.
+        let place = Place::take(settings)?;
+        let guards = Guards::new(settings, tls, place.iter().flat_map(Place::addresses).collect());
         let guarded = settings.server.enabled.then_some(&guards);
         let gossip = lan.start(guarded).await?;
         let wan = match wan {
@@ -154,10 +157,14 @@ impl Node {
             Reporter::new(settings, tls, &gossip, wan.clone(), server, election_timeout)
         };
         let (cluster, role, reporter) = if let Some(listener) = listener {
+            let (identity, peers) = (enrolled.as_ref(), (&pool, &calls));
             let server =
-                start_server(settings, enrolled.as_ref(), &gossip, wan.clone(), (&pool, &calls))
+                start_server(settings, identity, place.as_ref(), &gossip, wan.clone(), peers)
                     .await?;
             let server = Arc::new(server);
+            if let Some(place) = place {
+                tasks.push(spawn_until(&stopped, place.record_service(Arc::clone(&server))));
+            }
             if settings.identity.is_enrolled || settings.identity.allows_auto_encrypt {
                 let follow =
                     revocations::follow(tls.clone(), enrolled.clone(), Arc::clone(&server));
@@ -274,12 +281,20 @@ impl Node {
         }
     }
 
-    /// Stops all tasks and waits until the state is on disk.
+    /// Hands the leadership over, stops all tasks and waits until the state is on disk.
     pub(super) async fn shutdown(&self) {
-        if let Role::Server(server) = &self.role {
+        let has_stopped = *self.stop.borrow();
+        if let (Role::Server(server), false) = (&self.role, has_stopped) {
             server.prepare_stop().await;
         }
-        self.stop.send_replace(true);
+        self.halt().await;
+    }
+
+    /// Like [`Self::shutdown`], without regard for the other servers.
+    pub(super) async fn halt(&self) {
+        if self.stop.send_replace(true) {
+            return;
+        }
         let tasks = std::mem::take(&mut *self.tasks.lock());
         for task in tasks {
             if task.await.is_err() {
@@ -388,6 +403,7 @@ pub(super) fn server_config(
         behavior: settings.behavior,
         autopilot: settings.server.autopilot,
         compress_threads: settings.process.cores().min(2),
+        in_place: None,
         is_cleanup_explicit: settings.server.is_cleanup_explicit,
         awaited_takeover: None,
         snapshot_execution: server::SnapshotExecution::OnAThread,
@@ -445,6 +461,7 @@ pub(super) fn open_history(data_dir: &Path) -> Option<Arc<dyn Disk>> {
 async fn start_server(
     settings: &Settings,
     enrolled: Option<&authority::directory::Identity>,
+    place: Option<&Place>,
     gossip: &Gossip,
     wan: Option<Gossip>,
     (pool, calls): (&Pool, &netrpc::Client),
@@ -468,8 +485,10 @@ async fn start_server(
             config.raft_address()
         );
     }
-    let log = raft_config(settings, &config);
-    let start = bootstrap_mode(settings);
+    let mut log = raft_config(settings, &config);
+    log.id = place.and_then(|it| it.configure(&mut config)).unwrap_or(log.id);
+    // The ticket names the first voters, whatever `bootstrap_expect` says.
+    let start = place.map_or_else(|| bootstrap_mode(settings), |_| server::BootstrapMode::Join);
     let transport = Arc::new(PoolTransport::new(pool.clone()));
     if let Some(data_dir) = &settings.node.data_dir {
         let peers = data_dir.join(PEERS_FILE);
@@ -505,6 +524,10 @@ async fn start_server(
         }
         (error, _) => error.into(),
     })?;
+    if let Some(Err(error)) = place.map(Place::record_start) {
+        server.shutdown().await;
+        return Err(error);
+    }
     if let Some(data_dir) = &settings.node.data_dir
         && let Err(error) =
             secured::check_state(data_dir, settings.identity.is_enrolled, &server, gossip).await

@@ -43,10 +43,17 @@ pub(crate) fn check(data_dir: &Path) -> anyhow::Result<Option<String>> {
     }
     anyhow::bail!(
         "{original} holds Raft state written by HashiCorp's Consul, which this program cannot read; refusing to \
-         start with an empty state. To migrate, start the program that wrote it and \
+         start with an empty state. Start the program that wrote it. To replace the servers of a running cluster, use \
+         `consul migrate takeover -in-place`. To migrate by hand, \
          run `consul snapshot save state.snap`; then move `raft`, `serf/*.snapshot` and `server_metadata.json` \
          out of the data directory, keep the rest, start this server and run `consul snapshot restore state.snap`"
     )
+}
+
+/// Returns whether a server's data directory has Raft state of the original.
+pub(super) fn exists(data_dir: &Path) -> anyhow::Result<bool> {
+    let raft = data_dir.join("raft");
+    Ok(scan(&raft).with_context(|| format!("reading {}", raft.display()))?.original.is_some())
 }
 
 /// The kinds of state found in a `raft` directory.
@@ -127,7 +134,7 @@ mod tests {
 
     #[test]
     fn directories_without_original_state_are_accepted() {
-        let layouts: [&[&str]; 5] = [
+        let layouts: [&[&str]; 6] = [
             &[],
             &[
                 "serf/local.snapshot",
@@ -137,6 +144,8 @@ mod tests {
                 "node-id",
             ],
             &["raft/"],
+            // The fence of a takeover in place.
+            &["raft/raft.db/", "raft/identity"],
             &["raft/snapshots/", "raft/peers.info"],
             &["raft/identity", "raft/vote", "raft/log-0000000000000001", "raft/peers.json.done"],
         ];
