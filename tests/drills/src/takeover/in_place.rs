@@ -8,7 +8,7 @@ use harness::{Rng, Signal};
 use serde_json::{Value, json};
 
 use super::agent::{call, items};
-use super::operator::{ATTEMPTS_MAX, Ending, Operator};
+use super::operator::{ATTEMPTS_MAX, BEGIN_AGAIN, Ending, Operator};
 use super::site::{Site, leader};
 use super::{TIMEOUT, retry, supervisor};
 
@@ -80,7 +80,7 @@ impl Operator<'_, '_> {
             ensure!(may_fail, "the command failed without a fault: {}", ending.output);
             self.events.push(format!("{}: {}", direction.command(), ending.summary()));
             if direction == Direction::Takeover && ending.output.contains(BEGIN_AGAIN) {
-                let back = self.run_in_place(Direction::Back, &mut dir, &mut Vec::new())?;
+                let back = self.run_in_place(Direction::Back, &mut Vec::new())?;
                 self.events.push(format!("went back, and began again: {}", back.summary()));
             }
             let theirs = &self.site.programs.hashicorp;

@@ -18,16 +18,19 @@ pub(super) const ATTEMPTS_MAX: usize = 5;
 /// The flag that states that the old servers can't return.
 const FENCED: &str = "-fenced";
 
+/// The end of the advice for a takeover that can't go on.
+pub(super) const BEGIN_AGAIN: &str = "begin again";
+
 /// What each command prints as it goes on. The empty text stands for its start.
 pub(super) const TAKEOVER_STEPS: &[&str] =
     &["", "Waiting", "Frozen and saved", "Restored", "are in use"];
-pub(super) const BACK_STEPS: &[&str] = &["", "Waiting"];
+pub(super) const BACK_STEPS: &[&str] = &["", "no more writes"];
 
 /// The process that a fault kills.
 #[derive(Debug, Clone, Copy)]
 enum Victim {
     Command,
-    /// The leader of the servers that are being frozen.
+    /// The leader of the servers whose state moves.
     Survivor,
     /// The server of ours at this position.
     Ours(usize),
@@ -61,7 +64,7 @@ impl Fault {
     }
 }
 
-/// The servers that a command freezes.
+/// The servers whose state a command moves.
 #[derive(Debug, Clone, Copy)]
 enum Side {
     Old,
@@ -125,19 +128,23 @@ impl<'a, 'b> Operator<'a, 'b> {
                     ensure!(ending.code == Some(0), "with {FENCED}: {}", ending.output);
                     return Ok(());
                 }
-                Some(2) => bail!("the command has findings: {}", ending.output),
                 _ if !has_fault => bail!("the command failed without a fault: {}", ending.output),
                 _ => self.events.push(format!("takeover: {}", ending.summary())),
             }
             words.push("-dry-run".to_owned());
             let standing = self.run(&words, Side::Old, survivor, None)?;
-            let says = |text| standing.last_line().contains(text);
-            let can_go_on = says("repeat this command") || says("is complete");
-            if !can_go_on || (says("To go back, start") && std::mem::take(&mut prefers_undo)) {
+            let advice = standing.last_line();
+            let undoes = advice.contains("frozen and saved") && std::mem::take(&mut prefers_undo);
+            if undoes || advice.contains(BEGIN_AGAIN) {
+                if advice.contains("migrate back") {
+                    let back = ["back".to_owned(), words[2].clone()];
+                    let ending = self.run(&back, Side::Old, survivor, None)?;
+                    ensure!(ending.code == Some(0), "giving up has failed: {}", ending.output);
+                }
                 self.events.push("started the old servers, and began again".to_owned());
                 survivor = self.start_all(Side::Old)?;
             } else {
-                let stage = standing.last_line().split('.').next().unwrap_or_default();
+                let stage = advice.split('.').next().unwrap_or_default();
                 self.events.push(format!("went on from \"{stage}\""));
             }
         }
@@ -167,7 +174,7 @@ impl<'a, 'b> Operator<'a, 'b> {
                 fs::remove_dir_all(&raft)?;
                 sh(&format!("cp -r '{}' '{}'", source.display(), raft.display()))?;
             }
-            self.site.new[survivor].kill()?;
+            self.site.new.iter_mut().try_for_each(Agent::kill)?;
             return self.start_all(Side::Old).map(drop);
         }
         bail!("no success in {ATTEMPTS_MAX} attempts: {:#?}", self.events)
@@ -224,7 +231,7 @@ impl<'a, 'b> Operator<'a, 'b> {
                 return Ok(Ending { code: status.code(), output });
             }
             ensure!(start.elapsed() < TIMEOUT, "the command still runs: {output}");
-            if !is_frozen && output.contains("Waiting") {
+            if !is_frozen && output.contains("Now kill these") {
                 let mut followers = self.servers(side).iter_mut().enumerate();
                 followers
                     .try_for_each(|(at, it)| if at == survivor { Ok(()) } else { it.kill() })?;
