@@ -3,8 +3,13 @@
 mod autopilot;
 mod back;
 mod cluster;
+mod driver;
+mod finish;
 mod freeze;
+mod hosts;
 mod journal;
+mod observe;
+mod planning;
 mod preflight;
 mod takeover;
 #[cfg(test)]

@@ -1,23 +1,21 @@
-//! `consul migrate back`: freezes our servers, and writes Raft directories from which HashiCorp's start with their state.
+//! `consul migrate back`: hands the state of our servers to HashiCorp's.
 
 use std::fs::File;
 use std::io::Seek as _;
-use std::path::Path;
 
-use ::takeover::raft_directory;
-use ::takeover::ticket::Voter;
-use anyhow::{Context as _, Result, anyhow, bail};
-use backup::Release;
-use client::Client;
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use jiff::Timestamp;
 use serde_json::json;
+use takeover::{Goal, Plan, Server, Servers, Stage, Standing, names};
 use wire::archive::{Configuration, Meta};
 
-use super::freeze::{Server, Servers, check_rights, names, refusal, running_beside};
-use super::journal::{DIR, Journal, Plan, Stage};
-use crate::command::outcome::{Failure, Status};
+use super::driver::{Driver, Ending, Options};
+use super::hosts::{HOSTS, Hosts};
+use super::journal::DIR;
+use super::{freeze, observe, planning};
+use crate::command::outcome::{FAILED, Failure, OK, Status};
 use crate::command::snapshot::{convert, printable};
-use crate::command::{cause, http, output};
+use crate::command::{http, output};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 
@@ -31,137 +29,180 @@ flags! {
         for_: String as "release",
         /// Use this snapshot of ours, and freeze nothing.
         snapshot: String as "file",
+        /// Call off a way back, so that our servers acknowledge writes again.
+        cancel: bool,
+        /// With -cancel, state that no old server has run with the written directory, and that none has a copy of it.
+        fenced: bool,
     }
 }
 
 pub(in crate::command) const BACK: Syntax = Syntax {
     name: "migrate back",
     arguments: "",
-    summary: "Prepare HashiCorp's servers for the way back",
-    about: "Ask you to kill all of our servers but the leader, which -http-addr names, save its state, and write it as the directory \
-            'raft' below -dir. HashiCorp's servers start from copies of it, so that their agents never see an empty state.",
-    example: "consul migrate back\n\
+    summary: "Hand the state back to HashiCorp's servers",
+    about: "End the writes of our servers, one of which -http-addr names, and convert their state. With -in-place, each server puts it \
+            into its data directory, and is replaced with HashiCorp's program. Otherwise it is written as the directory 'raft' below \
+            -dir, from copies of which HashiCorp's servers start. A takeover whose new servers have never served is given up instead. \
+            If the command is interrupted, repeat it, on any machine.\n\nThe exit status is 0 on success, 2 if something is left for \
+            you to do or the checks have findings, and 1 on errors.",
+    example: "consul migrate back -in-place -http-addr=10.0.0.1:8500 -run-on='ssh root@{host}' -replace=use-hashicorp.sh\n\
+              consul migrate back\n\
               consul migrate back -snapshot=backup.snap -server=$(cat /opt/consul/node-id)@10.0.0.1:8300",
-    flags: &[BackFlags::TABLE, DIR, output::FORMAT, http::DATACENTER, http::AGENT],
+    flags: &[BackFlags::TABLE, HOSTS, DIR, output::FORMAT, http::DATACENTER, http::AGENT],
 };
-
-const WAIT_FOR_FAILURE: &str = "Wait until no client lists one of our servers as alive: 0.7.1 would make them voters, and lose its quorum. ";
 
 pub(in crate::command) fn back(
     parsed: &Parsed,
     console: &mut Console<'_>,
 ) -> Result<Status, Failure> {
-    let status = output::with_instructions(parsed, console, |console| prepare(parsed, console))?;
-    let raft = Journal::of(parsed).way_back();
-    output::conclude(parsed, console, &json!({"RaftDirectory": raft.to_string_lossy()}));
+    let flags = BackFlags::read(parsed);
+    let hosts = Hosts::of(parsed).map_err(Failure::usage)?;
+    let named = named_servers(&flags, &hosts).map_err(Failure::usage)?;
+    let options = Options {
+        release: convert::parse_release(&flags.for_).map_err(Failure::usage)?,
+        needs_data: named.is_some(),
+        ..Options::default()
+    };
+    let goal = if flags.cancel { Goal::Cancel } else { Goal::Back };
+    let mut driver = Driver::new(parsed, goal, options, hosts, console)?;
+    driver.run.is_fenced = flags.fenced;
+    let ending = output::with_instructions(parsed, console, |console| {
+        http::block_on(http::interruptible(async {
+            let plan = find(&mut driver, parsed, &flags, named, console).await?;
+            if flags.snapshot.is_empty() {
+                driver.drive(Some(plan), console).await
+            } else {
+                write_snapshot(&mut driver, plan, &flags, console).await
+            }
+        }))
+    });
+    // The old servers have what is needed, which is all that this command can give them.
+    let is_given_up =
+        matches!(ending, Ok(Ending::Stopped(Standing::Abandoned))) && goal == Goal::Back;
+    let (status, advice) = if is_given_up {
+        driver.conclude(Ok(Ending::Asked(Standing::Abandoned)), &BACK, console)
+    } else {
+        driver.conclude(ending, &BACK, console)
+    };
+    if status != FAILED {
+        let raft = Some(driver.journal.way_back()).filter(|it| status == OK && it.exists());
+        let raft = raft.as_ref().map(|it| it.to_string_lossy());
+        output::conclude(parsed, console, &json!({"RaftDirectory": raft, "Advice": advice}));
+    }
     Ok(status)
 }
 
-fn prepare(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
-    let BackFlags { server, for_, snapshot } = BackFlags::read(parsed);
-    let named =
-        server.iter().map(|it| parse_server(it, !for_.is_empty())).collect::<Result<Vec<_>, _>>();
-    let named = named.map_err(Failure::usage)?;
-    let release = convert::parse_release(&for_).map_err(Failure::usage)?;
-    let journal = Journal::of(parsed);
-    http::with_client(parsed, console, async |client, console| {
-        let plan = journal.load()?;
-        let planned = Vec::from_iter(plan.iter().flat_map(|it| it.servers.all().cloned()));
-        let is_planned = named.is_empty();
-        let servers = if is_planned { planned } else { named };
-        if servers.is_empty() {
-            return Err(journal.failed(
-                "there is no takeover; name its directory with -dir, or the servers with -server",
-            ));
-        }
-        // Below Raft protocol 3, the id of a server is its address.
-        let lack_ids = servers.iter().all(|it| it.id == it.address);
-        let release =
-            release.unwrap_or(if lack_ids { Release::Original } else { Release::Current });
-        let named = convert::datacenter(client, parsed).await;
-        let datacenter = match &plan {
-            Some(plan) => {
-                // With -snapshot, no agent needs to run.
-                if let Ok(named) = &named {
-                    journal.check_datacenter(plan, named)?;
-                }
-                plan.datacenter.clone()
-            }
-            None => named?,
+/// Checks the flags, and returns the servers of `-server`.
+fn named_servers(flags: &BackFlags, hosts: &Hosts) -> Result<Option<Servers>> {
+    let is_by_hand = !flags.server.is_empty() || !flags.snapshot.is_empty();
+    ensure!(
+        !is_by_hand || !(flags.cancel || hosts.flags.in_place),
+        "-server and -snapshot don't go with -in-place or -cancel"
+    );
+    ensure!(flags.cancel || !flags.fenced, "-fenced needs -cancel");
+    let servers = flags.server.iter().map(|it| parse_server(it, !flags.for_.is_empty()));
+    let mut followers = servers.collect::<Result<Vec<_>>>()?;
+    Ok(followers.pop().map(|leader| Servers { leader, followers, ..Servers::default() }))
+}
+
+/// Returns the plan of the takeover that is to be undone, with the servers of `-server` if there are any.
+async fn find(
+    driver: &mut Driver<'_>,
+    parsed: &Parsed,
+    flags: &BackFlags,
+    named: Option<Servers>,
+    console: &mut Console<'_>,
+) -> Result<Plan> {
+    const NONE: &str =
+        "there is no takeover; name its directory with -dir, or the servers with -server";
+    let own = driver.open()?;
+    let Driver { journal, sides, hosts, .. } = driver;
+    if hosts.flags.in_place {
+        let own = own.filter(|it| it.is_in_place);
+        let plan = planning::find_in_place(own, journal, sides, console).await?;
+        return plan.context(
+            "Error: none of these servers is replaced, so there is nothing to go back from",
+        );
+    }
+    // With -snapshot, no agent needs to run.
+    if flags.snapshot.is_empty() {
+        sides.status().await.map_err(observe::no_entry)?;
+    }
+    let datacenter = convert::datacenter(&sides.named, parsed).await;
+    if let (Some(own), Ok(datacenter)) = (&own, &datacenter) {
+        journal.check_datacenter(own, datacenter)?;
+    }
+    let shared = planning::find_shared(own.as_ref(), journal, sides).await?;
+    if let Some(servers) = named {
+        let plan = match shared.or(own) {
+            Some(plan) => plan,
+            None => Plan { id: planning::new_id(), datacenter: datacenter?, ..Plan::default() },
         };
-        let _lock = journal.lock()?;
-        let raft = journal.way_back();
-        let (mut file, last) = match &*snapshot {
-            "" => {
-                if let Some(plan) = &plan {
-                    let asked = client.agent_node_and_datacenter().await;
-                    let (_, own) = asked.map_err(|it| refusal(it, "the leader", "-token-file"))?;
-                    journal.check_datacenter(plan, &own)?;
-                    if is_planned {
-                        check_used(client, plan).await?;
-                    }
-                }
-                let ours = Servers::read(client, "-token-file").await;
-                let ours = ours.map_err(|error| with_advice(error, &raft))?;
-                let peers = Vec::from_iter(ours.all().cloned());
-                if let Some(plan) = plan.as_ref().filter(|_| is_planned) {
-                    if servers.contains(&ours.leader) {
-                        bail!(
-                            "Error: -http-addr names one of HashiCorp's servers; name the leader of ours"
-                        );
-                    }
-                    journal.check_successors(plan, &peers).map_err(|error| {
-                        anyhow!("{error:#}. If all have been replaced since, name the old ones with -server")
-                    })?;
-                }
-                check_stopped(&servers, &peers).await?;
-                // Our servers have a quorum again, so a directory from an earlier run is outdated.
-                journal.discard_way_back()?;
-                http::interruptible(freeze(client, ours, &journal, console)).await.map_err(
-                    |error| {
-                        let advice =
-                            "If you have stopped servers, start them: then all is as before.";
-                        cause::reword(format!("{error:#}\n{advice}"), error)
-                    },
-                )?
-            }
-            path => {
-                let file = File::open(path).with_context(|| format!("Error opening {path}"))?;
-                check_stopped(&servers, &[]).await?;
-                (file, "all of our servers".to_owned())
-            }
-        };
-        if !snapshot.is_empty() {
-            let meta = inspect(&mut file)?;
-            let plan = plan.as_ref().filter(|_| is_planned);
-            let loss =
-                describe_loss(&meta, plan).map_err(|why| anyhow!("Error: {snapshot} {why}"))?;
-            console.eprintln(format_args!("Warning: {snapshot} {loss}"));
-        } else if !is_planned {
-            inspect(&mut file)?;
+        return Ok(Plan { servers, stage: Stage::Done, is_in_place: false, ..plan });
+    }
+    let has_entry = shared.is_some();
+    let plan = match own.or(shared) {
+        Some(plan) => plan,
+        None if flags.cancel => bail!("Error: no way back has begun"),
+        None => return Err(journal.failed(NONE)),
+    };
+    if flags.snapshot.is_empty() {
+        ensure!(!plan.is_in_place, "Error: this takeover was in place; add -in-place");
+        if !has_entry {
+            check_used(driver, &plan).await?;
         }
-        let (converted, losses) = convert::convert(file, release, &datacenter)?;
-        losses.iter().for_each(|line| console.println(line));
-        // Elections take longer than a millisecond, so this exceeds every term so far, also after an earlier way back.
-        let term = Timestamp::now().as_millisecond().unsigned_abs();
-        let voter = |Server { name, id, address }| Voter { id, name, address };
-        let voters = Vec::from_iter(servers.iter().cloned().map(voter));
-        raft_directory::write(&raft, converted, &voters, term).map_err(|it| journal.failed(it))?;
-        if let Some(mut plan) = plan {
-            journal.advance(&mut plan, Stage::HandedBack)?;
-        }
-        let (release, wait) = match release {
-            Release::Current => ("a current Consul", ""),
-            Release::Original => ("Consul 0.7.1", WAIT_FOR_FAILURE),
-        };
-        console.println(format_args!(
-            "Wrote {} for {release}. For each of {}, keep it stopped, and replace 'raft' in its data directory with a copy, owned by its user. Then kill {last}. {wait}\
-             Start the old servers, with a client in retry_join.\nUntil then, starting our servers undoes everything.",
-            raft.display(),
-            names(&servers)
-        ));
-        Ok(())
+    }
+    Ok(plan)
+}
+
+/// Checks that servers whose log doesn't have a takeover have made it, and were used. Otherwise their state is empty or outdated.
+async fn check_used(driver: &Driver<'_>, plan: &Plan) -> Result<()> {
+    let ours = &driver.sides.named;
+    let is_used = match plan.stage {
+        Stage::Checked | Stage::Saved => false,
+        Stage::Restored => observe::has_joined(plan, ours).await?,
+        Stage::Joined | Stage::Done | Stage::HandedBack => true,
+    };
+    ensure!(
+        is_used,
+        "Error: the takeover has not got as far as using the new servers, so the old ones have the last state. To go back, start those of {} \
+         that are stopped. If you have finished it by hand, name them with -server",
+        names(plan.servers.all())
+    );
+    let peers =
+        freeze::peers(ours).await.map_err(|it| freeze::refusal(it, "our server", "-token-file"))?;
+    driver.journal.check_successors(plan, &peers).map_err(|error| {
+        anyhow!("{error:#}. If all have been replaced since, name the old ones with -server")
     })
+}
+
+/// Writes the directory for the old servers from `-snapshot`. Our servers take no part, since they may have no quorum.
+async fn write_snapshot(
+    driver: &mut Driver<'_>,
+    mut plan: Plan,
+    flags: &BackFlags,
+    console: &mut Console<'_>,
+) -> Result<Ending> {
+    let path = &flags.snapshot;
+    let mut file = File::open(path).with_context(|| format!("Error opening {path}"))?;
+    let servers = Vec::from_iter(plan.servers.all().cloned());
+    let running = observe::running(&servers, &[]).await;
+    // One of HashiCorp's would go on with the state that it has.
+    ensure!(
+        running.is_empty(),
+        "Error: these still run: {}. If our servers have the last state, kill these first",
+        names(running.iter().copied())
+    );
+    let loss = describe_loss(&inspect(&mut file)?, Some(&plan).filter(|_| flags.server.is_empty()));
+    let loss = loss.map_err(|why| anyhow!("Error: {path} {why}"))?;
+    console.eprintln(format_args!("Warning: {path} {loss}"));
+    driver.convert(file, &plan, console)?;
+    // Elections take longer than a millisecond, so this exceeds every term so far, also after an earlier way back.
+    plan.back_term = driver.run.began_ms;
+    driver.write(&plan, console)?;
+    plan.stage = Stage::HandedBack;
+    driver.store(plan)?;
+    Ok(Ending::Stopped(Standing::Written))
 }
 
 /// Parses a value of `-server`. Without a named release, a forgotten id would silently select 0.7.1.
@@ -174,24 +215,13 @@ fn parse_server(text: &str, may_lack_id: bool) -> Result<Server> {
     Ok(Server { name: id.to_owned(), id: id.to_owned(), address: address.to_owned() })
 }
 
-/// Checks that none of HashiCorp's servers runs. It would go on with the state that it has.
-async fn check_stopped(old: &[Server], ours: &[Server]) -> Result<()> {
-    match &running_beside(old, ours).await[..] {
-        [] => Ok(()),
-        running => Err(anyhow!(
-            "Error: these still run: {}. If our servers have the last state, kill these first",
-            names(running.iter().copied())
-        )),
-    }
-}
-
 /// Returns the metadata of a snapshot, and refuses an empty state.
-fn inspect(snapshot: &mut File) -> Result<Meta> {
+pub(super) fn inspect(snapshot: &mut File) -> Result<Meta> {
     snapshot.rewind().context("Error reading the snapshot")?;
     match backup::has_data(snapshot) {
         Ok((meta, true)) => Ok(meta),
         Ok((_, false)) => Err(anyhow!(
-            "Error: that state has no keys, sessions or services, and would empty the cluster. If you have stopped servers, start them"
+            "Error: that state has no keys, sessions or services, and would empty the cluster"
         )),
         Err(error) => Err(anyhow!("Error reading the snapshot: {error}")),
     }
@@ -223,44 +253,4 @@ fn describe_loss(meta: &Meta, plan: Option<&Plan>) -> Result<String> {
         printable(&Vec::from_iter(savers.iter().map(|it| &*it.address)).join(", ")),
         printable(&plan.datacenter)
     ))
-}
-
-/// Checks that agents have used the new servers. Otherwise their state is empty or outdated.
-async fn check_used(server: &Client, plan: &Plan) -> Result<()> {
-    let is_used = match plan.stage {
-        Stage::Checked | Stage::Saved => false,
-        Stage::Restored => plan.has_joined(server).await?,
-        Stage::Joined | Stage::Done | Stage::HandedBack => true,
-    };
-    is_used.then_some(()).with_context(|| format!(
-        "Error: the takeover has not got as far as using the new servers, so the old ones have the last state. To go back, start those of {} \
-         that are stopped. If you have finished it by hand, name them with -server",
-        names(plan.servers.all())
-    ))
-}
-
-/// Adds to an error what to do if the servers are frozen already.
-fn with_advice(error: anyhow::Error, raft: &Path) -> anyhow::Error {
-    let earlier = raft.exists().then(|| {
-        format!("\nAn earlier run has written {}. Go on with that only if none of the killed servers has run since.", raft.display())
-    });
-    let message = format!(
-        "{error:#}{}\nIf the quorum is lost for good, run 'consul snapshot save -stale' at the last leader or another survivor, and name the file with -snapshot.",
-        earlier.unwrap_or_default()
-    );
-    cause::reword(message, error)
-}
-
-/// Returns the last snapshot of our servers, and the name of their leader.
-async fn freeze(
-    leader: &Client,
-    mut servers: Servers,
-    journal: &Journal,
-    console: &mut Console<'_>,
-) -> Result<(File, String)> {
-    let mut file = journal.open("back.snap")?;
-    check_rights(leader, "the leader", "-token-file").await?;
-    servers.freeze(leader, console).await?;
-    servers.save(leader, &mut file).await?;
-    Ok((file, printable(&servers.leader.name)))
 }

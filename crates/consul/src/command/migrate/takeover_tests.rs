@@ -1,581 +1,653 @@
+//! The commands against mocks of both sides. The crate `takeover` enumerates the interruptions.
+
 use std::fs;
-use std::net::TcpListener;
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use locks::Mutex;
 use serde_json::{Value, json};
+use takeover::ticket::Ticket;
 
-use crate::command::mock_agent::{MockAgent, MockResponse};
+use crate::command::mock_agent::{MockAgent, MockResponse, ReceivedRequest};
 use crate::console::tests::{Output, consul};
 
-const IDS: [&str; 2] =
-    ["11111111-0000-0000-0000-000000000001", "11111111-0000-0000-0000-000000000002"];
+/// The old servers, of which the first leads, and the server on a new machine.
+const OLD: [&str; 3] = ["s1", "s2", "s3"];
+const NEW: &str = "empty-server";
 
-/// The address of the server that has saved the default fixture.
+const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../fixtures/snapshots");
+
+/// The address of the server that has saved the old servers' state.
 const SAVED_BY: &str = "127.0.0.1:27134";
 
-/// An old leader with one follower, and a new server.
-struct World {
-    /// The follower's port. The operator kills it once the plan is written.
-    follower: Option<TcpListener>,
-    address: String,
-    plan: std::path::PathBuf,
-    raft: Value,
-    /// The leader's statistics from the kill on.
-    raft_after_kill: Value,
-    new_tags: Value,
-    /// Empty if the new server can resolve no token.
-    new_policy: &'static str,
-    refuses_joins: bool,
-    is_joined: bool,
-    /// Whether the follower starts again at the join. The old leader then stays alive.
-    restarts: bool,
-    /// Whether the old leader leaves on request.
-    leaves: bool,
-    has_refused_leave: bool,
-    new_findings: Value,
-    /// The fixture with the state of both sides.
-    snapshot: &'static str,
-    /// The side whose token may not save snapshots, or `nodes` if the new one hides its members.
-    narrow: &'static str,
-    /// Whether the old token may join.
-    may_join: bool,
-    /// Whether the new server has restarted, and lists only itself.
-    is_alone: bool,
-    /// The role and the status of the other member of the new side.
-    peer_role: &'static str,
-    peer_status: u8,
-    /// The old side's primary datacenter, and the state of its replication.
-    primary: &'static str,
-    replication: Value,
-    datacenter: &'static str,
-    /// The Raft ids of the new servers, and their leader's address.
-    new_ids: [&'static str; 2],
-    new_leader: &'static str,
-    /// The address of the new server that is asked.
-    new_address: &'static str,
-    /// That of the other one, unless it is the old follower's.
-    peer_address: Option<&'static str>,
+fn id(at: usize) -> String {
+    format!("11111111-0000-0000-0000-00000000000{at}")
 }
 
-fn raft(state: &str, peers: u8, committed: u8) -> Value {
-    json!({"state": state, "term": "2", "num_peers": peers.to_string(), "commit_index": committed.to_string(), "applied_index": committed.to_string()})
+/// The machine of an old server. Its file `program` says what runs there.
+struct Host {
+    dir: PathBuf,
+    address: SocketAddr,
+    port: Option<TcpListener>,
+    staged_term: u64,
+    is_released: bool,
+}
+
+impl Host {
+    fn has_ours(&self) -> bool {
+        self.dir.join("program").read_link().is_ok_and(|it| it == Path::new("ours"))
+    }
+
+    fn listen(&mut self) {
+        let port = self.port.get_or_insert_with(|| TcpListener::bind(self.address).unwrap());
+        port.set_nonblocking(true).unwrap();
+    }
+}
+
+struct World {
+    hosts: Vec<Host>,
+    is_in_place: bool,
+    datacenter: &'static str,
+    /// The old leader's statistics, and what changes in them when the operator kills its followers.
+    raft: Value,
+    after_kill: Value,
+    /// How often it was asked for them while the new servers waited. The operator acts at the second time.
+    looks: usize,
+    entry: Value,
+    is_joined: bool,
+    /// The start of a request that takes effect, and is then answered with an error, which ends the command.
+    interrupts_at: &'static str,
+    /// What has changed our servers, and their saves of a state that is handed back.
+    events: Vec<String>,
 }
 
 impl World {
-    fn answer(&mut self, node: &str, line: &str) -> MockResponse {
-        if self.plan.exists() && !self.is_joined && self.follower.take().is_some() {
-            self.raft = self.raft_after_kill.clone();
+    fn answer(&mut self, node: &str, request: &ReceivedRequest) -> MockResponse {
+        for host in &mut self.hosts {
+            if host.is_released && !host.has_ours() {
+                host.is_released = false;
+                host.listen();
+            }
+            while host.port.as_ref().is_some_and(|it| it.accept().is_ok()) {}
         }
-        let member = |name: &str, tags: &Value, status: u8| json!({"Name": name, "Addr": "127.0.0.1", "Port": 1, "Tags": tags, "Status": status});
-        let old = json!({"role": "consul", "raft_vsn": "3"});
+        let at = OLD.iter().position(|it| *it == node);
+        if at.is_some_and(|at| self.hosts[at].port.is_none()) {
+            return MockResponse::status(502, "stopped");
+        }
+        let is_ours = at.is_none_or(|at| self.hosts[at].has_ours());
+        let own = is_ours.then(|| self.answer_as_ours(at, request)).flatten();
+        let response = own.unwrap_or_else(|| self.answer_as_any(node, is_ours, &request.line));
+        if !self.interrupts_at.is_empty() && request.line.starts_with(self.interrupts_at) {
+            self.interrupts_at = "";
+            return MockResponse::status(400, "interrupted");
+        }
+        response
+    }
+
+    fn raise_index(&mut self) {
+        self.entry["ModifyIndex"] = (self.entry["ModifyIndex"].as_u64().unwrap() + 1).into();
+    }
+
+    fn answer_as_ours(
+        &mut self,
+        at: Option<usize>,
+        request: &ReceivedRequest,
+    ) -> Option<MockResponse> {
+        let (path, query) = request.line.split_once('?').unwrap_or((&request.line, ""));
+        let number =
+            |name: &str| query.split('&').find_map(|it| it.strip_prefix(name)?.parse::<u64>().ok());
+        let running = self.hosts.iter().filter(|it| it.has_ours() && it.port.is_some()).count();
+        let has_leader = !self.is_in_place || running >= 2;
+        let body = match path {
+            "GET /v1/operator/takeover" => {
+                if let Some(at) = at.filter(|_| self.entry["ModifyIndex"] == 0) {
+                    let ticket = Ticket::load(&self.hosts[at].dir).unwrap().unwrap();
+                    self.entry["Plan"] = serde_json::from_str(&ticket.plan).unwrap();
+                    self.entry["Phase"] = "awaiting".into();
+                    self.entry["ModifyIndex"] = u8::from(has_leader).into();
+                }
+                let mut status = self.entry.clone();
+                status["Confirmed"] = (has_leader && !query.contains("stale")).into();
+                status["ClientsServed"] = (status["Phase"] == "serving").into();
+                status
+            }
+            "PUT /v1/operator/takeover" => {
+                let is_current = number("cas=") == self.entry["ModifyIndex"].as_u64();
+                let new: Value = serde_json::from_slice(&request.body).unwrap();
+                if is_current {
+                    if self.entry["Phase"] != new["Phase"] {
+                        self.events.push(new["Phase"].as_str().unwrap().to_owned());
+                    }
+                    self.entry["Phase"] = new["Phase"].clone();
+                    self.entry["Plan"] = new["Plan"].clone();
+                    self.raise_index();
+                }
+                json!(is_current)
+            }
+            "PUT /v1/snapshot" => {
+                assert_eq!(number("takeover="), self.entry["ModifyIndex"].as_u64());
+                self.events.push("restore".to_owned());
+                self.entry["RestoredIndex"] = 9.into();
+                self.raise_index();
+                return Some(MockResponse::ok(""));
+            }
+            "GET /v1/snapshot" if self.entry["Phase"] == "handed-back" => {
+                self.events.push("save".to_owned());
+                return None;
+            }
+            "GET /v1/agent/takeover" => json!({"StagedTerm": self.hosts[at?].staged_term}),
+            "PUT /v1/agent/takeover/stage" => {
+                self.hosts[at?].staged_term = number("term=")?;
+                json!({})
+            }
+            "PUT /v1/agent/takeover/release" => {
+                let host = &mut self.hosts[at?];
+                assert_eq!(number("term=").unwrap_or_default(), host.staged_term);
+                (host.port, host.is_released) = (None, true);
+                fs::remove_file(host.dir.join(Ticket::FILE)).unwrap();
+                self.events.push("release".to_owned());
+                json!({})
+            }
+            "POST /v1/agent/takeover/trial" => json!({"Connected": true, "Error": ""}),
+            join if join.starts_with("PUT /v1/agent/join/") => {
+                if !std::mem::replace(&mut self.is_joined, true) {
+                    self.events.push("join".to_owned());
+                }
+                json!({})
+            }
+            _ => return None,
+        };
+        Some(MockResponse::ok(body.to_string()))
+    }
+
+    fn answer_as_any(&mut self, node: &str, is_ours: bool, line: &str) -> MockResponse {
+        let member = |name: &str, role: &str, status: u8| {
+            let tags =
+                json!({"role": role, "dc": "dc1", "port": "8300", "build": "1.14.7:", "acls": "1"});
+            json!({"Name": name, "Addr": "127.0.0.1", "Port": 1, "Status": status, "Tags": tags})
+        };
         let body = match line.split('?').next().unwrap() {
-            "GET /v1/agent/self" if node == "new" && self.new_policy.is_empty() => {
-                return MockResponse::status(403, "Permission denied");
-            }
-            "GET /v1/status/leader" => json!(self.new_leader),
-            "GET /v1/acl/replication" => self.replication.clone(),
             "GET /v1/agent/self" => {
-                json!({"Config": {"NodeName": node, "Datacenter": self.datacenter, "PrimaryDatacenter": self.primary, "ACLDefaultPolicy": if node == "old" { "deny" } else { self.new_policy }}, "Stats": {"raft": self.raft}})
+                self.looks += usize::from(node == OLD[0] && self.entry["Phase"] == "awaiting");
+                if !self.is_in_place && self.looks == 2 {
+                    self.hosts[1..].iter_mut().for_each(|it| it.port = None);
+                    self.raft
+                        .as_object_mut()
+                        .unwrap()
+                        .append(self.after_kill.as_object_mut().unwrap());
+                }
+                let mut raft = self.raft.clone();
+                if node != OLD[0] {
+                    raft["state"] = "Follower".into();
+                }
+                json!({
+                    "Config": {"NodeName": node, "Datacenter": self.datacenter, "Version": "1.14.7"},
+                    "DebugConfig": {"ACLDefaultPolicy": "deny", "DataDir": self.hosts[0].dir.with_file_name(node)},
+                    "Stats": {"raft": raft},
+                })
             }
-            "POST /v1/internal/acl/authorize" => json!([{"Allow": self.may_join}, {"Allow": true}]),
-            "GET /v1/operator/raft/configuration" if node == "new" => {
-                let server = |name, id| json!({"ID": id, "Node": name, "Address": if name == "new" { self.new_address } else { self.peer_address.unwrap_or(&self.address) }, "Leader": name == "new", "Voter": true});
-                json!({"Servers": [server("new", self.new_ids[0]), server("peer", self.new_ids[1])]})
-            }
-            "GET /v1/operator/raft/configuration" => json!({"Servers": [
-                {"ID": IDS[0], "Node": "old", "Address": "127.0.0.1:1", "Leader": true, "Voter": true},
-                {"ID": IDS[1], "Node": "follower", "Address": self.address, "Voter": true},
-            ]}),
             "GET /v1/agent/members" if line.contains("wan") => json!([]),
-            "GET /v1/agent/members" if node == "old" => json!([member("old", &old, 1)]),
-            "GET /v1/agent/members" if self.narrow == "nodes" => json!([]),
-            "GET /v1/agent/doctor" => self.new_findings.clone(),
-            "GET /v1/agent/members" if self.is_joined && self.restarts => {
-                self.follower.get_or_insert_with(|| TcpListener::bind(&self.address).unwrap());
-                json!([member("old", &old, 1)])
+            "GET /v1/agent/members" if node == NEW && self.is_joined => {
+                json!([
+                    member(NEW, "consul", 1),
+                    member(OLD[0], "consul", 4),
+                    member("app", "node", 1)
+                ])
             }
-            "PUT /v1/agent/leave" if !self.leaves => {
-                self.has_refused_leave = true;
-                return MockResponse::status(404, "");
+            "GET /v1/agent/members" if node == NEW => json!([member(NEW, "consul", 1)]),
+            "GET /v1/agent/members" => OLD
+                .iter()
+                .map(|it| member(it, "consul", 1))
+                .chain([member("app", "node", 1)])
+                .collect(),
+            "GET /v1/agent/doctor" => json!([]),
+            "GET /v1/operator/raft/configuration" if node == NEW => {
+                json!({"Servers": [{"ID": "a", "Node": NEW, "Address": SAVED_BY, "Leader": true, "Voter": true}]})
             }
-            "GET /v1/agent/members" if self.is_joined && !self.leaves => {
-                // The operator then kills it.
-                self.leaves = self.has_refused_leave;
-                json!([member("old", &old, 1)])
-            }
-            "GET /v1/agent/members" if self.is_joined => json!([member("old", &old, 4)]),
-            "GET /v1/agent/members" if self.is_alone => json!([{"Name": "new", "Status": 1}]),
-            "GET /v1/agent/members" => {
-                json!([{"Name": "new", "Tags": self.new_tags, "Status": 1}, {"Name": "peer", "Tags": {"role": self.peer_role}, "Status": self.peer_status}])
-            }
-            "GET /v1/snapshot" if node == self.narrow => {
-                return MockResponse::status(403, "Permission denied");
+            "GET /v1/operator/raft/configuration" => {
+                let server = |at: usize| json!({"ID": id(at), "Node": OLD[at], "Address": self.hosts[at].address, "Leader": at == 0, "Voter": true});
+                json!({"Servers": ([0, 1, 2].map(server))})
             }
             "GET /v1/snapshot" => {
-                let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../../fixtures/snapshots");
-                return MockResponse::ok(
-                    fs::read(format!("{folder}/{}.snap", self.snapshot)).unwrap(),
-                );
+                let is_empty = is_ours && self.entry["RestoredIndex"].is_null();
+                let name = if is_empty { "empty" } else { "full-0.7.1" };
+                return MockResponse::ok(fs::read(format!("{FIXTURES}/{name}.snap")).unwrap());
             }
-            join if join.contains("/join/") && self.refuses_joins => {
-                return MockResponse::status(500, "unreachable");
-            }
-            other => {
-                self.is_joined |= other.contains("/join/");
-                return MockResponse::ok("");
-            }
+            change if change.starts_with("PUT /v1/agent/") => json!({}),
+            _ => return MockResponse::status(404, ""),
         };
         MockResponse::ok(body.to_string())
     }
 }
 
-type Change = fn(&mut World);
+fn voters(count: usize) -> String {
+    let voter = |at| format!("{{Suffrage:Voter ID:{} Address:127.0.0.1:1}}", id(at));
+    format!("[{}]", Vec::from_iter((0..count).map(voter)).join(" "))
+}
 
 struct Scene {
     dir: tempfile::TempDir,
     world: Arc<Mutex<World>>,
-    old: MockAgent,
-    new: MockAgent,
+    _agents: Vec<MockAgent>,
 }
 
 impl Scene {
     fn new(change: impl FnOnce(&mut World)) -> Self {
-        // Other tests bind 127.0.0.1, and could take the port once it is closed.
-        let (dir, follower) =
-            (tempfile::tempdir().unwrap(), TcpListener::bind("127.0.0.77:0").unwrap());
+        // The path of a socket has at most about 100 bytes.
+        let dir = tempfile::tempdir_in("/tmp").unwrap();
+        // An address of its own, since another test could take a port once it is closed.
+        let [a, b] = rand::random::<[u8; 2]>();
+        let host = |at: usize| {
+            let dir = dir.path().join(OLD[at]);
+            fs::create_dir_all(dir.join("raft")).unwrap();
+            fs::write(dir.join("raft/raft.db"), "theirs").unwrap();
+            fs::write(dir.join("node-id"), id(at)).unwrap();
+            let port = TcpListener::bind((Ipv4Addr::new(127, a, b, 77), 0)).unwrap();
+            let address = port.local_addr().unwrap();
+            let mut host =
+                Host { dir, address, port: Some(port), staged_term: 0, is_released: false };
+            host.listen();
+            host
+        };
         let mut world = World {
-            address: follower.local_addr().unwrap().to_string(),
-            follower: Some(follower),
-            plan: dir.path().join("plan.json"),
-            raft: raft("Leader", 1, 9),
-            raft_after_kill: raft("Leader", 1, 9),
-            new_tags: json!({"role": "consul"}),
-            new_policy: "deny",
-            refuses_joins: false,
-            is_joined: false,
-            restarts: false,
-            leaves: true,
-            has_refused_leave: false,
-            new_findings: json!([]),
-            snapshot: "full-0.7.1",
-            narrow: "",
-            may_join: true,
-            is_alone: false,
-            peer_role: "consul",
-            peer_status: 1,
-            primary: "dc1",
-            replication: Value::Null,
+            hosts: [0, 1, 2].map(host).into(),
+            is_in_place: false,
             datacenter: "dc1",
-            new_ids: ["a", "b"],
-            new_address: SAVED_BY,
-            peer_address: None,
-            new_leader: "127.0.0.1:2",
+            raft: json!({
+                "state": "Leader", "term": "2", "last_log_term": "2", "commit_index": "9", "applied_index": "9", "fsm_pending": "0",
+                "latest_configuration": voters(3),
+            }),
+            after_kill: json!({}),
+            looks: 0,
+            entry: json!({"Phase": "serving", "RestoredIndex": null, "Plan": null, "ModifyIndex": 0}),
+            is_joined: false,
+            interrupts_at: "",
+            events: Vec::new(),
         };
         change(&mut world);
         let world = Arc::new(Mutex::new(world));
-        let [old, new] = ["old", "new"].map(|node| {
-            let world = Arc::clone(&world);
-            MockAgent::tcp(move |request| world.lock().answer(node, &request.line))
+        let agents = OLD.into_iter().chain([NEW]).map(|node| {
+            let (world, socket) = (Arc::clone(&world), dir.path().join(format!("{node}.sock")));
+            MockAgent::unix(&socket, move |request| world.lock().answer(node, request))
         });
-        Self { dir, world, old, new }
+        Self { _agents: agents.collect(), dir, world }
     }
 
-    fn run(&self, words: &[&str]) -> Output {
+    fn path(&self, name: &str) -> PathBuf {
+        self.dir.path().join(name)
+    }
+
+    fn socket(&self, node: &str) -> String {
+        format!("unix://{}.sock", self.path(node).display())
+    }
+
+    /// Runs a command with the directory `here`, unless the words name another.
+    fn run(&self, command: &str, agent: &str, words: &[&str]) -> Output {
         let flags = [
-            format!("-http-addr={}", self.new.address),
-            format!("-dir={}", self.dir.path().display()),
+            format!("-http-addr={}", self.socket(agent)),
+            format!("-server-http={}", self.socket("{node}")),
+            format!("-dir={}", self.path("here").display()),
         ];
-        consul(&[&["migrate"], words, &[&flags[0], &flags[1]]].concat(), b"", &[])
+        let flags = flags.each_ref().map(String::as_str);
+        consul(&[&["migrate", command][..], &flags, words].concat(), b"", &[])
+    }
+
+    /// Returns the flag for the directory of another machine.
+    fn elsewhere(&self) -> String {
+        format!("-dir={}", self.path("elsewhere").display())
     }
 
     fn takeover(&self, flags: &[&str]) -> Output {
-        self.run(&[&["takeover", &format!("-from={}", self.old.address)], flags].concat())
+        let from = format!("-from={}", self.socket(OLD[0]));
+        self.run("takeover", NEW, &[&[&*from], flags].concat())
     }
 
-    /// Replaces a text in the plan.
-    fn edit_plan(&self, from: &str, to: &str) {
-        let plan = self.dir.path().join("plan.json");
-        fs::write(&plan, fs::read_to_string(&plan).unwrap().replace(from, to)).unwrap();
+    /// Takes over with new machines, and kills the old leader.
+    fn complete(&self) {
+        expect(&self.takeover(&["-fenced"]), 0, &["is complete"]);
+        self.world.lock().hosts[0].port = None;
     }
 
-    /// Returns the requests that have changed the new server, without their last part.
-    fn changes(&self) -> Vec<String> {
-        let changes = self
-            .new
-            .request_lines()
-            .into_iter()
-            .filter_map(|it| Some(it.strip_prefix("PUT /v1/")?.to_owned()));
-        changes.map(|it| it.split('/').take(2).collect::<Vec<_>>().join("/")).collect()
+    /// Runs a command in place, whose `-replace` installs this program.
+    fn in_place(&self, command: &str, program: &str, flags: &[&str]) -> Output {
+        let replace =
+            format!("-replace=ln -sfn {program} {}/{{node}}/program", self.dir.path().display());
+        self.run(command, OLD[0], &[&["-in-place", "-run-on=env", &replace], flags].concat())
+    }
+
+    fn events(&self) -> String {
+        std::mem::take(&mut self.world.lock().events).join(" ")
+    }
+
+    fn edit_plan(&self, change: impl FnOnce(&mut Value)) {
+        let path = self.path("here/plan.json");
+        let mut plan = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
+        change(&mut plan);
+        fs::write(path, plan.to_string()).unwrap();
+    }
+}
+
+/// Asserts the status, and that the texts are printed in this order. Standard error counts as the end.
+#[track_caller]
+fn expect(printed: &Output, status: u8, texts: &[&str]) {
+    let all = format!("{}{}", printed.stdout, printed.stderr);
+    let rest = texts.iter().try_fold(&*all, |rest, text| Some(rest.split_once(text)?.1));
+    assert!(
+        printed.status == status && rest.is_some(),
+        "status {}, {texts:?}:\n{all}",
+        printed.status
+    );
+}
+
+#[test]
+fn in_place_the_leader_is_replaced_last_and_the_way_back_is_the_same() {
+    let scene = Scene::new(|it| it.is_in_place = true);
+    expect(&scene.in_place("takeover", "ours", &["-dry-run"]), 0, &["writes will pause"]);
+    assert!(!scene.path("here").exists() && !scene.path("s2/takeover.json").exists());
+
+    let printed = scene.in_place("takeover", "ours", &["-token=secret"]);
+    let steps = [
+        "Replacing s2",
+        "Replacing s3",
+        "Frozen and saved",
+        "Restored",
+        "are in use",
+        "Replacing s1",
+        "Compared",
+        "is complete",
+    ];
+    expect(&printed, 0, &steps);
+    assert_eq!(scene.events(), "restore serving");
+    let ticket = Ticket::load(&scene.path("s1")).unwrap().unwrap();
+    assert_eq!((ticket.voters.len(), &*ticket.behavior_version), (3, "1.22"));
+    assert_eq!(ticket.token_sha256, Ticket::hash_token(b"secret"));
+    assert!(!ticket.to_json().contains("secret"));
+
+    expect(&scene.run("back", OLD[0], &[]), 1, &["add -in-place"]);
+    let printed = scene.in_place("back", "theirs", &[&scene.elsewhere()]);
+    expect(
+        &printed,
+        0,
+        &["no more writes", "Starting HashiCorp's program", "The way back is complete"],
+    );
+    assert_eq!(scene.events(), "handed-back save release release release");
+}
+
+#[test]
+fn a_replacement_that_fails_is_named_and_another_machine_goes_on() {
+    let scene = Scene::new(|it| it.is_in_place = true);
+    let failing = format!(
+        "-replace=[ {{node}} = s2 ] || {{ echo no space >&2; exit 7; }}; ln -sfn ours {}",
+        scene.path("s2/program").display()
+    );
+    let printed = scene.in_place("takeover", "ours", &[&failing]);
+    expect(&printed, 1, &["To go on, repeat", "the script on s3", "7", "no space"]);
+    assert_eq!(scene.events(), "");
+    let printed = scene.in_place("takeover", "ours", &[&scene.elsewhere()]);
+    expect(&printed, 0, &["Replacing s3", "is complete"]);
+    assert!(!printed.stdout.contains("Replacing s2"), "{printed:?}");
+}
+
+#[test]
+fn scripts_must_reach_each_servers_own_directory() {
+    let scene = Scene::new(|it| it.is_in_place = true);
+    let same = format!("-data-dir={}", scene.path("s1").display());
+    for (flag, expected) in [
+        (&*same, "belongs to another server"),
+        ("-data-dir=/nonexistent/it's", "/nonexistent/it's is no server's data directory"),
+        ("-run-on=false", "the script on s2"),
+    ] {
+        expect(&scene.in_place("takeover", "ours", &[flag]), 1, &[expected]);
+        assert!(OLD.iter().all(|it| !scene.path(it).join(Ticket::FILE).exists()));
     }
 }
 
 #[test]
-fn a_takeover_restores_before_it_joins_and_leaves_a_way_back() {
+fn there_is_no_success_while_the_old_servers_can_return() {
     let scene = Scene::new(|_| ());
-    let printed = scene.takeover(&["-dry-run"]);
-    assert!(printed.status == 0 && printed.stdout.contains("writes will pause"), "{printed:?}");
-    assert_eq!((scene.changes(), scene.dir.path().read_dir().unwrap().count()), (vec![], 0));
+    expect(&scene.takeover(&["-dry-run"]), 0, &["writes will pause"]);
+    assert!(scene.events().is_empty() && !scene.path("here").exists());
 
-    let stopped = scene.dir.path().join("stopped");
+    let stopped = scene.path("stopped");
     let printed = scene.takeover(&[&format!("-stop-leader=touch {}", stopped.display())]);
-    assert!(printed.status == 0 && printed.stdout.contains("are the same"), "{printed:?}");
-    assert!(stopped.exists());
-    assert_eq!(scene.changes(), ["snapshot", "agent/join", "agent/force-leave"]);
+    expect(
+        &printed,
+        2,
+        &["Now kill", "Frozen and saved", "Restored", "are in use", "are the same", "can return"],
+    );
+    assert!(stopped.exists() && !printed.stdout.contains("is complete"));
+    assert_eq!(scene.events(), "awaiting restore serving join");
+    expect(&scene.takeover(&["-dry-run", &scene.elsewhere()]), 2, &["can return"]);
 
-    let printed =
-        scene.run(&["back", &format!("-snapshot={}/last.snap", scene.dir.path().display())]);
-    assert_eq!(printed.status, 0, "{printed:?}");
-    let folder =
-        scene.dir.path().join("raft/snapshots").read_dir().unwrap().next().unwrap().unwrap();
-    let meta: Value =
-        serde_json::from_slice(&fs::read(folder.path().join("meta.json")).unwrap()).unwrap();
-    assert_eq!(meta["ID"], folder.file_name().to_str().unwrap());
-    let (term, database) =
-        (meta["Term"].as_u64().unwrap(), fs::read(scene.dir.path().join("raft/raft.db")).unwrap());
-    let stored = [&b"CurrentTerm"[..], &term.to_be_bytes()].concat();
-    assert!(term > 1 << 40 && database.windows(stored.len()).any(|it| it == stored));
-    assert_eq!(meta["Size"], fs::metadata(folder.path().join("state.bin")).unwrap().len());
+    expect(&scene.takeover(&["-run-on=env"]), 0, &["Fenced", "is complete"]);
+    let id = scene.world.lock().entry["Plan"]["id"].as_str().unwrap().to_owned();
+    for host in OLD.map(|it| scene.path(it)) {
+        assert!(host.join("raft/raft.db").is_dir());
+        assert_eq!(fs::read(host.join(format!("raft.hashicorp-{id}/raft.db"))).unwrap(), b"theirs");
+    }
+    let printed = scene.takeover(&["-dry-run", "-format=json", &scene.elsewhere()]);
+    let result: Value = serde_json::from_str(&printed.stdout).unwrap();
     assert_eq!(
-        meta["Configuration"]["Servers"][1],
-        json!({"Suffrage": 0, "ID": IDS[0], "Address": "127.0.0.1:1"})
+        (printed.status, &result["Stage"], &result["Phase"]),
+        (0, &json!("Done"), &json!("serving"))
     );
 }
 
 #[test]
 fn nothing_moves_without_a_verified_freeze() {
-    let cases: [(Change, u8, &str); 13] = [
-        (|it| it.narrow = "nodes", 1, "may not read the nodes"),
-        (|it| it.peer_status = 4, 2, "peer on the new side doesn't run"),
-        (|it| it.may_join = false, 2, "token lacks agent:write, which"),
-        (
-            |it| it.new_findings = json!([{"Severity": "warning", "Check": "acl", "Message": "they differ", "Remedy": ""}]),
-            2,
-            "on the new side, they differ",
-        ),
-        (|it| it.narrow = "old", 1, "management token of its cluster with -from-token-file"),
-        (|it| it.narrow = "new", 1, "management token of its cluster with -token-file"),
-        (|it| it.new_policy = "allow", 2, "deny on the old servers, and allow on the new"),
-        (|it| it.raft = raft("Follower", 1, 9), 1, "is not the leader"),
-        (|it| it.follower = None, 1, "no connection to follower"),
-        (|it| it.new_tags["raft_vsn"] = "3".into(), 1, "names one of HashiCorp's servers"),
-        (|it| it.new_tags["role"] = "node".into(), 1, "names a client agent"),
-        (|it| it.raft_after_kill = raft("Follower", 1, 9), 1, "has lost its leadership"),
-        (|it| it.raft_after_kill = raft("Leader", 0, 9), 1, "have left gracefully"),
+    type Change = fn(&mut World);
+    let cases: [(Change, &str); 4] = [
+        (|it| it.raft["state"] = "Follower".into(), "is not the leader"),
+        (|it| it.hosts[1].port = None, "no connection to s2"),
+        (|it| it.after_kill = json!({"state": "Follower"}), "has lost its leadership"),
+        (|it| it.after_kill = json!({"latest_configuration": voters(1)}), "have left gracefully"),
     ];
-    for (change, status, expected) in cases {
+    for (change, expected) in cases {
         let scene = Scene::new(change);
-        let printed = scene.takeover(&[]);
-        assert!(
-            printed.status == status
-                && [&printed.stdout, &printed.stderr].iter().any(|it| it.contains(expected)),
-            "{printed:?}"
+        expect(&scene.takeover(&[]), 1, &[expected]);
+        assert!(!scene.events().contains("restore"));
+    }
+}
+
+#[test]
+fn after_an_interrupted_restore_the_new_servers_still_wait_and_any_machine_goes_on() {
+    for is_elsewhere in [false, true] {
+        let scene = Scene::new(|it| it.interrupts_at = "PUT /v1/snapshot");
+        expect(&scene.takeover(&[]), 1, &["Don't start them", "To go on, repeat"]);
+        assert_eq!(scene.events(), "awaiting restore");
+        // Their own retry_join has brought them into the pool.
+        scene.world.lock().is_joined = true;
+        let dir = if is_elsewhere { scene.elsewhere() } else { "-accept-losses=false".to_owned() };
+        expect(
+            &scene.takeover(&[&dir, "-dry-run"]),
+            0,
+            &["acknowledge no write", "frozen and saved"],
         );
-        assert_eq!(scene.changes(), [""; 0]);
+        expect(&scene.takeover(&[&dir, "-fenced"]), 0, &["are in use", "is complete"]);
+        assert_eq!(scene.events(), "restore serving");
     }
 }
 
 #[test]
-fn a_secondary_datacenter_needs_a_copy_of_the_tokens_and_a_restart() {
-    let current = |kind, tokens| json!({"Running": true, "ReplicationType": kind, "ReplicatedIndex": 7, "ReplicatedTokenIndex": tokens});
-    for (replication, status) in [
-        (current("tokens", 7), 0),
-        (current("legacy", 0), 0),
-        (json!({"Running": true, "ReplicatedIndex": 7}), 0),
-        (current("tokens", 0), 2),
-        (current("policies", 0), 2),
-        (json!({"Running": false}), 2),
-    ] {
-        let scene = Scene::new(|it| (it.primary, it.replication) = ("dc0", replication));
-        let printed = scene.takeover(&[]);
-        let expected = if status == 0 {
-            "one at a time, with primary_datacenter = \"dc0\""
-        } else {
-            "no copy of the tokens"
-        };
-        assert!(printed.status == status && printed.stdout.contains(expected), "{printed:?}");
-        assert_eq!(scene.changes().is_empty(), status != 0);
-    }
-    for primary in ["dc0", "dc1"] {
-        let printed = Scene::new(|it| (it.primary, it.new_policy) = (primary, "")).takeover(&[]);
-        let has_hint = printed.stderr.contains("Start them with primary_datacenter = \"dc1\"");
-        assert_eq!((printed.status, has_hint), (1, primary == "dc0"), "{printed:?}");
-    }
+fn servers_that_may_have_served_are_never_restored_again() {
+    let scene = Scene::new(|it| it.interrupts_at = "PUT /v1/agent/force-leave");
+    expect(&scene.takeover(&[]), 1, &["are in use. Don't start the old ones"]);
+    scene.events();
+    scene.edit_plan(|it| it["stage"] = "Saved".into());
+    expect(&scene.takeover(&["-fenced"]), 0, &["is complete", "can't be compared"]);
+    assert_eq!(scene.events(), "");
 }
 
 #[test]
-fn losses_can_be_accepted_but_not_a_state_that_cannot_be_restored() {
-    for (snapshot, status) in [("from-1.7.3", 0), ("edge/crash-unknown-type-99", 2)] {
-        let scene = Scene::new(|it| it.snapshot = snapshot);
-        let printed = scene.takeover(&[]);
-        assert_eq!(printed.status, 2, "{printed:?}");
-        assert_eq!(printed.stderr.contains("-accept-losses"), status == 0, "{printed:?}");
-        let printed = scene.takeover(&["-accept-losses"]);
-        assert_eq!(printed.status, status, "{printed:?}");
-        assert_eq!(printed.stdout.contains("Now kill"), status == 0, "{printed:?}");
-    }
-}
-
-#[test]
-fn a_repetition_goes_on_unless_the_old_servers_have_written_since() {
-    for (committed, expected) in [
-        (9, "The takeover is complete"),
-        (10, "Nothing has moved. Start any"),
-        (0, "old doesn't confirm that nothing was written"),
-    ] {
-        let scene = Scene::new(|it| it.refuses_joins = true);
-        let printed = scene.takeover(&[]);
-        assert!(
-            printed.status == 1 && printed.stdout.contains("The new servers have the state"),
-            "{printed:?}"
-        );
-        let mut world = scene.world.lock();
-        (world.refuses_joins, world.raft) = (false, raft("Candidate", 1, committed));
-        drop(world);
-        let printed = scene.takeover(&[]);
-        assert!(printed.stdout.contains(expected), "{printed:?}");
-        // Going on restores again, since sessions have expired meanwhile.
-        let restores = scene.changes().iter().filter(|it| *it == "snapshot").count();
-        assert_eq!(restores, if committed == 9 { 2 } else { 1 });
-        assert_eq!(scene.world.lock().is_joined, committed == 9);
-        if committed == 0 {
-            assert_eq!((printed.status, scene.takeover(&["-dry-run"]).status), (2, 2));
-            assert_eq!(scene.takeover(&["-accept-losses"]).status, 2);
-            let printed = scene.takeover(&["-trust-snapshot"]);
-            assert!(printed.status == 0 && printed.stderr.contains("is lost"), "{printed:?}");
-        }
-    }
-}
-
-#[test]
-fn empty_servers_in_the_old_pool_do_not_keep_an_outdated_snapshot_valid() {
-    let scene = Scene::new(|it| it.refuses_joins = true);
+fn a_snapshot_that_the_old_leader_does_not_confirm_needs_a_flag() {
+    let scene = Scene::new(|it| it.interrupts_at = "PUT /v1/snapshot");
     assert_eq!(scene.takeover(&[]).status, 1);
-    scene.edit_plan("Restored", "Saved");
-    let mut world = scene.world.lock();
-    (world.is_joined, world.raft) = (true, raft("Candidate", 1, 10));
-    drop(world);
-    let printed = scene.takeover(&[]);
-    assert!(printed.stdout.contains("can begin again"), "{printed:?}");
-    assert!(printed.status == 1 && !printed.stderr.contains("by hand"), "{printed:?}");
-}
-
-#[test]
-fn there_is_no_way_back_from_servers_that_were_never_used() {
-    let scene = Scene::new(|it| it.refuses_joins = true);
-    assert_eq!(scene.takeover(&[]).status, 1);
-    let is_refused = || scene.run(&["back"]).stderr.contains("the old ones have the last state");
-    assert!(is_refused());
-    scene.world.lock().is_joined = true;
-    assert!(!is_refused());
-    for (from, to) in [("Restored", "Saved"), ("Saved", "Checked")] {
-        scene.edit_plan(from, to);
-        assert!(is_refused(), "{to}");
-        let snapshot = format!("-snapshot={}/last.snap", scene.dir.path().display());
-        assert!(scene.run(&["back", &snapshot]).stderr.contains(SAVED_BY), "{to}");
+    scene.world.lock().raft["commit_index"] = "0".into();
+    for flag in ["-dry-run", "-accept-losses"] {
+        expect(&scene.takeover(&[flag]), 2, &["doesn't confirm that nothing was written"]);
     }
+    expect(&scene.takeover(&["-trust-snapshot", "-fenced"]), 0, &["is complete", "is lost"]);
 }
 
 #[test]
-fn a_repetition_never_restores_over_servers_that_may_be_in_use() {
-    let cases: [(Change, u8, &str); 3] = [
-        (|it| it.is_joined = true, 0, "can't be compared"),
-        (|it| it.is_alone = true, 1, "still learning"),
-        (|it| it.peer_role = "node", 1, "have the client peer"),
-    ];
-    for (change, status, expected) in cases {
-        let scene = Scene::new(|it| it.refuses_joins = true);
-        assert_eq!(scene.takeover(&[]).status, 1);
-        change(&mut scene.world.lock());
-        let printed = scene.takeover(&[]);
-        assert_eq!(printed.status, status, "{printed:?}");
-        assert!(printed.stderr.contains(expected), "{printed:?}");
-        assert_eq!(printed.stderr.contains("Error"), status == 1, "{printed:?}");
-        assert_eq!(scene.changes().iter().filter(|it| *it == "snapshot").count(), 1);
-    }
-}
-
-#[test]
-fn old_servers_that_run_beside_the_new_ones_are_never_a_success() {
-    let scene = Scene::new(|_| ());
-    assert_eq!(scene.takeover(&[]).status, 0);
-    let address = scene.world.lock().address.clone();
-    scene.edit_plan("Done", "Joined");
-    let follower = TcpListener::bind(address).unwrap();
-    let first = scene.takeover(&[]);
-    drop(follower);
-    for (printed, status) in [(first, 1), (scene.takeover(&[]), 2)] {
-        assert!(
-            printed.status == status && printed.stdout.contains("may have acknowledged writes"),
-            "{printed:?}"
-        );
-        assert_eq!(printed.stdout.contains("repeat this command"), status == 1, "{printed:?}");
-    }
-}
-
-#[test]
-fn a_follower_that_restarts_ends_the_wait_for_the_old_servers() {
-    let printed = Scene::new(|it| it.restarts = true).takeover(&[]);
-    assert!(printed.status == 1 && printed.stderr.contains("run again: follower"), "{printed:?}");
-    assert!(printed.stdout.contains("may have acknowledged writes"), "{printed:?}");
-}
-
-#[test]
-fn the_operator_is_told_to_kill_a_leader_that_does_not_leave() {
-    let printed = Scene::new(|it| it.leaves = false).takeover(&[]);
-    assert!(printed.status == 0 && printed.stdout.contains("Now kill old (127"), "{printed:?}");
-}
-
-#[test]
-fn an_old_server_that_runs_after_the_end_is_reported_and_bars_the_way_back() {
-    let scene = Scene::new(|it| it.peer_address = Some("127.0.0.1:3"));
-    assert_eq!(scene.takeover(&[]).status, 0);
-    let _follower = TcpListener::bind(&scene.world.lock().address).unwrap();
-    let printed = scene.takeover(&["-dry-run"]);
-    assert!(printed.status == 2 && printed.stdout.contains("have run beside"), "{printed:?}");
-
-    let peer = TcpListener::bind("127.0.0.77:0").unwrap();
-    scene.world.lock().peer_address = Some(peer.local_addr().unwrap().to_string().leak());
-    let snapshot = format!("-snapshot={}/last.snap", scene.dir.path().display());
-    for printed in [scene.run(&["back"]), scene.run(&["back", &snapshot])] {
-        assert!(
-            printed.status == 1 && printed.stderr.contains("still run: follower"),
-            "{printed:?}"
-        );
-        assert!(printed.stdout.is_empty() && !scene.dir.path().join("raft").exists());
-    }
-}
-
-#[test]
-fn the_way_back_does_not_freeze_hashicorps_servers() {
-    let scene = Scene::new(|_| ());
-    assert_eq!(scene.takeover(&[]).status, 0);
-    let _follower = TcpListener::bind(&scene.world.lock().address).unwrap();
-    let dir = format!("-dir={}", scene.dir.path().display());
-    let printed =
-        consul(&["migrate", "back", &dir, &format!("-http-addr={}", scene.old.address)], b"", &[]);
-    assert!(printed.status == 1 && printed.stderr.contains("one of HashiCorp's"), "{printed:?}");
-}
-
-#[test]
-fn there_is_no_way_back_from_an_empty_state() {
-    let scene = Scene::new(|_| ());
-    let empty =
-        concat!("-snapshot=", env!("CARGO_MANIFEST_DIR"), "/../../fixtures/snapshots/empty.snap");
-    let printed = scene.run(&["back", empty, &format!("-server={}@127.0.0.1:1", IDS[0])]);
-    assert!(printed.status == 1 && printed.stderr.contains("would empty"), "{printed:?}");
-    assert!(!scene.dir.path().join("raft").exists());
-}
-
-#[test]
-fn the_directory_of_another_cluster_is_refused_and_left_alone() {
-    let scene = Scene::new(|_| ());
-    assert_eq!(scene.takeover(&[]).status, 0);
-    let (plan, address) = {
-        let world = scene.world.lock();
-        (world.plan.clone(), world.address.clone())
-    };
-    let before = fs::read(&plan).unwrap();
-    let is_refused = |printed: Output, why: &str| {
-        assert!(printed.status == 1 && printed.stdout.is_empty(), "{printed:?}");
-        assert!(printed.stderr.contains(why) && printed.stderr.contains("-dir"), "{printed:?}");
-        assert_eq!(fs::read(&plan).unwrap(), before);
-    };
-    let other =
-        MockAgent::tcp(|_| MockResponse::ok(r#"{"Servers": [{"ID": "c", "Node": "old"}]}"#));
-    is_refused(
-        scene.run(&["takeover", &format!("-from={}", other.address)]),
-        "it began with -from=",
+fn the_way_back_from_servers_that_never_served_removes_the_fences() {
+    let scene = Scene::new(|it| it.interrupts_at = "PUT /v1/snapshot");
+    expect(&scene.takeover(&["-run-on=env"]), 1, &["Fenced s2"]);
+    assert!(scene.path("s2/raft/raft.db").is_dir());
+    expect(&scene.run("back", NEW, &["-run-on=env"]), 0, &["the old ones have the last state"]);
+    assert!(
+        OLD.iter().all(|it| fs::read(scene.path(it).join("raft/raft.db")).unwrap() == b"theirs")
     );
-    // Another spelling of the address names the same servers.
-    let printed = scene.run(&["takeover", &format!("-from=http://{}", scene.old.address)]);
-    assert!(printed.status == 0 && printed.stdout.contains("is complete"), "{printed:?}");
+    assert!(!scene.path("here/raft").exists() && !scene.events().contains("serving"));
+}
 
-    let _peer = TcpListener::bind(address).unwrap();
-    scene.world.lock().new_ids = ["c", "d"];
-    is_refused(scene.run(&["back"]), "has made it");
-    is_refused(scene.takeover(&[]), "has made it");
-    is_refused(scene.run(&["back", "-snapshot=other.snap", "-datacenter=dc3"]), "are in dc3");
+#[test]
+fn old_servers_that_run_beside_the_new_ones_are_never_a_success_and_bar_the_way_back() {
+    let scene = Scene::new(|_| ());
+    scene.complete();
+    scene.world.lock().hosts[1].listen();
+    let snapshot = format!("-snapshot={}", scene.path("here/last.snap").display());
+    for printed in
+        [scene.takeover(&[]), scene.run("back", NEW, &[]), scene.run("back", NEW, &[&snapshot])]
+    {
+        expect(&printed, 1, &["still run: s2"]);
+    }
+    assert!(!scene.path("here/raft").exists());
+    scene.world.lock().hosts[1].port = None;
+    expect(&scene.takeover(&[]), 2, &["may have acknowledged writes"]);
+}
+
+#[test]
+fn the_way_back_ends_the_writes_before_it_saves_until_it_is_called_off() {
+    let scene = Scene::new(|_| ());
+    scene.complete();
+    scene.events();
+    expect(&scene.run("back", NEW, &[]), 0, &["for a current Consul", "Now kill"]);
+    assert_eq!(scene.events(), "handed-back save");
+    let folder = scene.path("here/raft/snapshots").read_dir().unwrap().next().unwrap().unwrap();
+    let meta: Value =
+        serde_json::from_slice(&fs::read(folder.path().join("meta.json")).unwrap()).unwrap();
+    assert!(meta["Term"].as_u64().unwrap() > 1 << 40);
+    let leader = scene.world.lock().hosts[0].address;
+    assert_eq!(
+        meta["Configuration"]["Servers"][0],
+        json!({"Suffrage": 0, "ID": id(0), "Address": leader})
+    );
+
+    expect(&scene.run("back", NEW, &["-cancel"]), 1, &["can't be called off", "add -fenced"]);
+    expect(&scene.run("back", NEW, &["-cancel", "-fenced"]), 0, &["acknowledge writes"]);
+    assert_eq!(scene.events(), "serving");
+    assert!(!scene.path("here/raft").exists());
+}
+
+#[test]
+fn the_way_back_from_a_file_says_what_it_loses_and_refuses_an_empty_state() {
+    let scene = Scene::new(|_| ());
+    let (full, empty) = (
+        format!("-snapshot={FIXTURES}/full-0.7.1.snap"),
+        format!("-snapshot={FIXTURES}/empty.snap"),
+    );
+    let back = |flags: &[&str]| scene.run("back", NEW, flags);
+    let server = format!("-server={}@127.0.0.1:1", id(0));
+    expect(&back(&[&full]), 1, &["there is no takeover"]);
+    expect(&back(&[&empty, &server]), 1, &["would empty"]);
+    expect(&back(&[&server]), 1, &["would empty"]);
+    assert!(!scene.path("here/plan.json").exists());
+    expect(&back(&[&full, "-server=127.0.0.1:1"]), 1, &["for 0.7.1, add -for"]);
+    assert!(scene.events().is_empty() && !scene.path("here/raft").exists());
+    let original = [&*full, "-server=127.0.0.1:1", "-for=0.7.1", &scene.elsewhere()];
+    expect(
+        &back(&original),
+        0,
+        &["for Consul 0.7.1.", "would make them voters", "and was saved at 20"],
+    );
+
+    scene.complete();
+    scene.edit_plan(|it| it["successors"][0]["address"] = "127.0.0.1:3".into());
+    expect(&back(&[&full]), 1, &[SAVED_BY]);
+    scene.edit_plan(|it| {
+        it["successors"][0]["address"] = SAVED_BY.into();
+        it["servers"]["saved"] = 9000.into();
+    });
+    expect(&back(&[&full]), 0, &["Wrote", "before the takeover"]);
+}
+
+#[test]
+fn the_directory_or_the_servers_of_another_takeover_are_refused() {
+    let (scene, other) = (Scene::new(|_| ()), Scene::new(|_| ()));
+    scene.complete();
+    let before = fs::read(scene.path("here/plan.json")).unwrap();
+    // The other cluster has servers with other ids.
+    scene.world.lock().entry["Plan"]["servers"]["leader"]["id"] = "x".into();
+    scene.world.lock().entry["Plan"]["servers"]["followers"] = json!([]);
+    let from = format!("-from={}", other.socket(OLD[0]));
+    expect(&scene.takeover(&[&from, &scene.elsewhere()]), 2, &["would erase it"]);
+
+    let stranger =
+        MockAgent::tcp(|_| MockResponse::ok(r#"{"Servers": [{"ID": "c", "Node": "s1"}]}"#));
+    expect(
+        &scene.takeover(&[&format!("-from={}", stranger.address)]),
+        1,
+        &["it began with -from=", "-dir"],
+    );
+    expect(&scene.in_place("takeover", "ours", &[]), 1, &["has begun with new machines"]);
+    scene.world.lock().entry["Plan"]["id"] = "another".into();
+    for printed in [scene.takeover(&[]), scene.run("back", NEW, &[])] {
+        expect(&printed, 1, &["the new servers have that from"]);
+    }
     scene.world.lock().datacenter = "dc2";
-    for printed in [scene.takeover(&[]), scene.takeover(&["-dry-run"]), scene.run(&["back"])] {
-        is_refused(printed, "the new servers are in dc2");
+    for printed in [scene.takeover(&["-dry-run"]), scene.run("back", NEW, &[])] {
+        expect(&printed, 1, &["the new servers are in dc2"]);
     }
+    assert_eq!(fs::read(scene.path("here/plan.json")).unwrap(), before);
 }
 
 #[test]
-fn the_snapshot_of_another_cluster_needs_named_servers() {
-    let scene = Scene::new(|it| it.new_address = "127.0.0.1:3");
-    assert_eq!(scene.takeover(&[]).status, 0);
-    let snapshot = format!("-snapshot={}/last.snap", scene.dir.path().display());
-    let printed = scene.run(&["back", &snapshot]);
-    assert!(printed.status == 1 && printed.stderr.contains(SAVED_BY), "{printed:?}");
-    assert!(!scene.dir.path().join("raft").exists());
-    let printed = scene.run(&["back", &snapshot, &format!("-server={}@127.0.0.1:1", IDS[0])]);
-    assert!(printed.status == 0 && printed.stderr.contains("and was saved at 20"), "{printed:?}");
-}
-
-#[test]
-fn the_way_back_to_servers_without_ids_is_written_for_0_7_1() {
+fn servers_without_the_entry_go_back_only_if_they_were_used() {
     let scene = Scene::new(|_| ());
-    assert_eq!(scene.takeover(&[]).status, 0);
-    let snapshot = format!("-snapshot={}/last.snap", scene.dir.path().display());
-    let back = |flags: &[&str]| scene.run(&[&["back", &snapshot], flags].concat());
-    assert!(back(&[]).stdout.contains("for a current Consul."));
-    assert!(back(&["-server=127.0.0.1:1"]).stderr.contains("for 0.7.1, add -for"));
-    assert!(back(&["-server=127.0.0.1:1", "-for=0.7.1"]).stdout.contains("for Consul 0.7.1."));
-
-    scene.edit_plan(IDS[0], "127.0.0.1:1");
-    scene.edit_plan(IDS[1], &scene.world.lock().address);
-    assert!(back(&[]).stdout.contains("0.7.1 would make them voters"));
-    assert!(back(&["-for=current"]).stdout.contains("for a current Consul."));
-}
-
-#[test]
-fn a_repeated_way_back_points_to_what_is_written() {
-    let scene = Scene::new(|_| ());
-    assert_eq!(scene.takeover(&[]).status, 0);
-    let snapshot = format!("-snapshot={}/last.snap", scene.dir.path().display());
-    assert!(scene.run(&["back"]).stderr.contains("snapshot save -stale"));
-    scene.edit_plan("\"saved\": 9", "\"saved\": 9000");
-    let printed = scene.run(&["back", &snapshot]);
-    assert!(printed.status == 0 && printed.stderr.contains("before the takeover"), "{printed:?}");
-    let printed = scene.run(&["back"]);
-    assert!(printed.status == 1 && printed.stderr.contains("An earlier run"), "{printed:?}");
-
-    // The old servers run again, and are taken over once more.
+    scene.complete();
+    // As after a takeover by release 0.4.0.
     let mut world = scene.world.lock();
-    fs::remove_file(&world.plan).unwrap();
-    (world.is_joined, world.follower) = (false, Some(TcpListener::bind(&world.address).unwrap()));
+    world.entry["Plan"] = Value::Null;
+    world.entry["ModifyIndex"] = 0.into();
     drop(world);
-    assert_eq!(scene.takeover(&[]).status, 0);
-    assert!(!scene.dir.path().join("raft").exists());
+    let set = |stage: &str| {
+        scene.edit_plan(|it| {
+            it["stage"] = stage.into();
+            it["id"] = "".into();
+        });
+    };
+    set("Saved");
+    expect(&scene.run("back", NEW, &[]), 1, &["the old ones have the last state"]);
+    set("Done");
+    expect(&scene.run("back", OLD[0], &[]), 1, &["502"]);
+    scene.world.lock().hosts[0].listen();
+    expect(&scene.run("back", OLD[0], &[]), 1, &["one of HashiCorp's", "too old"]);
+    scene.world.lock().hosts[0].port = None;
+    expect(&scene.run("back", NEW, &[]), 0, &["Wrote"]);
 }
 
 #[test]
-fn a_refusal_by_the_new_server_names_its_cause() {
-    for (leader, expected) in [("", "have no leader"), ("127.0.0.1:2", "with -token-file")] {
-        let printed = Scene::new(|it| (it.new_policy, it.new_leader) = ("", leader)).takeover(&[]);
-        assert!(printed.status == 1 && printed.stderr.contains(expected), "{printed:?}");
-    }
-}
-
-#[test]
-fn a_dry_run_does_not_touch_the_plan_of_a_running_command() {
-    let scene = Scene::new(|it| it.refuses_joins = true);
+fn a_dry_run_answers_while_another_command_has_the_directory() {
+    let scene = Scene::new(|it| it.interrupts_at = "PUT /v1/snapshot");
     assert_eq!(scene.takeover(&[]).status, 1);
-    scene.world.lock().raft = raft("Candidate", 1, 10);
-    let _running = super::journal::Journal(scene.dir.path().to_owned()).lock();
-    let printed = scene.takeover(&["-dry-run"]);
-    assert!(printed.stderr.contains("another command is using"), "{printed:?}");
-    assert!(printed.stdout.contains("The new servers have the state"), "{printed:?}");
+    let _running = super::journal::Journal(scene.path("here")).lock().unwrap();
+    expect(&scene.takeover(&["-dry-run"]), 0, &["frozen and saved"]);
+    expect(&scene.takeover(&[]), 1, &["another command is using"]);
 }
 
 #[test]
-fn only_a_refused_token_is_answered_with_its_flag() {
-    for (status, has_hint) in [(403, true), (500, false)] {
-        let leader = MockAgent::tcp(move |_| MockResponse::status(status, "not at port 8403"));
-        let from = format!("-from={}", leader.address);
-        let printed = Scene::new(|_| ()).run(&["takeover", &from, "-dry-run"]);
-        assert_eq!(printed.stderr.contains("-from-token-file"), has_hint, "{printed:?}");
+fn flags_that_contradict_each_other_are_refused() {
+    for (line, expected) in [
+        ("takeover", "-from, or -in-place"),
+        ("takeover -in-place -from=a:1", "don't go with -in-place"),
+        ("takeover -in-place -replace=true", "-replace needs"),
+        ("takeover -from=a:1 -run-on=env -replace=true", "-replace needs"),
+        ("back -in-place -snapshot=a", "don't go with -in-place"),
+        ("back -fenced", "needs -cancel"),
+    ] {
+        let words = Vec::from_iter(["migrate"].into_iter().chain(line.split(' ')));
+        expect(&consul(&words, b"", &[]), 1, &[expected]);
     }
 }
