@@ -43,6 +43,18 @@ fn running(plan: &Plan, seen: &Observations) -> Vec<Server> {
 
 /// Ends the writes of our servers.
 fn hand_back(plan: &Plan, entry: &Entry, seen: &Observations) -> Step {
+    if entry.plan.is_none() {
+        // Servers that have never had the state serve too, and must not hand theirs back.
+        match plan.stage {
+            Stage::HandedBack | Stage::Joined | Stage::Done => {}
+            Stage::Checked => return Step::Stop(Standing::Abandoned),
+            Stage::Restored if plan.id.is_empty() && seen.has_joined => {}
+            Stage::Saved | Stage::Restored if plan.id.is_empty() && !seen.has_joined => {
+                return Step::Stop(Standing::Abandoned);
+            }
+            Stage::Saved | Stage::Restored => return Step::Stop(Standing::Unknown),
+        }
+    }
     let running = running(plan, seen);
     if !plan.is_in_place && !running.is_empty() {
         return Step::Stop(Standing::Split(running));
@@ -54,7 +66,7 @@ fn hand_back(plan: &Plan, entry: &Entry, seen: &Observations) -> Step {
         it.way_back = Some(WayBack::Begun);
         it.stage = it.stage.max(Stage::Restored);
         // Elections take longer than a millisecond, so this exceeds every term of the old servers.
-        it.back_term = seen.run.began_ms.max(it.back_term + 1);
+        it.back_term = seen.run.began_ms.max(it.back_term.max(it.servers.term) + 1);
     });
     Step::commit(entry, Phase::HandedBack, plan)
 }

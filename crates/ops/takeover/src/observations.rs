@@ -140,6 +140,15 @@ impl Run {
         Self { goal, began_ms, ..Self::default() }
     }
 
+    /// Forgets what the command has done for a takeover that another has replaced.
+    pub(crate) fn forget_takeover(&mut self) {
+        self.is_checked &= self.goal == Goal::Takeover;
+        (self.has_finished, self.has_unfenced) = (false, false);
+        (self.restored, self.saved_term, self.written_term) = (None, None, None);
+        self.replaced.clear();
+        self.tried.clear();
+    }
+
     /// Whether the next step can depend on [`Observations::entry`].
     ///
     /// If not, the driver must not wait for it: the old leader steps down soon after its followers have been killed.

@@ -76,6 +76,9 @@ pub enum Step {
 impl Step {
     /// Notes that the step has succeeded. The driver stores the plan afterwards, if it has changed.
     pub fn complete(&self, plan: &mut Plan, run: &mut Run) {
+        if matches!(self, Self::Record(new) if new.id != plan.id) {
+            run.forget_takeover();
+        }
         match self {
             Self::Record(new) | Self::Commit { plan: new, .. } => plan.clone_from(new),
             Self::Check | Self::CheckBack => run.is_checked = true,

@@ -228,7 +228,10 @@ impl<'a> Sides<'a> {
         } else {
             freeze::peers(&self.named).await.map_err(|it| refusal(it, NEW, "-token-file"))?
         };
-        if is_moving && status.is_some() && plan.id.is_empty() {
+        if plan.id.is_empty()
+            && matches!(plan.stage, Stage::Saved | Stage::Restored)
+            && status.is_some()
+        {
             seen.has_joined = has_joined(plan, &self.named).await?;
         }
         // Without our servers, nothing follows from the old ones that is worth a false alarm.
