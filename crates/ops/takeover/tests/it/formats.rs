@@ -1,0 +1,71 @@
+//! The plan file of 0.4.0, and the statistics of HashiCorp's servers.
+
+use std::collections::BTreeMap;
+
+use takeover::{Entry, Log, LogError, Observations, Phase, Plan, Seen, Standing, Step};
+
+const PLAN: &str = r#"{
+  "stage": "STAGE", "was_split": false, "is_in_doubt": false, "datacenter": "dc1", "primary": null, "from": "10.0.0.1:8500",
+  "servers": {
+    "leader": {"name": "s1", "id": "a", "address": "10.0.0.1:8300"},
+    "followers": [{"name": "s2", "id": "b", "address": "10.0.0.2:8300"}],
+    "term": 2, "saved": 9
+  },
+  "successors": [], "lan": ["10.0.0.21:8301"], "wan": []
+}"#;
+
+fn statistics() -> BTreeMap<String, String> {
+    let servers = "[{Suffrage:Voter ID:a Address:10.0.0.1:8300} {Suffrage:Nonvoter ID:c Address:10.0.0.3:8300} {Suffrage:Voter ID:b Address:10.0.0.2:8300}]";
+    let values = [
+        ("state", "Candidate"),
+        ("term", "5"),
+        ("last_log_term", "2"),
+        ("commit_index", "9"),
+        ("applied_index", "9"),
+        ("fsm_pending", "0"),
+        ("latest_configuration", servers),
+    ];
+    values.map(|(name, value)| (name.to_owned(), value.to_owned())).into()
+}
+
+#[test]
+fn statistics_are_read_or_refused() {
+    let voters = ["a", "b"].map(str::to_owned).into();
+    let log =
+        Log { is_leader: false, term: 5, last_term: 2, committed: 9, has_applied: true, voters };
+    assert_eq!(Log::parse(&statistics()), Ok(log));
+    for (name, value, expected) in [
+        ("fsm_pending", "1", Ok(false)),
+        ("applied_index", "8", Ok(false)),
+        ("term", "", Err(LogError("term"))),
+        ("latest_configuration", "[{Suffrage:Voter ID:a", Err(LogError("latest_configuration"))),
+    ] {
+        let mut statistics = statistics();
+        statistics.insert(name.to_owned(), value.to_owned());
+        assert_eq!(Log::parse(&statistics).map(|it| it.has_applied), expected, "{name}");
+    }
+}
+
+#[test]
+fn a_takeover_that_0_4_has_begun_goes_on_and_never_restores_over_used_servers() {
+    let next = |stage, has_joined| {
+        let plan: Plan = serde_json::from_str(&PLAN.replace("STAGE", stage)).unwrap();
+        let leader = Seen::Old(Log::parse(&statistics()).unwrap());
+        let seen = Observations {
+            entry: Some(Entry { phase: Phase::Serving, index: 0, is_restored: false, plan: None }),
+            servers: [("a".to_owned(), leader), ("b".to_owned(), Seen::Silent)].into(),
+            has_joined,
+            ..Observations::default()
+        };
+        takeover::next(&plan, &seen)
+    };
+    for stage in ["Saved", "Restored"] {
+        assert!(matches!(next(stage, false), Step::Commit { phase: Phase::Awaiting, cas: 0, .. }));
+    }
+    assert_eq!(next("Checked", false), Step::Stop(Standing::Begun));
+    assert_eq!(next("Saved", true), Step::Stop(Standing::Unknown));
+    assert_eq!(next("Restored", true), Step::Join);
+    assert_eq!(next("Joined", true), Step::Finish);
+    assert_eq!(next("Done", true), Step::Stop(Standing::Unfenced));
+    assert_eq!(next("HandedBack", true), Step::Check);
+}
