@@ -1,6 +1,10 @@
 # shellcheck shell=sh
 # Shared by the installation scripts of the Debian package and the RPM.
 
+# The drop-in by which the agent uses the data directory of its configuration.
+DROP_IN=/etc/systemd/system/consul.service.d/00-data-dir.conf
+BEHAVIOR_FILE=/etc/consul.d/00-behavior.hcl
+
 systemd_runs() {
   [ -d /run/systemd/system ]
 }
@@ -11,11 +15,77 @@ reload_units() {
   fi
 }
 
+# Prints each data_dir of the configuration that has an agent's files.
+configured_data_directories() {
+  cat /etc/consul.d/*.hcl /etc/consul.d/*.json 2>/dev/null | grep -Ev '^[[:space:]]*(#|//)' | tr '\r\n' '  ' |
+    grep -Eo 'data_dir"?[[:space:]]*[=:][[:space:]]*"[^"]+' | sed 's/.*"//' | while read -r directory; do
+    if [ -e "$directory/node-id" ] || [ -d "$directory/serf" ] || [ -d "$directory/raft" ]; then
+      echo "$directory"
+    fi
+  done
+}
+
+# Prints the Unix time of the last write below a directory, or 0.
+last_write() {
+  { echo 0 && find -H "$1" -type f -printf '%Ts\n' 2>/dev/null; } | sort -n | tail -n 1
+}
+
+# Prints the data directory of the agent that this package replaces, unless the unit's own was used last.
+replaced_data_directory() {
+  configured_data_directories | while read -r directory; do
+    if [ "$(last_write "$directory")" -gt "$(last_write /var/lib/consul)" ]; then
+      echo "$directory"
+    fi
+  done | tail -n 1
+}
+
+# With the unit's own directory, a replaced agent would start empty and under a new id. An upgrade never calls this.
+keep_data_directory() {
+  directory=$(replaced_data_directory)
+  # An operator's own unit keeps its command line.
+  if [ -n "$directory" ] && [ ! -e /etc/systemd/system/consul.service ]; then
+    install -d -m 0755 "${DROP_IN%/*}"
+    printf '%s\n' '# From the package consul-rs, which removes it again: use the data_dir of the agent that it has replaced.' \
+      '[Service]' 'ExecStart=' 'ExecStart=/usr/bin/consul agent -config-dir=/etc/consul.d' >"$DROP_IN"
+    chmod 0644 "$DROP_IN"
+    echo "consul.service keeps the data directory $directory, by $DROP_IN."
+  fi
+}
+
+# Prints the id that owns the agent's files, if it has no name. $1 is passwd or group, and $2 its format for stat.
+orphaned_id() {
+  { configured_data_directories && printf '%s\n' /var/lib/consul /etc/consul.d; } | while read -r directory; do
+    if id=$(stat -L -c "$2" "$directory" 2>/dev/null) && ! getent "$1" "$id" >/dev/null; then
+      echo "$id"
+    fi
+  done | head -n 1
+}
+
+# HashiCorp's package deletes the user consul and its group when it is purged or erased, also after ours was installed.
+# They come back with the ids that own the files.
+restore_user() {
+  gid=$(orphaned_id group %g)
+  if [ -n "$gid" ] && ! getent group consul >/dev/null; then
+    groupadd --system --gid "$gid" consul
+  fi
+  uid=$(orphaned_id passwd %u)
+  if [ -n "$uid" ] && ! getent passwd consul >/dev/null; then
+    create_user consul --uid "$uid"
+    echo "Restored the user consul with the id $uid. If it was in further groups, add it to them again."
+  fi
+}
+
+# Creates the user $1 and its group, if they are missing. The other arguments are for useradd.
+create_user() {
+  getent group "$1" >/dev/null || groupadd --system "$1"
+  getent passwd "$1" >/dev/null ||
+    useradd --system --gid "$1" --home-dir "/var/lib/$1" --no-create-home --shell /usr/sbin/nologin "$@"
+}
+
 create_users_and_directories() {
+  restore_user
   for name in consul consul-snapshot; do
-    getent group "$name" >/dev/null || groupadd --system "$name"
-    getent passwd "$name" >/dev/null ||
-      useradd --system --gid "$name" --home-dir "/var/lib/$name" --no-create-home --shell /usr/sbin/nologin "$name"
+    create_user "$name"
     # Existing directories keep their owner and mode.
     [ -d "/etc/$name.d" ] || install -d -m 0750 -o root -g "$name" "/etc/$name.d"
     [ -d "/var/lib/$name" ] || install -d -m 0750 -o "$name" -g "$name" "/var/lib/$name"
@@ -23,14 +93,19 @@ create_users_and_directories() {
   [ -d /var/backups/consul ] || install -d -m 0750 -o consul-snapshot -g consul-snapshot /var/backups/consul
 }
 
-# For a first installation. Data of an earlier one means that programs may rely on the older behaviour.
+print_behavior_file() {
+  printf '%s\n' '# Follow Consul 1.22 where it differs from 0.7. Later files may override this.' 'behavior_version = "1.22"'
+}
+
+# Data of an earlier installation means that programs may rely on the older behaviour. The ticket of a takeover names
+# the version itself.
 select_current_behavior() {
-  file=/etc/consul.d/00-behavior.hcl
-  if [ ! -e "$file" ] && [ -z "$(ls -A /var/lib/consul)" ] &&
+  directory=$(replaced_data_directory)
+  if [ ! -e "$BEHAVIOR_FILE" ] && [ -z "$(ls -A /var/lib/consul 2>/dev/null)" ] &&
+    [ ! -e "${directory:-/var/lib/consul}/takeover.json" ] &&
     ! grep -Rqsi -e behavior_version -e compatible_version /etc/consul.d; then
-    printf '%s\n' '# Follow Consul 1.22 where it differs from 0.7. Later files may override this.' \
-      'behavior_version = "1.22"' >"$file"
-    chmod 0644 "$file"
+    print_behavior_file >"$BEHAVIOR_FILE"
+    chmod 0644 "$BEHAVIOR_FILE"
   fi
 }
 
@@ -59,4 +134,16 @@ before_removal() {
   if command -v systemctl >/dev/null; then
     systemctl disable --quiet "$@" || true
   fi
+}
+
+# Leaves the configuration of a replaced agent as it was, since HashiCorp's agent refuses behavior_version.
+after_removal() {
+  if [ -n "$(replaced_data_directory)" ] && [ "$(cat "$BEHAVIOR_FILE" 2>/dev/null)" = "$(print_behavior_file)" ]; then
+    rm "$BEHAVIOR_FILE"
+  fi
+  if [ -e "$DROP_IN" ]; then
+    rm "$DROP_IN"
+    rmdir --ignore-fail-on-non-empty "${DROP_IN%/*}"
+  fi
+  reload_units
 }

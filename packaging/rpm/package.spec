@@ -16,6 +16,7 @@ Provides: consul
 Conflicts: consul
 Requires: /usr/bin/kill
 Requires(post): /usr/sbin/useradd, /usr/sbin/groupadd, /usr/bin/getent, /usr/bin/install
+Requires(post,postun): /usr/bin/find, grep, sed
 Recommends: ca-certificates
 
 %description
@@ -27,10 +28,18 @@ cp -a "%{_topdir}/usr" "%{buildroot}/"
 
 %post
 @FUNCTIONS@
+if [ "$1" = 1 ]; then
+  keep_data_directory
+fi
 after_install
 if [ "$1" = 1 ]; then
   select_current_behavior
 fi
+
+%posttrans
+@FUNCTIONS@
+# A package that ours replaces is erased after the script above.
+restore_user
 
 %preun
 @FUNCTIONS@
@@ -40,10 +49,17 @@ fi
 
 %postun
 @FUNCTIONS@
-reload_units
+if [ "$1" = 0 ]; then
+  after_removal
+else
+  reload_units
+fi
 
 %files
 %defattr(-,root,root,-)
+# As long as they are ours too, rpm neither deletes nor renames these files of HashiCorp's package.
+%ghost %config(noreplace) %attr(0640,root,root) /etc/consul.d/consul.hcl
+%ghost %config(noreplace) %attr(0640,root,root) /etc/consul.d/consul.env
 /usr/bin/consul
 /usr/lib/systemd/system/*
 /usr/share/bash-completion/completions/consul

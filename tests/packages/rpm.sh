@@ -16,6 +16,9 @@ prints "systemctl restart consul.service" rpm --upgrade --replacepkgs --nodeps -
 test "$(agent_pid)" = "$before"
 
 step "rpm: remove"
+echo 'log_level = "info"' >/etc/consul.d/consul.hcl
 rpm --erase --force-debian consul-rs
 check_removed
 test -s /etc/consul.d/agent.json
+test -s /etc/consul.d/consul.hcl
+test -s /etc/consul.d/00-behavior.hcl

@@ -27,11 +27,13 @@ pub(super) fn deb(contents: &Contents, work: &Path) -> Result<String> {
         .replace("@GLIBC@", required_glibc(&headers).context("the program doesn't link glibc")?);
     let metadata = tree.join("DEBIAN");
     write(&metadata.join("control"), control)?;
-    let scripts = ["postinst", "prerm", "postrm"];
+    write(&metadata.join("triggers"), contents.template("debian/triggers")?)?;
+    let scripts = ["preinst", "postinst", "prerm", "postrm"];
     for script in scripts {
         write(&metadata.join(script), contents.template(&format!("debian/{script}"))?)?;
     }
     run(tool("chmod", &metadata).args(["755", ".", ".."]).args(scripts))?;
+    run(tool("chmod", &metadata).args(["644", "triggers"]))?;
 
     let file = format!("{NAME}_{}_{}.deb", contents.version, contents.target.architecture);
     output(
