@@ -16,6 +16,7 @@ mod cluster;
 mod console;
 mod development;
 mod docs;
+mod go;
 mod package;
 mod planted;
 mod rounds;
@@ -83,6 +84,12 @@ const COMMANDS: &[Command] = &[
         operands: "[TEST…] [--no-build] [--binary PATH]",
         about: "check the web console: types, lints, and tests in a browser; requires npm and Chromium",
         run: console::console,
+    },
+    Command {
+        name: "go",
+        operands: "[PATTERN…] [--binary PATH]",
+        about: "use a production cluster through HashiCorp's Go client: locks, watches, transactions, logins and snapshots; requires Go; PATTERN: only the tests whose names match",
+        run: go::go,
     },
     Command {
         name: "package",
