@@ -119,7 +119,14 @@ async fn find(
     let Driver { journal, sides, hosts, .. } = driver;
     if hosts.flags.in_place {
         let own = own.filter(|it| it.is_in_place);
-        let plan = planning::find_in_place(own, journal, sides, console).await?;
+        let plan = planning::find_in_place(
+            own,
+            journal,
+            (!flags.cancel).then_some(&*hosts),
+            sides,
+            console,
+        )
+        .await?;
         return plan.context(
             "Error: none of these servers is replaced, so there is nothing to go back from",
         );

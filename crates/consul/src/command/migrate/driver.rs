@@ -7,16 +7,19 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
 use backup::Release;
+use futures::future::join_all;
 use jiff::Timestamp;
 use serde_json::Value;
-use takeover::{Goal, Outcome, Phase, Plan, Run, Stage, Standing, Step, Wait};
+use takeover::{
+    Goal, Observations, Outcome, Phase, Plan, Run, Seen, Stage, Standing, Step, Wait, names,
+};
 use tokio::time::{Instant, sleep};
 
 use self::steps::Executed;
 use super::hosts::{Hosts, Script};
 use super::journal::Journal;
 use super::observe::Sides;
-use super::{INCOMPLETE, planning, print};
+use super::{INCOMPLETE, freeze, planning, print};
 use crate::command::outcome::{FAILED, Failure, OK, Status};
 use crate::command::{cause, output};
 use crate::console::Console;
@@ -42,6 +45,9 @@ const CLIENT_TIMEOUT: Duration = Duration::from_secs(150);
 
 /// How long it waits for a machine on which `-replace` has failed, since a script can fail after it has done its work.
 const SCRIPT_GRACE: Duration = Duration::from_secs(3);
+
+/// How long a minority of our servers may refuse the token. One that has just started may not have applied its log.
+const REFUSAL_GRACE: Duration = Duration::from_secs(10);
 
 /// The most steps of one command, without its waits. Five servers need less than a tenth.
 const STEPS_MAX: usize = 2000;
@@ -213,7 +219,8 @@ impl<'a> Driver<'a> {
             if !matches!(step, Step::Wait(_)) {
                 failing_since = None;
             }
-            if (stage, plan.stage) == (Stage::Checked, Stage::Saved) && !self.options.dry_run {
+            let is_taking_over = self.run.goal == Goal::Takeover && !self.options.dry_run;
+            if is_taking_over && (stage, plan.stage) == (Stage::Checked, Stage::Saved) {
                 self.store(plan.clone())?;
                 console.println("Frozen and saved.");
             }
@@ -264,6 +271,7 @@ impl<'a> Driver<'a> {
         &mut self,
         wait: &Wait,
         plan: &Plan,
+        seen: &Observations,
         console: &mut Console<'_>,
     ) -> Result<Executed> {
         let waiting = self.waiting.take().filter(|it| it.wait == *wait);
@@ -274,6 +282,22 @@ impl<'a> Driver<'a> {
             probed: None,
         }));
         let waited = waiting.since.elapsed();
+        let is_majority = 2 * self.sides.refusals.len() > plan.servers.all().count();
+        if seen.entry.is_none()
+            && waited >= if is_majority { NOTICE_DELAY } else { REFUSAL_GRACE }
+            && let Some((server, error)) = self.sides.refusals.pop()
+        {
+            let server = format!("{}, which runs and refuses the token", names([&server]));
+            return Err(freeze::refusal(error, &server, "-token-file"));
+        }
+        let is_silent = |id: &str| seen.servers.get(id) == Some(&Seen::Silent);
+        let awaited = match wait {
+            // The advice to start it would have the operator stop a server that runs.
+            Wait::Host(server) if seen.servers.get(&server.id) == Some(&Seen::Listening) => {
+                format!("{} to answer", names([server]))
+            }
+            _ => wait.to_string(),
+        };
         let faults: String = self.sides.faults.iter().flat_map(|it| ["\n  ", it]).collect();
         let limit = match wait {
             Wait::Clients => CLIENT_TIMEOUT,
@@ -295,21 +319,28 @@ impl<'a> Driver<'a> {
             return Err(failure);
         }
         if waited >= limit {
-            return self.give_up(wait, limit, &faults, console);
+            return self.give_up(wait, limit, &format!("{awaited}{faults}"), console);
         }
-        let notice = format!("Waiting for {wait}...{faults}");
+        let notice = format!("Waiting for {awaited}...{faults}");
         if waited >= NOTICE_DELAY && notice != waiting.notice {
             console.println(&notice);
             waiting.notice = notice;
         }
-        // The answer to a release may have been lost, or have gone to another command.
-        if let Wait::Host(server) = wait
+        // The answer to a release may have been lost, or have gone to another command. The awaited server may need that host for a quorum.
+        if (matches!(wait, Wait::Host(_))
+            || (matches!(wait, Wait::Old(_)) && waited >= NOTICE_DELAY))
             && self.hosts.can_run()
             && waiting.probed.is_none_or(|it| it.elapsed() >= NOTICE_DELAY)
         {
-            if self.hosts.run_on(plan, server, Script::IsReleased).await.is_ok() {
-                self.sides.released.insert(server.id.clone());
-            }
+            let unknown = plan
+                .servers
+                .all()
+                .filter(|it| is_silent(&it.id) && !plan.released.contains(&it.id));
+            let hosts = &self.hosts;
+            let probes = unknown.map(|it| async move {
+                hosts.run_on(plan, it, Script::IsReleased).await.is_ok().then(|| it.id.clone())
+            });
+            self.sides.released.extend(join_all(probes).await.into_iter().flatten());
             waiting.probed = Some(Instant::now());
         }
         let is_urgent =
@@ -322,7 +353,7 @@ impl<'a> Driver<'a> {
         &self,
         wait: &Wait,
         limit: Duration,
-        faults: &str,
+        awaited: &str,
         console: &mut Console<'_>,
     ) -> Result<Executed> {
         let limit = limit.as_secs();
@@ -338,7 +369,7 @@ impl<'a> Driver<'a> {
         } else {
             ""
         };
-        Err(anyhow!("Error: waited {limit} s in vain for {wait}{faults}{remedy}"))
+        Err(anyhow!("Error: waited {limit} s in vain for {awaited}{remedy}"))
     }
 
     /// Prints how the command has ended, with the advice last. Returns the exit status and that advice.
@@ -370,7 +401,11 @@ impl<'a> Driver<'a> {
             Err(error) => (Failure::from(error).report(syntax, console), unfinished),
         };
         let advice = standing.zip(self.plan.as_ref()).map(|(standing, plan)| standing.advice(plan));
+        let is_awaiting = (self.run.goal, self.phase) == (Goal::Cancel, Some(Phase::Awaiting));
         match &advice {
+            Some(advice) if is_refusal && is_awaiting => console.eprintln(format_args!(
+                "Error: -cancel lets our servers serve again, but these have never served. {advice}"
+            )),
             Some(advice) if is_refusal => console.eprintln(format_args!("Error: {advice}")),
             Some(advice) => output::say(self.parsed, console, advice),
             None => {}

@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, Write as _};
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow};
 use bytes::Bytes;
@@ -10,6 +11,24 @@ use futures::Stream;
 use takeover::Server;
 
 use crate::command::cause;
+
+/// How often a question is repeated whose connection fails, and the pause before each time.
+const REPEATS: usize = 5;
+const REPEAT_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Asks a question, and repeats it briefly while no response arrives.
+pub(super) async fn insist<T, F: Future<Output = Result<T, client::Error>>>(
+    ask: impl Fn() -> F,
+) -> Result<T, client::Error> {
+    let mut repeats = 0;
+    loop {
+        match Box::pin(ask()).await {
+            Err(client::Error::Request { .. }) if repeats < REPEATS => repeats += 1,
+            answer => return answer,
+        }
+        tokio::time::sleep(REPEAT_INTERVAL).await;
+    }
+}
 
 /// Returns the options of a read that any server answers, also without a leader.
 pub(super) fn stale() -> QueryOptions {

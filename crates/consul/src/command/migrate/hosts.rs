@@ -20,6 +20,9 @@ use crate::flags::{Flag, Parsed, flags};
 /// How long one of our own scripts may take, with its connection.
 const SCRIPT_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// How much of a script's output is searched for a ticket, in bytes from its end.
+const TICKET_OUTPUT_MAX: u64 = 2 << 20;
+
 /// How much of a failed script's output is shown, in bytes from its end.
 const OUTPUT_MAX: u64 = 2048;
 
@@ -97,6 +100,8 @@ pub(super) enum Script<'a> {
     RemoveTicket,
     /// Succeeds if HashiCorp's Raft directory is there, and no ticket.
     IsReleased,
+    /// Prints the ticket that the last release has set aside, as one line.
+    ShowReleasedTicket,
     /// HashiCorp's server doesn't start if `raft.db` is a directory: `setupRaft` in `agent/consul/server.go` opens that file first.
     Fence,
     Unfence,
@@ -113,6 +118,9 @@ impl Script<'_> {
             ),
             Self::RemoveTicket => format!("rm -f {ticket}"),
             Self::IsReleased => format!("[ -f raft/raft.db ] && [ ! -e {ticket} ]"),
+            Self::ShowReleasedTicket => format!(
+                "last=$(ls -t raft.released-*/{ticket} | head -n 1)\necho\ntr -d '\\n' < \"$last\"\necho"
+            ),
             Self::Fence => format!(
                 "kept={kept}\n[ ! -e \"$kept\" ] || kept=$kept.$$\n\
                  if [ -f raft/raft.db ] || [ -d raft/wal ]; then mv raft \"$kept\"; fi\nmkdir -p raft/raft.db\nsync"
@@ -133,15 +141,20 @@ struct Job {
 }
 
 impl Job {
-    fn failure(&mut self, status: ExitStatus) -> anyhow::Error {
-        let start = self.output.metadata().map_or(0, |it| it.len()).saturating_sub(OUTPUT_MAX);
+    /// Returns the last bytes of the output.
+    fn tail(&mut self, length: u64) -> String {
+        let start = self.output.metadata().map_or(0, |it| it.len()).saturating_sub(length);
         let mut end = Vec::new();
         // The status is worth reporting also without the output.
         let _ = self.output.seek(SeekFrom::Start(start));
-        let _ = (&self.output).take(OUTPUT_MAX).read_to_end(&mut end);
-        let end = String::from_utf8_lossy(&end);
+        let _ = (&self.output).take(length).read_to_end(&mut end);
+        String::from_utf8_lossy(&end).into_owned()
+    }
+
+    fn failure(&mut self, what: &str, status: ExitStatus) -> anyhow::Error {
+        let end = self.tail(OUTPUT_MAX);
         let lines: String = end.lines().flat_map(|it| ["\n  ".to_owned(), printable(it)]).collect();
-        anyhow!("Error: the script on {} has ended with {status}{lines}", names([&self.server]))
+        anyhow!("Error: {what} on {} has ended with {status}{lines}", names([&self.server]))
     }
 }
 
@@ -244,6 +257,21 @@ status=$?
         server: &Server,
         script: Script<'_>,
     ) -> Result<()> {
+        self.complete(plan, server, script).await.map(drop)
+    }
+
+    /// Returns the plan with which the last released server on a host was started. `dir` is the data directory, if an agent has told it.
+    pub(super) async fn released_plan(&self, server: &Server, dir: Option<&str>) -> Option<Plan> {
+        let mut known = Plan::default();
+        known.servers.leader.clone_from(server);
+        known.data_dirs.extend(dir.map(|it| (server.id.clone(), it.to_owned())));
+        let mut job = self.complete(&known, server, Script::ShowReleasedTicket).await.ok()?;
+        let output = job.tail(TICKET_OUTPUT_MAX);
+        let ticket = output.lines().find_map(|it| serde_json::from_str::<Ticket>(it).ok())?;
+        serde_json::from_str(&ticket.plan).ok()
+    }
+
+    async fn complete(&self, plan: &Plan, server: &Server, script: Script<'_>) -> Result<Job> {
         let mut job = self.start(server, &self.in_data_dir(plan, server, script)?)?;
         let Ok(ended) = timeout(SCRIPT_TIMEOUT, job.child.wait()).await else {
             let _ = job.child.start_kill();
@@ -254,8 +282,8 @@ status=$?
             );
         };
         match ended.context("Error waiting for -run-on")? {
-            status if status.success() => Ok(()),
-            status => Err(job.failure(status)),
+            status if status.success() => Ok(job),
+            status => Err(job.failure("the script", status)),
         }
     }
 
@@ -280,7 +308,7 @@ status=$?
             self.replacements.iter_mut().filter(|job| server.is_none_or(|it| *it == job.server));
         jobs.find_map(|job| {
             let status = job.child.try_wait().ok()?.filter(|it| !it.success())?;
-            Some(job.failure(status))
+            Some(job.failure("the script with -replace", status))
         })
     }
 }

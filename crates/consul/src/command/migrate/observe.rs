@@ -1,7 +1,7 @@
 //! Looks at the servers of both sides, and tells the state machine what they answer.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
@@ -52,6 +52,10 @@ pub(super) struct Sides<'a> {
     pub(super) released: BTreeSet<String>,
     /// Why servers that run have told nothing at the last look.
     pub(super) faults: Vec<String>,
+    /// In place, our servers that have refused the token at the last look, with their answers.
+    pub(super) refusals: Vec<(Server, client::Error)>,
+    /// The IP address in `-http-addr`, if it has one.
+    pub(super) named_ip: Option<IpAddr>,
 }
 
 /// What one server has told.
@@ -60,11 +64,13 @@ struct Look {
     /// The entry as its leader has it, if it is one of ours and has a leader.
     confirmed: Option<TakeoverStatus>,
     fault: Option<String>,
+    /// The answer with which one of ours has refused the token.
+    refusal: Option<client::Error>,
 }
 
 impl From<Seen> for Look {
     fn from(seen: Seen) -> Self {
-        Self { seen, confirmed: None, fault: None }
+        Self { seen, confirmed: None, fault: None, refusal: None }
     }
 }
 
@@ -85,6 +91,12 @@ impl<'a> Sides<'a> {
             Address::Https(it) => Some(format!("https://{{host}}{}", http::split_host(&it).1)),
             Address::Unix(_) => None,
         };
+        let named_ip = match model.parse::<Address>() {
+            Ok(Address::Http(it) | Address::Https(it)) if !model.is_empty() => {
+                http::split_host(&it).0.trim_matches(['[', ']']).parse().ok()
+            }
+            _ => None,
+        };
         let mut connect =
             |address, token_file| http::client_with(parsed, address, token_file, console);
         Ok(Self {
@@ -98,6 +110,8 @@ impl<'a> Sides<'a> {
             confirming: None,
             released: BTreeSet::new(),
             faults: Vec::new(),
+            refusals: Vec::new(),
+            named_ip,
         })
     }
 
@@ -130,7 +144,7 @@ impl<'a> Sides<'a> {
     /// Asks the agent at `-http-addr` for the entry, with whichever token it knows.
     pub(super) async fn status(&mut self) -> Result<TakeoverStatus, client::Error> {
         let options = QueryOptions::default();
-        let status = self.named.takeover(&options).await;
+        let status = freeze::insist(|| self.named.takeover(&options)).await;
         if let (Err(client::Error::Unexpected { code: 403, .. }), Some(other)) =
             (&status, &mut self.other_token)
             && let Ok(status) = other.takeover(&options).await
@@ -159,6 +173,7 @@ impl<'a> Sides<'a> {
         console: &mut Console<'_>,
     ) -> Result<Observations> {
         self.faults.clear();
+        self.refusals.clear();
         let mut seen = Observations { run: run.clone(), ..Observations::default() };
         let patience = waited.clamp(ANSWER_TIMEOUT_MIN, ANSWER_TIMEOUT_MAX);
         let confirmed = if plan.is_in_place {
@@ -193,7 +208,7 @@ impl<'a> Sides<'a> {
         let looks = plan.servers.all().zip(&clients).map(|(server, client)| {
             let is_needed = plan.stage == Stage::Checked && *server == plan.servers.leader;
             let patience = if is_needed { ANSWER_TIMEOUT_MAX } else { patience };
-            look(server, patience, ask_either(client, goal, patience))
+            look(server, patience, ask_either(server, client, goal, patience))
         });
         let looks = join_all(looks).await;
         let mut latest: Option<TakeoverStatus> = None;
@@ -204,6 +219,7 @@ impl<'a> Sides<'a> {
                 look.seen = Seen::Released;
             }
             self.faults.extend(look.fault);
+            self.refusals.extend(look.refusal.map(|it| (server.clone(), it)));
             seen.servers.insert(server.id.clone(), look.seen);
             let Some(status) = look.confirmed else { continue };
             seen.clients_served |= status.clients_served;
@@ -347,7 +363,7 @@ async fn look(
         is_down = is_down => (!is_down).then(|| format!("{} doesn't answer", names([server]))),
     };
     let seen = if fault.is_some() { Seen::Listening } else { Seen::Silent };
-    Look { seen, confirmed: None, fault }
+    Look { fault, ..seen.into() }
 }
 
 /// Returns what one of HashiCorp's servers says about its log.
@@ -357,16 +373,36 @@ pub(super) async fn log_of(server: &Client) -> Result<Log> {
 }
 
 async fn ask_old(server: &Client) -> Result<Look> {
-    Ok(Seen::Old(log_of(server).await?).into())
+    match log_of(server).await {
+        Ok(log) => Ok(Seen::Old(log).into()),
+        // Until it has applied its log, it refuses valid tokens too.
+        Err(_) if server.status_leader().await.is_ok_and(|it| it.is_empty()) => {
+            bail!("HashiCorp's program runs, and waits for a leader")
+        }
+        Err(error) => Err(error),
+    }
 }
 
 /// Asks an agent that may be either program.
-async fn ask_either(client: &Client, goal: Goal, patience: Duration) -> Result<Look> {
+async fn ask_either(
+    server: &Server,
+    client: &Client,
+    goal: Goal,
+    patience: Duration,
+) -> Result<Look> {
     let own_copy = async || match client.takeover(&stale()).await {
         Err(client::Error::Unexpected { code: 404, .. }) => Ok(None),
         status => status.map(Some),
     };
-    let Some(copy) = own_copy().await? else {
+    let copy = match own_copy().await {
+        // HashiCorp's program lacks the route, whatever the token.
+        Err(error @ client::Error::Unexpected { code: 403, .. }) => {
+            let fault = Some(format!("{} refuses the token: {error}", names([server])));
+            return Ok(Look { fault, refusal: Some(error), ..Seen::Listening.into() });
+        }
+        copy => copy?,
+    };
+    let Some(copy) = copy else {
         let look = ask_old(client).await?;
         // Ours has statistics too, and may have started in between.
         return if own_copy().await?.is_none() {
@@ -380,7 +416,7 @@ async fn ask_either(client: &Client, goal: Goal, patience: Duration) -> Result<L
     let confirmed = timeout(patience, client.takeover(&QueryOptions::default())).await;
     let confirmed = confirmed.ok().and_then(Result::ok).filter(|it| it.confirmed);
     let seen = Seen::Ours { entry: Box::new(entry(&copy)?), staged_term };
-    Ok(Look { seen, confirmed, fault: None })
+    Ok(Look { confirmed, ..seen.into() })
 }
 
 /// Whether there is no client agent to wait for. One that has failed, or that our servers have not met, may be cut off.

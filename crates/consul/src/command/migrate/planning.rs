@@ -1,21 +1,29 @@
 //! Finds the plan of a takeover that has begun, or makes one.
 
 use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use client::{Client, QueryOptions};
 use futures::future::join_all;
 use serde_json::Value;
 use takeover::{Plan, Server, Servers, names};
 use tokio::time::timeout;
 
-use super::freeze::{self, refusal, stale};
+use super::freeze::{self, insist, refusal, stale};
 use super::hosts::{Hosts, Script};
 use super::journal::Journal;
 use super::observe::{self, ANSWER_TIMEOUT_MAX, Sides, plan_of};
 use super::preflight::{self, Checked};
+use crate::command::cause;
 use crate::command::snapshot::printable;
 use crate::console::Console;
+
+/// What to do if the named server fails, and no other has told a plan.
+const NO_PLAN: &str = "Name another server with -http-addr. If a takeover has begun, the -dir of its command has the plan too.";
+const NO_PLAN_BACK: &str = "No server has told the plan. Name another one with -http-addr, or the directory of the first command with -dir. With \
+    -run-on and -data-dir, the plan is also read from a released host. Or start the agents that are stopped: where ours refuses because it was \
+    released, start HashiCorp's program.";
 
 /// Returns the id of an attempt.
 pub(super) fn new_id() -> String {
@@ -27,48 +35,110 @@ pub(super) fn is_about(plan: &Plan, servers: &[Server]) -> bool {
     plan.servers.all().any(|old| servers.iter().any(|it| it.id == old.id))
 }
 
-/// Returns the plan of a takeover in place: the directory's, or that of a server that is replaced already.
+/// Returns the plan of a takeover in place: the directory's, or that of a server that is replaced already. With `hosts`, which are
+/// for the way back, also that of a released one.
 ///
 /// With the directory's plan, the agent at `-http-addr` may be down.
 pub(super) async fn find_in_place(
     own: Option<Plan>,
     journal: &Journal,
+    hosts: Option<&Hosts>,
     sides: &mut Sides<'_>,
     console: &mut Console<'_>,
 ) -> Result<Option<Plan>> {
-    let shared = match timeout(ANSWER_TIMEOUT_MAX, sides.named.takeover(&stale())).await {
-        Ok(Ok(status)) => Some(plan_of(&status)?.filter(|it| it.is_in_place).context(
-            "Error: -http-addr names an agent of ours whose servers have not taken over in place",
-        )?),
-        Ok(Err(client::Error::Unexpected { code: 404, .. })) => None,
-        _ if own.is_some() => return Ok(own),
-        Ok(Err(error)) => return Err(refusal(error, "the server", "-token-file")),
-        Err(_) => bail!("Error: the server at -http-addr doesn't answer; name another one"),
-    };
-    let servers = match &shared {
-        Some(shared) => shared.servers.all().cloned().collect(),
-        None => match freeze::peers(&sides.named).await {
-            Ok(peers) => peers,
-            Err(_) if own.is_some() => return Ok(own),
-            Err(error) => return Err(refusal(error, "the server", "-token-file")),
-        },
+    let (named, options) = (sides.named.clone(), stale());
+    let failed = |error| refusal(error, "the server", "-token-file");
+    let mut shared = None;
+    let answer = timeout(ANSWER_TIMEOUT_MAX, insist(|| named.takeover(&options))).await;
+    let is_theirs = matches!(answer, Ok(Err(client::Error::Unexpected { code: 404, .. })));
+    let servers = match answer {
+        Ok(Ok(status)) => {
+            let plan = plan_of(&status)?.filter(|it| it.is_in_place).context(
+                "Error: -http-addr names an agent of ours whose servers have not taken over in place",
+            )?;
+            Ok(shared.insert(plan).servers.all().cloned().collect())
+        }
+        _ if is_theirs => insist(|| freeze::peers(&named)).await.map_err(failed),
+        Ok(Err(error @ client::Error::Unexpected { code: 403, .. })) if own.is_none() => {
+            return Err(failed(error));
+        }
+        Ok(Err(error)) => Err(failed(error)),
+        Err(_) => Err(anyhow!("Error: the server at -http-addr doesn't answer")),
     };
     if let Some(own) = own {
         // One of HashiCorp's servers that has just started empty lists none.
-        if servers.is_empty() || is_about(&own, &servers) {
-            return Ok(Some(own));
+        if servers.is_ok_and(|it| !it.is_empty() && !is_about(&own, &it)) {
+            return Err(
+                journal.is_for_another(&own, "-http-addr names a server of another cluster")
+            );
         }
-        return Err(journal.is_for_another(&own, "-http-addr names a server of another cluster"));
+        return Ok(Some(own));
     }
     if shared.is_some() {
         return Ok(shared.map(without_snapshot));
     }
-    let clients = servers.iter().map(|it| sides.host(it, console)).collect::<Result<Vec<_>>>()?;
-    let options = stale();
+    let (mut servers, error) = match servers {
+        Ok(servers) => (servers, None),
+        Err(error) if is_theirs => (peers_without_leader(&named).await, Some(error)),
+        Err(error) => (Vec::new(), Some(error)),
+    };
+    let mut clients = Vec::new();
+    for server in &servers {
+        match sides.host(server, console) {
+            Ok(client) => clients.push(client),
+            // Without a leader, its name may be unknown.
+            Err(_) if error.is_some() => {}
+            Err(error) => return Err(error),
+        }
+    }
     let copies = clients.iter().map(|it| timeout(ANSWER_TIMEOUT_MAX, it.takeover(&options)));
     let copies = join_all(copies).await.into_iter().flatten().flatten();
-    let mut plans = copies.filter_map(|it| plan_of(&it).transpose());
-    Ok(plans.next().transpose()?.filter(|it| it.is_in_place).map(without_snapshot))
+    let mut plan = copies.filter_map(|it| plan_of(&it).transpose()).next().transpose()?;
+    if let Some(hosts) = hosts.filter(|it| it.can_run() && plan.is_none()) {
+        if servers.is_empty() && !hosts.flags.run_on.contains("{port}") {
+            servers.extend(sides.named_ip.map(|ip| nameless(SocketAddr::new(ip, 0).to_string())));
+        }
+        let dir = if is_theirs { description(&named).await } else { None };
+        let dir = dir.as_ref().and_then(named_dir);
+        let plans = join_all(servers.iter().map(|it| hosts.released_plan(it, dir))).await;
+        plan = plans.into_iter().flatten().next();
+    }
+    match (plan.filter(|it| it.is_in_place), error) {
+        (None, Some(error)) => {
+            let advice = if hosts.is_some() { NO_PLAN_BACK } else { NO_PLAN };
+            Err(cause::reword(format!("{error:#}\n{advice}"), error))
+        }
+        (plan, _) => Ok(plan.map(without_snapshot)),
+    }
+}
+
+/// Returns a server of which only the address is known. That is no plain word, so templates with `{node}` refuse it.
+fn nameless(address: String) -> Server {
+    Server { name: address.clone(), id: address.clone(), address }
+}
+
+/// Returns the servers that one of HashiCorp's knows without a leader. Their addresses need no token, which it may be unable to check.
+async fn peers_without_leader(agent: &Client) -> Vec<Server> {
+    let (addresses, members) = tokio::join!(
+        timeout(ANSWER_TIMEOUT_MAX, agent.document("/v1/status/peers", &[])),
+        timeout(ANSWER_TIMEOUT_MAX, agent.agent_members(false)),
+    );
+    let members = members.ok().and_then(Result::ok).unwrap_or_default();
+    let with_name = |address: String| {
+        let member = members.iter().find(|it| {
+            let port = it.tags.get("port").and_then(|port| port.parse::<u16>().ok());
+            let rpc = it.addr.parse::<IpAddr>().ok().zip(port).map(SocketAddr::from);
+            rpc.is_some_and(|rpc| address.parse() == Ok(rpc))
+        });
+        let server = nameless(address);
+        match member {
+            Some(member) => Server { name: member.name.clone(), ..server },
+            None => server,
+        }
+    };
+    let addresses = addresses.ok().and_then(Result::ok);
+    let addresses = addresses.and_then(|it| serde_json::from_slice::<Vec<String>>(&it).ok());
+    addresses.into_iter().flatten().map(with_name).collect()
 }
 
 /// Returns the plan that the new servers have, after a check that they belong to the directory's.
@@ -212,10 +282,20 @@ async fn data_dirs(
 
 /// Returns a server's id and its data directory, if the agent is that server.
 async fn data_dir(server: &Server, agent: &Client) -> Option<(String, String)> {
+    let own = description(agent).await?;
+    let dir = named_dir(&own)?;
+    (own["Config"]["NodeName"] == *server.name).then(|| (server.id.clone(), dir.to_owned()))
+}
+
+/// Returns what an agent says about itself.
+async fn description(agent: &Client) -> Option<Value> {
     let own =
         timeout(ANSWER_TIMEOUT_MAX, agent.document("/v1/agent/self", &[])).await.ok()?.ok()?;
-    let own: Value = serde_json::from_slice(&own).ok()?;
-    let dir = ["DebugConfig", "Config"].into_iter().find_map(|it| own[it]["DataDir"].as_str())?;
-    (own["Config"]["NodeName"] == *server.name && !dir.is_empty())
-        .then(|| (server.id.clone(), dir.to_owned()))
+    serde_json::from_slice(&own).ok()
+}
+
+fn named_dir(description: &Value) -> Option<&str> {
+    let dir =
+        ["DebugConfig", "Config"].into_iter().find_map(|it| description[it]["DataDir"].as_str());
+    dir.filter(|it| !it.is_empty())
 }

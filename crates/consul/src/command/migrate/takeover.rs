@@ -117,7 +117,7 @@ async fn find(driver: &mut Driver<'_>, console: &mut Console<'_>) -> Result<Opti
         );
     }
     let Some(old) = sides.from.clone() else {
-        return planning::find_in_place(own, journal, sides, console).await;
+        return planning::find_in_place(own, journal, None, sides, console).await;
     };
     let shared = planning::find_shared(own.as_ref(), journal, sides).await?;
     // The old servers may have resumed with another leader.

@@ -56,6 +56,10 @@ struct World {
     looks: usize,
     entry: Value,
     is_joined: bool,
+    /// Whether HashiCorp's servers need a majority for their configuration and their statistics.
+    needs_quorum: bool,
+    /// Whether our servers refuse the token.
+    is_expired: bool,
     /// The start of a request that takes effect, and is then answered with an error, which ends the command.
     interrupts_at: &'static str,
     /// What has changed our servers, and their saves of a state that is handed back.
@@ -76,6 +80,12 @@ impl World {
             return MockResponse::status(502, "stopped");
         }
         let is_ours = at.is_none_or(|at| self.hosts[at].has_ours());
+        if is_ours && self.is_expired {
+            return MockResponse::status(403, "ACL not found");
+        }
+        if !is_ours && let Some(response) = self.answer_without_leader(&request.line) {
+            return response;
+        }
         let own = is_ours.then(|| self.answer_as_ours(at, request)).flatten();
         let response = own.unwrap_or_else(|| self.answer_as_any(node, is_ours, &request.line));
         if !self.interrupts_at.is_empty() && request.line.starts_with(self.interrupts_at) {
@@ -83,6 +93,28 @@ impl World {
             return MockResponse::status(400, "interrupted");
         }
         response
+    }
+
+    fn answer_without_leader(&self, line: &str) -> Option<MockResponse> {
+        let running = self.hosts.iter().filter(|it| !it.has_ours() && it.port.is_some()).count();
+        if !self.needs_quorum || running >= 2 {
+            return None;
+        }
+        let member = |(host, name): (&Host, &str)| {
+            let tags = json!({"role": "consul", "port": host.address.port().to_string()});
+            json!({"Name": name, "Addr": host.address.ip(), "Port": 1, "Status": 1, "Tags": tags})
+        };
+        let body: Value = match line.split('?').next()? {
+            "GET /v1/operator/raft/configuration" => {
+                return Some(MockResponse::status(500, "No cluster leader"));
+            }
+            "GET /v1/agent/self" => return Some(MockResponse::status(403, "ACL not found")),
+            "GET /v1/status/leader" => json!(""),
+            "GET /v1/status/peers" => self.hosts.iter().map(|it| it.address.to_string()).collect(),
+            "GET /v1/agent/members" => self.hosts.iter().zip(OLD).map(member).collect(),
+            _ => return None,
+        };
+        Some(MockResponse::ok(body.to_string()))
     }
 
     fn raise_index(&mut self) {
@@ -145,7 +177,9 @@ impl World {
                 let host = &mut self.hosts[at?];
                 assert_eq!(number("term=").unwrap_or_default(), host.staged_term);
                 (host.port, host.is_released) = (None, true);
-                fs::remove_file(host.dir.join(Ticket::FILE)).unwrap();
+                let aside = host.dir.join("raft.released-1");
+                fs::create_dir_all(&aside).unwrap();
+                fs::rename(host.dir.join(Ticket::FILE), aside.join(Ticket::FILE)).unwrap();
                 self.events.push("release".to_owned());
                 json!({})
             }
@@ -262,6 +296,8 @@ impl Scene {
             looks: 0,
             entry: json!({"Phase": "serving", "RestoredIndex": null, "Plan": null, "ModifyIndex": 0}),
             is_joined: false,
+            needs_quorum: false,
+            is_expired: false,
             interrupts_at: "",
             events: Vec::new(),
         };
@@ -382,11 +418,72 @@ fn a_replacement_that_fails_is_named_and_another_machine_goes_on() {
         scene.path("s2/program").display()
     );
     let printed = scene.in_place("takeover", "ours", &[&failing]);
-    expect(&printed, 1, &["To go on, repeat", "the script on s3", "7", "no space"]);
+    expect(&printed, 1, &["To go on, repeat", "-replace on s3", "7", "no space"]);
     assert_eq!(scene.events(), "");
     let printed = scene.in_place("takeover", "ours", &[&scene.elsewhere()]);
     expect(&printed, 0, &["Replacing s3", "is complete"]);
     assert!(!printed.stdout.contains("Replacing s2"), "{printed:?}");
+}
+
+#[test]
+fn another_machine_finishes_a_way_back_from_a_server_without_a_leader() {
+    for is_any_ours in [true, false] {
+        let scene = Scene::new(|it| it.is_in_place = true);
+        expect(&scene.in_place("takeover", "ours", &[]), 0, &["is complete"]);
+        scene.world.lock().interrupts_at = "PUT /v1/agent/takeover/release";
+        expect(&scene.in_place("back", "theirs", &[]), 1, &["Error releasing s2"]);
+        // s1 is theirs again, s2 is released, and s3 is either ours or released.
+        let mut world = scene.world.lock();
+        world.needs_quorum = true;
+        fs::remove_file(scene.path("s1/program")).unwrap();
+        fs::remove_file(scene.path("s1/takeover.json")).unwrap();
+        if !is_any_ours {
+            (world.hosts[2].port, world.hosts[2].is_released) = (None, true);
+            fs::remove_file(scene.path("s3/takeover.json")).unwrap();
+        }
+        drop(world);
+        let (dir, data) =
+            (scene.elsewhere(), format!("-data-dir={}", scene.path("{node}").display()));
+        let mut flags = vec![&*dir];
+        if !is_any_ours {
+            let advice =
+                ["No cluster leader", "-http-addr", "-dir", "-data-dir", "start HashiCorp's"];
+            expect(&scene.in_place("back", "theirs", &flags), 1, &advice);
+            flags.push(&data);
+        }
+        let printed = scene.in_place("back", "theirs", &flags);
+        expect(&printed, 0, &["program on s2", "The way back is complete"]);
+        assert!(
+            !printed.stdout.contains("403") && !printed.stdout.contains("Frozen"),
+            "{printed:?}"
+        );
+    }
+}
+
+#[test]
+fn a_token_that_our_servers_refuse_ends_the_command() {
+    let scene = Scene::new(|it| it.is_in_place = true);
+    expect(&scene.in_place("takeover", "ours", &[]), 0, &["is complete"]);
+    scene.world.lock().is_expired = true;
+    let printed = scene.in_place("back", "theirs", &[]);
+    expect(&printed, 1, &["refuses the token", "ACL not found", "-token-file"]);
+    assert!(!printed.stdout.contains("Start it"), "{printed:?}");
+}
+
+#[test]
+fn servers_that_have_never_served_say_why_nothing_is_called_off() {
+    let scene = Scene::new(|it| it.interrupts_at = "PUT /v1/snapshot");
+    assert_eq!(scene.takeover(&[]).status, 1);
+    expect(&scene.run("back", NEW, &["-cancel"]), 1, &["Error: -cancel", "never served"]);
+}
+
+#[tokio::test]
+async fn a_question_is_repeated_after_a_broken_connection() {
+    let is_broken = std::cell::Cell::new(true);
+    let reset =
+        || client::Error::Request { verb: "Get", url: String::new(), why: "reset".to_owned() };
+    let ask = || std::future::ready(if is_broken.replace(false) { Err(reset()) } else { Ok(()) });
+    super::freeze::insist(ask).await.unwrap();
 }
 
 #[test]

@@ -94,7 +94,7 @@ impl Driver<'_> {
                 names([server])
             )),
             Step::Write => self.write(plan, console)?,
-            Step::Wait(wait) => return self.wait(wait, plan, console).await,
+            Step::Wait(wait) => return self.wait(wait, plan, seen, console).await,
             Step::Stop(standing) => {
                 self.tidy(standing, plan, console).await?;
                 return Ok(Executed::Ended(Ending::Stopped(standing.clone())));
