@@ -160,7 +160,21 @@ fn release(plan: &Plan, seen: &Observations) -> Step {
     if let Some(step) = servers().find_map(|it| release_server(plan, seen, it)) {
         return step;
     }
-    if let Some(server) = servers().find(|it| seen.log(it).is_none() && seen.copy(it).is_none()) {
+    let has_leader = servers().any(|it| seen.log(it).is_some_and(|it| it.is_leader));
+    let unknown = || servers().filter(|it| seen.log(it).is_none() && seen.copy(it).is_none());
+    let old = servers().filter(|it| seen.log(it).is_some()).count();
+    if has_leader && 2 * old > servers().count() {
+        // No directory of ours is needed any more, and on one the fence stops HashiCorp's program.
+        let is_down =
+            |it: &&Server| *seen.of(it) == Seen::Silent && !seen.run.replaced.contains(&it.id);
+        if let Some(server) = unknown().find(is_down) {
+            return Step::Reinstate(server.clone());
+        }
+        if let Some(server) = unknown().find(|it| !plan.released.contains(&it.id)) {
+            return Step::Wait(Wait::Absent(server.clone()));
+        }
+    }
+    if let Some(server) = unknown().next() {
         let is_begun = seen.run.replaced.contains(&server.id);
         return Step::Wait(if is_begun {
             Wait::Old(server.clone())
@@ -168,7 +182,6 @@ fn release(plan: &Plan, seen: &Observations) -> Step {
             Wait::Host(server.clone())
         });
     }
-    let has_leader = servers().any(|it| seen.log(it).is_some_and(|it| it.is_leader));
     match servers().find_map(|it| Some((it, seen.copy(it)?))) {
         Some((server, _)) if seen.entry.is_some() => Step::Wait(Wait::Apply(server.clone())),
         Some((_, entry)) if !lacks_majority(plan, seen, entry) => Step::Wait(Wait::Leader),

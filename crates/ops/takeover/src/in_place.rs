@@ -85,7 +85,10 @@ fn stop_majority(plan: &Plan, seen: &Observations) -> Step {
     }
     let leader = &plan.servers.leader;
     let doubt = || {
-        if seen.run.trusts_snapshot && plan.held() > 0 {
+        if !seen.run.has_read_tickets {
+            // The entry begins with the ticket of our first leader, which may be older than the witness.
+            Step::ReadTickets(stopped(plan).cloned().collect())
+        } else if seen.run.trusts_snapshot && plan.held() > 0 {
             freeze::seal(plan)
         } else {
             Step::Stop(Standing::InDoubt)
@@ -141,6 +144,11 @@ fn replace_follower(plan: &Plan, seen: &Observations, log: &Log, margin: usize) 
     }
     if let Some(server) = stopped(plan).find(|it| !seen.run.tried.contains(&it.id)) {
         return Step::Try(server.clone());
+    }
+    // Our majority may need a server that the old ones have removed, and replacing it costs them no vote.
+    let is_removed = |it: &&Server| !log.voters.contains(&it.id) && !plan.stopped.contains(&it.id);
+    if let Some(server) = plan.servers.followers.iter().find(is_removed) {
+        return Step::Replace(server.clone());
     }
     if margin == 1 && !is_witnessed {
         // A later leader would have needed the vote of one of these.

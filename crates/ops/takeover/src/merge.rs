@@ -28,6 +28,15 @@ pub(crate) fn merged(plan: &Plan, seen: &Observations) -> Plan {
     merged
 }
 
+impl Plan {
+    /// Adds what the plan in a ticket knows about the freeze, if it is of the same takeover.
+    pub fn add_ticket(&mut self, ticket: &Self) {
+        if ticket.id == self.id {
+            add_freeze(self, ticket);
+        }
+    }
+}
+
 /// Whether a plan that has just passed its checks takes the place of the one in the entry.
 fn replaces(plan: &Plan, entry: &Entry, seen: &Observations) -> bool {
     !plan.is_in_place && seen.is_new() && entry.phase != Phase::Serving

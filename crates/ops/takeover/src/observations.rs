@@ -123,6 +123,7 @@ pub struct Run {
     pub(crate) has_asked: bool,
     pub(crate) has_finished: bool,
     pub(crate) has_unfenced: bool,
+    pub(crate) has_read_tickets: bool,
     /// The commit index of the snapshot that it has restored.
     pub(crate) restored: Option<u64>,
     /// The ways back, by their terms, for which it has saved our state and written a directory.
@@ -143,7 +144,7 @@ impl Run {
     /// Forgets what the command has done for a takeover that another has replaced.
     pub(crate) fn forget_takeover(&mut self) {
         self.is_checked &= self.goal == Goal::Takeover;
-        (self.has_finished, self.has_unfenced) = (false, false);
+        (self.has_finished, self.has_unfenced, self.has_read_tickets) = (false, false, false);
         (self.restored, self.saved_term, self.written_term) = (None, None, None);
         self.replaced.clear();
         self.tried.clear();

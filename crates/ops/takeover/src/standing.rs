@@ -51,6 +51,8 @@ pub enum Standing {
     Written,
     /// This server of ours has missed the way back.
     Straggler(Server),
+    /// The old servers are in use, and neither program answers on this host.
+    Absent(Server),
     /// The way back in place is complete.
     Back,
 }
@@ -88,9 +90,11 @@ impl Standing {
     pub fn outcome(&self) -> Outcome {
         match self {
             Self::Complete | Self::CalledOff | Self::Written | Self::Back => Outcome::Success,
-            Self::Unfenced | Self::WasSplit | Self::InDoubt | Self::Straggler(_) => {
-                Outcome::Incomplete
-            }
+            Self::Unfenced
+            | Self::WasSplit
+            | Self::InDoubt
+            | Self::Straggler(_)
+            | Self::Absent(_) => Outcome::Incomplete,
             Self::Begun
             | Self::Saved
             | Self::Restored
@@ -167,7 +171,15 @@ impl Standing {
             Self::CannotFreeze => format!(
                 "{leader} goes on without the stopped servers: they have left gracefully instead of being killed, or others were added. {again}"
             ),
-            Self::InDoubt if plan.held() == 0 => format!("{leader} doesn't confirm that it has the last state. Run {back}, and then begin again."),
+            Self::InDoubt if plan.held() == 0 && plan.is_in_place && plan.witness.is_none() => format!(
+                "Nothing here proves that {leader} has the last state. If another command has frozen the old servers, repeat it in its directory \
+                 (-dir). Or repeat this one with -run-on, or with a copy of 'takeover.json' from the server that was replaced last in its \
+                 directory. Otherwise run {back}, and then begin again."
+            ),
+            Self::InDoubt if plan.held() == 0 => format!(
+                "{leader} doesn't confirm that it has the last state, and this directory has no snapshot. If a command has printed 'Frozen and \
+                 saved', its directory (-dir) has one: repeat it there. Otherwise run {back}, and then begin again."
+            ),
             Self::InDoubt => format!(
                 "{leader} doesn't confirm that nothing was written since the snapshot. Run {back}, and then begin again. Only if {followers} \
                  have not run since the snapshot, go on with -trust-snapshot."
@@ -182,6 +194,10 @@ impl Standing {
                 "The new servers have never served, so the old ones have the last state. Start those of {all} that are stopped: then a takeover \
                  can begin again. If they were fenced, {back} with -run-on undoes that. {UNJOIN}"
             ),
+            Self::GoingBack if plan.is_over() && plan.is_in_place => format!(
+                "The way back has begun, and our servers acknowledge no write. The old servers are in use as soon as a majority of them runs. To \
+                 finish it, run {back}."
+            ),
             Self::GoingBack if plan.is_over() => format!("The way back has begun, and our servers acknowledge no write. To finish it, run {back}."),
             Self::GoingBack => format!("The way back has begun, and our servers acknowledge no write. To finish it, run {back}; to call it off, add -cancel."),
             Self::TooLate if plan.is_in_place => format!("The way back can't be called off, because old servers may have run. Finish it with {back}."),
@@ -194,6 +210,12 @@ impl Standing {
             Self::Straggler(server) => format!(
                 "The old servers are in use, but {} has missed the way back. Stop its agent, move 'raft' and 'takeover.json' out of its data \
                  directory, and start HashiCorp's program, which gets the state from the others. Then repeat this command.",
+                names([server])
+            ),
+            Self::Absent(server) => format!(
+                "The old servers are in use, but neither program answers on {}. Install HashiCorp's program there, and start it. If it fails \
+                 because 'raft/raft.db' is a directory, move 'raft' and 'takeover.json' out of its data directory: it then gets the state from \
+                 the others. Then repeat this command.",
                 names([server])
             ),
             Self::Back => "The way back is complete.".to_owned(),

@@ -31,6 +31,8 @@ pub enum Step {
     Replace(Server),
     /// Let our server on this host try its certificates and keys on the old side.
     Try(Server),
+    /// Read the tickets of these hosts, as far as that is possible, and give their plans to [`Plan::add_ticket`].
+    ReadTickets(Vec<Server>),
     /// Replace the last snapshot, atomically, with a stale one of the old leader.
     Save {
         /// The commit index that the leader has applied.
@@ -89,6 +91,7 @@ impl Step {
             Self::Try(server) => {
                 run.tried.insert(server.id.clone());
             }
+            Self::ReadTickets(_) => run.has_read_tickets = true,
             Self::Save { committed } => plan.snapshot_index = *committed,
             Self::Restore { .. } => {
                 (plan.stage, run.restored) = (Stage::Restored, Some(plan.servers.saved));
@@ -131,6 +134,8 @@ pub enum Wait {
     Old(Server),
     /// Either program answers on this host.
     Host(Server),
+    /// The same, while the old servers are in use without it. A driver that gives up ends with [`Standing::Absent`].
+    Absent(Server),
     /// Our servers have a leader.
     Leader,
     /// The old servers have a leader.
@@ -152,6 +157,9 @@ impl fmt::Display for Wait {
                 "the agent on {}. Start it; if ours refuses because it was released, install HashiCorp's",
                 names([server])
             ),
+            Self::Absent(server) => {
+                write!(f, "the agent on {}. The old servers are in use without it", names([server]))
+            }
             Self::Leader => f.write_str("the new servers to have a leader"),
             Self::OldLeader => f.write_str("the old servers to have a leader"),
             Self::Apply(server) => write!(f, "{} to apply its log", names([server])),

@@ -188,7 +188,7 @@ impl<'a> Driver<'a> {
             let step = takeover::next(&plan, &seen);
             let only_looks = match &step {
                 Step::Stop(standing) => *standing != Standing::of(&plan),
-                other => matches!(other, Step::Record(_) | Step::Check),
+                other => matches!(other, Step::Record(_) | Step::Check | Step::ReadTickets(_)),
             };
             if self.options.dry_run && !only_looks {
                 return Ok(self.tell(&plan, console));
@@ -301,6 +301,7 @@ impl<'a> Driver<'a> {
         let faults: String = self.sides.faults.iter().flat_map(|it| ["\n  ", it]).collect();
         let limit = match wait {
             Wait::Clients => CLIENT_TIMEOUT,
+            Wait::Absent(_) => SERVER_TIMEOUT,
             Wait::Apply(_) => HOST_TIMEOUT,
             _ if self.hosts.can_replace() => HOST_TIMEOUT,
             // These take as long as the operator does.
@@ -350,12 +351,18 @@ impl<'a> Driver<'a> {
     }
 
     fn give_up(
-        &self,
+        &mut self,
         wait: &Wait,
         limit: Duration,
         awaited: &str,
         console: &mut Console<'_>,
     ) -> Result<Executed> {
+        if let Wait::Absent(server) = wait {
+            if let Some(failure) = self.hosts.failure(Some(server)) {
+                console.eprintln(format_args!("Warning: {failure:#}"));
+            }
+            return Ok(Executed::Ended(Ending::Stopped(Standing::Absent(server.clone()))));
+        }
         let limit = limit.as_secs();
         if *wait == Wait::Clients {
             console.eprintln(format_args!(

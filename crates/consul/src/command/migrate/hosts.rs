@@ -102,6 +102,8 @@ pub(super) enum Script<'a> {
     IsReleased,
     /// Prints the ticket that the last release has set aside, as one line.
     ShowReleasedTicket,
+    /// Prints the present ticket in the same way.
+    ShowTicket,
     /// HashiCorp's server doesn't start if `raft.db` is a directory: `setupRaft` in `agent/consul/server.go` opens that file first.
     Fence,
     Unfence,
@@ -117,6 +119,7 @@ impl Script<'_> {
                 quoted(&content.to_json())
             ),
             Self::RemoveTicket => format!("rm -f {ticket}"),
+            Self::ShowTicket => format!("echo\ntr -d '\\n' < {ticket}\necho"),
             Self::IsReleased => format!("[ -f raft/raft.db ] && [ ! -e {ticket} ]"),
             Self::ShowReleasedTicket => format!(
                 "last=$(ls -t raft.released-*/{ticket} | head -n 1)\necho\ntr -d '\\n' < \"$last\"\necho"
@@ -265,10 +268,20 @@ status=$?
         let mut known = Plan::default();
         known.servers.leader.clone_from(server);
         known.data_dirs.extend(dir.map(|it| (server.id.clone(), it.to_owned())));
-        let mut job = self.complete(&known, server, Script::ShowReleasedTicket).await.ok()?;
-        let output = job.tail(TICKET_OUTPUT_MAX);
-        let ticket = output.lines().find_map(|it| serde_json::from_str::<Ticket>(it).ok())?;
-        serde_json::from_str(&ticket.plan).ok()
+        self.ticket_plan(&known, server, Script::ShowReleasedTicket).await.ok()
+    }
+
+    /// Returns the plan in the ticket that a script prints.
+    pub(super) async fn ticket_plan(
+        &self,
+        plan: &Plan,
+        server: &Server,
+        script: Script<'_>,
+    ) -> Result<Plan> {
+        let output = self.complete(plan, server, script).await?.tail(TICKET_OUTPUT_MAX);
+        let ticket = output.lines().find_map(|it| serde_json::from_str::<Ticket>(it).ok());
+        let ticket = ticket.with_context(|| format!("{} has no valid ticket", names([server])))?;
+        Ok(serde_json::from_str(&ticket.plan)?)
     }
 
     async fn complete(&self, plan: &Plan, server: &Server, script: Script<'_>) -> Result<Job> {

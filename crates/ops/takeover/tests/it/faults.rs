@@ -5,10 +5,10 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use takeover::{Goal, Outcome, Standing, Step};
+use takeover::{Goal, Outcome, Standing, Step, Wait};
 
 use crate::operator::{Command, Directory, End, Operator};
-use crate::world::{Event, Program, World};
+use crate::world::{Event, Program, World, server};
 
 /// The ticks that a server stays down or a command hangs: less than a step of the operator, and most of a direction.
 const SHORT: u32 = 1;
@@ -36,12 +36,19 @@ enum Fault {
     IsolateLeader,
     /// So many servers leave gracefully instead of being killed.
     Leave(usize),
+    /// The next program of ours that is installed doesn't start, and the old servers may remove its host.
+    Break {
+        is_removed: bool,
+    },
 }
 
 fn faults(world: &World) -> Vec<Fault> {
     let mut faults = vec![Fault::MoveLeadership, Fault::Leave(1), Fault::Leave(world.voters)];
     // With new machines, the proof relies on the leader's lease.
     faults.extend(world.is_in_place().then_some(Fault::IsolateLeader));
+    if world.is_in_place() {
+        faults.extend([false, true].map(|is_removed| Fault::Break { is_removed }));
+    }
     for goal in [Goal::Takeover, Goal::Back, Goal::Cancel] {
         faults.extend([false, true].map(|is_elsewhere| Fault::Interrupt { goal, is_elsewhere }));
         faults.extend([0, LONG].map(|hang| Fault::Rival { goal, hang }));
@@ -75,6 +82,7 @@ fn inject(operator: &mut Operator, fault: Fault) {
             }
         }
         Fault::Leave(count) => world.leaves = count,
+        Fault::Break { is_removed } => (world.breaks, world.leaves) = (true, is_removed.into()),
     }
 }
 
@@ -192,6 +200,46 @@ fn another_machine_goes_on_from_every_step_without_going_back() {
             operator.tick();
         }
     }
+}
+
+/// Returns an operator whose command has given up on the first follower, on which it has installed a broken program.
+fn broken(voters: usize, is_removed: bool) -> Operator {
+    let mut operator = Operator::new(World::new(voters, true, 1));
+    inject(&mut operator, Fault::Break { is_removed });
+    assert_eq!(end_of(&mut operator), End::GaveUp);
+    operator
+}
+
+#[test]
+fn a_broken_program_is_tried_again_on_the_same_host_while_writes_go_on() {
+    for (voters, is_removed) in [(3, false), (3, true), (4, true), (5, true)] {
+        let mut operator = broken(voters, is_removed);
+        let repeat = Fault::Interrupt { goal: Goal::Takeover, is_elsewhere: false };
+        inject(&mut operator, repeat);
+        operator.world.breaks = true;
+        assert_eq!(end_of(&mut operator), End::GaveUp);
+        assert!((1..voters).all(|it| operator.world.runs(it, Program::Theirs)));
+        assert_eq!(operator.world.writer, Some(Program::Theirs));
+        inject(&mut operator, repeat);
+        assert_eq!(end_of(&mut operator), End::Stopped(Standing::Complete));
+    }
+}
+
+#[test]
+fn the_way_back_replaces_a_broken_program() {
+    let mut operator = broken(3, true);
+    inject(&mut operator, Fault::Interrupt { goal: Goal::Back, is_elsewhere: false });
+    assert_eq!(end_of(&mut operator), End::Stopped(Standing::Back));
+}
+
+#[test]
+fn the_way_back_names_a_server_that_stays_down() {
+    let mut operator = until(World::new(3, true, 1), |it| *it == Step::CheckBack);
+    operator.world.kill(0);
+    assert_eq!(end_of(&mut operator), End::GaveUp);
+    assert_eq!(operator.command.waited, Some(Wait::Absent(server(0))));
+    assert_eq!(operator.world.writer, Some(Program::Theirs));
+    assert_eq!(Standing::Absent(server(0)).outcome(), Outcome::Incomplete);
 }
 
 #[test]

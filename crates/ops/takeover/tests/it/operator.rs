@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use takeover::{Entry, Goal, Observations, Phase, Plan, Run, Standing, Step};
+use takeover::{Entry, Goal, Observations, Phase, Plan, Run, Standing, Step, Wait};
 
 use crate::world::{Event, Program, World, position, server};
 
@@ -37,6 +37,8 @@ pub(crate) struct Command {
     pub(crate) decided: Option<Step>,
     /// The tick until which the command hangs.
     pub(crate) hangs_until: u32,
+    /// What it has last waited for.
+    pub(crate) waited: Option<Wait>,
     idle: u32,
 }
 
@@ -44,7 +46,7 @@ impl Command {
     pub(crate) fn new(goal: Goal, directory: Directory, world: &World) -> Self {
         let mut run = Run::new(goal, 1000 * u64::from(world.now));
         run.can_fence = true;
-        Self { directory, run, decided: None, hangs_until: 0, idle: 0 }
+        Self { directory, run, decided: None, hangs_until: 0, waited: None, idle: 0 }
     }
 
     /// Decides on a step, or executes it.
@@ -91,7 +93,7 @@ impl Command {
         }
         match step {
             Step::Stop(standing) => return Some(End::Stopped(standing)),
-            Step::Wait(_) => {}
+            Step::Wait(wait) => self.waited = Some(wait),
             Step::Record(_) => {
                 step.complete(plan, &mut self.run);
                 self.idle = 0;
@@ -137,6 +139,11 @@ impl Command {
             Step::Replace(server) => {
                 world.hosts[position(server)].ticket = Some(Rc::new(plan.clone()));
                 world.schedule(world.delay, position(server), Event::Install(Program::Ours));
+            }
+            Step::ReadTickets(servers) => {
+                let tickets =
+                    servers.iter().filter_map(|it| world.hosts[position(it)].ticket.as_ref());
+                tickets.for_each(|it| plan.add_ticket(it));
             }
             Step::Reinstate(server) => {
                 world.schedule(world.delay, position(server), Event::Install(Program::Theirs));
@@ -259,6 +266,7 @@ impl Operator {
         for at in 0..self.world.hosts.len() {
             let host = &mut self.world.hosts[at];
             if !host.is_up {
+                host.is_broken = false;
                 host.program = if host.ours.is_some() { Program::Ours } else { Program::Theirs };
                 self.world.start(at);
             }

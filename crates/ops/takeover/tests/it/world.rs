@@ -51,6 +51,8 @@ pub(crate) struct Host {
     pub(crate) ours: Option<Ours>,
     pub(crate) ticket: Option<Rc<Plan>>,
     pub(crate) is_fenced: bool,
+    /// Whether the installed program fails to start.
+    pub(crate) is_broken: bool,
     released: Vec<String>,
     /// The commit index and the state that their process has.
     pub(crate) applied: (u64, u32),
@@ -80,6 +82,8 @@ pub(crate) struct World {
     pub(crate) delay: u32,
     /// How many of the next servers to stop leave gracefully.
     pub(crate) leaves: usize,
+    /// Whether the next installation of our program is broken.
+    pub(crate) breaks: bool,
     pub(crate) old_leader: Option<usize>,
     pub(crate) events: Vec<(u32, usize, Event)>,
     /// Our servers that form a majority with a leader.
@@ -122,6 +126,7 @@ impl World {
             voters,
             delay,
             leaves: 0,
+            breaks: false,
             old_leader: None,
             events: Vec::new(),
             quorum: Vec::new(),
@@ -158,6 +163,8 @@ impl World {
                 Event::Install(program) => {
                     self.stop(at);
                     self.hosts[at].program = program;
+                    self.hosts[at].is_broken =
+                        program == Program::Ours && std::mem::take(&mut self.breaks);
                     self.schedule(self.delay, at, Event::Start);
                 }
             }
@@ -190,7 +197,7 @@ impl World {
 
     pub(crate) fn start(&mut self, at: usize) {
         let host = &mut self.hosts[at];
-        if host.is_up {
+        if host.is_up || host.is_broken {
             return;
         }
         if let Some(plan) = host.ticket.as_ref().filter(|it| !host.released.contains(&it.id))
@@ -292,7 +299,8 @@ impl World {
     /// Returns the directory of our leader.
     pub(crate) fn leader(&self) -> Option<&Ours> {
         let quorum = self.quorum.iter().map(|it| self.ours(*it)).collect::<Option<Vec<_>>>()?;
-        quorum.into_iter().max_by_key(|it| it.last_index)
+        // Among equals the first one wins, whose ticket knows least.
+        quorum.into_iter().rev().max_by_key(|it| it.last_index)
     }
 
     /// Appends to our log. Returns whether there is a leader.

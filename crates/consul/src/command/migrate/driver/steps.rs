@@ -79,6 +79,7 @@ impl Driver<'_> {
             }
             Step::Unfence(servers) => self.hosts.run(plan, servers, Script::Unfence).await?,
             Step::SaveOurs { from } => self.save_ours(plan, from.as_ref(), seen, console).await?,
+            Step::ReadTickets(servers) => self.read_tickets(plan, servers, console).await,
             Step::Stage(server) => self.stage(plan, server, seen, console).await?,
             Step::Release { server, term } => {
                 let which = term.map_or(TakeoverRelease::Kept, |term| TakeoverRelease::Staged { term });
@@ -161,6 +162,22 @@ impl Driver<'_> {
             "Now kill the agent on {name} with SIGKILL, install our program, and start it."
         ));
         Ok(())
+    }
+
+    /// Adds the tickets of these hosts to the plan, and one that lies in the command's directory.
+    async fn read_tickets(&self, plan: &mut Plan, servers: &[Server], console: &mut Console<'_>) {
+        let copy = Ticket::load(&self.journal.0).transpose();
+        let mut tickets =
+            Vec::from_iter(copy.map(|it| -> Result<Plan> { Ok(serde_json::from_str(&it?.plan)?) }));
+        for server in servers.iter().filter(|_| self.hosts.can_run()) {
+            tickets.push(self.hosts.ticket_plan(plan, server, Script::ShowTicket).await);
+        }
+        for ticket in tickets {
+            match ticket {
+                Ok(ticket) => plan.add_ticket(&ticket),
+                Err(error) => console.eprintln(format_args!("Warning: {error:#}")),
+            }
+        }
     }
 
     async fn try_server(
