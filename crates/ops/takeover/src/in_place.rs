@@ -114,7 +114,8 @@ fn stop_majority(plan: &Plan, seen: &Observations) -> Step {
         |it: &&Server| seen.run.replaced.contains(&it.id) && !plan.stopped.contains(&it.id);
     if let Some(server) = plan.servers.all().find(is_pending) {
         // Saving overlaps with the start of our server. The snapshot counts only if the leader has committed no more by then.
-        let is_freezing = margin == 1 && is_witnessed && seen.log(server).is_none();
+        let is_missed = log.voters.contains(&server.id) && seen.log(server).is_none();
+        let is_freezing = margin == 1 && is_witnessed && is_missed;
         let save = is_freezing.then(|| freeze::save(plan, log)).flatten();
         return save.unwrap_or_else(|| Step::Wait(Wait::Ours(server.clone())));
     }
