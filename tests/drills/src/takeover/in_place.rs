@@ -80,7 +80,7 @@ impl Operator<'_, '_> {
             ensure!(may_fail, "the command failed without a fault: {}", ending.output);
             self.events.push(format!("{}: {}", direction.command(), ending.summary()));
             if direction == Direction::Takeover && ending.output.contains(BEGIN_AGAIN) {
-                let back = self.run_in_place(Direction::Back, &mut Vec::new())?;
+                let back = self.run_in_place(Direction::Back, &mut dir, &mut Vec::new())?;
                 self.events.push(format!("went back, and began again: {}", back.summary()));
             }
             let theirs = &self.site.programs.hashicorp;

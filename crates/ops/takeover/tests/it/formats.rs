@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use takeover::{Entry, Log, LogError, Observations, Phase, Plan, Seen, Standing, Step};
+use takeover::{Entry, Goal, Log, LogError, Observations, Phase, Plan, Run, Seen, Standing, Step};
 
 const PLAN: &str = r#"{
   "stage": "STAGE", "was_split": false, "is_in_doubt": false, "datacenter": "dc1", "primary": null, "from": "10.0.0.1:8500",
@@ -68,4 +68,25 @@ fn a_takeover_that_0_4_has_begun_goes_on_and_never_restores_over_used_servers() 
     assert_eq!(next("Joined", true), Step::Finish);
     assert_eq!(next("Done", true), Step::Stop(Standing::Unfenced));
     assert_eq!(next("HandedBack", true), Step::Check);
+}
+
+#[test]
+fn servers_without_an_entry_hand_back_only_if_they_were_used() {
+    for (stage, has_joined, expected) in [
+        ("Checked", true, Step::Stop(Standing::Abandoned)),
+        ("Saved", true, Step::Stop(Standing::Unknown)),
+        ("Restored", false, Step::Stop(Standing::Abandoned)),
+        ("Restored", true, Step::CheckBack),
+        ("Done", false, Step::CheckBack),
+    ] {
+        let plan: Plan = serde_json::from_str(&PLAN.replace("STAGE", stage)).unwrap();
+        let seen = Observations {
+            run: Run::new(Goal::Back, 1),
+            entry: Some(Entry { phase: Phase::Serving, index: 0, is_restored: false, plan: None }),
+            servers: ["a", "b"].map(|id| (id.to_owned(), Seen::Silent)).into(),
+            has_joined,
+            clients_served: false,
+        };
+        assert_eq!(takeover::next(&plan, &seen), expected, "{stage}");
+    }
 }
