@@ -150,8 +150,11 @@ mod tests {
         std::fs::write(&go, "").unwrap();
         let mut status = [0; 2];
         reader.read_exact(&mut status).await.unwrap();
-        assert_eq!(&status, b"0
-");
+        assert_eq!(
+            &status,
+            b"0
+"
+        );
     }
 
     #[tokio::test]
