@@ -16,7 +16,7 @@ const HEAD: &str = "# Commands
 A flag may be written `-name=value`, `-name value` or `--name=value`; a switch is turned off with `-name=false`.
 The exit status is 0 when the command succeeded, 1 when it failed, and 2 in the cases that a command's description lists.
 Standard output has only results; errors and warnings go to standard error.
-The agent's [`behavior_version`](behavior.md) decides the layout of some results.
+The agent's [`behavior_version`](../coming-from-consul/behavior.md) decides the layout of some results.
 The other commands and flags of HashiCorp's Consul 1.21 are [not supported](#not-supported), and say so.
 
 Flags may follow the arguments, as in `consul kv get app/ -recurse`, and `--` ends them.

@@ -183,7 +183,7 @@ fn the_commands_of_the_recovery_guide_work() {
 
 #[test]
 fn the_commands_of_the_migration_guide_work() {
-    run_guide("docs/guides/migrate.md", 8);
+    run_guide("docs/coming-from-consul/migrate.md", 8);
 }
 
 fn is_free(port: &u16) -> bool {

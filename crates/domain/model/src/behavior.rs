@@ -58,7 +58,7 @@ macro_rules! changes {
         }
 
         impl BehaviorChange {
-            /// All changes. Each has rows in the table of `docs/reference/behavior.md`.
+            /// All changes. Each has rows in the table of `docs/coming-from-consul/behavior.md`.
             pub const ALL: &[Self] = &[$(Self::$name),*];
 
             /// Returns the first column of its rows in that table.
@@ -128,7 +128,7 @@ mod tests {
 
     #[test]
     fn the_manual_lists_exactly_these_changes() {
-        let rows = include_str!("../../../../docs/reference/behavior.md").lines();
+        let rows = include_str!("../../../../docs/coming-from-consul/behavior.md").lines();
         let subjects = rows.filter_map(|row| row.strip_prefix("| ")?.split(" | ").next()).skip(2);
         let declared = BehaviorChange::ALL.iter().map(|change| change.subject());
         assert_eq!(BTreeSet::from_iter(subjects), BTreeSet::from_iter(declared));

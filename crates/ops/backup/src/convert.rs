@@ -1,4 +1,4 @@
-//! Rewrites a snapshot for a release of HashiCorp's Consul; `docs/guides/migrate.md` describes the result.
+//! Rewrites a snapshot for a release of HashiCorp's Consul; `docs/coming-from-consul/migrate.md` describes the result.
 //!
 //! Records are streamed, except tokens, policies and roles, which refer to each other and are written last.
 

@@ -86,7 +86,7 @@ declare! {
         /// the [Consul version](../guides/cluster.md#version) that the agent announces; `0.7.1` gives the responses of that
         /// release
         compatible_version: Text = COMPATIBLE_VERSION => restart!(api.compatible_version);
-        /// `0.7` or `1.22`: the release of Consul to follow where [they differ](behavior.md)
+        /// `0.7` or `1.22`: the release of Consul to follow where [they differ](../coming-from-consul/behavior.md)
         behavior_version: Text = "0.7" => restart!(behavior), or_number;
         /// see [autopilot](../guides/cluster.md#autopilot)
         autopilot_cleanup_dead_servers "autopilot.cleanup_dead_servers": Bool
@@ -391,7 +391,7 @@ declare! {
         encrypt_verify_incoming: Bool = "true" => restart!(gossip.verify_incoming), was_ignored;
         /// with a key, encrypt gossip that is sent
         encrypt_verify_outgoing: Bool = "true" => restart!(gossip.verify_outgoing), was_ignored;
-        /// let this server answer HashiCorp's agents that [have had other servers](../guides/takeover.md#guards), although no snapshot was restored
+        /// let this server answer HashiCorp's agents that [have had other servers](../coming-from-consul/takeover.md#guards), although no snapshot was restored
         serve_without_restore: Bool = "false" => restart!(gossip.serve_without_restore);
         /// keep gossip keys in memory only, and start with `encrypt` each time
         disable_keyring_file: Bool = "false" => restart!(gossip.disable_keyring_file);
@@ -560,7 +560,7 @@ declare! {
         /// once. The first output of a failing check never waits
         check_update_interval: Duration = "5m" => restart!(local.check_update_interval), replaces;
         /// accept script checks over HTTP on all addresses, or with `false` on none; default: only if HTTP is served on
-        /// loopback addresses and Unix sockets alone, and never with [`behavior_version`](behavior.md) 1.22; not in 0.7.1
+        /// loopback addresses and Unix sockets alone, and never with [`behavior_version`](../coming-from-consul/behavior.md) 1.22; not in 0.7.1
         enable_script_checks: Bool => restart!(local.enable_script_checks), replaces;
         /// with `false`, script checks in files stay critical without running, and `enable_script_checks` defaults to
         /// `false`. With `true` or `acl.enabled`, [a token isn't enough](../guides/acl.md#script-checks) to register one

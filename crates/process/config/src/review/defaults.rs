@@ -16,7 +16,7 @@ pub(super) enum Scope {
     SecondaryServers,
 }
 
-/// The defaults that differ on purpose, in every behaviour version. `docs/reference/differences.md` has the reasons.
+/// The defaults that differ on purpose, in every behaviour version. `docs/coming-from-consul/differences.md` has the reasons.
 pub(super) const DELIBERATE: &[(&str, Scope, &str)] = &[
     (known("follow_redirects"), Scope::All, "HTTP checks follow no redirect to another host"),
     (

@@ -126,7 +126,8 @@ fn defaults_are_reported_unless_a_key_decides() {
 
 #[test]
 fn the_manual_has_each_deliberate_difference() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/reference/differences.md");
+    let path =
+        concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/coming-from-consul/differences.md");
     let page = fs::read_to_string(path).unwrap();
     let (_, section) = page.split_once("## Defaults of a current Consul").unwrap();
     let section = section.split("\n## ").next().unwrap();
