@@ -170,8 +170,8 @@ const COMMANDS: &[Command] = &[
     #[cfg(target_os = "linux")]
     Command {
         name: "soak",
-        operands: "[--minutes M] [--binary PATH]",
-        about: "run a cluster with churn of services, sessions, tokens and leaders (default 30 minutes), and check that memory and open files stop growing",
+        operands: "[--minutes M] [--seed S] [--binary PATH]",
+        about: "run a production cluster with backups, logins, churn and a fault a minute (default 120 minutes), and check that memory, open files, tasks and disks stop growing",
         run: in_drills,
     },
     #[cfg(target_os = "linux")]

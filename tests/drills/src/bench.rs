@@ -38,7 +38,6 @@ mod release;
 mod s3;
 mod services;
 mod snapshots;
-pub(crate) mod soak;
 pub(crate) mod table;
 pub(crate) mod takeover;
 mod wan;

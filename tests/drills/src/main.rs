@@ -13,6 +13,8 @@ mod disasters;
 #[cfg(target_os = "linux")]
 mod rolling;
 #[cfg(target_os = "linux")]
+mod soak;
+#[cfg(target_os = "linux")]
 mod takeover;
 
 fn main() -> std::process::ExitCode {
@@ -24,7 +26,7 @@ fn main() -> std::process::ExitCode {
         ("drill", disasters::drill),
         ("mixed-pool", takeover::pool::mixed_pool),
         ("rolling", rolling::rolling),
-        ("soak", bench::soak::soak),
+        ("soak", soak::soak),
         ("takeover", takeover::takeover),
     ];
     xtask::main(&drills)

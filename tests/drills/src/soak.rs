@@ -1,0 +1,79 @@
+//! The command `soak`: a production cluster under churn and a fault a minute, whose use of resources must stop growing.
+//!
+//! `docs/internals/soak.md` describes the method.
+
+mod faults;
+mod growth;
+mod site;
+mod traffic;
+mod worker;
+
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use harness::namespace;
+use xtask::arguments::Arguments;
+use xtask::build_for_host;
+
+use self::faults::Faults;
+use self::growth::Samples;
+use self::site::Site;
+use self::traffic::Traffic;
+
+/// The interval of faults and of samples.
+const MINUTE: Duration = Duration::from_secs(60);
+
+pub(crate) fn soak(mut arguments: Arguments) -> Result<()> {
+    let minutes = u32::try_from(arguments.number("--minutes")?.unwrap_or(120))?;
+    let seed = arguments.number("--seed")?.unwrap_or(1);
+    let binary = arguments.path("--binary")?;
+    arguments.expect_no_operands()?;
+    let program = binary.map_or_else(build_for_host, Ok)?;
+    ensure!(program.is_file(), "{} is not a file", program.display());
+    if !namespace::enter()? {
+        return Ok(());
+    }
+    let mut site = Site::start(&program)?;
+    println!("{minutes} minutes with seed {seed}; the agents' files are in {}", site.folder());
+    let outcome = run(&mut site, minutes, Faults::new(seed));
+    outcome.with_context(|| format!("the logs and the backup are in {}", site.keep().display()))
+}
+
+fn run(site: &mut Site, minutes: u32, mut faults: Faults) -> Result<()> {
+    site.configure_backup()?;
+    let traffic = Traffic::start(site)?;
+    let mut samples = Samples::default();
+    println!("{}", growth::LEGEND);
+    let start = Instant::now();
+    for minute in 1..=minutes {
+        let fault = faults.next_fault();
+        let done = fault.inject(site).with_context(|| format!("minute {minute}, {fault:?}"))?;
+        let recovered = site.wait_until_whole().and_then(|()| traffic.wait_for_progress());
+        recovered.with_context(|| format!("minute {minute}, after: {done}"))?;
+        site.replace_visitor(minute)?;
+        sleep((start + MINUTE * minute).saturating_duration_since(Instant::now()));
+        let sample = samples.take(site)?;
+        let (rounds, failed) = traffic.rounds();
+        println!("{minute:>3} | {sample} | {rounds} rounds, {failed} failed | {done}");
+    }
+    // Each check runs even if an earlier one has failed, since a run takes hours.
+    let checks = [samples.judge(), traffic.judge(), check_data(site, traffic), site.check_logs()];
+    let errors = checks.into_iter().filter_map(Result::err).map(|error| format!("{error:#}"));
+    let errors = Vec::from_iter(errors);
+    ensure!(errors.is_empty(), "{}", errors.join("\n"));
+    Ok(())
+}
+
+/// Checks that the cluster has the last acknowledged writes, and that a cluster from its backup has the same keys.
+fn check_data(site: &mut Site, traffic: Traffic) -> Result<()> {
+    let acknowledged = traffic.stop()?;
+    let keys = site::values(site.lasting_server(), traffic::ACKNOWLEDGED)?;
+    let lost = acknowledged.iter().find(|key| !keys.contains_key(*key));
+    ensure!(lost.is_none(), "the acknowledged write of {lost:?} is lost");
+    println!("no acknowledged write was lost");
+    let restored = site::values(&site.rebuild()?, traffic::ACKNOWLEDGED)?;
+    ensure!(restored == keys, "the backup has {restored:?}, but the cluster had {keys:?}");
+    println!("a server that was rebuilt from the backup has the same {} keys", keys.len());
+    Ok(())
+}
