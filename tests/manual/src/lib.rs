@@ -3,6 +3,8 @@
 //! An example is a fenced code block whose info string is a language and a name: ```` ```json keyring ````.
 //! The crate has no dependencies, so that every crate's tests can use it.
 
+pub mod guide;
+
 /// A piece of a page.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Item<'page> {

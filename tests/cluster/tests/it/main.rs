@@ -13,6 +13,7 @@ mod directories;
 mod dns;
 mod failover;
 mod generations;
+mod guides;
 mod identity;
 mod leaving;
 mod long_lists;
