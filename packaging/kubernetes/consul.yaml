@@ -1,4 +1,4 @@
-# Three servers in a cluster with its own authority, which back themselves up (docs/guides/production.md).
+# Three servers in a cluster with its own authority, which back themselves up (docs/reference/containers.md).
 # Name your copy of the image below. Make a key, keep it outside of Kubernetes, and name the store:
 #
 #   consul keygen -snapshot > recovery.key

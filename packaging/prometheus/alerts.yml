@@ -1,4 +1,4 @@
-# Alert rules for Prometheus. docs/reference/telemetry.md has the scrape configuration.
+# Alert rules for Prometheus. docs/guides/monitoring.md has the scrape configuration.
 groups:
   - name: consul
     rules:

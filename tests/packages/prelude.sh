@@ -41,7 +41,7 @@ agent_pid() {
   systemctl show --property=MainPID --value consul.service
 }
 
-# Starts a server as docs/start/install.md says, and stores a key.
+# Starts a single server under the unit, and stores a key.
 start_server() {
   echo '{"server": true, "bootstrap_expect": 1, "bind_addr": "127.0.0.1"}' >/etc/consul.d/agent.json
   systemctl --quiet enable --now consul.service

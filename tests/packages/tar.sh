@@ -1,5 +1,5 @@
 #!/bin/bash
-# Installs the tar archive as docs/start/install.md says. `run.sh` runs this in a fresh root.
+# Installs the tar archive as docs/reference/packages.md says. `run.sh` runs this in a fresh root.
 source /test/prelude.sh
 
 step "tar: unpack and start"

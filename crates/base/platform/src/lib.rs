@@ -1,6 +1,6 @@
 //! Facts and services of the operating system: what Linux and macOS provide in different ways, listening sockets, and atomic writes of files.
 //!
-//! The modules of both systems have the same functions. `docs/start/install.md` lists what macOS lacks.
+//! The modules of both systems have the same functions. `docs/reference/packages.md` lists what macOS lacks.
 
 pub mod disk_wait;
 pub mod file;

@@ -23,5 +23,5 @@ transcripts!(queries, distances, tokens, token_replica, copied_keys);
 
 #[test]
 fn the_commands_of_the_manual_work() {
-    run_transcript(&transcript_of_page(&read("../../docs/guides/datacenters.md")));
+    run_transcript(&transcript_of_page(&read("../../docs/reference/datacenters.md")));
 }
