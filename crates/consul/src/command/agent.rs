@@ -18,7 +18,7 @@ pub(super) const SYNTAX: Syntax = Syntax {
             ones.\n\n\
             SIGHUP reloads the configuration. SIGINT and SIGTERM stop the agent; by default a client leaves the cluster \
             first and a server doesn't.",
-    example: "consul agent -dev\n\
+    example: "consul agent -dev -behavior-version=1.22\n\
               consul agent -server -init -backup=s3://bucket/prod -data-dir=/var/lib/consul -bind=10.0.0.1\n\
               consul agent -join-token-file=token -data-dir=/var/lib/consul",
     flags: &[FILES, ModeFlags::TABLE, ROLE, RestoreFlags::TABLE, DataDirFlag::TABLE, SETTINGS],

@@ -67,7 +67,7 @@ fn by_task() -> String {
         let lines: Vec<_> = known.copied().collect();
         let _ = write!(text, "\n{task}:\n{}", listing(&lines, width(&all)));
     }
-    text + "\nTo try it out, run 'consul agent -dev'. 'consul help COMMAND' describes a command."
+    text + "\nTo try it out, run 'consul agent -dev -behavior-version=1.22'.\n'consul help COMMAND' describes a command."
 }
 
 /// Returns the alphabetical list of commands; a group is one entry.

@@ -1,34 +1,78 @@
-//! Checks that `docs/reference/cli.md` matches the command table. `UPDATE_DOCS=1` regenerates it.
+//! Checks that `docs/reference/cli.md` and the pages in `docs/reference/cli/` match the command table.
+//! `UPDATE_DOCS=1` regenerates them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::path::Path;
 
 use consul::command::{Command, unsupported};
-use consul::flags::{Flag, Value};
+use consul::flags::{Flag, Syntax, Value};
 
-/// Flags that at least this many commands have are described once, at the end.
+/// Flags that at least this many commands have are described once, on the first page.
 const SHARED: usize = 10;
+
+/// The name of each page, its subject, and the first words of its commands.
+const PAGES: &[(&str, &str, &[&str])] = &[
+    ("agent", "agents", &["agent", "validate", "configtest", "reload"]),
+    (
+        "members",
+        "the members of a cluster",
+        &["members", "join-token", "join", "leave", "force-leave"],
+    ),
+    ("operator", "the servers", &["operator"]),
+    ("services", "services", &["services", "catalog", "health", "maint"]),
+    ("kv", "keys", &["kv"]),
+    ("lock", "locks, watches and events", &["lock", "watch", "event", "exec"]),
+    ("acl", "access control", &["acl", "login", "logout"]),
+    ("tls", "certificates and gossip keys", &["tls", "keygen", "keyring"]),
+    ("history", "history", &["history"]),
+    ("snapshot", "snapshots and backups", &["snapshot"]),
+    ("migrate", "a migration", &["migrate"]),
+    (
+        "status",
+        "finding a fault",
+        &["status", "ui", "doctor", "monitor", "info", "rtt", "troubleshoot", "debug"],
+    ),
+    ("help", "help", &["help", "completion", "version"]),
+];
 
 const HEAD: &str = "# Commands
 
-`consul help` lists the commands by task, and `consul COMMAND -h` prints the help of one. `consul completion` prints a shell completion script.
-A flag may be written `-name=value`, `-name value` or `--name=value`; a switch is turned off with `-name=false`.
-The exit status is 0 when the command succeeded, 1 when it failed, and 2 in the cases that a command's description lists.
-Standard output has only results; errors and warnings go to standard error.
-The agent's [`behavior_version`](../coming-from-consul/behavior.md) decides the layout of some results.
-The other commands and flags of HashiCorp's Consul 1.21 are [not supported](#not-supported), and say so.
+`consul help` lists the commands by task. `consul COMMAND -h` prints the help of one command, which has the same text as these pages.
 
-Flags may follow the arguments, as in `consul kv get app/ -recurse`, and `--` ends them.
-A word that is valid as an argument stays one: `consul kv put k -cas` stores the value `-cas`, and the words after the program of `exec`, `lock` and `watch` are that program's.
+```sh
+consul help kv get
+consul kv get -recurse -format=json app/
+```
+";
 
-With `-format=json`, standard output has one JSON document; `exec`, `monitor`, `history follow` and `snapshot decode` print one on each line.
-Errors stay text on standard error, as do the instructions of `migrate` and `operator recover`.
+const RULES: &str = "
+## Flags and arguments
 
-Commands that create a secret take `-save-secret=FILE`, as in `consul acl token create -policy-name=web -save-secret=web.token`.
-They never replace a file, and check it before they create the secret. If it can't be written after all, they print the secret and exit with 1.
+Write a flag as `-name=value`, `-name value` or `--name=value`. Turn a switch off with `-name=false`.
 
-This page is generated. After changing a command, run `UPDATE_DOCS=1 cargo test -p consul --test it cli_page`.
+Flags may follow the arguments, as in `consul kv get app/ -recurse`. The word `--` ends the flags.
+A word that is valid as an argument stays an argument, so `consul kv put k -cas` stores the value `-cas`.
+The commands `exec`, `lock` and `watch` run a program, and pass all words after its name to that program.
+
+## Output and exit status
+
+The exit status is 0 when the command has succeeded, and 1 when it has failed. It is 2 in the cases that the command's description lists.
+Standard output has only results. Errors and warnings go to standard error.
+Some results have another layout if the agent has the [older behaviour](../coming-from-consul/behavior.md).
+
+With `-format=json`, standard output has one JSON document. The commands `exec`, `monitor`, `history follow` and `snapshot decode` print one document on each line.
+Errors remain text on standard error, and so do the instructions of `migrate` and `operator recover`.
+
+## Saving a secret
+
+A command that creates a secret can write it to a file, instead of printing it:
+
+```sh
+consul acl token create -policy-name=web -save-secret=web.token
+```
+
+The command never replaces a file, and it checks the path before it creates the secret. If the write fails after all, the command prints the secret and exits with 1.
 ";
 
 const ENVIRONMENT: &str = "
@@ -55,21 +99,54 @@ fn flag_rows(page: &mut String, flags: &[&Flag]) {
     }
 }
 
-fn page() -> String {
-    let commands = || Command::ALL.iter().map(|command| command.syntax());
+fn commands() -> impl Iterator<Item = &'static Syntax> {
+    Command::ALL.iter().map(|command| command.syntax())
+}
+
+/// Returns the commands that begin with this word.
+fn named(word: &str) -> impl Iterator<Item = &'static Syntax> {
+    commands().filter(move |syntax| syntax.name.split(' ').next() == Some(word))
+}
+
+/// Returns the flags that many commands have, in the order of their first use.
+fn shared_flags() -> Vec<&'static Flag> {
+    let flags = || commands().flat_map(Syntax::visible_flags);
     let mut uses = BTreeMap::new();
-    for flag in commands().flat_map(|syntax| syntax.visible_flags()) {
+    for flag in flags() {
         *uses.entry((flag.name(), flag.help())).or_insert(0) += 1;
     }
-    let is_shared = |flag: &&Flag| uses[&(flag.name(), flag.help())] >= SHARED;
+    let is_first_use =
+        |flag: &&Flag| uses.remove(&(flag.name(), flag.help())).is_some_and(|it| it >= SHARED);
+    flags().filter(is_first_use).collect()
+}
 
+fn first_page(shared: &[&Flag]) -> String {
     let mut page = HEAD.to_owned();
-    page.push_str("\n| command | summary |\n| --- | --- |\n");
+    page.push_str("\n| subject | commands |\n| --- | --- |\n");
+    for (name, subject, words) in PAGES {
+        let _ = writeln!(page, "| [{subject}](cli/{name}.md) | `{}` |", words.join("`, `"));
+    }
+    page.push_str(RULES);
+    page.push_str(
+        "\n## Shared flags\n\nCommands that connect to an agent accept some or all of these.\n",
+    );
+    let mut names = BTreeSet::new();
+    let flags = shared.iter().copied().filter(|flag| names.insert(flag.name()));
+    flag_rows(&mut page, &Vec::from_iter(flags));
+    page.push_str(ENVIRONMENT);
+    unsupported_rows(&mut page);
+    page
+}
+
+fn group_page(subject: &str, words: &[&str], shared: &[&Flag]) -> String {
+    let commands = || words.iter().flat_map(|word| named(word));
+    let is_shared =
+        |flag: &&Flag| shared.iter().any(|it| (it.name(), it.help()) == (flag.name(), flag.help()));
+    let mut page = format!("# Commands for {subject}\n\n| command | summary |\n| --- | --- |\n");
     for syntax in commands() {
         let anchor = syntax.name.replace(' ', "-");
         let _ = writeln!(page, "| [`{}`](#{anchor}) | {} |", syntax.name, syntax.summary);
     }
-    let mut shared: Vec<&Flag> = Vec::new();
     for syntax in commands() {
         let _ = writeln!(page, "\n## {}\n\n{}\n", syntax.name, syntax.about.replace('<', "\\<"));
         let usage = format!("consul {} [options] {}", syntax.name, syntax.arguments);
@@ -80,26 +157,16 @@ fn page() -> String {
             flag_rows(&mut page, &own);
         }
         if !common.is_empty() {
-            page.push_str("\nAlso the [shared flags](#shared-flags).\n");
-        }
-        for flag in common {
-            if !shared.iter().any(|known| known.name() == flag.name()) {
-                shared.push(flag);
-            }
+            page.push_str("\nAlso the [shared flags](../cli.md#shared-flags).\n");
         }
     }
-    page.push_str(
-        "\n## Shared flags\n\nCommands that connect to an agent accept some or all of these.\n",
-    );
-    flag_rows(&mut page, &shared);
-    page.push_str(ENVIRONMENT);
-    unsupported_rows(&mut page);
     page
 }
 
 fn unsupported_rows(page: &mut String) {
     page.push_str(
-        "\n## Not supported\n\nA flag that is empty or false is accepted.\n\n\
+        "\n## Not supported\n\nThese commands and flags of HashiCorp's Consul 1.21 belong to features that this \
+         program lacks. A flag that is empty or false is accepted.\n\n\
          | commands | flags | effect | reason |\n| --- | --- | --- | --- |\n",
     );
     for entry in unsupported::ALL {
@@ -116,14 +183,32 @@ fn unsupported_rows(page: &mut String) {
     }
 }
 
+fn check(name: &str, page: &str) {
+    let path =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../../docs/reference/{name}.md"));
+    if std::env::var_os("UPDATE_DOCS").is_some() {
+        std::fs::write(&path, page).unwrap();
+    }
+    let written = std::fs::read_to_string(&path).unwrap_or_default();
+    let differs = written.lines().zip(page.lines()).find(|(written, page)| written != page);
+    assert!(written == page, "run this test with UPDATE_DOCS=1: {name}: {differs:?}");
+}
+
 #[test]
 fn the_cli_reference_is_up_to_date() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/cli.md");
-    let page = page();
-    if std::env::var_os("UPDATE_DOCS").is_some() {
-        std::fs::write(&path, &page).unwrap();
+    let shared = shared_flags();
+    check("cli", &first_page(&shared));
+    for (name, subject, words) in PAGES {
+        check(&format!("cli/{name}"), &group_page(subject, words, &shared));
     }
-    let written = std::fs::read_to_string(&path).unwrap();
-    let differs = written.lines().zip(page.lines()).find(|(written, page)| written != page);
-    assert!(written == page, "run this test with UPDATE_DOCS=1: {differs:?}");
+}
+
+#[test]
+fn each_command_is_on_one_page() {
+    let words = PAGES.iter().flat_map(|(_, _, words)| *words);
+    let mut listed = Vec::from_iter(words.flat_map(|word| named(word)).map(|it| it.name));
+    let mut all = Vec::from_iter(commands().map(|it| it.name));
+    listed.sort_unstable();
+    all.sort_unstable();
+    assert_eq!(listed, all, "add the command's first word to PAGES");
 }
