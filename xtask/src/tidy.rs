@@ -9,6 +9,7 @@ mod documents;
 mod edges;
 mod fuzzing;
 mod links;
+mod manual;
 mod sources;
 
 use std::collections::BTreeSet;
@@ -49,6 +50,7 @@ pub(crate) fn findings(tree: &Tree, members: &[Member]) -> Vec<Finding> {
     findings.extend(edges::check(tree, members));
     findings.extend(documents::check(tree));
     findings.extend(links::check(tree));
+    findings.extend(manual::check(tree));
     findings.extend(changelog::check(tree));
     findings.extend(sources::check(tree));
     findings.extend(fuzzing::check(tree));
