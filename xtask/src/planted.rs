@@ -3,7 +3,8 @@
 //! Each bug is a patch in [`FOLDER`] with a heading of two lines: what it breaks, and within how many seeds the simulation
 //! must catch it, as in `caught within 40 seeds`. If another kind of simulation than [`Kind::KEYS`] catches it, the line
 //! ends with its name, as in `of agents`.
-//! If a unit test catches it instead, the line is `caught by test NAME of CRATE`.
+//! If a unit test catches it instead, the line is `caught by test NAME of CRATE`, and for a test in the crate's `tests/it`
+//! it is `caught by integration test NAME of CRATE`.
 //! All patches are merged into one copy of the tree, which is built once; see [`switches`].
 
 mod switches;
@@ -43,9 +44,20 @@ struct Planted {
 #[derive(Debug, PartialEq, Eq)]
 enum Detector {
     /// A kind of simulation, within this number of seeds.
-    Simulation { kind: Kind, seeds: u64 },
-    /// A unit test of a package's library.
-    Test { name: String, package: String },
+    Simulation {
+        kind: Kind,
+        seeds: u64,
+    },
+    Test(Test),
+}
+
+/// One test of a package.
+#[derive(Debug, PartialEq, Eq)]
+struct Test {
+    name: String,
+    package: String,
+    /// The flag of `cargo test` that selects its program.
+    target: &'static str,
 }
 
 /// Activates the named bugs, or all, one after the other.
@@ -58,17 +70,16 @@ pub(crate) fn planted(mut arguments: Arguments) -> Result<()> {
         return Err(unknown_name(name, &known));
     }
     let tree = tree::prepare(&all)?;
-    let program = sim::build(&tree)?;
     let mut steps = Steps::default();
     for planted in &all {
         if named.is_empty() || named.contains(&planted.name) {
             steps.run(&planted.name, || match &planted.detector {
                 Detector::Simulation { kind, seeds: within } => {
+                    // Only the first call builds anything, and bugs that tests catch need no simulation.
+                    let program = sim::build(&tree)?;
                     catch_by_simulation(&program, &planted.name, *kind, seeds.unwrap_or(*within))
                 }
-                Detector::Test { name, package } => {
-                    catch_by_test(&tree, &planted.name, name, package)
-                }
+                Detector::Test(test) => catch_by_test(&tree, &planted.name, test),
             });
         }
     }
@@ -101,12 +112,16 @@ fn list() -> Result<Vec<Planted>> {
 /// Parses the heading of a patch.
 fn detector_of(patch: &str) -> Result<Detector> {
     let mut heading = patch.lines().take_while(|line| !line.starts_with("--- "));
-    let Some(test) = heading.find_map(|line| line.trim().strip_prefix("caught by test ")) else {
+    let named_test = heading.find_map(|line| {
+        let unit = line.strip_prefix("caught by test ").zip(Some("--lib"));
+        unit.or(line.strip_prefix("caught by integration test ").zip(Some("--test=it")))
+    });
+    let Some((test, target)) = named_test else {
         return seeds_of(patch).map(|(seeds, kind)| Detector::Simulation { kind, seeds });
     };
     let (name, package) =
         test.split_once(" of ").context("expected `caught by test NAME of CRATE`")?;
-    Ok(Detector::Test { name: name.to_owned(), package: package.to_owned() })
+    Ok(Detector::Test(Test { name: name.to_owned(), package: package.to_owned(), target }))
 }
 
 /// Parses the line `caught within N seeds`, with an optional `of KIND`, in the heading of a patch.
@@ -131,8 +146,8 @@ fn catch_by_simulation(program: &Path, bug: &str, kind: Kind, seeds: u64) -> Res
     let first_failure = |bug: &str, seeds: Range<u64>| -> Result<_> {
         let mut command = Command::new(program);
         command.env(VARIABLE, bug);
-        let text = sim::run_seeds(command, seeds.start, seeds.end, kind.seconds, kind.flags)?;
-        Ok(sim::read(&text)?.first)
+        let batch = sim::Batch::parse(&sim::output_of(kind.select(seeds, &mut command))?)?;
+        Ok(batch.violations().next().cloned())
     };
     // The seed of the last run usually still catches the bug, and spares the search.
     let memo = program.with_file_name(format!("{bug}.seed"));
@@ -158,16 +173,18 @@ fn batches(seeds: u64) -> impl Iterator<Item = Range<u64>> {
 }
 
 /// Checks that a test passes without a bug and fails with it.
-fn catch_by_test(tree: &Path, bug: &str, name: &str, package: &str) -> Result<()> {
-    ensure!(test_passes(tree, NO_BUG, name, package)?, "test {name} fails without the bug");
-    ensure!(!test_passes(tree, bug, name, package)?, "not caught by test {name}");
+fn catch_by_test(tree: &Path, bug: &str, test: &Test) -> Result<()> {
+    let name = &test.name;
+    ensure!(test_passes(tree, NO_BUG, test)?, "test {name} fails without the bug");
+    ensure!(!test_passes(tree, bug, test)?, "not caught by test {name}");
     println!("caught by test {name}");
     Ok(())
 }
 
-/// Builds and runs one unit test in the copy.
-fn test_passes(tree: &Path, bug: &str, name: &str, package: &str) -> Result<bool> {
-    let done = cargo(&["test", "--quiet", "-p", package, "--lib", "--", "--color=never", name])
+/// Builds and runs one test in the copy.
+fn test_passes(tree: &Path, bug: &str, test: &Test) -> Result<bool> {
+    let (name, package) = (test.name.as_str(), test.package.as_str());
+    let done = cargo(&["test", "--quiet", "-p", package, test.target, "--", "--color=never", name])
         .current_dir(tree)
         .env("CARGO_TARGET_DIR", tree.join("target"))
         .env(VARIABLE, bug)
@@ -205,8 +222,11 @@ mod tests {
 
     #[test]
     fn the_heading_may_name_a_test() {
-        let test = Detector::Test { name: "votes".to_owned(), package: "consensus".to_owned() };
-        assert_eq!(detector_of("A bug.\ncaught by test votes of consensus\n").unwrap(), test);
+        for (words, target) in [("test", "--lib"), ("integration test", "--test=it")] {
+            let test = Test { name: "votes".to_owned(), package: "consensus".to_owned(), target };
+            let patch = format!("A bug.\ncaught by {words} votes of consensus\n");
+            assert_eq!(detector_of(&patch).unwrap(), Detector::Test(test));
+        }
         assert!(detector_of("A bug.\ncaught by test votes\n").is_err());
     }
 

@@ -1,53 +1,55 @@
-//! The command `sim`: builds the simulation of whole clusters, runs seeds on all cores, and records them in a ledger.
-//!
-//! A ledger lists which seeds were run at which commit. A run without given seeds continues after the last seed in it, so
-//! that no seed is repeated. Each [`Kind`] of simulation has its own seeds and ledger.
+//! The command `sim`: builds the simulation of whole clusters, and runs seeds on all cores.
 
-use std::io::Write as _;
+mod campaign;
+mod ledger;
+
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 
-use crate::arguments::{Arguments, parse_number};
-use crate::cargo::{cargo, output, root, run};
+use self::campaign::Campaign;
+use crate::arguments::{Arguments, UsageError, parse_number};
+use crate::cargo::{cargo, root, run};
 use crate::steps::Steps;
 
-/// A kind of simulated cluster. `docs/internals/simulation.md` describes each.
+/// A scenario of the simulation. `docs/internals/simulation.md` describes each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Kind {
-    /// The flags of the simulation. The first is also that of this command, and names the ledger.
-    pub(crate) flags: &'static [&'static str],
+    /// The flags of the simulation. The first is also that of this command.
+    flags: &'static [&'static str],
     /// Its name in the heading of a planted bug.
     pub(crate) plural: &'static str,
     /// The default number of seeds: as many as take three minutes on two cores.
     seeds: u64,
+    /// The number of fixed seeds in CI. They are few, so that a slow machine stays within its time limit.
+    ci_seeds: u64,
     /// The simulated seconds per seed.
-    pub(crate) seconds: u64,
+    seconds: u64,
 }
 
 impl Kind {
     /// Clusters with clients that write keys.
-    pub(crate) const KEYS: Self = Self::new(&[], "keys", 200, 120);
+    pub(crate) const KEYS: Self = Self::new(&[], "keys", 200, 60, 120);
 
-    /// Large clusters, in which delays are measured. They have no ledger.
-    const CROWD: Self = Self::new(&["--crowd", "200"], "crowds", 2, 120);
+    /// Large clusters, in which delays are measured.
+    const CROWD: Self = Self::new(&["--crowd", "200"], "crowds", 2, 1, 120);
 
     pub(crate) const ALL: [Self; 13] = [
         Self::KEYS,
-        Self::new(&["--agents"], "agents", 100, 120),
-        Self::new(&["--locks"], "locks", 200, 120),
+        Self::new(&["--agents"], "agents", 100, 20, 120),
+        Self::new(&["--locks"], "locks", 200, 40, 120),
         // Snapshots and failovers between snapshot agents take longer than anything else.
-        Self::new(&["--backups"], "backups", 100, 400),
-        Self::new(&["--datacenters"], "datacenters", 200, 120),
-        Self::new(&["--overload"], "overload", 100, 30),
-        Self::new(&["--operator"], "operators", 200, 60),
-        Self::new(&["--history"], "history", 200, 30),
-        Self::new(&["--subscriptions"], "subscriptions", 1000, 20),
-        Self::new(&["--identity"], "identity", 1000, 60),
-        Self::new(&["--year"], "years", 400, 52),
-        Self::new(&["--liveness"], "liveness", 1000, 30),
+        Self::new(&["--backups"], "backups", 100, 20, 400),
+        Self::new(&["--datacenters"], "datacenters", 200, 20, 120),
+        Self::new(&["--overload"], "overload", 100, 12, 30),
+        Self::new(&["--operator"], "operators", 200, 30, 60),
+        Self::new(&["--history"], "history", 200, 20, 30),
+        Self::new(&["--subscriptions"], "subscriptions", 1000, 60, 20),
+        Self::new(&["--identity"], "identity", 1000, 30, 60),
+        Self::new(&["--year"], "years", 400, 20, 52),
+        Self::new(&["--liveness"], "liveness", 1000, 60, 30),
         Self::CROWD,
     ];
 
@@ -55,78 +57,107 @@ impl Kind {
         flags: &'static [&'static str],
         plural: &'static str,
         seeds: u64,
+        ci_seeds: u64,
         seconds: u64,
     ) -> Self {
-        Self { flags, plural, seeds, seconds }
+        Self { flags, plural, seeds, ci_seeds, seconds }
     }
 
-    /// The file that records runs, one per line: commit, first seed, seed after the last, result, simulated and real seconds.
-    fn ledger(self) -> Option<String> {
-        let suffix = self.flags.first().map_or("", |flag| &flag[1..]);
-        (self != Self::CROWD).then(|| format!("tests/sim/ledger{suffix}.txt"))
+    /// Returns its name in the ledger.
+    fn name(self) -> &'static str {
+        self.flags.first().map_or("keys", |flag| &flag[2..])
+    }
+
+    /// Adds the arguments that make the simulation run these seeds.
+    pub(crate) fn select(self, seeds: Range<u64>, simulation: &mut Command) -> &mut Command {
+        simulation.args([seeds.start.to_string(), seeds.end.to_string()]);
+        simulation.args(["--seconds", &self.seconds.to_string()]).args(self.flags)
+    }
+
+    /// Returns the command that prints the traces of these seeds.
+    fn replay_command(self, seeds: Range<u64>) -> String {
+        let mut words = vec!["cargo xtask sim".to_owned()];
+        words.extend(self.flags.first().map(|flag| (*flag).to_owned()));
+        if !Self::ALL.contains(&self) {
+            words.push(format!("--seconds {}", self.seconds));
+        }
+        words.extend(seeds.map(|seed| seed.to_string()));
+        words.join(" ")
     }
 }
 
 /// One seed in this many is run twice, to check that it is deterministic.
-const TWICE: u64 = 50;
+const TWICE: &str = "50";
 
-/// The number of seeds per line of the ledger in runs that are limited by time.
-const BATCH: u64 = 200;
+/// The CPU time that each scenario gets before a release.
+const CPU_MINUTES: u64 = 45;
 
-/// Runs the simulation with the given seeds and their traces, or with the next seeds.
+/// The number of seeds of each scenario that CI derives from the commit.
+const COMMIT_SEEDS: u64 = 2;
+
+/// The lowest of those seeds, which no ledger will reach.
+const COMMIT_SEEDS_START: u64 = 1_000_000_000_000;
+
+/// Runs the simulation with the given seeds and their traces, or with seeds that have not run before.
 pub(crate) fn sim(mut arguments: Arguments) -> Result<()> {
-    let seeds = arguments.number("--seeds")?;
-    let minutes = arguments.number("--minutes")?;
-    let seconds = arguments.number("--seconds")?;
-    let from = arguments.number("--from")?;
-    let size = arguments.number("--size")?;
-    let use_ledger = !arguments.switch("--no-ledger");
+    if arguments.switch("--ci") {
+        arguments.expect_no_operands()?;
+        return ci();
+    }
+    let cpu_minutes = arguments.number("--cpu-minutes")?;
+    let shows_status = arguments.switch("--status");
+    if shows_status || arguments.switch("--all") {
+        arguments.expect_no_operands()?;
+        let cpu_minutes = cpu_minutes.unwrap_or(CPU_MINUTES);
+        if shows_status {
+            return campaign::report(&Kind::ALL, &ledger::code()?, cpu_minutes);
+        }
+        return Campaign::build()?.run_until(&Kind::ALL, cpu_minutes);
+    }
+    let (count, from) = (arguments.number("--seeds")?, arguments.number("--from")?);
+    let (seconds, size) = (arguments.number("--seconds")?, arguments.number("--size")?);
     let is_named = |kind: &Kind| kind.flags.first().is_some_and(|flag| arguments.switch(flag));
-    let kind = Kind::ALL.into_iter().find(is_named).unwrap_or(Kind::KEYS);
-    let seconds = seconds.unwrap_or(kind.seconds);
+    let default = Kind::ALL.into_iter().find(is_named).unwrap_or(Kind::KEYS);
+    let kind = Kind { seconds: seconds.unwrap_or(default.seconds), ..default };
     let named = arguments.operands()?;
-    if let Some(size) = size {
-        if kind != Kind::CROWD || !named.is_empty() || minutes.is_some() {
-            bail!("--size requires --crowd, and selects seeds only with --from and --seeds");
+    match (&named[..], size, cpu_minutes, from, count) {
+        ([], None, None, None, _) => {
+            Campaign::build()?.run_next(kind, count.unwrap_or(kind.seeds))?.check()
         }
-        return sized_crowd(size, from.unwrap_or(0), seeds.unwrap_or(1));
-    }
-    let program = build(&root())?;
-    if !named.is_empty() {
-        let mut steps = Steps::default();
-        for word in &named {
-            let seed = parse_number(word)?;
-            steps.run(&format!("seed {seed}"), || replay(&program, kind, seed, seconds));
+        ([], None, None, Some(from), _) => {
+            run_batch(&build(&root())?, kind, from..from + count.unwrap_or(kind.seeds))?.check()
         }
-        return steps.finish();
-    }
-    let commit = commit()?;
-    let ledger = kind.ledger().map(|ledger| root().join(ledger));
-    let mut next = match (from, &ledger) {
-        (Some(from), _) => from,
-        (None, Some(ledger)) => next_seed(&std::fs::read_to_string(ledger).unwrap_or_default()),
-        (None, None) => 0,
-    };
-    let end = minutes.map(|minutes| Instant::now() + Duration::from_secs(minutes * 60));
-    let last = next + seeds.unwrap_or(if end.is_some() { u64::MAX / 2 } else { kind.seeds });
-    let mut failed = 0;
-    let mut undecided = 0;
-    while next < last && end.is_none_or(|end| Instant::now() < end) {
-        let to = if end.is_some() { last.min(next + BATCH) } else { last };
-        let batch = batch(&program, kind, next, to, seconds, &commit)?;
-        failed += batch.failures;
-        undecided += batch.undecided;
-        if let Some(ledger) = &ledger
-            && use_ledger
-        {
-            record(ledger, &commit, next, to, &batch)?;
+        ([], None, Some(minutes), None, None) => Campaign::build()?.run_until(&[kind], minutes),
+        ([], Some(size), None, _, _) if kind == Kind::CROWD => {
+            sized_crowd(size, from.unwrap_or(0), count.unwrap_or(1))
         }
-        next = to;
+        (_, None, None, None, None) => replay(kind, &named),
+        _ => Err(UsageError::new("these flags and seeds can't be combined").into()),
     }
-    if failed > 0 {
-        bail!("{} seeds violate a property, {undecided} are undecided", failed - undecided);
+}
+
+/// Runs the fixed seeds of each scenario, and some that follow from the commit.
+fn ci() -> Result<()> {
+    let (program, commit) = (build(&root())?, ledger::commit()?);
+    let own = seeds_of_commit(&commit)?;
+    let mut steps = Steps::default();
+    for kind in Kind::ALL {
+        steps.run(kind.name(), || {
+            let fixed = run_batch(&program, kind, 0..kind.ci_seeds)?;
+            if kind != Kind::CROWD {
+                println!("the seeds of commit {commit}: {}", kind.replay_command(own.clone()));
+                run_batch(&program, kind, own.clone())?.check()?;
+            }
+            fixed.check()
+        });
     }
-    Ok(())
+    steps.finish()
+}
+
+fn seeds_of_commit(commit: &str) -> Result<Range<u64>> {
+    let number = u32::from_str_radix(commit.get(..8).unwrap_or_default(), 16)?;
+    let first = COMMIT_SEEDS_START + u64::from(number) * COMMIT_SEEDS;
+    Ok(first..first + COMMIT_SEEDS)
 }
 
 /// Runs crowds of `size` agents, one at a time, because their memory grows with the square of the size.
@@ -162,123 +193,98 @@ fn build_target(tree: &Path, selection: &[&str]) -> Result<PathBuf> {
     Ok(folder.join("sim"))
 }
 
-/// Runs one seed twice with its trace, to check that it is deterministic.
-fn replay(program: &Path, kind: Kind, seed: u64, seconds: u64) -> Result<()> {
-    let mut command = Command::new(program);
-    command
-        .args([seed.to_string(), (seed + 1).to_string()])
-        .args(["--seconds", &seconds.to_string()])
-        .args(["--trace", "--twice", "1"])
-        .args(kind.flags);
-    run(&mut command)
+/// Runs each seed twice with its trace, to check that it is deterministic.
+fn replay(kind: Kind, seeds: &[String]) -> Result<()> {
+    let program = build(&root())?;
+    let mut steps = Steps::default();
+    for word in seeds {
+        let seed = parse_number(word)?;
+        steps.run(&format!("seed {seed}"), || {
+            let mut simulation = Command::new(&program);
+            run(kind.select(seed..seed + 1, &mut simulation).args(["--trace", "--twice", "1"]))
+        });
+    }
+    steps.finish()
 }
 
 /// The results of a batch of seeds.
-#[derive(Debug, Default, Clone, PartialEq)]
+#[derive(Debug)]
 pub(crate) struct Batch {
-    /// The number of seeds that violate a property or are undecided.
-    pub(crate) failures: u64,
-    /// The number of seeds for which a checker couldn't decide whether a property holds.
-    pub(crate) undecided: u64,
-    pub(crate) simulated: f64,
-    pub(crate) wall: f64,
-    /// The first seed that violates a property, and the property.
-    pub(crate) first: Option<(u64, String)>,
-    /// The first undecided seed, and the property with the prefix [`UNDECIDED`].
-    first_undecided: Option<(u64, String)>,
+    /// The seeds that violate a property or are undecided, in their order, each with the property.
+    failed: Vec<(u64, String)>,
+    simulated: f64,
+    cpu: f64,
 }
 
 /// The prefix of properties that the simulation could not decide.
 const UNDECIDED: &str = "undecided: ";
 
-fn batch(
-    program: &Path,
-    kind: Kind,
-    from: u64,
-    to: u64,
-    seconds: u64,
-    commit: &str,
-) -> Result<Batch> {
-    let twice = TWICE.to_string();
-    let flags = [&["--twice", &twice], kind.flags].concat();
-    let text = run_seeds(Command::new(program), from, to, seconds, &flags)?;
-    let batch = read(&text)?;
-    for line in text.lines().filter(|line| line.starts_with("FAILED")) {
-        println!("commit {commit} {line}");
-        let flags = kind.flags.first().copied().unwrap_or_default();
-        println!("  to print its trace: cargo xtask sim SEED {flags}");
+impl Batch {
+    /// Parses the output of the simulation.
+    pub(crate) fn parse(text: &str) -> Result<Self> {
+        let done = text.lines().find_map(|line| line.strip_prefix("done "));
+        let done = done.context("the simulation ended without its summary line")?;
+        let number = |name: &str| -> Result<f64> {
+            let value = done.split(' ').find_map(|pair| pair.strip_prefix(name));
+            Ok(value.with_context(|| format!("the summary line has no {name}"))?.parse()?)
+        };
+        let mut failed = Vec::from_iter(text.lines().filter_map(failure));
+        failed.sort_unstable();
+        ensure!(failed.len() as f64 >= number("failures=")?, "a failure has no line in:\n{text}");
+        Ok(Self { failed, simulated: number("simulated=")?, cpu: number("cpu=")? })
     }
-    let is_summary = |line: &&str| {
-        [
-            "catalogs ",
-            "crowd: ",
-            "locks: ",
-            "snapshots: ",
-            "datacenters: ",
-            "overload: ",
-            "liveness: ",
-            "cases: ",
-        ]
-        .iter()
-        .any(|word| line.starts_with(word))
-    };
-    for line in text.lines().filter(is_summary) {
-        println!("{line}");
+
+    /// Returns the seeds that violate a property.
+    pub(crate) fn violations(&self) -> impl Iterator<Item = &(u64, String)> {
+        self.failed.iter().filter(|(_, property)| !property.starts_with(UNDECIDED))
     }
+
+    fn check(&self) -> Result<()> {
+        let violations = self.violations().count();
+        let undecided = self.failed.len() - violations;
+        ensure!(
+            self.failed.is_empty(),
+            "{violations} seeds violate a property, {undecided} are undecided"
+        );
+        Ok(())
+    }
+}
+
+/// Runs seeds, and prints their failures and their summary.
+fn run_batch(program: &Path, kind: Kind, seeds: Range<u64>) -> Result<Batch> {
+    const SUMMARIES: [&str; 8] = [
+        "catalogs ",
+        "crowd: ",
+        "locks: ",
+        "snapshots: ",
+        "datacenters: ",
+        "overload: ",
+        "liveness: ",
+        "cases: ",
+    ];
+    let mut simulation = Command::new(program);
+    let text = output_of(kind.select(seeds.clone(), &mut simulation).args(["--twice", TWICE]))?;
+    for line in text.lines() {
+        if let Some((seed, _)) = failure(line) {
+            println!("{line}\n  to print its trace: {}", kind.replay_command(seed..seed + 1));
+        } else if SUMMARIES.iter().any(|start| line.starts_with(start)) {
+            println!("{line}");
+        }
+    }
+    let batch = Batch::parse(&text).with_context(|| format!("seeds {seeds:?}"))?;
     println!(
-        "seeds {from}..{to} at {commit}: {} failed, {:.0} simulated seconds in {:.1} s, {:.0} a second",
-        batch.failures,
+        "seeds {seeds:?}: {} failed, {:.0} simulated seconds in {:.1} s of CPU",
+        batch.failed.len(),
         batch.simulated,
-        batch.wall,
-        batch.simulated / batch.wall.max(0.001)
+        batch.cpu
     );
     Ok(batch)
 }
 
-/// Runs seeds and returns the output of the simulation.
-pub(crate) fn run_seeds(
-    mut program: Command,
-    from: u64,
-    to: u64,
-    seconds: u64,
-    flags: &[&str],
-) -> Result<String> {
-    let out = program
-        .args([from.to_string(), to.to_string()])
-        .args(["--seconds", &seconds.to_string()])
-        .args(flags)
-        .stderr(Stdio::null())
-        .output()
-        .context("starting the simulation")?;
-    String::from_utf8(out.stdout).context("reading the output of the simulation")
-}
-
-/// Parses the output of the simulation.
-pub(crate) fn read(text: &str) -> Result<Batch> {
-    let done = text
-        .lines()
-        .find_map(|line| line.strip_prefix("done "))
-        .context("the simulation ended without its summary line")?;
-    let mut batch = Batch::default();
-    for pair in done.split(' ') {
-        let Some((name, value)) = pair.split_once('=') else {
-            continue;
-        };
-        match name {
-            "failures" => batch.failures = value.parse()?,
-            "simulated" => batch.simulated = value.parse()?,
-            "wall" => batch.wall = value.parse()?,
-            _ => {}
-        }
-    }
-    let mut failures: Vec<(u64, String)> = text.lines().filter_map(failure).collect();
-    failures.sort_unstable();
-    let (undecided, broken): (Vec<_>, Vec<_>) =
-        failures.into_iter().partition(|(_, property)| property.starts_with(UNDECIDED));
-    batch.undecided = u64::try_from(undecided.len())?;
-    batch.first_undecided = undecided.into_iter().next();
-    batch.first = broken.into_iter().next();
-    Ok(batch)
+/// Runs the simulation and returns its output, whether seeds fail or not.
+pub(crate) fn output_of(simulation: &mut Command) -> Result<String> {
+    let ended = simulation.stderr(Stdio::null()).output().context("starting the simulation")?;
+    String::from_utf8(ended.stdout).context("reading the output of the simulation")
 }
 
 /// Parses `FAILED seed=7 property="what" …`.
@@ -289,91 +295,34 @@ fn failure(line: &str) -> Option<(u64, String)> {
     Some((seed.parse().ok()?, property.to_owned()))
 }
 
-/// Returns the current commit, with `+` if the sources have uncommitted changes.
-fn commit() -> Result<String> {
-    let git = |words: &[&str]| {
-        let mut command = Command::new("git");
-        command.args(words).current_dir(root());
-        output(&mut command)
-    };
-    let commit = git(&["rev-parse", "--short=12", "HEAD"])?;
-    let changed = git(&[
-        "status",
-        "--porcelain",
-        "--untracked-files=no",
-        "--",
-        "crates",
-        "tests/sim/src",
-        "stand-ins",
-        "Cargo.lock",
-    ])?;
-    let mark = if changed.trim().is_empty() { "" } else { "+" };
-    Ok(format!("{}{mark}", commit.trim()))
-}
-
-const HEADING: &str = "# commit (+ if the tree was changed) | first seed | behind the last | failed | simulated s | real s\n";
-
-fn record(ledger: &Path, commit: &str, from: u64, to: u64, batch: &Batch) -> Result<()> {
-    let is_new = !ledger.exists();
-    let mut file = std::fs::OpenOptions::new()
-        .create(true)
-        .append(true)
-        .open(ledger)
-        .with_context(|| format!("opening {}", ledger.display()))?;
-    let heading = if is_new { HEADING } else { "" };
-    let firsts = batch.first.iter().chain(&batch.first_undecided);
-    let firsts: Vec<String> =
-        firsts.map(|(seed, property)| format!("seed {seed}: {property}")).collect();
-    let failed = if firsts.is_empty() {
-        batch.failures.to_string()
-    } else {
-        format!("{} ({})", batch.failures, firsts.join(", "))
-    };
-    writeln!(
-        file,
-        "{heading}{commit} | {from} | {to} | {failed} | {:.0} | {:.0}",
-        batch.simulated, batch.wall
-    )
-    .with_context(|| format!("writing {}", ledger.display()))
-}
-
-/// Returns the seed after the last recorded one.
-fn next_seed(ledger: &str) -> u64 {
-    let ends = ledger
-        .lines()
-        .filter(|line| !line.starts_with('#'))
-        .filter_map(|line| line.split(" | ").nth(2)?.trim().parse().ok());
-    ends.max().unwrap_or(0)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn a_run_continues_after_the_ledger() {
-        assert_eq!(next_seed(""), 0);
-        let ledger = format!(
-            "{HEADING}abc | 0 | 200 | 0 | 26000 | 60\nabd+ | 200 | 250 | 1 (seed 204: x) | 9 | 9\n"
-        );
-        assert_eq!(next_seed(&ledger), 250);
-    }
-
-    #[test]
     fn the_output_of_the_simulation_is_parsed() {
-        let text = "FAILED seed=9 property=\"a b\" hash=1 what\n  more\nFAILED seed=4 property=\"c\" x\ndone seeds=3 failures=2 simulated=398 wall=2.4\n";
-        let batch = read(text).unwrap();
-        assert_eq!((batch.failures, batch.simulated), (2, 398.0));
-        assert_eq!(batch.first, Some((4, "c".to_owned())));
-        assert!(read("").is_err());
+        let text = "FAILED seed=9 property=\"a b\" hash=1 what\n  more\nFAILED seed=4 property=\"c\" x\ndone seeds=3 failures=2 simulated=398 wall=2.4 cpu=4.5\n";
+        let batch = Batch::parse(text).unwrap();
+        assert_eq!(batch.failed, [(4, "c".to_owned()), (9, "a b".to_owned())]);
+        assert_eq!((batch.simulated, batch.cpu), (398.0, 4.5));
+        Batch::parse("").unwrap_err();
+        Batch::parse(&text.replace("failures=2", "failures=3")).unwrap_err();
     }
 
     #[test]
     fn undecided_seeds_fail_but_violate_no_property() {
-        let text = "FAILED seed=3 property=\"undecided: a\" x\ndone seeds=5 failures=1 simulated=5 wall=1\n";
-        let batch = read(text).unwrap();
-        assert_eq!((batch.failures, batch.undecided), (1, 1));
-        assert_eq!(batch.first, None);
-        assert_eq!(batch.first_undecided, Some((3, "undecided: a".to_owned())));
+        let text = "FAILED seed=3 property=\"undecided: a\" x\ndone seeds=5 failures=1 simulated=5 cpu=1\n";
+        let batch = Batch::parse(text).unwrap();
+        assert_eq!(batch.violations().count(), 0);
+        batch.check().unwrap_err();
+    }
+
+    #[test]
+    fn a_commit_has_seeds_of_its_own_and_a_command_for_them() {
+        let seeds = seeds_of_commit("00000010ffff").unwrap();
+        let command = Kind::ALL[1].replay_command(seeds);
+        assert_eq!(command, "cargo xtask sim --agents 1000000000032 1000000000033");
+        let short = Kind { seconds: 7, ..Kind::KEYS };
+        assert_eq!(short.replay_command(5..6), "cargo xtask sim --seconds 7 5");
     }
 }

@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use locks::Mutex;
+use rustix::time::{ClockId, clock_gettime};
 use simulation::{
     Failure, Plan, run, run_agents, run_backups, run_crowd, run_datacenters, run_history,
     run_identity, run_liveness, run_locks, run_operator, run_overload, run_subscriptions, run_year,
@@ -131,12 +132,14 @@ fn main() -> ExitCode {
     });
     let total = total.into_inner();
     let wall = started_at.elapsed().as_secs_f64();
+    let cpu = Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default();
     print_summary(arguments.kind, &total);
     println!(
-        "done seeds={} failures={} simulated={:.0} wall={wall:.1} hash={:016x}",
+        "done seeds={} failures={} simulated={:.0} wall={wall:.1} cpu={:.1} hash={:016x}",
         total.seeds,
         total.failures,
         total.simulated.as_secs_f64(),
+        cpu.as_secs_f64(),
         total.hash
     );
     if total.failures == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
