@@ -13,7 +13,7 @@ flags! {
         /// Show only changes by the token with this accessor ID; its first characters suffice.
         accessor: Option<String> as "id",
         /// Show only these kinds, separated by commas: kv, node, service, check, session, policy, role, token, query,
-        /// operator, history.
+        /// auth-method, binding-rule, authority, operator, history.
         kind: Vec<String> as "kinds",
         /// Show only the object with this name: a key, a node, NODE/ID for services and checks, or an ID.
         name: Option<String> as "name",

@@ -26,7 +26,8 @@ const OTHER_COPIES: &str = "Other rules, held snapshots, a backup that stops and
 flags! {
     /// Flags of `history purge`.
     struct PurgeFlags {
-        /// Kind of the object: kv, node, service, check, session, policy, role, token, query or operator.
+        /// Kind of the object: kv, node, service, check, session, policy, role, token, auth-method, binding-rule, query or
+        /// operator.
         kind: String as "kind" = "kv",
         /// Purge all objects whose names start with NAME.
         recurse: bool,

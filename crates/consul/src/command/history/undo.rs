@@ -51,10 +51,12 @@ pub(in crate::command) const UNDO: Syntax = Syntax {
     arguments: "[INDEX...]",
     summary: "Reverse the changes of one write, or of one token",
     about: "Reverse the changes of the write with this index, which 'consul history list' shows, or with -author and \
-            -since all that one token has written. Keys, access control, prepared queries, and nodes without an agent with \
-            their services and checks are written together or not at all. The keys of sessions and the rows of agents \
-            are listed and left alone. Nothing is written if an object has changed since. An undo is a new write, which \
-            can be undone too. Several indexes are undone one by one from the newest, up to the first that is refused.",
+            -since all that one token has written. An undo covers keys, tokens, policies, roles, auth methods, binding \
+            rules, prepared queries, and nodes without an agent with their services and checks. It writes all of \
+            them or none. Locked keys, sessions, and the services and checks of agents are listed and left alone. The \
+            restore of a whole snapshot can't be undone.\n\n\
+            Nothing is written if an object has changed since. An undo is a new write, which can be undone too. \
+            Several indexes are undone one by one from the newest, up to the first that is refused.",
     example: "consul history undo -dry-run 4711\n\
               consul history undo 4711\n\
               consul history undo -author=6f1c20aa -since=-10m -skip-changed",

@@ -16,9 +16,9 @@ declare! {
         /// Address of the Consul agent: host:port, http://host:port, https://host:port or unix:///path. [env:
         /// CONSUL_HTTP_ADDR] [default: 127.0.0.1:8500]
         http_addr: Text => Rebuild, flag("http-addr", "address"), env(&["CONSUL_HTTP_ADDR"]);
-        /// ACL token, which must be a management token. [env: CONSUL_HTTP_TOKEN]
+        /// ACL token, such as one with the templated policy builtin/snapshot-agent. [env: CONSUL_HTTP_TOKEN]
         token: Text => Rebuild, flag("token", "token"), env(&["CONSUL_HTTP_TOKEN"]), secret,
-            note("A snapshot contains everything.");
+            note("It can read all secrets of the cluster.");
         /// File that contains the ACL token; overrides -token. [env: CONSUL_HTTP_TOKEN_FILE]
         token_file: Text => Rebuild, flag("token-file", "file"), env(&["CONSUL_HTTP_TOKEN_FILE"]),
             note("It overrides only a token from the same source, and is read again while the agent runs.");
@@ -35,7 +35,7 @@ declare! {
         /// Name to verify the agent's certificate against, instead of the host in -http-addr. [env: CONSUL_TLS_SERVER_NAME]
         tls_server_name: Text => Rebuild, flag("tls-server-name", "name"), env(&["CONSUL_TLS_SERVER_NAME"]);
         /// Do not verify the agent's certificate. [env: CONSUL_HTTP_SSL_VERIFY=false]
-        tls_skip_verify: Bool = "false" => Rebuild, flag("tls-skip-verify", ""), note("Not in the original.");
+        tls_skip_verify: Bool = "false" => Rebuild, flag("tls-skip-verify", "");
         /// Ignored: no license is needed. [env: CONSUL_LICENSE_PATH]
         license_path: Text => Rebuild, flag("license-path", "file"), env(&["CONSUL_LICENSE_PATH", "CONSUL_LICENSE"]),
             note("A value causes a line in the log.");
@@ -69,16 +69,16 @@ declare! {
         snapshot_retain "snapshot.retain": Uint = "30" => Rebuild, flag("retain", "number");
         /// Number of hourly snapshots to keep as well: the latest of each hour (UTC).
         snapshot_retain_hourly "snapshot.retain_hourly": Uint = "0" => Rebuild, flag("retain-hourly", "number"),
-            note("Only periods that have a snapshot count. Not in the original.");
+            note("Only periods that have a snapshot count.");
         /// Number of daily snapshots to keep as well: the latest of each day.
         snapshot_retain_daily "snapshot.retain_daily": Uint = "0" => Rebuild, flag("retain-daily", "number"),
-            note("Only periods that have a snapshot count. Not in the original.");
+            note("Only periods that have a snapshot count.");
         /// Number of weekly snapshots to keep as well: the latest of each week, which starts on Monday.
         snapshot_retain_weekly "snapshot.retain_weekly": Uint = "0" => Rebuild, flag("retain-weekly", "number"),
-            note("Only periods that have a snapshot count. Not in the original.");
+            note("Only periods that have a snapshot count.");
         /// Number of monthly snapshots to keep as well: the latest of each month.
         snapshot_retain_monthly "snapshot.retain_monthly": Uint = "0" => Rebuild, flag("retain-monthly", "number"),
-            note("Only periods that have a snapshot count. Not in the original.");
+            note("Only periods that have a snapshot count.");
         /// Let any server create the snapshot, even without a leader. It may be out of date.
         snapshot_stale "snapshot.stale": Bool = "false" => Rebuild, flag("stale", "");
         /// Name of the service to register for the snapshot agent, with its health checks.
@@ -92,13 +92,13 @@ declare! {
         snapshot_max_failures "snapshot.max_failures": Uint = "3" => Rebuild, flag("max-failures", "number");
         /// URL to call after each verified snapshot, and each minute while a continuous backup is up to date.
         snapshot_heartbeat_url "snapshot.heartbeat_url": Text => Rebuild, flag("heartbeat-url", "url"), secret,
-            note("For a dead man's switch. Not in the original.");
+            note("For a dead man's switch.");
         /// Accepted for compatibility; snapshots need no scratch files.
         snapshot_local_scratch_path "snapshot.local_scratch_path": Text => Rebuild, flag("local-scratch-path", "dir"),
             note("It must be a writable directory.");
         /// Encrypt snapshots to this age public key (age1…).
         snapshot_encrypt_to "snapshot.encrypt_to": List => Rebuild, flag("encrypt-to", "recipient"), secret,
-            note("A list; only these recipients can read the snapshots. Not in the original.");
+            note("A list; only these recipients can read the snapshots.");
     }
 
     "Continuous backup" {
@@ -122,7 +122,7 @@ declare! {
         /// S3 access key ID. Defaults to the AWS credentials file, or the role of the task or instance. [env:
         /// AWS_ACCESS_KEY_ID]
         aws_storage_access_key_id "aws_storage.access_key_id": Text => Rebuild, flag("aws-access-key-id", "id"),
-            env(&["AWS_ACCESS_KEY_ID"]), secret, note("[All sources](#credentials-for-amazons-services).");
+            env(&["AWS_ACCESS_KEY_ID"]), secret, note("[All sources](backup.md#credentials-for-amazons-services).");
         /// S3 secret access key. [env: AWS_SECRET_ACCESS_KEY]
         aws_storage_secret_access_key "aws_storage.secret_access_key": Text => Rebuild,
             flag("aws-secret-access-key", "secret"), env(&["AWS_SECRET_ACCESS_KEY"]), secret;
@@ -197,10 +197,10 @@ declare! {
             flag("azure-blob-tenant-id", "id"), env(&["AZURE_TENANT_ID"]);
         /// Name prefix of snapshots in the Azure container.
         azure_blob_storage_key_prefix "azure_blob_storage.key_prefix": Text = "consul-snapshot" => Rebuild,
-            flag("azure-blob-key-prefix", "prefix"), note("Not in the original.");
+            flag("azure-blob-key-prefix", "prefix");
         /// URL of Azure-compatible storage.
         azure_blob_storage_endpoint "azure_blob_storage.endpoint": Text => Rebuild, flag("azure-blob-endpoint", "url"),
-            secret, note("Not in the original.");
+            secret;
     }
 
     "Google" {
@@ -208,9 +208,8 @@ declare! {
         google_storage_bucket "google_storage.bucket": Text => Rebuild, flag("gcs-bucket", "name");
         /// Name prefix of snapshots in the Google Cloud Storage bucket.
         google_storage_key_prefix "google_storage.key_prefix": Text = "consul-snapshot" => Rebuild,
-            flag("gcs-key-prefix", "prefix"), note("Not in the original.");
+            flag("gcs-key-prefix", "prefix");
         /// URL of storage compatible with Google Cloud Storage. Requests to it aren't authenticated.
-        google_storage_endpoint "google_storage.endpoint": Text => Rebuild, flag("gcs-endpoint", "url"), secret,
-            note("Not in the original.");
+        google_storage_endpoint "google_storage.endpoint": Text => Rebuild, flag("gcs-endpoint", "url"), secret;
     }
 }
