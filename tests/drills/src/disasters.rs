@@ -3,6 +3,7 @@
 
 mod servers;
 mod site;
+mod steps;
 mod writes;
 
 use std::thread::sleep;
@@ -27,7 +28,7 @@ enum Moment {
     Sync,
     /// Just after a change of the leader.
     Election,
-    /// After the first step of a rebuild, without waiting for its backup.
+    /// After the rebuild of the first server, without waiting for its backup.
     FirstServer,
 }
 
@@ -101,7 +102,7 @@ impl Drill<'_> {
         Ok(self.times)
     }
 
-    /// Takes the servers from the first step of their rebuild to that of the next one. Returns when that one serves.
+    /// Takes the servers from the rebuild of their first one to that of its successor. Returns when that one serves.
     fn disaster(
         &mut self,
         number: usize,

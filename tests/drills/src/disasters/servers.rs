@@ -1,25 +1,14 @@
-//! The three servers between two disasters, which the blocks `sh on=MACHINE` of the manual set up and rebuild.
+//! The three servers between two disasters, which the steps of the manual set up and rebuild.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use harness::{Signal, TIMEOUT, retry};
-use manual::Item;
 
 use super::site::{Machine, Site, request};
+use super::steps::{self, Action, Step};
 use super::writes::PREFIX;
-
-const PRODUCTION: &str = include_str!("../../../../docs/guides/production.md");
-const RECOVER: &str = include_str!("../../../../docs/guides/recover.md");
-
-/// Returns the machine and the commands of each block.
-fn blocks(page: &str) -> impl Iterator<Item = (&str, &str)> {
-    manual::items(page).into_iter().filter_map(|item| match item {
-        Item::Block { info, code } => Some((info.strip_prefix("sh on=")?, code)),
-        Item::Line(_) => None,
-    })
-}
 
 pub(super) struct Servers<'site> {
     site: &'site Site,
@@ -29,58 +18,66 @@ pub(super) struct Servers<'site> {
     machines: Vec<Machine>,
     /// The management token, which outlasts all disasters.
     token: String,
+    /// The key of the backup, which is kept away from the machines.
+    recovery_key: Vec<u8>,
 }
 
 impl<'site> Servers<'site> {
     /// Follows "Run in production". Also returns the machine of the client agent.
     pub(super) fn set_up(site: &'site Site) -> Result<(Self, Machine)> {
-        let mut servers = Self { site, disasters: 0, machines: Vec::new(), token: String::new() };
-        blocks(PRODUCTION).try_for_each(|block| servers.follow(block))?;
-        let web = servers.machines.pop_if(|machine| machine.spec.name == "web");
-        Ok((servers, web.context("the manual's last machine is not web")?))
+        let (machines, token, recovery_key) = Default::default();
+        let mut servers = Self { site, disasters: 0, machines, token, recovery_key };
+        steps::production().try_for_each(|step| servers.follow(step))?;
+        servers.token = servers.first().run(r#"printf %s "$CONSUL_HTTP_TOKEN""#)?;
+        servers.recovery_key = std::fs::read(servers.first().home.join("recovery.key"))?;
+        servers.wait_until_complete()?;
+        let web = servers.machines.pop_if(|machine| machine.spec.name == "web1");
+        Ok((servers, web.context("the manual's last machine is not web1")?))
     }
 
-    /// Brings the key to a new machine, does the first step of the rebuild, and waits until that serves.
+    /// Brings the key to a new machine, rebuilds the first server there, and waits until that serves.
     pub(super) fn rebuild_first(&self, disasters: usize) -> Result<Self> {
-        let (name, code) = blocks(RECOVER).next().context("the manual has no rebuild")?;
-        let mut first = self.site.machine(name, disasters)?;
-        std::fs::copy(self.first().home.join("recovery.key"), first.home.join("recovery.key"))?;
-        first.install(code)?;
-        first.wait_until_writable(&self.token)?;
-        Ok(Self { site: self.site, disasters, machines: vec![first], token: self.token.clone() })
+        let first = self.site.machine("s1", disasters)?;
+        std::fs::write(first.home.join("recovery.key"), &self.recovery_key)?;
+        let (token, recovery_key) = (self.token.clone(), self.recovery_key.clone());
+        let mut servers =
+            Self { site: self.site, disasters, machines: vec![first], token, recovery_key };
+        steps::first_server().try_for_each(|step| servers.follow(step))?;
+        servers.first().wait_until_writable(&self.token)?;
+        Ok(servers)
     }
 
     /// Does the other steps of the rebuild.
     pub(super) fn rebuild_others(&mut self) -> Result<()> {
-        self.read_token()?;
-        blocks(RECOVER).skip(1).try_for_each(|block| self.follow(block))
+        steps::other_servers().try_for_each(|step| self.follow(step))?;
+        self.wait_until_complete()
     }
 
-    /// Runs a block once. Like an operator, it lets agents start and join before it goes on.
-    fn follow(&mut self, (name, code): (&str, &str)) -> Result<()> {
+    fn follow(&mut self, Step { machine: name, action, code }: Step) -> Result<()> {
         if self.machines.iter().all(|machine| machine.spec.name != name) {
             self.machines.push(self.site.machine(name, self.disasters)?);
         }
-        let at = self.machines.iter().position(|it| it.spec.name == name).context("a machine")?;
-        if code.starts_with("consul agent") {
-            self.machines[at].install(code)?;
-            return if at == 0 { self.read_token() } else { Ok(()) };
+        let machine = self.machines.iter_mut().find(|it| it.spec.name == name);
+        let machine = machine.context("a machine")?;
+        match action {
+            Action::Write(path) => machine.write(path, code),
+            Action::Run => match code.split_once(steps::START_SERVICE) {
+                Some((before, after)) => {
+                    machine.run(before)?;
+                    machine.boot()?;
+                    machine.run(after).map(drop)
+                }
+                None => machine.run(code).map(drop),
+            },
+            Action::Repeat => machine.run_until_it_succeeds(code),
+            Action::RunAgent => machine.run_agent_once(code),
         }
-        if self.machines.len() > 1 {
-            self.wait_for_voters()?;
-            self.machines
-                .iter()
-                .try_for_each(|machine| machine.wait_until_writable(&self.token))?;
-        }
-        self.machines[at].run(code).map(drop)
     }
 
-    fn read_token(&mut self) -> Result<()> {
-        let file = self.first().data_dir().join("admin.env");
-        retry(TIMEOUT, "admin.env", || file.metadata())?;
-        let print = r#"(. /var/lib/consul/admin.env; printf %s "$CONSUL_HTTP_TOKEN")"#;
-        self.token = self.first().run(print)?;
-        Ok(())
+    /// Waits until all servers vote, and each agent takes a write.
+    fn wait_until_complete(&self) -> Result<()> {
+        self.wait_for_voters()?;
+        self.machines.iter().try_for_each(|machine| machine.wait_until_writable(&self.token))
     }
 
     pub(super) fn first(&self) -> &Machine {
@@ -101,7 +98,7 @@ impl<'site> Servers<'site> {
 
     /// Waits until these servers vote, and no others.
     pub(super) fn wait_for_voters(&self) -> Result<()> {
-        let servers = self.machines.iter().filter(|machine| machine.spec.name != "web");
+        let servers = self.machines.iter().filter(|machine| machine.spec.name != "web1");
         let expected = BTreeSet::from_iter(servers.map(|it| it.spec.server().to_string()));
         retry(TIMEOUT, "three voters", || {
             let path = "/v1/operator/raft/configuration";
@@ -127,14 +124,7 @@ impl<'site> Servers<'site> {
     }
 
     pub(super) fn wait_until_backed_up(&self) -> Result<()> {
-        let status = format!("consul snapshot status -token={}", self.token);
-        retry(TIMEOUT, "a good verdict", || {
-            // Each try starts a process, which competes with the server.
-            self.first()
-                .run(&status)
-                .inspect_err(|_| std::thread::sleep(Duration::from_millis(100)))
-        })
-        .map(drop)
+        self.first().run_until_it_succeeds("consul snapshot status")
     }
 
     /// Runs `consul snapshot sync`, and returns its seconds.
@@ -194,21 +184,5 @@ impl<'site> Servers<'site> {
             println!("   {which} has returned, and was fenced");
         }
         Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_manual_has_the_machines_and_steps_that_the_drill_expects() {
-        let agents = |page| {
-            let agents = blocks(page).filter(|(_, code)| code.starts_with("consul agent"));
-            Vec::from_iter(agents.map(|(name, _)| name))
-        };
-        assert_eq!(agents(PRODUCTION), ["s1", "s2", "s3", "web"]);
-        assert_eq!(agents(RECOVER), ["s1", "s2", "s3"]);
-        assert!(blocks(RECOVER).next().unwrap().1.contains("-restore=/mnt/backups"));
     }
 }

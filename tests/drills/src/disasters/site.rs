@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use harness::http::Response;
 use harness::namespace::{Router, command_in};
-use harness::{AgentSpec, Ports, Process, TIMEOUT, output, retry};
+use harness::{AgentSpec, Ports, Process, Signal, TIMEOUT, output, retry};
 use tempfile::TempDir;
 use xtask::cargo::root;
 
@@ -17,6 +17,24 @@ const S3: &str = "10.99.0.1:9000";
 
 /// The access key and the secret of the S3 server.
 const CREDENTIAL: &str = "drill";
+
+/// The unit of the packages, whose command starts each agent.
+const UNIT: &str = include_str!("../../../../packaging/systemd/consul.service");
+
+/// What the manual says, and what the drill has in its place: a bucket, paths below the machine's home, and one user.
+const REPLACEMENTS: [(&str, &str); 8] = [
+    ("/mnt/backups", "s3://bucket/prod"),
+    ("/var/lib/consul", "./data"),
+    ("/etc/consul.d", "./config"),
+    ("/run/", "./run-"),
+    ("sudo -u consul ", ""),
+    ("sudo ", ""),
+    (" -g consul ", " "),
+    (" -o consul ", " "),
+];
+
+/// Stand-ins for commands of the manual. The homes of one cluster's machines are in one directory.
+const FUNCTIONS: &str = r#"chown() { :; }; scp() { mkdir -p "../${2%:}"; cp "$1" "../${2%:}"; }"#;
 
 pub(super) struct Site {
     router: Router,
@@ -28,10 +46,8 @@ pub(super) struct Site {
 pub(super) struct Machine {
     /// Its name, address and network namespace.
     pub(super) spec: AgentSpec,
-    /// The working directory. Machines that were set up together share it, in place of `scp`.
+    /// The working directory, which also has the agent's configuration and data.
     pub(super) home: PathBuf,
-    /// The command of its agent, as a unit would keep it.
-    unit: String,
     pub(super) agent: Option<Process>,
 }
 
@@ -45,6 +61,7 @@ impl Site {
             std::fs::create_dir_all(scratch.path().join(folder))?;
         }
         std::os::unix::fs::symlink(program.canonicalize()?, scratch.path().join("bin/consul"))?;
+        std::fs::write(scratch.path().join("hosts"), "127.0.0.1 localhost\n")?;
         let mut rclone = harness::command("rclone");
         rclone.args(["serve", "s3", "--log-level=ERROR", &format!("--addr={S3}")]);
         rclone.arg(format!("--auth-key={CREDENTIAL},{CREDENTIAL}")).arg(scratch.path().join("s3"));
@@ -65,7 +82,7 @@ impl Site {
 
     /// Returns an empty machine for the cluster after this many disasters. Only `s1` has the address of its predecessor.
     pub(super) fn machine(&self, name: &str, disasters: usize) -> Result<Machine> {
-        let number = ["s1", "s2", "s3", "web"].iter().position(|it| *it == name);
+        let number = ["s1", "s2", "s3", "web1"].iter().position(|it| *it == name);
         let number = number.with_context(|| format!("the manual has a new machine, {name}"))?;
         let network = if number == 0 { 1 } else { disasters + 1 };
         let address = Ipv4Addr::new(10, 99, network.try_into()?, (number + 1).try_into()?);
@@ -75,12 +92,22 @@ impl Site {
             self.router.add_host(&host)?;
             self.router.add_address(&host, address)?;
         }
-        let home = self.scratch.path().join(format!("cluster-{disasters}"));
-        std::fs::create_dir_all(&home)?;
+        self.point_name(name, address)?;
+        let home = self.scratch.path().join(format!("cluster-{disasters}/{name}"));
+        std::fs::create_dir_all(home.join("config"))?;
         let program = self.scratch.path().join("bin/consul");
         let spec = AgentSpec::new(program, name, address, Ports::DEFAULT);
         let spec = AgentSpec { namespace: Some(namespace), ..spec };
-        Ok(Machine { spec, home, unit: String::new(), agent: None })
+        Ok(Machine { spec, home, agent: None })
+    }
+
+    /// Lets a name resolve to this address on all machines. The file is changed in place, since they have mounted it.
+    fn point_name(&self, name: &str, address: Ipv4Addr) -> Result<()> {
+        let (path, ending) = (self.scratch.path().join("hosts"), format!(" {name}\n"));
+        let hosts = std::fs::read_to_string(&path)?;
+        let others =
+            String::from_iter(hosts.split_inclusive('\n').filter(|it| !it.ends_with(&ending)));
+        Ok(std::fs::write(path, format!("{others}{address}{ending}"))?)
     }
 
     /// Returns the seconds of one small upload, to another bucket.
@@ -98,21 +125,24 @@ impl Site {
     }
 }
 
-impl Machine {
-    pub(super) fn data_dir(&self) -> PathBuf {
-        self.home.join(&self.spec.name)
-    }
+/// Adapts a text of the manual to the drill.
+fn adapt(text: &str) -> String {
+    REPLACEMENTS.iter().fold(text.to_owned(), |text, (from, to)| text.replace(from, to))
+}
 
-    /// Returns a shell for lines of the manual, in which only the store and the data directory are replaced.
+impl Machine {
+    /// Returns a shell for lines of the manual.
     fn shell(&self, code: &str) -> Result<Command> {
-        let name = &self.spec.name;
-        let code = code.replace("/mnt/backups", "s3://bucket/prod");
-        let code = code.replace("/var/lib/consul", &format!("./{name}"));
+        let (name, code) = (&self.spec.name, adapt(code));
         let enter = command_in(self.spec.namespace.as_deref().context("a namespace")?);
         let bin = self.spec.program.parent().context("the folder of the program")?;
         let mut shell = harness::command(&enter[0]);
-        shell.args(&enter[1..]).args(["unshare", "--uts", "bash", "-eo", "pipefail", "-c"]);
-        shell.arg(format!("hostname {name}\n{code}")).current_dir(&self.home).env_clear();
+        shell
+            .args(&enter[1..])
+            .args(["unshare", "--uts", "--mount", "bash", "-eo", "pipefail", "-c"]);
+        let prepare = format!("hostname {name}; mount --bind ../../hosts /etc/hosts; {FUNCTIONS}");
+        shell.arg(format!("{prepare}\n{code}")).current_dir(&self.home).env_clear();
+        shell.env("HOME", &self.home);
         shell.env("PATH", format!("{}:{}", bin.display(), std::env::var("PATH")?));
         shell.env("AWS_S3_ENDPOINT", format!("http://{S3}")).env("AWS_REGION", "us-east-1");
         shell.env("AWS_ACCESS_KEY_ID", CREDENTIAL).env("AWS_SECRET_ACCESS_KEY", CREDENTIAL);
@@ -122,8 +152,7 @@ impl Machine {
 
     /// Runs commands in the terminal, and returns their output.
     pub(super) fn run(&self, code: &str) -> Result<String> {
-        let saved = format!("./{}.terminal", self.spec.name);
-        let script = format!("[ ! -e {saved} ] || . {saved}\n{code}\nexport -p > {saved}");
+        let script = format!("[ ! -e terminal ] || . ./terminal\n{code}\nexport -p > terminal");
         let ended = output(&mut self.shell(&script)?)?;
         let name = &self.spec.name;
         ensure!(
@@ -136,15 +165,34 @@ impl Machine {
         Ok(ended.out)
     }
 
-    /// Starts the agent with this command, now and at each boot.
-    pub(super) fn install(&mut self, unit: &str) -> Result<()> {
-        unit.clone_into(&mut self.unit);
-        self.boot().map(drop)
+    pub(super) fn run_until_it_succeeds(&self, code: &str) -> Result<()> {
+        // Each try starts processes, which compete with the servers.
+        let pause = |_: &anyhow::Error| std::thread::sleep(Duration::from_millis(100));
+        retry(TIMEOUT, code, || self.run(code).inspect_err(pause)).map(drop)
     }
 
+    pub(super) fn write(&self, path: &str, text: &str) -> Result<()> {
+        Ok(std::fs::write(self.home.join(adapt(path)), adapt(text) + "\n")?)
+    }
+
+    /// Runs an agent in the terminal until it says that it is running, and then presses Ctrl-C.
+    pub(super) fn run_agent_once(&self, command: &str) -> Result<()> {
+        let mut shell = self.shell(&format!("exec {command}"))?;
+        let mut agent = Process::try_start(&mut shell, self.home.join("terminal.log"))?;
+        retry(TIMEOUT, command, || {
+            let log = agent.log();
+            ensure!(log.contains("Consul agent running!"), "{log}");
+            Ok(())
+        })?;
+        agent.signal(Signal::INT)?;
+        agent.wait(TIMEOUT).map(drop)
+    }
+
+    /// Starts the agent as its unit does.
     pub(super) fn boot(&mut self) -> Result<&mut Process> {
-        let log = self.data_dir().with_extension("log");
-        let agent = Process::try_start(&mut self.shell(&format!("exec {}", self.unit))?, log)?;
+        let command = UNIT.lines().find_map(|it| it.strip_prefix("ExecStart=/usr/local/bin/"));
+        let mut shell = self.shell(&format!("exec {}", command.context("the unit's command")?))?;
+        let agent = Process::try_start(&mut shell, self.home.join("agent.log"))?;
         Ok(self.agent.insert(agent))
     }
 
