@@ -172,16 +172,6 @@ impl Drop for Sandbox {
 }
 
 #[test]
-fn the_commands_of_the_snapshot_guide_work() {
-    run_guide("docs/guides/snapshots.md", 20);
-}
-
-#[test]
-fn the_commands_of_the_recovery_guide_work() {
-    run_guide("docs/guides/recover.md", 20);
-}
-
-#[test]
 fn the_commands_of_the_migration_guide_work() {
     run_guide("docs/coming-from-consul/migrate.md", 8);
 }

@@ -80,7 +80,7 @@ declare! {
         /// the number of cores that the agent plans its [threads](../internals/scheduling.md#threads) for, 1 to 1024; by
         /// default those that it may use
         performance_cores "performance.cores": Int => restart!(process.assumed_cores);
-        /// how long the event loop may [stand still](../guides/troubleshooting.md#an-agent-hangs) before the agent exits; at
+        /// how long the event loop may [stand still](doctor.md#an-agent-hangs) before the agent exits; at
         /// least `5s`, or `0s` for no limit
         watchdog_timeout: Duration = "1m" => restart!(process.watchdog_timeout), replaces;
         /// the [Consul version](../guides/cluster.md#version) that the agent announces; `0.7.1` gives the responses of that
@@ -365,7 +365,7 @@ declare! {
         /// address to join: `private_v4` (default), `public_v4` or `public_v6`
         retry_join_ec2_addr_type "retry_join_ec2.addr_type": Text => DISCOVERY;
         /// default: the same credentials as Amazon's own tools; see
-        /// [credentials](snapshot-agent.md#credentials-for-amazons-services)
+        /// [credentials](backup.md#credentials-for-amazons-services)
         retry_join_ec2_access_key_id "retry_join_ec2.access_key_id": Text => DISCOVERY, secret;
         /// belongs to `access_key_id`
         retry_join_ec2_secret_access_key "retry_join_ec2.secret_access_key": Text => DISCOVERY, secret;
@@ -376,7 +376,7 @@ declare! {
         /// join running instances with this tag, at the internal IPv4 address of their first interface, or else its IPv6
         /// address; not together with `retry_join_ec2`
         retry_join_gce_tag_value "retry_join_gce.tag_value": Text => DISCOVERY;
-        /// credentials of any [type that Google issues](snapshot-agent.md#credentials-for-googles-services); default:
+        /// credentials of any [type that Google issues](backup.md#credentials-for-googles-services); default:
         /// `GOOGLE_APPLICATION_CREDENTIALS`, the file of Google's tool, the instance's service account, in that order
         retry_join_gce_credentials_file "retry_join_gce.credentials_file": Text => DISCOVERY;
         /// join the cluster again after a restart, even if the agent had left

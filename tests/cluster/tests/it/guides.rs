@@ -92,6 +92,9 @@ pages! {
     recover: "guides/recover.md",
     troubleshooting: "guides/troubleshooting.md",
     repair: "guides/repair.md",
+    snapshots: "reference/snapshots.md",
+    snapshot_agent: "reference/snapshot-agent.md",
+    rebuild: "reference/rebuild.md",
 
     upgrades: "guides/upgrades.md",
     migrate: "coming-from-consul/migrate.md",

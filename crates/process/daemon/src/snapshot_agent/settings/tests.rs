@@ -374,9 +374,7 @@ fn two_spellings_of_one_directory_cause_a_warning() {
 #[test]
 fn the_examples_of_the_manual_are_valid() {
     const MANUAL: &str = include_str!("../../../../../../docs/reference/snapshot-agent.md");
-    // The page also has a policy of AWS.
-    let examples = manual::examples(MANUAL, "json").filter(|it| !it.contains("\"Statement\""));
-    let examples: Vec<&str> = examples.collect();
+    let examples: Vec<&str> = manual::examples(MANUAL, "json").collect();
     assert_eq!(examples.len(), 2);
     for (example, destinations) in examples.into_iter().zip([1, 3]) {
         let file: serde_json::Value = serde_json::from_str(example).unwrap();
