@@ -4,7 +4,7 @@
 //! on the rows alone, and not on whether they came from the log, a checkpoint or a restore. It is never stored.
 //! It detects accidents; it is not a cryptographic hash.
 //!
-//! The digest omits what may differ between correct servers (see "Downgrade" in `docs/guides/upgrades.md`):
+//! The digest omits what may differ between correct servers (see "Downgrade" in `docs/reference/release-notes.md`):
 //!
 //! - the modify index of a node, the standard type of a check, and what [`protocol::format1::Echoed`] holds;
 //! - the indexes of the last changes, which only decide when a blocking query returns;

@@ -17,13 +17,13 @@ pub enum FeatureLevel {
     One,
     /// [`model::Operation::TransferLeader`] and [`model::Registration::keeps_unchanged_node`].
     Two,
-    /// Several datacenters; `docs/guides/upgrades.md` lists the features.
+    /// Several datacenters; `docs/reference/release-notes.md` lists the features.
     Three,
-    /// Write limits and traces; `docs/guides/upgrades.md` lists the features.
+    /// Write limits and traces; `docs/reference/release-notes.md` lists the features.
     Four,
-    /// Tagged fields, and the comparison of the servers' states; `docs/guides/upgrades.md` lists the features.
+    /// Tagged fields, and the comparison of the servers' states; `docs/reference/release-notes.md` lists the features.
     Five,
-    /// Backups by the servers; `docs/guides/upgrades.md` lists the features.
+    /// Backups by the servers; `docs/reference/release-notes.md` lists the features.
     Six,
 }
 
