@@ -1,10 +1,12 @@
-//! Checks the form of the change log: releases, kinds of change, sentences.
+//! Checks the form of the change log: releases, kinds of change, sentences, and the length of a release.
 
 use super::{Finding, Tree};
 
 const PATH: &str = "CHANGELOG.md";
 const KINDS: &[&str] =
     &["Added", "Changed", "Different on purpose", "Not there yet", "Fixed", "Removed", "Security"];
+/// The most words below the heading of a release, as `wc -w` counts them.
+const RELEASE_WORDS_MAX: usize = 500;
 
 pub(super) fn check(tree: &Tree) -> Vec<Finding> {
     let Some(text) = tree.text(PATH) else {
@@ -52,7 +54,26 @@ pub(super) fn check(tree: &Tree) -> Vec<Finding> {
     if releases == 0 {
         find(0, "no section `## Unreleased`".to_owned());
     }
+    for (at, words) in words_by_release(text) {
+        if words > RELEASE_WORDS_MAX {
+            let advice = "move the details to docs/reference/release-notes.md";
+            find(at, format!("the release has {words} words, over {RELEASE_WORDS_MAX}; {advice}"));
+        }
+    }
     findings
+}
+
+/// Returns the line of each release's heading, with the number of words below it.
+fn words_by_release(text: &str) -> Vec<(usize, usize)> {
+    let mut releases = Vec::new();
+    for (at, line) in text.lines().enumerate() {
+        if line.starts_with("## ") {
+            releases.push((at + 1, 0));
+        } else if let Some((_, words)) = releases.last_mut() {
+            *words += line.split_whitespace().count();
+        }
+    }
+    releases
 }
 
 /// Returns whether a heading has the form `1.2.3 – 2026-01-31`.
@@ -80,6 +101,19 @@ mod tests {
     fn a_valid_change_log_passes() {
         let text = "# Change log\n\nWhat changed.\n\n## Unreleased\n\n### Added\n\n- One thing,\n  over two lines.\n- Another.\n\n## 1.0.0 – 2026-01-31\n\n### Fixed\n\n- A fix.\n";
         assert_eq!(lines(text), Vec::<usize>::new());
+    }
+
+    #[test]
+    fn each_release_has_at_most_500_words() {
+        let prose = |words: usize| "word ".repeat(words);
+        let cases: &[(usize, usize, &[usize])] =
+            &[(500, 500, &[]), (501, 500, &[2]), (500, 501, &[4]), (501, 501, &[2, 4])];
+        for &(next, last, expected) in cases {
+            let (introduction, next, last) = (prose(600), prose(next), prose(last));
+            let text =
+                format!("{introduction}\n## Unreleased\n{next}\n## 1.0.0 – 2026-01-31\n{last}\n");
+            assert_eq!(lines(&text), expected);
+        }
     }
 
     #[test]
