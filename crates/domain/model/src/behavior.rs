@@ -58,10 +58,10 @@ macro_rules! changes {
         }
 
         impl BehaviorChange {
-            /// All changes. Each has rows in the table of `docs/coming-from-consul/behavior.md`.
+            /// All changes. Each has a section in `docs/coming-from-consul/behavior.md`.
             pub const ALL: &[Self] = &[$(Self::$name),*];
 
-            /// Returns the first column of its rows in that table.
+            /// Returns the heading of its section, which begins with a capital there.
             pub fn subject(self) -> &'static str {
                 match self {
                     $(Self::$name => $subject,)*
@@ -128,9 +128,9 @@ mod tests {
 
     #[test]
     fn the_manual_lists_exactly_these_changes() {
-        let rows = include_str!("../../../../docs/coming-from-consul/behavior.md").lines();
-        let subjects = rows.filter_map(|row| row.strip_prefix("| ")?.split(" | ").next()).skip(2);
-        let declared = BehaviorChange::ALL.iter().map(|change| change.subject());
+        let page = include_str!("../../../../docs/coming-from-consul/behavior.md");
+        let subjects = page.lines().filter_map(|it| it.strip_prefix("### ")).map(str::to_lowercase);
+        let declared = BehaviorChange::ALL.iter().map(|change| change.subject().to_lowercase());
         assert_eq!(BTreeSet::from_iter(subjects), BTreeSet::from_iter(declared));
     }
 }
