@@ -1,10 +1,20 @@
 //! The name of the task that the event loop runs, for a thread that must report it without taking a lock.
 //!
-//! It is the outermost [label](crate::profile::label) of the poll.
+//! It is the outermost [label](crate::profile::label) of the poll. The event loop itself asks for its slowest poll, to name a
+//! long step.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::fmt::{self, Display, Write as _};
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
+
+use rustix::time::{ClockId, clock_gettime};
+
+/// The clock of polls. The coarse one advances only every 1 to 10 ms, but is several times cheaper to read.
+#[cfg(target_os = "linux")]
+const CLOCK: ClockId = ClockId::MonotonicCoarse;
+#[cfg(not(target_os = "linux"))]
+const CLOCK: ClockId = ClockId::Monotonic;
 
 /// Longer names are cut.
 const NAME_BYTES_MAX: usize = 32;
@@ -15,6 +25,7 @@ static IS_RUNNING: AtomicBool = AtomicBool::new(false);
 
 thread_local! {
     static IS_FOLLOWED: Cell<bool> = const { Cell::new(false) };
+    static SLOWEST: RefCell<Option<(Duration, String)>> = const { RefCell::new(None) };
 }
 
 /// The last labeled task of the followed thread.
@@ -38,8 +49,28 @@ pub fn last() -> Option<LastTask> {
     (!name.is_empty()).then(|| LastTask { name, is_running: IS_RUNNING.load(Relaxed) })
 }
 
+/// Returns the wall time and the label of the followed thread's slowest poll since the last call. Only that thread gets it.
+pub fn take_slowest() -> Option<(Duration, String)> {
+    SLOWEST.take()
+}
+
+#[cold]
+fn note_duration(took: Duration) {
+    SLOWEST.with_borrow_mut(|slowest| {
+        if slowest.as_ref().is_none_or(|(longest, _)| took > *longest) {
+            *slowest = last().map(|task| (took, task.name));
+        }
+    });
+}
+
+fn now() -> Duration {
+    clock_gettime(CLOCK).try_into().unwrap_or_default()
+}
+
 /// A poll that has not returned.
-pub(crate) struct Running(());
+pub(crate) struct Running {
+    began: Duration,
+}
 
 /// Records the start of a poll, unless it is on another thread or within another poll.
 #[inline]
@@ -53,12 +84,16 @@ fn record(name: &dyn Display) -> Running {
     let _ = write!(writer, "{name}");
     LENGTH.store(writer.length, Relaxed);
     IS_RUNNING.store(true, Relaxed);
-    Running(())
+    Running { began: now() }
 }
 
 impl Drop for Running {
     fn drop(&mut self) {
         IS_RUNNING.store(false, Relaxed);
+        let took = now().saturating_sub(self.began);
+        if !took.is_zero() {
+            note_duration(took);
+        }
     }
 }
 
@@ -92,5 +127,14 @@ mod tests {
         assert_eq!(last(), task("leader", false));
         drop(enter(&"x".repeat(40)));
         assert_eq!(last(), task(&"x".repeat(NAME_BYTES_MAX), false));
+
+        // The names are global, so this belongs to the same test.
+        take_slowest();
+        for (name, took) in [("dns", 100), ("raft", 300), ("http", 200)] {
+            let _running = enter(&name);
+            note_duration(Duration::from_secs(took));
+        }
+        assert_eq!(take_slowest(), Some((Duration::from_secs(300), "raft".to_owned())));
+        assert_eq!(take_slowest(), None);
     }
 }

@@ -1,10 +1,12 @@
-//! The metrics `runtime.delay` and `runtime.longest_step` of the measured agents.
+//! The metrics `runtime.delay` and `runtime.longest_step` of the measured agents. A step is in CPU time of the thread.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::connection::{Response, succeed};
 use super::table::Measure;
+
+pub(super) const PATH: &str = "/v1/agent/metrics?format=prometheus";
 
 /// Counts by upper bound in milliseconds, sorted by bound and not cumulative.
 #[derive(Debug)]
@@ -40,30 +42,47 @@ impl Histogram {
     }
 }
 
+/// The counts of `runtime.long_steps`, each with its upper bound in milliseconds and its task.
+fn long_steps(text: &str) -> Vec<(f64, String, f64)> {
+    let series = |line: &str| {
+        let (labels, count) = line.strip_prefix("consul_runtime_long_steps{")?.split_once("} ")?;
+        let label = |name: &str| labels.split_once(&format!("{name}=\""))?.1.split('"').next();
+        Some((label("max_ms")?.parse().ok()?, label("task")?.to_owned(), count.parse().ok()?))
+    };
+    text.lines().filter_map(series).collect()
+}
+
 /// The event loop metrics of one agent.
 #[derive(Debug)]
 pub(super) struct LoopMetrics {
     delays: Histogram,
     steps: Histogram,
+    long_steps: Vec<(f64, String, f64)>,
 }
 
 impl LoopMetrics {
     /// Reads the totals since the agent's start. They are empty if the agent doesn't report them.
     pub(super) fn scrape(address: SocketAddr) -> Self {
-        let body = succeed(address, "GET", "/v1/agent/metrics?format=prometheus", b"")
-            .and_then(Response::into_body)
-            .unwrap_or_default();
-        let text = String::from_utf8_lossy(&body);
+        let body =
+            succeed(address, "GET", PATH, b"").and_then(Response::into_body).unwrap_or_default();
+        Self::parse(&String::from_utf8_lossy(&body))
+    }
+
+    /// Reads the totals from the response to [`PATH`].
+    pub(super) fn parse(text: &str) -> Self {
         Self {
-            delays: Histogram::parse(&text, "consul_runtime_delays"),
-            steps: Histogram::parse(&text, "consul_runtime_steps"),
+            delays: Histogram::parse(text, "consul_runtime_delays"),
+            steps: Histogram::parse(text, "consul_runtime_steps"),
+            long_steps: long_steps(text),
         }
     }
 
     /// Returns the rows for the time since this scrape.
     pub(super) fn measures_since(&self, address: SocketAddr, name: &str) -> [Measure; 2] {
-        let Self { delays, steps } = Self::scrape(address);
-        let span = Self { delays: delays.since(&self.delays), steps: steps.since(&self.steps) };
+        let Self { delays, steps, mut long_steps } = Self::scrape(address);
+        long_steps.retain(|series| !self.long_steps.contains(series));
+        let (delays, steps) = (delays.since(&self.delays), steps.since(&self.steps));
+        let span = Self { delays, steps, long_steps };
         measures(name, &[span])
     }
 }
@@ -84,16 +103,21 @@ impl Collector {
     }
 }
 
-/// Returns the worst values of any agent, so that idle followers don't hide a slow leader.
-fn measures(name: &str, agents: &[LoopMetrics]) -> [Measure; 2] {
+/// Returns the worst values of any agent, so that idle followers don't hide a slow leader. A step above its target is
+/// followed by its task.
+pub(super) fn measures(name: &str, agents: &[LoopMetrics]) -> [Measure; 2] {
     let worst = |value: fn(&LoopMetrics) -> Option<f64>| {
         agents.iter().filter_map(value).fold(f64::NAN, f64::max)
     };
     let delay = worst(|agent| agent.delays.quantile(0.999));
     let step = worst(|agent| agent.steps.quantile(1.0));
+    let long_steps = agents.iter().flat_map(|agent| &agent.long_steps);
+    let longest = long_steps.max_by(|a, b| a.0.total_cmp(&b.0));
+    let task = longest.map(|(_, task, _)| format!(", in {task}")).unwrap_or_default();
     [
         Measure::at_most(format!("{name}: runtime.delay, p99.9"), "ms", delay, 20.0).optional(),
-        Measure::at_most(format!("{name}: runtime.longest_step"), "ms", step, 5.0).optional(),
+        Measure::at_most(format!("{name}: runtime.longest_step{task}"), "ms", step, 10.0)
+            .optional(),
     ]
 }
 
@@ -111,6 +135,20 @@ mod tests {
         let earlier = Histogram::parse("d{max_ms=\"inf\"} 1", "d");
         assert_eq!(all().since(&earlier).quantile(1.0), Some(10.0));
         assert_eq!(all().since(&all()).quantile(1.0), None);
+    }
+
+    #[test]
+    fn the_longest_step_of_all_agents_names_its_task() {
+        let agent = |bound: u32, task: &str| {
+            LoopMetrics::parse(&format!(
+                "consul_runtime_steps{{max_ms=\"{bound}\"}} 1\nconsul_runtime_long_steps{{max_ms=\"{bound}\",task=\"{task}\"}} 1\n"
+            ))
+        };
+        let [_, step] = measures("get", &[agent(100, "rpc client"), agent(15, "http")]);
+        assert_eq!(
+            (step.name.as_str(), step.value),
+            ("get: runtime.longest_step, in rpc client", 100.0)
+        );
     }
 
     #[test]

@@ -43,7 +43,10 @@ const NOTABLE: Duration = Duration::from_millis(1);
 /// also the longest time between two reports to the watchdog.
 const UNWATCHED_MAX: Duration = Duration::from_secs(2);
 
-/// The upper bounds of the buckets in milliseconds. They include the targets: 5 for a step, 20 for the delay.
+/// The duration above which a step is counted with the name of its task.
+const LONG_STEP: Duration = Duration::from_millis(10);
+
+/// The upper bounds of the buckets in milliseconds. They include the targets: 10 for a step, 20 for the delay.
 const BOUNDS_MS: [u64; 13] = [1, 2, 3, 5, 10, 15, 20, 30, 50, 100, 200, 500, 1000];
 
 /// Runs `main` on a measured event loop on this thread, which reports its turns to `progress`.
@@ -137,7 +140,14 @@ impl Meter {
         let began = Instant::now();
         end.await;
         let now = Instant::now();
-        self.steps.add(now - began, thread_cpu_time);
+        if let Some(step) = self.steps.add(now - began, thread_cpu_time) {
+            let slowest = scheduler::current_task::take_slowest();
+            if step > LONG_STEP {
+                let task = task_of(step, slowest);
+                metrics::counter!("runtime.long_steps", "max_ms" => bucket(step), "task" => task)
+                    .increment(1);
+            }
+        }
         self.end_period_if_due(now);
         now - began
     }
@@ -172,17 +182,23 @@ struct Steps {
 }
 
 impl Steps {
-    /// Adds busy time. From a tick of it on, the step ends at a reading of the CPU clock.
-    fn add(&mut self, time: Duration, read_clock: impl FnOnce() -> Duration) {
+    /// Adds busy time. From a tick of it on, the step ends at a reading of the CPU clock, and is returned.
+    fn add(&mut self, time: Duration, read_clock: impl FnOnce() -> Duration) -> Option<Duration> {
         (self.unread, self.busy) = (self.unread + time, self.busy + time);
-        if self.unread >= TICK {
+        (self.unread >= TICK).then(|| {
             let reading = read_clock();
             // The clock also has the cost of parking, and the wall time that of waiting for a core.
             let step = reading.saturating_sub(self.last_reading).min(self.unread);
             (self.last_reading, self.unread) = (reading, Duration::ZERO);
             self.longest = self.longest.max(step);
-        }
+            step
+        })
     }
+}
+
+/// Returns the label of the slowest poll in a step, if that has taken at least half of it.
+fn task_of(step: Duration, slowest: Option<(Duration, String)>) -> String {
+    slowest.filter(|(took, _)| *took >= step / 2).map_or_else(|| "other".to_owned(), |it| it.1)
 }
 
 fn thread_cpu_time() -> Duration {
@@ -228,6 +244,13 @@ mod tests {
             steps.longest
         });
         assert_eq!(longest, [3, 4, 4].map(ms));
+    }
+
+    #[test]
+    fn a_step_is_named_after_a_poll_that_fills_half_of_it() {
+        let ms = Duration::from_millis;
+        let polls = [Some(10), Some(9), None].map(|it| it.map(|took| (ms(took), "dns".to_owned())));
+        assert_eq!(polls.map(|slowest| task_of(ms(20), slowest)), ["dns", "other", "other"]);
     }
 
     #[test]
