@@ -163,8 +163,8 @@ const COMMANDS: &[Command] = &[
     #[cfg(target_os = "linux")]
     Command {
         name: "bench",
-        operands: "[NAME…] [--cluster] [--runs N] [--quick] [--no-build] [--binary PATH] [--original PATH] [--list]",
-        about: "run benchmarks and print a table of targets and measured values; --cluster: only those with several servers",
+        operands: "[NAME…] [--cluster] [--runs N] [--quick] [--no-build] [--binary PATH] [--original PATH] [--list] | --page [--peer PATH]… [--quick] [--binary PATH]",
+        about: "run benchmarks and print a table of targets and measured values; --cluster: only those with several servers; --page: measure the production set-up beside each peer (HashiCorp's Consul or etcd), and write the page of benchmarks and the README's figures",
         run: in_drills,
     },
     #[cfg(target_os = "linux")]

@@ -7,6 +7,7 @@
 
 mod acl;
 mod agent_path;
+mod by_hand;
 mod ceiling;
 mod checkpoints;
 mod cluster;
@@ -31,9 +32,11 @@ mod locks;
 mod million;
 mod outages;
 mod overload;
+mod page;
 mod probe;
 pub(crate) mod process;
 pub(crate) mod random;
+pub(crate) mod relay;
 mod release;
 mod s3;
 mod services;
@@ -223,6 +226,9 @@ impl Setup {
 }
 
 pub(crate) fn bench(mut arguments: Arguments) -> Result<()> {
+    if arguments.switch("--page") {
+        return page::page(arguments);
+    }
     let quick = arguments.switch("--quick");
     let runs = arguments.number("--runs")?.unwrap_or(if quick { 1 } else { 5 }).max(1);
     let list = arguments.switch("--list");

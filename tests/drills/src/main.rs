@@ -18,6 +18,17 @@ mod soak;
 mod takeover;
 
 fn main() -> std::process::ExitCode {
+    // The benchmarks start this program again for each process of their relay.
+    #[cfg(target_os = "linux")]
+    if std::env::args().nth(1).as_deref() == Some(bench::relay::COMMAND) {
+        let words = Vec::from_iter(std::env::args().skip(2));
+        let Err(error) = bench::relay::main(&Vec::from_iter(words.iter().map(String::as_str)))
+        else {
+            return std::process::ExitCode::SUCCESS;
+        };
+        eprintln!("relay: {error}");
+        return std::process::ExitCode::FAILURE;
+    }
     #[cfg(not(target_os = "linux"))]
     let drills = [];
     #[cfg(target_os = "linux")]

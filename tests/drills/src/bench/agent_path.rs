@@ -2,9 +2,9 @@
 
 mod churn;
 mod costs;
-mod failover;
 mod large;
 mod site;
+mod starvation;
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -12,8 +12,7 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 
 use self::site::Site;
-pub(super) use self::site::make_certificates;
-use super::cluster::{KEYS, cost};
+use super::cluster::cost;
 use super::connection::{Pool, request, succeed};
 use super::load::{Until, run};
 use super::process::Agent;
@@ -39,20 +38,11 @@ pub(super) const BENCHMARKS: &[Benchmark] = &[
         about: "the share of the leader's event loop in the reads of agents",
         measure: costs::threads,
     },
-    Benchmark {
-        name: "agent-rest",
-        about: "idle agents, and services that are registered at one",
-        measure: costs::rest,
-    },
-    Benchmark {
-        name: "failover",
-        about: "the first write through an agent after the leader is killed or falls silent",
-        measure: failover::failover,
-    },
+    Benchmark { name: "agent-rest", about: "the CPU time of idle agents", measure: costs::rest },
     Benchmark {
         name: "starvation",
         about: "three minutes of pauses and busy cores: elections with and without the fast failover",
-        measure: failover::starvation,
+        measure: starvation::starvation,
     },
     Benchmark {
         name: "churn",
@@ -91,14 +81,6 @@ fn requests(setup: &Setup) -> Result<Vec<Measure>> {
         fill(path.entry, "small", 100)?;
     }
     let mut measures = Vec::new();
-    site.cluster.fill()?;
-    for (method, body) in [("GET", &[][..]), ("PUT", &[b'v'; 64])] {
-        let each = |number, out: &mut Vec<u8>| {
-            request(out, method, &format!("/v1/kv/bench/{}", number % KEYS), body);
-        };
-        let (cpu, _) = cost(all.iter().copied(), through.entry, setup.time / 2, each)?;
-        measures.push(Measure::info(format!("{method}, 64 connections: CPU"), "µs", cpu));
-    }
     for (name, query, target) in
         [("health of 100 instances", "", 2.5), ("with ?cached", "?cached", 1.2)]
     {

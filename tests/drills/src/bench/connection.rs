@@ -301,7 +301,7 @@ impl Pool {
 
     /// Calls `trigger` and returns the time until every connection is readable, accurate to a millisecond.
     ///
-    /// Nothing is read, because this process parses a small response more slowly than the server writes one.
+    /// Nothing is read, so that the time for parsing the responses doesn't count.
     pub(crate) fn time_until_readable(
         &self,
         trigger: impl FnOnce() -> Result<()>,

@@ -24,7 +24,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// The labels of a service's name.
 const WEB: [&str; 3] = ["web", "service", "consul"];
 
-const A: u8 = 1;
+pub(super) const A: u8 = 1;
 const SRV: u8 = 33;
 
 pub(super) fn few(setup: &Setup) -> Result<Vec<Measure>> {
@@ -170,7 +170,7 @@ pub(super) fn question(labels: &[&str], kind: u8) -> Vec<u8> {
 }
 
 /// Keeps [`WINDOW`] queries outstanding for `time`, and returns the responses per second.
-fn load(address: SocketAddr, question: &[u8], time: Duration) -> Result<f64> {
+pub(super) fn load(address: SocketAddr, question: &[u8], time: Duration) -> Result<f64> {
     let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).context("binding the load")?;
     socket.connect(address)?;
     socket.set_read_timeout(Some(TIMEOUT))?;

@@ -147,30 +147,12 @@ impl Agent {
 
     /// Returns the CPU time since an earlier result of [`Self::thread_times`].
     pub(super) fn cpu_since(&self, before: &BTreeMap<PathBuf, u64>) -> Result<Duration> {
-        // The kernel updates the time of a thread when the thread blocks.
-        std::thread::sleep(Duration::from_millis(2));
-        let used = |(thread, time): (PathBuf, u64)| {
-            time.saturating_sub(before.get(&thread).copied().unwrap_or(0))
-        };
-        Ok(Duration::from_nanos(self.thread_times()?.into_iter().map(used).sum()))
+        cpu_since(self.id(), before)
     }
 
     /// Returns the CPU time of each thread, in nanoseconds.
     pub(super) fn thread_times(&self) -> Result<BTreeMap<PathBuf, u64>> {
-        let folder = format!("/proc/{}/task", self.id());
-        let mut times = BTreeMap::new();
-        for thread in std::fs::read_dir(&folder).with_context(|| format!("listing {folder}"))? {
-            let path = thread?.path().join("schedstat");
-            // The thread may have ended.
-            if let Ok(text) = std::fs::read_to_string(&path) {
-                let time = text.split(' ').next().unwrap_or_default();
-                times.insert(path, time.parse().context("a schedstat file")?);
-            }
-        }
-        if times.is_empty() {
-            bail!("no thread in {folder} has a schedstat file");
-        }
-        Ok(times)
+        thread_times(self.id())
     }
 
     /// Returns the bytes that the process has passed to `write` and its variants.
@@ -255,6 +237,34 @@ impl Drop for Agent {
     fn drop(&mut self) {
         self.kill();
     }
+}
+
+/// Returns the CPU time of a process since an earlier result of [`thread_times`], without threads that have ended.
+pub(super) fn cpu_since(process: u32, before: &BTreeMap<PathBuf, u64>) -> Result<Duration> {
+    // The kernel updates the time of a thread when the thread blocks.
+    std::thread::sleep(Duration::from_millis(2));
+    let used = |(thread, time): (PathBuf, u64)| {
+        time.saturating_sub(before.get(&thread).copied().unwrap_or(0))
+    };
+    Ok(Duration::from_nanos(thread_times(process)?.into_iter().map(used).sum()))
+}
+
+/// Returns the CPU time of each thread of a process, in nanoseconds.
+pub(super) fn thread_times(process: u32) -> Result<BTreeMap<PathBuf, u64>> {
+    let folder = format!("/proc/{process}/task");
+    let mut times = BTreeMap::new();
+    for thread in std::fs::read_dir(&folder).with_context(|| format!("listing {folder}"))? {
+        let path = thread?.path().join("schedstat");
+        // The thread may have ended.
+        if let Ok(text) = std::fs::read_to_string(&path) {
+            let time = text.split(' ').next().unwrap_or_default();
+            times.insert(path, time.parse().context("a schedstat file")?);
+        }
+    }
+    if times.is_empty() {
+        bail!("no thread in {folder} has a schedstat file");
+    }
+    Ok(times)
 }
 
 /// Reads a size from the status file of a process, in bytes.

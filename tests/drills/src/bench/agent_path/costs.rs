@@ -1,14 +1,14 @@
-//! Where the CPU time of the agents goes: the leader's event loop, rest, and the work of anti-entropy.
+//! Where the CPU time of the agents goes: the leader's event loop, and rest.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use serde_json::json;
 
 use super::cpu_during;
 use super::site::Site;
 use crate::bench::Setup;
-use crate::bench::cluster::{KEYS, get_json};
+use crate::bench::cluster::KEYS;
 use crate::bench::connection::request;
 use crate::bench::load::{Until, run};
 use crate::bench::table::Measure;
@@ -48,29 +48,5 @@ pub(in crate::bench) fn rest(setup: &Setup) -> Result<Vec<Measure>> {
     Ok(vec![
         Measure::info("agent: CPU of three idle servers", "µs/s", per_second(&cpu[..3])),
         Measure::info("agent: CPU of an idle client agent", "µs/s", per_second(&cpu[3..])),
-        Measure::info(
-            "agent: a service with a check, into the catalog: CPU",
-            "µs",
-            services(&site)?,
-        ),
     ])
-}
-
-/// Registers services at the client agent, and returns the CPU time of each until the catalog has all, in microseconds.
-fn services(site: &Site) -> Result<f64> {
-    const COUNT: usize = 200;
-    let (entry, start) = (site.clients[0].address, Instant::now());
-    let register = |number, out: &mut Vec<u8>| {
-        let body = json!({"ID": format!("app-{number}"), "Name": "app", "Check": {"TTL": "1h"}});
-        request(out, "PUT", "/v1/agent/service/register", body.to_string().as_bytes());
-    };
-    let cpu = cpu_during(&site.agents(), || {
-        run(entry, 4, Until::Count(COUNT as u64), register)?;
-        while get_json(entry, "/v1/catalog/service/app")?.as_array().map(Vec::len) != Some(COUNT) {
-            ensure!(start.elapsed().as_secs() < 60, "the catalog lacks some services");
-            std::thread::sleep(Duration::from_millis(200));
-        }
-        Ok(())
-    })?;
-    Ok(cpu.iter().sum::<f64>() * 1e3 / COUNT as f64)
 }

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use serde_json::{Value, json};
 
 use crate::bench::Setup;
+use crate::bench::by_hand::{make_certificates, tls_settings};
 use crate::bench::cluster::Cluster;
 use crate::bench::process::Agent;
 
@@ -34,7 +35,7 @@ impl Site {
     pub(super) fn start_with(setup: &Setup, clients: usize, performance: &Value) -> Result<Self> {
         let certificates = tempfile::tempdir_in(&setup.scratch)?.keep();
         let folder = certificates.as_path();
-        make_certificates(folder)?;
+        make_certificates(folder, &[])?;
         let mut servers = settings(folder, "server", "master");
         servers["acl_master_token"] = json!("master");
         servers["performance"] = performance.clone();
@@ -84,33 +85,9 @@ impl Traffic {
 }
 
 fn settings(folder: &Path, role: &str, token: &str) -> Value {
-    json!({
-        "encrypt": "YmVuY2htYXJrIG9ubHkhIQ==",
-        "ca_file": folder.join("ca.pem"),
-        "cert_file": folder.join(format!("{role}.pem")),
-        "key_file": folder.join(format!("{role}.key")),
-        "verify_incoming": true,
-        "verify_outgoing": true,
-        "verify_server_hostname": true,
-        "acl_datacenter": "dc1",
-        "acl_default_policy": "deny",
-        "acl_token": token,
-    })
-}
-
-pub(in crate::bench) fn make_certificates(folder: &Path) -> Result<()> {
-    for name in ["ca", "server", "client"] {
-        let mut words = format!(
-            "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2 -subj /CN={name} -keyout {name}.key -out {name}.pem"
-        );
-        if name != "ca" {
-            words = format!(
-                "{words} -CA ca.pem -CAkey ca.key -addext basicConstraints=CA:FALSE -addext subjectAltName=DNS:{name}.dc1.consul"
-            );
-        }
-        let made = Command::new("openssl").args(words.split(' ')).current_dir(folder).output();
-        let made = made.context("running openssl")?;
-        ensure!(made.status.success(), "openssl: {}", String::from_utf8_lossy(&made.stderr));
-    }
-    Ok(())
+    let mut settings = tls_settings(folder, role);
+    settings["acl_datacenter"] = json!("dc1");
+    settings["acl_default_policy"] = json!("deny");
+    settings["acl_token"] = json!(token);
+    settings
 }

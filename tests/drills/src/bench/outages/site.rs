@@ -11,7 +11,7 @@ use harness::{Agent, Cluster, ClusterConfig, Host, Ports, command, leader_of, ou
 use serde_json::json;
 
 use crate::bench::Setup;
-use crate::bench::agent_path::make_certificates;
+use crate::bench::by_hand;
 use crate::bench::release::Release;
 
 pub(super) const SERVERS: usize = 3;
@@ -19,9 +19,6 @@ const CLIENTS: usize = 3;
 
 /// The longest time until the cluster is whole. Gossip looks for lost members every 30 s.
 const TIMEOUT: Duration = Duration::from_secs(150);
-
-/// The management token of HashiCorp's agents.
-const TOKEN: &str = "6f1c1f0e-5b1a-4c52-9d53-0c0e6a1b7e11";
 
 pub(super) struct Site {
     cluster: Cluster,
@@ -53,13 +50,16 @@ impl Site {
             .running(vec![setup.program.clone(); names.len()])
             .with(&json!({"leave_on_terminate": false}));
         let cluster = if setup.release == Release::HashiCorp1 {
-            secured_by_hand(&config, setup)?
+            let folder = tempfile::tempdir_in(&setup.scratch)?.keep();
+            let mut cluster = by_hand::cluster(&config, &folder)?;
+            cluster.agents.iter_mut().try_for_each(Agent::try_start)?;
+            cluster
         } else {
             Cluster::form(&config)
         };
         let site = Self { cluster, router, hosts: names, paused: None };
         site.wait_until_whole()?;
-        site.open_dns()?;
+        by_hand::open_dns(&site.servers()[0])?;
         Ok(site)
     }
 
@@ -69,21 +69,6 @@ impl Site {
 
     fn servers(&self) -> &[Agent] {
         &self.cluster.agents[..SERVERS]
-    }
-
-    /// Lets the anonymous token, which DNS has, read services.
-    fn open_dns(&self) -> Result<()> {
-        let rules = r#"node_prefix "" { policy = "read" } service_prefix "" { policy = "read" }"#;
-        let put = |path, body: serde_json::Value| {
-            // HashiCorp's servers begin in the legacy mode of their ACLs.
-            let send = || self.servers()[0].try_request("PUT", path, body.to_string().as_bytes());
-            retry(TIMEOUT, path, send).map(drop)
-        };
-        put("/v1/acl/policy", json!({"Name": "probes", "Rules": rules}))?;
-        put(
-            "/v1/acl/token/00000000-0000-0000-0000-000000000002",
-            json!({"Policies": [{"Name": "probes"}]}),
-        )
     }
 
     pub(super) fn leader(&self) -> Result<usize> {
@@ -217,33 +202,4 @@ impl Drop for Site {
         let _ = self.router.heal();
         let _ = sh(&String::from_iter(self.hosts.iter().map(|it| format!("ip netns del {it}\n"))));
     }
-}
-
-/// Starts HashiCorp's agents with what `-init` would give them: TLS, a gossip key, and ACLs that deny by default.
-fn secured_by_hand(config: &ClusterConfig, setup: &Setup) -> Result<Cluster> {
-    let folder = tempfile::tempdir_in(&setup.scratch)?.keep();
-    make_certificates(&folder)?;
-    let mut cluster = Cluster::new(&config.clone().plain());
-    for agent in &mut cluster.agents {
-        let role = if agent.spec.is_server { "server" } else { "client" };
-        let settings = json!({
-            "encrypt": "YmVuY2htYXJrIG9ubHkhIQ==",
-            "ca_file": folder.join("ca.pem"),
-            "cert_file": folder.join(format!("{role}.pem")),
-            "key_file": folder.join(format!("{role}.key")),
-            "verify_incoming": true,
-            "verify_outgoing": true,
-            "verify_server_hostname": true,
-            "primary_datacenter": "dc1",
-            "acl": {"enabled": true, "default_policy": "deny", "tokens": {"master": TOKEN, "agent": TOKEN}},
-            "disable_update_check": true,
-            "log_level": "info",
-        });
-        agent.spec = agent.spec.clone().with(&settings);
-        // The default timing.
-        agent.spec.settings.remove("performance");
-        agent.token = Some(TOKEN.to_owned());
-        agent.try_start()?;
-    }
-    Ok(cluster)
 }

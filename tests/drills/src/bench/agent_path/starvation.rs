@@ -1,65 +1,20 @@
-//! The loss of the leader with the default timing, and the elections that a busy machine causes.
+//! The elections that a busy machine causes.
 
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread::{scope, sleep};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use rustix::process::{Signal, setpriority_process};
 use serde_json::json;
 
-use super::site::Site;
 use crate::bench::Setup;
 use crate::bench::cluster::Cluster;
-use crate::bench::connection::succeed;
 use crate::bench::random::Rng;
 use crate::bench::table::Measure;
 
-/// The time between two attempts to write.
-const ATTEMPT_INTERVAL: Duration = Duration::from_millis(20);
-
 /// The duration of each kind of disturbance.
 const PHASE: Duration = Duration::from_secs(60);
-
-pub(in crate::bench) fn failover(setup: &Setup) -> Result<Vec<Measure>> {
-    let row = |(name, signal, target)| {
-        let name = format!("agent: first write after {name}");
-        Ok(Measure::at_most(name, "s", first_write_after(setup, signal)?, target))
-    };
-    let cases =
-        [("kill -9 of the leader", Signal::KILL, 1.0), ("it falls silent", Signal::STOP, 2.5)];
-    cases.into_iter().map(row).collect()
-}
-
-/// Returns the seconds from a signal to the first write that begins after it and succeeds. No attempt waits for another.
-fn first_write_after(setup: &Setup, signal: Signal) -> Result<f64> {
-    let site = Site::start(setup, 1)?;
-    let (entry, leader) = (site.clients[0].address, site.cluster.leading()?);
-    // A server doesn't vote right after its start. A write just before the signal leaves the longest lease.
-    for _ in 0..30 {
-        sleep(Duration::from_millis(100));
-        succeed(entry, "PUT", "/v1/kv/probe", b"")?;
-    }
-    leader.signal(signal)?;
-    let (start, first) = (Instant::now(), Mutex::new(None));
-    let done = || first.lock().map_or(None, |first| *first);
-    scope(|scope| {
-        while done().is_none() && start.elapsed() < Duration::from_secs(60) {
-            sleep(ATTEMPT_INTERVAL);
-            scope.spawn(|| {
-                if succeed(entry, "PUT", "/v1/kv/probe", b"").is_ok()
-                    && let Ok(mut first) = first.lock()
-                {
-                    first.get_or_insert(start.elapsed().as_secs_f64());
-                }
-            });
-        }
-        // Ends the attempts that still wait.
-        site.agents().into_iter().try_for_each(|agent| agent.signal(Signal::KILL))
-    })?;
-    done().context("no write succeeded within a minute")
-}
 
 /// Disturbs a cluster with the fast failover and one without it at the same time, and counts their elections.
 pub(in crate::bench) fn starvation(setup: &Setup) -> Result<Vec<Measure>> {

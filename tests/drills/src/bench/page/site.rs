@@ -1,0 +1,322 @@
+//! The processes of one program: three servers and, except for etcd, a client agent.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::Path;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use harness::namespace::Router;
+use harness::{Agent, AgentSpec, Cluster, ClusterConfig, Host, Ports, TIMEOUT, leader_of, retry};
+use serde_json::json;
+use tempfile::TempDir;
+
+use super::program::{Kind, Program};
+use crate::bench::connection::request;
+use crate::bench::event_loop::{self, LoopMetrics};
+use crate::bench::process::{cpu_since, status_of, thread_times};
+use crate::bench::{by_hand, relay};
+
+const SERVERS: usize = 3;
+
+/// The position of the client agent.
+pub(super) const CLIENT: usize = SERVERS;
+
+/// The rules of the application's token. They hide something, as real ones do.
+const RULES: &str = r#"
+    key_prefix "" { policy = "write" }
+    key_prefix "secret/" { policy = "deny" }
+    service_prefix "" { policy = "write" }
+    service "secret" { policy = "deny" }
+    node_prefix "" { policy = "write" }
+    session_prefix "" { policy = "write" }"#;
+
+/// How the processes reach each other.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Network {
+    Loopback,
+    /// Each has a network namespace, behind a router that can drop its packets. Routing costs CPU time of its own.
+    Routed,
+}
+
+pub(super) struct Site {
+    pub(super) program: Program,
+    /// The servers, and then the client agent. Their methods send the management token.
+    pub(super) agents: Vec<Agent>,
+    /// The position of the process that the application asks.
+    pub(super) entry: usize,
+    /// The application's token.
+    token: Option<String>,
+    router: Router,
+    /// Removed after the processes have ended.
+    _folder: TempDir,
+}
+
+impl Site {
+    pub(super) fn start(program: &Program, scratch: &Path, network: Network) -> Result<Self> {
+        let (folder, router) = (tempfile::tempdir_in(scratch)?, Router::start()?);
+        let hosts = hosts(&router, network)?;
+        let agents = match program.kind {
+            Kind::Ours { .. } | Kind::HashiCorp => consul(program, hosts, folder.path())?,
+            Kind::Etcd => etcd(program, &hosts[..SERVERS], folder.path())?,
+            Kind::Relay => relay(program, &hosts, folder.path()),
+        };
+        let (program, entry) = (program.clone(), agents.len() - 1);
+        let mut site = Self { program, agents, entry, token: None, router, _folder: folder };
+        site.heal()?;
+        if site.program.kind == Kind::HashiCorp {
+            by_hand::open_dns(&site.agents[0])?;
+        }
+        if site.program.is_consul() {
+            let write = |path, body| by_hand::put_acl(&site.agents[0], path, &body);
+            write("policy", json!({"Name": "application", "Rules": RULES}))?;
+            let token = write("token", json!({"Policies": [{"Name": "application"}]}))?;
+            site.token = Some(token["SecretID"].as_str().context("a new token")?.to_owned());
+            retry(TIMEOUT, "the token is valid", || site.write(site.entry, TIMEOUT))?;
+            let mut application = site.agents[CLIENT].spec.connect(site.token.as_deref())?;
+            let denied = application.request("PUT", "/v1/kv/secret/key", b"", TIMEOUT)?;
+            ensure!(denied.status == 403, "the token's rules are not enforced");
+        }
+        Ok(site)
+    }
+
+    /// The HTTP address that the application asks.
+    pub(super) fn address(&self) -> SocketAddr {
+        self.agents[self.entry].spec.http()
+    }
+
+    /// Writes a request of the application, with its token.
+    pub(super) fn request(&self, out: &mut Vec<u8>, method: &str, path: &str, body: &[u8]) {
+        request(out, method, path, body);
+        if let Some(token) = &self.token {
+            // Before the empty line.
+            let at = out.len() - body.len() - 2;
+            out.splice(at..at, format!("X-Consul-Token: {token}\r\n").into_bytes());
+        }
+    }
+
+    /// Writes a key at one process, on a new connection.
+    pub(super) fn write(&self, at: usize, timeout: Duration) -> Result<()> {
+        let (method, path) = match self.program.kind {
+            Kind::Etcd => ("POST", "/v3/kv/put"),
+            Kind::Ours { .. } | Kind::HashiCorp | Kind::Relay => ("PUT", "/v1/kv/probe"),
+        };
+        let agent = &self.agents[at];
+        let mut client = agent.spec.connect(self.token.as_deref().or(agent.token.as_deref()))?;
+        let response = client.request(method, path, br#"{"key": "cHJvYmU="}"#, timeout)?;
+        ensure!(response.status == 200, "{}: {}", response.status, response.text());
+        Ok(())
+    }
+
+    pub(super) fn leader(&self) -> Result<usize> {
+        let servers = &self.agents[..SERVERS];
+        let leads_etcd = |server: &Agent| {
+            let status = server.try_request("POST", "/v3/maintenance/status", b"{}");
+            status.map(|it| it.json()).is_ok_and(|it| it["leader"] == it["header"]["member_id"])
+        };
+        match self.program.kind {
+            Kind::Ours { .. } | Kind::HashiCorp => leader_of(servers.iter()),
+            Kind::Etcd => servers.iter().position(leads_etcd).context("no member leads"),
+            Kind::Relay => Ok(0),
+        }
+    }
+
+    /// Ends all faults, starts the processes that don't run, and waits until all servers are healthy voters.
+    pub(super) fn heal(&mut self) -> Result<()> {
+        self.router.heal()?;
+        let whole = retry(TIMEOUT, "the cluster is whole", || {
+            for agent in &mut self.agents {
+                // HashiCorp's 1.7.3 sometimes panics when it starts.
+                if agent.has_exited() || !agent.is_running() {
+                    agent.try_start()?;
+                }
+            }
+            self.check_whole()
+        });
+        whole.with_context(|| String::from_iter(self.agents.iter().map(Agent::log)))
+    }
+
+    fn check_whole(&self) -> Result<()> {
+        let first = if self.program.kind == Kind::Relay { CLIENT } else { 0 };
+        (first..self.agents.len()).try_for_each(|at| self.write(at, Duration::from_secs(2)))?;
+        let leader = &self.agents[self.leader()?];
+        if self.program.is_consul() {
+            for agent in &self.agents {
+                let alive = agent.members("alive").map_err(anyhow::Error::msg)?;
+                ensure!(alive.len() == self.agents.len(), "{} sees {alive:?}", agent.spec.name);
+            }
+            let health = leader.try_request("GET", "/v1/operator/autopilot/health", b"")?.json();
+            ensure!(health["FailureTolerance"] == 1, "{health}");
+        }
+        Ok(())
+    }
+
+    /// Makes the requests to a peer pass a follower, as two of three do if a server is chosen at random.
+    pub(super) fn choose_path(&mut self) -> Result<()> {
+        if self.program.kind == Kind::Etcd {
+            self.entry = (self.leader()? + 1) % SERVERS;
+        }
+        if self.program.kind != Kind::HashiCorp {
+            return Ok(());
+        }
+        // The client agent chooses when it starts. The server that it calls answers its stale reads alone.
+        retry(TIMEOUT, "the client agent calls a follower", || {
+            let read = || self.agents[CLIENT].try_request("GET", "/v1/kv/probe?stale", b"");
+            let ((), cpu) = self.cpu_during(|| (0..300).try_for_each(|_| read().map(drop)))?;
+            if (0..SERVERS).max_by_key(|at| cpu[*at]) != Some(self.leader()?) {
+                return Ok(());
+            }
+            self.agents[CLIENT].kill();
+            self.heal()?;
+            anyhow::bail!("it has called the leader")
+        })
+    }
+
+    /// Drops all packets to and from a process.
+    pub(super) fn cut_off(&mut self, at: usize) -> Result<()> {
+        let address = self.agents[at].spec.address;
+        self.router.discard_all([format!("from {address}"), format!("to {address}")].into())
+    }
+
+    pub(super) fn process_ids(&self) -> impl Iterator<Item = u32> {
+        self.agents.iter().map(|agent| agent.process().id())
+    }
+
+    /// Returns the resident memory of a process, in bytes.
+    pub(super) fn memory(&self, at: usize) -> Result<f64> {
+        status_of(self.agents[at].process().id(), "VmRSS:")
+    }
+
+    /// Returns the result of some work, and the CPU time of each process for it.
+    pub(super) fn cpu_during<T>(
+        &self,
+        work: impl FnOnce() -> Result<T>,
+    ) -> Result<(T, Vec<Duration>)> {
+        let before: Vec<_> = self.process_ids().map(thread_times).collect::<Result<_>>()?;
+        let result = work()?;
+        let used = self.process_ids().zip(&before).map(|(id, before)| cpu_since(id, before));
+        Ok((result, used.collect::<Result<_>>()?))
+    }
+
+    /// Waits until the processes together use less than a fifth of a core, but no longer than `limit`.
+    pub(super) fn settle(&self, limit: Duration) -> Result<()> {
+        const WINDOW: Duration = Duration::from_millis(60);
+        let start = Instant::now();
+        loop {
+            let ((), cpu) = self.cpu_during(|| {
+                std::thread::sleep(WINDOW);
+                Ok(())
+            })?;
+            if cpu.iter().sum::<Duration>() < WINDOW / 5 || start.elapsed() > limit {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Prints the longest step and the delay of the event loops, if the program has them.
+    pub(super) fn print_event_loop(&self) {
+        if let Kind::Ours { .. } = self.program.kind {
+            let scrape = |agent: &Agent| agent.try_request("GET", event_loop::PATH, b"").ok();
+            let all =
+                self.agents.iter().filter_map(scrape).map(|it| LoopMetrics::parse(&it.text()));
+            for measure in event_loop::measures(&self.program.name, &Vec::from_iter(all)) {
+                println!("   {measure}");
+            }
+        }
+    }
+}
+
+/// Returns four hosts that no other site has.
+fn hosts(router: &Router, network: Network) -> Result<Vec<Host>> {
+    // It stays locked, so that only one site at a time changes the mounts of `ip netns`.
+    static SITES: Mutex<u8> = Mutex::new(0);
+    let mut site = SITES.lock().unwrap_or_else(PoisonError::into_inner);
+    *site += 1;
+    let host = |number: u8| {
+        let (address, namespace) = match network {
+            Network::Loopback => (Ipv4Addr::new(127, *site, 0, number), None),
+            Network::Routed => {
+                let (name, address) =
+                    (format!("p{site}-{number}"), Ipv4Addr::new(10, 41, *site, number));
+                let file = router.add_host(&name)?;
+                router.add_address(&name, address)?;
+                (address, Some(file))
+            }
+        };
+        Ok(Host { address, ports: Ports::DEFAULT, command_prefix: Vec::new(), namespace })
+    };
+    (1..=4).map(host).collect()
+}
+
+/// Returns the agents of a cluster. Ours are started, since each needs a join token from the first.
+fn consul(program: &Program, hosts: Vec<Host>, folder: &Path) -> Result<Vec<Agent>> {
+    let config = ClusterConfig::servers(SERVERS)
+        .clients(1)
+        .on_hosts(hosts)
+        .running(vec![program.path.clone(); SERVERS + 1])
+        // The attempts to write during a failover can be more than the default of 200.
+        .with(&json!({"limits": {"http_max_conns_per_client": 10_000}}));
+    // Their directories move to the disk, since temporary files may be in memory.
+    let moved = |agent: &Agent, cores| {
+        let mut moved = Agent::new(folder, AgentSpec { cores, ..agent.spec.clone() });
+        moved.token.clone_from(&agent.token);
+        moved
+    };
+    let Kind::Ours { cores, has_history } = program.kind else {
+        let cluster = by_hand::cluster(&config, folder)?;
+        return Ok(cluster.agents.iter().map(|agent| moved(agent, None)).collect());
+    };
+    let mut cluster = Cluster::new(&config.with(&json!({"history": {"bootstrap": has_history}})));
+    cluster.agents = cluster.agents.iter().map(|agent| moved(agent, cores)).collect();
+    (0..=CLIENT).for_each(|at| cluster.start(at));
+    Ok(std::mem::take(&mut cluster.agents))
+}
+
+/// Returns the members of etcd, with TLS between them.
+fn etcd(program: &Program, hosts: &[Host], folder: &Path) -> Result<Vec<Agent>> {
+    // On loopback, outgoing connections have the address 127.0.0.1, which etcd compares with the certificate.
+    let addresses = hosts.iter().map(|host| host.address).chain([Ipv4Addr::LOCALHOST]);
+    by_hand::make_certificates(folder, &Vec::from_iter(addresses))?;
+    let members = hosts.iter().map(|host| format!("{0}=https://{0}:8300", host.address));
+    let members = Vec::from_iter(members).join(",");
+    let flags = |spec: &AgentSpec| {
+        let (name, http, peer) = (spec.address, spec.http(), spec.server());
+        format!(
+            "--name {name} --data-dir data --logger zap --log-level error --initial-cluster {members} \
+             --listen-client-urls http://{http} --advertise-client-urls http://{http} \
+             --listen-peer-urls https://{peer} --initial-advertise-peer-urls https://{peer} --peer-client-cert-auth \
+             --peer-trusted-ca-file ../ca.pem --peer-cert-file ../server.pem --peer-key-file ../server.key"
+        )
+    };
+    Ok(hosts.iter().map(|host| other_process(program, host, folder, flags)).collect())
+}
+
+/// Returns the processes of the relay, the leader first.
+fn relay(program: &Program, hosts: &[Host], folder: &Path) -> Vec<Agent> {
+    let [leader, one, other, agent] = [0, 1, 2, CLIENT].map(|at| hosts[at].address);
+    let roles = [
+        format!("leader {leader}:8300 log {one}:8300 {other}:8300"),
+        format!("follower {one}:8300 log"),
+        format!("follower {other}:8300 log"),
+        format!("agent {agent}:8500 {leader}:8300"),
+    ];
+    let process = |(host, role)| {
+        other_process(program, host, folder, |_| format!("{} {role}", relay::COMMAND))
+    };
+    hosts.iter().zip(roles).map(process).collect()
+}
+
+/// Returns a process that is no agent, but is started, asked and killed as one. A shell replaces the arguments of an agent.
+fn other_process(
+    program: &Program,
+    host: &Host,
+    folder: &Path,
+    arguments: impl Fn(&AgentSpec) -> String,
+) -> Agent {
+    let mut spec =
+        AgentSpec::new(&program.path, &host.address.to_string(), host.address, host.ports);
+    spec.namespace.clone_from(&host.namespace);
+    let script = format!(r#"exec "$0" {}"#, arguments(&spec));
+    spec.command_prefix = vec!["sh".to_owned(), "-c".to_owned(), script];
+    Agent::new(folder, spec)
+}
