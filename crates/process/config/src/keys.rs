@@ -247,7 +247,7 @@ declare! {
         kv_replication: Definitions => restart!(server.kv_replication);
         /// don't measure network coordinates
         disable_coordinates: Bool = "false" => restart!(gossip.disable_coordinates);
-        /// ignore `consul exec`; the original's default is false
+        /// ignore `consul exec`
         disable_remote_exec: Bool = "true" => restart!(local.remote_exec), replaces;
     }
 
@@ -560,19 +560,19 @@ declare! {
         /// once. The first output of a failing check never waits
         check_update_interval: Duration = "5m" => restart!(local.check_update_interval), replaces;
         /// accept script checks over HTTP on all addresses, or with `false` on none; default: only if HTTP is served on
-        /// loopback addresses and Unix sockets alone, and never with [`behavior_version`](../coming-from-consul/behavior.md) 1.22; not in 0.7.1
+        /// loopback addresses and Unix sockets alone, and never with [`behavior_version`](../coming-from-consul/behavior.md) 1.22
         enable_script_checks: Bool => restart!(local.enable_script_checks), replaces;
         /// with `false`, script checks in files stay critical without running, and `enable_script_checks` defaults to
         /// `false`. With `true` or `acl.enabled`, [a token isn't enough](../guides/acl.md#script-checks) to register one
         /// over HTTP. Default: scripts in files run, but with `behavior_version` 1.22 only if `enable_script_checks` is set
         enable_local_script_checks: Bool
             => restart!(local.acls_enable_scripts, local.enable_local_script_checks; unless "acl_datacenter"), replaces;
-        /// let HTTP checks connect to link-local addresses and to the metadata services of clouds; not in 0.7.1
+        /// let HTTP checks connect to link-local addresses and to the metadata services of clouds
         enable_link_local_checks: Bool = "false" => restart!(local.enable_link_local_checks), replaces;
         /// bytes of a check's output that are kept, at most 524288
         check_output_max_size: Int = "4096" => restart!(local.check_output_max_size);
-        /// let HTTP checks follow redirects to other hosts, as 0.7.1 does, and not only to other names and addresses of the
-        /// same machine; not in 0.7.1
+        /// let HTTP checks follow redirects to other hosts, and not only to other names and addresses of the
+        /// same machine
         follow_redirects: Bool = "false" => restart!(local.follow_redirects), replaces;
         /// let checks that use TLS trust the authorities of calls between members instead of the system's, and present the
         /// agent's certificate
@@ -598,7 +598,7 @@ declare! {
         telemetry_statsite_prefix "telemetry.statsite_prefix": Text = "consul" => TELEMETRY;
         /// leave the host's name out of the names of gauges
         telemetry_disable_hostname "telemetry.disable_hostname": Bool = "false" => TELEMETRY;
-        /// [names](telemetry.md#names) as in releases since 1.0, where 0.7.1 has `consul.consul.…`; not in 0.7.1
+        /// begin [names](telemetry.md#names) with one `consul.`, and not with `consul.consul.`
         telemetry_single_prefix "telemetry.single_prefix": Bool = "false" => TELEMETRY, since_1_22(Defaults, "true");
         /// measure the host's memory and processors, and the disk of `data_dir`
         telemetry_enable_host_metrics "telemetry.enable_host_metrics": Bool = "false" => TELEMETRY, was_ignored;
@@ -671,7 +671,7 @@ declare! {
         ignored("autopilot.disable_upgrade_migration", "there are no upgrade migrations"),
         ignored("autopilot.redundancy_zone_tag", "every server votes"),
         ignored("autopilot.upgrade_version_tag", "upgrade the servers one by one"),
-        ignored("cache", "agents don't cache responses"),
+        ignored("cache", "the agent's subscriptions have no settings"),
         ignored("cloud", GONE),
         ignored("config_entries", NO_MESH),
         ignored("connect", NO_MESH),
