@@ -83,7 +83,8 @@ test("a seventh window still gets a connection", async (t) => {
 });
 
 test("copying works without the clipboard API, as over plain HTTP", async (t) => {
-  const user = await visit(t, agent, "dc1/nodes/db-2");
+  await agent.addClient("worker", { encrypt: GOSSIP_KEY });
+  const user = await visit(t, agent, "dc1/nodes/worker");
   await user.page.evaluate(() => Reflect.deleteProperty(Clipboard.prototype, "writeText"));
   await user.click("Maintenance…", "Copy command");
   assert.equal(await user.clipboard(), "consul maint -enable");

@@ -78,6 +78,19 @@ test("the list is live with one blocking query, and its filters are in the addre
   await user.record("live/a").waitFor({ state: "detached" });
 });
 
+test("the search finds a word anywhere in a name, and a path at its start", async (t) => {
+  for (const key of ["config/Payments/url", "payments/url", "config/mail/url"]) await agent.setKeys({ [key]: "1" });
+  const user = await open(t, "history");
+  for (const [text, expected] of [
+    ["payments", "created key payments/url,created key config/Payments/url"],
+    ["url mail", "created key config/mail/url"],
+    ["payments/", "created key payments/url"],
+  ]) {
+    await user.fill("A word, or the start of a path: app/", text);
+    await until(async () => String(await rows(user)) === expected);
+  }
+});
+
 test("an undo names later changes, overwrites them only on request, and never more than it has shown", async (t) => {
   await agent.setKeys({ "clash/a": "1", "clash/b": "1" });
   await agent.request("DELETE", "kv/clash/?recurse");
@@ -272,7 +285,7 @@ test("thousands of changes in one record are one row, and older pages have each 
   await agent.request("DELETE", "kv/flat/?recurse");
   await agent.setKeys({ "flat/after": "1" });
   const user = await open(t, "history?filter=flat/");
-  await user.sees("deleted 1,000+ keys in flat/");
+  await user.sees("deleted 3,001 keys in flat/");
   await user.click("Show older");
   await user.sees("History has nothing older");
   assert.deepEqual((await rows(user)).slice(2), [
@@ -308,6 +321,8 @@ test("the page of snapshots and the overview show the servers' verdict on a fail
   const Destinations = [{ Name: "shelf", Alarms: ["the disk is <b>full</b>"] }];
   await agent.put("operator/backup/report", { Role: "saving", Interval: "1h", Destinations });
   await user.sees("Don't count on the backup", "The disk is <b>full</b>.", "consul snapshot configure -remove=");
+  // The snapshot agent of the test before has left a status that promises its next snapshot.
+  await until(async () => /^Failing Last snapshot [^,]* s1, every/.test(await user.text("article.card header")));
   await user.go("dc1/overview");
   await until(async () => /Backup\s*Failing/.test(await user.text(".summaries")));
   await agent.put("operator/backup", { Remove: ["shelf"] });

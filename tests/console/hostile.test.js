@@ -47,6 +47,13 @@ test("markup stays text on pages, in file names and in commands", async (t) => {
   await user.press("Control+k");
   await user.type("onerror\n");
   await user.click("Maintenance…");
+  await user.sees(`Maintenance needs an agent, and ${MARKUP} has none.`);
+  await staysText();
+
+  const worker = await agent.addClient("worker");
+  await worker.put("agent/service/register", { Name: "queue", ID: MARKUP });
+  await user.open("dc1/services/queue");
+  await user.click("Maintenance…");
   await user.fill("Reason", MARKUP);
   await user.click("Copy command");
   const words = execFileSync("sh", ["-c", `printf '%s\\n' ${await user.clipboard()}`]);

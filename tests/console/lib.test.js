@@ -5,7 +5,7 @@ import { execFileSync } from "node:child_process";
 import { test } from "node:test";
 import { diff, merge } from "../../crates/node/ui/web/lib/diff.js";
 import { duration, fileName, plural, shellQuote, size } from "../../crates/node/ui/web/lib/format.js";
-import { imageText, parsePoint, summarize } from "../../crates/node/ui/web/lib/history.js";
+import { authorName, imageText, parsePoint, summarize } from "../../crates/node/ui/web/lib/history.js";
 import { describeQuorum } from "../../crates/node/ui/web/lib/problems.js";
 import { decodeText, encodeText, jsonError } from "../../crates/node/ui/web/lib/value.js";
 
@@ -105,6 +105,26 @@ test("a record is summarized by its cause, and keys by their deepest folder", ()
     const { verb, what, name, rest } = summarize(/** @type {any} */ (record));
     assert.equal([verb, what, name, rest].filter(Boolean).join(" "), expected);
   }
+});
+
+test("a partly listed record has the servers' count of its keys, or else a lower bound", () => {
+  const change = { Action: "delete", Kind: "kv", Name: "app/b" };
+  for (const [keyCounts, expected] of [
+    [undefined, "deleted 1+ keys in"],
+    [{ Created: 0, Changed: 0, Deleted: 1400 }, "deleted 1,400 keys in"],
+    [{ Created: 1, Changed: 0, Deleted: 1400 }, "changed 1,401 keys in"],
+  ]) {
+    const { verb, what } = summarize(/** @type {any} */ ({ changes: [change], first: change, keyCounts }));
+    assert.equal(`${verb} ${what}`, expected);
+  }
+});
+
+test("the token of a login is named by its auth method and subject", () => {
+  const Description = 'token created via login (ci "shop")';
+  const record = { changes: [{ Action: "delete", Kind: "token", Name: "id" }] };
+  const { name } = summarize(/** @type {any} */ (record), new Map([["id", Description]]));
+  assert.equal(name, 'login (ci "shop")');
+  assert.equal(authorName({ Accessor: "id", Description, Address: "" }), name);
 });
 
 test("a point is an index or a fixed time", () => {

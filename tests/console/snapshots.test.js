@@ -69,7 +69,7 @@ test("damaged, encrypted and oversized files are refused", async (t) => {
   await user.page.getByRole("alert").waitFor();
   assert.equal(await user.control("Back up and restore").count(), 0);
   await user.upload(CHOOSE, "a $b.age", Buffer.from("age-encryption.org/v1\n"));
-  await user.sees("-identity=backup.key './a $b.age'");
+  await user.sees("-identity=recovery.key './a $b.age'");
   const sparse = join(agent.folder, "large.snap");
   writeFileSync(sparse, "");
   truncateSync(sparse, 256e6 + 1);

@@ -105,6 +105,12 @@ export class Agent {
     return server;
   }
 
+  /** Starts a client agent in this datacenter. @param {string} name @param {Record<string, unknown>} [settings] */
+  addClient(name, settings) {
+    const start_join = [`${this.host}:${this.ports.serf_lan}`];
+    return Agent.start({ node_name: name, server: false, bootstrap: false, start_join, ...settings });
+  }
+
   /** Runs the program against this agent. @param {...string} words */
   spawn(...words) {
     return this.spawnWith({}, ...words);

@@ -26,6 +26,8 @@ export function maintenanceButton(page, node, serviceId = "") {
     enable && field("Reason", form, "reason"),
   ];
   const instructions = () => {
+    if (!node.Checks.some((check) => check.CheckID === "serfHealth"))
+      return h("p", null, `Maintenance needs an agent, and ${node.Node} has none.`);
     const flags = [
       enable ? "-enable" : "-disable",
       serviceId && `-service=${shellQuote(serviceId)}`,

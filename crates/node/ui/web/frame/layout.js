@@ -147,11 +147,10 @@ function errorState(page, error) {
     return emptyState("Permission denied", detail, signInActions());
   }
   if (hasStatus(error, 401)) {
-    const settings = { acl_datacenter: page.dc, acl_default_policy: "deny", acl_master_token: "<a random secret>" };
     return emptyState(
       "Access control is disabled",
-      "To enable it, add these settings to the servers, and acl_datacenter to all other agents.",
-      codeBlock(JSON.stringify(settings, null, 2)),
+      "To enable it, add this to all agents, restart them, and run consul acl bootstrap.",
+      codeBlock('acl { enabled = true, default_policy = "deny" }'),
     );
   }
   return emptyState(...describe(page, error), retryButton(page));

@@ -10,7 +10,8 @@
  */
 
 import { ApiError, hasStatus, messageOf } from "./api.js";
-import { hasId, toRecords } from "./history.js";
+import { matcher } from "./format.js";
+import { hasId, isFullRestore, toRecords } from "./history.js";
 import { isUnknownToken } from "./identity.js";
 import { mayBlock, POLL_MS } from "./live.js";
 import { WAIT_SECONDS } from "./page.js";
@@ -51,6 +52,8 @@ export class Feed {
   names = new Map();
   /** The filters; null suspends the feed. @type {Query | null} */
   query = null;
+  /** Words that a changed name must contain. The servers filter only by prefix, so the feed applies these. */
+  search = "";
   /** Counts the updates that the user has caused. */
   version = 0;
   wantsOlder = false;
@@ -69,10 +72,17 @@ export class Feed {
   }
 
   /** @param {Query | null} query */
-  select(query) {
-    if (JSON.stringify(query) === JSON.stringify(this.query)) return;
+  select(query, search = "") {
+    if (JSON.stringify(query) === JSON.stringify(this.query) && search === this.search) return;
     this.query = query;
+    this.search = search;
     this.reload();
+  }
+
+  /** Returns the records that the search finds. @param {Pick<List, "records">} list */
+  found({ records }) {
+    const matches = matcher(this.search);
+    return records.filter((it) => isFullRestore(it) || it.changes.some(({ Name }) => matches(Name.toLowerCase())));
   }
 
   reload() {
@@ -166,8 +176,8 @@ export class Feed {
   /** @param {List | null} known @param {AbortSignal} signal */
   async #withOlder(known, signal) {
     const list = { records: [], gaps: [], newest: 0, older: this.query?.before, hasOlder: true, ...known };
-    const wanted = list.records.length + (this.options.pageSize ?? 1);
-    for (let count = 0; count < REQUESTS_MAX && list.hasOlder && list.records.length < wanted; count++) {
+    const wanted = this.found(list).length + (this.options.pageSize ?? 1);
+    for (let count = 0; count < REQUESTS_MAX && list.hasOlder && this.found(list).length < wanted; count++) {
       const { Changes, Cursor, More, Gaps, index, isFull } = await this.#read({ before: list.older }, signal);
       await this.#learnNames(Changes, signal);
       const last = list.records.at(-1);
@@ -201,7 +211,12 @@ export class Feed {
   async #markIncomplete(record, filters, signal) {
     const query = { ...filters, after: record.Index - 1, before: record.Index + 1, order: undefined, limit: 1 };
     const [first] = (await this.#read(query, signal)).Changes;
-    if (!record.changes.some(({ Kind, Name }) => Kind === first?.Kind && Name === first.Name)) record.first = first;
+    if (record.changes.some(({ Kind, Name }) => Kind === first?.Kind && Name === first.Name)) return;
+    record.first = first;
+    // Without the count, the row shows a lower bound.
+    record.keyCounts = await this.page
+      .get(`history/count/${record.Index}`, { prefix: this.query?.prefix })
+      .catch(() => {});
   }
 
   /** Lists come without images, so the names of policies and tokens take a request. @param {Change[]} changes @param {AbortSignal} signal */

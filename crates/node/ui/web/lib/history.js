@@ -9,7 +9,9 @@
 
 /**
  * The changes of one write. `first` is set if there are more than `changes`, and is the one that sorts first.
- * @typedef {Pick<Change, "Index" | "Time" | "Operation" | "Author"> & { changes: Change[], first?: Change }} HistoryRecord
+ * `keyCounts` then has the numbers of all its keys, if the servers can count them.
+ * @typedef {Pick<Change, "Index" | "Time" | "Operation" | "Author"> & { changes: Change[], first?: Change,
+ *   keyCounts?: { Created: number, Changed: number, Deleted: number } }} HistoryRecord
  */
 
 import { number, plural } from "./format.js";
@@ -52,9 +54,12 @@ export const canUndo = ({ Kind }) => !["session", "authority", "operator", "hist
 /** Returns whether a record is the restore of a whole snapshot. @param {HistoryRecord} record */
 export const isFullRestore = ({ Operation, changes }) => Operation === "restore" && changes[0].Kind === "history";
 
+/** Shortens the description of a login's token to its auth method and subject. @param {string} [description] */
+const shorten = (description) => description?.replace(/^token created via login/, "login");
+
 /** @param {{ Kind: string, Name: string }} object @param {Map<string, string>} [names] by id */
 export const nameOf = (object, names) =>
-  hasId(object) ? names?.get(object.Name) || object.Name.slice(0, 8) : object.Name;
+  hasId(object) ? shorten(names?.get(object.Name)) || object.Name.slice(0, 8) : object.Name;
 
 /** @param {Change[]} changes @returns {HistoryRecord[]} */
 export const toRecords = (changes) =>
@@ -78,32 +83,35 @@ export const keysOf = ({ changes, first }) => [...changes, ...(first ? [first] :
  * @param {HistoryRecord} record @param {Map<string, string>} [names]
  */
 export function summarize(record, names) {
-  const { changes, first } = record;
+  const { changes, first, keyCounts } = record;
   const ofKind = (/** @type {string} */ kind) => changes.filter((change) => change.Kind === kind);
   // The removal of a node or a session takes other objects with it.
   const kind = ["history", "node", "service", "session"].find((it) => ofKind(it).length) ?? changes[0].Kind;
   const main = ofKind(kind);
-  const action = main.every((it) => it.Action === main[0].Action) ? main[0].Action : "update";
+  const counts = kind === "kv" && keyCounts;
+  const total = counts ? counts.Created + counts.Changed + counts.Deleted : main.length;
+  const isMixed = counts && Math.max(counts.Created, counts.Deleted) < total;
+  const action = !isMixed && main.every((it) => it.Action === main[0].Action) ? main[0].Action : "update";
   const others = changes.length - main.length;
   if (isFullRestore(record))
     return { action: "update", verb: "restored", what: "a snapshot", name: "", rest: "in place of all objects" };
   const more = others ? `and ${number(others)}${first ? "+" : ""} more` : "";
   const rest = record.Operation === "restore" ? `${more} by a partial restore`.trim() : more;
   if (kind === "history") {
-    const [verb, what] = main[0].Name === "purge" ? ["purged", "old versions"] : ["started", "a timeline"];
+    const [verb, what] = main[0].Name === "purge" ? ["purged", "old versions"] : ["started", "recording history"];
     return { action: "update", verb, what, name: "", rest };
   }
   const line = { action, verb: VERBS[action], rest };
   if (main.length === 1 && !first) return { ...line, what: nounsOf(kind)[0], name: nameOf(main[0], names) };
   const name = kind === "kv" ? commonFolder(keysOf(record)) : "";
-  const count = first ? `${number(main.length)}+ ${nounsOf(kind)[1]}` : plural(main.length, ...nounsOf(kind));
+  const count = first && !counts ? `${number(total)}+ ${nounsOf(kind)[1]}` : plural(total, ...nounsOf(kind));
   return { ...line, what: name ? `${count} in` : count, name };
 }
 
 /** @param {Author | null} author */
 export function authorName(author) {
   if (!author) return "hidden author";
-  if (author.Accessor) return author.Description || `token ${author.Accessor.slice(0, 8)}`;
+  if (author.Accessor) return shorten(author.Description) || `token ${author.Accessor.slice(0, 8)}`;
   return author.Address === "leader" ? "the leader" : author.Address || "unknown author";
 }
 

@@ -39,8 +39,10 @@ function openList(page, records) {
   const { feed } = records;
   const select = () => {
     const { filter, kind, accessor, before, all } = page.route.query;
-    const filters = { kind: kind || (all ? "" : DELIBERATE_KINDS), prefix: filter, accessor, before };
-    feed.select(Object.fromEntries(Object.entries(filters).filter(([, value]) => value)));
+    // The servers find a path anywhere in history; other words are searched for page by page.
+    const [prefix, search] = filter?.includes("/") ? [filter, ""] : ["", filter];
+    const filters = { kind: kind || (all ? "" : DELIBERATE_KINDS), prefix, accessor, before };
+    feed.select(Object.fromEntries(Object.entries(filters).filter(([, value]) => value)), search);
   };
   select();
   return () => {
@@ -69,7 +71,7 @@ function toolbar(page) {
   return h(
     "div",
     "toolbar",
-    searchBox(page, "Names that start with, such as app/"),
+    searchBox(page, "A word, or the start of a path: app/"),
     field("Kind", { kind: KINDS[kind]?.[1] ?? ALL_KINDS }, "kind", {
       options: [ALL_KINDS, ...labels.keys()],
       oninput: ({ target }) => page.setQuery({ kind: labels.get(target.value) ?? "" }),

@@ -108,7 +108,7 @@ const firstSteps = () =>
   emptyState(
     "Register your first service",
     "Failing checks of services and nodes appear here. Run this on the agent's machine:",
-    command(`curl -X PUT -d '{"Name":"web","Port":80}' localhost:8500/v1/agent/service/register`),
+    command("consul services register -name=web -port=80"),
   );
 
 /**

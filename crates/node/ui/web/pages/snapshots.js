@@ -9,7 +9,7 @@
 import { button, codeBlock, command, emptyState, field, fileButton, heading } from "../components/controls.js";
 import { openForm } from "../components/dialog.js";
 import { badge, checkDetails } from "../components/status.js";
-import { pollVerdict } from "../lib/backup.js";
+import { describeState, pollVerdict } from "../lib/backup.js";
 import { h } from "../lib/dom.js";
 import { ago, duration, size } from "../lib/format.js";
 import { requires } from "../lib/permissions.js";
@@ -33,6 +33,9 @@ export function open(page) {
   page.poll(async () => (checks = await page.get("health/checks/consul-snapshot")));
   const known = pollVerdict(page);
   const failing = () => (known.verdict?.Destinations ?? []).filter((it) => it.State === "failing").map((it) => it.Name);
+  // A snapshot agent that has stopped leaves its last status in the key; only the servers notice its silence.
+  const isAgentFailing = () =>
+    known.verdict?.Destinations.some((it) => it.SavedBy !== "servers" && it.State === "failing");
   const continuous = openContinuous(page, failing);
   const choose = (/** @type {File} */ file) => {
     restore = new Restore(page, file, () => (restore = null));
@@ -47,7 +50,7 @@ export function open(page) {
     ),
     !restore && undoNotice(page),
     !restore && verdictCard(known),
-    restore?.view() ?? (status ? agentCard(page, status, checks) : noAgent()),
+    restore?.view() ?? (status ? agentCard(page, status, checks, isAgentFailing()) : noAgent()),
     !restore && continuous(),
   ];
 }
@@ -87,9 +90,9 @@ export function openStatusKey() {
   });
 }
 
-/** @param {Page} page @param {SnapshotStatus} snapshot @param {Check[]} checks */
-function agentCard(page, snapshot, checks) {
-  const [status, label] = assess(snapshot);
+/** @param {Page} page @param {SnapshotStatus} snapshot @param {Check[]} checks @param {boolean} [isFailing] */
+function agentCard(page, snapshot, checks, isFailing) {
+  const [status, label] = isFailing ? describeState("failing") : assess(snapshot);
   const { savedAt, nextAt, failure } = snapshot;
   return h(
     "article",
@@ -102,7 +105,7 @@ function agentCard(page, snapshot, checks) {
         "h2",
         { title: savedAt },
         savedAt ? `Last snapshot ${ago(savedAt)}` : "No snapshot yet",
-        nextAt > Date.now() && `, next in ${duration(nextAt - Date.now())}`,
+        !isFailing && nextAt > Date.now() && `, next in ${duration(nextAt - Date.now())}`,
       ),
       h("span", "trailing quiet", snapshot.schedule),
     ),

@@ -142,7 +142,7 @@ export class RecordList {
     if (!list) return error ? refusalView(feed.page, error) : loading();
     /** @type {Row[]} */
     const rows = [
-      ...list.records.map((record) => ({ index: record.Index, record })),
+      ...feed.found(list).map((record) => ({ index: record.Index, record })),
       ...list.gaps.map((gap) => ({ index: gap.To, gap })),
     ]
       .map((row) => ({ ...row, key: String(row.index), status: /** @type {const} */ ("passing") }))

@@ -49,7 +49,7 @@ export async function checkFile(page, file) {
   if (/^(age-encryption|-----BEGIN AGE)/.test(await file.slice(0, 32).text())) {
     throw new UseCommandError(
       "The snapshot is encrypted, and the console doesn't take private keys. Preview the restore with this command.",
-      dryRun("-identity=backup.key "),
+      dryRun("-identity=recovery.key "),
     );
   }
 }

@@ -168,7 +168,7 @@ export class Restore {
       changes?.some(({ kind }) => ["Tokens", "Policies", "Roles"].includes(kind)) &&
         notice(
           "warning",
-          "Permissions change too. If you lose yours, sign in with the master token to undo the restore.",
+          "Permissions change too. If you lose yours, sign in with the admin token to undo the restore.",
         ),
       Boolean(this.error) && errorNotice(this.error),
       h(
