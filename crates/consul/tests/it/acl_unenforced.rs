@@ -63,7 +63,7 @@ fn what_it_would_deny_is_allowed_counted_and_logged() {
     assert!(answer.records.len() == 1 && count(&agent) > before);
 
     agent.wait_for_log("would deny read on agent \"one\"");
-    let (log, page) = (agent.log(), include_str!("../../../../docs/guides/acl-policies.md"));
+    let (log, page) = (agent.log(), include_str!("../../../../docs/reference/acl.md"));
     assert!(log.contains(manual::example(page, "text unenforced").trim()), "{log}");
     assert!(log.matches("would deny write").count() == 1 && !log.contains(SECRET), "{log}");
 }

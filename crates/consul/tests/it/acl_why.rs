@@ -111,7 +111,7 @@ fn the_deciding_rule_is_named_as_in_the_manual() {
     let agent = start(dir.path(), free_ports());
     let team = create_tokens(&agent).into_iter().find(|it| it["Description"] == "team").unwrap();
     let why = |rest: &str| acl(&agent, &format!("why {} {rest}", selector(&team)), "");
-    let page = include_str!("../../../../docs/guides/acl-policies.md");
+    let page = include_str!("../../../../docs/reference/acl.md");
     assert_eq!(why("kv write app/pw").unwrap().trim(), manual::example(page, "text why").trim());
     for (action, error) in [
         ("kv write", "kv needs a NAME"),

@@ -86,6 +86,7 @@ pages! {
     acl: "guides/acl.md",
     logins: "guides/logins.md" with ["openssl"],
     console: "guides/console.md",
+    http_api: "reference/http-api.md",
 
     undo: "guides/undo.md",
     backup: "guides/backup.md",
