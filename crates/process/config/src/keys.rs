@@ -208,7 +208,7 @@ declare! {
         http_config_max_connections "http_config.max_connections": Int => restart!(api.connections_max);
         /// headers to add to every response of `/v1`
         http_api_response_headers: Map => Live(ResponseHeaders);
-        /// serve the [web console](../guides/console.md) at `/ui/`; default false, with `-dev` true
+        /// serve the [web console](console.md#served-by-an-agent) at `/ui/`; default false, with `-dev` true
         ui: Bool => restart!(api.ui), replaces;
         /// serve this directory at `/ui/` instead, with or without `ui`; hidden files and those over 16 MiB are not served
         ui_dir: Text => restart!(api.ui_dir);
@@ -275,7 +275,7 @@ declare! {
         /// datacenter that manages tokens; setting it enables access control; default: none
         acl_datacenter: Text => restart!(acl.server.datacenter);
         /// `allow` or `deny`, for requests that no rule matches; the value on the servers of `acl_datacenter` counts
-        /// ([acl.md](../guides/acl.md))
+        /// ([acl.md](acl.md))
         acl_default_policy: Text = "allow" => restart!(acl.server.default_policy);
         /// what applies when tokens can't be resolved: `extend-cache` or its alias `async-cache` (expired answers, others
         /// are denied), `allow` or `deny`
@@ -286,7 +286,7 @@ declare! {
         acl_token: Text => Live(AclTokens), secret;
         /// management token, created if there is none with this id
         acl_master_token: Text => restart!(acl.server.master_token), secret;
-        /// management token with which servers outside `acl_datacenter` keep a [replica](../guides/acl.md#replication) of
+        /// management token with which servers outside `acl_datacenter` keep a [replica](acl.md#replication) of
         /// its tokens; default: none
         acl_replication_token: Text => Live(AclTokens), secret;
         /// token for this agent's own catalog entries; default: `acl_token`
@@ -312,7 +312,7 @@ declare! {
         /// token for services and checks in files that have none; default: `acl_token`
         acl_tokens_config_file_service_registration "acl.tokens.config_file_service_registration": Text
             => Live(AclTokens), secret;
-        /// keep [tokens that are set at run time](../guides/acl.md#the-agents-own-tokens) across restarts
+        /// keep [tokens that are set at run time](acl.md#the-agents-own-tokens) across restarts
         acl_enable_token_persistence "acl.enable_token_persistence": Bool = "false"
             => restart!(acl.persist_tokens), replaces;
     } [
@@ -563,7 +563,7 @@ declare! {
         /// loopback addresses and Unix sockets alone, and never with [`behavior_version`](../coming-from-consul/behavior.md) 1.22
         enable_script_checks: Bool => restart!(local.enable_script_checks), replaces;
         /// with `false`, script checks in files stay critical without running, and `enable_script_checks` defaults to
-        /// `false`. With `true` or `acl.enabled`, [a token isn't enough](../guides/acl.md#script-checks) to register one
+        /// `false`. With `true` or `acl.enabled`, [a token isn't enough](acl.md#script-checks) to register one
         /// over HTTP. Default: scripts in files run, but with `behavior_version` 1.22 only if `enable_script_checks` is set
         enable_local_script_checks: Bool
             => restart!(local.acls_enable_scripts, local.enable_local_script_checks; unless "acl_datacenter"), replaces;
