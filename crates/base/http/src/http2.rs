@@ -2,6 +2,7 @@
 //!
 //! `h2` has the protocol, with its defences against floods of resets, `CONTINUATION` frames and tiny `DATA` frames.
 
+pub(crate) mod fuzzing;
 pub(crate) mod request;
 mod response;
 

@@ -33,6 +33,8 @@ mod stream_limit;
 
 pub use body::{Body, BodyError};
 pub use config::Config;
+#[doc(hidden)]
+pub use http2::fuzzing::serve_http2_frames;
 pub use listener::{Listener, UnixSocketOptions};
 pub use request::Request;
 pub use response::{HeaderValue, Response, ResponseBody, StreamError};

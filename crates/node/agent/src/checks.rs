@@ -44,6 +44,7 @@ use crate::definition::{CheckKind, Status, Timing};
 
 pub use docker::DockerHost;
 pub(crate) use docker::fuzz as fuzz_docker;
+pub(crate) use exchange::fuzz as fuzz_response;
 pub use fetch::Fetcher;
 pub use tail::Tail;
 use target::Target;

@@ -142,6 +142,11 @@ pub mod fuzzing {
         crate::checks::fuzz_docker(bytes);
     }
 
+    /// Reads what a service sends to an HTTP check, and returns the status of a complete response.
+    pub fn read_check_response(bytes: &[u8]) -> Option<u16> {
+        crate::checks::fuzz_response(bytes)
+    }
+
     /// Decodes a user event as received from gossip, and the remote exec payload in it.
     ///
     /// # Panics

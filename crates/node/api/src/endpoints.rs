@@ -31,6 +31,8 @@ pub(crate) fn fuzz(bytes: &[u8]) {
     let _ = operator::autopilot::decode_config(bytes, model::BehaviorVersion::default());
     let _ = operator::lanes::decode_limits(bytes);
     operator::backup::fuzz(bytes);
+    let _ = operator::takeover::decode_change(bytes, 0);
+    let _ = crate::json::decode(bytes, operator::authority::read_wanted);
     agent::definition::fuzz(bytes);
     agent::services::fuzz(bytes);
     history::fuzz(bytes);

@@ -107,6 +107,7 @@ pub fn decode_request(bytes: &[u8]) {
     };
     let _ = request.headers().count();
     let _ = router::trace::parent(&request);
+    let _ = gzip::is_accepted(&request);
     let _ = percent::decode(request.path(), percent::Part::Path);
     let _ = router::cross_site::check(&request, None);
     if let Ok(query) = call::query_string::QueryString::parse(request.query()) {

@@ -27,6 +27,7 @@ mod expiry;
 mod fingerprints;
 #[cfg(test)]
 mod fixtures;
+mod fuzzing;
 pub mod history;
 mod hold;
 mod inspect;
@@ -53,6 +54,8 @@ pub use decode::{DecodeError, decode};
 pub use diff::diff;
 pub use digest::{Digest, SnapshotDigest, Verification, digest, verify, verify_restore};
 pub use expiry::{Expiry, predict_expiry};
+#[doc(hidden)]
+pub use fuzzing::read_store_document;
 pub use hold::{Hold, HoldReason, Loss, find_holds};
 pub use inspect::{KeyDetails, Options, Report, Usage, inspect};
 pub use items::{SnapshotError, has_data};

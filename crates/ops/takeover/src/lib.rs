@@ -5,6 +5,7 @@
 
 mod back;
 mod freeze;
+mod fuzzing;
 mod in_place;
 mod merge;
 mod new_machines;
@@ -15,6 +16,8 @@ mod standing;
 mod step;
 pub mod ticket;
 
+#[doc(hidden)]
+pub use fuzzing::fuzz;
 pub use observations::{Entry, Goal, Log, LogError, Observations, Phase, Run, Seen};
 pub use plan::{Plan, Server, Servers, Stage, WayBack, Witness, names};
 pub use standing::{Outcome, Standing};

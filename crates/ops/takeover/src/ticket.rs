@@ -114,7 +114,7 @@ impl Ticket {
         loaded.map(Some).map_err(|defect| TicketError { path, defect })
     }
 
-    fn parse(bytes: &[u8]) -> Result<Self, Defect> {
+    pub(crate) fn parse(bytes: &[u8]) -> Result<Self, Defect> {
         if bytes.len() as u64 > BYTES_MAX {
             return Err(Defect::TooLarge);
         }

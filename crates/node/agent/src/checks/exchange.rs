@@ -89,6 +89,17 @@ pub(super) async fn send<T>(
     }
 }
 
+/// Fuzzes the reading of a response, and returns its status if it is complete.
+pub(crate) fn fuzz(response: &[u8]) -> Option<u16> {
+    let connection = tokio::io::join(io::Cursor::new(response.to_vec()), tokio::io::sink());
+    let read = async |mut response: Response<Incoming>| {
+        let ended = read_body(response.body_mut(), |_| ControlFlow::Continue(())).await;
+        ended.map(|()| response.status().as_u16())
+    };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().ok()?;
+    runtime.block_on(send(Box::new(connection), Request::new(String::new()), read)).ok()?.ok()
+}
+
 /// Passes `body` to `take` in chunks, until it ends or `take` breaks.
 pub(super) async fn read_body<B>(
     body: &mut B,
@@ -114,4 +125,17 @@ where
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_seeds_of_the_fuzz_target_are_read() {
+        let seeds: [&[u8]; 3] = [
+            include_bytes!("../../../../../fuzz/corpus/check_response/chunked"),
+            include_bytes!("../../../../../fuzz/corpus/check_response/flawed"),
+            b"",
+        ];
+        assert_eq!(seeds.map(super::fuzz), [Some(200), Some(503), None]);
+    }
 }

@@ -121,7 +121,7 @@ pub(crate) fn create_join_token(call: Call<'_>) -> Result<ResponseFuture, Respon
     }))
 }
 
-struct Wanted(NewJoinToken);
+pub(crate) struct Wanted(NewJoinToken);
 
 impl Default for Wanted {
     fn default() -> Self {
@@ -130,7 +130,7 @@ impl Default for Wanted {
 }
 
 /// An unknown field is an error, because a misspelled one would widen the token.
-fn read_wanted(reader: &mut Reader<'_>) -> Result<Wanted, DecodeError> {
+pub(crate) fn read_wanted(reader: &mut Reader<'_>) -> Result<Wanted, DecodeError> {
     let (Wanted(mut it), mut is_server) = (Wanted::default(), false);
     reader.object(|reader, name| {
         match name {

@@ -32,7 +32,7 @@ pub(crate) fn set(call: Call<'_>) -> Result<ResponseFuture, Response> {
 }
 
 /// Decodes the body. Both fields are required, so that a misspelled one doesn't erase the plan.
-fn decode_change(body: &[u8], cas: Index) -> Result<Change, Response> {
+pub(crate) fn decode_change(body: &[u8], cas: Index) -> Result<Change, Response> {
     let invalid = |cause: &str| bad_request(format!("Error parsing takeover: {cause}"));
     let body: Value = serde_json::from_slice(body).map_err(|error| invalid(&error.to_string()))?;
     let phase = Phase::ALL.into_iter().find(|phase| body["Phase"] == phase.name());

@@ -1,0 +1,6 @@
+//! The YAML of a kubeconfig file, whose aliases must not expand without a bound.
+#![no_main]
+
+libfuzzer_sys::fuzz_target!(|text: &str| {
+    let _ = fuzz::bounded("parsing", || cloud::kubernetes::yaml::parse(text));
+});
