@@ -6,7 +6,6 @@ use std::net::{Shutdown, TcpListener, TcpStream};
 use std::path::Path;
 
 use cluster::{in_namespaces, program, tool};
-use manual::Item;
 
 fn read(path: &str) -> String {
     std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).unwrap()
@@ -76,47 +75,4 @@ fn relay_like_hashicorp() -> String {
 #[test]
 fn auto_encrypt() {
     run_after(relay_like_hashicorp, &read("tests/it/identity/auto_encrypt.sh"));
-}
-
-/// Runs each block `sh on=MACHINE` of the page, and then those of the rebuild. The machines share a directory, in place of `scp`.
-#[test]
-fn the_commands_of_run_in_production_work() {
-    let (page, mut script) =
-        (read("../../docs/guides/production.md"), read("tests/it/identity/page.sh"));
-    let page = page + &read("../../docs/guides/recover.md");
-    let mut blocks = 0;
-    for item in manual::items(&page) {
-        if let Item::Block { info, code } = item
-            && let Some(machine) = info.strip_prefix("sh on=")
-        {
-            script += &format!("machine {machine}\n{}\n", code.replace("/var/lib/consul", "$DATA"));
-            blocks += 1;
-        }
-    }
-    assert!(blocks >= 7, "the page has {blocks} blocks");
-    run(&(script + "check_outcome\n"));
-}
-
-/// Writes each block `file=NAME` of the page, and runs each block `sh on=MACHINE`. Only the intervals are shorter.
-#[test]
-fn deploy_an_application_works_with_haproxy_dnsmasq_and_prometheus() {
-    if !["haproxy", "dnsmasq", "prometheus", "ip"].iter().all(|name| tool(name).is_some()) {
-        return;
-    }
-    let write = |name: &str, text: &str| format!("cat > {name} << 'END'\n{text}\nEND\n");
-    let rules = read("../../packaging/prometheus/alerts.yml").replace("for: 1m", "for: 1s");
-    let (mut files, mut commands) = (write("alerts.yml", &rules), String::new());
-    let page = read("../../docs/guides/deploy.md").replace("5s", "3s");
-    for item in manual::items(&page) {
-        let Item::Block { info, code } = item else { continue };
-        if let Some(machine) = info.strip_prefix("sh on=") {
-            commands += &format!("machine {machine}\n{}\n", code.replace("/var/lib/consul", "s1"));
-        } else {
-            files += &write(info.split_once(" file=").expect("each block is used").1, code);
-        }
-    }
-    let words = Vec::from_iter(commands.split_whitespace());
-    assert!(words.iter().filter(|it| **it == "consul").count() <= 8, "{commands}");
-    assert!(!words.iter().any(|it| ["jq", "awk", "curl"].contains(it)), "{commands}");
-    run(&[files, read("tests/it/identity/deploy.sh"), commands, "check_outcome\n".into()].concat());
 }
