@@ -47,7 +47,7 @@ declare! {
         locality_region "locality.region": Text => restart!(node.region);
         /// the zone in the node's `Locality`
         locality_zone "locality.zone": Text => restart!(node.zone);
-        /// DNS zone of the cluster, also used in servers' certificates ([tls.md](../guides/tls.md))
+        /// DNS zone of the cluster, also used in servers' certificates ([tls.md](tls.md))
         domain: Text = "consul." => restart!(dns.domain);
         /// protocol version to announce, 2 or 3
         protocol: Int = "2" => restart!(node.protocol);
@@ -57,13 +57,13 @@ declare! {
         auto_reload_config: Bool = "false" => restart!(process.auto_reload), replaces, was_ignored;
         /// make a [secure cluster](../guides/production.md) of this server if its data directory is empty
         init: Bool = "false" => restart!(identity.init), replaces;
-        /// [join token](../guides/join-tokens.md) with which the agent enters such a cluster; needed only once
+        /// [join token](join-tokens.md) with which the agent enters such a cluster; needed only once
         join_token: Text => restart!(identity.join_token), secret;
         /// file with the join token; the agent waits until it has one
         join_token_file: Text => restart!(identity.join_token_file);
         /// lifetime of the certificates that this server signs, from `10s` to a year
         certificate_ttl: Duration = "72h" => restart!(identity.certificate_ttl);
-        /// this server signs certificates for client agents ([auto_encrypt](../guides/tls.md#certificates-from-the-servers))
+        /// this server signs certificates for client agents ([auto_encrypt](tls.md#certificates-from-the-servers))
         auto_encrypt_allow_tls "auto_encrypt.allow_tls": Bool = "false" => restart!(identity.allows_auto_encrypt), replaces;
         /// this client agent asks the servers of `retry_join` for its certificate
         auto_encrypt_tls "auto_encrypt.tls": Bool = "false" => restart!(identity.auto_encrypt), replaces;
@@ -72,7 +72,7 @@ declare! {
         /// further IP addresses in that certificate
         auto_encrypt_ip_san "auto_encrypt.ip_san": List => restart!(identity.addresses);
         /// factor for Raft's timeouts, 1 to 10; with `-dev` the default is 1. Any value turns off the
-        /// [fast failover](../guides/cluster.md#failover)
+        /// [fast failover](cluster.md#failover)
         performance_raft_multiplier "performance.raft_multiplier": Int = "5" => restart!(server.raft_multiplier, server.fast_failover);
         /// [threads](../internals/scheduling.md#threads) for DNS and the requests between members, 0 to 64; by default they
         /// follow the cores
@@ -83,21 +83,21 @@ declare! {
         /// how long the event loop may [stand still](doctor.md#an-agent-hangs) before the agent exits; at
         /// least `5s`, or `0s` for no limit
         watchdog_timeout: Duration = "1m" => restart!(process.watchdog_timeout), replaces;
-        /// the [Consul version](../guides/cluster.md#version) that the agent announces; `0.7.1` gives the responses of that
+        /// the [Consul version](cluster.md#version) that the agent announces; `0.7.1` gives the responses of that
         /// release
         compatible_version: Text = COMPATIBLE_VERSION => restart!(api.compatible_version);
         /// `0.7` or `1.22`: the release of Consul to follow where [they differ](../coming-from-consul/behavior.md)
         behavior_version: Text = "0.7" => restart!(behavior), or_number;
-        /// see [autopilot](../guides/cluster.md#autopilot)
+        /// see [autopilot](cluster.md#autopilot)
         autopilot_cleanup_dead_servers "autopilot.cleanup_dead_servers": Bool
             => AUTOPILOT, replaces, since_1_22(AutopilotDefaults, "true");
-        /// see [autopilot](../guides/cluster.md#autopilot)
+        /// see [autopilot](cluster.md#autopilot)
         autopilot_last_contact_threshold "autopilot.last_contact_threshold": Duration = "200ms" => AUTOPILOT, replaces;
-        /// see [autopilot](../guides/cluster.md#autopilot)
+        /// see [autopilot](cluster.md#autopilot)
         autopilot_max_trailing_logs "autopilot.max_trailing_logs": Int = "250" => AUTOPILOT;
-        /// see [autopilot](../guides/cluster.md#autopilot)
+        /// see [autopilot](cluster.md#autopilot)
         autopilot_min_quorum "autopilot.min_quorum": Int => AUTOPILOT;
-        /// see [autopilot](../guides/cluster.md#autopilot)
+        /// see [autopilot](cluster.md#autopilot)
         autopilot_server_stabilization_time "autopilot.server_stabilization_time": Duration = "0s"
             => AUTOPILOT, replaces, since_1_22(AutopilotDefaults, "10s");
     }
@@ -243,7 +243,7 @@ declare! {
     "Sessions, key replication, coordinates, remote execution" {
         /// shortest TTL of a session
         session_ttl_min: Duration = "10s" => restart!(server.session_ttl_min), replaces;
-        /// servers only: prefixes of keys to copy from other datacenters ([kv-replication.md](../guides/kv-replication.md))
+        /// servers only: prefixes of keys to copy from other datacenters ([kv-replication.md](kv-replication.md))
         kv_replication: Definitions => restart!(server.kv_replication);
         /// don't measure network coordinates
         disable_coordinates: Bool = "false" => restart!(gossip.disable_coordinates);
@@ -261,7 +261,7 @@ declare! {
     }
 
     "Backup" {
-        /// stores that a cluster made by `init` is [backed up](../guides/production.md#continuous-backup) to; on every server, this also allows them
+        /// stores that a cluster made by `init` is [backed up](../guides/backup.md) to; on every server, this also allows them
         backup_stores "backup.stores": List => restart!(backup.stores);
         /// public keys that `init` has that backup encrypted to; default: that of a new `recovery.key` in the data directory
         backup_encrypt_to "backup.encrypt_to": List => restart!(backup.recipients), secret;
@@ -387,7 +387,7 @@ declare! {
         reconnect_timeout_wan: Duration = "72h" => restart!(gossip.wan.reconnect_timeout);
         /// first key of gossip, 16, 24 or 32 bytes in base64; an existing keyring takes precedence
         encrypt: Text => restart!(gossip.encrypt), secret;
-        /// with a key, reject gossip that is not encrypted; `false` while a running cluster [gets its first key](../guides/tls.md#encrypt-a-running-cluster)
+        /// with a key, reject gossip that is not encrypted; `false` while a running cluster [gets its first key](tls.md#encrypt-a-running-cluster)
         encrypt_verify_incoming: Bool = "true" => restart!(gossip.verify_incoming), was_ignored;
         /// with a key, encrypt gossip that is sent
         encrypt_verify_outgoing: Bool = "true" => restart!(gossip.verify_outgoing), was_ignored;
@@ -425,21 +425,21 @@ declare! {
     }
 
     "TLS" {
-        /// see [tls.md](../guides/tls.md)
+        /// see [tls.md](tls.md)
         ca_file: Text => Live(TlsFiles);
         /// this agent's certificate
         cert_file: Text => Live(TlsFiles);
         /// its private key
         key_file: Text => Live(TlsFiles);
-        /// see [tls.md](../guides/tls.md)
+        /// see [tls.md](tls.md)
         server_name: Text => restart!(tls.server_name);
-        /// see [tls.md](../guides/tls.md)
+        /// see [tls.md](tls.md)
         verify_incoming: Bool => restart!(tls.verify_incoming);
-        /// see [tls.md](../guides/tls.md)
+        /// see [tls.md](tls.md)
         verify_outgoing: Bool => restart!(tls.verify_outgoing);
-        /// see [tls.md](../guides/tls.md)
+        /// see [tls.md](tls.md)
         verify_server_hostname: Bool => restart!(tls.verify_server_hostname);
-        /// see [tls.md](../guides/tls.md)
+        /// see [tls.md](tls.md)
         tls_min_version: Text => restart!(tls.min_version);
         /// directory of authorities, used without `ca_file`
         ca_path: Text => Live(TlsFiles);
