@@ -242,7 +242,7 @@ fn json_as_the_original_has_it() {
 
 #[test]
 fn the_example_in_the_manual_is_correct() {
-    const MANUAL: &str = include_str!("../../../../docs/guides/watches.md");
+    const MANUAL: &str = include_str!("../../../../docs/reference/watches.md");
     let example = manual::example(MANUAL, "json key");
     let pair = serde_json::from_str(example).unwrap();
     assert_eq!(Watched::Key(Some(pair)).json().unwrap(), example);

@@ -580,9 +580,9 @@ declare! {
         /// store no output of checks, so that only a new status is written to the catalog
         discard_check_output: Bool = "false" => restart!(local.discard_check_output), replaces, was_ignored;
         /// run a share of the HTTP, TCP and gRPC checks of
-        /// [services without an agent](../guides/checks.md#services-without-an-agent)
+        /// [services without an agent](checks.md#services-without-an-agent)
         external_checks_enabled "external_checks.enabled": Bool = "false" => restart!(local.runs_external_checks), replaces;
-        /// see [watches.md](../guides/watches.md); every reload restarts them
+        /// see [watches.md](watches.md); every reload restarts them
         watches: Definitions => Live(Watches);
     } [
         alias("service", Definition, "services"),

@@ -281,7 +281,7 @@ mod tests {
 
     #[test]
     fn documented_examples_are_valid() {
-        const MANUAL: &str = include_str!("../../../../docs/guides/watches.md");
+        const MANUAL: &str = include_str!("../../../../docs/reference/watches.md");
         let example: Value = serde_json::from_str(manual::example(MANUAL, "json watches")).unwrap();
         let read = watches(example["watches"].as_array().unwrap()).unwrap();
         assert_eq!(read.len(), 3);

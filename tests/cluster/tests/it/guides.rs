@@ -77,6 +77,7 @@ pages! {
     events: "guides/events.md",
     prepared_queries: "guides/prepared-queries.md",
     rust_client: "guides/rust-client.md",
+    dns: "reference/dns.md",
 
     production: "guides/production.md",
     machines: "guides/cluster.md",
