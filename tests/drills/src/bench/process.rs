@@ -173,12 +173,6 @@ impl Agent {
         self.status("RssAnon:")
     }
 
-    /// Returns the number of open files and sockets.
-    pub(super) fn open_files(&self) -> Result<usize> {
-        let folder = format!("/proc/{}/fd", self.id());
-        Ok(std::fs::read_dir(&folder).with_context(|| format!("listing {folder}"))?.count())
-    }
-
     /// Returns the peak of the resident memory since [`Self::reset_peak`], in bytes.
     pub(crate) fn peak(&self) -> Result<f64> {
         self.status("VmHWM:")
