@@ -3,7 +3,12 @@
 
 declare -A addresses=() processes=() inputs=() replies=()
 
+# Waits for a moment without starting a process, by reading from a pipe that stays empty.
+nap() { read -r -t 0.02 -u "$silence" || true; }
+
 start_network() {
+  mkfifo "$WORK/silence"
+  exec {silence}<> "$WORK/silence"
   mkdir -p "$WORK"/{disks,logs,shared,mnt/backups}
   echo '127.0.0.1 localhost' > "$WORK/shared/hosts"
   : > "$WORK/shared/functions.sh"
@@ -87,7 +92,7 @@ send() {
   until read -r -t 0 -u "${replies[$1]}"; do
     kill -0 "${processes[$1]}" 2> /dev/null || fail "the shell of $1 has exited" "$(cat "$file.out")"
     ((SECONDS < end)) || fail 'the commands have not ended' "they have printed:"$'\n'"$(cat "$file.out")"
-    sleep 0.02
+    nap
   done
   read -r -u "${replies[$1]}" status
   output=$(tr -d '\0' < "$file.out")
@@ -118,7 +123,7 @@ crash() {
     unset "processes[$name]"
   done
   for name in "${ended[@]}"; do
-    while kill -0 "$name" 2> /dev/null; do sleep 0.02; done
+    while kill -0 "$name" 2> /dev/null; do nap; done
   done
 }
 
