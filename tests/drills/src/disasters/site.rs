@@ -175,13 +175,13 @@ impl Machine {
         Ok(std::fs::write(self.home.join(adapt(path)), adapt(text) + "\n")?)
     }
 
-    /// Runs an agent in the terminal until it says that it is running, and then presses Ctrl-C.
+    /// Runs an agent in the terminal until it says that the cluster is ready, and then presses Ctrl-C.
     pub(super) fn run_agent_once(&self, command: &str) -> Result<()> {
         let mut shell = self.shell(&format!("exec {command}"))?;
         let mut agent = Process::try_start(&mut shell, self.home.join("terminal.log"))?;
         retry(TIMEOUT, command, || {
             let log = agent.log();
-            ensure!(log.contains("Consul agent running!"), "{log}");
+            ensure!(log.contains("the cluster is ready"), "{log}");
             Ok(())
         })?;
         agent.signal(Signal::INT)?;

@@ -21,7 +21,7 @@ pub(super) enum Action {
     Run,
     /// Run it until it succeeds.
     Repeat,
-    /// Run it until the agent that it starts is running.
+    /// Run it until the agent that it starts has made its cluster ready.
     RunAgent,
 }
 

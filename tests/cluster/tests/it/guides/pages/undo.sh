@@ -17,8 +17,9 @@ delete_by_mistake() {
   ACCESSOR=$(consul acl token create -description='deploy job' -policy-name=app -format=json | tee job.json | jq -r .AccessorID)
   ACCESSOR=${ACCESSOR:0:8}
   jq -r .SecretID job.json > job.token
-  consul kv put app/db/host db1
-  consul kv put app/db/port 5432
+  consul acl token create -description=ada -policy-name=app -save-secret=ada.token
+  CONSUL_HTTP_TOKEN=$(< ada.token) consul kv put app/db/host db1
+  CONSUL_HTTP_TOKEN=$(< ada.token) consul kv put app/db/port 5432
   as_job kv delete -recurse app/db/
   INDEX=$(last_index)
   consul kv put team/on-call ada
