@@ -1,20 +1,16 @@
 //! The name of the task that the event loop runs, for a thread that must report it without taking a lock.
 //!
 //! It is the outermost [label](crate::profile::label) of the poll. The event loop itself asks for its slowest poll, to name a
-//! long step.
+//! long step, and has the polls tell it when a step has become long.
 
 use std::cell::{Cell, RefCell};
 use std::fmt::{self, Display, Write as _};
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering::Relaxed};
-use std::time::Duration;
+use std::task::Waker;
+use std::time::{Duration, Instant};
 
-use rustix::time::{ClockId, clock_gettime};
-
-/// The clock of polls. The coarse one advances only every 1 to 10 ms, but is several times cheaper to read.
-#[cfg(target_os = "linux")]
-const CLOCK: ClockId = ClockId::MonotonicCoarse;
-#[cfg(not(target_os = "linux"))]
-const CLOCK: ClockId = ClockId::Monotonic;
+/// The duration from which a poll may be the slowest one.
+const SLOW: Duration = Duration::from_millis(1);
 
 /// Longer names are cut.
 const NAME_BYTES_MAX: usize = 32;
@@ -26,6 +22,7 @@ static IS_RUNNING: AtomicBool = AtomicBool::new(false);
 thread_local! {
     static IS_FOLLOWED: Cell<bool> = const { Cell::new(false) };
     static SLOWEST: RefCell<Option<(Duration, String)>> = const { RefCell::new(None) };
+    static ALARM: RefCell<Option<(Instant, Waker)>> = const { RefCell::new(None) };
 }
 
 /// The last labeled task of the followed thread.
@@ -63,13 +60,16 @@ fn note_duration(took: Duration) {
     });
 }
 
-fn now() -> Duration {
-    clock_gettime(CLOCK).try_into().unwrap_or_default()
+/// Wakes `waker` when the first poll of the followed thread ends after this time. It replaces the last such request.
+///
+/// Unlike a timer, it costs no system call and never wakes a thread that has parked meanwhile.
+pub fn wake_after(time: Instant, waker: Waker) {
+    ALARM.set(Some((time, waker)));
 }
 
 /// A poll that has not returned.
 pub(crate) struct Running {
-    began: Duration,
+    began: Instant,
 }
 
 /// Records the start of a poll, unless it is on another thread or within another poll.
@@ -84,15 +84,18 @@ fn record(name: &dyn Display) -> Running {
     let _ = write!(writer, "{name}");
     LENGTH.store(writer.length, Relaxed);
     IS_RUNNING.store(true, Relaxed);
-    Running { began: now() }
+    Running { began: Instant::now() }
 }
 
 impl Drop for Running {
     fn drop(&mut self) {
         IS_RUNNING.store(false, Relaxed);
-        let took = now().saturating_sub(self.began);
-        if !took.is_zero() {
-            note_duration(took);
+        let now = Instant::now();
+        if now - self.began >= SLOW {
+            note_duration(now - self.began);
+        }
+        if let Some((_, waker)) = ALARM.with_borrow_mut(|it| it.take_if(|(time, _)| *time <= now)) {
+            waker.wake();
         }
     }
 }
@@ -136,5 +139,11 @@ mod tests {
         }
         assert_eq!(take_slowest(), Some((Duration::from_secs(300), "raft".to_owned())));
         assert_eq!(take_slowest(), None);
+
+        for (delay, is_woken) in [(3600, false), (0, true)] {
+            wake_after(Instant::now() + Duration::from_secs(delay), Waker::noop().clone());
+            drop(enter(&"dns"));
+            assert_eq!(ALARM.take().is_none(), is_woken);
+        }
     }
 }

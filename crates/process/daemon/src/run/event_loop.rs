@@ -1,22 +1,22 @@
 //! The agent's event loop, with the metrics of its responsiveness; `docs/reference/telemetry.md` defines them.
 //!
-//! Stable tokio has no hook around the poll of a task. But it polls the future of `block_on` ahead of all queued tasks,
-//! each time that it has checked timers and sockets. That future therefore divides the thread's CPU time into steps: after
-//! a wake-up by asking to be polled in the next turns, and in a loop that stays busy by a short timer. A timer after each
-//! wake-up would double the CPU time of an agent at rest.
+//! Stable tokio has no hook around the poll of a task. But it has hooks around parking, and it polls the future of
+//! `block_on` ahead of all queued tasks, each time that it has checked timers and sockets. So a step ends when the loop
+//! parks or polls that future, which a [labeled task](scheduler::current_task) wakes once the step has lasted a tick.
+//! A short burst of work, such as one request, thus costs two readings of the clock, and no timer or system call.
 
-use std::convert::Infallible;
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
-use std::task::Poll;
+use std::task::{Context, Waker};
 use std::time::Duration;
 
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
+use locks::Mutex;
 use rustix::time::{ClockId, clock_gettime};
-use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, sleep_until};
+use scheduler::{current_task, grid};
+use tokio::time::{Instant, sleep};
 
 use super::watchdog::Progress;
 
@@ -27,20 +27,14 @@ const IO_EVENTS_MAX: usize = 48;
 /// The period of the timer whose delay is measured.
 const PERIOD: Duration = Duration::from_millis(10);
 
-/// The time between readings of the CPU clock. tokio rounds each deadline up to a full millisecond.
+/// The busy time after which a step ends with the current turn, and the CPU clock is read.
 const TICK: Duration = Duration::from_micros(500);
-
-/// The duration of a turn below which it counts as empty.
-const EMPTY_TURN: Duration = Duration::from_micros(25);
-
-/// The turns after which the timer takes over. So a machine on which empty turns take longer doesn't spin.
-const TURNS_MAX: usize = 8;
 
 /// The busy time from which a period is recorded, so that an agent at rest sends no stream of samples.
 const NOTABLE: Duration = Duration::from_millis(1);
 
-/// The longest time for which a loop can be busy unnoticed, if its work has arrived during an empty turn. It is
-/// also the longest time between two reports to the watchdog.
+/// The longest step of a loop that is busy only with unlabeled tasks. It is also the longest time between two reports to
+/// the watchdog.
 const UNWATCHED_MAX: Duration = Duration::from_secs(2);
 
 /// The duration above which a step is counted with the name of its task.
@@ -51,105 +45,115 @@ const BOUNDS_MS: [u64; 13] = [1, 2, 3, 5, 10, 15, 20, 30, 50, 100, 200, 500, 100
 
 /// Runs `main` on a measured event loop on this thread, which reports its turns to `progress`.
 pub(super) fn run<T>(progress: Progress, main: impl Future<Output = T>) -> io::Result<T> {
-    let unparked = Arc::new(Notify::new());
-    let notifier = Arc::clone(&unparked);
-    scheduler::grid::start();
+    grid::start();
+    let meter = Arc::new(Mutex::new(Meter::new(progress)));
+    let (parking, unparking) = (Arc::clone(&meter), Arc::clone(&meter));
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .max_io_events_per_tick(IO_EVENTS_MAX)
-        .on_thread_unpark(move || notifier.notify_one())
+        .on_thread_park(move || parking.lock().park())
+        .on_thread_unpark(move || unparking.lock().unpark())
         .build()?;
     // The set polls `main` only when that is woken itself.
     let mut main = FuturesUnordered::from_iter([main]);
     let output = runtime.block_on(async {
-        tokio::select! {
-            biased;
-            never = measure(&unparked, &progress) => match never {},
-            output = main.select_next_some() => output,
-        }
+        let (mut unwatched, mut period) = (pin!(sleep(UNWATCHED_MAX)), pin!(sleep(PERIOD)));
+        let mut output = main.select_next_some();
+        let poll = |cx: &mut Context<'_>| {
+            let deadline = meter.lock().turn(cx.waker());
+            if let Some(deadline) = deadline {
+                if period.deadline() != deadline {
+                    period.as_mut().reset(deadline);
+                }
+                if period.as_mut().poll(cx).is_ready() {
+                    cx.waker().wake_by_ref();
+                }
+            }
+            if unwatched.as_mut().poll(cx).is_ready() {
+                unwatched.as_mut().reset(grid::after(Instant::now(), UNWATCHED_MAX));
+                // The next poll registers the timer.
+                cx.waker().wake_by_ref();
+            }
+            output.poll_unpin(cx)
+        };
+        std::future::poll_fn(poll).await
     });
     // Threads that still stream a snapshot notice that their channel is closed and exit.
     runtime.shutdown_background();
     Ok(output)
 }
 
-/// Follows the loop while it is busy, and otherwise waits until something else wakes it.
-async fn measure(unparked: &Notify, progress: &Progress) -> Infallible {
-    let mut meter = Meter::new();
-    let (mut unwatched, mut period) = (pin!(sleep(UNWATCHED_MAX)), pin!(sleep(PERIOD)));
-    let has_parked = || unparked.notified().now_or_never().is_some();
-    loop {
-        progress.turn();
-        let mut is_busy = true;
-        for _ in 0..TURNS_MAX {
-            is_busy = meter.follow(next_turn()).await >= EMPTY_TURN;
-            if !is_busy {
-                break;
-            }
-        }
-        if is_busy {
-            while !has_parked() {
-                progress.turn();
-                meter.follow(sleep_until(Instant::now() + TICK)).await;
-            }
-            // The loop has just woken up.
-            meter.follow(next_turn()).await;
-        }
-        let is_timed = meter.is_notable();
-        if is_timed && period.deadline() != meter.deadline {
-            period.as_mut().reset(meter.deadline);
-        }
-        tokio::select! {
-            biased;
-            () = unparked.notified() => {}
-            () = &mut period, if is_timed => {}
-            () = &mut unwatched => unwatched.as_mut().reset(scheduler::grid::after(Instant::now(), UNWATCHED_MAX)),
-        }
-        meter.end_period_if_due(Instant::now());
-    }
-}
-
-/// Returns when the loop has run its queued tasks and checked the sockets. It doesn't park meanwhile.
-fn next_turn() -> impl Future<Output = ()> {
-    let mut is_polled = false;
-    std::future::poll_fn(move |cx| {
-        if std::mem::replace(&mut is_polled, true) {
-            return Poll::Ready(());
-        }
-        cx.waker().wake_by_ref();
-        Poll::Pending
-    })
-}
-
 /// The measurements of the current period.
 struct Meter {
+    progress: Progress,
     steps: Steps,
+    step_began: Instant,
     deadline: Instant,
     /// Whether the last period was busy enough to be recorded.
     was_notable: bool,
+    /// Whether a timer ends the period.
+    is_timed: bool,
+    /// Asks for a [turn](Self::turn).
+    waker: Waker,
 }
 
 impl Meter {
-    fn new() -> Self {
+    fn new(progress: Progress) -> Self {
         let steps = Steps { last_reading: thread_cpu_time(), ..Steps::default() };
-        Self { steps, deadline: Instant::now() + PERIOD, was_notable: false }
+        let (now, waker) = (Instant::now(), Waker::noop().clone());
+        let deadline = now + PERIOD;
+        Self {
+            progress,
+            steps,
+            step_began: now,
+            deadline,
+            was_notable: false,
+            is_timed: false,
+            waker,
+        }
     }
 
-    /// Counts the time until `end` as work of the loop, and returns it.
-    async fn follow(&mut self, end: impl Future<Output = ()>) -> Duration {
-        let began = Instant::now();
-        end.await;
+    /// Ends a step of a loop that goes on. Returns the end of the period, if that needs a timer.
+    fn turn(&mut self, waker: &Waker) -> Option<Instant> {
         let now = Instant::now();
-        if let Some(step) = self.steps.add(now - began, thread_cpu_time) {
-            let slowest = scheduler::current_task::take_slowest();
+        self.waker.clone_from(waker);
+        self.end_step(now);
+        self.end_period_if_due(now);
+        self.begin_step(now);
+        self.is_timed = self.is_notable();
+        self.is_timed.then_some(self.deadline)
+    }
+
+    fn park(&mut self) {
+        self.end_step(Instant::now());
+        if self.is_notable() && !self.is_timed {
+            self.waker.wake_by_ref();
+        }
+    }
+
+    fn unpark(&mut self) {
+        let now = Instant::now();
+        if !self.is_notable() {
+            self.end_period_if_due(now);
+        }
+        self.begin_step(now);
+    }
+
+    fn begin_step(&mut self, now: Instant) {
+        self.step_began = now;
+        current_task::wake_after((now + TICK).into_std(), self.waker.clone());
+    }
+
+    fn end_step(&mut self, now: Instant) {
+        self.progress.turn();
+        if let Some(step) = self.steps.add(now - self.step_began, thread_cpu_time) {
+            let slowest = current_task::take_slowest();
             if step > LONG_STEP {
                 let task = task_of(step, slowest);
                 metrics::counter!("runtime.long_steps", "max_ms" => bucket(step), "task" => task)
                     .increment(1);
             }
         }
-        self.end_period_if_due(now);
-        now - began
     }
 
     fn is_notable(&self) -> bool {
@@ -268,5 +272,24 @@ mod tests {
         let sum = |name: &str| samples.iter().find(|total| total.name == name).unwrap().sum;
         assert!(sum("consul.runtime.longest_step") >= 29.0);
         assert!(sum("consul.runtime.delay") >= 19.0);
+    }
+
+    #[test]
+    fn short_polls_without_a_pause_are_divided_into_steps() {
+        current_task::follow_this_thread();
+        let registry = Registry::start(&Telemetry::default()).unwrap();
+        let spin = || async {
+            let end = thread_cpu_time() + PERIOD / 100;
+            while thread_cpu_time() < end {}
+        };
+        let main = async {
+            let spawn = |_| tokio::spawn(scheduler::profile::label("spin", spin()));
+            // Only the last task wakes this future, after ten periods.
+            Vec::from_iter((0..1000).map(spawn)).pop().unwrap().await.unwrap();
+        };
+        metrics::with_local_recorder(&registry, || run(Progress::default(), main)).unwrap();
+        let samples = registry.snapshot().totals.samples;
+        let steps = samples.iter().find(|it| it.name == "consul.runtime.longest_step").unwrap();
+        assert!(steps.count >= 5, "{steps:?}");
     }
 }
