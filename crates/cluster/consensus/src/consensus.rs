@@ -700,6 +700,10 @@ impl Consensus {
     }
 
     async fn raft_failed(&self) -> String {
+        // The metrics change several times for each entry, and each change would poll the caller. This channel is quiet,
+        // and closes when the library ends.
+        let mut leadership = self.leadership();
+        while leadership.changed().await.is_ok() {}
         let mut metrics = self.member.raft.metrics();
         loop {
             let running = metrics.latest().running_state.clone();
