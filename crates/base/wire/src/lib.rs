@@ -41,4 +41,6 @@ pub mod pem;
 
 pub mod secrets;
 
+pub mod sha256;
+
 pub mod text;

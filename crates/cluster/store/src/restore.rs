@@ -5,7 +5,7 @@
 use model::{
     Error, Index, RESTORE_OPEN_MAX_MS, RestoreBegin, RestoreChunk, RestoreCommit, RestorePart, Uuid,
 };
-use sha2::{Digest, Sha256};
+use wire::sha256::Hasher;
 
 use crate::archive::{INDEX_MAX, Loader};
 use crate::state::State;
@@ -24,7 +24,7 @@ pub(crate) struct OpenRestore {
     /// The index in its metadata.
     snapshot_index: Index,
     chunks: u32,
-    hash: Sha256,
+    hash: Hasher,
     loader: Loader,
     /// The part of the state to restore; `None` for all of it.
     part: Option<RestorePart>,
@@ -59,7 +59,7 @@ impl OpenRestore {
             archive_index: claimed,
             snapshot_index: begin.snapshot_index,
             chunks: 0,
-            hash: Sha256::new(),
+            hash: Hasher::default(),
             loader: Loader::new(begin.last_index),
             part: begin.part.clone(),
         })
@@ -105,7 +105,7 @@ impl OpenRestore {
                 self.id, self.chunks, commit.chunks
             )));
         }
-        if self.hash.finalize()[..] != commit.hash {
+        if self.hash.finish() != commit.hash {
             return Err(Error::Invalid(format!(
                 "checksum mismatch in the chunks of restore {}",
                 self.id

@@ -3,9 +3,10 @@
 use std::io::{self, BufReader, Read, Write};
 
 use super::gzip::{self, GzipError};
-use super::sums::{self, Hasher, SumsError};
+use super::sums::{self, SumsError};
 use super::tar::{Files, TarError};
 use super::{META, META_SIZE_MAX, Meta, MetaError, STATE, SUMS, SUMS_SIZE_MAX};
+use crate::sha256::Hasher;
 
 /// Size of a read.
 const READ_SIZE: usize = 64 << 10;

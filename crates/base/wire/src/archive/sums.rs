@@ -2,8 +2,6 @@
 
 use std::fmt::Write as _;
 
-use sha2::{Digest, Sha256};
-
 use super::{META, STATE};
 
 /// SHA-256 hash of a file.
@@ -111,18 +109,4 @@ fn is_blank(byte: u8) -> bool {
 fn trim_blanks(bytes: &[u8]) -> &[u8] {
     let start = bytes.iter().position(|byte| !is_blank(*byte)).unwrap_or(bytes.len());
     &bytes[start..]
-}
-
-/// Incremental SHA-256.
-#[derive(Debug, Default)]
-pub(super) struct Hasher(Sha256);
-
-impl Hasher {
-    pub(super) fn update(&mut self, bytes: &[u8]) {
-        self.0.update(bytes);
-    }
-
-    pub(super) fn finish(self) -> Hash {
-        self.0.finalize().into()
-    }
 }

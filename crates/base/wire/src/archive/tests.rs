@@ -74,7 +74,7 @@ fn files() -> [Vec<u8>; 3] {
 
 fn sums_of(meta: &[u8], state: &[u8]) -> String {
     let hash = |bytes| {
-        let mut hasher = sums::Hasher::default();
+        let mut hasher = crate::sha256::Hasher::default();
         hasher.update(bytes);
         hasher.finish()
     };

@@ -3,8 +3,9 @@
 use std::io::{self, Write};
 use std::thread;
 
-use super::sums::{self, Hasher};
+use super::sums;
 use super::{META, Meta, STATE, SUMS, gzip, tar};
+use crate::sha256::Hasher;
 
 /// Compression settings.
 #[derive(Debug, Clone, Copy)]

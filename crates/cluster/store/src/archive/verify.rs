@@ -6,8 +6,8 @@ use std::io::Read;
 use model::{Index, KvParts, RESTORE_CHUNK_MAX, RESTORE_RECORD_MAX, RestorePart};
 use protocol::FeatureLevel;
 use protocol::{Feature, Leveled as _};
-use sha2::{Digest, Sha256};
 use wire::msgpack::{Record, RecordReader};
+use wire::sha256::Hasher;
 
 use super::decode_header;
 use super::error::{RecordPosition, StateError};
@@ -125,7 +125,7 @@ pub fn verify_each(
         return Err(StateError::Header(format!("{}", RowError::Index(index))));
     }
     let (mut filter, mut rules) = (RecordFilter::default(), RecordValidator::default());
-    let mut hash = Sha256::new();
+    let mut hash = Hasher::default();
     let mut packing = ChunkSplitter::default();
     let mut room = Vec::new();
     while let Some(record) = reader.next_record()? {
@@ -152,13 +152,13 @@ pub fn verify_each(
         verified.note_feature(kind, &validated);
         filter.review(&validated);
         verified.records.entry(kind).or_default().add(len);
-        hash.update([record.kind]);
+        hash.update(&[record.kind]);
         hash.update(object);
         if packing.starts_chunk(len) {
             verified.chunks = verified.chunks.saturating_add(1);
         }
     }
-    verified.hash = hash.finalize().into();
+    verified.hash = hash.finish();
     verified.warnings = filter.into_warnings();
     Ok(verified)
 }
