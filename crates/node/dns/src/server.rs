@@ -20,7 +20,7 @@ use rpc::Cluster;
 use socket2::SockRef;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
-use tokio::task::JoinSet;
+use tokio::task::{JoinSet, yield_now};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::Config;
@@ -39,7 +39,7 @@ const REQUEST_MAX: usize = 4096;
 /// The largest number of UDP requests that wait for their answers. Further ones are dropped, and clients retry.
 const PENDING_MAX: usize = 2048;
 
-/// The largest number of datagrams that are received before pending answers are sent.
+/// The largest number of datagrams that are received in one turn of the runtime, before pending answers are sent.
 const BURST: usize = 32;
 
 /// The largest number of connections; further ones are closed at once.
@@ -236,6 +236,8 @@ async fn serve_udp(socket: &Datagrams, resolver: &CurrentResolver) {
                     answer_datagram(socket, response, client, &mut pending).await;
                     remaining -= 1;
                     if remaining == 0 {
+                        // A client that keeps the queue filled would otherwise keep the thread.
+                        next_turn().await;
                         break;
                     }
                     next = received_datagram(socket.try_receive(&mut buffer));
@@ -243,6 +245,13 @@ async fn serve_udp(socket: &Datagrams, resolver: &CurrentResolver) {
             }
         }
     }
+}
+
+/// Returns when the runtime has checked its timers and sockets.
+///
+/// [`yield_now`] alone returns at any wake-up of the task, such as by a pending answer. The set gives it a waker of its own.
+async fn next_turn() {
+    FuturesUnordered::from_iter([yield_now()]).next().await;
 }
 
 /// Returns the received datagram, if any, and logs errors.

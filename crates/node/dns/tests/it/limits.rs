@@ -235,3 +235,34 @@ async fn instances_with_host_names_give_one_chain() {
     assert_eq!(kinds, [RecordType::CNAME, RecordType::CNAME, RecordType::A]);
     server.stop().await;
 }
+
+/// Other systems deliver a datagram on the loopback interface only after `send` has returned.
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn the_runtime_has_a_turn_between_bursts_of_datagrams() {
+    const QUERIES: usize = 100;
+    const QUERY: &[u8] = b"\0\0\x01\0\0\x01\0\0\0\0\0\0\x03web\x07service\x06consul\0\0\x01\0\x01";
+    let listener = dns::Listener::bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let server = TestServer::start(listener, |listener, stopped| {
+        let cluster = catalog_with_instances(1).cluster();
+        let mut serve = Box::pin(listener.serve(Config::default(), cluster, stopped));
+        // Pending answers wake the task like this.
+        std::future::poll_fn(move |context| {
+            context.waker().wake_by_ref();
+            serve.as_mut().poll(context)
+        })
+    });
+    let client = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+    client.set_nonblocking(true).unwrap();
+    for _ in 0..QUERIES {
+        client.send_to(QUERY, server.address).unwrap();
+    }
+    let (mut answers, mut buffer) = (0, [0; 512]);
+    while answers < QUERIES {
+        tokio::task::yield_now().await;
+        let in_this_turn = std::iter::from_fn(|| client.recv(&mut buffer).ok()).count();
+        assert!(in_this_turn <= 64, "{in_this_turn} answers in one turn");
+        answers += in_this_turn;
+    }
+    server.stop().await;
+}
