@@ -8,12 +8,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::join;
 use model::takeover::Phase;
 use model::{
     Command, Error, Index, RestoreBegin, RestoreChunk, RestoreCommit, RestorePart, TokenCheck,
 };
 use protocol::Leveled as _;
 use rpc::{ByteStream, CallError, Hop, RestoreOptions, RestoreSummary, ServerError};
+use scheduler::{DropInBackground, Priority, offload};
 use store::archive::{
     Chunks, Credentials, MeshAuthority, Revision, SelectionError, TypeName, UnknownRecords,
     Verified, resolve_source, resolve_target, verify_each, verify_part,
@@ -261,20 +263,15 @@ async fn send(
     )?;
     // From here on, a change of the entry ends the restore on all servers.
     crate::takeover::require_awaiting(&core.local, takeover)?;
-    // The file was just written and is in the page cache, so reading inline is cheaper than using a
-    // blocking thread.
-    let unreadable = |error| {
-        Error::Internal(format!(
-            "cannot read the checked snapshot again: {error}; nothing was changed"
-        ))
-    };
     let state = BufReader::with_capacity(READ_SIZE, state);
-    let mut chunks = Chunks::of_part(state, part).map_err(unreadable)?;
-    let mut sequence = 0;
-    while let Some(records) = chunks.next_chunk().map_err(unreadable)? {
-        let chunk = RestoreChunk { id, sequence, records };
-        proposer.propose_for(author, Command::RestoreChunk(chunk)).await.map_err(interrupted)?;
-        sequence += 1;
+    let chunks = DropInBackground::new(Chunks::of_part(state, part).map_err(unreadable)?);
+    let (mut next, mut sequence) = (next_chunk(chunks).await?, 0);
+    while let Some((records, rest)) = next {
+        let chunk = Command::RestoreChunk(RestoreChunk { id, sequence, records });
+        // The next chunk is read while this one waits for the disks.
+        let (proposed, read) = join(proposer.propose_for(author, chunk), next_chunk(rest)).await;
+        proposed.map_err(interrupted)?;
+        (next, sequence) = (read?, sequence + 1);
     }
     let warnings = match review {
         Some(review) => review.conclude(credentials).await?,
@@ -287,6 +284,22 @@ async fn send(
         Err(Error::OutcomeUnknown) => Err(unknown_outcome()),
         Err(error) => Err(interrupted(error)),
     }
+}
+
+/// The chunks that are not read yet. Closing their unlinked file frees all its pages, which takes long.
+type UnreadChunks = DropInBackground<Chunks<BufReader<File>>>;
+
+/// Reads a chunk off the event loop, and returns it with the rest; `None` at the end.
+///
+/// Reading converts each record, which compiles the templates of prepared queries. It waits for no disk, since the file
+/// was just written and is in the page cache.
+async fn next_chunk(mut chunks: UnreadChunks) -> Result<Option<(Vec<u8>, UnreadChunks)>, Error> {
+    let (records, rest) = offload(Priority::Normal, move || (chunks.next_chunk(), chunks)).await;
+    Ok(records.map_err(unreadable)?.map(|records| (records, rest)))
+}
+
+fn unreadable(error: impl std::fmt::Display) -> Error {
+    Error::Internal(format!("cannot read the checked snapshot again: {error}; nothing was changed"))
 }
 
 /// The error for a leader that was lost when the commit may have been in its log.
