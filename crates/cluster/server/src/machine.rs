@@ -29,6 +29,9 @@ use crate::metrics;
 /// other request waits for all that are woken at once.
 const WAKEUPS_PER_TURN: usize = 16;
 
+/// The bytes of a log entry that are decoded, hashed and stored in the time of reading a row.
+const BYTES_PER_ROW: usize = 1024;
+
 /// Sees each state of a server, so that a simulation can check what the server later says about it.
 pub trait Observer: Send + Sync {
     /// Takes the state after a log entry. An entry of Raft itself is `None`.
@@ -113,6 +116,7 @@ impl Machine {
                         MachineError::new(format!("cannot decode log entry {index}: {error}"))
                     })?;
                     observed = self.observer.as_ref().map(|_| entry.clone());
+                    self.step_rows += bytes.len() / BYTES_PER_ROW;
                     replies.push(Box::new(self.apply_entry(index, term, entry).await));
                 }
                 Payload::Blank | Payload::Membership => {
@@ -301,21 +305,35 @@ impl io::Write for CountingWriter<'_> {
 mod tests {
     use super::*;
 
-    #[tokio::test]
-    async fn other_tasks_run_between_many_small_batches() {
+    /// Applies a command in several batches, and returns whether another task has run meanwhile.
+    async fn yields(rows_max: usize, command: Command, batches: u64) -> bool {
         let replaced = Arc::new(watch::Sender::new(0));
         let (store, disk) = (Store::new(), Arc::new(consensus::MemoryDisk::new()));
         let (journal, _) = Journal::start(disk, store.reader(), journal::Limits::default()).await;
         let hold = Arc::new(Hold::new(model::takeover::Phase::Serving));
         let mut machine =
-            Machine::new(store, 8, replaced, Arc::default(), Arc::default(), hold, journal);
-        let entry = LogEntry::new(1, Command::TombstoneReap(0));
-        let bytes = protocol::log::encode(entry).unwrap();
+            Machine::new(store, rows_max, replaced, Arc::default(), Arc::default(), hold, journal);
+        let bytes = protocol::log::encode(LogEntry::new(1, command)).unwrap();
         let other = tokio::spawn(async {});
-        for index in 1..=16 {
+        for index in 1..=batches {
             let payload = Payload::Command(bytes.clone().into());
             machine.apply_batch(vec![Committed { index, term: 1, payload }]).await.unwrap();
         }
-        assert!(other.is_finished());
+        other.is_finished()
+    }
+
+    #[tokio::test]
+    async fn other_tasks_run_between_many_small_batches() {
+        assert!(yields(8, Command::TombstoneReap(0), 16).await);
+    }
+
+    #[tokio::test]
+    async fn other_tasks_run_between_a_few_large_values() {
+        let put = |size: usize| {
+            let (key, value) = ("key".into(), vec![0_u8; size].into());
+            Command::Kv(model::KvOp { verb: model::KvVerb::Set, key, value, flags: 0 })
+        };
+        assert!(!yields(1024, put(64), 16).await);
+        assert!(yields(1024, put(128 << 10), 16).await);
     }
 }
