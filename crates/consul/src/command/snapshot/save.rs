@@ -231,7 +231,9 @@ async fn save_to(
         let (sender, mut report) = oneshot::channel();
         let content = verified_content(download, progress, |report| drop(sender.send(report)));
         store(content, &recipients, &location, console).await?;
-        if let Some(notice) = report.try_recv().ok().as_ref().and_then(convert::notice) {
+        // Only a cluster that behaves like Consul 0.7.1 is likely to go back to it.
+        let report = report.try_recv().ok().filter(|_| !output::is_current(client));
+        if let Some(notice) = report.as_ref().and_then(convert::notice) {
             console.eprintln(notice);
         }
     }
