@@ -257,7 +257,10 @@ impl Keeper {
                 let failed = |error| format!("cannot write {}: {error}", path.display());
                 self.troubles.found = written.err().map(failed);
                 if self.troubles.found.is_none() {
-                    tracing::info!("the cluster is ready; to manage it, run: . {}", path.display());
+                    tracing::info!(
+                        "the cluster is ready; the variables to manage it are in {}, which you can read with sudo",
+                        path.display()
+                    );
                 }
                 Event::Founded(self.troubles.found.is_none())
             }
