@@ -167,7 +167,10 @@ pub enum LocalError {
     Denied(#[from] model::Error),
     /// The registration contains a script, and scripts from the API are disabled.
     #[error(
-        "script checks registered over the HTTP API are disabled; set enable_script_checks or, with behavior_version 0.7, leave it unset and send an ACL token with the request while acl_default_policy is deny and acl_enforce_version_8 is set"
+        "script checks registered over the HTTP API are disabled; define the check in a configuration file and set \
+         enable_local_script_checks = true, or set enable_script_checks = true to accept scripts over HTTP too (only with \
+         behavior_version 0.7: or leave both unset and send an ACL token while acl_default_policy is deny and \
+         acl_enforce_version_8 is set)"
     )]
     ScriptsDisabled,
     /// The change is active, but could not be written to disk and is lost when the agent stops.
