@@ -69,7 +69,7 @@ pub(super) async fn login(client: &Client, parsed: &Parsed, _: &mut Console<'_>)
     let options = http::write_options(parsed);
     let datacenter = options.datacenter.clone();
     let token = Login { method: flags.method.clone(), bearer, meta, datacenter }.send(client).await;
-    let token = token.map_err(|error| {
+    let token = token.map_err(without_hops).map_err(|error| {
         // That is the original's answer, which other programs look for.
         if cause::is_acl_not_found(&error) {
             anyhow!(error).context(format!("there is no auth method {:?}", flags.method))
@@ -87,6 +87,17 @@ pub(super) async fn login(client: &Client, parsed: &Parsed, _: &mut Console<'_>)
         bail!("Error writing {}: {error}", flags.token_sink_file);
     }
     Ok(())
+}
+
+/// Removes the prefix that each server on the way has put before the reason of a refusal.
+fn without_hops(error: client::Error) -> client::Error {
+    match error {
+        client::Error::Unexpected { code: code @ 403, body } => {
+            let body = body.trim_start_matches("rpc error: ").to_owned();
+            client::Error::Unexpected { code, body }
+        }
+        other => other,
+    }
 }
 
 /// Parses the values of the flag with this name, each of the form `key=value`.
