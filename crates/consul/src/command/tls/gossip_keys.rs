@@ -39,10 +39,8 @@ pub(super) fn waiting(status: &Value) -> String {
             more => parts.push(format!("{} and {more} more in {datacenter}", named.join(", "))),
         }
         for store in texts(&lacking["Backups"]) {
-            parts.push(format!(
-                "the backup {} of {datacenter}",
-                store.replace(char::is_control, " ")
-            ));
+            let place = place(&store.replace(char::is_control, " "));
+            parts.push(format!("the backup of {datacenter} in {place}"));
         }
         if lacking["Unconfirmed"] == true {
             parts.push(format!("the leader of datacenter {datacenter}"));
@@ -52,6 +50,15 @@ pub(super) fn waiting(status: &Value) -> String {
         "The gossip key is being replaced".to_owned()
     } else {
         format!("The old gossip key stays while its replacement waits for {}", parts.join("; "))
+    }
+}
+
+/// Rewords the description of a store, which has the form of the snapshot agent's banner, for use in a sentence.
+fn place(store: &str) -> String {
+    match store.split_once(" -> ") {
+        Some(("Local", path)) => path.trim_start_matches("Path: ").to_owned(),
+        Some((service, details)) => format!("{service} ({details})"),
+        None => store.to_owned(),
     }
 }
 
@@ -102,6 +109,12 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_store_is_named_as_a_place() {
+        assert_eq!(place(r#"Local -> Path: "/mnt/backups""#), r#""/mnt/backups""#);
+        assert_eq!(place(r#"Amazon S3 -> Bucket: "b""#), r#"Amazon S3 (Bucket: "b")"#);
+    }
+
+    #[test]
     fn those_that_lack_the_key_are_named() {
         let status = json!({"GossipKey": {"WaitsFor": [
             {"Datacenter": "dc1", "Members": ["s3", "a\nb"], "MemberCount": 2, "Backups": ["/b"]},
@@ -110,7 +123,7 @@ mod tests {
         ]}});
         assert_eq!(
             waiting(&status),
-            "The old gossip key stays while its replacement waits for s3, a\\nb in dc1; the backup /b of dc1; \
+            "The old gossip key stays while its replacement waits for s3, a\\nb in dc1; the backup of dc1 in /b; \
              web and 299 more in dc2; the leader of datacenter dc3"
         );
     }
