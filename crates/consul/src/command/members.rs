@@ -39,6 +39,9 @@ pub(super) const SYNTAX: Syntax = Syntax {
 /// Exit status if no member matches, as in the original.
 const NO_MEMBERS: Status = Status(2);
 
+const NONE_VISIBLE: &str = "No member is visible. Either the token may read no node, or this agent is in no cluster, \
+    for example because it was revoked. Pass a token with -token or CONSUL_HTTP_TOKEN, or read the agent's log.";
+
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     let flags = MembersFlags::read(parsed);
     let wanted = gocompat::re2::compile(flags.status.as_bytes())
@@ -48,6 +51,10 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, 
         let members = client.agent_members_matching(flags.wan, &flags.filter).await;
         members.context("Error retrieving members")
     })?;
+    // Scripts rely on there being no output, so only a person gets the explanation.
+    if members.is_empty() && !flags.wan && flags.filter.is_empty() && console.stderr_is_terminal {
+        console.eprintln(NONE_VISIBLE);
+    }
     members.retain(|member| wanted.is_match(status(member).as_bytes()));
     members.sort_by(|a, b| a.name.cmp(&b.name));
     let is_current = output::is_current(&client);
@@ -152,6 +159,28 @@ mod tests {
         let mock = MockAgent::tcp(|_| MockResponse::ok("[]"));
         assert_eq!(mock.run("members", "-filter=Port==1 -format=json"), (2, "[]\n".to_owned()));
         assert_eq!(mock.request_lines(), ["GET /v1/agent/members?filter=Port%3D%3D1"]);
+    }
+
+    #[test]
+    fn an_empty_list_is_explained_only_on_a_terminal() {
+        let mock = MockAgent::tcp(|_| MockResponse::ok("[]"));
+        let arguments = ["members".to_owned(), format!("-http-addr={}", mock.address)];
+        for stderr_is_terminal in [false, true] {
+            let (mut output, mut errors) = (Vec::<u8>::new(), Vec::<u8>::new());
+            let mut console = crate::console::Console {
+                client: None,
+                stdin: &mut std::io::empty(),
+                stdout: &mut output,
+                stderr: &mut errors,
+                stdout_is_terminal: false,
+                stderr_is_terminal,
+                env: std::collections::BTreeMap::new(),
+            };
+            assert_eq!(crate::command::dispatch(&arguments, &mut console), 2);
+            drop(console);
+            assert!(output.is_empty());
+            assert_eq!(errors.starts_with(b"No member is visible."), stderr_is_terminal);
+        }
     }
 
     #[test]
