@@ -130,12 +130,10 @@ impl Standing {
     fn describe(&self, plan: &Plan) -> String {
         let (all, followers) = (names(plan.servers.all()), names(&plan.servers.followers));
         let leader = names([&plan.servers.leader]);
-        let back = if plan.is_in_place {
-            "'consul migrate back -in-place'"
-        } else {
-            "'consul migrate back'"
-        };
-        let either = format!("To go on, repeat 'consul migrate takeover'. To go back, run {back}.");
+        let flag = if plan.is_in_place { " -in-place" } else { "" };
+        let back = format!("'consul migrate back{flag}'");
+        let either =
+            format!("To go on, repeat 'consul migrate takeover{flag}'. To go back, run {back}.");
         let again = if plan.is_in_place {
             format!("Nothing is lost. Run {back}, and then begin again.")
         } else {

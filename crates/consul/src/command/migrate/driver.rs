@@ -209,7 +209,8 @@ impl<'a> Driver<'a> {
                     }
                     if is_first {
                         console.eprintln(format_args!(
-                            "Warning: a step has failed, and is repeated: {error:#}"
+                            "Warning: a step has failed, and is repeated: {}",
+                            unlabeled(&error)
                         ));
                     }
                     sleep(SLOW_INTERVAL).await;
@@ -359,7 +360,7 @@ impl<'a> Driver<'a> {
     ) -> Result<Executed> {
         if let Wait::Absent(server) = wait {
             if let Some(failure) = self.hosts.failure(Some(server)) {
-                console.eprintln(format_args!("Warning: {failure:#}"));
+                console.eprintln(format_args!("Warning: {}", unlabeled(&failure)));
             }
             return Ok(Executed::Ended(Ending::Stopped(Standing::Absent(server.clone()))));
         }
@@ -428,4 +429,29 @@ fn may_pass(step: &Step, error: &anyhow::Error) -> bool {
     let is_final =
         |it: &client::Error| matches!(it, client::Error::Unexpected { code: 400..=404, .. });
     is_repeated && cause::client_error(error).is_some_and(|it| !is_final(it))
+}
+
+/// Returns the text of an error without its leading "Error", for use in a warning.
+fn unlabeled(error: &anyhow::Error) -> String {
+    let text = format!("{error:#}");
+    match text.strip_prefix("Error ") {
+        Some(activity) => format!("failure {activity}"),
+        None => text.trim_start_matches("Error: ").to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_warning_is_not_called_an_error() {
+        for (error, expected) in [
+            ("Error: the script has ended", "the script has ended"),
+            ("Error starting -run-on", "failure starting -run-on"),
+            ("no leader", "no leader"),
+        ] {
+            assert_eq!(unlabeled(&anyhow!(error)), expected);
+        }
+    }
 }

@@ -418,7 +418,11 @@ fn a_replacement_that_fails_is_named_and_another_machine_goes_on() {
         scene.path("s2/program").display()
     );
     let printed = scene.in_place("takeover", "ours", &[&failing]);
-    expect(&printed, 1, &["To go on, repeat", "-replace on s3", "7", "no space"]);
+    expect(
+        &printed,
+        1,
+        &["repeat 'consul migrate takeover -in-place'", "-replace on s3", "7", "no space"],
+    );
     assert_eq!(scene.events(), "");
     let printed = scene.in_place("takeover", "ours", &[&scene.elsewhere()]);
     expect(&printed, 0, &["Replacing s3", "is complete"]);

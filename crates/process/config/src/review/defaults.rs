@@ -71,8 +71,8 @@ pub(super) fn differences(document: &Document, settings: Option<&Settings>) -> V
     let subjects = Vec::from_iter(missing.map(|change| change.subject().replace('`', "")));
     if !subjects.is_empty() {
         lines.push(format!(
-            "set behavior_version = \"{}\" in a file of its own, which HashiCorp's agent must not read; otherwise \
-             these follow Consul {behavior}: {}",
+            "set behavior_version = \"{}\" later, when the steps of the migration say so, because HashiCorp's agent \
+             refuses to start with that key; without it these follow Consul {behavior}: {}",
             BehaviorVersion::V1_22,
             subjects.join("; ")
         ));

@@ -18,7 +18,7 @@ use takeover::{
 };
 use tokio::time::sleep;
 
-use super::{Driver, Ending};
+use super::{Driver, Ending, unlabeled};
 use crate::command::migrate::freeze::{self, pieces, refusal, stale};
 use crate::command::migrate::hosts::Script;
 use crate::command::migrate::journal::{BACK, CONVERTED, FIRST, LAST};
@@ -175,7 +175,7 @@ impl Driver<'_> {
         for ticket in tickets {
             match ticket {
                 Ok(ticket) => plan.add_ticket(&ticket),
-                Err(error) => console.eprintln(format_args!("Warning: {error:#}")),
+                Err(error) => console.eprintln(format_args!("Warning: {}", unlabeled(&error))),
             }
         }
     }
@@ -234,9 +234,10 @@ impl Driver<'_> {
         };
         match received {
             Ok(()) => self.compared = finish::compare(&self.journal, console)?,
-            Err(why) => {
-                console.eprintln(format_args!("Warning: the states can't be compared: {why:#}"))
-            }
+            Err(why) => console.eprintln(format_args!(
+                "Warning: the states can't be compared: {}",
+                unlabeled(&why)
+            )),
         }
         let Some(old) = &self.sides.from else { return Ok(Executed::Done) };
         let ours = self.sides.ours();
@@ -273,7 +274,9 @@ impl Driver<'_> {
                 if 2 * errors.len() > plan.servers.followers.len() {
                     return Err(errors.swap_remove(0));
                 }
-                errors.iter().for_each(|it| console.eprintln(format_args!("Warning: {it:#}")));
+                errors
+                    .iter()
+                    .for_each(|it| console.eprintln(format_args!("Warning: {}", unlabeled(it))));
             }
         }
         if self.options.needs_data {
@@ -413,8 +416,9 @@ impl Driver<'_> {
                 let servers = Vec::from_iter(plan.servers.all().cloned());
                 if let Err(error) = self.hosts.run(plan, &servers, Script::RemoveTicket).await {
                     console.eprintln(format_args!(
-                        "Warning: {} may be left in a data directory: {error:#}",
-                        Ticket::FILE
+                        "Warning: {} may be left in a data directory: {}",
+                        Ticket::FILE,
+                        unlabeled(&error)
                     ));
                 }
             }
