@@ -207,7 +207,7 @@ impl Times {
         vec![
             loss("age of the oldest lost write", &[Moment::Steady, Moment::Sync], 3.0),
             loss("the same just after an election", &[Moment::Election], 3.0),
-            loss("the same after the first step of a rebuild", &[Moment::FirstServer], 5.0),
+            loss("the same with only the first server rebuilt", &[Moment::FirstServer], 5.0),
             worst("from serving again to being backed up again", &self.until_backed_up, 5.0),
             Measure::at_most("snapshot sync, median", "ms", sync, upload + 100.0)
                 .with_ceiling(upload),
