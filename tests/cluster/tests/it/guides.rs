@@ -10,7 +10,7 @@ const TOOLS: [&str; 7] = ["curl", "dig", "jq", "perl", "ip", "nsenter", "chroot"
 
 /// Fails if the kernel can't connect machines.
 const PROBE: &str =
-    "ip link add switch type bridge; ip link add a master switch type veth peer name b";
+    "ip link add switch type bridge; ip link add name a master switch type veth peer name b";
 
 fn repository() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
