@@ -29,7 +29,7 @@ struct Piece {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Action {
-    /// Runs commands. `mode` is an exit status, `until` or `background`.
+    /// Runs commands. `mode` is `background` or an exit status, with `until-` before it if they are repeated.
     Run { mode: String, is_hidden: bool, output: Option<String> },
     /// Writes the file at this path.
     Write(String),
@@ -186,11 +186,9 @@ impl Page {
             ([option], false) if option.starts_with("file=") => {
                 Action::Write(option["file=".len()..].to_owned())
             }
-            ([], false) if language == "sh" => run("0"),
-            ([mode @ ("until" | "background")], false) if language == "sh" => run(mode),
-            (_, false) => match value("exit=").filter(|it| it.parse::<u8>().is_ok()) {
-                Some(status) if language == "sh" && options.len() == 1 => run(status),
-                _ => return Err(format!("invalid options: {head}")),
+            (_, false) => match mode_of(&options).filter(|_| language == "sh") {
+                Some(mode) => run(&mode),
+                None => return Err(format!("invalid options: {head}")),
             },
         };
         self.steps.push(Step { place: place.to_owned(), machines, action, body });
@@ -226,6 +224,19 @@ impl Page {
             _ => return Err("no block of commands precedes this output".to_owned()),
         }
         Ok(())
+    }
+}
+
+/// Returns the mode of a block of commands with these options, if they are valid.
+fn mode_of(options: &[&str]) -> Option<String> {
+    match options {
+        [] => Some("0".to_owned()),
+        ["background"] => Some("background".to_owned()),
+        ["until", rest @ ..] if rest.iter().all(|it| it.starts_with("exit=")) => {
+            Some(format!("until-{}", mode_of(rest)?))
+        }
+        [option] => Some(option.strip_prefix("exit=")?.parse::<u8>().ok()?.to_string()),
+        _ => None,
     }
 }
 
@@ -279,7 +290,8 @@ mod tests {
     fn translates_each_kind_of_step() {
         for (page, expected) in [
             ("```sh on=a exit=2\nx\n```\n```text output\ny\n```", &["block p:2 a 2 x y"][..]),
-            ("1. Then:\n   ```sh on=a until\n   x\n   ```", &["block p:3 a until x"]),
+            ("1. Then:\n   ```sh on=a until\n   x\n   ```", &["block p:3 a until-0 x"]),
+            ("```sh on=a until exit=1\nx\n```", &["block p:2 a until-1 x"]),
             ("```hcl on=a file=/f\nx\n```\n```sh manual\ny\n```", &["write_file p:2 a /f x"]),
             ("<!-- test on=a: x: y -->\n```json\n{}\n```", &["hidden_step p:2 a 0 x: y"]),
             ("<!-- test:\nlose a\n-->", &["runner_step p:2 lose a"]),

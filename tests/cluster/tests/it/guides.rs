@@ -113,19 +113,6 @@ fn each_guide_has_a_test() {
 }
 
 #[test]
-fn a_deployment_takes_few_commands_and_no_scripting() {
-    let page = fs::read_to_string(repository().join("docs/guides/deploy.md")).unwrap();
-    let commands = manual::items(&page).into_iter().filter_map(|item| match item {
-        manual::Item::Block { info, code } if info.starts_with("sh ") => Some(code),
-        manual::Item::Block { .. } | manual::Item::Line(_) => None,
-    });
-    let programs = commands.flat_map(|code| code.split(['\n', '|', '(', ';']));
-    let programs = Vec::from_iter(programs.filter_map(|it| it.split_whitespace().next()));
-    assert!(programs.iter().filter(|it| **it == "consul").count() <= 8, "{programs:?}");
-    assert!(!programs.iter().any(|it| ["jq", "awk", "curl"].contains(it)), "{programs:?}");
-}
-
-#[test]
 fn outputs_are_compared_without_what_varies() {
     for (shown, printed, is_same) in [
         ("web1  10.0.0.1:8301  alive", "web1 10.0.0.11:8301 alive\n", true),

@@ -54,9 +54,9 @@ begin_page() {
 hidden_step() {
   local machine=$2 mode=$3 end=$((SECONDS + DEADLINE)) expected=0 problem
   announce "$1 on $machine" "$4"
-  [[ $mode != [0-9]* ]] || expected=$mode
+  [ "$mode" = background ] || expected=${mode#until-}
   while :; do
-    send "$machine" "$mode" "$4"
+    send "$machine" "${mode#until-}" "$4"
     if [ "$status" != "$expected" ]; then
       problem="the exit status is $status, not $expected"
     elif (($# > 4)) && ! matches "$5" "$output"; then
@@ -64,7 +64,7 @@ hidden_step() {
     else
       break
     fi
-    [[ $mode = until && $SECONDS -lt $end ]] || fail "$problem" "it has printed:"$'\n'"$output"
+    [[ $mode = until-* && $SECONDS -lt $end ]] || fail "$problem" "it has printed:"$'\n'"$output"
     sleep "$PAUSE"
   done
   [[ -z ${VERBOSE-} || -z $output ]] || printf '%s\n' "$output"

@@ -52,7 +52,7 @@ while read -r _mode _file <&3; do
   . /run/shared/functions.sh
   case $_mode in
     background) _start_in_background ;;
-    0 | until) _run ;;
+    0) _run ;;
     *) _run_to_the_end ;;
   esac > "$_file.out" 2>&1 3<&- 4>&-
   echo "$?" >&4
