@@ -38,5 +38,5 @@ mkdir run/disks run/units
 mount --bind "$work/disks" run/disks
 
 guides=/run/repository/tests/cluster/tests/it/guides
-exec chroot . /usr/bin/env -i HOME=/home/admin USER=admin LANG=C.UTF-8 REPOSITORY=/run/repository GUIDES=$guides \
+exec chroot . /usr/bin/env -i HOME=/admin USER=admin LANG=C.UTF-8 REPOSITORY=/run/repository GUIDES=$guides \
   DEADLINE="${DEADLINE-}" PATH=$guides/bin:/usr/local/bin:/usr/bin:/bin:/usr/sbin:/sbin bash $guides/shell.sh

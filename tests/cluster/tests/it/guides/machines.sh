@@ -37,12 +37,12 @@ declare_machines() {
 install_disk() (
   mkdir -p "$WORK/disks/$1" "$WORK/logs/$1"
   cd "$WORK/disks/$1" || exit
-  mkdir -p home/admin root tmp opt srv var/{log,backups/consul} etc/{dnsmasq.d,haproxy,prometheus,systemd/system} \
+  mkdir -p admin root tmp opt srv var/{log,backups/consul} etc/{dnsmasq.d,haproxy,prometheus,systemd/system} \
     usr-local/bin {etc/consul,etc/consul-snapshot}.d var/lib/{consul,consul-snapshot}
   chmod 750 etc/consul*.d var/lib/consul*
   # A user namespace without privileges has one user, so all names stand for it.
   for user in root admin consul consul-snapshot prometheus haproxy; do
-    echo "$user:x:0:0::/home/admin:/bin/bash" >> etc/passwd
+    echo "$user:x:0:0::/admin:/bin/bash" >> etc/passwd
     echo "$user:x:0:" >> etc/group
   done
   echo 'hosts: files dns' > etc/nsswitch.conf
