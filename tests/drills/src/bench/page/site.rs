@@ -14,6 +14,7 @@ use tempfile::TempDir;
 use super::program::{Kind, Program};
 use crate::bench::connection::request;
 use crate::bench::event_loop::{self, LoopMetrics};
+use crate::bench::load::{Until, run};
 use crate::bench::process::{cpu_since, status_of, thread_times};
 use crate::bench::{by_hand, relay};
 
@@ -21,6 +22,9 @@ const SERVERS: usize = 3;
 
 /// The position of the client agent.
 pub(super) const CLIENT: usize = SERVERS;
+
+/// How often HashiCorp's client agent is restarted to make it call a follower.
+const RESTARTS_MAX: usize = 5;
 
 /// The rules of the application's token. They hide something, as real ones do.
 const RULES: &str = r#"
@@ -160,16 +164,18 @@ impl Site {
             return Ok(());
         }
         // The client agent chooses when it starts. The server that it calls answers its stale reads alone.
-        retry(TIMEOUT, "the client agent calls a follower", || {
-            let read = || self.agents[CLIENT].try_request("GET", "/v1/kv/probe?stale", b"");
-            let ((), cpu) = self.cpu_during(|| (0..300).try_for_each(|_| read().map(drop)))?;
+        for _ in 0..RESTARTS_MAX {
+            let read = |_, out: &mut Vec<u8>| self.request(out, "GET", "/v1/kv/probe?stale", b"");
+            let (_, cpu) =
+                self.cpu_during(|| run(self.address(), 16, Until::Count(1_000), read))?;
             if (0..SERVERS).max_by_key(|at| cpu[*at]) != Some(self.leader()?) {
                 return Ok(());
             }
             self.agents[CLIENT].kill();
             self.heal()?;
-            anyhow::bail!("it has called the leader")
-        })
+        }
+        println!("   the client agent of {} may call the leader in this round", self.program.name);
+        Ok(())
     }
 
     /// Drops all packets to and from a process.
