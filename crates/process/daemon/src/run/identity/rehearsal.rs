@@ -71,7 +71,7 @@ async fn rebuild(settings: &Settings, dir: &Path, snapshot: Snapshot) -> Result<
     let identity = directory.load()?;
     let server = restore::start(settings, dir, identity.as_ref()).await?;
     let (was_restored, table) = (server.was_restored(), server.trust());
-    server.shutdown().await;
+    restore::stop(server, dir).await?;
     ensure!(was_restored, "the server has started without the restored state");
     ensure!(
         identity.is_none() || table.node(NODE).is_some(),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::io::{Read as _, Seek as _};
+use std::io::{ErrorKind, Read as _, Seek as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,13 +11,14 @@ use anyhow::{Context as _, Result, bail, ensure};
 use authority::certificates::role_name;
 use authority::directory::{Directory, Identity};
 use config::Settings;
-use consensus::RealDisk;
+use consensus::{Disk as _, RealDisk};
 use model::TokenId;
 use rpc::enrollment::{Connection, Expected};
 use rpc::{DisconnectedClient, StreamError};
 use server::{
     BootstrapMode, Dependencies, NoPeers, RebuildOptions, Rebuilt, Server, SystemClock, TrustTable,
 };
+use tokio::time::{Instant, sleep};
 
 use super::{now_ms, secured, write_private};
 use crate::run::data_dir;
@@ -25,6 +26,11 @@ use crate::run::node::{HISTORY_DIR, LOG_DIR, open_history, raft_config, server_c
 
 /// How long a server that is alone may take to read its log.
 const START_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// How long the threads of a stopped server may take to finish their work on its files.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(60);
+
+const RELEASE_POLL: Duration = Duration::from_millis(5);
 
 /// The keys in which the snapshot agent has its lock, its status, and the id by which a store knows the cluster.
 const SNAPSHOT_AGENT_KEYS: &str = "consul-snapshot/";
@@ -102,7 +108,7 @@ pub(super) fn discard_unfinished(dir: &Path) -> Result<()> {
 /// Makes the restored data the server's own.
 pub(super) fn finish(dir: &Path) -> Result<()> {
     match fs::remove_file(marker(dir)) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error.into()),
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(error.into()),
         _ => Ok(()),
     }
 }
@@ -155,10 +161,30 @@ pub(super) async fn start(
     let log = raft_config(settings, &config);
     let server = Server::start(config, log, dependencies, BootstrapMode::Bootstrap).await?;
     if let Err(error) = server.wait_for_leader(START_TIMEOUT).await {
-        server.shutdown().await;
+        stop(server, dir).await?;
         return Err(error).context("starting the server");
     }
     Ok(server)
+}
+
+/// Stops a server of [`start`], and returns when this process can start another one in the directory, or remove it.
+pub(super) async fn stop(server: Server, dir: &Path) -> Result<()> {
+    server.shutdown().await;
+    drop(server);
+    wait_for_release(&dir.join(LOG_DIR)).await.context("waiting for the stopped server's files")
+}
+
+/// Waits until the lock of a log is free. It lasts as long as any task or thread has the disk, and some outlive a shutdown.
+async fn wait_for_release(log_dir: &Path) -> std::io::Result<()> {
+    let (disk, deadline) = (RealDisk::open(log_dir)?, Instant::now() + RELEASE_TIMEOUT);
+    loop {
+        match disk.lock() {
+            Err(error) if error.kind() == ErrorKind::WouldBlock && Instant::now() < deadline => {
+                sleep(RELEASE_POLL).await;
+            }
+            locked => return locked,
+        }
+    }
 }
 
 async fn load(settings: &Settings, dir: &Path, snapshot: Snapshot) -> Result<Rebuilt> {
@@ -187,8 +213,8 @@ async fn load(settings: &Settings, dir: &Path, snapshot: Snapshot) -> Result<Reb
         }
     });
     let restored = server.rebuild(options, archive).await;
-    server.shutdown().await;
-    restored.context("restoring the snapshot")
+    let stopped = stop(server, dir).await;
+    restored.context("restoring the snapshot").and_then(|rebuilt| stopped.map(|()| rebuilt))
 }
 
 /// Fails if a server of the snapshot's cluster answers at one of the addresses that it has.
@@ -211,4 +237,23 @@ async fn refuse_running(table: &TrustTable) -> Result<()> {
         );
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_next_server_waits_for_the_last_user_of_the_disk() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = || RealDisk::open(dir.path()).unwrap();
+        let disk = open();
+        disk.lock().unwrap();
+        assert_eq!(wait_for_release(dir.path()).await.unwrap_err().kind(), ErrorKind::WouldBlock);
+        tokio::spawn(async move {
+            sleep(RELEASE_TIMEOUT / 2).await;
+            drop(disk);
+        });
+        wait_for_release(dir.path()).await.unwrap();
+    }
 }
