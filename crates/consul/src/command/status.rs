@@ -254,7 +254,10 @@ impl Report {
         // One cause, such as an outage, hides many facts. One line is enough to say so.
         let checks = BTreeSet::from_iter(unchecked.iter().map(|it| it.check.as_str()));
         if !checks.is_empty() {
-            let message = format!("not all was examined of: {}", few(&Vec::from_iter(checks)));
+            let message = format!(
+                "these checks could not examine everything: {}",
+                few(&Vec::from_iter(checks))
+            );
             self.problems.push(Unchecked.finding("doctor", message).remedy("See `consul doctor`"));
         }
     }

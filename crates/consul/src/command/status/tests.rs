@@ -106,7 +106,12 @@ fn what_is_broken_or_unknown_is_named() {
             "UNCHECKED health: no agent runs up on x and 2 more, so the true status is unknown",
         ),
         ("health/unattended", Value::Null, 1, "UNCHECKED external checks: "),
-        ("agent/doctor", unchecked("server"), 1, "not all was examined of: server. See"),
+        (
+            "agent/doctor",
+            unchecked("server"),
+            1,
+            "these checks could not examine everything: server. See",
+        ),
         ("agent/doctor", unchecked("scope"), 0, "No problem was found.\nNote: disks. Ask."),
         ("agent/doctor", Value::Null, 1, "UNCHECKED doctor: "),
     ] {
