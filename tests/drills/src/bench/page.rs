@@ -214,6 +214,8 @@ fn facts(setup: &Setup) -> Result<Value> {
     Ok(json!({
         "release": version["Build"],
         "commit": commit,
+        // Cargo names the directory of a build after its profile.
+        "profile": setup.program.parent().and_then(Path::file_name).and_then(|it| it.to_str()),
         "date": printed(Path::new("date"), &["+%F"])?,
         "processor": field("/proc/cpuinfo", "model name").as_deref().unwrap_or(std::env::consts::ARCH),
         "cores": format!("{}{}", std::thread::available_parallelism()?, if is_virtual { " virtual" } else { "" }),
