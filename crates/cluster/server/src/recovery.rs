@@ -1,7 +1,7 @@
 //! Outage recovery with `peers.json`, which lists the surviving servers after quorum is lost.
 //!
 //! The file is a JSON list: of `ip:port` as in the original, or of objects with an `address` as in a
-//! current Consul. `docs/guides/cluster.md` has the procedure.
+//! current Consul. `docs/guides/repair.md` has the procedure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

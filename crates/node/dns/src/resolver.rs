@@ -1,5 +1,6 @@
 //! Resolves requests: names in the domain from the catalog, other names through the recursors.
 
+mod batches;
 mod reads;
 
 use std::net::{IpAddr, SocketAddr};
@@ -17,6 +18,7 @@ use model::{
 };
 use rpc::Cluster;
 
+use self::batches::Batches;
 use self::reads::{REMOTE_TIMEOUT, Scope};
 use crate::Config;
 use crate::answer::{self, AnswerSource, CnameChains, Query};
@@ -85,6 +87,7 @@ pub(crate) struct Resolver {
     max_stale: Duration,
     recursors: Recursors,
     node_cache: NodeCache,
+    batches: Batches,
     encode_options: EncodeOptions,
     /// The seed for the next shuffle.
     seed: AtomicU64,
@@ -139,6 +142,7 @@ impl Resolver {
                 config.recursor_timeout,
             ),
             node_cache: NodeCache::default(),
+            batches: Batches::default(),
             token,
         }
     }

@@ -105,11 +105,24 @@ impl Resolver {
         {
             return Ok(request.among(instances));
         }
-        let found = self.read_with_meta(request, scope).await?;
+        let read = |request| self.read_with_meta(request, scope);
+        // A read in another datacenter has the deadline of its own request.
+        let found = match scope.deadline {
+            None => self.batches.look_up(request, read).await?,
+            Some(_) => Box::pin(read(request)).await?,
+        };
         if found.meta.is_filtered && found.response.endpoints.is_empty() {
             self.warn_of_token();
         }
-        Ok(found.response)
+        Ok(self.count_if_stale(found))
+    }
+
+    /// Returns the response, and counts it in a metric if it is old.
+    fn count_if_stale<T>(&self, found: rpc::WithMeta<T>) -> T {
+        if self.allow_stale && found.meta.last_contact > STALE_AFTER {
+            self.stale_queries.increment(1);
+        }
+        found.response
     }
 
     /// Says now and then that ACLs make a service look absent.
@@ -130,7 +143,7 @@ impl Resolver {
         request: Q,
         scope: Scope<'_>,
     ) -> Result<Q::Response, Error> {
-        self.read_with_meta(request, scope).await.map(|found| found.response)
+        self.read_with_meta(request, scope).await.map(|found| self.count_if_stale(found))
     }
 
     async fn read_with_meta<Q: TypedRead + Clone>(
@@ -152,9 +165,6 @@ impl Resolver {
             options.consistency = Consistency::Default;
             result =
                 scope.wait(self.cluster.read(request, options)).await.inspect_err(log_error)?;
-        }
-        if result.meta.last_contact > STALE_AFTER {
-            self.stale_queries.increment(1);
         }
         Ok(result)
     }

@@ -87,7 +87,7 @@ impl TestServer {
     }
 }
 
-fn query(question: &str) -> (Message, bool) {
+pub(crate) fn query(question: &str) -> (Message, bool) {
     let mut words = question.split(' ');
     let mut name = Name::from_ascii(words.next().unwrap()).unwrap();
     name.set_fqdn(true);

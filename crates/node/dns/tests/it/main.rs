@@ -6,6 +6,7 @@
     reason = "test helpers fail by panicking, use small numbers, and print skipped cases"
 )]
 
+mod bursts;
 mod catalog;
 mod client;
 mod datacenters;
