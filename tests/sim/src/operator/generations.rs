@@ -26,6 +26,12 @@ const KEY: &str = "history";
 /// For how many seconds two clusters are watched in one pool.
 const WATCHED_SECONDS: u32 = 40;
 
+/// For how many seconds a save is repeated.
+///
+/// A lossy network may reset only the server's end of the transfer. The agent then waits for its whole limit of 60 s of
+/// silence, so this leaves time for two such attempts and a third.
+const SAVE_SECONDS: u64 = 130;
+
 impl Operator<'_> {
     /// Makes a second cluster in one of three ways, and checks who gives way.
     pub(super) async fn meet_a_second_cluster(&mut self) -> Result<(), Violation> {
@@ -35,7 +41,7 @@ impl Operator<'_> {
         self.mark(self.machines[0], "first").await?;
         follows(&agent, "first").await?;
         let token = Text::from(MASTER_TOKEN);
-        let archive = within(45, "a healthy cluster saves a snapshot", async || {
+        let archive = within(SAVE_SECONDS, "a healthy cluster saves a snapshot", async || {
             let options = SaveOptions { token: token.clone(), ..SaveOptions::default() };
             download(&agent.cluster, options).await.map_err(|error| error.to_string())
         })
