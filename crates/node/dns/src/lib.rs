@@ -1,6 +1,6 @@
 //! The DNS interface of the catalog.
 //!
-//! Each question about the domain becomes a read through [`rpc::Cluster`]. Answers are not cached, and the servers decide which instances are healthy enough to be returned.
+//! A question about the domain is answered from a read through [`rpc::Cluster`], which equal questions of one burst share. Answers are not cached, and the servers decide which instances are healthy enough to be returned.
 //! Questions about other names are forwarded to the recursors.
 //!
 //! Start with [`Listener`] and its [`Config`], then follow a request: `server.rs` receives it, `message.rs` decodes it, `lookup.rs` parses the name, `resolver.rs` reads from the catalog, `answer.rs` builds the records, and `message.rs` encodes them.
