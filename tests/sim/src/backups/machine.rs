@@ -162,9 +162,7 @@ impl Transport for Loopback {
 impl Loopback {
     async fn round_trip(&self, request: Request) -> io::Result<Response> {
         self.process.wait_until_resumed().await;
-        let endpoint = self.host.endpoint().ok_or_else(|| {
-            io::Error::other("dial tcp 127.0.0.1:8500: connect: connection refused")
-        })?;
+        let endpoint = self.host.endpoint();
         let (head, body) = request.into_parts();
         let body = read_body(body).await?;
         let target = head.uri.path_and_query();
@@ -180,6 +178,10 @@ impl Loopback {
             let call = recorder.called(&self.process, &head.method, target, &body);
             (recorder, call)
         });
+        // A refused call is in the history too, since the caller counts it as a failure.
+        let endpoint = endpoint.ok_or_else(|| {
+            io::Error::other("dial tcp 127.0.0.1:8500: connect: connection refused")
+        })?;
         let violation = || io::Error::other("EOF");
         let answer = async {
             match endpoint.api.call(request) {
