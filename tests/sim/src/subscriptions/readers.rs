@@ -187,6 +187,23 @@ impl Reader {
         if asked.is_healthy && !lacks_token { Err("a healthy cluster answers") } else { Ok(()) }
     }
 
+    /// Returns whether these are the rows of a recent state that lacks the token, with the rights of a later state.
+    ///
+    /// A server that is just behind a restore answers so, if the restore brings back the token with other rows.
+    fn has_rights_of_later_state<Q: Read + Clone>(
+        &self,
+        states: &States,
+        request: &Q,
+        rows: &str,
+    ) -> bool {
+        let rights = |view| oracle::permissions(view, self.token);
+        let recent = Self::views_since(states, Instant::now());
+        recent.filter(|(_, view)| rights(view).is_none()).any(|(index, view)| {
+            let mut later = states.views.range(index..).filter_map(|(_, (it, _))| rights(it));
+            later.any(|permissions| oracle::answer(view, request, &permissions).0.rows == rows)
+        })
+    }
+
     fn check<Q: Read + Clone>(
         &self,
         states: &States,
@@ -221,7 +238,9 @@ impl Reader {
                 oracle::permissions(view, self.token).map(|it| oracle::answer(view, request, &it))
             })
         };
-        if !recent().flatten().any(|(answer, _)| answer.rows == found.rows) {
+        let is_current = recent().flatten().any(|(answer, _)| answer.rows == found.rows)
+            || is_stale && self.has_rights_of_later_state(states, request, &found.rows);
+        if !is_current {
             return Err("a subscription follows each change of rows and rights");
         }
         let was_due = recent()
