@@ -38,6 +38,21 @@ pub(crate) fn query_udp(
     })
 }
 
+/// Sends all queries over UDP before it reads a response, and returns the responses in the order of the names.
+pub(crate) fn query_burst(server: SocketAddr, names: &[&str], kind: u16) -> Vec<Response> {
+    let sockets = Vec::from_iter(names.iter().map(|_| UdpSocket::bind("127.0.0.1:0").unwrap()));
+    for (socket, name) in sockets.iter().zip(names) {
+        socket.send_to(&encode_query(name, kind), server).unwrap();
+    }
+    let receive = |socket: &UdpSocket| {
+        socket.set_read_timeout(Some(TIMEOUT)).unwrap();
+        let mut reply = [0; 512];
+        let length = socket.recv(&mut reply).unwrap();
+        parse(&reply[..length])
+    };
+    sockets.iter().map(receive).collect()
+}
+
 /// Repeats a query over TCP until the response satisfies a predicate, and returns that response.
 pub(crate) fn query_tcp(
     server: SocketAddr,

@@ -2,10 +2,11 @@
 
 use std::path::Path;
 
+use harness::{Cluster, ClusterConfig};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::dns_client::{self, query_tcp, query_udp};
+use crate::dns_client::{self, query_burst, query_tcp, query_udp};
 use crate::ports::free_ports;
 use crate::process::Agent;
 
@@ -64,6 +65,35 @@ fn definitions_in_files_reach_the_catalog_and_dns() {
     query_udp(agent.dns_address, "web.service.consul", dns_client::A, |reply| reply.rcode == 3);
     agent.request_ok("PUT", "/v1/agent/maintenance?enable=false", b"");
     query_udp(agent.dns_address, "web.service.consul", dns_client::A, some);
+}
+
+#[test]
+fn each_query_of_a_burst_gets_the_current_instances_of_its_service() {
+    let cluster = Cluster::form(&ClusterConfig::servers(1).clients(1));
+    let client = &cluster.agents[1];
+    let register = |node: &str, service: &str, address: [u8; 4]| {
+        let address = std::net::Ipv4Addr::from(address).to_string();
+        let row = json!({"Node": node, "Address": address, "Service": {"Service": service}});
+        client.request_ok("PUT", "/v1/catalog/register", row.to_string().as_bytes());
+    };
+    register("web1", "web", [10, 0, 0, 1]);
+    query_udp(client.spec.dns(), "web.service.consul", dns_client::A, |reply| reply.rcode == 0);
+    let names = ["web.service.consul", "db.service.consul", "none.service.consul"].repeat(20);
+    for round in 1..=5 {
+        register("web2", "web", [10, 0, 1, round]);
+        register("db1", "db", [10, 0, 2, round]);
+        let expected = [
+            (0, vec![vec![10, 0, 0, 1], vec![10, 0, 1, round]]),
+            (0, vec![vec![10, 0, 2, round]]),
+            (3, vec![]),
+        ];
+        let replies = query_burst(client.spec.dns(), &names, dns_client::A);
+        for (reply, expected) in replies.into_iter().zip(expected.iter().cycle()) {
+            let mut addresses = Vec::from_iter(reply.records.into_iter().map(|(_, it)| it));
+            addresses.sort_unstable();
+            assert_eq!(&(reply.rcode, addresses), expected, "round {round}");
+        }
+    }
 }
 
 #[test]
