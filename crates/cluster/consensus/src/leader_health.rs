@@ -13,6 +13,9 @@
 //! maximum election timeouts steps down, and sends no messages until the others had time for an election. One timeout would
 //! be too short, since a response may wait while a follower saves its vote. If it is still leader then, because no other server can be
 //! elected either, it sends messages again for a while, and so on in turns: its log may be the only one that can win.
+//!
+//! A follower whose disk hangs still responds to heartbeats. So a quorum also counts as lost if it needs such a follower,
+//! while the other voters could form one without it. They can when only this leader is cut off from some of them.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -126,6 +129,10 @@ pub(crate) struct Watchdog {
     pub(crate) response_timeout: Duration,
     /// The current loss of the quorum, if there is one.
     pub(crate) quorum_loss: Option<QuorumLoss>,
+    /// Since when this leader's quorum has needed a follower that stores nothing.
+    pub(crate) starved_since: Option<Instant>,
+    /// When that last made the quorum count as lost. Only responses to later heartbeats restore it.
+    pub(crate) voided_at: Option<Instant>,
     /// When this leader last logged that it stays in spite of its disk.
     pub(crate) warned: Option<Instant>,
 }
@@ -150,6 +157,9 @@ const SENDING_TIMEOUTS: u32 = 2;
 /// syncs of equal disks vary.
 const BETTER_FACTOR: u32 = 4;
 
+/// How long a quorum may need a follower that stores nothing. It doesn't shrink with the timeouts, since disks don't get faster.
+const STARVED_MAX: Duration = Duration::from_secs(10);
+
 /// Time between two log lines about slow disks.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -164,6 +174,8 @@ impl Watchdog {
             write_timeout: config.election_timeout_min,
             response_timeout: config.election_timeout_max,
             quorum_loss: None,
+            starved_since: None,
+            voided_at: None,
             warned: None,
         }
     }
@@ -225,14 +237,21 @@ impl Watchdog {
 
     /// Checks that a leader has a quorum. Otherwise it steps down, and alternates between silence and sending.
     fn check_quorum(&mut self, now: Instant) {
-        let (term, leads, acked) = {
+        let (term, leads, acked, is_starved) = {
             let metrics = self.raft.latest();
             let has_others = metrics.membership_config.membership().voter_ids().count() > 1;
             let leads = metrics.state == ServerState::Leader && metrics.running_state.is_ok();
-            (metrics.current_term, leads && has_others, metrics.last_quorum_acked)
+            let is_starved = leads && self.is_starved(&metrics);
+            (metrics.current_term, leads && has_others, metrics.last_quorum_acked, is_starved)
         };
         let timeout = self.response_timeout * QUORUM_TIMEOUTS;
-        let was_answered = acked.is_some_and(|acked| acked.elapsed() < timeout);
+        // A follower that is back after a partition has owed a response for long too, but soon gives it.
+        self.starved_since = is_starved.then(|| self.starved_since.unwrap_or(now));
+        if self.starved_since.is_some_and(|since| now - since >= STARVED_MAX) {
+            self.voided_at = Some(now);
+        }
+        let age_max = self.voided_at.map_or(timeout, |at| timeout.min(now - at));
+        let was_answered = acked.is_some_and(|acked| acked.elapsed() < age_max);
         if !leads || was_answered {
             if self.quorum_loss.take().is_some() && self.health.lacks_quorum() && leads {
                 tracing::info!("a majority of the servers responds again, resuming as leader");
@@ -255,7 +274,13 @@ impl Watchdog {
             return;
         }
         if !self.health.lacks_quorum() {
-            tracing::warn!("no majority of the servers responds, stepping down as leader");
+            if is_starved {
+                tracing::warn!(
+                    "no majority of the servers stores entries, stepping down as leader"
+                );
+            } else {
+                tracing::warn!("no majority of the servers responds, stepping down as leader");
+            }
             self.health.set_lacks_quorum(true);
         }
         let round = self.response_timeout * (SILENT_TIMEOUTS + SENDING_TIMEOUTS);
@@ -269,22 +294,55 @@ impl Watchdog {
         let written_end = self.log.written_end();
         let does_better = |id| {
             let is_ahead = held_by(metrics, id).is_some_and(|held| held.index >= written_end);
-            let waits = self.links.waits(id);
-            is_ahead
-                && waits.is_some_and(|it| it.current.max(it.recent) * BETTER_FACTOR < stalled_for)
+            is_ahead && self.stores_well_within(id, stalled_for)
         };
-        // If each majority needs a disk that is no faster, no successor would commit sooner. A voter that this leader doesn't
-        // hear may be fast, and in reach of the successor.
+        if !self.may_others_do_better(metrics, does_better) {
+            return None;
+        }
+        let voters = responsive_voters(metrics, &self.links, self.response_timeout);
+        voters.into_iter().map(|(_, id)| id).rfind(|id| does_better(*id))
+    }
+
+    /// Returns whether each majority that this leader hears waits for a follower's disk, while a successor's might not.
+    fn is_starved(&self, metrics: &RaftMetrics<Types>) -> bool {
+        let owed_by = |id: &NodeId| {
+            if *id == metrics.id {
+                return Some(Duration::ZERO);
+            }
+            let waits = self.links.waits(*id);
+            waits.filter(|_| is_heard(metrics, *id, self.response_timeout)).map(|it| it.current)
+        };
+        let sets = metrics.membership_config.membership().get_joint_config();
+        let owed_by_majorities = sets.iter().filter_map(|voters| {
+            let mut owed = Vec::from_iter(voters.iter().filter_map(owed_by));
+            owed.sort_unstable();
+            owed.get(voters.len() / 2).copied()
+        });
+        owed_by_majorities.max().is_some_and(|owed| {
+            owed > self.response_timeout
+                && self.may_others_do_better(metrics, |id| self.stores_well_within(id, owed))
+        })
+    }
+
+    /// Returns whether a follower stores entries in a fraction of this time.
+    fn stores_well_within(&self, id: NodeId, time: Duration) -> bool {
+        self.links.waits(id).is_some_and(|it| it.current.max(it.recent) * BETTER_FACTOR < time)
+    }
+
+    /// Returns whether the other voters may have a majority that does better. Otherwise no successor would commit sooner.
+    ///
+    /// A voter that this leader doesn't hear may be fast, and in reach of the successor.
+    fn may_others_do_better(
+        &self,
+        metrics: &RaftMetrics<Types>,
+        does_better: impl Fn(NodeId) -> bool,
+    ) -> bool {
         let may_be_fast = |id: &&NodeId| {
             **id != metrics.id
                 && (does_better(**id) || !is_heard(metrics, **id, self.response_timeout))
         };
         let sets = metrics.membership_config.membership().get_joint_config();
-        if !sets.iter().all(|voters| voters.iter().filter(may_be_fast).count() * 2 > voters.len()) {
-            return None;
-        }
-        let voters = responsive_voters(metrics, &self.links, self.response_timeout);
-        voters.into_iter().map(|(_, id)| id).rfind(|id| does_better(*id))
+        sets.iter().all(|voters| voters.iter().filter(may_be_fast).count() * 2 > voters.len())
     }
 
     fn warn_of_slow_disks(&mut self, stalled_for: Duration) {

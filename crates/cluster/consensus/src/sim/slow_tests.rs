@@ -215,6 +215,31 @@ fn a_hung_leader_gives_way_to_slow_followers_and_to_those_it_cannot_reach() {
 }
 
 #[test]
+fn a_leader_that_needs_a_hung_follower_gives_way_to_those_it_cannot_reach() {
+    each_seed(2, async |seed| {
+        let cluster = Cluster::start(5, seed).await;
+        cluster.servers[1].disk.stall();
+        cluster.network.cut(1, 4);
+        cluster.network.cut(1, 5);
+        let _ = timeout(ms(100), cluster.first().propose(Bytes::from_static(b"x"))).await;
+        write(cluster.successor(ms(25_000)).await, 1, 100).await;
+    });
+}
+
+#[test]
+fn a_leader_that_needs_a_slow_follower_stays_if_no_majority_avoids_it() {
+    // With five servers the other follower is as slow.
+    for (count, slow) in [(3, 1..=1), (5, 1..=2)] {
+        each_seed(2, async |seed| {
+            let cluster = Cluster::start(count, seed).await;
+            (*slow.end() as u64 + 2..=count).for_each(|id| cluster.network.disconnect(id));
+            cluster.slow_down(slow.clone(), &(ms(5000)..=ms(9000)));
+            assert_serves(cluster.first(), ms(45_000)).await;
+        });
+    }
+}
+
+#[test]
 fn a_follower_whose_disk_hangs_is_no_successor() {
     each_seed(2, async |seed| {
         let cluster = Cluster::start(3, seed).await;
