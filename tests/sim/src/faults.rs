@@ -146,6 +146,11 @@ impl Nemesis {
         cluster.heal_among(|slot| slots.contains(&slot)).await;
     }
 
+    /// Returns whether the syncs of this server have been slowed down, and that has not been undone.
+    pub(crate) fn slows_disk(&self, slot: usize) -> bool {
+        self.pending.iter().any(|(_, undo)| matches!(undo, Undo::QuickSync(it) if *it == slot))
+    }
+
     /// Ends the faults that are due at `now`.
     async fn undo(&mut self, cluster: &mut Cluster, now: Instant) {
         while let Some(due) = self.pending.iter().position(|(until, _)| *until <= now) {

@@ -64,7 +64,7 @@ async fn run_scenario(mut sim: Simulation) -> Result<LivenessReport, Violation> 
         let agent = machine.start(Default::default(), TextMap::new(), &mut sim.rng).await?;
         probes.push(Probe::start(slot, agent, &sim.world, &mut tasks));
     }
-    Box::pin(round(&sim, &probes, Instant::now() + RECOVERY, Slowness::None)).await?;
+    Box::pin(round(&sim, &probes, Instant::now() + RECOVERY, Duration::ZERO)).await?;
 
     let mut kinds = sim.draw_faults(0.3);
     // Without a voter that was removed, the core might be no majority.
@@ -77,11 +77,12 @@ async fn run_scenario(mut sim: Simulation) -> Result<LivenessReport, Violation> 
     probes.retain(|probe| core.slots.contains(&probe.slot));
 
     let recovered = Instant::now() + RECOVERY + core.slowness.allowance();
+    let write_delay = core.slowness.allowance() / 2 + core.leader_delay;
     let (mut longest_round, mut import) = (Duration::ZERO, core.slowness.import_bytes());
     while Instant::now() < recovered + OBSERVED {
         let began = Instant::now();
         let deadline = recovered.max(began + ROUND_MAX + core.slowness.allowance());
-        Box::pin(round(&sim, &probes, deadline, core.slowness)).await.map_err(|violation| {
+        Box::pin(round(&sim, &probes, deadline, write_delay)).await.map_err(|violation| {
             let what = format!("{}; {core:?}\n{}", violation.what, sim.cluster.describe());
             Violation::new(violation.property, what)
         })?;
@@ -103,12 +104,12 @@ async fn round(
     sim: &Simulation,
     probes: &[Probe],
     deadline: Instant,
-    slowness: Slowness,
+    write_delay: Duration,
 ) -> Result<(), Violation> {
     let began = Instant::now();
     let through = async |writer: &Probe| {
         let service = format!("s{}", sim.world.value());
-        writer.register(&service, deadline, slowness.allowance()).await?;
+        writer.register(&service, deadline, write_delay).await?;
         try_join_all(probes.iter().map(|reader| reader.sees(&service, deadline))).await
     };
     try_join_all(probes.iter().map(through)).await?;

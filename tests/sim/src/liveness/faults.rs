@@ -14,11 +14,17 @@ const FOR_EVER: Duration = Duration::from_secs(3_600);
 /// How long an import fills a thin link.
 const IMPORT_SECONDS: u32 = 12;
 
+/// What a slow disk outside of the core may add to a write. Its server stays leader while each write to its log takes less
+/// than an election timeout of 2 s, and a write may have to wait for the one before it.
+const SLOW_LEADER: Duration = Duration::from_secs(4);
+
 /// The servers and agents that must make progress, and what they have to live with.
 #[derive(Debug)]
 pub(super) struct Core {
     pub(super) slots: Vec<usize>,
     pub(super) slowness: Slowness,
+    /// The additional time for one attempt of a write. A round gets none.
+    pub(super) leader_delay: Duration,
     #[expect(dead_code, reason = "it explains a failure")]
     outside: Vec<(usize, Outside)>,
 }
@@ -98,6 +104,8 @@ pub(super) async fn heal_only_a_core(
     servers.sort_by_key(|slot| (cluster.slots[*slot].is_degraded, Some(*slot) == leader));
     let (inside, others) = servers.split_at(servers.len() / 2 + 1);
     let slots = [inside, &agents[..2]].concat();
+    let has_slow_disk = others.iter().any(|slot| nemesis.slows_disk(*slot));
+    let leader_delay = if has_slow_disk { SLOW_LEADER } else { Duration::ZERO };
     nemesis.end_among(cluster, &slots).await;
 
     let mut outside = Vec::new();
@@ -108,7 +116,7 @@ pub(super) async fn heal_only_a_core(
     }
     let share = [0.0, 0.0, 0.4, 1.0][cluster.rng.random_range(0..4)];
     cluster.network.forget_connections(|_| cluster.rng.random_bool(share));
-    let core = Core { slots, slowness: slow_down(cluster), outside };
+    let core = Core { slots, slowness: slow_down(cluster), leader_delay, outside };
     cluster.world.record("core", || format!("{core:?}, connections forgotten: {share}"));
     core
 }

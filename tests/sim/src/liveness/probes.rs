@@ -68,7 +68,7 @@ impl Probe {
             Some(Service { id: service.into(), name: service.into(), ..Service::default() });
         let command =
             Command::Register(Box::new(Registration { node, service, ..Default::default() }));
-        self.repeat("a majority takes writes", deadline, PATIENCE + allowance / 2, async || {
+        self.repeat("a majority takes writes", deadline, PATIENCE + allowance, async || {
             let written = self.agent.cluster.write(command.clone(), WriteOptions::default()).await;
             written.map(drop).map_err(|error| error.to_string())
         })
