@@ -397,10 +397,21 @@ fn laggards(local: &LocalServer, authority: &Authority) -> Vec<String> {
     let wan = wan.filter(|it| {
         it.status != Status::Left && !MemberTags::parse(&it.tags).is_in(&local.config.datacenter)
     });
+    // A server that starts is in the pool before it announces its roots.
+    let wan = wan.filter(|it| {
+        is_behind(it) || (announced(it).is_none() && is_in_joined_datacenter(view.trust(), it))
+    });
     let mut names = lagging_voters(local, &authority.roots);
-    let others = lan.chain(wan.filter(is_behind)).map(|member| member.name);
+    let others = lan.chain(wan).map(|member| member.name);
     names.extend(Vec::from_iter(others.filter(|it| !names.contains(it))));
     names
+}
+
+/// Returns whether a member of the WAN pool belongs to a datacenter that has joined with a token of this one.
+fn is_in_joined_datacenter(table: &TrustTable, member: &gossip::Member) -> bool {
+    member.name.rsplit_once('.').is_some_and(|(_, datacenter)| {
+        table.node(&format!("{}{datacenter}", authority::tokens::DATACENTER_PREFIX)).is_some()
+    })
 }
 
 /// Returns the voters that aren't known to have the last root. With `auto_encrypt` alone, they don't use it for each other.

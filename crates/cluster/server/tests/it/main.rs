@@ -37,6 +37,7 @@ mod replacements;
 mod reports;
 mod restore_previews;
 mod restores;
+mod rotations;
 mod rpc_network;
 mod scheduling;
 mod servers;
