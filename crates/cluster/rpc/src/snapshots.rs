@@ -221,7 +221,12 @@ async fn open(
 ) -> Result<(FramedHalves, Format), CallError> {
     let format = pool.level_of(server).await?.format();
     let connected = pool.connector().connect(server.address, &server.datacenter).await;
-    let (read, write) = split(connected.map_err(CallError::not_sent)?);
+    let mut socket = connected.map_err(CallError::not_sent)?;
+    if matches!(request, SnapshotRequest::Restore(..)) {
+        // The system would go on sending after the caller has given up, and the restore would undo later writes.
+        socket.discard_undelivered();
+    }
+    let (read, write) = split(socket);
     let incoming =
         FrameReader { io: FrameIo::new(read), requests: pool.requests_connection(server) };
     let mut outgoing = FrameWriter(write);

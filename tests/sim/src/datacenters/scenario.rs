@@ -196,6 +196,8 @@ mod tests {
     #[test]
     fn regression_seeds_pass() {
         let what = "a wiped server reuses the version of its gossip record, so the leader keeps its old Raft id";
-        assert_seeds_pass(run_datacenters, &[(870, what)]);
+        let late_restore =
+            "the archive of a failed restore arrives after its retry, and undoes a write";
+        assert_seeds_pass(run_datacenters, &[(870, what), (2_000_222, late_restore)]);
     }
 }
