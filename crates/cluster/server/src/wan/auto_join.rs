@@ -2,6 +2,7 @@
 //!
 //! A server that is part of a WAN pool advertises its address there in a tag of the LAN pool.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -35,19 +36,30 @@ pub(super) async fn advertise(local: &LocalServer, lan: &Gossip, wan: &Gossip) {
     }
 }
 
-/// Joins the advertised servers that are missing from this server's WAN pool.
+/// Joins each advertised server once, and again while it is missing from this server's WAN pool.
+///
+/// Gossip may show a server without the members that it knows, whereas a join brings all of them.
 pub(super) async fn run(local: &LocalServer, lan: &Gossip, wan: &Gossip) {
     let mut delay = CHECK_INTERVAL;
     let mut has_warned = false;
+    let mut joined = BTreeSet::<SocketAddr>::new();
     loop {
         sleep(delay).await;
-        let missing = missing_servers(&local.config.datacenter, lan, wan);
+        let advertised = advertised_servers(&local.config.datacenter, lan);
+        joined.retain(|address| advertised.iter().any(|(_, it)| it == address));
+        let missing: Vec<SocketAddr> = advertised
+            .iter()
+            .filter(|(name, address)| !joined.contains(address) || is_missing(wan, name))
+            .map(|(_, address)| *address)
+            .collect();
         // A join would undo a leave.
         if missing.is_empty() || wan.local().status != Status::Alive {
             (delay, has_warned) = (CHECK_INTERVAL, false);
             continue;
         }
         let report = wan.join(&missing, false).await;
+        let has_failed = |address: &SocketAddr| report.failures.iter().any(|(it, _)| it == address);
+        joined.extend(missing.iter().copied().filter(|address| !has_failed(address)));
         if let Some((address, reason)) = report.failures.first()
             && !std::mem::replace(&mut has_warned, true)
         {
@@ -60,17 +72,19 @@ pub(super) async fn run(local: &LocalServer, lan: &Gossip, wan: &Gossip) {
     }
 }
 
-fn missing_servers(datacenter: &str, lan: &Gossip, wan: &Gossip) -> Vec<SocketAddr> {
-    let servers = server_members(lan);
-    let alive = servers
-        .iter()
-        .filter(|server| server.status == Status::Alive && is_agent_of(server, datacenter));
-    let missing = alive.filter_map(|server| {
-        let address = server.tags.get(WAN_ADDRESS)?.parse().ok()?;
-        let known = wan.member(&format!("{}.{datacenter}", server.name));
-        known
-            .is_none_or(|known| matches!(known.status, Status::Failed | Status::Left))
-            .then_some(address)
+/// Returns the WAN names and addresses of the other servers that advertise one.
+fn advertised_servers(datacenter: &str, lan: &Gossip) -> Vec<(String, SocketAddr)> {
+    let (own_name, servers) = (lan.local().name, server_members(lan));
+    let others = servers.iter().filter(|server| {
+        server.name != own_name && server.status == Status::Alive && is_agent_of(server, datacenter)
     });
-    missing.collect()
+    let advertised = others.filter_map(|server| {
+        let address = server.tags.get(WAN_ADDRESS)?.parse().ok()?;
+        Some((format!("{}.{datacenter}", server.name), address))
+    });
+    advertised.collect()
+}
+
+fn is_missing(wan: &Gossip, name: &str) -> bool {
+    wan.member(name).is_none_or(|known| matches!(known.status, Status::Failed | Status::Left))
 }
