@@ -12,7 +12,7 @@ use wire::archive::{Compression, Meta, Writer};
 
 use super::base::{self, BaseError};
 use super::walk::Walk;
-use super::{At, Base, BuildError, Obstacle, StoredTimeline, Timelines, Unrestorable};
+use super::{At, Base, BuildError, ChangeName, Obstacle, StoredTimeline, Timelines, Unrestorable};
 use crate::Name;
 use crate::seal::{DecryptionError, Identities};
 use crate::stores::Store;
@@ -27,6 +27,9 @@ const INDEXES_PER_MS: Index = 100;
 
 /// The most time that counts, so that a wrong clock leaves indexes far below 2^53, up to which JSON parsers are exact.
 const OUTAGE_MAX_MS: u64 = 10 * 366 * 24 * 60 * 60 * 1000;
+
+/// The most objects that are left out at a fork of a timeline. Each costs another replay from the base.
+const FORKS_MAX: usize = 4;
 
 /// What a long operation reports while it runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -114,7 +117,7 @@ pub async fn build(
         None => source.timelines.choose(at)?,
     };
     warnings(source, timeline, at).map(Event::Warning).for_each(&mut report);
-    let mut builder = Builder { source, timeline, at, report, unusable: Vec::new() };
+    let mut builder = Builder { source, timeline, at, report, unusable: Vec::new(), fork: None };
     let mut outcome = Err(builder.no_base());
     let mut reached = None;
     for base in timeline.bases_for(at) {
@@ -126,8 +129,11 @@ pub async fn build(
             outcome = if reached.is_none() { Err(builder.no_base()) } else { outcome };
             continue;
         };
-        outcome = builder.replay(base, view, meta).await;
+        outcome = builder.replay(base, view, meta, &[]).await;
         let Err(BuildError::Unrestorable(refused)) = &outcome else { break };
+        if let Some(built) = builder.replay_around_fork(base).await? {
+            return Ok(built);
+        }
         reached = Some(refused.before.map_or(base.summary.index, |before| before.index));
     }
     outcome
@@ -194,6 +200,8 @@ struct Builder<'a, F> {
     report: F,
     /// The bases that have failed to load.
     unusable: Vec<Name>,
+    /// The object that has led the last replay into a history that later objects don't continue.
+    fork: Option<ChangeName>,
 }
 
 impl<F: FnMut(Event)> Builder<'_, F> {
@@ -213,10 +221,33 @@ impl<F: FnMut(Event)> Builder<'_, F> {
         }
     }
 
-    async fn replay(&mut self, base: &Base, view: View, meta: Meta) -> Result<Built, BuildError> {
+    /// Replays again without the objects that lead away from the point. Returns `None` if that doesn't reach it either.
+    ///
+    /// A recovery with `peers.json` commits the end of one server's log, where the lost servers may have committed other
+    /// entries. Both have records in the old timeline, and two uploaders can store both.
+    async fn replay_around_fork(&mut self, base: &Base) -> Result<Option<Built>, BuildError> {
+        let mut forks = Vec::new();
+        while let Some(fork) = self.fork.take().filter(|_| forks.len() < FORKS_MAX) {
+            forks.push(fork);
+            let Some((view, meta)) = self.load(base).await? else { break };
+            if let Ok(built) = self.replay(base, view, meta, &forks).await {
+                return Ok(Some(built));
+            }
+        }
+        Ok(None)
+    }
+
+    async fn replay(
+        &mut self,
+        base: &Base,
+        view: View,
+        meta: Meta,
+        forks: &[ChangeName],
+    ) -> Result<Built, BuildError> {
         let Source { store, timelines, identities, .. } = self.source;
         let (timeline, last) = (self.timeline, base.record);
         let mut walk = Walk::new(store, timeline, identities, (Some(last), base.summary.index));
+        walk.avoid(forks);
         let mut state = Replayed { replay: Replay::new(&view), last, known: last, mismatch: None };
         // Rows that are shared would be copied.
         drop(view);
@@ -282,7 +313,10 @@ impl<F: FnMut(Event)> Builder<'_, F> {
             }
             (None, _) if is_reached => return Ok(upto),
             (None, Ok(())) => Obstacle::BeyondEnd,
-            (None, Err(found)) => Obstacle::Gap(*found),
+            (None, Err(found)) => {
+                self.fork = walk.fork();
+                Obstacle::Gap(*found)
+            }
         };
         Err(self.refuse(obstacle, Some(state.known), self.base_after(walk.complete())))
     }

@@ -41,6 +41,9 @@ pub enum Fault {
     /// It belongs to another history of the same timeline.
     #[error("its record {0} follows another history")]
     Diverged(Index),
+    /// It was left out, because a later object doesn't follow its records.
+    #[error("it ends in another history than the one that leads to this point")]
+    Forked,
 }
 
 /// The place at which a timeline can't be continued.
@@ -119,6 +122,10 @@ pub(super) struct Walk<'a> {
     last: Option<RecordId>,
     /// No record lies above `last` up to this index.
     complete: Index,
+    /// The object from which `last` was read.
+    source: Option<ChangeName>,
+    /// Whether an object has a later record that doesn't follow `last`.
+    has_diverged: bool,
 }
 
 impl<'a> Walk<'a> {
@@ -142,7 +149,20 @@ impl<'a> Walk<'a> {
             listed_from,
             last,
             complete,
+            source: None,
+            has_diverged: false,
         }
+    }
+
+    /// Leaves out objects that [`Self::fork`] has named.
+    pub(super) fn avoid(&mut self, forks: &[ChangeName]) {
+        self.objects.retain(|object| !forks.contains(&object.name));
+        self.faults.extend(forks.iter().map(|name| (*name, Fault::Forked)));
+    }
+
+    /// Returns the object of the newest record, if another object continues a different history.
+    pub(super) fn fork(&self) -> Option<ChangeName> {
+        self.source.filter(|_| self.has_diverged)
     }
 
     /// Returns the index up to which all records were passed on.
@@ -238,7 +258,7 @@ impl<'a> Walk<'a> {
                     return Err(Fault::Malformed);
                 }
                 if let Some(record) = join(&mut open, part)?
-                    && self.pass_on(record, upto, each)?.is_break()
+                    && self.pass_on(name, record, upto, each)?.is_break()
                 {
                     return Ok(ControlFlow::Break(()));
                 }
@@ -253,6 +273,7 @@ impl<'a> Walk<'a> {
 
     fn pass_on(
         &mut self,
+        source: ChangeName,
         record: Record,
         upto: Index,
         each: &mut impl FnMut(Record) -> ControlFlow<()>,
@@ -265,6 +286,7 @@ impl<'a> Walk<'a> {
             Some(last) => record.previous == last && id.index > self.complete,
             None => record.previous.index <= self.complete,
         };
+        self.has_diverged = !follows;
         if !follows {
             return Err(Fault::Diverged(id.index));
         }
@@ -273,6 +295,7 @@ impl<'a> Walk<'a> {
             return Ok(ControlFlow::Break(()));
         }
         (self.last, self.complete) = (Some(id), id.index);
+        self.source = Some(source);
         Ok(if id.index == upto { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
     }
 

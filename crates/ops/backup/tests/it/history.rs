@@ -139,6 +139,31 @@ async fn what_is_damaged_is_replaced_by_what_covers_it() {
 }
 
 #[tokio::test]
+async fn a_point_behind_a_fork_is_built_from_the_history_that_has_it() {
+    // The histories share four records. The fifth has another time in each, and only one has a sixth.
+    let lost = History::new(1, 11, 6);
+    let recovered = History::with_times(1, 11, [10_000, 20_000, 30_000, 40_000, 45_000]);
+    let backup = Backup::new();
+    backup.base(&lost, 0);
+    for records in [1..4, 4..6] {
+        backup.object(&lost, records);
+    }
+    let fork = backup.object(&recovered, 1..5);
+    for at in [At::Index(60), At::Time(60_000), At::Latest] {
+        let (built, warnings) = backup.build_in(None, at).await;
+        let built = built.unwrap();
+        lost.assert_has(&built);
+        assert_eq!((built.point.index, warnings.len()), (60, 1), "{warnings:?}");
+        assert!(warnings[0].contains(&fork.to_string()), "{warnings:?}");
+    }
+    assert_eq!(backup.build(&recovered, At::Index(50)).await, Ok(50));
+
+    // Without the shared records of its own history, the first refusal stands.
+    fs::remove_file(backup.path(backup.object(&lost, 1..4))).unwrap();
+    assert_refused(backup.build(&lost, At::Latest).await, &["another history", "index 50 ("]);
+}
+
+#[tokio::test]
 async fn older_objects_are_listed_only_for_the_points_that_need_them() {
     let (history, backup) = (History::new(1, 9, 1_300), Backup::new());
     let [_, newest] = [0, 1_290].map(|at| backup.base(&history, at));
