@@ -198,7 +198,7 @@ impl Leveled for Command {
             }
             Self::Acl(op) => op.feature(),
             Self::History(op) => match &**op {
-                HistoryOp::Revert(part) if part.writes_catalog => {
+                HistoryOp::Revert(part) if part.writes_catalog || part.spares_sessions => {
                     FeatureLevel::Six.has("undos of the catalog")
                 }
                 _ => FeatureLevel::Five.has("records of history"),

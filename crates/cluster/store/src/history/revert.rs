@@ -68,12 +68,29 @@ impl State {
             return Err(Refusal::Missing(Missing { reason, range, cursor }));
         }
         let mut changed = revert.rows.iter().filter(|row| {
-            self.named_row(row.kind, &row.name).map(|it| it.modify_index()) != row.expected
+            let live = self.named_row(row.kind, &row.name);
+            live.as_ref().map(Image::modify_index) != row.expected
+                || (revert.spares_sessions && self.ends_session(live.as_ref(), row.image.as_ref()))
         });
         let first = changed.by_ref().take(Reverted::OBJECTS_MAX);
         let first: Vec<_> = first.map(|row| (row.kind, row.name.clone())).collect();
         let count = (first.len() + changed.count()) as u64;
         if count == 0 { Ok(()) } else { Err(Refusal::Changed(first, count)) }
+    }
+
+    /// Returns whether a session ends if the `wanted` version replaces the `live` one.
+    fn ends_session(&self, live: Option<&Image>, wanted: Option<&Image>) -> bool {
+        match (live, wanted) {
+            (Some(Image::Node(node)), None) => {
+                self.sessions.of_node(&node.name.to_lowercase()).next().is_some()
+            }
+            (_, Some(Image::Check(check))) if !check.is_critical() => false,
+            (Some(Image::Check(check)), _) => {
+                let (node, id) = (check.node.to_lowercase(), check.check_id.to_lowercase());
+                self.sessions.of_check(&node, &id).next().is_some()
+            }
+            _ => false,
+        }
     }
 }
 

@@ -3,7 +3,10 @@
 use model::history::{
     Configure, HistoryOp, Image, Kind, Origin, Record, Refusal, Revert, RevertCause, RowWrite, Slot,
 };
-use model::{AclOp, AclPolicy, Command, CommandResponse, KvOp, KvVerb, LogEntry, Text, Uuid};
+use model::{
+    AclOp, AclPolicy, Check, Command, CommandResponse, KvOp, KvVerb, LogEntry, Node, Registration,
+    Session, Text, Uuid,
+};
 use proptest::prelude::*;
 use store::archive::{self, RecordValidator, UnknownRecords};
 use store::history::{self, RecordedDigest, Replay, ReplayError};
@@ -172,11 +175,54 @@ fn reverse(record: &Record) -> Vec<RowWrite> {
     rows.collect()
 }
 
-fn revert(sequence: u32, is_last: bool, rows: &[RowWrite]) -> Command {
+fn part(sequence: u32, is_last: bool, rows: &[RowWrite]) -> Revert {
     let (id, cause, rows) = (Uuid::from_u128(1), RevertCause::Undo, rows.to_vec());
     let writes_catalog = rows.iter().any(|row| row.kind.is_catalog());
-    let revert = Revert { id, sequence, is_last, cause, timeline: TIMELINE, rows, writes_catalog };
-    Command::History(Box::new(HistoryOp::Revert(revert)))
+    let (timeline, spares_sessions) = (TIMELINE, false);
+    Revert { id, sequence, is_last, cause, timeline, rows, writes_catalog, spares_sessions }
+}
+
+fn revert(sequence: u32, is_last: bool, rows: &[RowWrite]) -> Command {
+    Command::History(Box::new(HistoryOp::Revert(part(sequence, is_last, rows))))
+}
+
+#[test]
+fn a_session_that_begins_during_an_undo_ends_only_by_force() {
+    let register = |store: &mut Store, status: &str| {
+        let node = Node { name: "Db".into(), address: "10.0.0.1".into(), ..Node::default() };
+        let check = Check { check_id: "Up".into(), status: status.into(), ..Check::default() };
+        let registration = Registration { node, checks: vec![check], ..Registration::default() };
+        reverse(&apply(store, Command::Register(Box::new(registration))).record.unwrap())
+    };
+    let (node, check) = ((Kind::Node, Text::from("db")), (Kind::Check, Text::from("db/up")));
+    // The check's status before the undone write, and the rows that would end the session.
+    for (before, expected) in [
+        (None, vec![node, check.clone()]),
+        (Some("critical"), vec![check]),
+        (Some("warning"), vec![]),
+    ] {
+        let mut store = enabled();
+        if let Some(status) = before {
+            register(&mut store, status);
+        }
+        let rows = register(&mut store, "passing");
+        let (id, checks) = (Uuid::from_u128(7), vec!["Up".into()]);
+        let session = Session { id, node: "Db".into(), checks, ..Session::default() };
+        apply(&mut store, Command::SessionCreate(Box::new(session))).result.unwrap();
+
+        let sparing = HistoryOp::Revert(Revert { spares_sessions: true, ..part(0, true, &rows) });
+        let result = apply(&mut store, Command::History(Box::new(sparing))).result;
+        let Ok(CommandResponse::Reverted(outcome)) = result else { panic!("{result:?}") };
+        assert_eq!(store.freeze().sessions().count(), 1, "{before:?}");
+        if expected.is_empty() {
+            assert!(outcome.is_ok(), "{outcome:?}");
+            continue;
+        }
+        let count = expected.len() as u64;
+        assert_eq!(*outcome, Err(Refusal::Changed(expected, count)));
+        apply(&mut store, revert(0, true, &rows)).result.unwrap();
+        assert_eq!(store.freeze().sessions().count(), 0, "{before:?}");
+    }
 }
 
 #[test]

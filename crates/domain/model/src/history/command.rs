@@ -70,6 +70,10 @@ pub struct Revert {
     /// it stop at the entry instead.
     #[serde(default, skip_serializing_if = "crate::is_default")]
     pub writes_catalog: bool,
+    /// Whether a row that would end a session counts as changed. A session can begin after the leader has computed the
+    /// rows, and changes neither its node nor its checks. Only set together with `writes_catalog`.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub spares_sessions: bool,
 }
 
 /// The write or deletion of one object of a kind that [can be undone](Kind::can_undo).

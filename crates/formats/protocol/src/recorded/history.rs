@@ -56,6 +56,7 @@ fn ops() -> [HistoryOp; 3] {
             timeline: id(1),
             rows: vec![row],
             writes_catalog: false,
+            spares_sessions: false,
         }),
     ]
 }
@@ -233,6 +234,7 @@ fn undos() -> Messages {
     ];
     let [.., HistoryOp::Revert(part)] = ops() else { panic!("the last one is a revert") };
     let part = Revert { rows: Vec::new(), writes_catalog: true, ..part };
+    let sparing = Revert { spares_sessions: true, ..part.clone() };
     let left = vec![Left { reason: LeftReason::Session, kind: Kind::Kv, name: "a".into() }];
     let (changes, gaps, restores) = (Vec::new(), Vec::new(), vec![change()]);
     let page = Changes { changes, cursor: cursor(), more: false, gaps, restores };
@@ -242,6 +244,7 @@ fn undos() -> Messages {
             Changed, Session, Dependency, Agent, Unsupported,
         } of LeftReason::ALL)),
         encoded(vec![("Revert.writes_catalog".to_owned(), part)]),
+        encoded(vec![("Revert.spares_sessions".to_owned(), sparing)]),
         encoded(vec![("Reverted.left".to_owned(), Reverted { left, ..Reverted::default() })]),
         encoded(vec![("Changes.restores".to_owned(), page)]),
     ]

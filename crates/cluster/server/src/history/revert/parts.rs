@@ -54,14 +54,22 @@ impl Reverts {
         cause: RevertCause,
         author: &Author,
     ) -> Result<Outcome, Error> {
-        let Plan { timeline, parts, summary, writes_catalog, .. } = plan;
+        let Plan { timeline, parts, summary, writes_catalog, spares_sessions, .. } = plan;
         let (id, count) = (core.local.ids.generate(), parts.len());
         let mut turn = if count > 1 { Some(self.turn().await) } else { None };
         turn.iter_mut().for_each(|turn| *turn.open = Some(id));
         for (sequence, rows) in (0..).zip(parts) {
             let is_last = sequence as usize + 1 == count;
-            let part =
-                command(Revert { id, sequence, is_last, cause, timeline, rows, writes_catalog });
+            let part = command(Revert {
+                id,
+                sequence,
+                is_last,
+                cause,
+                timeline,
+                rows,
+                writes_catalog,
+                spares_sessions,
+            });
             let mut claim = Claim::of_client(&part, &core.local.state.view(), author.clone());
             if sequence > 0 {
                 // The debt of the first part would refuse the second, at every attempt.
@@ -89,9 +97,17 @@ impl Reverts {
             // The first entry of another leader discards the parts, too.
             let Some(id) = turn.open.take().filter(|_| core.leadership.leads()) else { continue };
             let (sequence, cause, rows) = (u32::MAX, RevertCause::Undo, Vec::new());
-            let (is_last, timeline, writes_catalog) = (true, id, false);
-            let part =
-                command(Revert { id, sequence, is_last, cause, timeline, rows, writes_catalog });
+            let (is_last, timeline, writes_catalog, spares_sessions) = (true, id, false, false);
+            let part = command(Revert {
+                id,
+                sequence,
+                is_last,
+                cause,
+                timeline,
+                rows,
+                writes_catalog,
+                spares_sessions,
+            });
             // The state machine refuses a part that is out of sequence, and discards those before it.
             let claim = Claim::of_duty(&part, Author::Leader);
             if core.proposer.commit(part, &claim).await.is_err() {

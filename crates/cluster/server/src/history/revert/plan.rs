@@ -19,6 +19,8 @@ pub(super) struct Plan {
     /// The response to a dry run.
     pub(super) summary: Reverted,
     pub(super) writes_catalog: bool,
+    /// Whether it must end no session.
+    pub(super) spares_sessions: bool,
     size: usize,
     /// The size of the parts before the last.
     closed_size: usize,
@@ -28,7 +30,15 @@ impl Plan {
     pub(super) fn new(lookup: &Lookup) -> Self {
         let timeline = lookup.reader.state().timeline.id;
         let (parts, summary) = Default::default();
-        Self { timeline, parts, summary, writes_catalog: false, size: 0, closed_size: 0 }
+        Self {
+            timeline,
+            parts,
+            summary,
+            writes_catalog: false,
+            spares_sessions: false,
+            size: 0,
+            closed_size: 0,
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {

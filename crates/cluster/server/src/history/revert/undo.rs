@@ -65,6 +65,7 @@ pub(super) fn plan(
         let wanted = before.image().cloned().or_else(|| built_in(kind, &name));
         plan.add(kind, name, live.as_ref(), wanted);
     }
+    plan.spares_sessions = plan.writes_catalog && !request.force;
     plan.leave(decisions.left);
     Ok(plan)
 }

@@ -44,9 +44,17 @@ async fn only_valid_changes_of_the_settings_reach_the_log() {
     single.put("k", "v").await;
     let bootstrap = Configure { enabled: Some(true), is_bootstrap: true, ..Configure::default() };
     let (id, cause) = (Uuid::nil(), RevertCause::Undo);
-    let (rows, writes_catalog) = Default::default();
-    let revert =
-        Revert { id, sequence: 0, is_last: true, cause, timeline: id, rows, writes_catalog };
+    let (rows, writes_catalog, spares_sessions) = Default::default();
+    let revert = Revert {
+        id,
+        sequence: 0,
+        is_last: true,
+        cause,
+        timeline: id,
+        rows,
+        writes_catalog,
+        spares_sessions,
+    };
     let long = "x".repeat(1025);
     for (command, expected, entries) in [
         (configure(Some(false), None), Ok(false), 0),
