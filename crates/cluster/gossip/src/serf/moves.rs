@@ -33,8 +33,13 @@ impl Pool {
     /// Returns whether a statement has the identity of a known member. A member without one has none in common.
     pub(super) fn has_identity_of(&self, alive: &Alive<'_>, known: &Entry) -> bool {
         let Some(tag) = self.config.identity_tag else { return false };
-        let identity = known.record.profile.tags.get(tag).filter(|it| !it.is_empty());
+        let identity = self.identity_of(known);
         identity.is_some() && Record::of(alive).0.profile.tags.get(tag) == identity
+    }
+
+    /// Returns the identity of a known member, if it has one.
+    pub(super) fn identity_of<'a>(&self, known: &'a Entry) -> Option<&'a String> {
+        known.record.profile.tags.get(self.config.identity_tag?).filter(|it| !it.is_empty())
     }
 
     /// Pings the address that a statement contradicts: the known one of another member, or the stated one of this member.

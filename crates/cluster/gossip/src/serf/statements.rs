@@ -64,9 +64,7 @@ impl Pool {
             Some(it) if it.is_down() && alive.incarnation <= it.incarnation => {
                 return self.notify_dead(now, id, alive.address);
             }
-            Some(it) if alive.incarnation == it.incarnation && alive.meta != &*it.record.meta => {
-                return self.notify_outdated(now, id);
-            }
+            Some(it) if self.is_of_other_run(alive, it) => return self.notify_outdated(now, id),
             Some(it) if alive.incarnation <= it.incarnation => return,
             _ => {}
         }
@@ -267,7 +265,18 @@ impl Pool {
         }
     }
 
-    /// Shows a member the tags of its earlier run with the same incarnation. Only it can outdate them.
+    /// Returns whether a statement that doesn't outdate the known one is from another run of that member.
+    ///
+    /// One run has one set of tags for each incarnation, and one identity for all of them.
+    fn is_of_other_run(&self, alive: &Alive<'_>, known: &Entry) -> bool {
+        if alive.incarnation > known.incarnation || alive.meta == &*known.record.meta {
+            return false;
+        }
+        alive.incarnation == known.incarnation
+            || (self.identity_of(known).is_some() && !self.has_identity_of(alive, known))
+    }
+
+    /// Shows a member what may be the statement of its earlier run. Only it can outdate that.
     fn notify_outdated(&mut self, now: Instant, id: Id) {
         if let Some(entry) = self.members.get(id).filter(|_| self.unknown_replies.allows(now)) {
             self.send_encoded(entry.address, &[self.encode(&Message::Alive(entry.alive()))]);

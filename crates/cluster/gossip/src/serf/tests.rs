@@ -585,3 +585,22 @@ async fn the_leave_of_a_former_address_is_no_leave_for_our_agents() {
         assert_eq!((entry.address, entry.status), (at(2), Status::Alive));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_member_with_a_new_identity_is_shown_its_earlier_incarnation() {
+    let record = |id: &str, build: &str| {
+        let tags = [("id", id), ("build", build)].map(|(key, it)| (key.to_owned(), it.to_owned()));
+        let config = Config { name: "b".to_owned(), tags: tags.into(), ..config() };
+        Pool::new(config, Instant::now()).local.record
+    };
+    let mut pool = Pool::new(Config { identity_tag: Some("id"), ..config() }, Instant::now());
+    let earlier = record("1", "2");
+    let known = Message::Alive(earlier.alive(at(2), 7));
+    receive(&mut pool, &known);
+    // Former tags of the same run are merely late.
+    assert_eq!(receive(&mut pool, &Message::Alive(record("1", "1").alive(at(2), 6))), []);
+    for incarnation in [6, 7] {
+        let sent = receive(&mut pool, &Message::Alive(record("2", "2").alive(at(2), incarnation)));
+        assert_eq!(sent, [(at(2), known.encode("own").into())]);
+    }
+}
