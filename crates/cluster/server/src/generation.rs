@@ -34,13 +34,13 @@ use crate::leadership::LeaderTracker;
 use crate::local::LocalServer;
 
 /// The most statements of other servers that are kept.
-const HEARD_MAX: usize = 64;
+const HEARD_MAX: usize = 128;
 
 /// This server's generation, and what it knows of the others.
 pub(crate) struct Generations {
     pub(crate) files: Files,
     record: Mutex<Record>,
-    /// The last statement of each server in each generation, oldest first.
+    /// The last request and the last response of each server in each generation, oldest first.
     heard: Mutex<VecDeque<Heard>>,
     /// Whether requests are refused, because a newer generation has replaced this one or probably has.
     is_held: AtomicBool,
@@ -137,14 +137,14 @@ impl Generations {
         Ok(())
     }
 
-    fn hear(&self, statement: Statement, now_ms: u64) {
+    fn hear(&self, new: Heard) {
         let mut heard = self.heard.lock();
-        let source = |it: &Statement| (it.id, it.generation_id());
-        heard.retain(|it| source(&it.statement) != source(&statement));
+        let source = |it: &Heard| (it.statement.id, it.statement.generation_id(), it.is_response);
+        heard.retain(|it| source(it) != source(&new));
         if heard.len() == HEARD_MAX {
             heard.pop_front();
         }
-        heard.push_back(Heard { statement, at_ms: now_ms, is_new: true });
+        heard.push_back(new);
     }
 
     /// Fails while this server's state is that of a generation that has been replaced.
@@ -195,7 +195,7 @@ pub(crate) fn answer(local: &LocalServer, leadership: &LeaderTracker, request: &
             lineage::remember(&mut mine.replaces, yielding);
             local.generations.adopt(mine, gossip);
         }
-        local.generations.hear(theirs, local.clock.now_ms());
+        local.generations.hear(Heard::request(theirs, local.clock.now_ms()));
     }
     Statement::of(local, leadership).encode()
 }
@@ -207,7 +207,7 @@ pub fn judge_statements(one: &[u8], other: &[u8]) {
         return;
     };
     judge::relation(&me, &statement, false);
-    let heard = Heard { statement, at_ms: me.now_ms, is_new: true };
+    let heard = Heard::response(statement, me.now_ms);
     judge::evidence(&me, &heard, [&heard].into_iter());
 }
 

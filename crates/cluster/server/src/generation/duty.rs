@@ -123,7 +123,9 @@ impl Duty<'_> {
         let asking = peers.into_iter().map(async |peer| {
             let id = peer.id;
             match statement::ask(&*local.transport, peer, Some(own)).await {
-                Answer::Given(theirs) => local.generations.hear(*theirs, local.clock.now_ms()),
+                Answer::Given(theirs) => {
+                    local.generations.hear(Heard::response(*theirs, local.clock.now_ms()))
+                }
                 Answer::OlderRelease => return Some(id),
                 Answer::None => {}
             }

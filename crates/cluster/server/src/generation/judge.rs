@@ -12,11 +12,23 @@ pub(super) struct Heard {
     pub(super) statement: Statement,
     /// When it arrived, by this server's wall clock.
     pub(super) at_ms: u64,
+    /// Whether it came in a response. A request may have waited for its connection, so its clock reading is less exact.
+    pub(super) is_response: bool,
     /// Whether it has yet to be judged.
     pub(super) is_new: bool,
 }
 
 impl Heard {
+    /// Returns a statement that came with another server's request.
+    pub(super) fn request(statement: Statement, at_ms: u64) -> Self {
+        Self { statement, at_ms, is_response: false, is_new: true }
+    }
+
+    /// Returns a statement that this server has asked for.
+    pub(super) fn response(statement: Statement, at_ms: u64) -> Self {
+        Self { statement, at_ms, is_response: true, is_new: true }
+    }
+
     /// Returns the sender's generation, with its beginning by this server's wall clock.
     pub(super) fn generation(&self) -> Option<Generation> {
         let mut generation = self.statement.generation.clone()?;
@@ -110,6 +122,7 @@ pub(super) enum Evidence {
 /// Weighs the statements of this server's voters about the time at which the generation of `newer` began.
 ///
 /// Each time is converted by the clock readings in the statements, so the servers' clocks need not agree.
+/// A statement that was delayed answers for an earlier time, so a voter's response counts before its request.
 pub(super) fn evidence<'a>(
     me: &Statement,
     newer: &Heard,
@@ -124,12 +137,13 @@ pub(super) fn evidence<'a>(
         if voter == me.id {
             return Some(own);
         }
-        let mut statements = heard.clone().filter(|it| {
+        let statements = heard.clone().filter(|it| {
             let theirs = &it.statement;
             theirs.id == voter
                 && !theirs.voters.is_empty()
                 && theirs.generation_id().is_none_or(|id| Some(id) == me.generation_id())
         });
+        let mut statements = statements.clone().filter(|it| it.is_response).chain(statements);
         let own_word =
             statements.find_map(|it| Some(it.statement.presence(it.at_ms.checked_sub(began)?)));
         // A server is stopped for its recovery.

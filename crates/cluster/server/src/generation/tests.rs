@@ -48,7 +48,7 @@ fn one_list_gives_one_generation() {
 #[test]
 fn a_beginning_is_converted_to_the_clock_of_its_receiver() {
     let statement = Statement { now_ms: 7000, ..server(3, &recovery(&first(), &[3], 5000)) };
-    let heard = Heard { statement, at_ms: 67_000, is_new: true };
+    let heard = Heard::response(statement, 67_000);
     assert_eq!(heard.generation().unwrap().began_ms, Some(65_000));
 }
 
@@ -104,7 +104,10 @@ fn witness(id: NodeId, presence: Presence, voters: usize) -> Statement {
     match presence {
         Presence::Served => (1..=100).rev().for_each(|ago| outages.contact(now_ms - ago * 1000)),
         Presence::Leaderless => outages.contact(now_ms - 60_000),
-        Presence::Down => outages.start(Some(now_ms - 60_000), now_ms - 1000),
+        Presence::Down => {
+            outages.contact(now_ms - 65_000);
+            outages.start(Some(now_ms - 60_000), now_ms - 1000);
+        }
         Presence::Unknown => outages.contact(now_ms - 1000),
     }
     let (last_contact_ms, voters) = (outages.last_contact, (1..).take(voters).collect());
@@ -135,9 +138,25 @@ fn a_majority_must_have_been_down() {
     for (generation, voters, presences, expected) in cases {
         let mut statements = (1..).zip(presences).map(|(id, it)| witness(id, *it, voters));
         let me = statements.next().unwrap();
-        let heard = |statement| Heard { statement, at_ms: me.now_ms, is_new: false };
+        let heard = |statement| Heard::response(statement, me.now_ms);
         let newer = heard(Statement { now_ms: 55_000, ..server(9, generation) });
         let others = Vec::from_iter(statements.map(heard));
         assert_eq!(evidence(&me, &newer, others.iter()), expected, "{presences:?} of {voters}");
     }
+}
+
+#[test]
+fn a_delayed_request_does_not_outweigh_a_response() {
+    let me = witness(1, Presence::Down, 3);
+    // The recovery began 1 s after the last contact of the voters.
+    let newer = Statement { now_ms: 64_000, ..server(3, &recovery(&first(), &[3], 5000)) };
+    let newer = Heard::response(newer, me.now_ms);
+    let response = Heard::response(witness(2, Presence::Down, 3), me.now_ms);
+    let delayed = Heard::request(response.statement.clone(), me.now_ms + 1200);
+    for heard in [[&delayed, &response], [&response, &delayed]] {
+        assert_eq!(evidence(&me, &newer, heard.into_iter()), MajorityDown);
+    }
+    // A request counts if the voter doesn't respond.
+    let request = Heard::request(witness(2, Presence::Served, 3), me.now_ms);
+    assert_eq!(evidence(&me, &newer, [&request].into_iter()), MajorityUp);
 }
