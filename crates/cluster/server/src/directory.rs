@@ -11,6 +11,7 @@
 //! | `expect` | the value of `-bootstrap-expect` |
 //! | `_raft` | the Raft id: 16 hexadecimal digits, generated with the data directory |
 //! | `_level` | the newest supported [`FeatureLevel`]; the first level if absent |
+//! | `_roots` | the [`RootsVersion`] on the disk of a server that has a certificate of the cluster |
 //!
 //! Tags that start with `_` are internal and hidden from users. `wan/` and `levels.rs` define further ones.
 
@@ -21,6 +22,7 @@ use std::sync::Arc;
 use consensus::{NodeId, Peer};
 use gossip::{Gossip, Member, PoolKind, Status, TagsError};
 use model::member_tags::{DATACENTER, MemberTags, PORT, ROLE, SERVER};
+use model::trust::RootsVersion;
 use protocol::FeatureLevel;
 use rpc::ServerAddress;
 
@@ -211,6 +213,11 @@ pub(crate) fn tags(
     set(PORT, config.server_port.to_string());
     set(RAFT, format!("{id:016x}"));
     set(FeatureLevel::TAG, config.level.number().to_string());
+    // Without it, another datacenter could retire the root that this server needs while it starts.
+    let roots = &config.trust.saved_roots;
+    if !roots.all.is_empty() {
+        set(RootsVersion::TAG, roots.version().to_tag());
+    }
     match start {
         BootstrapMode::Join => {}
         BootstrapMode::Bootstrap | BootstrapMode::BootstrapUnlessFound(_) => {

@@ -397,7 +397,7 @@ fn laggards(local: &LocalServer, authority: &Authority) -> Vec<String> {
     let wan = wan.filter(|it| {
         it.status != Status::Left && !MemberTags::parse(&it.tags).is_in(&local.config.datacenter)
     });
-    // A server that starts is in the pool before it announces its roots.
+    // A server of release 0.4.0 that starts is in the pool before it announces its roots.
     let wan = wan.filter(|it| {
         is_behind(it) || (announced(it).is_none() && is_in_joined_datacenter(view.trust(), it))
     });

@@ -60,3 +60,14 @@ async fn a_rotation_waits_for_a_server_of_another_datacenter_that_restarts() {
     announce(&env, 21, 2).await;
     assert!(!ask(&env, TrustRequest::Status).await.roots.is_rotating());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_server_announces_the_roots_on_its_disk_from_its_start() {
+    let env = Federation::start_with(&[1, 1], |config| {
+        config.trust.saved_roots = authority::roots::rotate(None, 0).unwrap().roots;
+    })
+    .await;
+    let seen = env.dc(1).wan[&11].member(&env.dc(2).wan[&21].local().name).unwrap();
+    let announced = RootsVersion::from_tag(&seen.tags[RootsVersion::TAG]);
+    assert_eq!(announced, Some(RootsVersion { generation: 1, retired: 0 }));
+}
