@@ -6,6 +6,9 @@ use super::lineage::{Cause, Generation};
 use super::outages::Presence;
 use super::statement::Statement;
 
+/// How long a response outweighs later requests of its sender. A server that can be asked responds again within that time.
+const RESPONSE_LEAD_MS: u64 = 5000;
+
 /// Another server's statement.
 #[derive(Debug, Clone)]
 pub(super) struct Heard {
@@ -122,7 +125,7 @@ pub(super) enum Evidence {
 /// Weighs the statements of this server's voters about the time at which the generation of `newer` began.
 ///
 /// Each time is converted by the clock readings in the statements, so the servers' clocks need not agree.
-/// A statement that was delayed answers for an earlier time, so a voter's response counts before its request.
+/// A statement that was delayed answers for an earlier time, so a voter's recent response counts before its request.
 pub(super) fn evidence<'a>(
     me: &Statement,
     newer: &Heard,
@@ -143,9 +146,10 @@ pub(super) fn evidence<'a>(
                 && !theirs.voters.is_empty()
                 && theirs.generation_id().is_none_or(|id| Some(id) == me.generation_id())
         });
-        let mut statements = statements.clone().filter(|it| it.is_response).chain(statements);
-        let own_word =
-            statements.find_map(|it| Some(it.statement.presence(it.at_ms.checked_sub(began)?)));
+        let best = statements
+            .filter(|it| it.at_ms >= began)
+            .max_by_key(|it| it.at_ms.saturating_add(u64::from(it.is_response) * RESPONSE_LEAD_MS));
+        let own_word = best.map(|it| it.statement.presence(it.at_ms - began));
         // A server is stopped for its recovery.
         let is_listed = generation.as_ref().is_some_and(|it| it.listed().contains(&voter));
         own_word.or(is_listed.then_some(Presence::Down))

@@ -159,4 +159,8 @@ fn a_delayed_request_does_not_outweigh_a_response() {
     // A request counts if the voter doesn't respond.
     let request = Heard::request(witness(2, Presence::Served, 3), me.now_ms);
     assert_eq!(evidence(&me, &newer, [&request].into_iter()), MajorityUp);
+    // So it does if the voter has stopped responding.
+    let later = Statement { now_ms: request.statement.now_ms + 6000, ..request.statement };
+    let later = Heard::request(later, me.now_ms + 6000);
+    assert_eq!(evidence(&me, &newer, [&response, &later].into_iter()), MajorityUp);
 }
