@@ -76,22 +76,22 @@ pub enum KeyringError {
     #[error("not a JSON list of keys: {0}")]
     Json(String),
     /// A keyring file has invalid content.
-    #[error("keyring {}: {source}", path.display())]
+    #[error("keyring {}: {cause}", path.display())]
     File {
         /// The path of the file.
         path: PathBuf,
         /// What is invalid.
-        source: Box<Self>,
+        cause: Box<Self>,
     },
     /// A keyring file can't be read or written.
-    #[error("cannot {verb} keyring {}: {source}", path.display())]
+    #[error("cannot {verb} keyring {}: {cause}", path.display())]
     Io {
         /// The failed operation: `read` or `write`.
         verb: &'static str,
         /// The path of the file.
         path: PathBuf,
         /// The cause.
-        source: io::Error,
+        cause: io::Error,
     },
 }
 
@@ -125,7 +125,7 @@ impl Keyring {
         given: Option<&str>,
     ) -> Result<Option<Loaded>, KeyringError> {
         let in_file =
-            |source| KeyringError::File { path: path.to_path_buf(), source: Box::new(source) };
+            |cause| KeyringError::File { path: path.to_path_buf(), cause: Box::new(cause) };
         if let Some(content) = read(path).map_err(failed("read", path))? {
             let keys = decode_keys(&content).map_err(in_file)?;
             let keyring = Self::new(keys, Some(path.to_path_buf())).map_err(in_file)?;
@@ -493,7 +493,7 @@ fn revoked_file(path: &Path) -> PathBuf {
 fn read_revoked(path: &Path) -> Result<Vec<Vec<u8>>, KeyringError> {
     let path = revoked_file(path);
     let Some(content) = read(&path).map_err(failed("read", &path))? else { return Ok(Vec::new()) };
-    decode_keys(&content).map_err(|source| KeyringError::File { path, source: Box::new(source) })
+    decode_keys(&content).map_err(|cause| KeyringError::File { path, cause: Box::new(cause) })
 }
 
 /// Reads a file. Returns `None` if it doesn't exist.
@@ -516,7 +516,7 @@ fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
 
 fn failed(verb: &'static str, path: &Path) -> impl FnOnce(io::Error) -> KeyringError {
     let path = path.to_path_buf();
-    move |source| KeyringError::Io { verb, path, source }
+    move |cause| KeyringError::Io { verb, path, cause }
 }
 
 #[cfg(test)]

@@ -28,12 +28,12 @@ const SIZE_MAX: u64 = 64 * 1024;
 #[derive(Debug, thiserror::Error)]
 pub enum RecoveryError {
     /// The file can't be read, or can't be renamed afterwards.
-    #[error("{}: {source}", path.display())]
+    #[error("{}: {cause}", path.display())]
     File {
         /// The path of the file.
         path: PathBuf,
         /// The underlying error.
-        source: io::Error,
+        cause: io::Error,
     },
     /// The file's content is invalid.
     #[error("{}: {reason}; correct or remove it", path.display())]
@@ -165,7 +165,7 @@ pub fn read_peers_file(path: &Path) -> Result<Option<Vec<SocketAddr>>, RecoveryE
     let text = match read(path) {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(source) => return Err(RecoveryError::File { path: path.to_owned(), source }),
+        Err(cause) => return Err(RecoveryError::File { path: path.to_owned(), cause }),
     };
     parse(&text)
         .map(Some)
@@ -178,7 +178,7 @@ async fn recover_members(
     disk: Arc<dyn Disk>,
     context: Option<GossipContext<'_>>,
 ) -> Result<Option<Vec<String>>, RecoveryError> {
-    let file = |source| RecoveryError::File { path: path.to_owned(), source };
+    let file = |cause| RecoveryError::File { path: path.to_owned(), cause };
     let content = |reason| RecoveryError::Content { path: path.to_owned(), reason };
     let Some(addresses) = read_peers_file(path)? else { return Ok(None) };
     let stored = Consensus::inspect(log, Arc::clone(&disk)).await?;
