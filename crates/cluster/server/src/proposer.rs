@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use consensus::ProposeError;
-use model::{ApplyResult, Command, CommandResponse, Error, Lane, LogEntry, RegistrationMode};
+use model::{
+    ApplyResult, Command, CommandResponse, Error, Lane, LogEntry, RegistrationMode, SERF_HEALTH,
+    StateLookup as _,
+};
 use protocol::Leveled as _;
 use protocol::log::PendingEntry;
 
@@ -103,7 +106,8 @@ impl Proposer {
             None => None,
         };
         // It may have been authorized before the revocation.
-        if let Some(name) = agent.filter(|it| eviction::is_evicted(&self.local, &it.to_str_lossy()))
+        if let Some(name) = &agent
+            && eviction::is_evicted(&self.local, &name.to_str_lossy())
         {
             return Err(Error::PermissionDeniedBecause(format!("the node {name:?} is revoked")));
         }
@@ -112,10 +116,16 @@ impl Proposer {
             // The others have space, and one of them is about to lead.
             return Err(Error::NoLeader);
         }
+        // Under the node's lock, so that the entry overwrites no newer status.
+        let lacks_health = agent
+            .is_some_and(|it| self.local.state.view().check(&it, &SERF_HEALTH.into()).is_none());
         // History may have been enabled or disabled while the entry waited.
-        if entry.is_stamped() != needs_stamp() {
-            let decoded = protocol::log::decode(entry.bytes()).map_err(unencodable)?;
-            entry = self.encode(decoded, claim, !entry.is_stamped())?;
+        if lacks_health || entry.is_stamped() != needs_stamp() {
+            let mut decoded = protocol::log::decode(entry.bytes()).map_err(unencodable)?;
+            if lacks_health && let Command::Register(registration) = decoded.command.inner_mut() {
+                registration::add_first_health(&self.local, registration);
+            }
+            entry = self.encode(decoded, claim, needs_stamp())?;
         }
         let _enabling = enables_history.then(|| self.stamper.begin_enabling());
         self.append(entry.finish(|| self.local.clock.now_ms())).await

@@ -265,6 +265,7 @@ mod tests {
     #[test]
     fn regression_seeds_pass() {
         let what = "an external writer registers a node whose agent has left, and every server forgets that agent";
-        assert_seeds_pass(run_agents, &[(265, what), (359, what)]);
+        let unseen = "an agent registers its node and leaves before a leader sees it in gossip";
+        assert_seeds_pass(run_agents, &[(265, what), (359, what), (2_001_953, unseen)]);
     }
 }

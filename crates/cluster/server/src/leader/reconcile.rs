@@ -21,9 +21,9 @@ use std::time::Duration;
 use consensus::Peer;
 use gossip::{Gossip, Member, Status};
 use model::{
-    BehaviorChange, CONSUL, CRITICAL, CatalogNode, Check, Command, DeregisterTarget,
-    Deregistration, Error, HealthNode, HealthState, Node, NodeServices, PASSING, Permissions,
-    Registration, SERF_HEALTH, Service, Text, TextMap,
+    BehaviorChange, CONSUL, CatalogNode, Check, Command, DeregisterTarget, Deregistration, Error,
+    HealthNode, HealthState, Node, NodeServices, Permissions, Registration, SERF_HEALTH, Service,
+    Text, TextMap,
 };
 use scheduler::{Priority, offload};
 use store::{Read, ReadContext, RowBudget, View, WatchSet};
@@ -37,6 +37,7 @@ use crate::local::LocalServer;
 use crate::metrics;
 use crate::node_identity;
 use crate::proposer::Proposer;
+use crate::registration::serf_health;
 
 /// Members that a sweep reconciles in one step of the event loop. Each costs a read of its node's
 /// services and checks.
@@ -314,7 +315,7 @@ fn plan(subject: &CatalogMember, view: &View) -> Option<Command> {
     let address = Text::from(subject.address.to_string());
     let (row, health) = stored(&subject.name, view);
     let has_address = row.as_ref().is_some_and(|row| row.node.address == address);
-    let (status, output, service) = match subject.state {
+    let service = match subject.state {
         State::Gone => {
             row?;
             return Some(Command::Deregister(Deregistration {
@@ -327,7 +328,7 @@ fn plan(subject: &CatalogMember, view: &View) -> Option<Command> {
             if is_renamed || health.is_some_and(|check| check.is_critical()) {
                 return None;
             }
-            (CRITICAL, "Agent not live or unreachable", None)
+            None
         }
         State::Alive => {
             // The original matches the service by id only. The server's own agent keeps the port
@@ -342,15 +343,14 @@ fn plan(subject: &CatalogMember, view: &View) -> Option<Command> {
             {
                 return None;
             }
-            let service = subject.server_port.map(|port| Service {
+            subject.server_port.map(|port| Service {
                 id: Text::from(CONSUL),
                 name: Text::from(CONSUL),
                 tags: Some(Vec::new()),
                 port: i64::from(port),
                 meta: model::server_meta(&subject.version),
                 ..Service::default()
-            });
-            (PASSING, "Agent alive and reachable", service)
+            })
         }
     };
     // Keep the fields that only the agent knows. The address of a failed member may be older than the catalog's.
@@ -374,14 +374,7 @@ fn plan(subject: &CatalogMember, view: &View) -> Option<Command> {
     Some(Command::Register(Box::new(Registration {
         node,
         service,
-        checks: vec![Check {
-            node: name,
-            check_id: Text::from(SERF_HEALTH),
-            name: Text::from("Serf Health Status"),
-            status: Text::from(status),
-            output: Text::from(output),
-            ..Check::default()
-        }],
+        checks: vec![serf_health(name, subject.state == State::Alive)],
         ..Default::default()
     })))
 }
@@ -517,7 +510,7 @@ fn unknown(members: &[String], view: &View, budget: &RowBudget) -> BTreeSet<Text
 
 #[cfg(test)]
 mod tests {
-    use model::LogEntry;
+    use model::{LogEntry, PASSING};
     use store::Store;
 
     use super::*;

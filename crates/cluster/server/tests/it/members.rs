@@ -8,7 +8,7 @@ use gossip::{Event, Gossip, sim::LinkConditions};
 use model::{
     CatalogNode, CatalogNodes, Check, Command, Coordinate, CoordinateNodes, Error, HealthNode,
     KeyringVerb, KvGet, Node, NodeCoordinate, Operation, OperationResponse, PASSING, Registration,
-    SERF_HEALTH, Text, operation,
+    RegistrationMode, SERF_HEALTH, Text, operation,
 };
 use protocol::FeatureLevel;
 use rand::rngs::StdRng;
@@ -433,6 +433,29 @@ fn each_seed(seeds: std::ops::Range<u64>, scenario: impl AsyncFn(u64)) {
         }));
         assert!(outcome.is_ok(), "seed {seed}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_agent_that_ends_before_gossip_knows_it_leaves_no_node() {
+    use RegistrationMode::{SkipUnchanged, Write};
+    let env = TestServers::expecting(3).await;
+    let leader = env.leader().await;
+    let register = async |name: &str, mode| {
+        let node = Node { name: name.into(), address: "10.9.9.9".into(), ..Node::default() };
+        let checks = vec![Check { check_id: format!("{mode:?}").into(), ..Check::default() }];
+        let registration = Registration { node, checks, mode, ..Registration::default() };
+        env.write(leader, Command::Register(Box::new(registration))).await.unwrap();
+    };
+    register("agent", SkipUnchanged).await;
+    assert_eq!(health(&env, leader, &"agent".into()).await, Some(PASSING.into()));
+    // A registration that needs no permission for an external node doesn't get it removed.
+    register("external", Write).await;
+    register("external", SkipUnchanged).await;
+
+    sleep(Duration::from_secs(125)).await;
+    let nodes = env.read(leader, CatalogNodes, Consistency::Default).await.unwrap();
+    let names: Vec<Text> = nodes.response.iter().map(|node| node.name.clone()).collect();
+    assert_eq!(names, [Text::from("external"), name(1), name(2), name(3)]);
 }
 
 #[tokio::test(start_paused = true)]
