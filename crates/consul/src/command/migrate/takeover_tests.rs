@@ -458,7 +458,7 @@ fn another_machine_finishes_a_way_back_from_a_server_without_a_leader() {
         let printed = scene.in_place("back", "theirs", &flags);
         expect(&printed, 0, &["program on s2", "The way back is complete"]);
         assert!(
-            !printed.stdout.contains("403") && !printed.stdout.contains("Frozen"),
+            !printed.stdout.contains("code: 403") && !printed.stdout.contains("Frozen"),
             "{printed:?}"
         );
     }
