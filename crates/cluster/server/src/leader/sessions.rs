@@ -474,6 +474,13 @@ pub(crate) async fn renew<F: Future<Output = Result<(), Error>>>(
     confirm_lease: impl Fn() -> F,
 ) -> Result<Option<Arc<Session>>, Error> {
     let started = Instant::now();
+    // A leader whose quorum comes and goes may acknowledge no renewal for longer than a TTL. The
+    // request still shows that the holder is alive, and a later expiry breaks no guarantee.
+    if let Some(session) = state.view().session(id)
+        && authorize_session(session, &permissions.unobserved()).is_ok()
+    {
+        timers.renew(id);
+    }
     let mut was_missing = false;
     loop {
         let mut settled = pin!(timers.settled.notified());

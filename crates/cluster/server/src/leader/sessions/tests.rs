@@ -1,3 +1,4 @@
+use model::{Access, LogEntry, Node, Policy, Registration};
 use tokio::time::advance;
 
 use super::*;
@@ -42,6 +43,29 @@ async fn a_renewal_extends_the_deadline() {
     advance(SECOND).await;
     assert_eq!(timers.due(), Some(id(1)));
     assert_consistent(&timers);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_renewal_that_no_quorum_confirms_fails_but_extends_the_deadline() {
+    let node = Node { name: "holder".into(), ..Node::default() };
+    let session =
+        Session { id: id(1), node: "holder".into(), ttl: "10s".into(), ..Session::default() };
+    let register = Command::Register(Box::new(Registration { node, ..Registration::default() }));
+    let mut store = store::Store::new();
+    for (index, command) in [(1, register), (2, Command::SessionCreate(Box::new(session)))] {
+        store.apply(index, 1, LogEntry::new(index, command)).result.unwrap();
+    }
+    store.publish();
+    let (timers, state) = (running(1..2), store.reader());
+    advance(TTL).await;
+
+    let no_quorum = || async { Err(Error::NoLeader) };
+    let denied = Permissions::limited(Policy::new([], Access::Deny), true);
+    for (permissions, left) in [(denied, TTL), (Permissions::unlimited(), TTL * 2)] {
+        let renewed = renew(&timers, &state, id(1), &permissions, no_quorum).await;
+        assert_eq!(renewed, Err(Error::NoLeader));
+        assert_eq!(timers.remaining(id(1)), Some(left));
+    }
 }
 
 #[tokio::test(start_paused = true)]
