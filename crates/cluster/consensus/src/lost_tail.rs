@@ -3,10 +3,14 @@
 //! The server may have acknowledged entries that it no longer holds. It neither votes nor stands for election until it holds
 //! the leader's complete log again, since a vote compares logs. The leader still counts the lost entries as replicated. So
 //! the server accepts nothing from a leader before it has reported the loss, and the leader then replicates from what the
-//! server really holds. The leader's log is complete in any case: its election needed a majority, which shares a server with
-//! the majority that acknowledged a lost entry. Either that server isn't this one, or this one voted before the loss.
+//! server really holds.
+//!
+//! Only a leader of the newest term that this server knows can end the wait, since a deposed one lacks what its successors
+//! have committed. The log of the newest one is complete: its election needed a majority, which shares a server with the
+//! majority that acknowledged a lost entry. Either that server isn't this one, or this one voted before the loss.
 
 use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use locks::{Mutex, MutexGuard};
@@ -31,6 +35,8 @@ pub(crate) struct LostTail {
     log: Log,
     network: Network,
     state: Mutex<State>,
+    /// The highest term of a leader that was heard during a loss. The library learns it only after the report.
+    newest_term: AtomicU64,
     /// A leader that sent its address. This server may have lost the membership with the tail of its log.
     announced_leader: Mutex<Option<Peer>>,
 }
@@ -47,6 +53,12 @@ enum State {
     Admitted { vote: Vote, last: Option<EntryId> },
 }
 
+impl State {
+    fn admits(self, leader: Vote) -> bool {
+        self == Self::Complete || matches!(self, Self::Admitted { vote, .. } if vote == leader)
+    }
+}
+
 impl LostTail {
     pub(crate) fn new(is_lost: bool, id: NodeId, raft: Raft, log: Log, network: Network) -> Self {
         let state = if is_lost { State::Unadmitted } else { State::Complete };
@@ -56,6 +68,7 @@ impl LostTail {
             log,
             network,
             state: Mutex::new(state),
+            newest_term: AtomicU64::new(0),
             announced_leader: Mutex::default(),
         }
     }
@@ -137,17 +150,30 @@ impl LostTail {
         Ok(())
     }
 
-    /// Returns whether entries of the leader with this vote may be accepted. Reports the loss to that leader first.
+    /// Returns whether a request of the leader with this vote may go to the library. Reports the loss to that leader first,
+    /// unless it is deposed.
     pub(crate) async fn may_append(&self, leader: Vote) -> bool {
+        if self.state().admits(leader) {
+            return true;
+        }
+        match self.raft.with_raft_state(|state| *state.vote_ref()).await {
+            // The library rejects the request, and so tells the sender of the later term.
+            Ok(own) if own > leader => return true,
+            Ok(_) => {}
+            Err(_) => return false,
+        }
         {
             let mut state = self.state();
-            match *state {
-                State::Complete => return true,
-                State::Admitted { vote, .. } if vote == leader => return true,
-                // One request at a time. The leader sends its entries again.
-                State::Requesting => return false,
-                State::Unadmitted | State::Admitted { .. } => *state = State::Requesting,
+            if state.admits(leader) {
+                return true;
             }
+            let term = leader.leader_id.term;
+            let is_deposed = self.newest_term.fetch_max(term, Ordering::Relaxed) > term;
+            // One request at a time. The leader sends its entries again.
+            if is_deposed || *state == State::Requesting {
+                return false;
+            }
+            *state = State::Requesting;
         }
         let guard = ReadmitGuard { lost_tail: self };
         let response = self.request_readmission(leader).await;
