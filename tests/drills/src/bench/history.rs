@@ -8,6 +8,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use harness::{TIMEOUT, retry};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
@@ -98,7 +99,7 @@ fn syncs(setup: &Setup) -> Result<Vec<Measure>> {
     Ok(vec![Measure::info("syncs in 1,000 PUTs, without", "", off).optional(), more])
 }
 
-/// Counts the syncs of 1,000 puts over one connection; NaN without `strace`.
+/// Counts the syncs of 1,000 puts over one connection; NaN if `strace` is missing or may not attach.
 fn count_syncs(setup: &Setup, agent: &Agent) -> Result<f64> {
     agent.settle()?;
     let calls = setup.scratch.path().join("syncs");
@@ -107,16 +108,34 @@ fn count_syncs(setup: &Setup, agent: &Agent) -> Result<f64> {
     let Ok(mut strace) = strace.arg(&calls).stderr(Stdio::null()).spawn() else {
         return Ok(f64::NAN);
     };
-    // It has no signal for having attached to all threads.
-    std::thread::sleep(Duration::from_secs(1));
-    let load = run(agent.address, 1, Until::Count(1000), |number, out| {
-        request(out, "PUT", &format!("/v1/kv/bench/{number}"), b"value");
+    let has_attached = retry(TIMEOUT, "strace attaches or gives up", || {
+        let has_ended = strace.try_wait()?.is_some();
+        ensure!(has_ended || is_traced(agent.id())?, "a thread has no tracer");
+        Ok(!has_ended)
+    });
+    if matches!(has_attached, Ok(false)) {
+        return Ok(f64::NAN);
+    }
+    let load = has_attached.and_then(|_| {
+        run(agent.address, 1, Until::Count(1000), |number, out| {
+            request(out, "PUT", &format!("/v1/kv/bench/{number}"), b"value");
+        })
     });
     kill_process(Pid::from_child(&strace), Signal::INT)?;
     strace.wait()?;
     load?;
     let count = std::fs::read_to_string(calls).unwrap_or_default().matches("sync(").count();
     Ok(if count == 0 { f64::NAN } else { count as f64 })
+}
+
+/// Returns whether all threads of a process have a tracer; see `proc_pid_status(5)`.
+fn is_traced(process: u32) -> Result<bool> {
+    for thread in std::fs::read_dir(format!("/proc/{process}/task"))? {
+        if std::fs::read_to_string(thread?.path().join("status"))?.contains("TracerPid:\t0\n") {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 fn written(setup: &Setup) -> Result<Vec<Measure>> {
