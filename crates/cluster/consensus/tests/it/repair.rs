@@ -273,32 +273,46 @@ fn damage_at_a_start_is_repaired_from_the_leader() {
 
 #[test]
 fn a_deposed_leader_does_not_complete_a_damaged_log() {
-    run(async |lab| {
-        let [deposed, two, three] = lab.three().await;
-        sleep(Duration::from_secs(1)).await;
-        for id in [2, 3] {
-            lab.0.cut(1, id);
-            lab.0.cut(id, 1);
-        }
-        let is_second = leader(&[&two, &three]).await.id() == 2;
-        let (successor, follower) = if is_second { (two, three) } else { (three, two) };
-        successor.write(1, 45).await;
-        let (successor_id, follower_id) = (successor.id(), follower.id());
-        let (whole, damaged) = (lab.stop(successor).await, lab.stop(follower).await);
-        assert!(damaged.remove_newest_segment());
+    for went_back in [false, true] {
+        run(async |lab| {
+            let [deposed, two, three] = lab.three().await;
+            sleep(Duration::from_secs(1)).await;
+            let (older_two, older_three) = (two.storage.fork(), three.storage.fork());
+            for id in [2, 3] {
+                lab.0.cut(1, id);
+                lab.0.cut(id, 1);
+            }
+            let is_second = leader(&[&two, &three]).await.id() == 2;
+            let (successor, follower, older) =
+                if is_second { (two, three, older_three) } else { (three, two, older_two) };
+            successor.write(1, 45).await;
+            let (successor_id, follower_id) = (successor.id(), follower.id());
+            let newer = lab.stop(follower).await;
+            assert!(newer.remove_newest_segment());
+            let damaged = if went_back { older } else { newer };
 
-        // It still has every entry of the deposed leader, which knows of no later term.
-        lab.0.heal();
-        let follower = lab.start(follower_id, damaged).await;
-        sleep(Duration::from_secs(30)).await;
-        assert!(follower.consensus.status().tail_lost);
+            // It knows the later term either from its disk or from a leader that it can't answer.
+            lab.0.cut(follower_id, successor_id);
+            if !went_back {
+                lab.0.cut(successor_id, follower_id);
+            }
+            let follower = lab.start(follower_id, damaged).await;
+            sleep(Duration::from_secs(1)).await;
+            assert!(follower.consensus.status().tail_lost, "{went_back}");
+            let whole = lab.stop(successor).await;
 
-        let successor = lab.start(successor_id, whole).await;
-        let leader = leader(&[&deposed, &follower, &successor]).await;
-        leader.write(2, 1).await;
-        follower.catches_up_with(leader).await;
-        assert_eq!(follower.machine.commands().len(), 49);
-    });
+            // The deposed leader knows of no later term.
+            lab.0.heal();
+            sleep(Duration::from_secs(30)).await;
+            assert!(follower.consensus.status().tail_lost, "{went_back}");
+
+            let successor = lab.start(successor_id, whole).await;
+            let leader = leader(&[&deposed, &follower, &successor]).await;
+            leader.write(2, 1).await;
+            follower.catches_up_with(leader).await;
+            assert_eq!(follower.machine.commands().len(), 49);
+        });
+    }
 }
 
 #[test]

@@ -6,9 +6,10 @@ use std::time::Duration;
 use consensus::{NodeId, sim::Storage};
 use gossip::{Event, Gossip, sim::LinkConditions};
 use model::{
-    CatalogNode, CatalogNodes, Check, Command, Coordinate, CoordinateNodes, Error, HealthNode,
-    KeyringVerb, KvGet, Node, NodeCoordinate, Operation, OperationResponse, PASSING, Registration,
-    RegistrationMode, SERF_HEALTH, Text, operation,
+    CRITICAL, CatalogNode, CatalogNodes, Check, Command, Coordinate, CoordinateNodes,
+    DeregisterTarget, Deregistration, Error, HealthNode, KeyringVerb, KvGet, Node, NodeCoordinate,
+    Operation, OperationResponse, PASSING, Registration, RegistrationMode, SERF_HEALTH, Text,
+    operation,
 };
 use protocol::FeatureLevel;
 use rand::rngs::StdRng;
@@ -456,6 +457,29 @@ async fn an_agent_that_ends_before_gossip_knows_it_leaves_no_node() {
     let nodes = env.read(leader, CatalogNodes, Consistency::Default).await.unwrap();
     let names: Vec<Text> = nodes.response.iter().map(|node| node.name.clone()).collect();
     assert_eq!(names, [Text::from("external"), name(1), name(2), name(3)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_agent_that_gossip_shows_as_failed_registers_a_critical_node() {
+    let env = TestServers::expecting(3).await;
+    let (leader, net) = (env.leader().await, env.net.as_ref().unwrap());
+    let (name, address) = (Text::from("web"), SocketAddr::from(([10, 0, 1, 1], 8301)));
+    let mut config = gossip::Config::new("web", address, "lan:dc1");
+    config.tags = [("role".into(), "node".into()), ("dc".into(), "dc1".into())].into();
+    let member = Gossip::start(config, net.endpoint(address)).await.unwrap();
+    member.join(&[pool_address(1)], false).await;
+    until_health(&env, leader, &name, Some(PASSING)).await;
+    net.kill(address);
+    until_health(&env, leader, &name, Some(CRITICAL)).await;
+    let removal = Deregistration { node: name.clone(), target: DeregisterTarget::Node };
+    env.write(leader, Command::Deregister(removal)).await.unwrap();
+    assert_eq!(health(&env, leader, &name).await, None);
+
+    let node = Node { name: name.clone(), address: "10.0.1.1".into(), ..Node::default() };
+    let registration =
+        Registration { node, mode: RegistrationMode::SkipUnchanged, ..Registration::default() };
+    env.write(leader, Command::Register(Box::new(registration))).await.unwrap();
+    assert_eq!(health(&env, leader, &name).await, Some(CRITICAL.into()));
 }
 
 #[tokio::test(start_paused = true)]
