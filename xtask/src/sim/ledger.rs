@@ -2,16 +2,17 @@
 //!
 //! New runs continue after the last seed of their scenario, so that no seed is repeated.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::io::Write as _;
 use std::ops::Range;
-use std::path::PathBuf;
+use std::path::{MAIN_SEPARATOR, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 
 use super::Kind;
-use crate::cargo::{output, root};
+use crate::cargo::{cargo, output, root};
 
 const FILE: &str = "tests/sim/ledger.txt";
 
@@ -20,19 +21,15 @@ const HEADING: &str = "# scenario | first commit | code | seconds of a seed | fi
 /// The first seed of each scenario. Lower ones are those of CI, of planted bugs and of earlier ledgers, which ended at 24,000.
 const FIRST_SEED: u64 = 2_000_000;
 
-/// The files that the simulation is built from, as Git's pathspecs. The command line and the console are not among them.
+/// The files that the simulation is built from besides its [crates](linked_crates), as Git's pathspecs.
 const SOURCES: &[&str] = &[
     ".cargo",
     "Cargo.lock",
     "Cargo.toml",
-    "crates",
     "rust-toolchain.toml",
-    "stand-ins",
     "tests/sim/Cargo.toml",
     "tests/sim/src",
     ":!*.md",
-    ":!crates/consul",
-    ":!crates/node/ui",
     ":!crates/*/tests/it/*",
 ];
 
@@ -179,10 +176,26 @@ pub(super) fn commit() -> Result<String> {
     Ok(git(&["rev-parse", "HEAD"])?.chars().take(12).collect())
 }
 
-/// Returns a hash of the [`SOURCES`] as they are on the disk. Unlike a commit, it survives a rebase and a change of documents.
+/// Returns the folders of this repository's crates that the simulation depends on, directly or not.
+fn linked_crates() -> Result<BTreeSet<String>> {
+    let mut tree = cargo(&["tree", "--locked", "--package=simulation", "--edges=normal,build"]);
+    let tree = output(tree.args(["--prefix=none", "--color=never"]))?;
+    let inside = format!("({}{MAIN_SEPARATOR}", root().display());
+    // The first line is the simulation itself, whose folder also holds the ledger.
+    let folders =
+        tree.lines().skip(1).filter_map(|line| line.split_once(&inside)?.1.split_once(')'));
+    let folders = BTreeSet::from_iter(folders.map(|(folder, _)| folder.to_owned()));
+    ensure!(!folders.is_empty(), "cargo tree names no crate in {}", root().display());
+    Ok(folders)
+}
+
+/// Returns a hash of the simulation's sources as they are on the disk. Unlike a commit, it survives a rebase and a change of
+/// documents.
 pub(super) fn code() -> Result<String> {
-    let listing = ["ls-files", "-z", "--cached", "--others", "--exclude-standard", "--"];
-    let listing = git(&[&listing[..], SOURCES].concat())?;
+    let crates = linked_crates()?;
+    let mut listing = vec!["ls-files", "-z", "--cached", "--others", "--exclude-standard", "--"];
+    listing.extend(crates.iter().map(String::as_str).chain(SOURCES.iter().copied()));
+    let listing = git(&listing)?;
     // Git lists new files before the others, and still lists those that were deleted.
     let mut names = Vec::from_iter(listing.split('\0').filter(|name| root().join(name).is_file()));
     names.sort_unstable();
@@ -212,6 +225,15 @@ keys | c2 | new | 120 | 2000150 | 2000160 | 1200 | 5.5 | 2000151: a; 2000152: un
     fn a_run_continues_after_all_seeds_of_its_scenario() {
         assert_eq!(Ledger::default().next_seed(Kind::KEYS), FIRST_SEED);
         assert_eq!(Ledger::parse(ROWS).unwrap().next_seed(Kind::KEYS), 2_000_160);
+    }
+
+    #[test]
+    fn the_code_has_the_crates_that_the_simulation_links() {
+        let crates = linked_crates().unwrap();
+        let has = |folder: &str| crates.iter().any(|it| std::path::Path::new(it) == folder);
+        // The journal is linked only through other crates.
+        assert!(has("crates/cluster/server") && has("crates/cluster/journal"), "{crates:?}");
+        assert!(!has("crates/consul") && !has("tests/sim"), "{crates:?}");
     }
 
     #[test]
