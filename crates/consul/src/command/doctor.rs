@@ -121,7 +121,7 @@ async fn ask_agent(client: &Client, sample: Duration) -> Vec<Finding> {
             .remedy("Ask an agent of release 0.2.0 or later"),
         Ok(Err(error @ Error::Unexpected { code: 403, .. })) => {
             Unchecked.finding("agent", error.to_string()).remedy(
-                "Use a token that may read the agent; during an outage, acl.tokens.agent_recovery",
+                "Use a token that may read the agent; during an outage, use acl.tokens.agent_recovery or read the agent's log",
             )
         }
         Ok(Err(error)) => Critical.finding("agent", error.to_string()).remedy(

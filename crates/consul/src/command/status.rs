@@ -122,15 +122,17 @@ async fn collect(client: &Client) -> Result<Report> {
     if let Some(state) = report.known("servers", servers) {
         report.add_servers(&state);
     }
-    // An empty list is what a token without permissions gets.
-    let members = members.and_then(|it| visible(it, "node"));
+    // An empty list is what a token without permissions gets. The agent lists members without a server.
+    let members = members.and_then(|it| {
+        visible(it, "the token may read no node, or the agent has no server that resolves it")
+    });
     if let Some(members) = report.known("agents", members) {
         report.add_members(&members);
     }
     if let Some(backup) = report.known("backup", backup) {
         report.add_backup(backup);
     }
-    let services = services.and_then(|it| visible(it.value, "service"));
+    let services = services.and_then(|it| visible(it.value, "the token may read no service"));
     if let Some(services) = report.known("services", services) {
         report.add_services(&services);
         let unattended = report.known("external checks", unattended);
@@ -152,8 +154,8 @@ async fn ask<T>(request: impl Future<Output = Result<T, client::Error>>) -> Resu
     }
 }
 
-fn visible<T>(rows: Vec<T>, kind: &str) -> Result<Vec<T>> {
-    anyhow::ensure!(!rows.is_empty(), "the token may read no {kind}");
+fn visible<T>(rows: Vec<T>, if_none: &str) -> Result<Vec<T>> {
+    anyhow::ensure!(!rows.is_empty(), "{if_none}");
     Ok(rows)
 }
 

@@ -1,7 +1,21 @@
 //! Client agents forward every kind of request and survive the loss of any server.
 
-use cluster::{Cluster, ClusterConfig};
+use cluster::{Cluster, ClusterConfig, TIMEOUT, free_ports};
 use serde_json::{Value, json};
+
+#[test]
+fn a_new_client_agent_logs_why_it_cannot_join() {
+    // The client gets its certificate, but nothing listens at the server's port of gossip.
+    let mut cluster = Cluster::new(&ClusterConfig::servers(1).clients(1));
+    let server = &mut cluster.agents[0].spec;
+    let [port] = free_ports(server.address);
+    let closed = format!("{}:{port}", server.address);
+    server.settings.insert("advertise_addrs".to_owned(), json!({"serf_lan": closed}));
+    cluster.start(0);
+    cluster.start(1);
+    let warning = format!("cannot join the servers ({closed}: ");
+    cluster.agents[1].process().wait_for_log(&warning, TIMEOUT);
+}
 
 #[test]
 fn a_client_agent_forwards_every_kind_of_request() {

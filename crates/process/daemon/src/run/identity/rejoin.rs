@@ -1,11 +1,12 @@
 //! Leads an agent back into the pools of its servers.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use authority::directory::Identity;
 use config::Settings;
-use gossip::{Gossip, Member, Status};
+use gossip::{Gossip, JoinReport, Member, Status};
 use model::member_tags::{MemberTags, ROLE, SERVER};
 use server::Server;
 use tokio::task::JoinSet;
@@ -20,15 +21,26 @@ const SEARCH_INTERVAL: Duration = Duration::from_secs(15);
 /// The most joins that run at a time. One that waits for silent addresses must not delay the next.
 const JOINS_MAX: usize = 4;
 
+/// The time between two warnings about one pool, and the most addresses that a warning names.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+const WARNING_ADDRESSES_MAX: usize = 5;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Pool {
+    Lan,
+    Wan,
+}
+
 /// The joins of an agent that has entered its cluster with a token.
 pub(super) struct Rejoin {
     settings: Arc<Settings>,
     lan: Gossip,
     wan: Option<Gossip>,
     server: Option<Arc<Server>>,
-    joins: JoinSet<()>,
+    joins: JoinSet<(Pool, JoinReport)>,
     /// When the last join began.
     last_join: Option<Instant>,
+    last_warnings: BTreeMap<Pool, Instant>,
 }
 
 impl Rejoin {
@@ -38,7 +50,15 @@ impl Rejoin {
         wan: Option<Gossip>,
         server: Option<Arc<Server>>,
     ) -> Self {
-        Self { settings, lan, wan, server, joins: JoinSet::new(), last_join: None }
+        Self {
+            settings,
+            lan,
+            wan,
+            server,
+            joins: JoinSet::new(),
+            last_join: None,
+            last_warnings: BTreeMap::new(),
+        }
     }
 
     /// Lets the next join begin at once.
@@ -67,9 +87,36 @@ impl Rejoin {
         }
     }
 
+    /// Logs why a join has reached nobody. The doctor says that too, but an agent without servers can't resolve its token.
+    fn warn_of_failure(&mut self, pool: Pool, report: &JoinReport) {
+        let is_due =
+            self.last_warnings.get(&pool).is_none_or(|it| it.elapsed() >= WARNING_INTERVAL);
+        if report.reached > 0 || report.failures.is_empty() || !is_due {
+            return;
+        }
+        self.last_warnings.insert(pool, Instant::now());
+        let failures = report.failures.iter().take(WARNING_ADDRESSES_MAX);
+        let failures = Vec::from_iter(failures.map(|(address, why)| format!("{address}: {why}")));
+        let servers = match pool {
+            Pool::Lan => "the servers",
+            Pool::Wan => "the servers of the primary datacenter",
+        };
+        tracing::warn!(
+            "cannot join {servers} ({}); retrying. They must run, and be reachable at that port over TCP and UDP",
+            failures.join("; ")
+        );
+    }
+
     /// Starts a join of each pool in which servers are missing, if one is due. `alive` are the other servers in the LAN pool.
     pub(super) fn join(&mut self, identity: &Identity, alive: &[Member]) {
-        while self.joins.try_join_next().is_some() {}
+        while let Some(ended) = self.joins.try_join_next() {
+            // The search for one missing server is no fault of this agent.
+            if let Ok((pool, report)) = ended
+                && (pool == Pool::Wan || alive.is_empty())
+            {
+                self.warn_of_failure(pool, &report);
+            }
+        }
         let Some(cluster) = identity.membership.as_ref().map(|it| &it.cluster) else { return };
         // A revoked server still has to learn of a newer generation, which fences it.
         if identity.is_revoked && self.server.is_none() {
@@ -92,8 +139,10 @@ impl Rejoin {
             self.last_join = Some(Instant::now());
         }
         if let Some(wan) = wan {
-            let addresses = cluster.primary_wan.iter().flat_map(|it| it.parse()).collect();
-            self.joins.spawn(async move { drop(agent::join_through(&wan, addresses).await) });
+            let own = wan.local().address;
+            let addresses = cluster.primary_wan.iter().flat_map(|it| it.parse());
+            let addresses = Vec::from_iter(addresses.filter(|it| *it != own));
+            self.joins.spawn(async move { (Pool::Wan, wan.join(&addresses, false).await) });
         }
         if joins_lan {
             let (identity, settings, lan) =
@@ -103,9 +152,10 @@ impl Rejoin {
             self.joins.spawn(async move {
                 let members = Contacts::of(&identity, &settings).await.members().await;
                 let missing = Vec::from_iter(members.into_iter().filter(|it| !alive.contains(it)));
-                if lan.local().status == Status::Alive {
-                    lan.join(&missing, false).await;
+                if lan.local().status != Status::Alive {
+                    return (Pool::Lan, JoinReport::default());
                 }
+                (Pool::Lan, lan.join(&missing, false).await)
             });
         }
     }
