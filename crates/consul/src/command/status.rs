@@ -248,7 +248,7 @@ impl Report {
         let is_explained =
             findings.iter().any(|it| it.severity == Critical && it.check == "leader");
         if self.leader.as_deref() == Some("") && !is_explained {
-            self.problems.insert(0, Critical.finding("leader", "the datacenter has no leader"));
+            self.problems.insert(0, Critical.finding("leader", "this agent knows no leader"));
         }
         let (unchecked, found): (Vec<_>, Vec<_>) =
             findings.into_iter().partition(|it| it.severity == Unchecked);

@@ -71,18 +71,23 @@ pub(crate) struct Examiner {
 
 impl Examiner {
     /// Returns the function behind `/v1/agent/doctor`.
-    pub(crate) fn into_endpoint(self) -> api::Diagnose {
+    pub(crate) fn into_endpoint(self: Arc<Self>) -> api::Diagnose {
         let shared = Arc::new((self, Semaphore::new(DIAGNOSES_MAX)));
         Arc::new(move |token| {
             let shared = Arc::clone(&shared);
             async move {
                 let (examiner, permits) = &*shared;
                 let _permit = permits.acquire().await;
-                let findings = doctor::diagnose_agent(&examiner.collect(token).await);
+                let findings = examiner.diagnose(token).await;
                 serde_json::to_string(&findings).expect("findings consist of strings")
             }
             .boxed()
         })
+    }
+
+    /// Returns the findings that this token may see, worst first.
+    pub(crate) async fn diagnose(&self, token: Text) -> Vec<Finding> {
+        doctor::diagnose_agent(&self.collect(token).await)
     }
 
     async fn collect(&self, token: Text) -> facts::Agent {

@@ -11,10 +11,22 @@ fn a_new_client_agent_logs_why_it_cannot_join() {
     let [port] = free_ports(server.address);
     let closed = format!("{}:{port}", server.address);
     server.settings.insert("advertise_addrs".to_owned(), json!({"serf_lan": closed}));
+    let recovery = json!({"tokens": {"agent_recovery": "recovery"}});
+    cluster.agents[1].spec.settings.insert("acl".to_owned(), recovery);
     cluster.start(0);
     cluster.start(1);
+    let client = &mut cluster.agents[1];
     let warning = format!("cannot join the servers ({closed}: ");
-    cluster.agents[1].process().wait_for_log(&warning, TIMEOUT);
+    client.process().wait_for_log(&warning, TIMEOUT);
+    client
+        .process()
+        .wait_for_log("doctor: WARNING   join: c0 failed to join the LAN pool", TIMEOUT);
+
+    // The agent's own tokens can't be resolved, which says nothing about their rules.
+    client.token = Some("recovery".to_owned());
+    let findings = client.request_ok("GET", "/v1/agent/doctor", b"").json().to_string();
+    assert!(findings.contains("this agent knows no server"), "{findings}");
+    assert!(!findings.contains("acl.tokens."), "{findings}");
 }
 
 #[test]

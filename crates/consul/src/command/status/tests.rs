@@ -68,7 +68,7 @@ fn what_is_broken_or_unknown_is_named() {
     let finding = json!({"Severity": "critical", "Check": "disk", "Message": "full", "Remedy": ""});
     let unchecked = |check: &str| json!([{"Severity": "unchecked", "Check": check, "Message": "disks", "Remedy": "Ask"}]);
     for (path, body, status, expected) in [
-        ("status/leader", json!(""), 2, "CRITICAL  leader: the datacenter has no leader"),
+        ("status/leader", json!(""), 2, "CRITICAL  leader: this agent knows no leader"),
         (
             "health/services",
             json!([service("db", 0)]),

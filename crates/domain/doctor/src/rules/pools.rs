@@ -39,6 +39,7 @@ pub(super) fn joins(facts: &Agent) -> Vec<Finding> {
 fn failed_join(node: &str, pool: &str, FailedJoin { reason, age, .. }: &FailedJoin) -> Finding {
     let message = format!("{node} failed to join the {pool} pool {age} s ago through {reason}");
     Warning.finding("join", message).remedy(
-        "Check the address, and compare node_name, datacenter and encrypt of both; a keyring in serf/ overrides encrypt",
+        "Check the address, open its port for TCP and UDP, and compare node_name, datacenter and encrypt of both; a keyring in \
+         serf/ overrides encrypt",
     )
 }

@@ -1,6 +1,6 @@
 //! Finds what an agent's settings and tokens leave unprotected.
 
-use agent::{Agent, SharedToken};
+use agent::{Agent, Authorization, SharedToken};
 use config::{Listener, Settings};
 use doctor::facts::{Security, SecurityGap};
 use model::{Access, Resource, Text};
@@ -54,6 +54,7 @@ impl Protection {
         let allows = async |token: Text, needs: &[(Resource, &[u8], Access)]| {
             let resolve = async { Ok::<_, String>(agent.acl().resolve(&token).await) };
             match bounded(resolve).await.ok()? {
+                Ok(Authorization::Enforced(it)) if it.unresolved_error().is_some() => None,
                 Ok(it) => Some(
                     needs
                         .iter()

@@ -16,7 +16,7 @@ use super::node::{Node, Role};
 use super::open_files::{http_config, rpc_config};
 use super::tasks::spawn_until;
 use super::tokens::TokenStore;
-use super::{Process, describe, join, join_wan, readiness, stats};
+use super::{Process, describe, join, join_wan, outage, readiness, stats};
 use crate::doctor::{Examiner, Limits, Protection};
 
 /// The capacity of the queue of leave and reload requests. Senders wait while it is full.
@@ -88,7 +88,7 @@ impl Components {
         let mut limits =
             http_config(process.open_files, settings.server.enabled, settings.api.connections_max);
         limits.client_connections_max = settings.api.limits.client_connections_max;
-        let examiner = Examiner {
+        let examiner = Arc::new(Examiner {
             reporter: Arc::clone(&node.reporter),
             cluster: node.cluster.clone(),
             remote: match &node.role {
@@ -103,7 +103,9 @@ impl Components {
                 tokens.shared(agent::TokenKind::Dns),
                 tokens.shared(agent::TokenKind::Agent),
             ),
-        };
+        });
+        let causes = outage::log_causes(node.outage.clone(), Arc::clone(&examiner));
+        node.add_task(|stop| spawn_until(stop, causes));
         let mut config = describe::api_config(settings, &tokens);
         let (release, releases) = mpsc::channel(1);
         if let (Role::Server(server), Some(dir)) = (&node.role, &settings.node.data_dir) {

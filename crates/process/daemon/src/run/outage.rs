@@ -3,19 +3,31 @@
 //! This polls, because the loss of a quorum is no event: with pre-vote, the remaining servers begin no election.
 
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
+use doctor::Severity;
+use futures::FutureExt as _;
 use locks::watch;
+use model::Text;
 use tokio::time::Instant;
 
 use super::identity::revocations::Notice;
 use super::node::Role;
 use super::runtime_metrics::{self, to_f64};
+use crate::doctor::Examiner;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Shorter gaps are ordinary elections and joins.
 const GRACE: Duration = Duration::from_secs(5);
+
+/// The least time from the report of an outage to its first diagnosis. A join through silent addresses has failed by then.
+const DIAGNOSIS_DELAY: Duration = Duration::from_secs(10);
+
+/// The time between two diagnoses of one outage, and the most findings of each in the log.
+const DIAGNOSIS_INTERVAL: Duration = Duration::from_secs(5 * 60);
+const FINDINGS_MAX: usize = 10;
 
 /// Why this agent cannot serve requests that need the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -93,6 +105,36 @@ pub(super) async fn watch(
     }
 }
 
+/// Logs the doctor's findings while an outage lasts.
+///
+/// An operator often can't ask for them then, because no server resolves the token of the request.
+pub(super) async fn log_causes(
+    mut outage: watch::Receiver<Option<Outage>>,
+    examiner: Arc<Examiner>,
+) {
+    // A revocation is in the log already, with its remedy.
+    let is_unexplained = |it: &Option<Outage>| it.is_some_and(|it| it != Outage::Revoked);
+    while outage.wait_for(is_unexplained).await.is_ok() {
+        let diagnose = async {
+            // All agents lose their servers together, and must not probe them together.
+            tokio::time::sleep(DIAGNOSIS_DELAY.mul_f64(rand::random_range(1.0..2.0))).await;
+            loop {
+                let findings = examiner.diagnose(Text::default()).boxed().await;
+                let faults = findings.iter().filter(|it| it.severity <= Severity::Warning);
+                for finding in faults.take(FINDINGS_MAX) {
+                    tracing::warn!("doctor: {finding}");
+                }
+                tokio::time::sleep(DIAGNOSIS_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            _ = outage.wait_for(|it| !is_unexplained(it)) => {}
+            () = diagnose => {}
+        }
+    }
+}
+
 fn export(contact: Contact, role: &Role) {
     match contact {
         Contact::Server { is_leader, has_leader, is_disk_full } => {
@@ -116,7 +158,9 @@ fn log_change(before: Option<Outage>, now: Option<Outage>, seconds: u64) {
     match (before, now) {
         // A revocation is in the log already, with its remedy.
         (None, None) | (_, Some(Outage::Revoked)) => {}
-        (_, Some(outage)) => tracing::warn!("{outage} for {seconds} s; `consul doctor` says why"),
+        (_, Some(outage)) => {
+            tracing::warn!("{outage} for {seconds} s; if that lasts, the cause follows in this log")
+        }
         (Some(outage), None) => tracing::info!("recovered after {seconds} s with {outage}"),
     }
 }

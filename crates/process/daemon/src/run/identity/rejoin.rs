@@ -87,7 +87,7 @@ impl Rejoin {
         }
     }
 
-    /// Logs why a join has reached nobody. The doctor says that too, but an agent without servers can't resolve its token.
+    /// Logs why a join has reached nobody.
     fn warn_of_failure(&mut self, pool: Pool, report: &JoinReport) {
         let is_due =
             self.last_warnings.get(&pool).is_none_or(|it| it.elapsed() >= WARNING_INTERVAL);
