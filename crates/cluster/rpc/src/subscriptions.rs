@@ -97,12 +97,21 @@ impl Drop for Slot {
 
 #[derive(Default)]
 struct Table {
-    /// Nothing depends on its order: where one matters, it is that of [`Subscription::number`].
+    /// Its order is random. Where one matters, as for a replay of the simulation, it is that of [`Subscription::number`].
     slots: HashMap<Key, Slot>,
     /// The number of subscriptions that were made.
     made: u64,
     /// The hashes and times of recent reads without a subscription.
     recent: Vec<Option<(u64, Instant)>>,
+}
+
+impl Drop for Table {
+    fn drop(&mut self) {
+        // Each slot ends its task, which cancels a call.
+        let mut slots = Vec::from_iter(std::mem::take(&mut self.slots).into_values());
+        slots.sort_by_key(|slot| slot.subscription.number);
+        drop(slots);
+    }
 }
 
 /// All subscriptions to one backend. Dropping it ends their tasks.

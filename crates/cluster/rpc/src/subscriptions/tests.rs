@@ -15,9 +15,18 @@ use crate::{
 const SECOND: Duration = Duration::from_secs(1);
 const ONE_WAY: Duration = Duration::from_millis(10);
 
-/// Servers with one list, which has as many keys as its index says.
+/// Servers with one list, which has as many keys as its index says, and the tokens of the calls that have ended.
 #[derive(Clone, Default)]
-struct Servers(watch::Sender<Remote>);
+struct Servers(watch::Sender<Remote>, Arc<Mutex<Vec<Text>>>);
+
+/// Notes the end of a call with this token.
+struct Call(Servers, Text);
+
+impl Drop for Call {
+    fn drop(&mut self) {
+        self.0.1.lock().push(self.1.clone());
+    }
+}
 
 #[derive(Clone, Default)]
 struct Remote {
@@ -58,6 +67,7 @@ impl Servers {
         request: ReadRequest,
         options: ReadOptions,
     ) -> Result<WithMeta<ReadResponse>, Error> {
+        let _call = Call(self.clone(), options.token.clone());
         sleep(ONE_WAY).await;
         let ReadRequest::ListChanges(request) = request else {
             self.change(|remote| remote.plain += 1);
@@ -166,6 +176,19 @@ async fn watchers_share_one_poll_which_ends_after_them() {
     assert_eq!(servers.take_calls(), [0, 1, 1]);
     sleep(31 * SECOND).await;
     assert_eq!(servers.0.receiver_count(), 0, "the poll was cancelled");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_agent_that_ends_cancels_its_polls_in_a_fixed_order() {
+    let (servers, agent) = Servers::start();
+    let tokens = ["h", "a", "g", "b", "f", "c", "e", "d"];
+    for token in tokens {
+        assert!(tokio::time::timeout(SECOND, read(&agent, token, 2, None)).await.is_err());
+    }
+    servers.1.lock().clear();
+    drop(agent);
+    sleep(SECOND).await;
+    assert_eq!(*servers.1.lock(), tokens.map(Text::from));
 }
 
 #[tokio::test(start_paused = true)]
