@@ -346,9 +346,9 @@ impl ConnectionHandler {
                     .await;
             }
             return match Box::pin(enrollment::serve(stream, &*self.rpc_handler)).await {
-                Ok(outcome) => outcome
-                    .map(|()| "certificate issued".to_owned())
-                    .map_err(|it| format!("no certificate: {it}").into()),
+                Ok(outcome) => outcome.map(|()| "certificate issued".to_owned()).map_err(|it| {
+                    format!("it asks for a certificate, and none was issued: {it}").into()
+                }),
                 Err(error) => Ok(error.to_string()),
             };
         }

@@ -511,7 +511,10 @@ impl RunningTask {
                 self.schedule.compared(now, members);
             }
             Err(error) => {
-                tracing::error!("cannot compare services and checks with the catalog: {error}");
+                // Each client agent begins without a server. If that lasts, the outage is logged with its cause.
+                if *error.kind() != Error::NoServers {
+                    tracing::error!("cannot compare services and checks with the catalog: {error}");
+                }
                 let is_refused = Outcome::of(&Err::<(), _>(error)) == Outcome::Rejected;
                 self.schedule.comparison_failed(now, members);
                 self.schedule.is_comparison_refused = is_refused;
