@@ -159,7 +159,9 @@ fn log_change(before: Option<Outage>, now: Option<Outage>, seconds: u64) {
         // A revocation is in the log already, with its remedy.
         (None, None) | (_, Some(Outage::Revoked)) => {}
         (_, Some(outage)) => {
-            tracing::warn!("{outage} for {seconds} s; if that lasts, the cause follows in this log")
+            tracing::warn!(
+                "{outage} for {seconds} s; `consul doctor` says why, and so will this log if it lasts"
+            )
         }
         (Some(outage), None) => tracing::info!("recovered after {seconds} s with {outage}"),
     }
