@@ -39,7 +39,10 @@ pub(crate) fn lint(arguments: Arguments) -> Result<()> {
     });
     steps.run("fuzz targets", || check_fuzz_targets(&["--locked"]));
     steps.run("documentation", || {
+        // With an example among its targets, cargo reuses the dependencies that the lints have checked.
+        // The other programs have the names of their libraries, and cargo can't document both.
         run(cargo(&["doc", "--workspace", "--no-deps", "--locked", "--quiet"])
+            .args(["--lib", "--bin=contender", "--bin=drills", "--example=nothing"])
             .env("RUSTDOCFLAGS", "-D warnings"))
     });
     steps.finish()

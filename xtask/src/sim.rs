@@ -101,8 +101,9 @@ const COMMIT_SEEDS_START: u64 = 1_000_000_000_000;
 /// Runs the simulation with the given seeds and their traces, or with seeds that have not run before.
 pub(crate) fn sim(mut arguments: Arguments) -> Result<()> {
     if arguments.switch("--ci") {
+        let binary = arguments.path("--binary")?;
         arguments.expect_no_operands()?;
-        return ci();
+        return ci(&binary.map_or_else(|| build(&root()), Ok)?);
     }
     let cpu_minutes = arguments.number("--cpu-minutes")?;
     let shows_status = arguments.switch("--status");
@@ -137,16 +138,16 @@ pub(crate) fn sim(mut arguments: Arguments) -> Result<()> {
 }
 
 /// Runs the fixed seeds of each scenario, and some that follow from the commit.
-fn ci() -> Result<()> {
-    let (program, commit) = (build(&root())?, ledger::commit()?);
+fn ci(program: &Path) -> Result<()> {
+    let commit = ledger::commit()?;
     let own = seeds_of_commit(&commit)?;
     let mut steps = Steps::default();
     for kind in Kind::ALL {
         steps.run(kind.name(), || {
-            let fixed = run_batch(&program, kind, 0..kind.ci_seeds)?;
+            let fixed = run_batch(program, kind, 0..kind.ci_seeds)?;
             if kind != Kind::CROWD {
                 println!("the seeds of commit {commit}: {}", kind.replay_command(own.clone()));
-                run_batch(&program, kind, own.clone())?.check()?;
+                run_batch(program, kind, own.clone())?.check()?;
             }
             fixed.check()
         });
