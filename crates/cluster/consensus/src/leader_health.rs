@@ -8,6 +8,9 @@
 //! that the others hold an election if the transfer fails. When the disk works again, the server rejoins as a follower.
 //! Otherwise the disks of the others are as slow, and it stays: writes are slow with any leader, and reads need none of them.
 //!
+//! A disk may also finish each write in time, and yet fall ever further behind. If commits wait for it, because the leader
+//! doesn't reach enough followers to do without it, the leader looks for a voter that has kept up.
+//!
 //! The library also stays leader without a quorum. Such a leader can't commit anything, but if the others still receive its
 //! heartbeats, they don't elect one that can (etcd solves this with CheckQuorum). So a leader that had no quorum for two
 //! maximum election timeouts steps down, and sends no messages until the others had time for an election. One timeout would
@@ -26,6 +29,7 @@ use openraft::{Instant as _, RaftMetrics, ServerState};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use crate::backlog::Backlog;
 use crate::config::Config;
 use crate::log::{EntryId, Log};
 use crate::peer::NodeId;
@@ -135,6 +139,16 @@ pub(crate) struct Watchdog {
     pub(crate) voided_at: Option<Instant>,
     /// When this leader last logged that it stays in spite of its disk.
     pub(crate) warned: Option<Instant>,
+    /// The entries of this leader that are neither on its disk nor committed.
+    backlog: Backlog,
+}
+
+/// A wait for this server's disk that is too long for a leader.
+#[derive(Clone, Copy)]
+struct Stall {
+    duration: Duration,
+    /// The entry that a voter must have stored to do better.
+    index: u64,
 }
 
 /// A period in which a leader had no quorum.
@@ -160,6 +174,9 @@ const BETTER_FACTOR: u32 = 4;
 /// How long a quorum may need a follower that stores nothing. It doesn't shrink with the timeouts, since disks don't get faster.
 const STARVED_MAX: Duration = Duration::from_secs(10);
 
+/// How long commits may wait for a disk that is behind. A burst of writes alone is no reason to change the leader.
+const BACKLOG_MAX: Duration = Duration::from_secs(10);
+
 /// Time between two log lines about slow disks.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -177,6 +194,7 @@ impl Watchdog {
             starved_since: None,
             voided_at: None,
             warned: None,
+            backlog: Backlog::default(),
         }
     }
 
@@ -197,15 +215,14 @@ impl Watchdog {
             } else {
                 self.check_quorum(last_check);
             }
-            let stalled_for = self.log.stalled_for();
-            if stalled_for <= self.write_timeout {
+            let metrics = self.raft.latest();
+            let Some(stall) = self.check_disk(&metrics, last_check) else {
                 if self.health.is_stalled() {
                     tracing::warn!("the log is writable again");
                     self.health.set_stalled(false);
                 }
                 continue;
-            }
-            let metrics = self.raft.latest();
+            };
             let has_others = metrics.membership_config.membership().voter_ids().count() > 1;
             if metrics.state != ServerState::Leader || !has_others {
                 continue;
@@ -213,14 +230,14 @@ impl Watchdog {
             let term = metrics.current_term;
             let has_handed_over =
                 self.health.shared.transferred_term.load(Ordering::Acquire) >= term;
-            let successor = self.better_voter(&metrics, stalled_for).filter(|_| !has_handed_over);
+            let successor = self.better_voter(&metrics, stall).filter(|_| !has_handed_over);
             if successor.is_none() && !has_handed_over {
-                self.warn_of_slow_disks(stalled_for);
+                self.warn_of_slow_disks(stall.duration);
                 continue;
             }
             if !self.health.is_stalled() {
                 tracing::error!(
-                    seconds = stalled_for.as_secs_f32(),
+                    seconds = stall.duration.as_secs_f32(),
                     "writes to the log hang, stepping down as leader"
                 );
                 self.health.set_stalled(true);
@@ -233,6 +250,25 @@ impl Watchdog {
                 }
             }
         }
+    }
+
+    /// Returns the stall, if a write takes too long, or commits have waited too long for earlier writes.
+    fn check_disk(&mut self, metrics: &RaftMetrics<Types>, now: Instant) -> Option<Stall> {
+        let written_end = self.log.written_end();
+        if metrics.state == ServerState::Leader {
+            let committed_end = metrics.cluster_committed.map_or(0, |id| from_log_id(id).index + 1);
+            let last = metrics.last_log_index.unwrap_or(0);
+            self.backlog.observe(written_end.max(committed_end), last, now);
+        } else {
+            self.backlog.clear();
+        }
+        let duration = self.log.stalled_for();
+        if duration > self.write_timeout {
+            return Some(Stall { duration, index: written_end });
+        }
+        let duration = self.backlog.age(now);
+        let index = self.backlog.last_older_than(duration / BETTER_FACTOR, now)?;
+        (duration >= BACKLOG_MAX).then_some(Stall { duration, index })
     }
 
     /// Checks that a leader has a quorum. Otherwise it steps down, and alternates between silence and sending.
@@ -289,12 +325,11 @@ impl Watchdog {
         self.health.shared.is_silent.store(is_silent, Ordering::Release);
     }
 
-    /// Returns the most up-to-date voter that does better than this leader, whose write has taken `stalled_for`.
-    fn better_voter(&self, metrics: &RaftMetrics<Types>, stalled_for: Duration) -> Option<NodeId> {
-        let written_end = self.log.written_end();
+    /// Returns the most up-to-date voter that does better than this leader.
+    fn better_voter(&self, metrics: &RaftMetrics<Types>, stall: Stall) -> Option<NodeId> {
         let does_better = |id| {
-            let is_ahead = held_by(metrics, id).is_some_and(|held| held.index >= written_end);
-            is_ahead && self.stores_well_within(id, stalled_for)
+            let is_ahead = held_by(metrics, id).is_some_and(|held| held.index >= stall.index);
+            is_ahead && self.stores_well_within(id, stall.duration)
         };
         if !self.may_others_do_better(metrics, does_better) {
             return None;

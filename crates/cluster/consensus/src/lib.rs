@@ -25,6 +25,7 @@ mod transport;
 pub mod disk;
 
 mod aside;
+mod backlog;
 mod barrier;
 mod checkpoint;
 mod checkpoint_pacing;

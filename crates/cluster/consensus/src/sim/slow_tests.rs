@@ -191,6 +191,38 @@ fn a_slow_leader_gives_way_to_fast_followers() {
 }
 
 #[test]
+fn a_leader_whose_disk_falls_behind_gives_way_if_commits_wait_for_it() {
+    each_seed(2, async |seed| {
+        let cluster = Cluster::start(3, seed).await;
+        // No write is slow, but each few entries take a new segment.
+        cluster.slow_down(0..=0, &(ms(100)..=ms(100)));
+        cluster.network.cut(1, 3);
+        let import = timeout(ms(5000), write(cluster.first(), 100, 100_000)).await;
+        assert!(import.is_err() && cluster.first().has_lease());
+        let successor = cluster.successor(ms(7000)).await;
+        timeout(ms(3000), write(successor, 1, 100)).await.unwrap();
+    });
+}
+
+#[test]
+fn a_leader_whose_disk_falls_behind_stays_if_a_successor_gains_nothing() {
+    // The followers commit without this disk, or the only one in reach is as slow.
+    for (slow, is_cut) in [(0..=0, false), (0..=1, true)] {
+        each_seed(2, async |seed| {
+            let cluster = Cluster::start(3, seed).await;
+            let term = cluster.first().status().term;
+            cluster.slow_down(slow.clone(), &(ms(100)..=ms(100)));
+            if is_cut {
+                cluster.network.disconnect(3);
+            }
+            write(cluster.first(), 100, 100_000).await;
+            sleep(ms(30_000)).await;
+            assert!(cluster.first().has_lease() && cluster.first().status().term == term);
+        });
+    }
+}
+
+#[test]
 fn a_slow_leader_stays_if_each_majority_is_as_slow() {
     each_seed(2, async |seed| {
         let cluster = Cluster::start(3, seed).await;
