@@ -238,7 +238,7 @@ impl Watchdog {
             if !self.health.is_stalled() {
                 tracing::error!(
                     seconds = stall.duration.as_secs_f32(),
-                    "writes to the log hang, stepping down as leader"
+                    "writes to the log hang or are far behind, stepping down as leader"
                 );
                 self.health.set_stalled(true);
             }

@@ -28,7 +28,7 @@ use crate::metrics::Metrics;
 use crate::network::{Incoming, Network, NetworkFuture};
 use crate::output::{Output, Purpose, Requester};
 use crate::published::{PublishedMember, is_valid_name};
-use crate::serf::{Vetted, tags};
+use crate::serf::Vetted;
 
 /// Maximum number of outgoing requests in progress; further ones are queued.
 const EXCHANGES_MAX: usize = 32;
@@ -57,7 +57,7 @@ pub(crate) fn start(
     if config.label.len() > LABEL_LENGTH_MAX {
         return Err(StartError::Label(config.label.len()));
     }
-    tags::check(&config.tags, &config.label)?;
+    shared.roster().tags.replace(config.tags.clone(), &config.label)?;
 
     let now = Instant::now();
     if config.advertise.port() == 0 {
@@ -89,7 +89,6 @@ pub(crate) fn start(
         id: Id::of(&config.name),
         name: config.name,
         label: config.label,
-        tags: config.tags,
         keyring: config.keyring,
         gate: config.gate,
         member_file: file,
@@ -121,8 +120,6 @@ struct Driver {
     id: Id,
     name: String,
     label: String,
-    /// The tags that were last set, without the pinned ones.
-    tags: BTreeMap<String, String>,
     keyring: Option<Keyring>,
     gate: Option<Gate>,
     member_file: Option<MemberFile>,
@@ -271,22 +268,10 @@ impl Driver {
         let mut roster = self.shared.roster();
         self.pool.set_join_filter(roster.join_filter);
         let (bans, withdraws) = (Arc::clone(&roster.bans), roster.is_withdrawn);
-        self.tags = roster.tags_wanted.take().unwrap_or_else(|| std::mem::take(&mut self.tags));
-        self.tags.retain(|name, _| !roster.pinned_tags.contains_key(&**name));
-        let mut all = self.tags.clone();
-        all.extend(
-            roster
-                .pinned_tags
-                .iter()
-                .filter_map(|(name, value)| Some(((*name).to_owned(), value.clone()?))),
-        );
+        let tags = roster.tags.publish(&self.label);
         drop(roster);
         self.pool.serf.set_bans(Instant::now(), &bans, withdraws);
-        self.pool.set_tags(if tags::check(&all, &self.label).is_ok() {
-            all
-        } else {
-            self.tags.clone()
-        });
+        self.pool.set_tags(tags);
     }
 
     fn handle_request(&mut self, now: Instant, request: DriverRequest) {

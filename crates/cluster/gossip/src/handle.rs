@@ -18,6 +18,7 @@ use crate::coordinate::Coordinate;
 use crate::driver;
 use crate::event::{EventError, Events, Subscribers, USER_EVENT_SIZE_MAX};
 use crate::id::Id;
+use crate::local_tags::LocalTags;
 use crate::member::{JoinFilter, Member};
 use crate::member_table::{MemberSnapshot, MemberTable};
 use crate::name_conflict::{NameConflict, NameConflicts};
@@ -293,19 +294,25 @@ impl Gossip {
         self.request(asked).await.ok_or(EventError::Closed)
     }
 
-    /// Replaces this member's tags.
+    /// Replaces this member's tags. [`local`](Self::local) shows them only later, so use
+    /// [`update_tags`](Self::update_tags) to change some of them.
     pub fn set_tags(&self, tags: BTreeMap<String, String>) -> Result<(), TagsError> {
-        crate::serf::tags::check(&tags, &self.shared.label)?;
-        let mut roster = self.shared.state.roster();
-        roster.tags_wanted = Some(tags);
-        drop(roster);
+        self.shared.state.roster().tags.replace(tags, &self.shared.label)?;
         self.shared.state.settings_changed.notify_one();
+        Ok(())
+    }
+
+    /// Sets or removes some of this member's tags in one step. Nothing is gossiped unless they change.
+    pub fn update_tags(&self, changes: &[(&str, Option<String>)]) -> Result<(), TagsError> {
+        if self.shared.state.roster().tags.update(changes, &self.shared.label)? {
+            self.shared.state.settings_changed.notify_one();
+        }
         Ok(())
     }
 
     /// Sets or removes one tag, whatever [`set_tags`](Self::set_tags) names before or afterwards. It is left out while it doesn't fit.
     pub fn pin_tag(&self, name: &'static str, value: Option<&str>) {
-        self.shared.state.roster().pinned_tags.insert(name, value.map(str::to_owned));
+        self.shared.state.roster().tags.pin(name, value);
         self.shared.state.settings_changed.notify_one();
     }
 
@@ -426,8 +433,7 @@ pub(crate) struct Roster {
     pub(crate) proofs: Option<Proofs>,
     pub(crate) bans: Arc<Bans>,
     pub(crate) is_withdrawn: bool,
-    pub(crate) pinned_tags: BTreeMap<&'static str, Option<String>>,
-    pub(crate) tags_wanted: Option<BTreeMap<String, String>>,
+    pub(crate) tags: LocalTags,
 }
 
 impl SharedState {

@@ -27,6 +27,7 @@ mod id;
 mod keys;
 mod legacy;
 mod limits;
+mod local_tags;
 mod member;
 mod member_table;
 mod metrics;

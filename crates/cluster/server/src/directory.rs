@@ -15,7 +15,6 @@
 //!
 //! Tags that start with `_` are internal and hidden from users. `wan/` and `levels.rs` define further ones.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -200,14 +199,15 @@ pub(crate) fn is_agent_of(member: &Member, datacenter: &str) -> bool {
     tags.role.is_some() && tags.is_in(datacenter)
 }
 
-/// Adds this server's tags to `tags`.
-pub(crate) fn tags(
-    mut tags: BTreeMap<String, String>,
+/// Adds the tags with which this server starts to those of its member.
+pub(crate) fn announce(
+    pool: &Gossip,
     config: &Config,
     start: BootstrapMode,
     id: NodeId,
-) -> BTreeMap<String, String> {
-    let mut set = |name: &str, value: String| tags.insert(name.to_owned(), value);
+) -> Result<(), TagsError> {
+    let mut tags = Vec::new();
+    let mut set = |name, value: String| tags.push((name, Some(value)));
     set(ROLE, SERVER.to_owned());
     set(DATACENTER, config.datacenter.clone());
     set(PORT, config.server_port.to_string());
@@ -221,32 +221,11 @@ pub(crate) fn tags(
     match start {
         BootstrapMode::Join => {}
         BootstrapMode::Bootstrap | BootstrapMode::BootstrapUnlessFound(_) => {
-            drop(set(BOOTSTRAP, "1".to_owned()))
+            set(BOOTSTRAP, "1".to_owned());
         }
-        BootstrapMode::Expect(count) => drop(set(EXPECT, count.to_string())),
+        BootstrapMode::Expect(count) => set(EXPECT, count.to_string()),
     }
-    tags
-}
-
-/// Sets or removes tags of this server. Nothing is gossiped unless they change.
-pub(crate) fn update_tags<const N: usize>(
-    local: &LocalServer,
-    pool: &Gossip,
-    changes: [(&str, Option<String>); N],
-) -> Result<(), TagsError> {
-    let before = pool.local().tags;
-    let mut tags = before.clone();
-    // The pool applies tags asynchronously, so those from the start may still be missing.
-    if !tags.contains_key(RAFT) {
-        tags = self::tags(tags, &local.config, local.start, local.consensus.id());
-    }
-    for (name, value) in changes {
-        match value {
-            Some(value) => tags.insert(name.to_owned(), value),
-            None => tags.remove(name),
-        };
-    }
-    if tags == before { Ok(()) } else { pool.set_tags(tags) }
+    pool.update_tags(&tags)
 }
 
 #[cfg(test)]

@@ -168,9 +168,7 @@ fn update(local: &LocalServer, gossip: &Gossip) -> String {
         absent.filter_map(|id| Some(format!("{id:016x}:{}", reports.get(&id)?.level.number())));
     let absent = absent.take(ABSENT_MAX).collect::<Vec<_>>().join(",");
     let absent = Some(absent).filter(|it| !it.is_empty());
-    if gossip.local().tags.get(ABSENT) != absent.as_ref()
-        && let Err(error) = directory::update_tags(local, gossip, [(ABSENT, absent)])
-    {
+    if let Err(error) = gossip.update_tags(&[(ABSENT, absent)]) {
         tracing::debug!("cannot publish the levels of absent servers: {error}");
     }
 

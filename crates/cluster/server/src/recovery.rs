@@ -257,8 +257,7 @@ async fn locate_servers(
     let others: Vec<SocketAddr> =
         addresses.iter().copied().filter(|address| socket_address(me) != Some(*address)).collect();
     // The others wait for this server in the same way.
-    let tags = directory::tags(gossip.local().tags, config, start, me.id);
-    if let Err(error) = gossip.set_tags(tags) {
+    if let Err(error) = directory::announce(gossip, config, start, me.id) {
         tracing::warn!("cannot set the gossip tags of this server: {error}");
     }
     let look = || {

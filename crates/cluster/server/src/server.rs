@@ -194,8 +194,8 @@ impl Server {
         }
         if let Some(gossip) = &gossip {
             generations.publish(gossip);
-            let tags = directory::tags(gossip.local().tags, &config, start, consensus.id());
-            gossip.set_tags(tags).map_err(StartError::Tags)?;
+            directory::announce(gossip, &config, start, consensus.id())
+                .map_err(StartError::Tags)?;
         }
         let local = LocalServer {
             logins: login::Verifier::default(),
@@ -380,7 +380,7 @@ impl Server {
         let local = &self.core.local;
         let tag = [(model::trust::REVOKED_SERVERS_TAG, (count > 0).then(|| count.to_string()))];
         if let Some(pool) = &local.gossip
-            && let Err(error) = crate::directory::update_tags(local, pool, tag)
+            && let Err(error) = pool.update_tags(&tag)
         {
             tracing::debug!("cannot announce the revoked servers: {error}");
         }
@@ -391,7 +391,7 @@ impl Server {
         let local = &self.core.local;
         for pool in local.gossip.iter().chain(&local.wan) {
             let tag = [(model::trust::RootsVersion::TAG, Some(version.to_tag()))];
-            if let Err(error) = crate::directory::update_tags(local, pool, tag) {
+            if let Err(error) = pool.update_tags(&tag) {
                 tracing::debug!("cannot announce the roots: {error}");
             }
         }

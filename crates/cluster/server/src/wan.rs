@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use gossip::TagsError;
 
+use crate::directory;
 use crate::leadership::LeaderTracker;
 use crate::local::LocalServer;
 
@@ -23,6 +24,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) fn configure(local: &LocalServer) -> Result<(), TagsError> {
     let Some(wan) = &local.wan else { return Ok(()) };
     wan.set_join_filter(ownership::check_join);
+    directory::announce(wan, &local.config, local.start, local.consensus.id())?;
     claim::publish(local, wan)
 }
 
@@ -31,11 +33,8 @@ pub(crate) async fn run(local: &LocalServer, leadership: &LeaderTracker) {
     let Some(wan) = &local.wan else { return std::future::pending().await };
     let joining = async {
         if let Some(lan) = &local.gossip {
-            futures::future::join(
-                auto_join::advertise(local, lan, wan),
-                auto_join::run(local, lan, wan),
-            )
-            .await;
+            futures::future::join(auto_join::advertise(lan, wan), auto_join::run(local, lan, wan))
+                .await;
         }
     };
     futures::future::join(claim::run(local, leadership, wan), joining).await;

@@ -448,6 +448,25 @@ fn new_tags_propagate_and_oversized_tags_are_rejected() {
 }
 
 #[test]
+fn changes_of_tags_add_up_before_they_are_gossiped() {
+    simulate(async {
+        let pool = Pool::of(12, 3).await;
+        let member = &pool.members[2];
+        let mut expected = member.local().tags;
+        member.pin_tag("pinned", Some(&"p".repeat(200)));
+        pool.wait("the pin", || member.local().tags.contains_key("pinned")).await;
+        for (name, value) in [("a", Some("1")), ("b", Some("2")), ("c", Some("3")), ("c", None)] {
+            member.update_tags(&[(name, value.map(String::from))]).unwrap();
+        }
+        // It would fit only in place of the pinned tag, so neither of its parts is applied.
+        member.update_tags(&[("a", None), ("long", Some("l".repeat(300)))]).unwrap_err();
+        let added = [("a", "1".into()), ("b", "2".into()), ("pinned", "p".repeat(200))];
+        expected.extend(added.map(|(name, value)| (name.to_owned(), value)));
+        pool.wait("tags", || pool.members[0].member("m2").unwrap().tags == expected).await;
+    });
+}
+
+#[test]
 fn a_user_event_reaches_each_member_once() {
     simulate(async {
         let mut pool = Pool::of(13, 20).await;

@@ -10,7 +10,7 @@ use gossip::{Gossip, Status};
 use tokio::time::sleep;
 
 use super::CHECK_INTERVAL;
-use crate::directory::{is_agent_of, server_members, update_tags};
+use crate::directory::{is_agent_of, server_members};
 use crate::local::LocalServer;
 
 /// The LAN tag with a server's WAN gossip address.
@@ -20,14 +20,14 @@ const WAN_ADDRESS: &str = "_wan";
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(8);
 
 /// Advertises this server's WAN address while it knows another member there.
-pub(super) async fn advertise(local: &LocalServer, lan: &Gossip, wan: &Gossip) {
+pub(super) async fn advertise(lan: &Gossip, wan: &Gossip) {
     loop {
         scheduler::grid::sleep(CHECK_INTERVAL).await;
         let (member, stats) = (wan.local(), wan.stats());
         let has_others = stats.members > stats.left + 1;
         let is_wanted = member.status == Status::Alive && has_others;
         let address = is_wanted.then(|| member.address.to_string());
-        if let Err(error) = update_tags(local, lan, [(WAN_ADDRESS, address)]) {
+        if let Err(error) = lan.update_tags(&[(WAN_ADDRESS, address)]) {
             tracing::error!(
                 "cannot advertise the WAN address: {error}; run `consul join -wan` on every server"
             );

@@ -10,7 +10,7 @@ use tokio::time::{Instant, timeout};
 
 use super::CHECK_INTERVAL;
 use super::ownership::{CLAIMED, Claim, Owners, PEERS, conflict_message, encode_peers};
-use crate::directory::{self, ServerInfo, is_agent_of, update_tags};
+use crate::directory::{self, ServerInfo, is_agent_of};
 use crate::leadership::LeaderTracker;
 use crate::local::LocalServer;
 
@@ -51,7 +51,7 @@ pub(super) fn publish(local: &LocalServer, wan: &Gossip) -> Result<(), TagsError
     let peers = encode_peers(status.voters.iter().chain(&status.learners).map(|peer| peer.id));
     let members = directory::server_members(wan);
     let time = peers.as_ref().and_then(|peers| claim_time(local, peers, &members));
-    update_tags(local, wan, [(PEERS, peers), (CLAIMED, time.map(|time| time.to_string()))])
+    wan.update_tags(&[(PEERS, peers), (CLAIMED, time.map(|time| time.to_string()))])
 }
 
 /// Returns when the cluster of these peers first met another datacenter, if it has.

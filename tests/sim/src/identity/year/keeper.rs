@@ -211,13 +211,12 @@ impl Keeper {
 
     fn announce(&self) {
         let (lan, version) = (&self.agent.lan, self.renewal.announced_roots());
-        let (mut tags, keys) = (lan.local().tags, keys_tag(lan));
+        let (tags, keys) = (lan.local().tags, keys_tag(lan));
         if let Some(server) = &self.agent.server {
             server.announce_revoked_servers(self.agent.table().revoked_servers().count());
             server.announce_roots(version);
-        } else if tags.insert(RootsVersion::TAG.into(), version.to_tag()) != Some(version.to_tag())
-        {
-            lan.set_tags(tags.clone()).expect("the tags fit");
+        } else {
+            lan.update_tags(&[(RootsVersion::TAG, Some(version.to_tag()))]).expect("the tags fit");
         }
         if tags.get(gossip_keys::TAG) != keys.as_ref() {
             lan.pin_tag(gossip_keys::TAG, keys.as_deref());

@@ -335,10 +335,7 @@ impl Keeper {
             }
             return server.announce_roots(version);
         }
-        let mut tags = self.lan.local().tags;
-        if tags.insert(RootsVersion::TAG.to_owned(), version.to_tag()) != Some(version.to_tag())
-            && let Err(error) = self.lan.set_tags(tags)
-        {
+        if let Err(error) = self.lan.update_tags(&[(RootsVersion::TAG, Some(version.to_tag()))]) {
             tracing::debug!("cannot announce the roots: {error}");
         }
     }
