@@ -34,6 +34,7 @@ mod identity;
 mod journals;
 mod liveness;
 mod locks;
+mod logs;
 mod network;
 mod operator;
 mod overload;

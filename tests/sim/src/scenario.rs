@@ -104,7 +104,11 @@ pub(crate) fn block_on<T>(
         .start_paused(true)
         .build()
         .map_err(|error| failure(Violation::new("the simulation runs", error.to_string()), 0))?;
-    let (outcome, hash) = runtime.block_on(Box::pin(sim));
+    let sim = Box::pin(sim);
+    let (outcome, hash) = runtime.block_on(async {
+        let _printer = plan.prints_trace.then(crate::logs::print);
+        sim.await
+    });
     outcome.map_err(|violation| failure(violation, hash))
 }
 
