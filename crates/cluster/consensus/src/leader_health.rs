@@ -33,7 +33,7 @@ use crate::backlog::Backlog;
 use crate::config::Config;
 use crate::log::{EntryId, Log};
 use crate::peer::NodeId;
-use crate::raft::link::Links;
+use crate::raft::link::{Links, Waits};
 use crate::raft::network::Network;
 use crate::raft::watch::Published;
 use crate::raft::{Raft, Types, from_log_id};
@@ -171,6 +171,9 @@ const SENDING_TIMEOUTS: u32 = 2;
 /// syncs of equal disks vary.
 const BETTER_FACTOR: u32 = 4;
 
+/// The syncs that an election may take: two at the candidate, two at its voters, three for its first entry, and a split vote.
+const ELECTION_SYNCS: u32 = 13;
+
 /// How long a quorum may need a follower that stores nothing. It doesn't shrink with the timeouts, since disks don't get faster.
 const STARVED_MAX: Duration = Duration::from_secs(10);
 
@@ -268,7 +271,19 @@ impl Watchdog {
         }
         let duration = self.backlog.age(now);
         let index = self.backlog.last_older_than(duration / BETTER_FACTOR, now)?;
-        (duration >= BACKLOG_MAX).then_some(Stall { duration, index })
+        (duration >= BACKLOG_MAX && self.outlasts_election(metrics, duration))
+            .then_some(Stall { duration, index })
+    }
+
+    /// Returns whether entries have waited for longer than the fastest known disks would take for an election.
+    ///
+    /// A shorter wait doesn't show a worse disk: a server that begins a segment and drops another needs about eight syncs for
+    /// the entries that an equal disk stores with one.
+    fn outlasts_election(&self, metrics: &RaftMetrics<Types>, wait: Duration) -> bool {
+        let voters = metrics.membership_config.membership().voter_ids();
+        let heard = voters.filter(|id| is_heard(metrics, *id, self.response_timeout));
+        let syncs = heard.filter_map(|id| self.links.waits(id)).map(Waits::longest);
+        syncs.chain(self.log.last_sync()).any(|sync| sync * ELECTION_SYNCS < wait)
     }
 
     /// Checks that a leader has a quorum. Otherwise it steps down, and alternates between silence and sending.
@@ -353,15 +368,17 @@ impl Watchdog {
             owed.sort_unstable();
             owed.get(voters.len() / 2).copied()
         });
+        // The caller acts only after the further wait.
         owed_by_majorities.max().is_some_and(|owed| {
             owed > self.response_timeout
+                && self.outlasts_election(metrics, owed + STARVED_MAX)
                 && self.may_others_do_better(metrics, |id| self.stores_well_within(id, owed))
         })
     }
 
     /// Returns whether a follower stores entries in a fraction of this time.
     fn stores_well_within(&self, id: NodeId, time: Duration) -> bool {
-        self.links.waits(id).is_some_and(|it| it.current.max(it.recent) * BETTER_FACTOR < time)
+        self.links.waits(id).is_some_and(|it| it.longest() * BETTER_FACTOR < time)
     }
 
     /// Returns whether the other voters may have a majority that does better. Otherwise no successor would commit sooner.

@@ -131,6 +131,8 @@ struct State {
     queue: Vec<Operation>,
     /// Time of the writer's last progress while operations are pending.
     stalled_since: Option<Instant>,
+    /// How long the last group took to write and sync.
+    last_sync: Option<Duration>,
     is_writer_idle: bool,
     is_closing: bool,
     /// Whether a full disk is a failure, because the member is shutting down.
@@ -212,6 +214,11 @@ impl Log {
     pub(crate) fn stalled_for(&self) -> Duration {
         let since = self.state().stalled_since;
         since.map_or(Duration::ZERO, |since| since.elapsed())
+    }
+
+    /// Returns how long the last write with a single sync took; `None` before the first one.
+    pub(crate) fn last_sync(&self) -> Option<Duration> {
+        self.state().last_sync
     }
 
     /// Returns the index after the last entry that is on disk.

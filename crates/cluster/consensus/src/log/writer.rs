@@ -284,6 +284,7 @@ impl Writer {
             let mut guard = self.log.state();
             let state = &mut *guard;
             state.record_progress(false);
+            state.last_sync = Some(began.elapsed());
             state.counts.bytes += bytes;
             if !self.group_offsets.is_empty() {
                 state.counts.syncs += 1;

@@ -72,7 +72,13 @@ pub(crate) struct Waits {
     /// The time for which it has owed a response.
     pub(crate) current: Duration,
     /// The longest of the last few waits.
-    pub(crate) recent: Duration,
+    recent: Duration,
+}
+
+impl Waits {
+    pub(crate) fn longest(self) -> Duration {
+        self.current.max(self.recent)
+    }
 }
 
 /// The way to one peer.

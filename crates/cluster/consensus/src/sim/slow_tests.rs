@@ -38,18 +38,24 @@ struct Cluster {
 impl Cluster {
     /// Odd seeds have the default timing, and even ones that of a multiplier of 1.
     async fn start(count: u64, seed: u64) -> Self {
+        Self::with_segments(count, seed, |_| 256 << 10).await
+    }
+
+    async fn with_segments(count: u64, seed: u64, bytes_of: impl Fn(u64) -> u64) -> Self {
         let (trace, multiplier) = (Trace::begin(), if seed % 2 == 1 { 5 } else { 1 });
         let mut cluster = Self { network: SimNetwork::new(seed, trace.clone()), servers: vec![] };
-        let timing = Config {
-            trailing_entries: 0,
-            segment_bytes: 256 << 10,
-            ..Config::timed(multiplier, multiplier > 1)
-        };
+        let timing = Config { trailing_entries: 0, ..Config::timed(multiplier, multiplier > 1) };
         for id in 1..=count {
             let (disk, machine) =
                 (Storage::new("disk", seed + id, trace.clone()), ListMachine::new());
             let consensus = Consensus::start(
-                Config { id, seed: seed + id, ..timing.clone() },
+                Config {
+                    id,
+                    seed: seed + id,
+                    first_segment_bytes: bytes_of(id),
+                    segment_bytes: bytes_of(id),
+                    ..timing.clone()
+                },
                 Arc::new(disk.attach()),
                 Box::new(machine.clone()),
                 Arc::new(cluster.network.transport(id)),
@@ -149,6 +155,25 @@ fn slow_disks_on_all_servers_only_make_writes_slow() {
             let cluster = Cluster::start(3, seed).await;
             cluster.slow_down(0..=2, &sync);
             assert_serves(cluster.first(), *sync.end() * 5).await;
+        });
+    }
+}
+
+#[test]
+fn a_bare_majority_of_slow_disks_keeps_its_leader_when_segments_fill() {
+    // The leader or a follower begins a segment for each entry, and its syncs happen to be the longer ones.
+    for (count, busy) in [(3, 0), (5, 1)] {
+        each_seed(2, async |seed| {
+            let bytes_of = |id| if id == busy as u64 + 1 { 8 << 10 } else { 256 << 10 };
+            let cluster = Cluster::with_segments(count, seed, bytes_of).await;
+            (count / 2 + 2..=count).for_each(|id| cluster.network.disconnect(id));
+            cluster.slow_down(0..=cluster.servers.len() - 1, &(ms(3000)..=ms(3000)));
+            cluster.slow_down(busy..=busy, &(ms(5000)..=ms(5000)));
+            let term = cluster.first().status().term;
+            for _ in 0..4 {
+                timeout(ms(40_000), write(cluster.first(), 1, 5000)).await.unwrap();
+            }
+            assert_eq!(cluster.first().status().term, term);
         });
     }
 }
