@@ -110,6 +110,11 @@ impl Site {
         self.member_files[slot] = Arc::default();
     }
 
+    /// Returns the WAN members of the running servers.
+    pub(crate) fn members(&self) -> impl Iterator<Item = &Gossip> {
+        self.members.iter().flatten()
+    }
+
     /// Returns the names of the WAN members that a server considers alive.
     pub(crate) fn alive_members(&self, slot: usize) -> Vec<String> {
         let members = self.members[slot].iter().flat_map(Gossip::members);

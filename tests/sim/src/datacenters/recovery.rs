@@ -49,7 +49,24 @@ async fn sees_all(site: &Site, handle: &ServerHandle) -> Result<(), String> {
     Ok(())
 }
 
+/// Waits until every server has the current tags of all others. A missed update may take several exchanges of states.
+pub(super) async fn tags_have_spread(clusters: &[Cluster]) -> Result<(), Violation> {
+    let members = || clusters.iter().filter_map(|it| it.site.as_ref()).flat_map(Site::members);
+    within(180, "all servers learn the tags of all others", async || {
+        for (viewer, own) in members().flat_map(|it| members().map(move |of| (it, of.local()))) {
+            let seen = viewer.member(&own.name).map(|member| member.tags);
+            if seen.as_ref() != Some(&own.tags) {
+                return Err(format!("{} has {seen:?} for {own:?}", viewer.local().name));
+            }
+        }
+        Ok(())
+    })
+    .await
+}
+
 /// Checks that requests to a datacenter that was just cut off fail within 2 s, and then at once.
+///
+/// That holds only after [`tags_have_spread`]: a request rightly waits for the first probe of a server that becomes known later.
 pub(super) async fn dead_paths_fail_quickly(
     federation: &Federation,
     isolated: Datacenter,

@@ -140,6 +140,7 @@ async fn run_scenario(federation: &Federation) -> Result<DatacentersReport, Viol
     for datacenter in 0..DATACENTERS {
         report.answered += requests::check(federation, datacenter).await?;
     }
+    recovery::tags_have_spread(&clusters).await?;
     Box::pin(check_replication(federation)).await?;
     try_join_all(clusters.iter_mut().map(Cluster::compare_states)).await?;
     report.simulated = started_at.elapsed();
