@@ -478,13 +478,19 @@ impl Cluster {
         Ok(Some(gossip))
     }
 
-    /// Makes each server that knows no other member try to join the pool.
+    /// Stands in for `retry_join`: a server tries until a join of its own succeeds, and again whenever it is alone.
+    ///
+    /// Unlike an agent, it makes no attempt if it has heard of all servers, which leaves more to gossip.
     fn join(&self) {
         for host in &self.slots {
             let Some(gossip) = host.gossip.clone() else {
                 continue;
             };
-            if host.handle.is_some() && gossip.members_count() <= 1 {
+            let has_joined = gossip.last_join().is_some_and(|(_, report)| report.reached > 0);
+            let lacks = |other: &Slot| gossip.member(&other.name).is_none();
+            let is_due =
+                gossip.members_count() <= 1 || (!has_joined && self.slots.iter().any(lacks));
+            if host.handle.is_some() && is_due {
                 let others: Vec<_> = (0..self.slots.len())
                     .filter(|other| *other != host.number)
                     .map(pool_address)
