@@ -239,10 +239,10 @@ impl Watchdog {
                 continue;
             }
             if !self.health.is_stalled() {
-                tracing::error!(
-                    seconds = stall.duration.as_secs_f32(),
-                    "writes to the log hang or are far behind, stepping down as leader"
-                );
+                // The library calls this server leader until its disk has saved the successor's term.
+                let action = if has_handed_over { "" } else { ", stepping down as leader" };
+                let seconds = stall.duration.as_secs_f32();
+                tracing::error!(seconds, "writes to the log hang or are far behind{action}");
                 self.health.set_stalled(true);
             }
             if let Some(successor) = successor {
@@ -325,7 +325,9 @@ impl Watchdog {
             return;
         }
         if !self.health.lacks_quorum() {
-            if is_starved {
+            if self.health.shared.transferred_term.load(Ordering::Acquire) >= term {
+                tracing::info!("this server has handed over, and doesn't follow a successor yet");
+            } else if is_starved {
                 tracing::warn!(
                     "no majority of the servers stores entries, stepping down as leader"
                 );
