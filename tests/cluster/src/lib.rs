@@ -28,4 +28,4 @@ pub use harness::{
     Agent, AgentSpec, Cluster, ClusterConfig, CommandOutput, Exit, Host, Ports, Rng, TIMEOUT,
     consul, env_number, free_ports, program, quick_settings, random_loopback, relay, wait_until,
 };
-pub use tool::{Tool, in_namespaces, tool};
+pub use tool::{Tool, in_namespaces, shifted_clock, tool};

@@ -17,6 +17,25 @@ pub fn tool(name: &str) -> Option<PathBuf> {
     found
 }
 
+/// Returns the command prefix that sets an agent's wall clock ahead by `seconds`. Without libfaketime, the test is skipped.
+///
+/// # Panics
+/// If `faketime` is installed and doesn't start.
+pub fn shifted_clock(seconds: i64) -> Option<Vec<String>> {
+    // `faketime` would stay as the agent's parent, so only its library is used.
+    let library = harness::command(tool("faketime")?)
+        .args(["-m", "-f", "+0", "printenv", "LD_PRELOAD"])
+        .output()
+        .expect("faketime starts");
+    Some(vec![
+        "env".to_owned(),
+        format!("LD_PRELOAD={}", String::from_utf8_lossy(&library.stdout).trim()),
+        format!("FAKETIME={seconds:+}"),
+        "DONT_FAKE_MONOTONIC=1".to_owned(),
+        "NO_FAKE_STAT=1".to_owned(),
+    ])
+}
+
 /// Runs the current test in [namespaces of its own](harness::namespace::run_test), or skips it if the script `probe` fails there.
 pub fn in_namespaces(probe: &str, test: impl FnOnce()) {
     if let Err(error) = harness::namespace::run_test(probe, test) {

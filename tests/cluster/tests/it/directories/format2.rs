@@ -7,7 +7,9 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use cluster::{Agent, AgentSpec, Ports, TIMEOUT, consul, in_namespaces, program, tool, wait_until};
+use cluster::{
+    Agent, AgentSpec, Ports, TIMEOUT, consul, in_namespaces, program, shifted_clock, wait_until,
+};
 use serde_json::{Map, Value, json};
 use tempfile::TempDir;
 
@@ -26,18 +28,8 @@ struct Recording {
 }
 
 fn with_recording(test: impl FnOnce(Recording)) {
-    let Some(faketime) = tool("faketime") else { return };
+    let Some(clock) = shifted_clock(RECORDED_AT - now()) else { return };
     in_namespaces("true", || {
-        // `faketime` would stay as the agent's parent, so only its library is used.
-        let library =
-            Command::new(faketime).args(["-m", "-f", "+0", "printenv", "LD_PRELOAD"]).output();
-        let clock = vec![
-            "env".to_owned(),
-            format!("LD_PRELOAD={}", String::from_utf8(library.unwrap().stdout).unwrap().trim()),
-            format!("FAKETIME={:+}", RECORDED_AT - now()),
-            "DONT_FAKE_MONOTONIC=1".to_owned(),
-            "NO_FAKE_STAT=1".to_owned(),
-        ];
         test(Recording {
             root: unpack("format-2-595e19e.tar.gz"),
             clock,
