@@ -35,7 +35,8 @@ fn rebuilt_cluster(command_prefix: Vec<String>) -> Cluster {
 fn generation(cluster: &Cluster, index: usize) -> String {
     let (id, _) = wait_until(TIMEOUT, "the agent has a generation", || {
         let stats = &cluster.agents[index].try_get_json("/v1/agent/self")?["Stats"]["consul"];
-        stats["generation"].as_str().map(str::to_owned).ok_or_else(|| stats.to_string())
+        let id = stats["generation"].as_str().filter(|id| *id != "-");
+        id.map(str::to_owned).ok_or_else(|| stats.to_string())
     });
     id
 }

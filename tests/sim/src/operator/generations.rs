@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use model::{KvGet, KvVerb, Text, TextMap};
 use rpc::{Consistency, ReadOptions, SaveOptions, WriteOptions};
+use server::WallClock as _;
 use tokio::time::{sleep, timeout};
 
 use super::machines::Operator;
@@ -64,8 +65,14 @@ impl Operator<'_> {
         for slot in &old {
             self.cluster.lose_power(*slot).await;
         }
+        let lost_at = self.cluster.slots.iter().map(|slot| slot.wall.now_ms()).max();
         self.pause(1_000..40_000).await;
-        let new = self.start_rebuilt(archive, "rebuilt").await?;
+        let new = self.cluster.add_slot();
+        // Only its clock makes a rebuild the newer generation; see "A wrong clock" in `docs/reference/rebuild.md`.
+        while Some(self.cluster.slots[new].wall.now_ms()) <= lost_at {
+            sleep(Duration::from_millis(100)).await;
+        }
+        self.start_rebuilt(new, archive, "rebuilt").await?;
         self.join(new, AGENT_SLOT);
         follows(agent, "rebuilt").await?;
 
@@ -89,7 +96,8 @@ impl Operator<'_> {
     async fn meet_a_copy(&mut self, agent: &Agent, archive: &[u8]) -> Result<(), Violation> {
         self.note("a copy begins".to_owned());
         let original = self.machines.clone();
-        let copy = self.start_rebuilt(archive, "copy").await?;
+        let copy = self.cluster.add_slot();
+        self.start_rebuilt(copy, archive, "copy").await?;
         self.machines.clone_from(&original);
         if self.happens(0.5) {
             // The meeting may fall into an election.
@@ -148,16 +156,19 @@ impl Operator<'_> {
         Ok(())
     }
 
-    /// Starts a server on a new machine as `-init -restore` does, in no pool, and marks its history. Returns its slot.
-    async fn start_rebuilt(&mut self, archive: &[u8], history: &str) -> Result<usize, Violation> {
-        let slot = self.cluster.add_slot();
+    /// Starts a server on a new machine as `-init -restore` does, in no pool, and marks its history.
+    async fn start_rebuilt(
+        &mut self,
+        slot: usize,
+        archive: &[u8],
+        history: &str,
+    ) -> Result<(), Violation> {
         Box::pin(self.cluster.rebuild(slot, archive))
             .await
             .map_err(|error| Violation::new("a cluster can be rebuilt", error.to_string()))?;
         self.machines = vec![slot];
         self.start(slot).await?;
-        self.mark(slot, history).await?;
-        Ok(slot)
+        self.mark(slot, history).await
     }
 
     /// Makes a running server join the pool of another slot.
