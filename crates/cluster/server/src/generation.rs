@@ -103,6 +103,11 @@ impl Generations {
         self.record.lock().generation.clone()
     }
 
+    /// Returns the id of this server's generation, if it has one.
+    pub(crate) fn id(&self) -> Option<GenerationId> {
+        self.record.lock().generation.as_ref().map(|it| it.id)
+    }
+
     /// Returns the value of this server's tag.
     fn tag(&self) -> String {
         let tag = self.record.lock().generation.as_ref().map(Generation::tag);
@@ -159,7 +164,7 @@ impl Generations {
     /// Returns the generation of another server, if both have one and they differ.
     pub(crate) fn other_of(&self, gossip: &Gossip, name: &str) -> Option<GenerationId> {
         let theirs = tag_of(&gossip.member(name)?)?.id;
-        self.current().filter(|mine| mine.id != theirs).map(|_| theirs)
+        self.id().filter(|mine| *mine != theirs).map(|_| theirs)
     }
 }
 

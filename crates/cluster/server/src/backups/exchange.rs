@@ -57,14 +57,22 @@ pub(super) async fn with_all(core: &Core) {
     forget_former_servers(core);
 }
 
+/// Returns what stands before the memory. It names the generation, so that a server takes only the memory of its own cluster.
+///
+/// Servers from before a recovery or a rebuild still call their former peers' addresses, with news of another history's backup.
+fn header(core: &Core) -> Vec<u8> {
+    let generation = core.local.generations.id().map(|id| id.to_string()).unwrap_or_default();
+    [PREFIX, generation.as_bytes(), b"\0"].concat()
+}
+
 fn encode(core: &Core) -> Bytes {
-    let mut bytes = PREFIX.to_vec();
+    let mut bytes = header(core);
     core.backups.read(|memory| memory.encode(&mut bytes));
     bytes.into()
 }
 
 fn receive(core: &Core, message: &[u8]) {
-    let encoded = message.strip_prefix(PREFIX).filter(|it| it.len() <= SIZE_MAX);
+    let encoded = message.strip_prefix(&*header(core)).filter(|it| it.len() <= SIZE_MAX);
     if let Some(Ok(mut other)) = encoded.map(wire::compact::from_slice_skipping::<Memory>) {
         // What this server has said before a restart must give way to what it finds now.
         if let Some(former) = other.servers.remove(&core.local.consensus.id()) {

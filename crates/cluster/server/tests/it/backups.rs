@@ -44,12 +44,12 @@ async fn three_servers() -> TestServers {
     env
 }
 
-async fn ask(cluster: &Cluster, request: Request) -> Result<Response, Error> {
+pub(crate) async fn ask(cluster: &Cluster, request: Request) -> Result<Response, Error> {
     let asked = cluster.operate(operation::Backup(Box::new(request)), OperateOptions::default());
     asked.await.map(|response| *response)
 }
 
-async fn status(cluster: &Cluster) -> Status {
+pub(crate) async fn status(cluster: &Cluster) -> Status {
     let Ok(Response::Status(status)) = ask(cluster, Request::Status).await else { panic!() };
     *status
 }

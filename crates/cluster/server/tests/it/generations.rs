@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use consensus::NodeId;
 use futures::FutureExt as _;
+use model::backup::{Rehearsal, Request};
 use model::{AutopilotConfig, AutopilotSet, Command, KvGet};
 use protocol::GenerationId;
 use rpc::Consistency;
 use server::{BootstrapMode, GossipContext, KeepError, RecoveryError, WallClock};
 use tokio::time::{Instant, sleep};
 
+use crate::backups;
 use crate::servers::{TestServers, address, log_config, server_config};
 use crate::setup::set;
 
@@ -210,8 +212,8 @@ async fn the_autopilot_of_a_copy_leaves_the_failed_servers_of_the_original_alone
     assert_eq!(env.servers[&1].status().log.voters.len(), 3);
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_recovery_during_a_partition_does_not_fence_the_majority() {
+/// Returns two generations in one pool: server 3 was recovered while it was cut off from the others.
+async fn recovered_during_a_partition() -> TestServers {
     let mut env = three_servers().await;
     env.kill_all(&[3]).await;
     env.isolate_from(3, &[1, 2]);
@@ -221,6 +223,28 @@ async fn a_recovery_during_a_partition_does_not_fence_the_majority() {
     env.join(3).await;
     sleep(2 * SETTLE).await;
     assert_eq!((env.fenced(), env.generation(1).1), (vec![], 2));
+    env
+}
+
+#[tokio::test(start_paused = true)]
+async fn news_of_a_backup_stays_in_its_generation() {
+    for order in [[1, 3], [3, 1]] {
+        let env = recovered_during_a_partition().await;
+        for id in order {
+            let rehearsal = Rehearsal { point_index: id, ..Rehearsal::default() };
+            backups::ask(&env.cluster(id), Request::Rehearsal(rehearsal)).await.unwrap();
+            sleep(SETTLE).await;
+        }
+        for id in order {
+            let shown = backups::status(&env.cluster(id)).await.rehearsal.unwrap();
+            assert_eq!(shown.point_index, id);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_recovery_during_a_partition_does_not_fence_the_majority() {
+    let mut env = recovered_during_a_partition().await;
     env.write(1, set("history", "first")).await.unwrap();
     env.servers[&2].keep_generation(env.generation(2).0).await.unwrap();
     sleep(SETTLE).await;
