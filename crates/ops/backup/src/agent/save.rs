@@ -375,6 +375,8 @@ impl<'a> Saver<'a> {
         }
         let read = async {
             let mut survey = Survey::read(&*place.store, Depth::Recent).await?;
+            // Ids decide what is latest. The takeover may have missed greater ones, and not every destination has a rotation.
+            self.update_newest(survey.snapshots.last().map(|newest| newest.stored.name.id));
             let unreadable = survey.unreadable();
             survey.insert(saved);
             let standing =

@@ -17,7 +17,7 @@ use crate::agent::{Destination, metrics};
 use crate::history::{ChangeName, StoredTimeline};
 use crate::ownership::Writer;
 use crate::stores::{StoreError, StoredChanges};
-use crate::{Conflict, Depth, Survey};
+use crate::{Branch, Conflict, Depth, Survey};
 
 /// The time between audits while changes are uploaded.
 pub(super) const INTERVAL: Duration = Duration::from_secs(30);
@@ -106,6 +106,9 @@ impl<'a> Auditor<'a> {
             alarms.extend(standing.record(place, &survey, backup.rng.instance_id()).await);
         }
         let newest = timelines.all.iter().rfind(|it| it.all_bases().next().is_some());
+        // Without a generation, the cluster's own first timeline can't be told from that of a new cluster.
+        let is_sole_writer =
+            timelines.conflict.is_none() && matches!(branch, Some(Branch::Generation(_)));
         match timelines.get(timeline).filter(|it| it.all_bases().next().is_some()) {
             // Its bases are older than the notes that were read, or their notes can't be read.
             None if survey.is_partial || !timelines.unreadable.is_empty() => self.want_base(),
@@ -115,8 +118,8 @@ impl<'a> Auditor<'a> {
                 self.report_gap();
             }
             Some(found) if self.has_resized(found) => self.want_base(),
-            // `latest` would select the timeline of a copy.
-            _ if alarms.is_empty()
+            // `latest` would select the timeline of a copy, or an earlier one whose ids are from a clock that was ahead.
+            _ if (alarms.is_empty() || is_sole_writer)
                 && newest.is_some_and(|newest| newest.id != timeline)
                 && self.runs(timeline).await =>
             {

@@ -193,6 +193,27 @@ async fn a_clock_that_jumps_expires_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn latest_leaves_the_snapshots_of_a_fast_clock_that_the_takeover_has_missed() {
+    for (generation, retained) in [(2, 3), (2, 0), (1, 3), (1, 0)] {
+        let (fixture, store, cluster) = (Fixture::new(), Memory::new("shelf"), cluster(generation));
+        let hourly = Settings { interval: HOUR, ..rules(&store, retained, 600) };
+        let fast = fixture.start(cluster.client("a"), 1, hourly.clone());
+        fast.offset.store(400 * 86_400_000_000_000, Ordering::Relaxed);
+        work(&[&cluster], 1).await;
+        fast.stop().await;
+        cluster.journal(|journal| journal.start_timeline(Origin::Restore));
+        store.fail(Fault::List);
+        let _agent = fixture.start(cluster.client("a"), 2, hourly);
+        sleep(TAKES).await;
+        store.heal();
+        work(&[&cluster], 5).await;
+        let case = format!("generation {generation}, retain {retained}");
+        assert_eq!(latest(&store).await.ok(), Some(timeline(&cluster)), "{case}");
+        assert_eq!(alarm(&cluster).0, "passing", "{case}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_new_recipient_causes_a_base_at_once() {
     let (fixture, store, cluster) = (Fixture::new(), Memory::new("shelf"), cluster(1));
     let [old, new] = [(); 2].map(|()| Identities::generate().recipients());
