@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use consensus::{Consensus, Disk, NodeId, Peer, Transport};
+use consensus::{Consensus, DirectoryInfo, Disk, NodeId, Peer, Transport};
 use futures::future::BoxFuture;
 use gossip::Gossip;
 use serde_json::Value;
@@ -203,34 +203,34 @@ async fn recover_members(
     }
     let listed = Vec::from_iter(voters.iter().map(|peer| peer.id));
     let generations = Files::new(&disk);
-    if let Some(GossipContext { transport, .. }) = context {
-        let others = stored.members.iter().filter(|peer| peer.id != me.id);
-        if let Some(running) = find_running(transport, others, &generations, &listed).await {
-            // Left in place, it would take effect at the next start after an outage.
-            let kept = path.with_extension("json.outdated");
-            fs::rename(path, &kept).map_err(file)?;
-            return Err(RecoveryError::NotNeeded { kept, running: running.clone() });
-        }
+    if let Some(GossipContext { transport, .. }) = context
+        && let Some(running) = find_running(transport, &stored, &generations, &listed).await
+    {
+        // Left in place, it would take effect at the next start after an outage.
+        let kept = path.with_extension("json.outdated");
+        fs::rename(path, &kept).map_err(file)?;
+        return Err(RecoveryError::NotNeeded { kept, running: running.clone() });
     }
     Consensus::recover(log, disk, voters).await?;
-    let former = stored.members.iter().map(|peer| peer.id).collect();
-    generations.recover(&listed, former).await.map_err(consensus::StartError::Io)?;
+    generations.recover(&listed, &stored).await.map_err(consensus::StartError::Io)?;
     fs::rename(path, path.with_extension("json.done")).map_err(file)?;
     Ok(Some(addresses.iter().map(SocketAddr::to_string).collect()))
 }
 
-/// Returns a member that has a leader, unless a recovery with the same list has elected that one.
+/// Returns another member that has a leader, unless a recovery with the same list has elected that one.
 async fn find_running<'a>(
     transport: &dyn Transport,
-    members: impl Iterator<Item = &'a Peer>,
+    stored: &'a DirectoryInfo,
     generations: &Files,
     listed: &[NodeId],
 ) -> Option<&'a Peer> {
-    let asking = members.map(async |peer| {
+    let others = stored.members.iter().filter(|peer| peer.id != stored.id);
+    let asking = others.map(async |peer| {
         let Answer::Given(theirs) = statement::ask(transport, peer.clone(), None).await else {
             return None;
         };
-        let is_late = theirs.generation.is_some_and(|it| generations.is_late_for(&it, listed));
+        let is_late =
+            theirs.generation.is_some_and(|it| generations.is_late_for(&it, listed, stored));
         (theirs.id == peer.id && theirs.leader.is_some() && !is_late).then_some(peer)
     });
     futures::future::join_all(asking).await.into_iter().flatten().next()

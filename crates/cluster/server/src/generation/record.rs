@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use consensus::{Disk, NodeId, SideFile};
+use consensus::{DirectoryInfo, Disk, NodeId, SideFile};
 use protocol::GenerationId;
 use serde::{Deserialize, Serialize};
 
@@ -28,6 +28,8 @@ pub(super) struct Record {
     /// The generations that are known to have begun while this server's cluster was up.
     pub(super) outlived: Vec<GenerationId>,
     pub(super) outages: Outages,
+    /// The term of the log's last entry at this server's last recovery.
+    pub(super) recovered_log_term: Option<u64>,
 }
 
 impl Record {
@@ -37,10 +39,19 @@ impl Record {
         bytes
     }
 
+    /// Whether this server has had a leader in the generation of a recovery.
+    ///
+    /// A crash can come before `led` is saved. The log then shows it, since each leader appends an entry of its own term.
+    fn has_had_leader(&self, id: GenerationId, log: &DirectoryInfo) -> bool {
+        let is_own = self.generation.as_ref().is_some_and(|it| it.id == id);
+        self.led == Some(id) || (is_own && self.recovered_log_term != Some(log.last_log_term))
+    }
+
     /// Returns the generation of a recovery with this list. One that has never had a leader is repeated, not followed.
-    fn after_recovery(&self, listed: &[NodeId], former: Vec<NodeId>) -> Generation {
+    fn after_recovery(&self, listed: &[NodeId], log: &DirectoryInfo) -> Generation {
+        let former = log.members.iter().map(|peer| peer.id).collect();
         match &self.generation {
-            Some(it) if self.led != Some(it.id) && has_list(it, listed) => {
+            Some(it) if has_list(it, listed) && !self.has_had_leader(it.id, log) => {
                 let mut repeated = it.clone();
                 repeated.began_ms = None;
                 repeated
@@ -94,15 +105,22 @@ impl Files {
     }
 
     /// Starts the generation of a recovery, on a stopped server. It begins at the server's next start.
-    pub(crate) async fn recover(&self, listed: &[NodeId], former: Vec<NodeId>) -> io::Result<()> {
+    pub(crate) async fn recover(&self, listed: &[NodeId], log: &DirectoryInfo) -> io::Result<()> {
         let record = self.read();
-        let generation = Some(record.after_recovery(listed, former));
-        self.write(&Record { generation, is_fenced: false, ..record }.encode()).await
+        let generation = Some(record.after_recovery(listed, log));
+        let recovered_log_term = Some(log.last_log_term);
+        self.write(&Record { generation, is_fenced: false, recovered_log_term, ..record }.encode())
+            .await
     }
 
     /// Whether a recovery of this server with this list is the one that has started `running`.
-    pub(crate) fn is_late_for(&self, running: &Generation, listed: &[NodeId]) -> bool {
-        has_list(running, listed) && self.read().led != Some(running.id)
+    pub(crate) fn is_late_for(
+        &self,
+        running: &Generation,
+        listed: &[NodeId],
+        log: &DirectoryInfo,
+    ) -> bool {
+        has_list(running, listed) && !self.read().has_had_leader(running.id, log)
     }
 
     /// Starts the generation of a rebuild. It begins at the server's next start.

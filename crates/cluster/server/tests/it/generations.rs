@@ -153,6 +153,26 @@ async fn lost_servers_that_have_formed_a_cluster_yield_to_the_recovery() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_recovery_is_repeated_only_if_it_has_never_had_a_leader() {
+    let mut env = three_servers().await;
+    env.kill_all(&[1, 2, 3]).await;
+    for (listed, is_elected) in [(&[2, 3][..], false), (&[3], true)] {
+        let mut ids = Vec::new();
+        for _ in 0..2 {
+            env.recover(3, listed).await.unwrap();
+            if is_elected {
+                env.write(3, set("history", "recovered")).await.unwrap();
+            }
+            // Gossip takes the tag in a task of its own.
+            sleep(Duration::from_millis(10)).await;
+            ids.push(env.generation(3).0);
+            env.kill_all(&[3]).await;
+        }
+        assert_eq!(ids[0] != ids[1], is_elected, "{listed:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn old_servers_yield_to_a_rebuild_one_by_one() {
     let mut env = three_servers().await;
     env.kill_all(&[1, 2, 3]).await;
