@@ -727,6 +727,10 @@ impl Cluster {
                 consensus.add_learner(newcomer).await?;
             }
             consensus.change_voters(voters.clone()).await?;
+            // A deposed leader finds nothing to change, although its successor may have removed a voter.
+            if !consensus.has_lease() {
+                consensus.read_barrier().await.map_err(|_| MembershipError::OutcomeUnknown)?;
+            }
             Ok(voters)
         };
         self.counts.memberships += 1;
