@@ -9,14 +9,14 @@ use futures::FutureExt;
 use rand::RngExt;
 use rand::seq::SliceRandom;
 use rpc::Consistency;
-use server::StartError;
+use server::{StartError, WallClock};
 use tokio::time::{Instant, sleep};
 
 use super::canaries::{Canaries, Numbers, in_log};
 use super::states::States;
 use super::writes::write_every_kind;
 use crate::check::Violation;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Slot};
 use crate::network::pool_address;
 use crate::site::retry_join;
 use crate::world::{ServerHandle, within};
@@ -27,16 +27,30 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(90);
 /// The offset of the first record in a segment.
 const FIRST_RECORD: u64 = 64;
 
+/// How far the file `last-contact` may lag: it is written every 30 s, and the write takes time.
+const LAST_CONTACT_LAG_MS: u64 = 31_000;
+
 /// Whether the manual allows this refusal after a flipped bit: it looks like a later release, or
 /// it hides whether the server has peers.
-fn needs_empty_disk(error: &StartError) -> bool {
+fn needs_empty_disk(host: &Slot, error: &StartError) -> bool {
     match error {
         StartError::Log(LogError::NewerFormat { .. }) => true,
         StartError::Log(LogError::Damaged { file, offset, .. }) => {
-            file == "log-0000000000000001" && *offset == FIRST_RECORD
+            (file == "log-0000000000000001" && *offset == FIRST_RECORD)
+                || (file.starts_with("checkpoint-") && host.is_degraded && was_just_alone(host))
         }
         _ => false,
     }
+}
+
+/// Whether the server was the only voter when it wrote `last-contact`, and the next write is not overdue.
+fn was_just_alone(host: &Slot) -> bool {
+    let file = host.storage.read("last-contact").unwrap_or_default();
+    let [_magic, _checksum_and_length, _index, time, voters] = file.as_chunks().0 else {
+        return false;
+    };
+    let age_ms = host.wall.now_ms().saturating_sub(u64::from_le_bytes(*time));
+    u64::from_le_bytes(*voters) == 1 && age_ms <= LAST_CONTACT_LAG_MS
 }
 
 /// Causes disasters, and does what the manual asks of an operator.
@@ -118,7 +132,7 @@ impl<'a> Operator<'a> {
         let failed =
             |error| Violation::new("a server can start", format!("server {slot}: {error}"));
         if let Err(error) = Box::pin(self.cluster.try_start(slot)).await {
-            if !needs_empty_disk(&error) {
+            if !needs_empty_disk(&self.cluster.slots[slot], &error) {
                 return Err(failed(error));
             }
             self.note(format!("server {slot} refuses to start: {error}"));
