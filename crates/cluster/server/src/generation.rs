@@ -212,7 +212,7 @@ pub fn judge_statements(one: &[u8], other: &[u8]) {
         return;
     };
     judge::relation(&me, &statement, false);
-    let heard = Heard::response(statement, me.now_ms);
+    let heard = Heard::request(statement, me.now_ms);
     judge::evidence(&me, &heard, [&heard].into_iter());
 }
 

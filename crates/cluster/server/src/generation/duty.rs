@@ -121,10 +121,11 @@ impl Duty<'_> {
     async fn ask(&self, peers: Vec<Peer>, own: &Statement) -> Vec<NodeId> {
         let local = self.local;
         let asking = peers.into_iter().map(async |peer| {
-            let id = peer.id;
+            let (id, asked) = (peer.id, Instant::now());
             match statement::ask(&*local.transport, peer, Some(own)).await {
                 Answer::Given(theirs) => {
-                    local.generations.hear(Heard::response(*theirs, local.clock.now_ms()))
+                    let heard = Heard::response(*theirs, local.clock.now_ms(), asked.elapsed());
+                    local.generations.hear(heard);
                 }
                 Answer::OlderRelease => return Some(id),
                 Answer::None => {}
@@ -174,7 +175,7 @@ impl Duty<'_> {
                 .iter_mut()
                 .filter_map(|it| std::mem::take(&mut it.is_new).then(|| it.clone())),
         );
-        let mut successor = None;
+        let mut successors = Vec::new();
         for heard in &news {
             let (me, other) = (self.statement(), &heard.statement);
             match judge::relation(&me, other, refused_by == Some(other.id)) {
@@ -186,7 +187,7 @@ impl Duty<'_> {
                 }
                 Relation::Fences(cause) => return Some(cause),
                 Relation::Succeeds(cause) if !self.has_outlived(other) => {
-                    successor = Some((heard, cause));
+                    successors.push((heard, cause));
                 }
                 Relation::Succeeds(_) | Relation::Apart => {}
             }
@@ -195,7 +196,7 @@ impl Duty<'_> {
             generations.is_held.store(false, Ordering::Relaxed);
             self.found(&news);
         }
-        let (newer, cause) = successor?;
+        let (newer, cause) = successors.into_iter().min_by_key(|(it, _)| it.delay_ms)?;
         self.weigh(newer, cause).await
     }
 
@@ -260,7 +261,7 @@ impl Duty<'_> {
                 generations.changed.notify_one();
                 None
             }
-            Evidence::NoRecord => None,
+            Evidence::NoRecord | Evidence::Inexact => None,
         }
     }
 

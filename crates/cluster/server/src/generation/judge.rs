@@ -1,10 +1,12 @@
 //! Decides what a server does about the generation of another one. Pure.
 
+use std::time::Duration;
+
 use consensus::FenceCause;
 
 use super::lineage::{Cause, Generation};
 use super::outages::Presence;
-use super::statement::Statement;
+use super::statement::{Statement, TIMEOUT};
 
 /// How long a response outweighs later requests of its sender. A server that can be asked responds again within that time.
 const RESPONSE_LEAD_MS: u64 = 5000;
@@ -15,6 +17,8 @@ pub(super) struct Heard {
     pub(super) statement: Statement,
     /// When it arrived, by this server's wall clock.
     pub(super) at_ms: u64,
+    /// How old its clock reading may have been by then.
+    pub(super) delay_ms: u64,
     /// Whether it came in a response. A request may have waited for its connection, so its clock reading is less exact.
     pub(super) is_response: bool,
     /// Whether it has yet to be judged.
@@ -22,22 +26,34 @@ pub(super) struct Heard {
 }
 
 impl Heard {
-    /// Returns a statement that came with another server's request.
+    /// Returns a statement that came with another server's request. Its sender tries to deliver it until the timeout.
     pub(super) fn request(statement: Statement, at_ms: u64) -> Self {
-        Self { statement, at_ms, is_response: false, is_new: true }
+        Self { is_response: false, ..Self::response(statement, at_ms, TIMEOUT) }
     }
 
     /// Returns a statement that this server has asked for.
-    pub(super) fn response(statement: Statement, at_ms: u64) -> Self {
-        Self { statement, at_ms, is_response: true, is_new: true }
+    pub(super) fn response(statement: Statement, at_ms: u64, round_trip: Duration) -> Self {
+        let delay_ms = u64::try_from(round_trip.as_millis()).unwrap_or(u64::MAX);
+        Self { statement, at_ms, delay_ms, is_response: true, is_new: true }
     }
 
-    /// Returns the sender's generation, with its beginning by this server's wall clock.
+    /// Returns the sender's generation, with its beginning by this server's wall clock. That is too late by the delay.
     pub(super) fn generation(&self) -> Option<Generation> {
         let mut generation = self.statement.generation.clone()?;
         let age = generation.began_ms.map(|began| self.statement.now_ms.saturating_sub(began));
         generation.began_ms = age.map(|age| self.at_ms.saturating_sub(age));
         Some(generation)
+    }
+
+    /// Returns what the sender did at `began`, a time that may be up to `late_ms` too late.
+    ///
+    /// Returns `None` if the delays leave open whether it was running.
+    fn testimony(&self, began: u64, late_ms: u64) -> Option<Presence> {
+        let ago = self.at_ms - began;
+        let span = ago.saturating_sub(self.delay_ms)..=ago.saturating_add(late_ms);
+        let presence = self.statement.presence(ago);
+        let agrees = |it: &Presence| (*it == Presence::Down) == (presence == Presence::Down);
+        self.statement.presences(span).iter().all(agrees).then_some(presence)
     }
 }
 
@@ -120,6 +136,8 @@ pub(super) enum Evidence {
     MajorityUp,
     /// This server's record doesn't reach back that far.
     NoRecord,
+    /// The result depends on the delay of the newer statement. A quicker one may settle it.
+    Inexact,
 }
 
 /// Weighs the statements of this server's voters about the time at which the generation of `newer` began.
@@ -135,11 +153,7 @@ pub(super) fn evidence<'a>(
     let Some(began) = generation.as_ref().and_then(|it| it.began_ms) else {
         return Evidence::NoRecord;
     };
-    let own = me.presence(me.now_ms.saturating_sub(began));
     let testimony = |voter| {
-        if voter == me.id {
-            return Some(own);
-        }
         let statements = heard.clone().filter(|it| {
             let theirs = &it.statement;
             theirs.id == voter
@@ -149,14 +163,35 @@ pub(super) fn evidence<'a>(
         let best = statements
             .filter(|it| it.at_ms >= began)
             .max_by_key(|it| it.at_ms.saturating_add(u64::from(it.is_response) * RESPONSE_LEAD_MS));
-        let own_word = best.map(|it| it.statement.presence(it.at_ms - began));
+        let own_word = best.and_then(|it| it.testimony(began, newer.delay_ms));
         // A server is stopped for its recovery.
         let is_listed = generation.as_ref().is_some_and(|it| it.listed().contains(&voter));
         own_word.or(is_listed.then_some(Presence::Down))
     };
-    let testimonies = Vec::from_iter(me.voters.iter().filter_map(|voter| testimony(*voter)));
+    let ago = me.now_ms.saturating_sub(began);
+    let possible = me.presences(ago..=ago.saturating_add(newer.delay_ms));
+    let results = possible.into_iter().map(|own| {
+        let words =
+            me.voters.iter().map(|it| if *it == me.id { Some(own) } else { testimony(*it) });
+        tally(own, &Vec::from_iter(words.flatten()), me.voters.len())
+    });
+    results.reduce(common).unwrap_or(Evidence::NoRecord)
+}
+
+/// Returns what holds whichever of two results is the true one.
+fn common(one: Evidence, other: Evidence) -> Evidence {
+    use Evidence::{Inexact, MajorityDown, Unconfirmed};
+    match (one, other) {
+        _ if one == other => one,
+        (MajorityDown | Unconfirmed, MajorityDown | Unconfirmed) => Unconfirmed,
+        _ => Inexact,
+    }
+}
+
+/// Counts the testimonies of a cluster's voters. `own` is among them if this server votes.
+fn tally(own: Presence, testimonies: &[Presence], voters: usize) -> Evidence {
     let count = |presence| testimonies.iter().filter(|it| **it == presence).count();
-    let (voters, quorum) = (me.voters.len(), me.voters.len() / 2 + 1);
+    let quorum = voters / 2 + 1;
     if own == Presence::Served
         || count(Presence::Served) > 0
         || count(Presence::Leaderless) >= quorum

@@ -79,6 +79,13 @@ impl Outages {
         self.ended.push(outage);
     }
 
+    /// Returns all that the server did between two times, in no order and with repetitions.
+    pub(super) fn presences(&self, from: u64, to: u64) -> impl Iterator<Item = Presence> {
+        let edges = self.ended.iter().flat_map(|outage| [outage.from, outage.to]);
+        let within = edges.chain([self.last_contact]).filter(move |at| (from..to).contains(at));
+        within.chain([from, to]).map(|at| self.presence(at))
+    }
+
     pub(super) fn presence(&self, at: u64) -> Presence {
         if self.since.is_none_or(|since| at < since) {
             return Presence::Unknown;

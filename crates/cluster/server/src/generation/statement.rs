@@ -3,6 +3,7 @@
 //! Statements travel on the connection of the log. Where servers have certificates, both of its ends have shown one, whereas
 //! any member with the gossip key can forge a tag. Servers of releases before 0.5.0 refuse them as malformed.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -22,7 +23,7 @@ const PREFIX: &[u8] = rpc::GENERATION_REQUEST;
 const SIZE_MAX: usize = 32 << 10;
 
 /// How long a server has to answer.
-const TIMEOUT: Duration = Duration::from_millis(1500);
+pub(super) const TIMEOUT: Duration = Duration::from_millis(1500);
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -104,5 +105,11 @@ impl Statement {
     /// Returns what the sender was doing so long before this statement.
     pub(super) fn presence(&self, ago_ms: u64) -> Presence {
         self.now_ms.checked_sub(ago_ms).map_or(Presence::Unknown, |at| self.outages.presence(at))
+    }
+
+    /// Returns all that the sender did in this span of time before this statement.
+    pub(super) fn presences(&self, ago_ms: RangeInclusive<u64>) -> Vec<Presence> {
+        let [from, to] = [ago_ms.end(), ago_ms.start()].map(|ago| self.now_ms.saturating_sub(*ago));
+        self.outages.presences(from, to).collect()
     }
 }

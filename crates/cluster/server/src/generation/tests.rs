@@ -1,9 +1,11 @@
+use std::time::Duration;
+
 use consensus::FenceCause::{Rebuilt, Recovered, Replaced};
 use consensus::NodeId;
 
-use super::judge::Evidence::{MajorityDown, MajorityUp, NoRecord, Unconfirmed};
+use super::judge::Evidence::{Inexact, MajorityDown, MajorityUp, NoRecord, Unconfirmed};
 use super::judge::Relation::{Apart, Fences, Shared, Succeeds};
-use super::judge::{Heard, evidence, relation};
+use super::judge::{Evidence, Heard, evidence, relation};
 use super::lineage::Generation;
 use super::outages::{Outages, Presence};
 use super::statement::Statement;
@@ -48,7 +50,7 @@ fn one_list_gives_one_generation() {
 #[test]
 fn a_beginning_is_converted_to_the_clock_of_its_receiver() {
     let statement = Statement { now_ms: 7000, ..server(3, &recovery(&first(), &[3], 5000)) };
-    let heard = Heard::response(statement, 67_000);
+    let heard = Heard::response(statement, 67_000, Duration::ZERO);
     assert_eq!(heard.generation().unwrap().began_ms, Some(65_000));
 }
 
@@ -138,7 +140,7 @@ fn a_majority_must_have_been_down() {
     for (generation, voters, presences, expected) in cases {
         let mut statements = (1..).zip(presences).map(|(id, it)| witness(id, *it, voters));
         let me = statements.next().unwrap();
-        let heard = |statement| Heard::response(statement, me.now_ms);
+        let heard = |statement| Heard::response(statement, me.now_ms, Duration::ZERO);
         let newer = heard(Statement { now_ms: 55_000, ..server(9, generation) });
         let others = Vec::from_iter(statements.map(heard));
         assert_eq!(evidence(&me, &newer, others.iter()), expected, "{presences:?} of {voters}");
@@ -150,8 +152,8 @@ fn a_delayed_request_does_not_outweigh_a_response() {
     let me = witness(1, Presence::Down, 3);
     // The recovery began 1 s after the last contact of the voters.
     let newer = Statement { now_ms: 64_000, ..server(3, &recovery(&first(), &[3], 5000)) };
-    let newer = Heard::response(newer, me.now_ms);
-    let response = Heard::response(witness(2, Presence::Down, 3), me.now_ms);
+    let newer = Heard::response(newer, me.now_ms, Duration::ZERO);
+    let response = Heard::response(witness(2, Presence::Down, 3), me.now_ms, Duration::ZERO);
     let delayed = Heard::request(response.statement.clone(), me.now_ms + 1200);
     for heard in [[&delayed, &response], [&response, &delayed]] {
         assert_eq!(evidence(&me, &newer, heard.into_iter()), MajorityDown);
@@ -163,4 +165,39 @@ fn a_delayed_request_does_not_outweigh_a_response() {
     let later = Statement { now_ms: request.statement.now_ms + 6000, ..request.statement };
     let later = Heard::request(later, me.now_ms + 6000);
     assert_eq!(evidence(&me, &newer, [&response, &later].into_iter()), MajorityUp);
+}
+
+/// Returns server 1's evidence about a recovery of server 3 at 50 s, if servers 1 and 2 were down for this time.
+///
+/// The responses of servers 3 and 2 are delayed by so many milliseconds.
+fn evidence_with_delays((from, to): (u64, u64), [newer_ms, voter_ms]: [u64; 2]) -> Evidence {
+    let mut outages = Outages::default();
+    outages.contact(40_000);
+    outages.start(Some(from), to);
+    let old = |id| Statement { now_ms: 60_000, outages: outages.clone(), ..server(id, &first()) };
+    let delayed = |statement, ms| {
+        let statement = Statement { now_ms: 60_000 - ms, ..statement };
+        Heard::response(statement, 60_000, Duration::from_millis(ms + 1))
+    };
+    let newer = delayed(server(3, &recovery(&first(), &[3], 50_000)), newer_ms);
+    evidence(&old(1), &newer, [delayed(old(2), voter_ms)].iter())
+}
+
+#[test]
+fn a_slow_response_does_not_move_a_recovery_out_of_an_outage() {
+    for (outage, delays, expected) in [
+        ((45_000, 50_150), [1, 1], MajorityDown),
+        ((45_000, 50_150), [260, 1], Unconfirmed),
+        ((49_500, 55_000), [1, 700], MajorityDown),
+        ((49_500, 50_150), [1, 1400], MajorityDown),
+    ] {
+        assert_eq!(evidence_with_delays(outage, delays), expected, "{outage:?}, {delays:?}");
+    }
+}
+
+#[test]
+fn a_slow_response_does_not_move_a_copy_into_an_outage() {
+    assert_eq!(evidence_with_delays((50_150, 55_000), [260, 1]), Inexact);
+    assert_eq!(evidence_with_delays((50_150, 55_000), [1, 1]), MajorityUp);
+    assert_eq!(evidence_with_delays((53_000, 55_000), [1400, 1400]), MajorityUp);
 }
