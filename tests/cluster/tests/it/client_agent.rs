@@ -32,6 +32,7 @@ fn a_new_client_agent_logs_why_it_cannot_join() {
 #[test]
 fn a_client_agent_forwards_every_kind_of_request() {
     let cluster = Cluster::form(&ClusterConfig::servers(3).plain().clients(1));
+    cluster.wait_for_voters(&[0, 1, 2]);
     cluster.wait_for_catalog(&["c0", "s0", "s1", "s2"]);
     let client = &cluster.agents[3];
     let put = |path: &str, body: Value| {
@@ -42,7 +43,9 @@ fn a_client_agent_forwards_every_kind_of_request() {
     client.request_ok("PUT", "/v1/kv/a/b?flags=7", b"value");
     assert_eq!(get("/v1/kv/a/b")[0]["Flags"], 7);
     assert_eq!(get("/v1/kv/a/b?consistent")[0]["Flags"], 7);
-    get("/v1/kv/a/?keys&stale");
+    // A stale read may reach a follower that has not applied the write yet.
+    cluster.wait_for_convergence();
+    assert_eq!(get("/v1/kv/a/?keys&stale"), json!(["a/b"]));
     put("/v1/txn", json!([{"KV": {"Verb": "get", "Key": "a/b"}}]));
     // Catalog and health.
     put(
@@ -107,7 +110,10 @@ fn a_client_agent_forwards_every_kind_of_request() {
 fn a_client_agent_survives_the_loss_of_each_server() {
     let mut cluster = Cluster::form(&ClusterConfig::servers(3).plain().clients(1));
     cluster.wait_for_voters(&[0, 1, 2]);
+    cluster.agents[3].request_ok("PUT", "/v1/kv/count", b"");
     for victim in 0..3 {
+        // A stale read finds the key only if each server has it.
+        cluster.wait_for_convergence();
         cluster.agents[victim].kill();
         // The agent retries on another server when it hits the dead one.
         for index in 0..10 {
