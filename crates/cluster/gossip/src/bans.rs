@@ -18,7 +18,7 @@ pub struct Ban {
 pub enum Standing {
     /// It is removed from the pool, and can't return.
     Banned,
-    /// It can't return, and stays listed until its successor arrives.
+    /// It can't return, and is listed as failed until its successor arrives.
     Superseded,
     /// No ban is about it.
     Unaffected,

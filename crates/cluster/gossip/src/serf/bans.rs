@@ -5,25 +5,40 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 use super::Pool;
-use super::members::Entry;
+use super::members::{Entry, Liveness};
 use super::message::Alive;
 use super::tags::Record;
 use crate::bans::{Bans, Standing};
+use crate::id::Id;
+use crate::member::Status;
 
 impl Pool {
-    /// Replaces the bans, and removes the banned members. A member that withdraws bans all others.
+    /// Replaces the bans, and applies them to the known members. A member that withdraws bans all others.
     pub(crate) fn set_bans(&mut self, now: Instant, bans: &Arc<Bans>, withdraws: bool) {
         if (&self.bans, self.is_withdrawn) == (bans, withdraws) {
             return;
         }
         (self.bans, self.is_withdrawn) = (Arc::clone(bans), withdraws);
-        let banned =
-            self.members.iter().filter(|it| self.standing(&it.1.record) == Standing::Banned);
-        for id in Vec::from_iter(banned.map(|it| it.0)) {
-            self.remove(id);
+        let standings = self.members.iter().map(|(id, it)| (id, self.standing(&it.record)));
+        for (id, standing) in Vec::from_iter(standings) {
+            match standing {
+                Standing::Banned => self.remove(id),
+                Standing::Superseded => self.fail_locally(now, id),
+                Standing::Unaffected | Standing::Successor => {}
+            }
         }
         // A member whose ban has ended doesn't announce itself again.
         self.schedule_early_sync(now);
+    }
+
+    /// Lists a member as failed without a statement. Probes never would while it runs, since it acks them.
+    fn fail_locally(&mut self, now: Instant, id: Id) {
+        if self.members.get(id).is_some_and(|it| !it.is_gone())
+            && let Some(entry) = self.take_member(id)
+        {
+            self.members.insert(id, Entry { liveness: Liveness::Dead, ..entry });
+            self.set_status(now, id, Status::Failed);
+        }
     }
 
     pub(crate) const fn is_withdrawn(&self) -> bool {

@@ -81,6 +81,22 @@ fn a_successor_gets_its_name_from_a_member_that_still_runs() {
 }
 
 #[test]
+fn a_former_holder_that_still_runs_counts_as_failed_while_its_successor_is_away() {
+    simulate(async {
+        let pool = four(Some("old")).await;
+        pool.members[0].set_bans(bans(Some("new")));
+        pool.wait_for_status([0], [3], Status::Failed).await;
+        pool.join(3, 0).await;
+        sleep(LONG).await;
+        let statuses = [0, 1].map(|observer| pool.status(observer, 3));
+        assert_eq!(statuses, [Some(Status::Failed), Some(Status::Alive)]);
+
+        pool.members[0].set_bans(Bans::default());
+        pool.wait_for_status([0], [3], Status::Alive).await;
+    });
+}
+
+#[test]
 fn a_member_that_withdraws_fails_and_joins_no_more() {
     simulate(async {
         let pool = four(None).await;
