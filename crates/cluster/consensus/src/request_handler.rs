@@ -212,6 +212,7 @@ impl RequestHandler {
         response.vote_granted &= !self.pause.is_running();
         if response.vote_granted {
             self.granted.note_rival(candidate.voted_for, false);
+            self.pause.give_head_start();
         }
         Response::Vote(response)
     }

@@ -188,7 +188,7 @@ impl Network {
         candidacy: Candidacy,
         limit: Duration,
     ) -> Result<VoteResponse<Types>, CallError> {
-        if self.pause.is_running() {
+        if !self.pause.take_turn() {
             return Err(CallError::Electing);
         }
         match self.call(peer, Request::PreVote(candidacy), limit).await? {

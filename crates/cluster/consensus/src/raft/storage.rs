@@ -170,12 +170,16 @@ impl RaftLogStorage<Types> for Storage {
         }
         let (done, saved) = completion();
         self.log.replace(durable::VOTE_FILE, codec::encode_vote(vote), done);
-        if before.is_some_and(|before| before.leader_id == vote.leader_id) {
-            // The vote is on disk with all entries before it, and this only adds that it has won. The library handles no
-            // heartbeat while it waits here, and the winner's entries are written after this anyway.
-            return Ok(());
+        // The same vote is on disk with all entries before it, and this only adds that it has won. The library handles no
+        // heartbeat while it waits here, and the winner's entries are written after this anyway.
+        let is_saved = before.is_some_and(|before| before.leader_id == vote.leader_id);
+        if !is_saved {
+            self.pause.around(saved).await?;
         }
-        self.pause.around(saved).await
+        if vote.committed {
+            self.pause.note_winner();
+        }
+        Ok(())
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {

@@ -196,6 +196,26 @@ fn slow_disks_elect_a_successor() {
 }
 
 #[test]
+fn slow_disks_do_not_split_the_vote_again_and_again() {
+    each_seed(20, async |seed| {
+        let cluster = Cluster::start(5, seed).await;
+        // Server 2 can win pre-votes while server 3 or 4 saves its vote, and those two need the vote of server 2.
+        for other in [1, 3, 4] {
+            cluster.network.cut(other, 5);
+            cluster.network.cut(5, other);
+        }
+        cluster.slow_down(0..=4, &(ms(2000)..=ms(4000)));
+        write(cluster.first(), 1, 100).await;
+        let term = cluster.first().status().term;
+        cluster.network.disconnect(1);
+        cluster.first().shutdown().await;
+        let elections = cluster.successor(ms(300_000)).await.status().term - term;
+        // It takes two slow votes until a head start has its full length, and one may end too early.
+        assert!(elections <= 4, "{elections} elections");
+    });
+}
+
+#[test]
 fn slow_disks_keep_their_large_batches() {
     each_seed(2, async |seed| {
         let cluster = Cluster::start(3, seed).await;
