@@ -19,8 +19,9 @@ use tokio::time::Instant;
 
 use crate::raft::link::DISK_WAIT_MAX;
 
-/// A head start as a multiple of the last pause. The syncs of equal disks vary.
-const HEAD_START_FACTOR: u32 = 2;
+/// A head start as a multiple of the last pause. The candidate may have to wait for the save of another voter, for that
+/// voter's pause, and for its own save. The fourth part allows for syncs that vary.
+const HEAD_START_FACTOR: u32 = 4;
 
 /// The time in which this server supports no new election. Clones share it.
 #[derive(Clone, Debug)]
@@ -116,10 +117,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_candidate_that_keeps_asking_leaves_this_server_its_turns() {
-        // A disk that hung once gives no longer a head start.
+        // A disk that hung once doesn't lengthen the head start.
         for taken in [SAVE, Duration::from_secs(3600)] {
             let pause = after_a_vote(taken).await;
-            for has_turn in [false, false, true, false, false, true] {
+            for has_turn in [false, false, false, false, true].repeat(2) {
                 pause.give_head_start();
                 assert_eq!(pause.take_turn(), has_turn);
                 assert!(!pause.is_running(), "it still grants pre-votes");
