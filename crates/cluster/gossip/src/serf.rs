@@ -133,6 +133,8 @@ pub(crate) struct Pool {
     early_syncs_until: Instant,
     unknown_replies: RateLimit,
     unknown_syncs: RateLimit,
+    /// Limits the exchanges that summaries cause. Two members that each refuse one of the other's would never stop.
+    fetches: RateLimit,
     logs: Logs,
     stats: Stats,
     metrics: &'static Metrics,
@@ -212,6 +214,7 @@ impl Pool {
             early_sync_scheduled: false,
             early_syncs_until: now,
             unknown_replies: RateLimit::new(UNKNOWN_REPLY_INTERVAL, UNKNOWN_REPLY_BURST, now),
+            fetches: RateLimit::new(Duration::from_secs(5), 1, now),
             unknown_syncs: RateLimit::new(Duration::from_secs(5), 1, now),
             logs: Logs {
                 key_mismatch: throttle(),

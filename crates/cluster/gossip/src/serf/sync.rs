@@ -32,11 +32,13 @@ use crate::queue::Subject;
 /// Average interval of exchanges while the pool is forming.
 const EARLY_SYNC_DELAY: Duration = Duration::from_secs(1);
 
-/// How long early syncs continue in a pool with HashiCorp's agents.
-const SPREADING_TIME: Duration = Duration::from_secs(10);
+/// How long early syncs continue after their cause. A single one may reach a member that has missed the same statement.
+const SPREADING_TIME: Duration = Duration::from_secs(3);
 
-/// The pool is forming if more than this many members, or more than this fraction of it, joined since the last early exchange.
-const JOINS_MIN: usize = 4;
+/// The same in a pool with HashiCorp's agents, which make none of their own.
+const SPREADING_TIME_MIXED: Duration = Duration::from_secs(10);
+
+/// The pool is forming if more than this fraction of it joined since the last early exchange.
 const JOINS_DIVISOR: usize = 32;
 
 /// How long a member waits for the statement of a stranger before it joins that one.
@@ -153,6 +155,7 @@ impl Pool {
                         self.outdate_earlier_run(&request);
                         let response = self.state(now, request.known.is_some(), &request).encode();
                         self.merge(now, &request, LTIME_STEP_MAX, true);
+                        self.fetch_missed(now, &request);
                         response
                     }
                     // The other side sees the label in this member's tags.
@@ -530,26 +533,34 @@ impl Pool {
         self.request(peer.address, request.encode(), peer.is_hashicorp(), Purpose::Sync);
     }
 
+    /// Starts an exchange with the sender of summaries, if they show that this member has missed news of a live one.
+    fn fetch_missed(&mut self, now: Instant, request: &State<'_>) {
+        let is_missed = |it: &Summary| {
+            it.state == SwimState::Alive
+                && self.entry(it.id).is_none_or(|known| known.incarnation < it.incarnation)
+        };
+        if let Some(sender) = request.nodes.first().map(|it| Id::of(it.alive.name))
+            && self.members.get(sender).is_some_and(|it| !it.is_down())
+            && request.known.iter().flatten().any(is_missed)
+            && self.fetches.allows(now)
+        {
+            self.sync_with(now, sender);
+        }
+    }
+
     /// Counts a member that has joined or returned.
     pub(super) fn count_join(&mut self, now: Instant) {
         self.recent_joins += 1;
-        if self.is_forming() {
+        if self.recent_joins > self.size() / JOINS_DIVISOR {
             self.spread_by_syncs(now);
         }
     }
 
     /// Starts early syncs, because many statements are about, and gossip will miss some members.
-    ///
-    /// HashiCorp's agents make none of their own, so with them in the pool ours continue for a while.
     pub(super) fn spread_by_syncs(&mut self, now: Instant) {
-        if self.members.has_hashicorp() {
-            self.early_syncs_until = now + SPREADING_TIME;
-        }
+        let time = if self.members.has_hashicorp() { SPREADING_TIME_MIXED } else { SPREADING_TIME };
+        self.early_syncs_until = now + time;
         self.schedule_early_sync(now);
-    }
-
-    fn is_forming(&self) -> bool {
-        self.recent_joins > JOINS_MIN.max(self.size() / JOINS_DIVISOR)
     }
 
     pub(super) fn schedule_early_sync(&mut self, now: Instant) {
@@ -563,7 +574,7 @@ impl Pool {
     pub(super) fn early_sync(&mut self, now: Instant) {
         self.early_sync_scheduled = false;
         self.sync_with_random_member(now);
-        if self.is_forming() || now < self.early_syncs_until {
+        if now < self.early_syncs_until {
             self.schedule_early_sync(now);
         }
     }

@@ -139,3 +139,26 @@ fn a_partition_heals_although_both_sides_restarted() {
         assert!(pool.wait_for_all(Status::Alive, Instant::now()).await <= AGREED_WITHIN);
     });
 }
+
+#[test]
+fn a_partition_heals_although_one_side_was_rebuilt() {
+    let heal = async |seed: u64| {
+        let mut pool = form(seed, 9).await;
+        partition(&pool, 0..6, 6..9).await;
+        for index in 0..6 {
+            pool.members[index].shutdown().await;
+        }
+        for index in 0..6 {
+            pool.restart(index, server(!seed, index)).await;
+            pool.join(index, 0).await;
+        }
+        sleep(Duration::from_secs(10)).await;
+        pool.net.heal();
+        pool.wait_for_all(Status::Alive, Instant::now()).await
+    };
+    for seed in 0..50 {
+        let took = simulate(heal(seed));
+        // A member that waits for a periodic exchange takes up to 30 s for each attempt.
+        assert!(took <= AGREED_WITHIN / 2, "seed {seed}: {took:?}");
+    }
+}
