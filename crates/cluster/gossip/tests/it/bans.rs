@@ -108,3 +108,26 @@ fn a_member_that_withdraws_fails_and_joins_no_more() {
         assert_eq!((pool.status(0, 3), pool.members[3].members_count()), (Some(Status::Failed), 1));
     });
 }
+
+#[test]
+fn members_with_different_bans_do_not_exchange_their_state_without_end() {
+    simulate(async {
+        let pool = four(None).await;
+        let traffic = async || {
+            let before = pool.net.delivered_bytes();
+            sleep(LONG).await;
+            pool.net.delivered_bytes() - before
+        };
+        let usual = traffic().await;
+
+        // The summaries of each show the other a live member that it lacks, and then refuses.
+        for (index, banned) in [(0, 2), (1, 3)] {
+            let mut bans = Bans::new(TAG);
+            bans.entry(&name(banned));
+            pool.members[index].set_bans(bans);
+        }
+        let with_bans = traffic().await;
+        assert_eq!((pool.status(0, 2), pool.status(1, 3)), (None, None));
+        assert!(with_bans <= 2 * usual, "{with_bans} bytes, and {usual} without bans");
+    });
+}
