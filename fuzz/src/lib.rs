@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-/// The time limit of a step. Instrumented code is about ten times slower than the program.
-const TIME_MAX: Duration = Duration::from_secs(2);
+/// The time limit of a step in the program, without instrumentation.
+const TIME_MAX: Duration = Duration::from_millis(200);
 
 /// The most that one step may raise the peak of resident memory, in KiB.
 const GROWTH_KIB_MAX: u64 = 384 << 10;
@@ -30,9 +30,18 @@ pub fn bounded<T>(what: &str, step: impl FnOnce() -> T) -> T {
     let (peak, started) = (peak_kib(), Instant::now());
     let result = step();
     let (took, growth) = (started.elapsed(), peak_kib().saturating_sub(peak));
-    assert!(took <= TIME_MAX, "{what} took {took:?}");
+    assert!(took <= TIME_MAX * slowdown(), "{what} took {took:?}");
     assert!(growth <= GROWTH_KIB_MAX, "{what} took {growth} KiB");
     result
+}
+
+/// Returns about how many times slower this build is than the program.
+///
+/// Compiling an expression of 64 KiB takes 0.1 s in the program, and over 2 s with the sanitizer.
+fn slowdown() -> u32 {
+    // cargo-fuzz passes the sanitizer in this variable (its `src/project.rs`), and `cfg(sanitize)` is unstable.
+    let flags = option_env!("RUSTFLAGS").unwrap_or_default();
+    if flags.contains("-Zsanitizer=address") { 20 } else { 10 }
 }
 
 fn peak_kib() -> u64 {
