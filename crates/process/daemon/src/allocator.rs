@@ -2,6 +2,8 @@
 //!
 //! `docs/internals/design-decisions.md` compares the alternatives.
 
+use std::cell::Cell;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 use std::{hint, io, thread};
 
@@ -10,6 +12,25 @@ pub use rustfs_mimalloc::MiMalloc as Allocator;
 /// Half of mimalloc's purge delay. After that delay any thread that allocates may purge all free pages at once, which
 /// would stall the event loop.
 const PURGE_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The purges between two collections of a thread's own pages, which makes 5 s.
+const PURGES_PER_COLLECTION: u32 = 10;
+
+/// The number of purges so far. It is cheaper to read than a clock.
+static PURGES: AtomicU32 = AtomicU32::new(0);
+
+/// Gives up the empty pages of this thread, if that is due, so that the next purge returns them. Runtimes call it when they park.
+///
+/// Only its owner can give up a page. By itself it looks at all of them after 10,000 allocations on the slow path
+/// (`mi_option_generic_collect` in mimalloc's `src/page.c`), which takes a thread with little work very long.
+pub(crate) fn collect_if_due() {
+    thread_local!(static COLLECTED: Cell<u32> = const { Cell::new(0) });
+    let period = PURGES.load(Ordering::Relaxed) / PURGES_PER_COLLECTION;
+    if COLLECTED.replace(period) != period {
+        // With `true`, this thread would do the purge too.
+        Allocator::collect(false);
+    }
+}
 
 /// Starts the thread that returns free pages to the system. It lasts as long as the process.
 ///
@@ -22,6 +43,7 @@ pub fn start_purging() -> io::Result<()> {
         loop {
             thread::sleep(PURGE_INTERVAL);
             Allocator::collect(true);
+            PURGES.fetch_add(1, Ordering::Relaxed);
         }
     };
     thread::Builder::new().name("purge".to_owned()).spawn(purge).map(drop)

@@ -47,6 +47,7 @@ mod reload;
 mod runtime_metrics;
 pub(crate) mod start_files;
 mod stats;
+mod task_count;
 mod tasks;
 mod thread_cpu;
 mod tokens;

@@ -1,6 +1,7 @@
 //! Client agents forward every kind of request and survive the loss of any server.
 
 use cluster::{Cluster, ClusterConfig, TIMEOUT, free_ports};
+use harness::wait_for;
 use serde_json::{Value, json};
 
 #[test]
@@ -128,4 +129,24 @@ fn a_client_agent_survives_the_loss_of_each_server() {
         cluster.wait_for_voters(&[0, 1, 2]);
         cluster.wait_for_members(4);
     }
+}
+
+#[test]
+fn the_number_of_tasks_includes_the_connections_of_all_threads() {
+    const CONNECTIONS: usize = 150;
+    let cluster = Cluster::form(&ClusterConfig::servers(1).clients(1));
+    let client = &cluster.agents[1];
+    let tasks = || {
+        let own = client.request_ok("GET", "/v1/agent/self", b"").json();
+        own["Stats"]["runtime"]["goroutines"].as_str().unwrap().parse::<usize>().unwrap()
+    };
+    let connect = |_| {
+        let mut connection = client.connect().unwrap();
+        connection.request("GET", "/v1/status/leader", b"", TIMEOUT).unwrap();
+        connection
+    };
+    let connections = Vec::from_iter((0..CONNECTIONS).map(connect));
+    wait_for("each connection has a task", || tasks() > CONNECTIONS);
+    drop(connections);
+    wait_for("their tasks have ended", || tasks() < CONNECTIONS / 2);
 }

@@ -20,6 +20,7 @@ pub use self::founding::{Rebuild, plan_backup};
 use self::places::Places;
 pub use self::places::normalize_store;
 use super::node::{Node, Role};
+use super::task_count::Counted;
 use super::tasks::{spawn_until, until};
 
 /// Returns a server's own part of the settings of backups.
@@ -73,8 +74,13 @@ fn on_thread<T: Send + 'static>(
         if cfg!(target_os = "linux") {
             let _ = rustix::process::nice(10);
         }
-        match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .on_thread_park(crate::allocator::collect_if_due)
+            .enable_all()
+            .build();
+        match runtime {
             Ok(runtime) => {
+                let _counted = Counted::new(&runtime);
                 let _ = sender.send(runtime.block_on(Box::pin(work())));
                 runtime.shutdown_background();
             }

@@ -18,6 +18,7 @@ use rustix::time::{ClockId, clock_gettime};
 use scheduler::{current_task, grid};
 use tokio::time::{Instant, sleep};
 
+use super::task_count::Counted;
 use super::watchdog::Progress;
 
 /// The most sockets that one poll of the kernel wakes. tokio polls after every 61 tasks, so with fewer events than that a
@@ -51,9 +52,13 @@ pub(super) fn run<T>(progress: Progress, main: impl Future<Output = T>) -> io::R
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .max_io_events_per_tick(IO_EVENTS_MAX)
-        .on_thread_park(move || parking.lock().park())
+        .on_thread_park(move || {
+            crate::allocator::collect_if_due();
+            parking.lock().park();
+        })
         .on_thread_unpark(move || unparking.lock().unpark())
         .build()?;
+    let _counted = Counted::new(&runtime);
     // The set polls `main` only when that is woken itself.
     let mut main = FuturesUnordered::from_iter([main]);
     let output = runtime.block_on(async {

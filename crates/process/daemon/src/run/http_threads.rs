@@ -7,6 +7,8 @@ use http_server::{Listener, Server};
 use locks::watch;
 use tokio::sync::oneshot;
 
+use super::task_count::Counted;
+
 /// The handles of the additional HTTP threads.
 pub(super) struct HttpThreads(Vec<thread::JoinHandle<()>>);
 
@@ -23,7 +25,11 @@ impl HttpThreads {
             let (server, listeners, mut stopped) =
                 (Arc::clone(server), listeners.to_vec(), stopped.clone());
             let work = move || {
-                let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+                let runtime = tokio::runtime::Builder::new_current_thread()
+                    .on_thread_park(crate::allocator::collect_if_due)
+                    .enable_all()
+                    .build();
+                let _counted = runtime.as_ref().ok().map(Counted::new);
                 let until = async move {
                     let _ = stopped.wait_for(|stop| *stop).await;
                 };

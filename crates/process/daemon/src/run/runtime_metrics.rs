@@ -19,8 +19,8 @@ use tls::Tls;
 use tokio::runtime::Handle;
 
 use super::host_metrics::HostMetrics;
-use super::process_metrics;
 use super::thread_cpu::ThreadCpu;
+use super::{process_metrics, task_count};
 use crate::doctor::Reporter;
 
 /// The sampling period: once per aggregation interval of the registry.
@@ -50,10 +50,10 @@ impl Sources {
 
 /// Samples the gauges of the process, its pools and its host periodically. Never returns.
 pub(super) async fn sample(mut sources: Sources) {
-    let tasks = Handle::current().metrics();
+    let event_loop = Handle::current().metrics();
     let (mut cpu, started) = (ThreadCpu::default(), SystemTime::now());
     loop {
-        metrics::gauge!("runtime.num_goroutines").set(to_f64(tasks.num_alive_tasks()));
+        metrics::gauge!("runtime.num_goroutines").set(to_f64(task_count::total()));
         if let Some(bytes) = memory("VmRSS:") {
             metrics::gauge!("runtime.sys_bytes").set(to_f64(bytes));
         }
@@ -67,10 +67,10 @@ pub(super) async fn sample(mut sources: Sources) {
             host.sample().await;
         }
         cpu.sample().await;
-        let (since, busy) = (Instant::now(), tasks.worker_total_busy_duration(0));
+        let (since, busy) = (Instant::now(), event_loop.worker_total_busy_duration(0));
         tokio::time::sleep(INTERVAL).await;
         if sources.is_server {
-            let busy = tasks.worker_total_busy_duration(0).saturating_sub(busy);
+            let busy = event_loop.worker_total_busy_duration(0).saturating_sub(busy);
             let share = busy.div_duration_f64(since.elapsed());
             metrics::histogram!("raft.thread.main.saturation").record(share.min(1.0));
         }

@@ -12,6 +12,7 @@ use server::Server;
 
 use super::join_wan::live_datacenters;
 use super::node::{self, Node};
+use super::task_count;
 use crate::release;
 
 /// Returns a collector of the statistics, which have the original's names.
@@ -21,8 +22,6 @@ pub(super) fn collector(
     local: &LocalState,
 ) -> impl Stats + use<> {
     let (gossip, wan, local) = (node.gossip.clone(), node.wan.clone(), local.clone());
-    // Capture the main runtime here, because the collector may run on an HTTP thread.
-    let tasks = tokio::runtime::Handle::current().metrics();
     let bootstrap = settings.server.bootstrap;
     let role = match &node.role {
         node::Role::Server(server) => node::Role::Server(server.clone()),
@@ -31,7 +30,7 @@ pub(super) fn collector(
     move || {
         let mut sections = vec![
             ("agent", agent_section(&local)),
-            ("runtime", runtime_section(tasks.num_alive_tasks())),
+            ("runtime", runtime_section(task_count::total())),
             ("serf_lan", gossip_section(&gossip)),
         ];
         sections.extend(wan.iter().map(|wan| ("serf_wan", gossip_section(wan))));

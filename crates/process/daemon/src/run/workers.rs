@@ -5,11 +5,13 @@ use std::io;
 use config::Settings;
 use tokio::runtime::{Builder, Handle, Runtime};
 
+use super::task_count::Counted;
+
 /// The most threads of a server without a setting. HTTP has as many, less one.
 const THREADS_MAX: usize = 8;
 
 /// The threads, if there are any.
-pub(super) struct Workers(Option<Runtime>);
+pub(super) struct Workers(Option<(Counted, Runtime)>);
 
 impl Workers {
     pub(super) fn start(settings: &Settings) -> io::Result<Self> {
@@ -18,21 +20,27 @@ impl Workers {
         let count = count.unwrap_or_else(|| default_count(cores, settings.server.enabled));
         let start = || {
             let mut builder = Builder::new_multi_thread();
-            builder.worker_threads(count).thread_name("requests").enable_all().build()
+            builder
+                .worker_threads(count)
+                .thread_name("requests")
+                .on_thread_park(crate::allocator::collect_if_due)
+                .enable_all()
+                .build()
+                .map(|runtime| (Counted::new(&runtime), runtime))
         };
         (count > 0).then(start).transpose().map(Self)
     }
 
     /// Returns their runtime; without threads, that of the event loop.
     pub(super) fn handle(&self) -> Handle {
-        self.0.as_ref().map_or_else(Handle::current, |runtime| runtime.handle().clone())
+        self.0.as_ref().map_or_else(Handle::current, |(_, runtime)| runtime.handle().clone())
     }
 }
 
 impl Drop for Workers {
     fn drop(&mut self) {
         // The owners of the tasks have joined them, unless the exit is forced.
-        if let Some(runtime) = self.0.take() {
+        if let Some((_, runtime)) = self.0.take() {
             runtime.shutdown_background();
         }
     }
