@@ -51,7 +51,8 @@ eventually instances running
 crash s1 s2
 rm -r s1 s2
 # What an interrupted rebuild leaves doesn't become an empty cluster.
-(umask 077 && mkdir -p s1/identity && touch s1/identity/restoring)
+(umask 077 && mkdir -p s1/identity s1/raft && touch s1/identity/restoring && echo secured > s1/raft/security)
+fails 'unfinished rebuild' consul agent -server -node=s1 -data-dir=s1 -bind=127.0.0.1
 fails 'unfinished rebuild' consul agent -server -init -node=s1 -data-dir=s1 -bind=127.0.0.1
 TMPDIR=/nonexistent init s1 1 -restore=store -at="$point" -keep-deleted-tokens
 grep -q 'admin.env gets a new one' s1.log

@@ -62,11 +62,9 @@ pub fn prepare(settings: &Settings, snapshot: Option<Restore<'_>>) -> Result<boo
         admission::check_name(&settings.node.name)?;
     }
     // An empty cluster would take the place of the lost one, also in its store.
-    ensure!(
-        snapshot.is_some() || !wanted.init || !restore::marker(dir).exists(),
-        "{} has an unfinished rebuild; repeat it with -restore, or empty the directory to make a new cluster",
-        dir.display()
-    );
+    if wanted.init && snapshot.is_none() {
+        restore::refuse_unfinished(dir)?;
+    }
     restore::discard_unfinished(dir)?;
     if settings.server.enabled {
         secured::check_file(dir)?;
