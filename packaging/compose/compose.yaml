@@ -1,7 +1,7 @@
 # Three servers and a client agent, in a cluster with its own authority, which backs itself up (docs/reference/containers.md).
 # Make a key, keep it on another machine, and put its public half into the file .env as RECIPIENT=age1...:
 #
-#   docker run --rm consul-rs:0.5.0 keygen -snapshot > recovery.key
+#   (umask 077; set -o noclobber; docker run --rm consul-rs:0.5.0 keygen -snapshot > recovery.key)
 #   docker compose up -d
 #   docker compose exec s1 dash -c '. /consul/data/admin.env && echo "$CONSUL_HTTP_TOKEN"' > admin.token
 #   admin() { docker compose exec -T client dash -ac 'read -r CONSUL_HTTP_TOKEN; consul "$@"' - "$@" < admin.token; }

@@ -1,7 +1,7 @@
 # Three servers in a cluster with its own authority, which back themselves up (docs/reference/containers.md).
 # Name your copy of the image below. Make a key, keep it outside of Kubernetes, and name the store:
 #
-#   consul keygen -snapshot > recovery.key
+#   consul keygen -snapshot -save-secret=recovery.key
 #   kubectl create namespace consul
 #   kubectl -n consul create secret generic consul-backup --from-literal=STORE=s3://bucket/prod --from-literal=RECIPIENT=age1... \
 #     --from-literal=AWS_REGION=... --from-literal=AWS_ACCESS_KEY_ID=... --from-literal=AWS_SECRET_ACCESS_KEY=...
