@@ -283,6 +283,9 @@ fn start(
 ) -> Result<u8> {
     let flags = RestoreFlags::read(parsed);
     let (restore, selector) = (&flags.restore, flags.selector()?);
+    if !restore.is_empty() {
+        daemon::run::intend_rebuild(&settings)?;
+    }
     let mut fetch = |file: &mut std::fs::File| {
         super::snapshot::fetch_for_agent(restore, selector.clone(), file, console)
     };

@@ -58,7 +58,9 @@ mod workers;
 
 pub use backups::{Rebuild, normalize_store, plan_backup};
 use components::Components;
-pub use identity::{Fetched, Rehearsed, Restore, SnapshotSource, prepare, rehearse};
+pub use identity::{
+    Fetched, Rehearsed, Restore, SnapshotSource, intend_rebuild, prepare, rehearse,
+};
 use listeners::Listeners;
 use main_loop::Running;
 use notify::Notifier;

@@ -5,6 +5,7 @@ mod apply;
 mod contacts;
 mod first;
 mod gossip_keys;
+mod intent;
 pub(super) mod keeper;
 mod rehearsal;
 mod rejoin;
@@ -24,6 +25,7 @@ use config::{Listener, Settings};
 use platform::file::{Readers, create_parents, replace};
 
 pub use self::first::prepare;
+pub use self::intent::intend_rebuild;
 pub use self::rehearsal::{Rehearsed, rehearse};
 pub use self::restore::{Fetched, Restore, SnapshotSource};
 use super::pools::LAN_KEYRING_FILE;
@@ -97,6 +99,7 @@ pub(super) fn open(settings: &Settings) -> anyhow::Result<Option<Identity>> {
     let directory = Directory::of(data_dir);
     let identity = directory.load().context("reading the agent's identity")?;
     if settings.server.enabled && !settings.identity.is_enrolled {
+        intent::check(data_dir)?;
         secured::check_file(data_dir)?;
     }
     let Some(mut identity) = identity else { return Ok(None) };

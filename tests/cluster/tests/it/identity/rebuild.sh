@@ -50,9 +50,16 @@ eventually instances running
 # Both names are used again, and the server has no other place to write to than its data directory.
 crash s1 s2
 rm -r s1 s2
+# The service doesn't start empty after a rebuild that has failed, however early.
+service=(timeout 60 "$CONSUL" agent -server -node=s1 -data-dir=s1 -bind=127.0.0.1)
+for mistake in -identity=missing.key -timeline=missing; do
+  rm -rf s1
+  fails missing "${service[@]}" -init -restore=store "$mistake"
+  fails 'unfinished rebuild' "${service[@]}"
+done
 # What an interrupted rebuild leaves doesn't become an empty cluster.
-(umask 077 && mkdir -p s1/identity s1/raft && touch s1/identity/restoring && echo secured > s1/raft/security)
-fails 'unfinished rebuild' consul agent -server -node=s1 -data-dir=s1 -bind=127.0.0.1
+(umask 077 && mkdir s1/raft && touch s1/identity/restoring && echo secured > s1/raft/security)
+fails 'unfinished rebuild' "${service[@]}"
 fails 'unfinished rebuild' consul agent -server -init -node=s1 -data-dir=s1 -bind=127.0.0.1
 TMPDIR=/nonexistent init s1 1 -restore=store -at="$point" -keep-deleted-tokens
 grep -q 'admin.env gets a new one' s1.log

@@ -19,7 +19,7 @@ use server::Rebuilt;
 use super::apply::{self, Grant};
 use super::contacts::Contacts;
 use super::restore::{self, Purpose, Restore, Snapshot};
-use super::{issue_own, now_ms, secured, wanted_names};
+use super::{intent, issue_own, now_ms, secured, wanted_names};
 use crate::run::node::GENERATION_FILE;
 use crate::run::notify::Notifier;
 use crate::run::pools::{LAN_KEYRING_FILE, WAN_KEYRING_FILE};
@@ -62,9 +62,11 @@ pub fn prepare(settings: &Settings, snapshot: Option<Restore<'_>>) -> Result<boo
         admission::check_name(&settings.node.name)?;
     }
     // An empty cluster would take the place of the lost one, also in its store.
-    if wanted.init && snapshot.is_none() {
-        restore::refuse_unfinished(dir)?;
-    }
+    ensure!(
+        snapshot.is_some() || !wanted.init || !restore::marker(dir).exists(),
+        "{} has an unfinished rebuild; repeat it with -restore, or empty the directory to make a new cluster",
+        dir.display()
+    );
     restore::discard_unfinished(dir)?;
     if settings.server.enabled {
         secured::check_file(dir)?;
@@ -91,7 +93,9 @@ pub fn prepare(settings: &Settings, snapshot: Option<Restore<'_>>) -> Result<boo
         Notifier::from_environment().starting(Box::pin(enrolling.run(snapshot))).await
     });
     runtime.shutdown_background();
-    done.map(|()| true)
+    done?;
+    intent::forget(dir);
+    Ok(true)
 }
 
 /// Fails if the settings ask for another cluster than that of the data directory.

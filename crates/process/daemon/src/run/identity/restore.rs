@@ -94,16 +94,6 @@ pub(super) fn marker(dir: &Path) -> PathBuf {
     Directory::of(dir).path().join("restoring")
 }
 
-/// Fails if a restore into the data directory was interrupted.
-pub(super) fn refuse_unfinished(dir: &Path) -> Result<()> {
-    ensure!(
-        !marker(dir).exists(),
-        "{} has an unfinished rebuild; repeat it with -init -restore, or empty the directory to make a new cluster",
-        dir.display()
-    );
-    Ok(())
-}
-
 /// Removes what an interrupted or refused restore has written.
 pub(super) fn discard_unfinished(dir: &Path) -> Result<()> {
     if !marker(dir).exists() {

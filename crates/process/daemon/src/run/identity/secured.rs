@@ -13,7 +13,7 @@ use consensus::Peer;
 use gossip::Gossip;
 use server::{Server, TrustTable};
 
-use super::{restore, write_private};
+use super::write_private;
 
 /// The file is in `raft/`, so that it is copied and removed with the log. Older releases ignore it.
 const FILE: &str = "raft/security";
@@ -50,8 +50,6 @@ fn refusal(data_dir: &Path) -> String {
 /// Fails if the file demands an identity. For a server without one, before it opens its log.
 pub(super) fn check_file(data_dir: &Path) -> Result<()> {
     if read(data_dir) == Some(true) {
-        // A rebuild writes the identity last, so there may be none to put back.
-        restore::refuse_unfinished(data_dir)?;
         bail!(refusal(data_dir));
     }
     Ok(())
