@@ -294,10 +294,10 @@ fn start(
         identities: &flags.identity,
         is_clone: flags.clone,
     };
-    daemon::run::plan_backup(&settings, (!restore.is_empty()).then_some(rebuild))?;
+    let backup = daemon::run::plan_backup(&settings, (!restore.is_empty()).then_some(rebuild))?;
     let source = daemon::run::Restore { source: &mut fetch, clone: flags.clone };
     let source = (!restore.is_empty()).then_some(source);
-    if daemon::run::prepare(&settings, source)? {
+    if daemon::run::prepare(&settings, source, backup)? {
         settings = config::load(arguments.clone(), &Host::detect())?;
     }
     daemon::run::agent(settings, arguments)

@@ -56,7 +56,7 @@ mod watchdog;
 mod watches;
 mod workers;
 
-pub use backups::{Rebuild, normalize_store, plan_backup};
+pub use backups::{BackupPlan, Rebuild, normalize_store, plan_backup};
 use components::Components;
 pub use identity::{
     Fetched, Rehearsed, Restore, SnapshotSource, intend_rebuild, prepare, rehearse,

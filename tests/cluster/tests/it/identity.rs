@@ -42,7 +42,7 @@ macro_rules! scripts {
     )*};
 }
 
-scripts!(joining, moving, renewal, upkeep, disaster, rebuild, datacenters, logins);
+scripts!(joining, moving, renewal, upkeep, disaster, rebuild, new_key, datacenters, logins);
 
 scripts!(reports);
 scripts!(sources);

@@ -16,7 +16,7 @@ use backup::agent::Heartbeat;
 use config::Settings;
 use tokio::sync::oneshot;
 
-pub use self::founding::{Rebuild, plan_backup};
+pub use self::founding::{BackupPlan, Rebuild, plan_backup};
 use self::places::Places;
 pub use self::places::normalize_store;
 use super::node::{Node, Role};

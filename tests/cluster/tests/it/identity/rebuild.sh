@@ -54,13 +54,19 @@ rm -r s1 s2
 service=(timeout 60 "$CONSUL" agent -server -node=s1 -data-dir=s1 -bind=127.0.0.1)
 for mistake in -identity=missing.key -timeline=missing; do
   rm -rf s1
-  fails missing "${service[@]}" -init -restore=store "$mistake"
+  fails missing "${service[@]}" -init -restore=store -backup="$PWD/store" "$mistake"
   fails 'unfinished rebuild' "${service[@]}"
+  # It would decrypt nothing, and could be taken for the real key.
+  [ ! -e s1/recovery.key ]
 done
+rm -r s1
+fails 'needs -server -init' "${service[@]}" -restore=store
+fails 'unfinished rebuild' "${service[@]}"
 # What an interrupted rebuild leaves doesn't become an empty cluster.
 (umask 077 && mkdir s1/raft && touch s1/identity/restoring && echo secured > s1/raft/security)
 fails 'unfinished rebuild' "${service[@]}"
-fails 'unfinished rebuild' consul agent -server -init -node=s1 -data-dir=s1 -bind=127.0.0.1
+fails 'unfinished rebuild' "${service[@]}" -init -backup="$PWD/store"
+[ ! -e s1/recovery.key ]
 TMPDIR=/nonexistent init s1 1 -restore=store -at="$point" -keep-deleted-tokens
 grep -q 'admin.env gets a new one' s1.log
 start s2 3 -server -join-token="$(consul join-token create -server)"

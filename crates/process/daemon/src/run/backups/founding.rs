@@ -49,14 +49,17 @@ pub(super) fn read(settings: &Settings) -> Result<Option<BackupFounding>> {
 /// Plans the backup of the cluster that `-init` is about to make. It does nothing if the data directory has a cluster.
 ///
 /// # Errors
-/// If a store or a recipient is invalid, a clone would write to the store of its original, or a file can't be written.
-pub fn plan_backup(settings: &Settings, rebuild: Option<Rebuild<'_>>) -> Result<()> {
+/// If a store or a recipient is invalid, a clone would write to the store of its original, or a key can't be read.
+pub fn plan_backup(
+    settings: &Settings,
+    rebuild: Option<Rebuild<'_>>,
+) -> Result<Option<BackupPlan>> {
     let dir = settings.node.data_dir.as_deref().filter(|_| settings.identity.init);
     let Some(dir) = dir.filter(|dir| matches!(Directory::of(dir).load(), Ok(None))) else {
-        return Ok(());
+        return Ok(None);
     };
     if identity::has_foreign_log(dir) {
-        return Ok(());
+        return Ok(None);
     }
     let (given, path) = (&settings.backup, plan_file(dir));
     let stores = Vec::from_iter(given.stores.iter().map(|it| normalize_store(it)));
@@ -70,7 +73,7 @@ pub fn plan_backup(settings: &Settings, rebuild: Option<Rebuild<'_>>) -> Result<
     let rebuild = rebuild.filter(|it| !it.is_clone);
     if stores.is_empty() && rebuild.is_none() && !path.exists() {
         ensure!(given.recipients.is_empty(), "backup.encrypt_to needs -backup");
-        return Ok(());
+        return Ok(None);
     }
     let _lock = data_dir::open(settings)?;
     // It is left from an attempt that has failed.
@@ -78,7 +81,7 @@ pub fn plan_backup(settings: &Settings, rebuild: Option<Rebuild<'_>>) -> Result<
         fs::remove_file(&path).with_context(|| format!("removing {}", path.display()))?;
     }
     if stores.is_empty() && rebuild.is_none() {
-        return Ok(());
+        return Ok(None);
     }
     let places = Places::new(settings);
     for store in &stores {
@@ -92,22 +95,44 @@ pub fn plan_backup(settings: &Settings, rebuild: Option<Rebuild<'_>>) -> Result<
     let recipients = recipients.map_err(|why| anyhow!("backup.encrypt_to: {why}"))?;
     let default_recipients = match rebuild.map_or(&[][..], |it| it.identities) {
         _ if stores.is_empty() || !recipients.is_empty() => Vec::new(),
-        [] => make_key(&recovery_key(dir))?,
         files => {
             files.iter().map(|it| public_keys(it.as_ref())).collect::<Result<Vec<_>>>()?.concat()
         }
     };
-    let texts = |keys: Vec<Recipient>| keys.iter().map(Recipient::to_string).collect();
-    let plan = BackupFounding {
+    Ok(Some(BackupPlan(BackupFounding {
         stores,
-        recipients: texts(recipients),
-        default_recipients: texts(default_recipients),
+        recipients: texts(&recipients),
+        default_recipients: texts(&default_recipients),
         is_rebuild: rebuild.is_some(),
         restored_from: rebuild.map(|it| it.source).filter(|it| is_store(it)).map(normalize_store),
-    };
-    let bytes = serde_json::to_vec(&plan)?;
-    let written = create_parents(&path).and_then(|()| replace(&path, &bytes, Readers::Owner));
-    written.with_context(|| format!("writing {}", path.display()))
+    })))
+}
+
+/// A checked plan, of which nothing is in the data directory yet.
+#[derive(Debug)]
+pub struct BackupPlan(BackupFounding);
+
+impl BackupPlan {
+    /// Writes the plan, and makes a key if it has none.
+    ///
+    /// Call it when nothing can refuse the start any more: a key that decrypts nothing could be taken for the real one.
+    pub(in crate::run) fn record(self, dir: &Path) -> Result<()> {
+        let Self(mut plan) = self;
+        if !plan.stores.is_empty()
+            && plan.recipients.is_empty()
+            && plan.default_recipients.is_empty()
+        {
+            // The operator is told to keep this key, so it takes precedence over inherited ones.
+            plan.recipients = texts(&make_key(&recovery_key(dir))?);
+        }
+        let (path, bytes) = (plan_file(dir), serde_json::to_vec(&plan)?);
+        let written = create_parents(&path).and_then(|()| replace(&path, &bytes, Readers::Owner));
+        written.with_context(|| format!("writing {}", path.display()))
+    }
+}
+
+fn texts(keys: &[Recipient]) -> Vec<String> {
+    keys.iter().map(Recipient::to_string).collect()
 }
 
 /// Returns whether the source of a rebuild is a store, and not one snapshot.

@@ -24,7 +24,7 @@ use crate::run::node::GENERATION_FILE;
 use crate::run::notify::Notifier;
 use crate::run::pools::{LAN_KEYRING_FILE, WAN_KEYRING_FILE};
 use crate::run::tokens::TokenStore;
-use crate::run::{data_dir, say};
+use crate::run::{BackupPlan, data_dir, say};
 
 /// The longest pause between attempts.
 const PAUSE_MAX: Duration = Duration::from_secs(8);
@@ -38,7 +38,11 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
 ///
 /// # Errors
 /// If the cluster refuses, or the data directory belongs to another one.
-pub fn prepare(settings: &Settings, snapshot: Option<Restore<'_>>) -> Result<bool> {
+pub fn prepare(
+    settings: &Settings,
+    snapshot: Option<Restore<'_>>,
+    backup: Option<BackupPlan>,
+) -> Result<bool> {
     let wanted = &settings.identity;
     ensure!(
         snapshot.is_none() || (wanted.init && !wanted.has_join_token()),
@@ -90,7 +94,7 @@ pub fn prepare(settings: &Settings, snapshot: Option<Restore<'_>>) -> Result<boo
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let enrolling = Enrolling::new(settings, dir, &directory)?;
     let done = runtime.block_on(async {
-        Notifier::from_environment().starting(Box::pin(enrolling.run(snapshot))).await
+        Notifier::from_environment().starting(Box::pin(enrolling.run(snapshot, backup))).await
     });
     runtime.shutdown_background();
     done?;
@@ -154,7 +158,7 @@ impl<'a> Enrolling<'a> {
         Ok(Self { settings, dir, directory, key: directory.applicant_key(&settings.node.name)? })
     }
 
-    async fn run(&self, snapshot: Option<Snapshot>) -> Result<()> {
+    async fn run(&self, snapshot: Option<Snapshot>, backup: Option<BackupPlan>) -> Result<()> {
         let Self { settings, dir, key, .. } = self;
         if settings.identity.auto_encrypt {
             let token = TokenStore::open(&settings.acl, Some(dir))?.shared(TokenKind::Agent).get();
@@ -168,11 +172,13 @@ impl<'a> Enrolling<'a> {
         for file in [LAN_KEYRING_FILE, WAN_KEYRING_FILE, GENERATION_FILE] {
             let _ = fs::remove_file(dir.join(file));
         }
+        let record_backup = || backup.map_or(Ok(()), |plan| plan.record(dir));
         if settings.identity.has_join_token() {
-            return self.join().await;
+            return self.join(record_backup).await;
         }
         refuse_running_peers(settings).await?;
         let Some(snapshot) = snapshot else {
+            record_backup()?;
             return self.found(
                 authority::roots::rotate(None, now_ms())?,
                 (self.new_cluster(None), Vec::new()),
@@ -183,12 +189,14 @@ impl<'a> Enrolling<'a> {
         let rebuilt = restore::restore(settings, dir, snapshot).await?;
         let mut warnings = restore::warnings(&rebuilt);
         if is_clone {
+            record_backup()?;
             let cluster = self.new_cluster(rebuilt.trust.cluster());
             self.found(authority::roots::rotate(None, now_ms())?, (cluster, Vec::new()), true)?;
             say("    This is a clone: it has its own authority, gossip key and management token");
         } else if let Some((authority, cluster)) =
             rebuilt.trust.authority().zip(rebuilt.trust.cluster())
         {
+            record_backup()?;
             warnings.extend(self.succeed(authority, cluster, &rebuilt)?);
         } else {
             restore::discard_unfinished(dir)?;
@@ -321,7 +329,8 @@ impl<'a> Enrolling<'a> {
         Ok(self.directory.save_certificate(&chain, &identity)?)
     }
 
-    async fn join(&self) -> Result<()> {
+    /// `record_backup` runs if the token makes this server the first of a datacenter.
+    async fn join(&self, record_backup: impl FnOnce() -> Result<()>) -> Result<()> {
         let Self { settings, key, .. } = self;
         let token: Invitation = read_token(settings).await?.parse()?;
         let founds = matches!(token.role, JoinRole::Datacenter(_));
@@ -352,6 +361,7 @@ impl<'a> Enrolling<'a> {
         let issued = persist(attempt).await?;
         match issued {
             Grant { authority: Some(authority), membership: Some(member), .. } if founds => {
+                record_backup()?;
                 self.found(authority, (member.cluster, member.revoked_gossip_keys), false)
             }
             Grant { membership: Some(_), .. } => self.save(issued, token.servers),

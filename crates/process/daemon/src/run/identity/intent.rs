@@ -23,7 +23,7 @@ fn file(dir: &Path) -> PathBuf {
 pub fn intend_rebuild(settings: &Settings) -> Result<()> {
     let is_new =
         |dir: &&Path| matches!(Directory::of(dir).load(), Ok(None)) && !has_foreign_log(dir);
-    let dir = settings.node.data_dir.as_deref().filter(|_| settings.identity.init);
+    let dir = settings.node.data_dir.as_deref().filter(|_| settings.server.enabled);
     let Some(path) = dir.filter(is_new).map(file) else { return Ok(()) };
     let _lock = data_dir::open(settings)?;
     write_private(&path, b"").with_context(|| format!("writing {}", path.display()))
