@@ -8,19 +8,19 @@ use client::Consistency;
 use futures::FutureExt;
 use model::Index;
 use model::history::{ArchivePosition, Cursor, MissingReason, RecordId, Status};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 use uuid::Uuid;
 
 use super::Backup;
 use super::batch::{Batch, Pace};
 use super::board::Lane;
-use super::object::{Contents, CopyError, copy};
+use super::object::{Contents, CopyError, copy, step_timeout};
 use super::resume::Start;
 use super::source::{After, ReadError, Request, within};
 use crate::agent::rng::backoff;
 use crate::agent::{StopSignal, metrics, unless_stopped};
 use crate::history::ChangeName;
-use crate::stores::Store;
+use crate::stores::{Store, StoreError};
 
 /// How long a read blocks. Each one reports the position, which a new leader of the servers doesn't know.
 const WAIT: Duration = Duration::from_secs(5);
@@ -33,6 +33,12 @@ const DELAY_MAX: Duration = Duration::from_secs(1);
 
 /// The maximum delay after failed uploads.
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(8);
+
+/// How many objects are looked up before their upload, after any sign that the servers may have been recovered.
+///
+/// A recovery commits the end of one server's log, so a name can then stand for other records than those that another
+/// instance has stored under it. They may come a few uploads later. A lookup for every object would double the requests.
+const LOOKUPS: u32 = 8;
 
 /// Follows the journal for one destination.
 pub(super) struct Follower<'a, 's> {
@@ -50,6 +56,10 @@ pub(super) struct Follower<'a, 's> {
     is_uploader: bool,
     /// The number of consecutive failures.
     failures: u32,
+    /// How many of [`LOOKUPS`] are left.
+    lookups: u32,
+    /// The name that a lookup has last found unused. A retry replaces what a failed upload has left under it.
+    unused: Option<ChangeName>,
 }
 
 /// The progress from one [`Start`].
@@ -74,6 +84,8 @@ impl<'a, 's> Follower<'a, 's> {
             uploaded_at: None,
             is_uploader: false,
             failures: 0,
+            lookups: 0,
+            unused: None,
         }
     }
 
@@ -108,6 +120,10 @@ impl<'a, 's> Follower<'a, 's> {
             }
             // Without servers, the batch may be the last copy of its changes.
             let is_cut_off = read.is_err() || run.refusal.is_some();
+            // A backlog hides whether its timeline has ended.
+            if is_cut_off || run.has_more {
+                self.lookups = LOOKUPS;
+            }
             let is_due = |this: &Self, run: &Run| {
                 is_cut_off || is_last || this.due(run).is_some_and(|due| due <= Instant::now())
             };
@@ -221,6 +237,11 @@ impl<'a, 's> Follower<'a, 's> {
             };
             let end = Cursor::after(last.end.timeline, last.end.record);
             let name = self.backup.name(run.batch.start().record.index, end);
+            if self.is_taken(name).await {
+                tracing::debug!("Keeping {name}, which {} has already", self.store.describe());
+                run.batch.confirm(end);
+                continue;
+            }
             let contents = Contents { name, pages: &pages, end, is_replacement: false };
             match Box::pin(copy(self.backup, self.store, contents)).await {
                 Ok(written) => {
@@ -228,6 +249,7 @@ impl<'a, 's> Follower<'a, 's> {
                     metrics::record_since(&metrics::UPLOAD, began);
                     tracing::debug!("Uploaded {name} to {}", self.store.describe());
                     self.is_uploader = true;
+                    self.lookups = self.lookups.saturating_sub(1);
                     run.batch.confirm(end);
                 }
                 Err(CopyError::Read(error)) if error.is_final() => {
@@ -237,6 +259,18 @@ impl<'a, 's> Follower<'a, 's> {
                 Err(error) => return Err(error),
             }
         }
+    }
+
+    /// Returns whether a lookup is due and shows this object. A store that can't be read still gets its uploads.
+    async fn is_taken(&mut self, name: ChangeName) -> bool {
+        if self.lookups == 0 || self.unused == Some(name) {
+            return false;
+        }
+        let found = timeout(step_timeout(0), self.store.get_changes(name)).await;
+        if matches!(found, Ok(Err(StoreError::NotFound(_)))) {
+            self.unused = Some(name);
+        }
+        matches!(found, Ok(Ok(_)))
     }
 
     /// Reports a gap, or starts a timeline after a divergence.

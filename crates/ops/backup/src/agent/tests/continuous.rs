@@ -5,7 +5,7 @@ use model::history::{Cursor, Origin};
 
 use super::journal::Journal;
 use super::*;
-use crate::history::{ChangeReader, Timelines};
+use crate::history::{ChangeName, ChangeReader, ChangeUpload, Timelines};
 
 const SECOND: Duration = Duration::from_secs(1);
 const INTERVAL: Duration = Duration::from_secs(5 * 60);
@@ -373,6 +373,67 @@ async fn a_divergence_starts_one_timeline() {
         let new = (fixture.end().timeline, Origin::Diverged, last);
         assert_eq!(Vec::from_iter(ends), [(old, Origin::Bootstrap, 6), new]);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_end_of_a_recovered_log_replaces_no_object() {
+    // The agent notices either the outage or the end of the timeline.
+    for is_outage in [true, false] {
+        let store = Memory::new("shelf");
+        let (fixture, _agent) = Fixture::with_backup(continuous(&[&store])).await;
+        if is_outage {
+            fixture.cluster.agent_away("a", true);
+            sleep(6 * SECOND).await;
+            fixture.cluster.restart_agent("a");
+        }
+        let after = fixture.write_slowly(2).await;
+
+        // Another instance has stored a record that only the lost servers had.
+        fixture.cluster.journal(|journal| journal.write(&["acknowledged", "and lost"]));
+        let (_, end, _, lost) = fixture.cluster.journal(|it| it.export(&after.to_string(), 99));
+        fixture.cluster.journal(Journal::lose_record);
+        let (timeline, last) = (end.timeline, end.record.index);
+        let name = ChangeName { timeline, after, last, encrypted: false };
+        ChangeUpload::put(&store, name, &lost, &[]).await.unwrap();
+
+        assert_eq!(fixture.cluster.journal(Journal::write_session), last);
+        if is_outage {
+            sleep(2 * MINUTE).await;
+        }
+        fixture.cluster.journal(|journal| journal.start_timeline(Origin::Diverged));
+        sleep(2 * MINUTE).await;
+        assert_eq!(store.counts(), [1, 1, 2], "{is_outage}");
+        assert_eq!(fixture.write_slowly(1).await, store.last());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_store_that_cannot_be_read_gets_the_last_changes_of_lost_servers() {
+    for fault in [Fault::Read, Fault::ReadDenied] {
+        let store = Memory::new("shelf");
+        let (fixture, _agent) = Fixture::with_backup(continuous(&[&store])).await;
+        store.fail(fault);
+        let last = fixture.cluster.journal(Journal::write_session);
+        sleep(SECOND).await;
+        fixture.cluster.agent_away("a", true);
+        sleep(6 * SECOND).await;
+        assert_eq!(store.last(), last, "{fault:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retry_replaces_what_its_failed_upload_has_left() {
+    let store = Memory::new("shelf");
+    let (fixture, _agent) = Fixture::with_backup(continuous(&[&store])).await;
+    store.fail(Fault::LostAnswer);
+    fixture.cluster.journal(Journal::write_session);
+    sleep(SECOND).await;
+    fixture.cluster.agent_away("a", true);
+    sleep(6 * SECOND).await;
+    store.heal();
+    ChangeUpload::put(&store, store.changes()[0], &[], &[]).await.unwrap();
+    sleep(20 * SECOND).await;
+    assert_eq!(store.counts(), [1]);
 }
 
 #[tokio::test(start_paused = true)]
