@@ -1,7 +1,7 @@
 //! What a store can restore, computed from the names of its objects and the notes of its snapshots.
 
 use std::collections::BTreeMap;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use model::Index;
 use model::history::{Gap, Origin, RecordId};
@@ -120,13 +120,30 @@ impl StoredTimeline {
         self.bases.iter().chain(&self.failed_bases)
     }
 
-    /// Returns when its newest base was taken, or else its first object stored, in nanoseconds since 1970.
-    fn saved_at(&self) -> u128 {
-        let base = self.all_bases().map(|base| u128::from(base.name.id)).max();
-        let stored =
-            || self.objects.first()?.modified_at.duration_since(SystemTime::UNIX_EPOCH).ok();
-        base.or_else(|| Some(stored()?.as_nanos())).unwrap_or(0)
+    /// Returns its place among the timelines: at its newest base, or else behind the last base before its first object.
+    fn rank(&self, snapshots: &[Listed]) -> (Option<Name>, Option<SystemTime>) {
+        match (self.all_bases().map(|base| base.name).max(), self.objects.first()) {
+            (None, Some(first)) => {
+                let earlier =
+                    snapshots.iter().filter(|it| it.place().is_some() && !follows(it, first));
+                (earlier.map(|it| it.stored.name).max(), Some(first.modified_at))
+            }
+            (newest, _) => (newest, None),
+        }
     }
+}
+
+/// Returns whether a snapshot is later than an object of another timeline by two of three signs.
+///
+/// Each can mislead: ids come from the uploader's clock, a copy of a store has new times, and a new cluster has low indexes.
+fn follows(snapshot: &Listed, object: &StoredChanges) -> bool {
+    let taken_at = SystemTime::UNIX_EPOCH + Duration::from_nanos(snapshot.stored.name.id);
+    let signs = [
+        taken_at > object.modified_at,
+        snapshot.stored.modified_at > object.modified_at,
+        snapshot.summary().is_some_and(|summary| summary.index > object.name.last),
+    ];
+    signs.into_iter().filter(|is_later| *is_later).count() >= 2
 }
 
 /// The timelines of a store.
@@ -190,7 +207,7 @@ impl Timelines {
             }
             found.all.push(timeline);
         }
-        found.all.sort_by_cached_key(StoredTimeline::saved_at);
+        found.all.sort_by_cached_key(|timeline| timeline.rank(snapshots));
         found
     }
 

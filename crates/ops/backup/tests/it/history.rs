@@ -5,6 +5,7 @@ mod world;
 
 use std::fs;
 use std::ops::ControlFlow;
+use std::time::{Duration, UNIX_EPOCH};
 
 use backup::history::{
     self, At, BuildError, ChangeName, ChangeReader, ChangeWriter, ObjectError, Query,
@@ -247,6 +248,31 @@ async fn the_user_chooses_where_timelines_compete() {
     new.origin = Origin::Bootstrap;
     backup.base(&new, 4);
     assert_refused(backup.build(&new, At::Latest).await, &["new cluster", "-timeline=ID"]);
+}
+
+#[tokio::test]
+async fn a_timeline_without_a_base_hides_only_earlier_ones() {
+    // The base has the index 52, and its id says 52 s. The store's times of base and object, and the object's record.
+    for (case, base_s, object_s, at, is_base_later) in [
+        ("the clocks agree", 52, 40, 1, true),
+        ("the clocks agree", 52, 60, 7, false),
+        ("the uploader is behind", 900, 800, 1, true),
+        ("the uploader is behind", 800, 900, 7, false),
+        ("the uploader is ahead", 10, 20, 7, false),
+        ("indexes were used again", 52, 40, 7, true),
+        ("indexes were used again", 52, 60, 1, false),
+        ("the store is a copy", 900, 800, 7, false),
+    ] {
+        let (based, bare, backup) = (History::new(1, 6, 9), History::new(2, 7, 9), Backup::new());
+        let base = backup.path(backup.base(&based, 4));
+        let object = backup.path(backup.object(&bare, at..at + 1));
+        for (path, seconds) in [(base, base_s), (object, object_s)] {
+            let file = fs::File::options().write(true).open(path).unwrap();
+            file.set_modified(UNIX_EPOCH + Duration::from_secs(seconds)).unwrap();
+        }
+        let built = backup.build(&based, At::Latest).await;
+        assert_eq!(built.is_ok(), is_base_later, "{case}: {built:?}");
+    }
 }
 
 #[tokio::test]

@@ -53,9 +53,12 @@ pub(in crate::agent) fn kept_bases(
     for timeline in &timelines.all {
         // The first of each day stays the same while the day goes on. A gap starts another range.
         let (ranges, mut seen) = (timeline.restorable(), BTreeSet::new());
-        for base in &timeline.bases {
+        for base in timeline.all_bases() {
             let range = ranges.partition_point(|range| range.last < base.summary.index);
-            if seen.insert((range, base.name.id / DAY_NS)) && base.name.id >= cutoff {
+            // One that could not be read back may be sound, and the only way to the points outside the ranges.
+            let is_inside =
+                ranges.get(range).is_some_and(|it| it.first.index <= base.summary.index);
+            if seen.insert((range, is_inside, base.name.id / DAY_NS)) && base.name.id >= cutoff {
                 kept.insert(base.name);
             }
         }
@@ -123,7 +126,7 @@ mod tests {
     const HALF_DAY: Duration = Duration::from_nanos(DAY_NS / 2);
 
     /// Each letter is a snapshot of that timeline, two a day, followed by an object. `b` began at a bootstrap. After the letter,
-    /// `/` leaves the object out, `!` holds the snapshot, `+` releases it, and `?` removes its note.
+    /// `/` leaves the object out, `!` holds the snapshot, `+` releases it, `~` leaves it unverified, and `?` removes its note.
     fn store(text: &str) -> (Vec<Listed>, Vec<StoredChanges>) {
         let (mut listed, mut objects) = (Vec::new(), Vec::new());
         for (at, word) in (0..).zip(text.split(' ')) {
@@ -141,7 +144,7 @@ mod tests {
                 }),
                 hold: (word.ends_with('!').then_some(Hold::Held(HoldReason::OtherCluster)))
                     .or(word.ends_with('+').then_some(Hold::Released)),
-                failure: None,
+                failure: word.ends_with('~').then(String::new),
                 ..Note::unverified(&stored, Timestamp::UNIX_EPOCH)
             };
             let note = match word.ends_with('?') {
@@ -173,6 +176,11 @@ mod tests {
             ("a a c c c c c c", 1, "........", "..k.k.k.", "xx......"),
             ("a! a c c c c c c", 1, "........", "..k.k.k.", "........"),
             ("a? c c c c d? c c", 1, "........", "..k.k.k.", "xx......"),
+            // An unverified base stays where no other leads, and takes the place of none.
+            ("a c~ d d", 1, "....", "kkk.", "...."),
+            ("a~ a a", 1, "...", "kkk", "..."),
+            ("a~ a~ a", 1, "...", "k.k", "..."),
+            ("a a a~ a", 1, "....", "k..k", "...."),
             // A rebuilt cluster.
             ("a a+ b b b b b b b", 1, "k........", "k..kk.k.k", "..x......"),
         ] {
