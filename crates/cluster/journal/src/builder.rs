@@ -27,13 +27,15 @@ pub(crate) struct Builder {
     summary: Option<Summary>,
     names: names::Table,
     is_suspect: Arc<AtomicBool>,
+    /// The length at which it was resumed, until its first sync.
+    resumed_len: u64,
 }
 
 impl Builder {
     /// Begins a segment in an empty file.
     pub(crate) fn new(file: Arc<dyn File>) -> Self {
         let (names, is_suspect) = Default::default();
-        Self { output: Output::new(file, 0), summary: None, names, is_suspect }
+        Self { output: Output::new(file, 0), summary: None, names, is_suspect, resumed_len: 0 }
     }
 
     /// Truncates a file after its last whole record that is at most `upto` and precedes any damage, and continues it.
@@ -58,8 +60,8 @@ impl Builder {
         if len < file.len()? {
             file.set_len(len)?;
         }
-        let mut builder =
-            Self { output: Output::new(Arc::clone(&file), len), ..Self::new(Arc::clone(&file)) };
+        let output = Output::new(Arc::clone(&file), len);
+        let mut builder = Self { output, resumed_len: len, ..Self::new(Arc::clone(&file)) };
         for_each_part(&*file, |part, end| {
             let block = builder.next_block();
             for change in &part.changes {
@@ -168,7 +170,9 @@ impl Builder {
 
     pub(crate) fn sync(&mut self) -> io::Result<()> {
         self.output.flush()?;
-        self.output.file.sync_data()
+        let rewritten = rewrite(&*self.output.file, std::mem::take(&mut self.resumed_len));
+        // A truncation must become durable also on a disk that is too full for writes.
+        self.output.file.sync_data().and(rewritten)
     }
 
     /// Appends names and summary. A start trusts a segment that has its last frame, so all else is synced before that.
@@ -183,6 +187,19 @@ impl Builder {
         self.sync()?;
         Ok(Segment::closed(summary, self.len()))
     }
+}
+
+/// Writes the first bytes of a file again.
+///
+/// After a failed sync, also one of an earlier process, Linux keeps the pages readable but never writes them
+/// (<https://wiki.postgresql.org/wiki/Fsync_Errors>). A power loss would leave a hole that hides all later records.
+fn rewrite(file: &dyn File, len: u64) -> io::Result<()> {
+    let (mut input, mut buffer) = (Stream { file, offset: 0, len }, vec![0; 1 << 16]);
+    while input.offset < len {
+        let (offset, count) = (input.offset, input.read(&mut buffer)?);
+        file.write_at(offset, &buffer[..count])?;
+    }
+    Ok(())
 }
 
 /// Appends an image, unless it is the newest one of its name.

@@ -104,6 +104,18 @@ async fn a_full_disk_leaves_a_gap() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_sync_after_a_failed_one_makes_all_records_durable() {
+    let mut node = Node::start(1, Limits::default()).await;
+    for fault in [DiskFault::None, DiskFault::SyncFails, DiskFault::None] {
+        node.storage.set_fault(fault);
+        node.put_many(100);
+        node.checkpoint().await;
+    }
+    node.crash().await;
+    node.assert_complete();
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_hanging_disk_bounds_the_queue_and_the_wait_of_a_checkpoint() {
     let mut node = Node::start(1, Limits::default()).await;
     settle().await;
