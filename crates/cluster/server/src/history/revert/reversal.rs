@@ -17,6 +17,8 @@ pub(super) struct Reversal {
     pub(super) change: RowChange,
     /// The index of the first.
     pub(super) index: Index,
+    /// The index of the last.
+    last_index: Index,
     /// The last version that another write has put between two of them.
     pub(super) overwritten: Option<Slot>,
     pub(super) live: Option<Image>,
@@ -45,11 +47,14 @@ impl Reversal {
     }
 
     /// Continues with a later change of the object.
-    fn extend(&mut self, RowChange { before, after, .. }: RowChange) {
-        if before == Slot::Purged || !holds(&self.change.after, before.image()) {
+    fn extend(&mut self, index: Index, RowChange { before, after, .. }: RowChange) {
+        // A version that was current at a purge may remain only in the change that has replaced it.
+        let is_own = self.change.after == Slot::Purged
+            && before.image().is_some_and(|image| image.modify_index() == self.last_index);
+        if before == Slot::Purged || !(is_own || holds(&self.change.after, before.image())) {
             self.overwritten = Some(before);
         }
-        self.change.after = after;
+        (self.change.after, self.last_index) = (after, index);
     }
 }
 
@@ -111,11 +116,17 @@ fn read(
             let object = (change.kind, change.name.clone());
             let reversal = if let Some(mut earlier) = reversals.remove(&object) {
                 size -= earlier.size();
-                earlier.extend(change);
+                earlier.extend(part.index, change);
                 earlier
             } else {
                 let live = view.row(change.kind, &change.name);
-                Reversal { change, index: part.index, overwritten: None, live }
+                Reversal {
+                    change,
+                    index: part.index,
+                    last_index: part.index,
+                    overwritten: None,
+                    live,
+                }
             };
             // Only all changes together tell which rows of the catalog belong to agents.
             if object.0.can_undo() && !object.0.is_catalog() {
@@ -127,4 +138,35 @@ fn read(
         }
     }
     Ok(reversals.into_values().collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use model::history::Kind;
+    use model::{KvEntry, KvParts};
+
+    use super::*;
+
+    #[test]
+    fn a_purge_between_two_changes_is_not_taken_for_a_write() {
+        let change =
+            |before| RowChange { kind: Kind::Kv, name: "a".into(), before, after: Slot::Purged };
+        // The author has written at 10, 20 and 30.
+        for (replaced, is_overwritten) in [([10, 20], false), ([15, 20], true), ([10, 25], true)] {
+            let first = change(Slot::Absent);
+            let mut reversal = Reversal {
+                change: first,
+                index: 10,
+                last_index: 10,
+                overwritten: None,
+                live: None,
+            };
+            for (index, modify_index) in [20, 30].into_iter().zip(replaced) {
+                let entry =
+                    KvEntry::new(&KvParts { key: b"a", modify_index, ..KvParts::default() });
+                reversal.extend(index, change(Slot::Present(Image::Kv(entry))));
+            }
+            assert_eq!(reversal.overwritten.is_some(), is_overwritten, "{replaced:?}");
+        }
+    }
 }
