@@ -66,7 +66,7 @@ pub(in crate::agent) fn kept_bases(
     kept
 }
 
-/// Returns the objects that precede the oldest base that needs them, sorted.
+/// Returns the objects that are known to be old and precede the oldest base that needs them, sorted.
 ///
 /// Snapshots that only a rule for hours, days, weeks or months keeps need none, or a monthly one would keep a year of changes.
 pub(super) fn expired_changes(
@@ -99,13 +99,18 @@ pub(super) fn expired_changes(
             *index = place.record.index.min(*index);
         }
     }
+    // A base may be missing only for a while, so its absence doesn't make its changes old.
+    let old_bases = listed.iter().filter(|it| Some(it.stored.name) <= by_age).filter_map(place);
+    let has_old_base = BTreeSet::from_iter(old_bases.map(|place| place.timeline));
     let has_expired = |object: &&StoredChanges| {
+        let is_old =
+            has_old_base.contains(&object.name.timeline) || Some(object.modified_at) < expired_at;
         let is_current = object.name.timeline == newest.place.timeline;
         match needless.get(&object.name.timeline) {
             _ if !is_current && newest.place.origin == Origin::Bootstrap => false,
-            Some(index) => object.name.last <= *index,
+            Some(index) => is_old && object.name.last <= *index,
             // The notes may be lost, or newer than the listing.
-            None => !is_current && Some(object.modified_at) < expired_at,
+            None => !is_current && is_old,
         }
     };
     let expired = objects.iter().filter(has_expired).map(|object| object.name);
@@ -181,6 +186,10 @@ mod tests {
             ("a~ a a", 1, "...", "kkk", "..."),
             ("a~ a~ a", 1, "...", "k.k", "..."),
             ("a a a~ a", 1, "....", "k..k", "...."),
+            // Changes stay for their time although their base is missing.
+            ("a? a", 1, "..", ".k", ".."),
+            ("a a a a a a c? c", 1, "........", "..k.k..k", "xx......"),
+            ("a? a a a a a a", 1, ".......", ".kk.k.k", "x......"),
             // A rebuilt cluster.
             ("a a+ b b b b b b b", 1, "k........", "k..kk.k.k", "..x......"),
         ] {
