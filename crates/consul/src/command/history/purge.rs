@@ -91,7 +91,7 @@ async fn backups(client: &Client, parsed: &Parsed) -> Vec<String> {
     let now = Timestamp::now();
     let by_default = |subject: &str, is_continuous| {
         let until = Rules::defaults(is_continuous).until(now);
-        format!("{subject} keeps them {until}, with the default retention.")
+        format!("{subject} may keep them {until}, with the default retention.")
     };
     // Servers before release 0.5.0 know only continuous backups.
     if let Ok(status) = client.backup_status(&http::query_options(parsed)).await
@@ -102,7 +102,7 @@ async fn backups(client: &Client, parsed: &Parsed) -> Vec<String> {
             if it.store.is_empty() {
                 return by_default(&subject, it.continuous);
             }
-            format!("{subject} keeps them {}.", rules_of_servers(&status.settings).until(now))
+            format!("{subject} may keep them {}.", rules_of_servers(&status.settings).until(now))
         };
         return status.destinations.iter().map(line).collect();
     }

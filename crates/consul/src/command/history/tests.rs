@@ -285,13 +285,13 @@ fn a_purge_says_until_when_each_backup_keeps_the_value() {
     let known = page([change(9, "update", "kv", "a")], 9, false);
     let older = [(200, json!(true)), known.clone(), (404, json!("")), (code, body)];
     let printed = run(&agent(older), "history purge a");
-    assert!(printed.stderr.contains("The backup s3://b/prod keeps them until 2"), "{printed:?}");
+    assert!(printed.stderr.contains("The backup s3://b/prod may keep them until 2"), "{printed:?}");
 
     // The servers know their own rules, and `-retain=0` keeps everything.
     let own =
         json!({"Destinations": [{"Name": "b", "Store": "s3://b"}], "Settings": {"Retain": 0}});
     let printed = run(&agent([(200, json!(true)), known, (200, own)]), "history purge a");
-    assert!(printed.stderr.contains("The backup b keeps them for good."), "{printed:?}");
+    assert!(printed.stderr.contains("The backup b may keep them for good."), "{printed:?}");
 }
 
 #[test]

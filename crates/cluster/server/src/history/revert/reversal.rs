@@ -17,8 +17,8 @@ pub(super) struct Reversal {
     pub(super) change: RowChange,
     /// The index of the first.
     pub(super) index: Index,
-    /// The index of the last.
-    last_index: Index,
+    /// Whether a record of another author is known to have changed the object after the last.
+    is_replaced: bool,
     /// The last version that another write has put between two of them.
     pub(super) overwritten: Option<Slot>,
     pub(super) live: Option<Image>,
@@ -47,14 +47,17 @@ impl Reversal {
     }
 
     /// Continues with a later change of the object.
-    fn extend(&mut self, index: Index, RowChange { before, after, .. }: RowChange) {
-        // A version that was current at a purge may remain only in the change that has replaced it.
-        let is_own = self.change.after == Slot::Purged
-            && before.image().is_some_and(|image| image.modify_index() == self.last_index);
-        if before == Slot::Purged || !(is_own || holds(&self.change.after, before.image())) {
+    fn extend(&mut self, RowChange { before, after, .. }: RowChange) {
+        let is_replaced = std::mem::take(&mut self.is_replaced);
+        let is_foreign = if before == Slot::Purged || self.change.after == Slot::Purged {
+            is_replaced
+        } else {
+            !holds(&self.change.after, before.image())
+        };
+        if is_foreign {
             self.overwritten = Some(before);
         }
-        (self.change.after, self.last_index) = (after, index);
+        self.change.after = after;
     }
 }
 
@@ -73,7 +76,7 @@ pub(super) fn of_record(
         return Err(Stop::Refused(Refusal::NoRecord(index)));
     }
     lookup.require_current_timeline(index)?;
-    let reversals = read(lookup, (Place::before(index), Place::after(index)), None, caller)?;
+    let reversals = read(lookup, (Place::before(index), Place::after(index)), None, true, caller)?;
     if reversals.is_empty() { Err(Stop::Refused(Refusal::NoRecord(index))) } else { Ok(reversals) }
 }
 
@@ -86,7 +89,7 @@ pub(super) fn of_author(
 ) -> Result<Vec<Reversal>, Stop> {
     require_past(lookup, since)?;
     let after = lookup.start_after(since)?.place;
-    let reversals = read(lookup, (after, Place::END), Some(accessor), caller)?;
+    let reversals = read(lookup, (after, Place::END), Some(accessor), false, caller)?;
     if reversals.is_empty() { Err(no_changes(accessor).into()) } else { Ok(reversals) }
 }
 
@@ -96,17 +99,27 @@ pub(super) fn no_changes(accessor: Uuid) -> Error {
 }
 
 /// Returns the changed objects, sorted by kind and name. It authorizes all that an undo writes, except for the catalog.
+///
+/// Purged versions can't be compared, so it starts again with `reads_others` when it meets one. That decodes all records.
 fn read(
     lookup: &Lookup,
     (after, before): (Place, Place),
     accessor: Option<Uuid>,
+    reads_others: bool,
     caller: &Caller,
 ) -> Result<Vec<Reversal>, Stop> {
     let (view, timeline) = (lookup.reader.view(), lookup.reader.state().timeline.id);
-    let filter = ChangeFilter { accessor, ..ChangeFilter::default() };
+    let filter =
+        ChangeFilter { accessor: accessor.filter(|_| !reads_others), ..ChangeFilter::default() };
     let (mut reversals, mut size) = (BTreeMap::<_, Reversal>::new(), 0);
     for item in lookup.reader.scan(after, before, Order::Ascending, &filter) {
         let part = match item {
+            Item::Part(part) if accessor.is_some() && part.stamp.accessor != accessor => {
+                for RowChange { kind, name, .. } in part.changes {
+                    reversals.entry((kind, name)).and_modify(|it| it.is_replaced = true);
+                }
+                continue;
+            }
             Item::Part(part) if part.timeline == timeline => part,
             Item::Part(part) => return Err(lookup.other_timeline(part.index)),
             Item::Passed(_) => continue,
@@ -115,18 +128,17 @@ fn read(
         for change in part.changes {
             let object = (change.kind, change.name.clone());
             let reversal = if let Some(mut earlier) = reversals.remove(&object) {
+                if !reads_others && [&earlier.change.after, &change.before].contains(&&Slot::Purged)
+                {
+                    drop(reversals);
+                    return read(lookup, (after, before), accessor, true, caller);
+                }
                 size -= earlier.size();
-                earlier.extend(part.index, change);
+                earlier.extend(change);
                 earlier
             } else {
                 let live = view.row(change.kind, &change.name);
-                Reversal {
-                    change,
-                    index: part.index,
-                    last_index: part.index,
-                    overwritten: None,
-                    live,
-                }
+                Reversal { change, index: part.index, is_replaced: false, overwritten: None, live }
             };
             // Only all changes together tell which rows of the catalog belong to agents.
             if object.0.can_undo() && !object.0.is_catalog() {
@@ -138,35 +150,4 @@ fn read(
         }
     }
     Ok(reversals.into_values().collect())
-}
-
-#[cfg(test)]
-mod tests {
-    use model::history::Kind;
-    use model::{KvEntry, KvParts};
-
-    use super::*;
-
-    #[test]
-    fn a_purge_between_two_changes_is_not_taken_for_a_write() {
-        let change =
-            |before| RowChange { kind: Kind::Kv, name: "a".into(), before, after: Slot::Purged };
-        // The author has written at 10, 20 and 30.
-        for (replaced, is_overwritten) in [([10, 20], false), ([15, 20], true), ([10, 25], true)] {
-            let first = change(Slot::Absent);
-            let mut reversal = Reversal {
-                change: first,
-                index: 10,
-                last_index: 10,
-                overwritten: None,
-                live: None,
-            };
-            for (index, modify_index) in [20, 30].into_iter().zip(replaced) {
-                let entry =
-                    KvEntry::new(&KvParts { key: b"a", modify_index, ..KvParts::default() });
-                reversal.extend(index, change(Slot::Present(Image::Kv(entry))));
-            }
-            assert_eq!(reversal.overwritten.is_some(), is_overwritten, "{replaced:?}");
-        }
-    }
 }

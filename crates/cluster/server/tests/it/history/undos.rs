@@ -175,6 +175,40 @@ async fn beside_an_older_server_the_catalog_is_not_undone() {
     assert_eq!(counts(root.undo(key, false).await), [0, 0, 1]);
 }
 
+/// In each key, `j` is a write of the job, `o` that of another, and `p` a purge.
+#[tokio::test(start_paused = true)]
+async fn a_purge_within_a_job_is_not_taken_for_a_write() {
+    let (_server, root) = start(acl()).await;
+    let job = root.with_policy("job", r#"key_prefix "" { policy = "write" }"#).await;
+    let (accessor, since) = (job.accessor().await, Point::Index(root.put("first", "").await));
+    let play = async |key: &str| {
+        for (at, step) in key.char_indices() {
+            match step {
+                'j' => job.put(key, &at.to_string()).await,
+                'o' => root.put(key, &at.to_string()).await,
+                _ => root.apply(purge(Kind::Kv, key)).await,
+            };
+        }
+    };
+    for key in ["jpj", "jjp", "jjpj", "jpjpjj", "jopj", "jpoj", "jojp", "jopjj"] {
+        play(key).await;
+    }
+    let scope = || UndoScope::Author { accessor, since };
+    let interrupted = ["jojp", "jopj", "jopjj", "jpoj"];
+    assert_eq!(changed(root.take_back(scope(), "").await), interrupted);
+    assert_eq!(
+        left(&root.take_back(scope(), "skip").await),
+        each(LeftReason::Changed, &interrupted)
+    );
+    assert_eq!(root.keys("j").await, ["jojp=2", "jopj=1", "jopjj=1", "jpoj=2"]);
+
+    // The version before the job is gone, so the operator has to choose one.
+    play("ojjpj").await;
+    assert_eq!(reason(root.take_back(scope(), "skip").await.unwrap()), MissingReason::Purged);
+    root.put("ojjpj", "chosen").await;
+    assert_eq!(counts(root.take_back(scope(), "skip").await), [0; 3]);
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_whole_job_is_taken_back_in_one_write_and_what_others_wrote_stays() {
     let (_server, root) = start(acl()).await;
