@@ -56,6 +56,7 @@ for mistake in -identity=missing.key -timeline=missing; do
   rm -rf s1
   fails missing "${service[@]}" -init -restore=store -backup="$PWD/store" "$mistake"
   fails 'unfinished rebuild' "${service[@]}"
+  fails 'unfinished rebuild' "${service[@]}" -init -backup="$PWD/store"
   # It would decrypt nothing, and could be taken for the real key.
   [ ! -e s1/recovery.key ]
 done

@@ -66,11 +66,9 @@ pub fn prepare(
         admission::check_name(&settings.node.name)?;
     }
     // An empty cluster would take the place of the lost one, also in its store.
-    ensure!(
-        snapshot.is_some() || !wanted.init || !restore::marker(dir).exists(),
-        "{} has an unfinished rebuild; repeat it with -restore, or empty the directory to make a new cluster",
-        dir.display()
-    );
+    if wanted.init && snapshot.is_none() {
+        intent::check(dir)?;
+    }
     restore::discard_unfinished(dir)?;
     if settings.server.enabled {
         secured::check_file(dir)?;
@@ -201,7 +199,7 @@ impl<'a> Enrolling<'a> {
         } else {
             restore::discard_unfinished(dir)?;
             bail!(
-                "the snapshot has no authority: it is redacted, or not from a cluster that -init has made; start without -restore, and use 'consul snapshot restore', or add -clone for a new authority"
+                "the snapshot has no authority: it is redacted, or not from a cluster that -init has made; empty the data directory, start without -restore, and use 'consul snapshot restore', or add -clone for a new authority"
             );
         }
         warnings.iter().for_each(|it| say(&format!("==> WARNING: {it}")));

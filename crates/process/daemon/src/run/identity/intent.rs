@@ -1,4 +1,4 @@
-//! Keeps a server whose rebuild has not succeeded from starting empty, without ACLs and TLS.
+//! Keeps a server whose rebuild has not succeeded from starting empty.
 //!
 //! The service's configuration has neither `-init` nor `-restore`, so only the data directory can tell that a rebuild was meant.
 
@@ -8,10 +8,10 @@ use anyhow::{Context as _, Result, ensure};
 use authority::directory::Directory;
 use config::Settings;
 
-use super::{has_foreign_log, write_private};
+use super::{has_foreign_log, restore, write_private};
 use crate::run::data_dir;
 
-/// Unlike [`super::restore::marker`], this file outlasts a failure, and never causes a removal. Older releases ignore it.
+/// Unlike [`restore::marker`], this file outlasts a failure, and never causes a removal. Older releases ignore it.
 fn file(dir: &Path) -> PathBuf {
     Directory::of(dir).path().join("rebuild-intended")
 }
@@ -32,7 +32,7 @@ pub fn intend_rebuild(settings: &Settings) -> Result<()> {
 /// Fails if a rebuild has begun here. For a server without an identity.
 pub(super) fn check(dir: &Path) -> Result<()> {
     ensure!(
-        !file(dir).exists() || has_foreign_log(dir),
+        !(file(dir).exists() || restore::marker(dir).exists()) || has_foreign_log(dir),
         "{} has an unfinished rebuild; repeat it with -init -restore, or empty the directory to give it up",
         dir.display()
     );
