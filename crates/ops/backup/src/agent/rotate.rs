@@ -138,7 +138,7 @@ impl Rotation<'_> {
                 objects.iter().map(|it| (it.name.timeline, it.name.last)).collect();
             for snapshot in listed {
                 let place = snapshot.place();
-                if place.is_none_or(|it| ends.get(&it.timeline) <= Some(&it.record.index)) {
+                if place.is_some_and(|it| ends.get(&it.timeline) <= Some(&it.record.index)) {
                     kept.remove(&snapshot.stored.name);
                 }
             }

@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use super::NewBase;
 use crate::aging::cutoff;
-use crate::history::{ChangeName, Timelines};
+use crate::history::{ChangeName, StoredTimeline, Timelines};
 use crate::stores::StoredChanges;
 use crate::{HistoryPlace, Hold, Listed, Name, NoteState, Retention, find_holds};
 
@@ -24,6 +24,15 @@ fn base_before(timelines: &Timelines, listed: &[Listed], cutoff: u64) -> Option<
     let holds = find_holds(listed);
     let names = timelines.all.iter().flat_map(|timeline| &timeline.bases).map(|base| base.name);
     names.filter(|name| name.id < cutoff && !holds.contains_key(name)).max()
+}
+
+/// Returns whether a timeline has changes to which no verified base leads.
+fn lacks_a_base(timeline: &StoredTimeline) -> bool {
+    let ranges = timeline.restorable();
+    timeline.objects.iter().any(|object| {
+        let range = ranges.partition_point(|range| range.last < object.name.last);
+        ranges.get(range).is_none_or(|range| range.first.index >= object.name.last)
+    })
 }
 
 /// Returns the snapshots that stay whatever the retention rules say. `listed` ends with the new snapshot.
@@ -49,7 +58,16 @@ pub(in crate::agent) fn kept_bases(
         return kept;
     };
     let (timelines, cutoff) = (Timelines::new(listed, objects), cutoff(listed, retain));
-    kept.extend(base_before(&timelines, listed, cutoff));
+    let by_age = base_before(&timelines, listed, cutoff);
+    kept.extend(by_age);
+    if timelines.all.iter().any(lacks_a_base) {
+        // Any snapshot without its uploader's note may be that base. A note that rotation has written has no rules.
+        let is_unknown = |it: &&Listed| {
+            it.note.present().is_none_or(|note| note.history.is_none() && note.rules.is_none())
+        };
+        let unknown = listed.iter().filter(is_unknown).map(|it| it.stored.name);
+        kept.extend(unknown.filter(|name| Some(*name) > by_age));
+    }
     for timeline in &timelines.all {
         // The first of each day stays the same while the day goes on. A gap starts another range.
         let (ranges, mut seen) = (timeline.restorable(), BTreeSet::new());
@@ -180,15 +198,16 @@ mod tests {
             ("a c c c", 1, "....", "kkk.", "...."),
             ("a a c c c c c c", 1, "........", "..k.k.k.", "xx......"),
             ("a! a c c c c c c", 1, "........", "..k.k.k.", "........"),
-            ("a? c c c c d? c c", 1, "........", "..k.k.k.", "xx......"),
+            ("a? c c c c d? c c", 1, "........", "..k.kkk.", "xx......"),
             // An unverified base stays where no other leads, and takes the place of none.
             ("a c~ d d", 1, "....", "kkk.", "...."),
             ("a~ a a", 1, "...", "kkk", "..."),
             ("a~ a~ a", 1, "...", "k.k", "..."),
             ("a a a~ a", 1, "....", "k..k", "...."),
-            // Changes stay for their time although their base is missing.
-            ("a? a", 1, "..", ".k", ".."),
-            ("a a a a a a c? c", 1, "........", "..k.k..k", "xx......"),
+            // A base whose note is missing stays for its time, and so do its changes.
+            ("a? a", 1, "..", "kk", ".."),
+            ("a a? a", 1, "...", "k.k", "..."),
+            ("a a a a a a c? c", 1, "........", "..k.k.kk", "xx......"),
             ("a? a a a a a a", 1, ".......", ".kk.k.k", "x......"),
             // A rebuilt cluster.
             ("a a+ b b b b b b b", 1, "k........", "k..kk.k.k", "..x......"),
