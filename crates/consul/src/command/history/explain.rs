@@ -130,7 +130,8 @@ fn remedy(reason: MissingReason) -> &'static str {
              from a snapshot."
         }
         MissingReason::Purged => {
-            "Choose a later point or other keys. Only a backup may still have that version."
+            "Choose a later point or other keys. Only a backup may still have that version. To undo the rest, write the \
+             purged object yourself and add -skip-changed; 'consul history list' names it."
         }
     }
 }

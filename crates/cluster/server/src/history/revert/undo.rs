@@ -126,6 +126,12 @@ impl Decisions {
         // A lock that was acquired or released has changed nothing that an undo writes.
         let is_needless = *before != Slot::Purged && holds(after, before.image());
         if !returns_to_other && (is_needless || holds(before, live.as_ref())) {
+            // The author has put the first version back, but over another's, which is still lost.
+            let is_lost =
+                |other: &Slot| !belongs_to_session(other.image()) && !holds(other, live.as_ref());
+            if reversal.overwritten.as_ref().is_some_and(is_lost) && !reversal.has_changed_since() {
+                self.conflicts.insert((*kind, name.clone()));
+            }
             return;
         }
         let is_changed = has_lost_id || reversal.has_changed_since();

@@ -175,6 +175,22 @@ async fn beside_an_older_server_the_catalog_is_not_undone() {
     assert_eq!(counts(root.undo(key, false).await), [0, 0, 1]);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_job_that_has_deleted_anothers_version_of_its_own_key_is_a_conflict() {
+    let (_server, root) = start(acl()).await;
+    let job = root.with_policy("job", r#"key_prefix "" { policy = "write" }"#).await;
+    let (accessor, since) = (job.accessor().await, Point::Index(root.put("first", "").await));
+    job.put("k", "job").await;
+    root.put("k", "other").await;
+    job.apply(Command::Kv(kv(KvVerb::Delete, "k"))).await;
+    let scope = || UndoScope::Author { accessor, since };
+    assert_eq!(changed(root.take_back(scope(), "").await), ["k"]);
+    for (flags, created) in [("force", 0), ("skip", 1), ("", 0)] {
+        assert_eq!(counts(root.take_back(scope(), flags).await), [created, 0, 0], "{flags}");
+    }
+    assert_eq!(root.keys("k").await, ["k=other"]);
+}
+
 /// In each key, `j` is a write of the job, `o` that of another, and `p` a purge.
 #[tokio::test(start_paused = true)]
 async fn a_purge_within_a_job_is_not_taken_for_a_write() {
