@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use anyhow::{Result, anyhow};
-use client::history::{Gap, Missing, MissingReason, Outcome, Refusal};
+use client::history::{Gap, Missing, MissingReason, Outcome, Refusal, UndoScope};
 use telemetry::escape;
 
 use crate::command::{cause, http};
@@ -24,6 +24,26 @@ pub(in crate::command) fn outcome<T>(
     needs: &str,
 ) -> Result<T> {
     result.map_err(|error| failure(error, needs))?.map_err(|refused| refusal(&refused))
+}
+
+/// Like [`outcome`], for an undo. Unlike a revert of keys, it can leave out an object whose earlier version is purged.
+pub(super) fn undo_outcome<T>(
+    result: Result<Outcome<T>, client::Error>,
+    needs: &str,
+    scope: &UndoScope,
+) -> Result<T> {
+    match (&result, scope) {
+        (Ok(Err(Refusal::Missing(part))), UndoScope::Record(_) | UndoScope::Author { .. })
+            if part.reason == MissingReason::Purged =>
+        {
+            Err(anyhow!(
+                "Error! {}\nOnly a backup may still have that version. To undo the rest, write the purged object yourself \
+                 and add -skip-changed; 'consul history list' names it.",
+                missing(part)
+            ))
+        }
+        _ => outcome(result, needs),
+    }
 }
 
 /// Explains an error. `needs` names the permission that the call requires.
@@ -130,8 +150,7 @@ fn remedy(reason: MissingReason) -> &'static str {
              from a snapshot."
         }
         MissingReason::Purged => {
-            "Choose a later point or other keys. Only a backup may still have that version. To undo the rest, write the \
-             purged object yourself and add -skip-changed; 'consul history list' names it."
+            "Choose a later point or other keys. Only a backup may still have that version."
         }
     }
 }

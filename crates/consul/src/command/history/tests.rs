@@ -364,12 +364,22 @@ fn each_refusal_says_what_to_do() {
         ("history status", denied(), "operator = \"read\""),
         ("history status", (403, json!("ACL not found")), "The token is unknown"),
         ("kv get -at=-1h a", conflict("ambiguous"), "index 4 or 8"),
-        ("kv get -at=6 a", gone("purged"), "A purge has removed"),
         ("kv get -at=6 a", denied(), "write access to the key"),
         ("kv revert -at=6 a", gone("excluded"), "excluded prefixes"),
     ] {
         let printed = run(&agent([response]), line);
         assert!(printed.status == 1 && printed.error().contains(expected), "{line}: {printed:?}");
+    }
+}
+
+#[test]
+fn only_an_undo_is_advised_to_skip_a_purged_object() {
+    for (line, can_skip) in
+        [("history undo 7", true), ("kv get -at=6 a", false), ("kv revert -at=6 a", false)]
+    {
+        let printed = run(&agent([gone("purged")]), line);
+        assert!(printed.error().contains("A purge has removed"), "{line}: {printed:?}");
+        assert_eq!(printed.error().contains("-skip-changed"), can_skip, "{line}: {printed:?}");
     }
 }
 

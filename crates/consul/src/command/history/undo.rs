@@ -169,11 +169,11 @@ fn reverse(
         ) {
             bail!("Error! -author needs release 0.5.0 or later on the agent and on all servers.");
         }
-        let mut reverted = explain::outcome(result, needs)?;
+        let mut reverted = explain::undo_outcome(result, needs, &request.scope)?;
         for index in earlier.iter().rev() {
             request.scope = UndoScope::Record(*index);
             let result = client.history_undo(&request, &http::write_options(parsed)).await;
-            let more = explain::outcome(result, needs)
+            let more = explain::undo_outcome(result, needs, &request.scope)
                 .map_err(|error| stopped(error, *index, request.dry_run))?;
             add(&mut reverted, more);
         }
