@@ -364,6 +364,7 @@ fn each_refusal_says_what_to_do() {
         ("history status", denied(), "operator = \"read\""),
         ("history status", (403, json!("ACL not found")), "The token is unknown"),
         ("kv get -at=-1h a", conflict("ambiguous"), "index 4 or 8"),
+        ("kv get -at=6 a", gone("purged"), "A purge has removed"),
         ("kv get -at=6 a", denied(), "write access to the key"),
         ("kv revert -at=6 a", gone("excluded"), "excluded prefixes"),
     ] {
