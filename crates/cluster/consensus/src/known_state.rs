@@ -25,6 +25,8 @@ pub(crate) struct KnownState {
     first_commit: OnceLock<u64>,
     /// The time in the file at the start, if the state had reached its index.
     current_at_start: Option<u64>,
+    /// The time in the file at the start, whatever its index.
+    contact_at_start: Option<u64>,
 }
 
 impl KnownState {
@@ -42,12 +44,16 @@ impl KnownState {
             }
             return Ok(Self::default());
         };
-        let current_at_start = content.and_then(|content| {
+        let saved = content.and_then(|content| {
             let (index, time) = content.split_first_chunk()?;
-            let time = u64::from_le_bytes(*time.first_chunk()?);
-            (u64::from_le_bytes(*index) <= applied.index).then_some(time)
+            Some((u64::from_le_bytes(*index), u64::from_le_bytes(*time.first_chunk()?)))
         });
-        Ok(Self { has_state: AtomicBool::new(!is_marked), current_at_start, ..Self::default() })
+        Ok(Self {
+            has_state: AtomicBool::new(!is_marked),
+            current_at_start: saved.filter(|(index, _)| *index <= applied.index).map(|(_, at)| at),
+            contact_at_start: saved.map(|(_, at)| at),
+            ..Self::default()
+        })
     }
 
     /// Records that this server lacks the state, before it gives up files. What they leave may be a mere beginning.
@@ -96,6 +102,13 @@ impl Consensus {
     }
 
     /// Returns the time that [`save_current_at`](Self::save_current_at) last saved before this start.
+    pub fn contact_at_start(&self) -> Option<u64> {
+        self.known_state().contact_at_start
+    }
+
+    /// Like [`contact_at_start`](Self::contact_at_start), but only if this server has started with the state of that time.
+    ///
+    /// After a power failure it may not know that its last entries were committed, and then starts with an older state.
     pub fn current_at_start(&self) -> Option<u64> {
         self.known_state().current_at_start
     }

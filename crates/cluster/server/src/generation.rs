@@ -78,7 +78,7 @@ impl Generations {
             record = Record { is_fenced: true, ..Record::default() };
         } else {
             record.is_fenced = false;
-            record.outages.start(files.read_contact().max(consensus.current_at_start()), now_ms);
+            record.outages.start(files.read_contact().max(consensus.contact_at_start()), now_ms);
         }
         if let Some(generation) = &mut record.generation {
             generation.stamp(now_ms);
