@@ -161,6 +161,7 @@ async fn read_local(
         let started = Instant::now();
         metrics::QUERIES.increment(1);
         ensure_consistency(core, options.consistency).await?;
+        let age = core.leadership.last_contact();
         let view = core.local.state.view();
         hold::check_phase(&core.local, |phase| hold::answers_read(phase, request))?;
         if acl::is_global_read(core, &view, request, &options.token) {
@@ -175,7 +176,7 @@ async fn read_local(
             Err(error) => {
                 let response =
                     registry::missing_query(request, &view).ok_or_else(|| reword(error))?;
-                let meta = meta(core, view.index());
+                let meta = meta(core, age, view.index());
                 return Ok(WithMeta { response, meta });
             }
         };
@@ -184,7 +185,7 @@ async fn read_local(
             refused => refused.map_err(reword),
         };
         if let Some(response) = access::log_denial(checked, request.name())? {
-            let meta = meta(core, view.index());
+            let meta = meta(core, age, view.index());
             return Ok(WithMeta { response, meta });
         }
         access::listing::authorize_read(&core.local, &view, request, &permissions)?;
@@ -194,7 +195,7 @@ async fn read_local(
         let attempt = Attempt { view, times, permissions, after, started };
         let mut subscription = match core.reads.execute(request, attempt).await? {
             Outcome::Ready { found, is_filtered } => {
-                let meta = Meta { is_filtered, ..meta(core, found.index) };
+                let meta = Meta { is_filtered, ..meta(core, age, found.index) };
                 break WithMeta { meta, response: found.response };
             }
             Outcome::Unchanged(subscription) => subscription,
@@ -244,11 +245,13 @@ pub(crate) async fn ensure_consistency(core: &Core, consistency: Consistency) ->
 }
 
 /// Returns the query metadata for a response from this server.
-pub(crate) fn meta(core: &Core, index: model::Index) -> Meta {
+///
+/// `age` is the last contact from before the view was taken, since this server may catch up while a read runs.
+pub(crate) fn meta(core: &Core, age: Duration, index: model::Index) -> Meta {
     Meta {
         // Clients don't wait with index 0.
         index: index.max(1),
-        last_contact: core.leadership.last_contact(),
+        last_contact: age,
         known_leader: core.leadership.knows_leader(),
         is_filtered: false,
     }

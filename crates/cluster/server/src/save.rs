@@ -56,6 +56,7 @@ pub(crate) async fn save(
 
 /// Takes a snapshot of the local state.
 async fn save_local(core: &Core, options: &SaveOptions) -> Result<SnapshotStream, Error> {
+    let age = core.leadership.last_contact();
     let view = core.local.state.view();
     let authorized = core.resolver.authorize(&view, &options.token, TokenCheck::Management).await;
     access::log_denial(authorized, "Save")?;
@@ -70,7 +71,7 @@ async fn save_local(core: &Core, options: &SaveOptions) -> Result<SnapshotStream
         meta: archive_meta(&core.local, &view),
         view,
     };
-    let meta = read::meta(core, job.meta.index);
+    let meta = read::meta(core, age, job.meta.index);
     let (sender, archive) = byte_stream();
     if core.local.config.snapshot_execution == SnapshotExecution::InPlace {
         let mut bytes = Vec::new();

@@ -50,12 +50,13 @@ pub(crate) async fn read(
     loop {
         metrics::QUERIES.increment(1);
         ensure_consistency(core, options.consistency).await?;
+        let age = core.leadership.last_contact();
         let view = state.view();
         let (permissions, expires_in) =
             core.resolver.authorize_until(&view, &options.token, check).await?;
         // Unenforced rules report what each single read would be denied.
         if permissions.as_partly_enforced().is_some() {
-            return Ok(respond(ListOutcome::Declined, meta(core, view.index())));
+            return Ok(respond(ListOutcome::Declined, meta(core, age, view.index())));
         }
         access::log_denial(plain.authorize(&permissions), plain.name())?;
         access::listing::authorize_read(&core.local, &view, &plain, &permissions)?;
@@ -66,7 +67,7 @@ pub(crate) async fn read(
             Reading::Found(found) => found,
             Reading::AclsChanged => continue,
             Reading::Declined => {
-                return Ok(respond(ListOutcome::Declined, meta(core, state.view().index())));
+                return Ok(respond(ListOutcome::Declined, meta(core, age, state.view().index())));
             }
         };
         // Without a leader no change would come, and another server may have one.
@@ -74,7 +75,7 @@ pub(crate) async fn read(
             request.known == Some(found.update.version) && core.leadership.knows_leader();
         let Some(deadline) = deadline.filter(|at| may_wait && Instant::now() < *at) else {
             metrics::count_query(&plain, found.is_empty);
-            let meta = Meta { is_filtered: found.is_filtered, ..meta(core, found.index) };
+            let meta = Meta { is_filtered: found.is_filtered, ..meta(core, age, found.index) };
             let update = model::subscription::ListUpdate { expires_in, ..found.update };
             return Ok(respond(ListOutcome::Update(update), meta));
         };

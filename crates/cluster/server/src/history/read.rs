@@ -53,6 +53,7 @@ pub(crate) async fn read(
         metrics::QUERIES.increment(1);
         let consistency = if is_confirmed { Consistency::Consistent } else { options.consistency };
         ensure_consistency(core, consistency).await?;
+        let age = core.leadership.last_contact();
         let view = core.local.state.view();
         let permissions = authorize(core, &view, &mut request, options).await?;
         let end = view.history().map(|state| state.end());
@@ -80,7 +81,7 @@ pub(crate) async fn read(
         let (Some(deadline), Some(end)) = (deadline, end) else {
             return Ok(WithMeta {
                 response,
-                meta: meta(core, end.map_or(0, |it| it.record.index)),
+                meta: meta(core, age, end.map_or(0, |it| it.record.index)),
             });
         };
         let _waiting = metrics::WaitingQuery::begin();
