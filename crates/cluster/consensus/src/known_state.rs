@@ -37,21 +37,22 @@ impl KnownState {
             durable::Read::Missing | durable::Read::Damaged(_) => None,
         };
         let is_marked = content.as_ref().is_some_and(Vec::is_empty);
+        let saved = content.and_then(|content| {
+            let (index, time) = content.split_first_chunk()?;
+            Some((u64::from_le_bytes(*index), u64::from_le_bytes(*time.first_chunk()?)))
+        });
+        let contact_at_start = saved.map(|(_, at)| at);
         let Some(applied) = applied else {
             if !is_marked && !disk.is_volatile() {
                 // Queued before any entry. A failure stops the log.
                 log.replace(FILE, Vec::new(), Box::new(drop));
             }
-            return Ok(Self::default());
+            return Ok(Self { contact_at_start, ..Self::default() });
         };
-        let saved = content.and_then(|content| {
-            let (index, time) = content.split_first_chunk()?;
-            Some((u64::from_le_bytes(*index), u64::from_le_bytes(*time.first_chunk()?)))
-        });
         Ok(Self {
             has_state: AtomicBool::new(!is_marked),
             current_at_start: saved.filter(|(index, _)| *index <= applied.index).map(|(_, at)| at),
-            contact_at_start: saved.map(|(_, at)| at),
+            contact_at_start,
             ..Self::default()
         })
     }

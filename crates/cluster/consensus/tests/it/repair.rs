@@ -437,3 +437,17 @@ fn a_rebuilt_follower_has_the_leaders_state_also_after_a_restart() {
         });
     }
 }
+
+#[test]
+fn the_last_contact_counts_even_if_no_entry_is_known_to_be_committed() {
+    run(async |lab| {
+        let [_one, two, _three] = lab.three().await;
+        until(|| two.consensus.save_current_at(7)).await;
+        let contact = lab.stop(two).await.read("last-contact").unwrap();
+        let disk = lab.stop(lab.empty(4).await).await;
+        disk.write("last-contact", &contact);
+        let Server { consensus, .. } = lab.start(4, disk).await;
+        assert_eq!((consensus.contact_at_start(), consensus.current_at_start()), (Some(7), None));
+        assert!(!consensus.has_state());
+    });
+}
