@@ -15,6 +15,7 @@ mod offload;
 mod pool;
 pub mod profile;
 mod spawned;
+pub mod upkeep;
 
 pub use offload::{
     DropInBackground, Priority, drop_in_background, enable_threads, is_offloaded, offload,

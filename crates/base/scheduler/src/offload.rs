@@ -183,6 +183,17 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_thread_does_its_own_upkeep_after_each_job() {
+        static POOL: Pool = Pool::new("test", 1, 0);
+        thread_local!(static UPKEEPS: Cell<u32> = const { Cell::new(0) });
+        crate::upkeep::set(|| UPKEEPS.set(UPKEEPS.get() + 1));
+        for jobs in 0..3 {
+            assert!(submit(&POOL, || UPKEEPS.get()).await.unwrap().unwrap() >= jobs);
+        }
+        assert_eq!(UPKEEPS.get(), 0);
+    }
+
+    #[tokio::test]
     async fn a_second_thread_passes_a_long_job() {
         static POOL: Pool = Pool::new("test", 2, 0);
         let (release, released) = mpsc::channel();

@@ -4,8 +4,11 @@
 //! priority can't be shared with file I/O. rayon's idle threads spin, which costs more than a short job.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use locks::{Condvar, Mutex, MutexGuard};
+
+use crate::upkeep;
 
 /// A unit of work. It must not panic.
 pub(crate) type Job = Box<dyn FnOnce() + Send>;
@@ -58,21 +61,28 @@ impl Pool {
         {
             tracing::debug!("failed to lower the priority of a {} thread: {error}", self.name);
         }
+        let mut timeout = None;
         loop {
-            self.next_job()();
+            // Others free what a job has returned, so the upkeep runs once more after a rest.
+            let job = self.next_job(timeout);
+            timeout = job.is_some().then_some(upkeep::INTERVAL_MAX);
+            if let Some(job) = job {
+                job();
+            }
+            upkeep::run();
         }
     }
 
-    fn next_job(&self) -> Job {
+    fn next_job(&self, timeout: Option<Duration>) -> Option<Job> {
+        let is_empty = |state: &mut State| state.jobs.is_empty();
         let mut state = self.state();
-        loop {
-            if let Some(job) = state.jobs.pop_front() {
-                return job;
-            }
-            state.idle_threads += 1;
-            state = self.has_job.wait(state);
-            state.idle_threads -= 1;
-        }
+        state.idle_threads += 1;
+        state = match timeout {
+            Some(timeout) => self.has_job.wait_timeout_while(state, timeout, is_empty).0,
+            None => self.has_job.wait_while(state, is_empty),
+        };
+        state.idle_threads -= 1;
+        state.jobs.pop_front()
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

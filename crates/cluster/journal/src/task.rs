@@ -112,6 +112,7 @@ pub(crate) async fn blocking<T: Send + 'static>(
         Workers::Tasks => Ok(scheduler::offload(Priority::Low, work).await),
         Workers::Threads => {
             let labelled = move || {
+                scheduler::upkeep::run();
                 let _scope = scheduler::profile::enter("history;journal");
                 work()
             };

@@ -13,23 +13,36 @@ pub use rustfs_mimalloc::MiMalloc as Allocator;
 /// would stall the event loop.
 const PURGE_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The purges between two collections of a thread's own pages, which makes 5 s.
+/// The purges between two collections of a thread's own pages, which makes 5 s. See [`scheduler::upkeep::INTERVAL_MAX`].
 const PURGES_PER_COLLECTION: u32 = 10;
 
 /// The number of purges so far. It is cheaper to read than a clock.
 static PURGES: AtomicU32 = AtomicU32::new(0);
 
-/// Gives up the empty pages of this thread, if that is due, so that the next purge returns them. Runtimes call it when they park.
+/// Returns all empty pages of this thread to the system, if that is due. Lasting threads call it between their jobs.
 ///
 /// Only its owner can give up a page. By itself it looks at all of them after 10,000 allocations on the slow path
 /// (`mi_option_generic_collect` in mimalloc's `src/page.c`), which takes a thread with little work very long.
 pub(crate) fn collect_if_due() {
-    thread_local!(static COLLECTED: Cell<u32> = const { Cell::new(0) });
-    let period = PURGES.load(Ordering::Relaxed) / PURGES_PER_COLLECTION;
-    if COLLECTED.replace(period) != period {
-        // With `true`, this thread would do the purge too.
+    if take_turn() {
+        Allocator::collect(true);
+    }
+}
+
+/// Like [`collect_if_due`], for the event loop, which must not purge what other threads have freed.
+///
+/// The last empty page of each size stays for up to 16 of these collections (`MI_RETIRE_CYCLES` in `src/page.c`).
+pub(crate) fn collect_without_purge_if_due() {
+    if take_turn() {
         Allocator::collect(false);
     }
+}
+
+/// Returns true once in each period of a collection, on each thread.
+fn take_turn() -> bool {
+    thread_local!(static COLLECTED: Cell<u32> = const { Cell::new(0) });
+    let period = PURGES.load(Ordering::Relaxed) / PURGES_PER_COLLECTION;
+    COLLECTED.replace(period) != period
 }
 
 /// Starts the thread that returns free pages to the system. It lasts as long as the process.

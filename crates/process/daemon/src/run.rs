@@ -110,6 +110,7 @@ pub fn agent(settings: Settings, arguments: &Arguments) -> anyhow::Result<u8> {
     }
     let open_files = open_files::limit();
     scheduler::enable_threads();
+    scheduler::upkeep::set(crate::allocator::collect_if_due);
     crate::allocator::start_purging()?;
     let node = &settings.node;
     let traces =

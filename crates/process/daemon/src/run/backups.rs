@@ -9,6 +9,7 @@ mod places;
 mod probe;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use agent::Agent;
 use anyhow::{Context as _, Result};
@@ -76,6 +77,8 @@ fn on_thread<T: Send + 'static>(
         }
         let runtime = tokio::runtime::Builder::new_current_thread()
             .on_thread_park(crate::allocator::collect_if_due)
+            // Blocking threads give up their empty pages when they end, which they should do between two uploads.
+            .thread_keep_alive(Duration::from_millis(200))
             .enable_all()
             .build();
         match runtime {

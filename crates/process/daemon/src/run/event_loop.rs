@@ -53,7 +53,7 @@ pub(super) fn run<T>(progress: Progress, main: impl Future<Output = T>) -> io::R
         .enable_all()
         .max_io_events_per_tick(IO_EVENTS_MAX)
         .on_thread_park(move || {
-            crate::allocator::collect_if_due();
+            crate::allocator::collect_without_purge_if_due();
             parking.lock().park();
         })
         .on_thread_unpark(move || unparking.lock().unpark())
