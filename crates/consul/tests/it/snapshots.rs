@@ -20,11 +20,15 @@ fn read_json(path: &Path) -> Value {
 }
 
 /// Starts an agent with ACLs, like the original agent that recorded the responses.
+///
+/// Its own token is unknown. Otherwise anti-entropy would remove the snapshot's services and checks from its node, at a random
+/// time in the three seconds after a restore.
 fn start_with_tokens(dir: &Path, node: &str) -> Agent {
     let tokens = dir.join("tokens.json");
     std::fs::write(
         &tokens,
-        r#"{"acl_datacenter": "dc1", "acl_master_token": "root", "acl_token": "root"}"#,
+        r#"{"acl_datacenter": "dc1", "acl_master_token": "root", "acl_token": "root",
+            "acl_agent_token": "unknown"}"#,
     )
     .unwrap();
     Agent::start_as(dir, node, &[LEGACY, &format!("-config-file={}", tokens.display())])
@@ -103,13 +107,13 @@ fn saving_a_restored_snapshot_preserves_its_records() {
         let dir = tempfile::tempdir().unwrap();
         let snapshot = fixtures().join(format!("{name}.snap"));
         // The node name in the snapshot, so that the agent doesn't register another node.
-        let node = match name {
-            "full-0.7.1" => "snap-server",
-            "three-servers" => "srv-1",
-            "large-10k" => "large-server",
-            _ => "empty-server",
+        let agent = match name {
+            // Only this node has services that its agent would remove.
+            "full-0.7.1" => start_with_tokens(dir.path(), "snap-server"),
+            "three-servers" => Agent::start_as(dir.path(), "srv-1", &[LEGACY]),
+            "large-10k" => Agent::start_as(dir.path(), "large-server", &[LEGACY]),
+            _ => Agent::start_as(dir.path(), "empty-server", &[LEGACY]),
         };
-        let agent = Agent::start_as(dir.path(), node, &[LEGACY]);
         agent.request_ok("PUT", "/v1/snapshot", &read(&snapshot));
         let saved = dir.path().join("saved.snap");
         std::fs::write(&saved, agent.request_ok("GET", "/v1/snapshot", b"")).unwrap();
