@@ -34,11 +34,12 @@ pub(crate) fn test(arguments: Arguments) -> Result<()> {
         cargo::run(never_write(&mut command).env(SKIPPED_TESTS, skipped.path()))
     };
     let mut steps = Steps::default();
-    // nextest runs the test programs at the same time, but no example in documentation.
+    // nextest runs the test programs at the same time, but no example in documentation. The examples come first, since their
+    // long output would push that of a failed test out of a shortened log.
+    steps.run("examples in documentation", || run(&["test", "--doc", "--quiet"]));
     steps.run("tests", || {
         run(if has("nextest") { &["nextest", "run"] } else { &["test", "--all-targets"] })
     });
-    steps.run("examples in documentation", || run(&["test", "--doc", "--quiet"]));
     let outcome = steps.finish();
     let listed = std::fs::read_to_string(skipped.path()).context("reading the skipped tests")?;
     println!("\n{}", skipped_summary(&listed));
