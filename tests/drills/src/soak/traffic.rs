@@ -21,8 +21,8 @@ pub(super) const ACKNOWLEDGED: &str = "acknowledged/";
 /// The number of rounds whose objects exist at once, for each worker. They outlive the longest fault.
 const LIVE: usize = 100;
 
-/// The pause before each round of a worker.
-const PAUSE: Duration = Duration::from_millis(500);
+/// The time from the start of a worker's round to that of the next.
+const PERIOD: Duration = Duration::from_millis(500);
 
 /// The size of a locked key. It makes the log fill several segments in a run, which must then be removed.
 const VALUE_BYTES: usize = 8 << 10;
@@ -70,17 +70,17 @@ impl Traffic {
         let keys = Keys::default();
         self.keys.push(Arc::clone(&keys));
         self.workers.extend([
-            Worker::start(name("writes"), PAUSE, writes(agent, keys)),
-            Worker::start(name("churn"), PAUSE, churn(agent)),
-            Worker::start(name("logins"), PAUSE, logins(agent)),
-            Worker::start(name("a watch of keys"), PAUSE, watch(agent, "/v1/kv/?keys&")),
+            Worker::start(name("writes"), PERIOD, writes(agent, keys)),
+            Worker::start(name("churn"), PERIOD, churn(agent)),
+            Worker::start(name("logins"), PERIOD, logins(agent)),
+            Worker::start(name("a watch of keys"), PERIOD, watch(agent, "/v1/kv/?keys&")),
             Worker::start(
                 name("a watch of services"),
-                PAUSE,
+                PERIOD,
                 watch(agent, "/v1/catalog/services?"),
             ),
-            Worker::start(name("abandoned queries"), PAUSE, abandoned_queries(agent)),
-            Worker::start(name("DNS"), PAUSE, lookups(agent)),
+            Worker::start(name("abandoned queries"), PERIOD, abandoned_queries(agent)),
+            Worker::start(name("DNS"), PERIOD, lookups(agent)),
         ]);
     }
 

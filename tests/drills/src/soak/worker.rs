@@ -30,7 +30,7 @@ impl std::error::Error for Violation {}
 pub(super) struct Progress {
     pub(super) succeeded: u64,
     pub(super) failed: u64,
-    /// The time of all rounds, and that of the failed ones, each with the pause before it.
+    /// The time of all rounds, and that of the failed ones, each with the pause after it.
     pub(super) time: Duration,
     pub(super) failed_time: Duration,
     pub(super) last_error: String,
@@ -45,22 +45,26 @@ pub(super) struct Worker {
 }
 
 impl Worker {
-    /// Calls `round` with a rising number, and waits for `pause` before each call.
+    /// Calls `round` with a rising number, once in each `period`. A round that takes longer delays the later ones.
+    ///
+    /// History keeps the writes of a fixed time, so a rate that followed the machine's speed would look like growth.
     pub(super) fn start(
         name: String,
-        pause: Duration,
+        period: Duration,
         mut round: impl FnMut(u64) -> Result<()> + Send + 'static,
     ) -> Self {
         let progress = Arc::<Mutex<Progress>>::default();
         let shared = Arc::clone(&progress);
         let (running, stopped) = channel();
         let thread = std::thread::spawn(move || {
-            let mut number = 0;
+            let (mut number, mut pause) = (0, period);
             while stopped.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
                 number += 1;
                 let start = Instant::now();
                 let outcome = round(number);
-                let took = pause + start.elapsed();
+                let busy = start.elapsed();
+                pause = period.saturating_sub(busy);
+                let took = busy + pause;
                 let mut progress = shared.lock().unwrap_or_else(PoisonError::into_inner);
                 progress.time += took;
                 let Err(error) = outcome else {
