@@ -126,7 +126,7 @@ impl Samples {
             grown.extend((late > limit).then_some(line));
         }
         ensure!(grown.is_empty(), "still growing: {}", grown.join("; "));
-        println!("nothing grows any more");
+        println!("no peak exceeds its limit");
         Ok(())
     }
 }
