@@ -1,10 +1,16 @@
-//! Restores snapshots of the original and compares the responses with those of the original.
+//! Restores by the program: of the original's snapshots, whose responses are compared with the original's, and interrupted ones.
 
+use std::io::Write as _;
+use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
+use std::process::{Child, ExitStatus, Stdio};
 
+use fakes::http::MockServer;
+use harness::{TIMEOUT, retry, wait_for_child};
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use crate::process::{Agent, LEGACY};
+use crate::process::{Agent, LEGACY, program};
 
 fn fixtures() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fixtures/snapshots")
@@ -352,4 +358,38 @@ fn compare_responds_with_the_json_of_a_dry_run() {
             assert!([&before[name], &after[name]].contains(&section), "{name}: {before} {text}");
         }
     }
+}
+
+/// Starts a restore of `file` at an agent that never responds.
+fn restore_without_response(file: &Path) -> (MockServer, Child) {
+    let agent = MockServer::start_async(|_| Box::pin(std::future::pending()));
+    let mut command = program();
+    command.args(["snapshot", "restore", &format!("-http-addr={}", agent.address())]).arg(file);
+    (agent, command.stdin(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap())
+}
+
+fn interrupt(child: &mut Child) -> ExitStatus {
+    kill_process(Pid::from_child(child), Signal::INT).unwrap();
+    wait_for_child(child, TIMEOUT).unwrap()
+}
+
+#[test]
+fn a_restore_that_is_interrupted_after_its_upload_says_that_it_may_go_on() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, vec![7; 1 << 20]).unwrap();
+    let (agent, mut child) = restore_without_response(file.path());
+    retry(TIMEOUT, "the agent has the file", || agent.requests().pop().ok_or("no request"))
+        .unwrap();
+    assert_eq!(interrupt(&mut child).code(), Some(1));
+    let error = std::io::read_to_string(child.stderr.take().unwrap()).unwrap();
+    assert!(error.starts_with("Interrupted: the servers may have the whole snapshot"), "{error}");
+}
+
+#[test]
+fn a_restore_that_waits_for_its_input_ends_at_a_signal() {
+    let (agent, mut child) = restore_without_response(Path::new("-"));
+    // This is more than the pipe holds, so the command has begun to send.
+    child.stdin.as_mut().unwrap().write_all(&vec![7; 1 << 20]).unwrap();
+    assert_eq!(interrupt(&mut child).signal(), Some(Signal::INT.as_raw()));
+    assert!(agent.requests().is_empty());
 }

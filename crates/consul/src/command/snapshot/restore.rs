@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use client::{Client, RestoreOptions, RestoreReport, Skipped, WriteOptions};
 use model::{PartError, PartParams, RestorePart};
 use serde_json::json;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 
 use super::source::{self, Source};
 use super::stores::{self, Wanted};
@@ -188,19 +188,31 @@ fn restore_from(
     let body = futures::stream::unfold(receiver, async |mut receiver| {
         receiver.recv().await.map(|piece| (piece, receiver))
     });
+    let request = async {
+        if !keeps_deleted_tokens {
+            let restored = client.snapshot_restore_with_report(body, options).await;
+            return restored.context("Error restoring snapshot");
+        }
+        match client.snapshot_restore_keeping_deleted_tokens(body, options).await {
+            Err(client::Error::Unexpected { code: 404, .. }) => Err(anyhow!(
+                "Error restoring snapshot: the agent is too old for -keep-deleted-tokens; nothing was changed"
+            )),
+            restored => restored.context("Error restoring snapshot"),
+        }
+    };
+    let (end_reading, reading_ended) = oneshot::channel();
     // Reading may block, and the reader of an object has a runtime of its own, so it needs a thread.
     let (read, restored) = thread::scope(|scope| {
-        let reading = scope.spawn(move || send(source, &sender, progress));
+        let reading = scope.spawn(move || {
+            let read = send(source, &sender, progress);
+            let _ = end_reading.send(sender);
+            read
+        });
         let restored = http::block_on(async {
-            if !keeps_deleted_tokens {
-                let restored = client.snapshot_restore_with_report(body, options).await;
-                return restored.context("Error restoring snapshot");
-            }
-            match client.snapshot_restore_keeping_deleted_tokens(body, options).await {
-                Err(client::Error::Unexpected { code: 404, .. }) => Err(anyhow!(
-                    "Error restoring snapshot: the agent is too old for -keep-deleted-tokens; nothing was changed"
-                )),
-                restored => restored.context("Error restoring snapshot"),
+            tokio::select! {
+                biased;
+                restored = request => restored,
+                stopped = late_signal(reading_ended) => stopped,
             }
         });
         let read = reading.join();
@@ -212,6 +224,26 @@ fn restore_from(
         (Err(error), Err(_)) => Err(anyhow!("Error reading snapshot file: {}", reason(&error))),
         (_, restored) => restored,
     }
+}
+
+/// Fails at a signal that comes after the source was read to its end, since the servers then go on without this command.
+///
+/// An earlier signal ends the process as usual, even if reading blocks. The servers reject the truncated snapshot.
+async fn late_signal(
+    reading_ended: oneshot::Receiver<mpsc::Sender<io::Result<Bytes>>>,
+) -> Result<RestoreReport> {
+    let sender = reading_ended.await;
+    let waiting = async {
+        // This ends the request's body, which thus can't be complete before signals are caught.
+        drop(sender);
+        std::future::pending().await
+    };
+    http::interruptible(waiting).await.map_err(|stopped| {
+        anyhow!(
+            "{stopped}: the servers may have the whole snapshot already, and then they still restore it. \
+             Wait a moment before you check the data."
+        )
+    })
 }
 
 fn send(
