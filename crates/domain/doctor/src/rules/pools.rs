@@ -14,7 +14,8 @@ pub(super) fn name_conflicts(facts: &Agent) -> impl Iterator<Item = Finding> {
         Critical
             .finding("name", format!("the agents at {one} and {other} are both named {}", it.name))
             .remedy(
-                "Give one of them another node_name; until then they remove each other's services",
+                "If one has replaced the other, stop the old one. Otherwise give one of them another node_name; \
+                 until then they remove each other's services",
             )
     })
 }

@@ -76,9 +76,13 @@ pub fn prepare(
     let has_log = fs::read_dir(dir.join("raft")).is_ok_and(|mut files| files.next().is_some());
     ensure!(
         !has_log || wanted.auto_encrypt,
-        "{} has the data of another cluster; -init and a join token need an empty data directory. To keep that data, save \
-         a snapshot and restore it in the new cluster",
-        dir.display()
+        "{} has the data of another cluster; -init and a join token need an empty data directory. {}",
+        dir.display(),
+        if snapshot.is_some() {
+            "Move its contents away, and repeat this command"
+        } else {
+            "To keep that data, save a snapshot and restore it in the new cluster"
+        }
     );
     let snapshot = snapshot.map(|Restore { source, clone }| {
         say("==> Restoring the snapshot...");
