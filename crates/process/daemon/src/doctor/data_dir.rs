@@ -17,8 +17,8 @@ use tracing::level_filters::LevelFilter;
 use super::logged::capture;
 use super::servers::to_peer;
 use super::timeout::{on_thread, within};
-use crate::run::original_data;
-use crate::run::start_files::StartFile;
+use crate::run::data_dir::original_data;
+use crate::run::data_dir::start_files::StartFile;
 
 const COPY_BYTES_MAX: u64 = 1 << 30;
 const TIMEOUT: Duration = Duration::from_secs(15);

@@ -12,7 +12,7 @@ use futures::future::OptionFuture;
 use tls::{Tls, WarningKind};
 
 use super::timeout::{TIMEOUT, bounded, on_thread};
-use crate::run::datacenter_file;
+use crate::run::data_dir::datacenter_file;
 
 const SYNCS: usize = 5;
 

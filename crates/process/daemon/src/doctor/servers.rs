@@ -150,7 +150,7 @@ impl Reporter {
         let mut alive = servers.iter().filter(|it| it.status == Status::Alive);
         doctor::facts::Hashicorp {
             servers: alive.clone().filter(|it| it.is_hashicorp).map(|it| it.name.clone()).collect(),
-            is_held: alive.any(|it| it.tags.contains_key(crate::run::guards::HELD)),
+            is_held: alive.any(|it| it.tags.contains_key(crate::run::hashicorp::guards::HELD)),
         }
     }
 

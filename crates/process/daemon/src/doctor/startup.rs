@@ -11,7 +11,7 @@ use rustix::fs::Access;
 
 use super::data_dir;
 use super::timeout::{bounded, on_thread};
-use crate::run::start_files::StartFile;
+use crate::run::data_dir::start_files::StartFile;
 
 pub(super) async fn collect(settings: &Settings) -> Observed<Startup> {
     let settings = Box::new(settings.clone());

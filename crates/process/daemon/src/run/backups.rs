@@ -21,8 +21,8 @@ pub use self::founding::{BackupPlan, Rebuild, plan_backup};
 use self::places::Places;
 pub use self::places::normalize_store;
 use super::node::{Node, Role};
-use super::task_count::Counted;
-use super::tasks::{spawn_until, until};
+use super::runtime_metrics::task_count::Counted;
+use super::threads::tasks::{spawn_until, until};
 
 /// Returns a server's own part of the settings of backups.
 pub(super) fn server_config(settings: &Settings) -> Result<server::BackupConfig> {

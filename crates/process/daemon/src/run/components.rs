@@ -10,13 +10,15 @@ use tls::Tls;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-use super::handover::{Handover, Release};
+use super::Process;
+use super::hashicorp::handover::{Handover, Release};
 use super::local::{self, LocalTasks};
 use super::node::{Node, Role};
-use super::open_files::{http_config, rpc_config};
-use super::tasks::spawn_until;
+use super::pools::{join, join_wan};
+use super::process::open_files::{http_config, rpc_config};
+use super::reports::{describe, outage, readiness, stats};
+use super::threads::tasks::spawn_until;
 use super::tokens::TokenStore;
-use super::{Process, describe, join, join_wan, outage, readiness, stats};
 use crate::doctor::{Examiner, Limits, Protection};
 
 /// The capacity of the queue of leave and reload requests. Senders wait while it is full.
@@ -114,7 +116,7 @@ impl Components {
         config.tracer = process.tracer.clone();
         config.keep_generation = node.role.keep_generation();
         config.diagnose = Some(examiner.into_endpoint());
-        config.try_connection = super::trial::endpoint(settings, tls, &node);
+        config.try_connection = super::hashicorp::trial::endpoint(settings, tls, &node);
         config.readiness = Some(readiness::endpoint(&node));
         let api = api::service(node.cluster.clone(), agent.clone(), config);
         let http = http_server::Server::new(api.clone(), limits);

@@ -1,12 +1,17 @@
 //! Creates and locks the data directory.
 
+pub(crate) mod datacenter_file;
+pub(super) mod node_id;
+pub(crate) mod original_data;
+pub(crate) mod start_files;
+
 use std::fs;
 use std::path::Path;
 
 use anyhow::Context as _;
 use config::Settings;
 
-use super::{original_data, say};
+use super::say;
 
 /// Creates, locks and checks the data directory, if there is one. The returned file holds the lock.
 pub(super) fn open(settings: &Settings) -> anyhow::Result<Option<fs::File>> {

@@ -1,5 +1,11 @@
 //! Connects this agent to HashiCorp's: the calls to their servers, and those of their agents.
 
+pub(crate) mod guards;
+pub(super) mod handover;
+pub(super) mod in_place;
+mod raft_directories;
+pub(super) mod trial;
+
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -22,7 +28,7 @@ pub(super) fn handler(
     callers: Callers,
     is_guarded: netrpc::IsHeld,
 ) -> HashicorpHandler {
-    let api::Config { wait_default, wait_max, .. } = super::describe::api_limits(settings);
+    let api::Config { wait_default, wait_max, .. } = super::reports::describe::api_limits(settings);
     let (known, own) = (callers.clone(), Text::from(settings.node.datacenter.as_str()));
     let hold = server.hold();
     let is_held = Arc::new(move || hold.phase() == Phase::Awaiting || is_guarded());

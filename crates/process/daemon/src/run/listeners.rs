@@ -17,8 +17,8 @@ use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
 use super::components::Components;
-use super::http_threads::HttpThreads;
-use super::tasks::until;
+use super::threads::http_threads::HttpThreads;
+use super::threads::tasks::until;
 
 /// Sockets that are bound but not served yet.
 pub(super) struct Listeners {

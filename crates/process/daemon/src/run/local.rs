@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
 use super::node::Node;
-use super::tasks::{ended, spawn_until, until};
+use super::threads::tasks::{ended, spawn_until, until};
 use super::tokens::TokenStore;
 
 /// The local state task, and the task that notifies it when the set of servers changes.

@@ -10,12 +10,14 @@ use config::Settings;
 use futures::future::OptionFuture;
 
 use super::components::Components;
-use super::file_changes::FileChanges;
-use super::handover::Release;
+use super::hashicorp::handover::Release;
 use super::listeners::Servers;
-use super::outage::Outage;
+use super::pools::{join, join_wan};
 use super::reload::Reload;
-use super::{EXIT_LEFT, EXIT_STOPPED, Process, join, join_wan, say, tasks};
+use super::reload::file_changes::FileChanges;
+use super::reports::outage::Outage;
+use super::threads::tasks;
+use super::{EXIT_LEFT, EXIT_STOPPED, Process, say};
 use crate::signals::{Signal, Stop};
 
 /// The time limit for a graceful leave after a signal. When it expires, the agent exits with [`EXIT_STOPPED`].

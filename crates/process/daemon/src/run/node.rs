@@ -19,16 +19,17 @@ use tls::Tls;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
-use super::guards::Guards;
+use super::hashicorp::guards::Guards;
+use super::hashicorp::in_place::Place;
 use super::identity::keeper::Keeper;
 use super::identity::{revocations, secured};
-use super::in_place::Place;
-use super::outage::{self, Outage};
 use super::pools::BoundPool;
+use super::pools::join;
+use super::reports::outage::{self, Outage};
 use super::runtime_metrics::{self, CountingHandler};
-use super::tasks::{spawn_until, until};
+use super::threads::tasks::{spawn_until, until};
 use super::tokens::{Replacements, TokenStore};
-use super::{data_dir, hashicorp, join, say};
+use super::{data_dir, hashicorp, say};
 use crate::doctor::Reporter;
 
 /// This agent as a cluster member: gossip, RPC and, on a server, Raft.

@@ -1,5 +1,8 @@
 //! The sockets, keyrings and configuration of the LAN and WAN gossip pools.
 
+pub(super) mod join;
+pub(super) mod join_wan;
+
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -11,7 +14,7 @@ use gossip::member_file::{FileStorage, Storage};
 use gossip::{Gossip, Keyring, Member, Sockets};
 use model::member_tags::MemberTags;
 
-use super::guards::Guards;
+use super::hashicorp::guards::Guards;
 use super::hashicorp::server_tags;
 use super::say;
 

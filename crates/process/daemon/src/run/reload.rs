@@ -1,5 +1,7 @@
 //! Reloads the configuration of a running agent.
 
+pub(super) mod file_changes;
+
 use std::sync::Arc;
 
 use agent::{Agent, LocalError};
@@ -9,9 +11,10 @@ use config::{Arguments, ConfigError, Host, Settings};
 use telemetry::logging::Log;
 use tls::{Tls, TlsError};
 
+use super::reports::{banner, describe};
 use super::tokens::TokenStore;
 use super::watches::{Prepared, Watches};
-use super::{banner, describe, local, say};
+use super::{local, say};
 use crate::doctor::Reporter;
 
 /// Why a reload changed nothing.

@@ -1,5 +1,10 @@
 //! Process-wide metrics under the original's names: memory, tasks, RPC requests and leadership.
 
+mod host_metrics;
+mod process_metrics;
+pub(super) mod task_count;
+mod thread_cpu;
+
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -18,9 +23,8 @@ use spans::Tracer;
 use tls::Tls;
 use tokio::runtime::Handle;
 
-use super::host_metrics::HostMetrics;
-use super::thread_cpu::ThreadCpu;
-use super::{process_metrics, task_count};
+use self::host_metrics::HostMetrics;
+use self::thread_cpu::ThreadCpu;
 use crate::doctor::Reporter;
 
 /// The sampling period: once per aggregation interval of the registry.

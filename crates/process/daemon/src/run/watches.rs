@@ -19,7 +19,7 @@ use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
 
 use self::program::Program;
-use super::tasks::spawn_until;
+use super::threads::tasks::spawn_until;
 
 mod program;
 

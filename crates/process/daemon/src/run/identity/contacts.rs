@@ -7,7 +7,7 @@ use agent::join::{JoinAddress, SystemResolver};
 use authority::directory::Identity;
 use config::Settings;
 
-use crate::run::join;
+use crate::run::pools::join;
 
 /// The addresses at which servers may be, in the order in which to try them.
 pub(super) struct Contacts {

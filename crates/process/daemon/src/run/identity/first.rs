@@ -21,8 +21,8 @@ use super::contacts::Contacts;
 use super::restore::{self, Purpose, Restore, Snapshot};
 use super::{intent, issue_own, now_ms, secured, wanted_names};
 use crate::run::node::GENERATION_FILE;
-use crate::run::notify::Notifier;
 use crate::run::pools::{LAN_KEYRING_FILE, WAN_KEYRING_FILE};
+use crate::run::process::notify::Notifier;
 use crate::run::tokens::TokenStore;
 use crate::run::{BackupPlan, data_dir, say};
 

@@ -29,7 +29,7 @@ use super::rejoin::Rejoin;
 use super::{apply, first, gossip_keys, now_ms, revocations, wanted_names, write_admin_file};
 use crate::doctor::Reporter;
 use crate::run::node::{Node, Role};
-use crate::run::outage::Outage;
+use crate::run::reports::outage::Outage;
 use crate::run::runtime_metrics;
 use crate::run::tokens::Replacements;
 

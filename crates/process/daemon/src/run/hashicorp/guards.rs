@@ -1,0 +1,348 @@
+//! Keeps a careless start of a server from harming a cluster of HashiCorp's; `docs/coming-from-consul/takeover.md` lists the guards.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+
+use config::Settings;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use gossip::{Encounter, Gate, Gossip, Member, PoolKind, Status};
+use locks::{Mutex, MutexGuard};
+use model::member_tags::{MemberTags, ROLE, SERVER};
+use netrpc::PeersError;
+use platform::file::{Readers, replace};
+use rpc::Dialer;
+use server::Server;
+use tls::Tls;
+use tokio::time::{Instant, sleep};
+
+/// The tag of a server that withholds its state from HashiCorp's agents.
+pub(crate) const HELD: &str = "_held";
+
+/// The file with the [`Verdict`], in the data directory.
+pub(crate) const FILE: &str = "serf/hashicorp-agents";
+
+/// How long the other servers get to notice the tag, before HashiCorp's agents learn of them.
+const TAG_DELAY: Duration = Duration::from_secs(2);
+
+/// How long HashiCorp's servers have to answer. A takeover waits this long for machines that are off.
+const ANSWER_TIMEOUT: Duration = Duration::from_millis(1500);
+
+/// How long after a takeover the old servers may still be listed as alive.
+const GRACE: Duration = Duration::from_secs(30);
+
+/// The interval of the error about them.
+const LOG_INTERVAL: Duration = Duration::from_secs(600);
+
+/// Whether HashiCorp's agents may see this cluster's state.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Verdict {
+    /// They have had other servers, whose state this cluster lacks.
+    Held,
+    Open,
+}
+
+/// The guards of one server.
+pub(crate) struct Guards {
+    datacenter: String,
+    own: SocketAddr,
+    dialer: Dialer,
+    file: Option<PathBuf>,
+    serves_without_restore: bool,
+    /// In a takeover in place, the voters of the old cluster. They are this cluster's too, and its log holds its state back.
+    shared_voters: Vec<SocketAddr>,
+    tags: Vec<(&'static str, &'static str)>,
+    /// `None` until this server meets HashiCorp's agents.
+    verdict: Mutex<Option<Verdict>>,
+    pools: OnceLock<Vec<Gossip>>,
+    server: OnceLock<Weak<Server>>,
+}
+
+/// Returns the RPC address of a server of this datacenter.
+fn server_address(member: &Member, datacenter: &str) -> Option<SocketAddr> {
+    let tags = MemberTags::parse(&member.tags);
+    tags.rpc_address(member.address.ip()).filter(|_| tags.is_server_of(datacenter))
+}
+
+/// Whether the agents of a pool have had servers of this datacenter that are not ours. Each new leader sends an event.
+fn has_past(encounter: &Encounter, datacenter: &str, kind: PoolKind) -> bool {
+    let servers = Vec::from_iter(
+        encounter.members.iter().filter(|it| server_address(it, datacenter).is_some()),
+    );
+    servers.iter().any(|it| it.is_hashicorp)
+        || (kind == PoolKind::Lan && encounter.event_time > 1 && servers.is_empty())
+}
+
+/// Whether a majority of the voters that one of these servers names is among them.
+fn has_quorum(answers: &[(SocketAddr, Vec<String>)]) -> bool {
+    let answers_at =
+        |peer: &&String| answers.iter().any(|(address, _)| address.to_string() == **peer);
+    answers.iter().any(|(_, peers)| 2 * peers.iter().filter(answers_at).count() > peers.len())
+}
+
+impl Guards {
+    pub(crate) fn new(settings: &Settings, tls: &Tls, shared_voters: Vec<SocketAddr>) -> Arc<Self> {
+        let file = settings.node.data_dir.as_ref().map(|dir| dir.join(FILE));
+        let saved = file.as_ref().and_then(|it| std::fs::read(it).ok());
+        Arc::new(Self {
+            datacenter: settings.node.datacenter.clone(),
+            own: SocketAddr::new(settings.gossip.lan.advertise.ip(), settings.network.ports.server),
+            dialer: Dialer {
+                tls: Some(tls.clone()),
+                datacenter: settings.node.datacenter.clone(),
+                timeout: ANSWER_TIMEOUT,
+            },
+            tags: super::server_tags(settings),
+            file,
+            serves_without_restore: settings.gossip.serve_without_restore,
+            shared_voters,
+            verdict: Mutex::new(
+                saved.map(|it| if it.starts_with(b"open") { Verdict::Open } else { Verdict::Held }),
+            ),
+            pools: OnceLock::new(),
+            server: OnceLock::new(),
+        })
+    }
+
+    fn verdict(&self) -> MutexGuard<'_, Option<Verdict>> {
+        self.verdict.lock()
+    }
+
+    /// Returns the LAN pool, and then the WAN pool.
+    fn pools(&self) -> &[Gossip] {
+        self.pools.get().map_or(&[], Vec::as_slice)
+    }
+
+    fn servers(&self) -> Arc<Vec<Member>> {
+        self.pools().first().map(|lan| lan.members_tagged(ROLE, SERVER)).unwrap_or_default()
+    }
+
+    pub(crate) fn attach_pools(&self, pools: Vec<Gossip>) {
+        self.pools.get_or_init(|| pools);
+    }
+
+    /// Returns the check of a pool before this server shows itself there.
+    pub(crate) fn gate(self: &Arc<Self>, kind: PoolKind) -> Gate {
+        let guards = Arc::clone(self);
+        Arc::new(move |encounter| Box::pin(Arc::clone(&guards).judge(encounter, kind)))
+    }
+
+    async fn judge(self: Arc<Self>, encounter: Encounter, kind: PoolKind) -> Result<(), String> {
+        // Ours may have taken the addresses of stopped servers, which gossip still lists.
+        let ours = self.servers();
+        let ours = ours
+            .iter()
+            .filter(|it| !it.is_hashicorp)
+            .filter_map(|it| server_address(it, &self.datacenter));
+        let ours = BTreeSet::from_iter(ours.chain([self.own]).chain(self.shared_voters.clone()));
+        let theirs =
+            encounter.members.iter().filter(|it| it.is_hashicorp && it.status == Status::Alive);
+        let theirs = theirs
+            .filter_map(|it| server_address(it, &self.datacenter))
+            .filter(|it| !ours.contains(it));
+        let ask = async |address| (address, netrpc::peers(&self.dialer, address).await);
+        let (mut asked, mut answers) =
+            (FuturesUnordered::from_iter(theirs.take(64).map(ask)), Vec::new());
+        while let Some((address, peers)) = asked.next().await {
+            match peers {
+                Ok(peers) => answers.push((address, peers)),
+                // It runs, and may be one of a majority that this server's TLS settings don't reach.
+                Err(PeersError::Unanswered(cause)) => {
+                    return Err(format!(
+                        "HashiCorp's server at {address} runs, and doesn't tell its peers: {cause}; correct the TLS settings, or stop it"
+                    ));
+                }
+                Err(PeersError::Unreachable) => {}
+            }
+            if has_quorum(&answers) {
+                return Err(format!(
+                    "HashiCorp's servers of datacenter {} have a quorum, and this server could cost them that; see `consul migrate takeover -help`",
+                    self.datacenter
+                ));
+            }
+        }
+        self.publish_tags();
+        if self.verdict().is_none()
+            && has_past(&encounter, &self.datacenter, kind)
+            && !self.is_released()
+        {
+            self.decide(Verdict::Held).await;
+            sleep(TAG_DELAY).await;
+        }
+        Ok(())
+    }
+
+    fn publish_tags(&self) {
+        for pool in self.pools() {
+            self.tags.iter().for_each(|(name, value)| pool.pin_tag(name, Some(value)));
+        }
+    }
+
+    /// Whether a restore, a ticket or the operator has lifted any hold.
+    fn is_released(&self) -> bool {
+        self.serves_without_restore
+            || !self.shared_voters.is_empty()
+            || self.server.get().and_then(Weak::upgrade).is_some_and(|it| it.was_restored())
+    }
+
+    fn is_held_elsewhere(&self) -> bool {
+        let is_other = |it: &Member| server_address(it, &self.datacenter) != Some(self.own);
+        self.servers()
+            .iter()
+            .any(|it| it.status == Status::Alive && it.tags.contains_key(HELD) && is_other(it))
+    }
+
+    /// Whether the calls of HashiCorp's agents are refused. A caller that gossip doesn't know may be looking for a former server.
+    pub(crate) fn is_held(&self) -> bool {
+        let verdict = *self.verdict();
+        let is_due = match verdict {
+            Some(verdict) => verdict == Verdict::Held,
+            None => {
+                !self.pools().iter().any(Gossip::has_hashicorp_agents) || self.is_held_elsewhere()
+            }
+        };
+        is_due && !self.is_released()
+    }
+
+    async fn decide(&self, verdict: Verdict) {
+        *self.verdict() = Some(verdict);
+        self.announce(verdict);
+        self.hold_own_agents();
+        if let Some(file) = self.file.clone() {
+            let text = if verdict == Verdict::Open { "open\n" } else { "held\n" };
+            let write = move || {
+                replace(&file, text.as_bytes(), Readers::Owner)
+                    .map_err(|error| format!("{}: {error}", file.display()))
+            };
+            if let Ok(Err(error)) = tokio::task::spawn_blocking(write).await {
+                tracing::warn!("cannot write {error}");
+            }
+        }
+    }
+
+    fn hold_own_agents(&self) {
+        if let Some(server) = self.server.get().and_then(Weak::upgrade) {
+            let verdict = *self.verdict();
+            server.set_held(verdict == Some(Verdict::Held) && !self.is_released());
+        }
+    }
+
+    fn announce(&self, verdict: Verdict) {
+        self.pools()
+            .iter()
+            .take(1)
+            .for_each(|lan| lan.pin_tag(HELD, (verdict == Verdict::Held).then_some("1")));
+        if verdict == Verdict::Held {
+            tracing::error!(
+                "HashiCorp's agents in this pool have had other servers, and this server has no restored snapshot. Requests are refused until \
+                 it has caught up with servers that have one; if none has, restore one, or set serve_without_restore = true on all"
+            );
+        }
+    }
+
+    /// Follows the other servers' verdicts, and reports HashiCorp's servers. Never returns.
+    pub(crate) async fn watch(self: Arc<Self>, server: Weak<Server>) {
+        self.server.get_or_init(|| server);
+        let Some(lan) = self.pools().first() else { return std::future::pending().await };
+        if *self.verdict() == Some(Verdict::Held) && !self.is_released() {
+            self.announce(Verdict::Held);
+        }
+        let (mut next_log, mut has_tags) = (None, false);
+        loop {
+            if !has_tags
+                && (self.verdict().is_some()
+                    || self.pools().iter().any(Gossip::has_hashicorp_agents))
+            {
+                self.publish_tags();
+                has_tags = true;
+            }
+            let (before, has_met) = (*self.verdict(), lan.has_hashicorp_agents());
+            let after = match before {
+                Some(Verdict::Held) if self.is_released() => Some(Verdict::Open),
+                None if !self.is_released() && self.is_held_elsewhere() => Some(Verdict::Held),
+                None if has_met => Some(Verdict::Open),
+                _ => before,
+            };
+            if let Some(verdict) = after.filter(|_| after != before) {
+                self.decide(verdict).await;
+            }
+            self.hold_own_agents();
+            // Unless this cluster serves, HashiCorp's servers are meant to run.
+            let server = self.server.get().and_then(Weak::upgrade);
+            if server.is_some_and(|it| it.phase() != model::takeover::Phase::Serving) {
+                next_log = None;
+            } else if has_met && Instant::now() >= *next_log.get_or_insert(Instant::now() + GRACE) {
+                for rival in
+                    self.servers().iter().filter(|it| it.is_hashicorp && it.status == Status::Alive)
+                {
+                    next_log = Some(Instant::now() + LOG_INTERVAL);
+                    let address = server_address(rival, &self.datacenter);
+                    let remedy = if address.is_some_and(|it| self.shared_voters.contains(&it)) {
+                        "replace it by repeating `consul migrate takeover -in-place`"
+                    } else {
+                        "stop it, and move its raft directory away"
+                    };
+                    tracing::error!(
+                        "HashiCorp's server {} at {} is alive in this datacenter, and its clients may use it; {remedy}",
+                        rival.name,
+                        rival.address.ip()
+                    );
+                }
+            }
+            scheduler::grid::sleep(Duration::from_secs(1)).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use gossip::Versions;
+
+    use super::*;
+
+    #[test]
+    fn a_quorum_is_a_majority_of_the_named_voters() {
+        let at = |host: u8| SocketAddr::from(([10, 0, 0, host], 8300));
+        for (answering, voters, expected) in [
+            (&[1][..], 1, true),
+            (&[1], 3, false),
+            (&[1, 2], 3, true),
+            (&[1, 4], 3, false),
+            (&[1, 2], 4, false),
+            (&[1], 0, false),
+        ] {
+            let peers = Vec::from_iter((1..=voters).map(|host| at(host).to_string()));
+            let answers = Vec::from_iter(answering.iter().map(|host| (at(*host), peers.clone())));
+            assert_eq!(has_quorum(&answers), expected, "{answering:?} of {voters}");
+        }
+    }
+
+    #[test]
+    fn a_pool_has_a_past_if_it_has_had_other_servers() {
+        let member = |role: &str, dc: &str, is_hashicorp| Member {
+            name: "a".to_owned(),
+            address: SocketAddr::from(([10, 0, 0, 1], 8301)),
+            tags: [("role", role), ("dc", dc), ("port", "8300")]
+                .map(|(name, value)| (name.to_owned(), value.to_owned()))
+                .into(),
+            status: Status::Failed,
+            since: Instant::now(),
+            protocol: Versions::PROTOCOL,
+            delegate: Versions::DELEGATE,
+            is_hashicorp,
+        };
+        for (member, event_time, kind, expected) in [
+            (member("node", "dc1", true), 1, PoolKind::Lan, false),
+            (member("node", "dc1", true), 2, PoolKind::Lan, true),
+            (member("consul", "dc1", false), 2, PoolKind::Lan, false),
+            (member("consul", "dc1", true), 1, PoolKind::Wan, true),
+            (member("consul", "dc2", true), 2, PoolKind::Wan, false),
+        ] {
+            let encounter = Encounter { members: vec![member], event_time };
+            assert_eq!(has_past(&encounter, "dc1", kind), expected, "{encounter:?}");
+        }
+    }
+}

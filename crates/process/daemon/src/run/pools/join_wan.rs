@@ -1,0 +1,116 @@
+//! Joins the WAN pool through `start_join_wan` and `retry_join_wan`.
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+
+use agent::join::{self, JoinAddress, Sources, SystemResolver};
+use config::Settings;
+use gossip::{Gossip, Status};
+use model::member_tags::{MemberTags, ROLE, SERVER};
+
+use crate::doctor::NO_WAN_PORT;
+use crate::run::say;
+
+/// Joins the servers in `start_join_wan` once. After a failure, [`retry_join`] goes on.
+pub(crate) async fn start_join(settings: &Settings, wan: Option<&Gossip>) {
+    let sources = sources(settings, &settings.gossip.wan.start_join);
+    let Some(wan) = wan.filter(|_| !sources.addresses.is_empty()) else { return };
+    say("==> Joining -wan cluster...");
+    match join::join_once(&sources, |addresses| agent::join_through(wan, addresses)).await {
+        Ok(reached) => {
+            say(&format!("    Join -wan completed. Synced with {reached} initial agents"))
+        }
+        Err(_) => say("    Join -wan failed. The agent starts without it, and keeps trying"),
+    }
+}
+
+/// Joins through all configured addresses until that succeeds, and again whenever no other datacenter is alive.
+pub(crate) async fn retry_join(settings: &Settings, wan: Option<&Gossip>) -> Infallible {
+    let pool = &settings.gossip.wan;
+    let is_alone = || wan.is_none_or(|wan| live_datacenters(wan) == 1);
+    let unjoined = if is_alone() { &pool.start_join[..] } else { &[] };
+    let addresses = [unjoined, &pool.retry_join].concat();
+    if !addresses.is_empty() || !pool.providers.is_empty() {
+        let providers: Vec<_> =
+            pool.providers.iter().map(discovery::discover::Config::open).collect();
+        let sources = Sources { providers: &providers, ..sources(settings, &addresses) };
+        if let Some(wan) = wan {
+            let join = |addresses| agent::join_through(wan, addresses);
+            join::retry_join_wan(&sources, pool.retry.interval, join).await;
+            if !pool.retry_join.is_empty() || !providers.is_empty() {
+                super::join::rejoin_while(is_alone, &sources, pool.retry.interval, wan).await;
+            }
+        } else if settings.server.enabled {
+            tracing::error!("Join -wan failed: this server has no access to {NO_WAN_PORT}");
+        } else {
+            tracing::warn!(
+                "ignoring start_join_wan and retry_join_wan: only servers join the WAN pool"
+            );
+        }
+    }
+    std::future::pending().await
+}
+
+/// Counts this server's datacenter and the others that have an alive server.
+pub(crate) fn live_datacenters(wan: &Gossip) -> usize {
+    let (local, servers) = (wan.local(), wan.members_tagged(ROLE, SERVER));
+    let alive = servers.iter().filter(|server| server.status == Status::Alive).chain([&local]);
+    alive.filter_map(|it| MemberTags::parse(&it.tags).datacenter).collect::<BTreeSet<_>>().len()
+}
+
+fn sources<'a>(settings: &Settings, addresses: &'a [JoinAddress]) -> Sources<'a> {
+    Sources {
+        addresses,
+        providers: &[],
+        port: settings.network.ports.serf_wan,
+        resolver: &SystemResolver,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::run::pools::BoundPool;
+    use config::{Host, decode, settings::validate};
+
+    /// Starts the WAN pool of a server on a free port.
+    async fn start(datacenter: &str) -> (Settings, Gossip) {
+        let host = Host { name: "host".to_owned(), ..Host::default() };
+        let mut settings = validate(&decode(b"{}").unwrap(), true, &host).unwrap();
+        settings.node.datacenter = datacenter.to_owned();
+        settings.gossip.lan.bind.set_port(0);
+        settings.gossip.wan.bind.set_port(0);
+        settings.gossip.wan.advertise.set_port(0);
+        settings.gossip.wan.retry.interval = Duration::from_millis(5);
+        let tags = [("role", "consul"), ("dc", datacenter)]
+            .map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let lan = BoundPool::lan(&settings, tags.into()).unwrap();
+        let wan = BoundPool::wan(&settings, &lan).unwrap().unwrap();
+        (settings, wan.start(None).await.unwrap())
+    }
+
+    #[tokio::test]
+    async fn retries_go_on_after_the_server_has_reached_only_itself() {
+        use std::sync::atomic::{AtomicUsize, Ordering};
+        static ATTEMPTS: AtomicUsize = AtomicUsize::new(0);
+
+        let ((mut settings, one), (_, other)) = (start("dc1").await, start("dc2").await);
+        other.set_join_filter(|_, _| match ATTEMPTS.fetch_add(1, Ordering::Relaxed) {
+            0..3 => Err("not yet".to_owned()),
+            _ => Ok(()),
+        });
+        let address =
+            |pool: &Gossip| JoinAddress::parse(&pool.local().address.to_string(), 0).unwrap();
+        settings.gossip.wan.retry_join = vec![address(&one), address(&other)];
+        settings.gossip.wan.retry.retries_max = Some(1);
+        let mut events = one.subscribe();
+        tokio::select! {
+            biased;
+            joined = tokio::time::timeout(Duration::from_secs(60), events.next()) => assert!(joined.is_ok()),
+            never = retry_join(&settings, Some(&one)) => match never {},
+        }
+        assert_eq!((live_datacenters(&one), ATTEMPTS.load(Ordering::Relaxed)), (2, 4));
+    }
+}
