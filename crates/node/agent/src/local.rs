@@ -22,6 +22,7 @@ use crate::definition::{CheckDefinition, ServiceDefinition, Status};
 
 mod alias;
 mod authorize;
+mod differences;
 mod fallback;
 mod files;
 mod lookup;
@@ -29,6 +30,7 @@ mod lookup;
 mod mock_servers;
 mod rejections;
 mod results;
+mod schedule;
 mod state;
 mod superseded;
 mod sync;

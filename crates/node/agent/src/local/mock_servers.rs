@@ -17,7 +17,7 @@ use rpc::{
     RestoreSummary, SaveOptions, SnapshotStream, WithMeta, WriteOptions,
 };
 
-use super::sync::Catalog;
+use super::differences::Catalog;
 
 /// The catalog's entries of one node. Keys are lower-case ids.
 #[derive(Debug, Clone, Default)]

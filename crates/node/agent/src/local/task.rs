@@ -20,11 +20,13 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use super::alias::AliasCheck;
+use super::differences::{Catalog, compare};
 use super::fallback::{Fallback, Retry, is_denied};
 use super::files::{self, Batch, PersistedState};
 use super::results;
+use super::schedule::{Schedule, Task};
 use super::state::{Effect, State};
-use super::sync::{Catalog, Outcome, Push, Schedule, Task, compare};
+use super::sync::{Outcome, Push};
 use super::{Change, Definitions, LocalConfig, LocalError, Request, Shared};
 use crate::acl::Authorization;
 use crate::checks::{self, Report, Runner};
