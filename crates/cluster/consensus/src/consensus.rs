@@ -1,14 +1,16 @@
 //! The public handle on a member of the replicated log.
 
 mod error;
+mod leadership;
 mod local_state;
+mod requests;
+mod start;
 mod status;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -17,84 +19,40 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use locks::watch;
 use openraft::async_runtime::WatchReceiver;
-use openraft::errors::{
-    ClientWriteError, Fatal, ForwardReason, ForwardToLeader, InitializeError,
-    LinearizableReadError, RaftError,
-};
+use openraft::errors::{Fatal, InitializeError, RaftError};
 use openraft::{Instant, ServerState};
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::sync::{Semaphore, mpsc};
 
 pub use error::{BarrierError, MembershipError, ProposeError, StartError};
-use local_state::LocalState;
+pub use leadership::Leadership;
 pub(crate) use local_state::recover_log;
+pub use requests::{COMMAND_BYTES_MAX, Proposed};
+pub(crate) use requests::{barrier_error, forwarded_leader};
 pub use status::{State, Status};
 
-use crate::checkpointer::{Checkpointer, Checkpoints};
-use crate::config::{Config, ConfigError};
+use crate::checkpointer::Checkpoints;
+use crate::config::Config;
 use crate::disk::Disk;
-use crate::election_pause::ElectionPause;
 use crate::eraser::Eraser;
-use crate::failover::{Failover, LEASE_STEPS};
 use crate::fence::Fence;
 use crate::known_state::KnownState;
 use crate::last_contact::LastContact;
-use crate::leader_health::{LeaderHealth, Watchdog};
-use crate::lease::{GrantedLease, HeldLease};
+use crate::leader_health::LeaderHealth;
 use crate::log::{EntryId, Log};
 use crate::lost_tail::LostTail;
-use crate::machine::{ApplyResponse, StateMachine};
-use crate::metrics;
 use crate::peer::{NodeId, Peer};
 use crate::raft::codec::{Candidacy, Request, Response};
-use crate::raft::failures::Failures;
 use crate::raft::link::Links;
 use crate::raft::machine::CheckpointTracker;
-use crate::raft::network::{Addresses, Network, to_peer};
-use crate::raft::storage::Storage;
+use crate::raft::network::to_peer;
 use crate::raft::watch::Published;
-use crate::raft::{Command, Membership, Node, Raft, Types, Vote, runtime};
+use crate::raft::{Membership, Node, Raft, Types, Vote};
 use crate::rebuild::{RebuildError, Rebuilds};
-use crate::recovery::{DirectoryInfo, RecoveredMembership};
-use crate::request_handler::{Receiving, RequestHandler};
-use crate::scrubber::Scrubber;
-use crate::space::Keeper;
+use crate::recovery::DirectoryInfo;
+use crate::request_handler::RequestHandler;
 use crate::suspension::Suspension;
 use crate::tasks::{Stop, Tasks};
-use crate::transport::Transport;
-use crate::{barrier, manifest, members, recovery};
-
-/// The largest command that can be proposed, in bytes.
-pub const COMMAND_BYTES_MAX: usize = 4 << 20;
-
-/// The leader, as far as this server knows.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Leadership {
-    /// Whether this server is the leader.
-    pub is_leader: bool,
-    /// The leader, if one is known.
-    pub leader: Option<Peer>,
-    /// The current term.
-    pub term: u64,
-}
-
-/// Outcome of a proposal that was committed and applied.
-pub struct Proposed {
-    /// Its index in the log.
-    pub index: u64,
-    /// The term in which it was written.
-    pub term: u64,
-    /// Response of the state machine.
-    pub response: ApplyResponse,
-}
-
-impl std::fmt::Debug for Proposed {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Proposed")
-            .field("index", &self.index)
-            .field("term", &self.term)
-            .finish_non_exhaustive()
-    }
-}
+use crate::{barrier, manifest, recovery};
 
 /// A member of the replicated log, in this process. Clones share the member.
 #[derive(Clone, Debug)]
@@ -135,223 +93,7 @@ impl Drop for Member {
     }
 }
 
-/// Capacity of the queues for read barriers and checkpoint requests. Further callers wait for a free slot.
-const REQUESTS_MAX: usize = 1024;
-
-/// Maximum number of entries in one message to a peer.
-const PAYLOAD_ENTRIES_MAX: u64 = 512;
-
-/// Maximum number of commits that wait for the state machine, each a range of indexes. The library stalls on a full queue,
-/// heartbeats included, so it must hold the commits of several seconds behind one slow entry. It is allocated on demand.
-const APPLY_QUEUE_MAX: u64 = 65_536;
-
 impl Consensus {
-    /// Starts a member: opens the data directory, restores the state machine from the newest checkpoint and the log after
-    /// it, and joins the cluster.
-    ///
-    /// Must be called on the runtime that is to run the member; all work except disk syncs happens there.
-    ///
-    /// The future is boxed so that the Raft library is compiled in this crate, and not with the profile of the caller's.
-    pub fn start(
-        config: Config,
-        disk: Arc<dyn Disk>,
-        machine: Box<dyn StateMachine>,
-        transport: Arc<dyn Transport>,
-    ) -> BoxFuture<'static, Result<Self, StartError>> {
-        Box::pin(Self::start_member(config, disk, machine, transport))
-    }
-
-    async fn start_member(
-        config: Config,
-        disk: Arc<dyn Disk>,
-        machine: Box<dyn StateMachine>,
-        transport: Arc<dyn Transport>,
-    ) -> Result<Self, StartError> {
-        config.validate()?;
-        disk.lock().map_err(|error| match error.kind() {
-            io::ErrorKind::WouldBlock => StartError::InUse(disk.location()),
-            _ => StartError::Io(error),
-        })?;
-        runtime::seed(config.seed);
-        let LocalState { identity, log, machine, tracker, tasks, recovered_members, is_tail_lost } =
-            LocalState::load(&config, &disk, machine).await?;
-
-        let is_bootstrap_incomplete =
-            !is_tail_lost && log.bounds() == (None, None) && identity.is_first_vote();
-        let vote = if is_bootstrap_incomplete { identity.no_vote() } else { identity.vote };
-        let health = LeaderHealth::default();
-        let (fence, stop) = (Fence::new(&config), Stop::default());
-        let pause = ElectionPause::new(config.election_timeout_max);
-        let network = Network {
-            health: health.clone(),
-            transport,
-            disk: Arc::clone(&disk),
-            local: config.peer(identity.id),
-            addresses: Addresses::default(),
-            timeout: config.election_timeout_min,
-            heartbeat_interval: config.heartbeat_interval,
-            links: Links::default(),
-            pause: pause.clone(),
-            stands_from: tokio::time::Instant::now() + initial_vote_delay(&config, identity.vote),
-            log: log.clone(),
-            fence: fence.clone(),
-            suspicion: Arc::default(),
-            failures: Failures::default(),
-            stop: stop.clone(),
-        };
-        let storage = Storage::new(
-            log.clone(),
-            Some(vote),
-            recovered_members.clone(),
-            fence.clone(),
-            pause.clone(),
-        );
-        let raft = Raft::new(
-            identity.id,
-            Arc::new(raft_config(&config)?),
-            network.clone(),
-            storage.clone(),
-            machine,
-        )
-        .await
-        .map_err(|error| start_error(&*disk, &error))?;
-        let known_state = KnownState::load(&*disk, &log, tracker.applied())?;
-
-        let (had_lost_tail, end) = (is_tail_lost, log.bounds().1.map_or(0, |last| last.index));
-        let is_tail_lost =
-            prepare_elections(&raft, &*disk, &log, identity.id, is_tail_lost).await?;
-        let given_up_after = (had_lost_tail && !is_tail_lost)
-            .then_some(end)
-            .or(recovered_members.as_ref().map(|recovered| recovered.through.index));
-        if let Some(recovered) = recovered_members {
-            spawn_membership_recovery(&raft, recovered, &config, &tasks, stop.clone());
-        }
-        let watchdog = Watchdog::new(&raft, &network, &config);
-        tasks.spawn(watchdog.run(stop.clone()));
-        let addresses = network.addresses.clone();
-        let leadership = watch_leadership(&raft, &health, addresses, &tasks, stop.clone());
-        let barrier_rounds = Arc::new(AtomicU64::new(0));
-        let barriers = barrier::spawn(
-            &raft,
-            &config,
-            &tasks,
-            stop.clone(),
-            REQUESTS_MAX,
-            Arc::clone(&barrier_rounds),
-        );
-        let last_contact = Arc::new(LastContact::default());
-        let (checkpoints, requests) = mpsc::channel(REQUESTS_MAX);
-        let checkpoints = Checkpoints(checkpoints);
-        let checkpointer = Checkpointer {
-            raft: raft.clone(),
-            disk: log.space().checkpoint_disk(),
-            tracker: Arc::clone(&tracker),
-            log: log.clone(),
-            trailing_entries: config.trailing_entries,
-            trailing_bytes: config.trailing_bytes,
-        };
-        tasks.spawn(scheduler::profile::label(
-            "checkpoint",
-            checkpointer.run(requests, stop.clone()),
-        ));
-        let keeper = Keeper {
-            raft: raft.clone(),
-            log: log.clone(),
-            network: network.clone(),
-            tracker: Arc::clone(&tracker),
-            checkpoints: checkpoints.clone(),
-            response_timeout: config.election_timeout_max,
-        };
-        tasks.spawn(keeper.run(stop.clone()));
-        let lost_tail = Arc::new(LostTail::new(
-            is_tail_lost,
-            identity.id,
-            raft.clone(),
-            log.clone(),
-            network.clone(),
-        ));
-        let scrubber = Scrubber {
-            id: identity.id,
-            config: config.clone(),
-            raft: raft.clone(),
-            disk: Arc::clone(&disk),
-            log: log.clone(),
-            storage,
-            tracker: Arc::clone(&tracker),
-            checkpoints: checkpoints.clone(),
-            suspicion: Arc::clone(&network.suspicion),
-        };
-        tasks.spawn(scrubber.run(stop.clone()));
-        tasks.spawn(fence.clone().enforce(raft.clone(), Arc::clone(&disk), stop.clone()));
-        let (granted, receiving) = (Arc::new(GrantedLease::new()), Receiving::default());
-        if let Some(timing) = config.fast_failover {
-            let failover = Failover {
-                id: identity.id,
-                config: config.clone(),
-                step: timing.lease / LEASE_STEPS,
-                raft: raft.clone(),
-                network: network.clone(),
-                granted: Arc::clone(&granted),
-                lost_tail: Arc::clone(&lost_tail),
-                append_lock: Arc::clone(&receiving.append_lock),
-            };
-            tasks.spawn(failover.run(timing, stop.clone()));
-        }
-        let rebuilds = Arc::new(Rebuilds {
-            raft: raft.clone(),
-            network,
-            disk: Arc::clone(&disk),
-            log: log.clone(),
-            tracker: Arc::clone(&tracker),
-            checkpoints: checkpoints.clone(),
-            waiting: locks::Mutex::default(),
-        });
-        let handler = RequestHandler {
-            id: identity.id,
-            raft: raft.clone(),
-            log: log.clone(),
-            known_state,
-            disk: log.space().checkpoint_disk(),
-            lost_tail: Arc::clone(&lost_tail),
-            last_contact: Arc::clone(&last_contact),
-            tracker: Arc::clone(&tracker),
-            fence: fence.clone(),
-            rebuilds: Arc::clone(&rebuilds),
-            health: health.clone(),
-            pause,
-            held: HeldLease::new(&config),
-            granted,
-            votes_allowed_from: tokio::time::Instant::now()
-                + initial_vote_delay(&config, identity.vote),
-            last_vote: is_bootstrap_incomplete.then_some(identity.vote),
-            has_restarted: identity.vote.leader_id.term > 0,
-            receiving,
-        };
-        let member = Member {
-            id: identity.id,
-            permits: Semaphore::new(config.proposals_in_flight_max),
-            config,
-            raft,
-            log,
-            tracker,
-            handler,
-            lost_tail,
-            given_up_after,
-            barriers,
-            barrier_rounds,
-            last_contact,
-            checkpoints,
-            fence,
-            rebuilds,
-            leadership,
-            health,
-            suspension: Suspension::default(),
-            stop,
-            tasks,
-        };
-        Ok(Self { member: Arc::new(member) })
-    }
-
     /// Reads the id, the members and the last log entry from the data directory of a stopped server.
     pub fn inspect(
         config: &Config,
@@ -440,91 +182,6 @@ impl Consensus {
         if !member.lost_tail.is_incomplete() && !member.fence.is_raised() {
             // It fails only when this server has stopped.
             let _ = member.raft.trigger().elect(true).await;
-        }
-    }
-
-    /// Proposes a command, and returns when it is committed and applied on this server.
-    ///
-    /// Dropping the future doesn't withdraw the command.
-    pub async fn propose(&self, command: Bytes) -> Result<Proposed, ProposeError> {
-        let member = &*self.member;
-        if command.len() > COMMAND_BYTES_MAX {
-            return Err(ProposeError::TooLarge { bytes: command.len(), max: COMMAND_BYTES_MAX });
-        }
-        let permit = member.permits.acquire().await;
-        if permit.is_err() || member.stop.is_stopped() {
-            return Err(ProposeError::Stopped);
-        }
-        if member.health.is_blocked() {
-            // The library would accept the command and never complete it.
-            return Err(ProposeError::NotLeader { leader: None });
-        }
-        let started = tokio::time::Instant::now();
-        metrics::APPLY.increment(1);
-        let proposed = tokio::select! {
-            biased;
-            proposed = self.propose_unbounded(command) => proposed,
-            () = member.health.blocked() => Err(ProposeError::OutcomeUnknown),
-            () = self.out_of_space() => Err(ProposeError::OutcomeUnknown),
-        };
-        if proposed.is_ok() {
-            metrics::record(&metrics::COMMIT, started);
-        }
-        proposed
-    }
-
-    async fn propose_unbounded(&self, command: Bytes) -> Result<Proposed, ProposeError> {
-        let member = &*self.member;
-        let mut retries = LEASE_RETRIES_MAX;
-        loop {
-            let error = match member.raft.client_write(Command(command.clone())).await {
-                Ok(written) => {
-                    return Ok(Proposed {
-                        index: written.log_id.index,
-                        term: written.log_id.leader_id.term,
-                        response: written.data.0,
-                    });
-                }
-                Err(error) => error,
-            };
-            match error {
-                RaftError::APIError(ClientWriteError::ForwardToLeader(forward)) => {
-                    // A leader whose lease has expired refuses before it writes anything. The next heartbeats decide
-                    // whether it still leads.
-                    if forward.reason == ForwardReason::LeaseExpired && retries > 0 {
-                        retries -= 1;
-                        tokio::time::sleep(member.config.heartbeat_interval).await;
-                        continue;
-                    }
-                    return Err(ProposeError::NotLeader { leader: forwarded_leader(forward) });
-                }
-                RaftError::APIError(ClientWriteError::LogEntryDiscarded(_)) => {
-                    return Err(ProposeError::OutcomeUnknown);
-                }
-                RaftError::APIError(
-                    ClientWriteError::ChangeMembershipError(_)
-                    | ClientWriteError::PreconditionFailed(_),
-                ) => return Err(ProposeError::NotLeader { leader: None }),
-                // The entry may have been written before the stop.
-                RaftError::Fatal(_) => return Err(ProposeError::OutcomeUnknown),
-            }
-        }
-    }
-
-    /// Returns when a quorum has confirmed that this server led after the call began, and all entries that were committed
-    /// at that time are applied (ReadIndex, §6.4 of the Raft thesis). A read that follows sees every write that was
-    /// acknowledged before the call. Concurrent callers share one round.
-    pub async fn read_barrier(&self) -> Result<(), BarrierError> {
-        metrics::VERIFY.increment(1);
-        if self.member.health.is_blocked() {
-            return Err(BarrierError::NotLeader { leader: None });
-        }
-        let (waiter, passed) = oneshot::channel();
-        self.member.barriers.send(waiter).await.map_err(|_| BarrierError::Stopped)?;
-        tokio::select! {
-            biased;
-            passed = passed => passed.unwrap_or(Err(BarrierError::Stopped)),
-            () = self.member.health.blocked() => Err(BarrierError::NotLeader { leader: None }),
         }
     }
 
@@ -726,7 +383,7 @@ impl Consensus {
         std::future::pending().await
     }
 
-    /// Handles a message that a peer sent through its [`Transport`], and returns the response. Never panics on malformed
+    /// Handles a message that a peer sent through its [`Transport`](crate::Transport), and returns the response. Never panics on malformed
     /// input.
     pub fn handle(&self, message: Bytes) -> BoxFuture<'_, Bytes> {
         Box::pin(self.member.handler.handle(message))
@@ -787,94 +444,8 @@ impl Consensus {
     }
 }
 
-/// Allows elections, and starts one at once for a sole voter, which also accepts the loss of its log's tail.
-///
-/// Returns whether the member still has to receive a lost tail before it votes.
-async fn prepare_elections(
-    raft: &Raft,
-    disk: &dyn Disk,
-    log: &Log,
-    id: NodeId,
-    mut is_tail_lost: bool,
-) -> Result<bool, StartError> {
-    let is_alone = raft
-        .with_raft_state(move |state| {
-            is_sole_voter(state.membership_state.effective().membership(), id)
-        })
-        .await
-        .map_err(|fatal| start_error(disk, &fatal))?;
-    let is_alone = is_alone && !LostTail::needs_leader(disk)?;
-    if is_tail_lost && is_alone {
-        tracing::error!(
-            directory = disk.location(),
-            "the tail of the log was damaged and has been truncated; the last writes before the stop may be lost"
-        );
-        LostTail::unmark(log).await?;
-        is_tail_lost = false;
-    }
-    if is_tail_lost {
-        tracing::warn!(
-            "this server does not vote until it has received the lost tail of its log from a leader; only if the other servers have no leader and can elect none, list the remaining servers in raft/peers.json"
-        );
-    }
-    if is_alone {
-        // No other server can win the election, so the election timeout isn't awaited.
-        let _ = raft.trigger().elect(false).await;
-    }
-    // Not earlier, or the library would begin a second election of a sole voter.
-    raft.runtime_config().elect(!is_tail_lost);
-    Ok(is_tail_lost)
-}
-
-/// Spawns the task that writes a recovered membership to the log.
-fn spawn_membership_recovery(
-    raft: &Raft,
-    recovered: RecoveredMembership,
-    config: &Config,
-    tasks: &Tasks,
-    stop: Stop,
-) {
-    let update =
-        members::write_recovered_membership(raft.clone(), recovered, config.heartbeat_interval);
-    tasks.spawn(async move {
-        tokio::select! {
-            biased;
-            () = stop.stopped() => {}
-            () = update => {}
-        }
-    });
-}
-
-/// Returns how long after its start a member with this stored vote refuses to vote, also for itself.
-fn initial_vote_delay(config: &Config, vote: Vote) -> Duration {
-    if vote.leader_id.term == 0 {
-        Duration::ZERO
-    } else {
-        // A leader may still rely on a lease that this server granted before it stopped.
-        config.election_timeout_min.max(config.lease_max.unwrap_or_default())
-    }
-}
-
-/// How often a proposal is retried while the leader's lease has expired. After that, another server has been elected or
-/// there is no quorum.
-const LEASE_RETRIES_MAX: usize = 16;
-
 pub(crate) fn to_node(peer: Peer) -> Node {
     Node { address: peer.address, name: peer.name }
-}
-
-pub(crate) fn forwarded_leader(forward: ForwardToLeader<Types>) -> Option<Peer> {
-    forward.leader_id.zip(forward.leader_node).map(|(id, node)| to_peer(id, &node))
-}
-
-pub(crate) fn barrier_error(error: RaftError<Types, LinearizableReadError<Types>>) -> BarrierError {
-    match error {
-        RaftError::APIError(LinearizableReadError::ForwardToLeader(forward)) => {
-            BarrierError::NotLeader { leader: forwarded_leader(forward) }
-        }
-        RaftError::APIError(LinearizableReadError::QuorumNotEnough(_)) => BarrierError::NoQuorum,
-        RaftError::Fatal(_) => BarrierError::Stopped,
-    }
 }
 
 fn is_sole_voter(membership: &Membership, id: NodeId) -> bool {
@@ -884,98 +455,4 @@ fn is_sole_voter(membership: &Membership, id: NodeId) -> bool {
 /// Every read asks this, and the library's `voter_ids` would build a set.
 fn is_voter(membership: &Membership, id: NodeId) -> bool {
     membership.get_joint_config().iter().any(|voters| voters.contains(&id))
-}
-
-fn start_error(disk: &dyn Disk, error: &impl ToString) -> StartError {
-    StartError::Unusable { directory: disk.location(), reason: error.to_string() }
-}
-
-fn raft_config(config: &Config) -> Result<openraft::Config, StartError> {
-    let milliseconds = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
-    let raft = openraft::Config {
-        cluster_name: config.cluster.clone(),
-        heartbeat_interval: milliseconds(config.heartbeat_interval),
-        election_timeout_min: milliseconds(config.election_timeout_min),
-        election_timeout_max: milliseconds(config.election_timeout_max),
-        install_snapshot_timeout: milliseconds(crate::raft::network::INSTALL_TIMEOUT),
-        max_payload_entries: PAYLOAD_ENTRIES_MAX,
-        // `Checkpointer` decides when to make a checkpoint, and which part of the log to drop.
-        snapshot_policy: openraft::SnapshotPolicy::Never,
-        max_in_snapshot_log_to_keep: u64::MAX,
-        purge_batch_size: 1,
-        state_machine_channel_size: Some(APPLY_QUEUE_MAX),
-        // `prepare_elections` allows them.
-        enable_elect: false,
-        enable_pre_vote: Some(true),
-        // Otherwise a follower whose disk went back in time would never be sent the lost entries again.
-        allow_log_reversion: Some(true),
-        // By default a restarted leader stands for election at once: without a pre-vote, and even if it has lost the tail
-        // of its log.
-        enable_leader_restore: Some(false),
-        backoff: Some(String::from("50ms 100ms ...1s")),
-        ..openraft::Config::default()
-    };
-    raft.validate().map_err(|_| {
-        StartError::Config(ConfigError { setting: "election_timeout_min", bounds: "consistent" })
-    })
-}
-
-/// Starts the task that publishes the leader, and returns the channel.
-fn watch_leadership(
-    raft: &Raft,
-    health: &LeaderHealth,
-    addresses: Addresses,
-    tasks: &Tasks,
-    stop: Stop,
-) -> watch::Receiver<Leadership> {
-    let (sender, leadership) = watch::channel(Leadership::default());
-    let mut metrics = raft.server_metrics();
-    let health = health.clone();
-    tasks.spawn(async move {
-        let mut was_candidate = false;
-        loop {
-            let mut health_changed = pin!(health.changed());
-            // Registers the waiter, so that no change after this point is missed.
-            let _ = futures::poll!(health_changed.as_mut());
-            let now = {
-                let metrics = metrics.borrow_and_update();
-                let membership = metrics.membership_config.membership();
-                addresses.update(membership);
-                let stands = metrics.state == ServerState::Candidate;
-                if stands && !std::mem::replace(&mut was_candidate, stands) {
-                    metrics::HEARTBEAT_TIMEOUT.increment(1);
-                    metrics::CANDIDATE.increment(1);
-                }
-                was_candidate = stands;
-                let term = metrics.vote.leader_id.term;
-                let is_leader = metrics.state == ServerState::Leader;
-                let has_stepped_down = is_leader && !health.may_lead(term);
-                let leader = metrics.current_leader.filter(|_| !has_stepped_down).and_then(|id| {
-                    let node = membership.get_node(&id)?;
-                    Some(to_peer(id, node))
-                });
-                Leadership { is_leader: is_leader && !has_stepped_down, leader, term }
-            };
-            sender.send_if_modified(|before| {
-                let is_new = *before != now;
-                *before = now;
-                is_new
-            });
-            tokio::select! {
-                biased;
-                () = stop.stopped() => break,
-                () = health_changed => {}
-                changed = metrics.changed() => {
-                    if changed.is_err() {
-                        break;
-                    }
-                }
-            }
-        }
-        sender.send_modify(|leadership| {
-            leadership.is_leader = false;
-            leadership.leader = None;
-        });
-    });
-    leadership
 }

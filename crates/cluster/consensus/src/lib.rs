@@ -7,7 +7,7 @@
 //! It doesn't know what a command means, who may propose it, or how peers are reached: [`Transport`] carries its
 //! messages, [`Disk`] stores its files.
 //!
-//! Where to start reading: [`Consensus`] is the handle; `log/` is the segment log (its format is in `docs/internals/data-directory.md`);
+//! Where to start reading: [`Consensus`] is the handle, and `consensus/start.rs` names its tasks; `log/` is the segment log (its format is in `docs/internals/data-directory.md`);
 //! `checkpoint.rs` the files that let the log be dropped; `fence.rs`, `salvage.rs`, `scrubber.rs` and `rebuild.rs`
 //! deal with wrong data (`docs/reference/repair.md`); `raft/` is the only place that names the Raft library's types
 //! for storage and network; `sim` is a simulated disk and network with faults from a seed.
