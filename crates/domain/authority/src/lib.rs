@@ -14,6 +14,7 @@ pub mod renewal;
 pub mod revocation;
 pub mod roots;
 pub mod spiffe;
+pub mod start;
 #[cfg(test)]
 mod tests;
 pub mod tokens;
@@ -23,7 +24,7 @@ use ring::rand::SystemRandom;
 
 pub use key::PrivateKey;
 
-/// Why a key or certificate can't be read or made.
+/// Why a key or certificate can't be read or made, or an identity doesn't fit a start.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Error(String);

@@ -6,6 +6,7 @@
 mod back;
 mod freeze;
 mod fuzzing;
+pub mod guards;
 mod in_place;
 mod merge;
 mod new_machines;

@@ -16,13 +16,14 @@ use netrpc::PeersError;
 use platform::file::{Readers, replace};
 use rpc::Dialer;
 use server::Server;
+use takeover::guards::{Exposure, Facts, has_past, has_quorum};
 use tls::Tls;
 use tokio::time::{Instant, sleep};
 
 /// The tag of a server that withholds its state from HashiCorp's agents.
 pub(crate) const HELD: &str = "_held";
 
-/// The file with the [`Verdict`], in the data directory.
+/// The file with the [`Exposure`], in the data directory.
 pub(crate) const FILE: &str = "serf/hashicorp-agents";
 
 /// How long the other servers get to notice the tag, before HashiCorp's agents learn of them.
@@ -37,14 +38,6 @@ const GRACE: Duration = Duration::from_secs(30);
 /// The interval of the error about them.
 const LOG_INTERVAL: Duration = Duration::from_secs(600);
 
-/// Whether HashiCorp's agents may see this cluster's state.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Verdict {
-    /// They have had other servers, whose state this cluster lacks.
-    Held,
-    Open,
-}
-
 /// The guards of one server.
 pub(crate) struct Guards {
     datacenter: String,
@@ -56,7 +49,7 @@ pub(crate) struct Guards {
     shared_voters: Vec<SocketAddr>,
     tags: Vec<(&'static str, &'static str)>,
     /// `None` until this server meets HashiCorp's agents.
-    verdict: Mutex<Option<Verdict>>,
+    verdict: Mutex<Option<Exposure>>,
     pools: OnceLock<Vec<Gossip>>,
     server: OnceLock<Weak<Server>>,
 }
@@ -65,22 +58,6 @@ pub(crate) struct Guards {
 fn server_address(member: &Member, datacenter: &str) -> Option<SocketAddr> {
     let tags = MemberTags::parse(&member.tags);
     tags.rpc_address(member.address.ip()).filter(|_| tags.is_server_of(datacenter))
-}
-
-/// Whether the agents of a pool have had servers of this datacenter that are not ours. Each new leader sends an event.
-fn has_past(encounter: &Encounter, datacenter: &str, kind: PoolKind) -> bool {
-    let servers = Vec::from_iter(
-        encounter.members.iter().filter(|it| server_address(it, datacenter).is_some()),
-    );
-    servers.iter().any(|it| it.is_hashicorp)
-        || (kind == PoolKind::Lan && encounter.event_time > 1 && servers.is_empty())
-}
-
-/// Whether a majority of the voters that one of these servers names is among them.
-fn has_quorum(answers: &[(SocketAddr, Vec<String>)]) -> bool {
-    let answers_at =
-        |peer: &&String| answers.iter().any(|(address, _)| address.to_string() == **peer);
-    answers.iter().any(|(_, peers)| 2 * peers.iter().filter(answers_at).count() > peers.len())
 }
 
 impl Guards {
@@ -100,14 +77,16 @@ impl Guards {
             serves_without_restore: settings.gossip.serve_without_restore,
             shared_voters,
             verdict: Mutex::new(
-                saved.map(|it| if it.starts_with(b"open") { Verdict::Open } else { Verdict::Held }),
+                saved.map(
+                    |it| if it.starts_with(b"open") { Exposure::Open } else { Exposure::Held },
+                ),
             ),
             pools: OnceLock::new(),
             server: OnceLock::new(),
         })
     }
 
-    fn verdict(&self) -> MutexGuard<'_, Option<Verdict>> {
+    fn verdict(&self) -> MutexGuard<'_, Option<Exposure>> {
         self.verdict.lock()
     }
 
@@ -165,11 +144,15 @@ impl Guards {
             }
         }
         self.publish_tags();
+        let servers =
+            encounter.members.iter().filter(|it| server_address(it, &self.datacenter).is_some());
+        let are_hashicorp = Vec::from_iter(servers.map(|it| it.is_hashicorp));
+        let lan_event_time = (kind == PoolKind::Lan).then_some(encounter.event_time);
         if self.verdict().is_none()
-            && has_past(&encounter, &self.datacenter, kind)
+            && has_past(&are_hashicorp, lan_event_time)
             && !self.is_released()
         {
-            self.decide(Verdict::Held).await;
+            self.decide(Exposure::Held).await;
             sleep(TAG_DELAY).await;
         }
         Ok(())
@@ -195,24 +178,28 @@ impl Guards {
             .any(|it| it.status == Status::Alive && it.tags.contains_key(HELD) && is_other(it))
     }
 
-    /// Whether the calls of HashiCorp's agents are refused. A caller that gossip doesn't know may be looking for a former server.
-    pub(crate) fn is_held(&self) -> bool {
-        let verdict = *self.verdict();
-        let is_due = match verdict {
-            Some(verdict) => verdict == Verdict::Held,
-            None => {
-                !self.pools().iter().any(Gossip::has_hashicorp_agents) || self.is_held_elsewhere()
-            }
-        };
-        is_due && !self.is_released()
+    fn facts(&self, has_met: bool) -> Facts {
+        Facts {
+            is_released: self.is_released(),
+            is_held_elsewhere: self.is_held_elsewhere(),
+            has_met,
+        }
     }
 
-    async fn decide(&self, verdict: Verdict) {
+    /// Whether the calls of HashiCorp's agents are refused.
+    pub(crate) fn is_held(&self) -> bool {
+        let verdict = *self.verdict();
+        Exposure::refuses(verdict, || {
+            self.facts(self.pools().iter().any(Gossip::has_hashicorp_agents))
+        })
+    }
+
+    async fn decide(&self, verdict: Exposure) {
         *self.verdict() = Some(verdict);
         self.announce(verdict);
         self.hold_own_agents();
         if let Some(file) = self.file.clone() {
-            let text = if verdict == Verdict::Open { "open\n" } else { "held\n" };
+            let text = if verdict == Exposure::Open { "open\n" } else { "held\n" };
             let write = move || {
                 replace(&file, text.as_bytes(), Readers::Owner)
                     .map_err(|error| format!("{}: {error}", file.display()))
@@ -226,16 +213,16 @@ impl Guards {
     fn hold_own_agents(&self) {
         if let Some(server) = self.server.get().and_then(Weak::upgrade) {
             let verdict = *self.verdict();
-            server.set_held(verdict == Some(Verdict::Held) && !self.is_released());
+            server.set_held(verdict == Some(Exposure::Held) && !self.is_released());
         }
     }
 
-    fn announce(&self, verdict: Verdict) {
+    fn announce(&self, verdict: Exposure) {
         self.pools()
             .iter()
             .take(1)
-            .for_each(|lan| lan.pin_tag(HELD, (verdict == Verdict::Held).then_some("1")));
-        if verdict == Verdict::Held {
+            .for_each(|lan| lan.pin_tag(HELD, (verdict == Exposure::Held).then_some("1")));
+        if verdict == Exposure::Held {
             tracing::error!(
                 "HashiCorp's agents in this pool have had other servers, and this server has no restored snapshot. Requests are refused until \
                  it has caught up with servers that have one; if none has, restore one, or set serve_without_restore = true on all"
@@ -247,8 +234,8 @@ impl Guards {
     pub(crate) async fn watch(self: Arc<Self>, server: Weak<Server>) {
         self.server.get_or_init(|| server);
         let Some(lan) = self.pools().first() else { return std::future::pending().await };
-        if *self.verdict() == Some(Verdict::Held) && !self.is_released() {
-            self.announce(Verdict::Held);
+        if *self.verdict() == Some(Exposure::Held) && !self.is_released() {
+            self.announce(Exposure::Held);
         }
         let (mut next_log, mut has_tags) = (None, false);
         loop {
@@ -260,13 +247,7 @@ impl Guards {
                 has_tags = true;
             }
             let (before, has_met) = (*self.verdict(), lan.has_hashicorp_agents());
-            let after = match before {
-                Some(Verdict::Held) if self.is_released() => Some(Verdict::Open),
-                None if !self.is_released() && self.is_held_elsewhere() => Some(Verdict::Held),
-                None if has_met => Some(Verdict::Open),
-                _ => before,
-            };
-            if let Some(verdict) = after.filter(|_| after != before) {
+            if let Some(verdict) = Exposure::change(before, self.facts(has_met)) {
                 self.decide(verdict).await;
             }
             self.hold_own_agents();
@@ -293,56 +274,6 @@ impl Guards {
                 }
             }
             scheduler::grid::sleep(Duration::from_secs(1)).await;
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use gossip::Versions;
-
-    use super::*;
-
-    #[test]
-    fn a_quorum_is_a_majority_of_the_named_voters() {
-        let at = |host: u8| SocketAddr::from(([10, 0, 0, host], 8300));
-        for (answering, voters, expected) in [
-            (&[1][..], 1, true),
-            (&[1], 3, false),
-            (&[1, 2], 3, true),
-            (&[1, 4], 3, false),
-            (&[1, 2], 4, false),
-            (&[1], 0, false),
-        ] {
-            let peers = Vec::from_iter((1..=voters).map(|host| at(host).to_string()));
-            let answers = Vec::from_iter(answering.iter().map(|host| (at(*host), peers.clone())));
-            assert_eq!(has_quorum(&answers), expected, "{answering:?} of {voters}");
-        }
-    }
-
-    #[test]
-    fn a_pool_has_a_past_if_it_has_had_other_servers() {
-        let member = |role: &str, dc: &str, is_hashicorp| Member {
-            name: "a".to_owned(),
-            address: SocketAddr::from(([10, 0, 0, 1], 8301)),
-            tags: [("role", role), ("dc", dc), ("port", "8300")]
-                .map(|(name, value)| (name.to_owned(), value.to_owned()))
-                .into(),
-            status: Status::Failed,
-            since: Instant::now(),
-            protocol: Versions::PROTOCOL,
-            delegate: Versions::DELEGATE,
-            is_hashicorp,
-        };
-        for (member, event_time, kind, expected) in [
-            (member("node", "dc1", true), 1, PoolKind::Lan, false),
-            (member("node", "dc1", true), 2, PoolKind::Lan, true),
-            (member("consul", "dc1", false), 2, PoolKind::Lan, false),
-            (member("consul", "dc1", true), 1, PoolKind::Wan, true),
-            (member("consul", "dc2", true), 2, PoolKind::Wan, false),
-        ] {
-            let encounter = Encounter { members: vec![member], event_time };
-            assert_eq!(has_past(&encounter, "dc1", kind), expected, "{encounter:?}");
         }
     }
 }

@@ -9,7 +9,7 @@ use agent::TokenKind;
 use anyhow::{Context as _, Result, bail, ensure};
 use authority::directory::{Directory, Identity};
 use authority::join_token::{self, Invitation};
-use authority::{PrivateKey, admission, revocation};
+use authority::{PrivateKey, admission, revocation, start};
 use config::Settings;
 use model::Secret;
 use model::trust::{Authority, ClusterSettings, Credential, Enrollment, JoinRole, Membership};
@@ -111,36 +111,15 @@ fn refuse_contradictions(
     identity: &Identity,
     restore: Option<&Restore<'_>>,
 ) -> Result<()> {
-    let (dir, restores) = (dir.display(), restore.is_some());
-    ensure!(
-        !settings.identity.init || identity.is_founder,
-        "-init is refused: {dir} belongs to a cluster that this server has joined; omit -init"
-    );
-    ensure!(
-        !restores || identity.is_restored,
-        "-restore is refused: {dir} has a cluster that -init has made; move that directory away first"
-    );
-    ensure!(
-        restore.is_none_or(|it| it.clone == identity.is_clone),
-        "-restore is refused: {dir} was restored {} -clone; move that directory away first",
-        if identity.is_clone { "with" } else { "without" }
-    );
-    if restores {
+    start::check_flags(identity, dir, settings.identity.init, restore.map(|it| it.clone))?;
+    if restore.is_some() {
         say("==> WARNING: -restore is ignored, because the data directory was already restored");
     }
-    let token = token_text(settings).ok().and_then(|it| it.parse::<Invitation>().ok());
-    let is_known =
-        |hash| identity.roots.all.iter().any(|it| authority::hash(&it.certificate) == hash);
-    if token.is_none_or(|it| is_known(it.root_hash)) {
-        return Ok(());
+    if let Some(token) = token_text(settings).ok().and_then(|it| it.parse::<Invitation>().ok())
+        && let Some(warning) = start::check_token(identity, dir, &token.root_hash)?
+    {
+        say(&format!("==> WARNING: {warning}"));
     }
-    let mismatch = format!(
-        "the join token names another authority than {dir} has; to join that cluster, move the directory away"
-    );
-    // An agent that knows other servers may have missed a rotation.
-    let is_alone = identity.membership.as_ref().is_some_and(|it| it.cluster.servers.is_empty());
-    ensure!(!(identity.is_founder && is_alone), mismatch);
-    say(&format!("==> WARNING: {mismatch}"));
     Ok(())
 }
 

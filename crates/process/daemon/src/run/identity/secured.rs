@@ -88,15 +88,11 @@ pub(in crate::run) async fn check_state(
     Ok(())
 }
 
-/// Returns whether a table that may have come with a snapshot describes these voters: all have joined as servers, and they
-/// have one of its gossip keys or addresses.
 fn is_own_table(table: &TrustTable, voters: &[Peer], gossip_keys: &[String]) -> bool {
-    let Some(cluster) = table.cluster() else { return false };
-    let has_key = cluster.gossip_keys.iter().any(|key| gossip_keys.contains(&key.0.to_string()));
-    let mut known = voters.iter().filter(|it| {
-        let revoked = table.revoked().filter(|row| row.node.eq_ignore_ascii_case(&it.name));
-        revoked.chain(table.node(&it.name)).any(|row| row.is_server)
-    });
-    known.clone().count() == voters.len()
-        && known.any(|it| has_key || cluster.servers.contains(&it.address))
+    let has_joined = |name: &str| {
+        let revoked = table.revoked().filter(|row| row.node.eq_ignore_ascii_case(name));
+        revoked.chain(table.node(name)).any(|row| row.is_server)
+    };
+    let voters = Vec::from_iter(voters.iter().map(|it| (&it.address, has_joined(&it.name))));
+    table.cluster().is_some_and(|it| authority::start::is_own_cluster(it, &voters, gossip_keys))
 }
