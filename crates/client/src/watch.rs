@@ -20,7 +20,7 @@ use self::json::to_go_json;
 pub use self::json::{JsonChange, JsonWatch};
 use self::plan::Kind;
 pub use self::plan::{Plan, PlanError};
-use self::progress::Progress;
+use self::progress::WatchState;
 use crate::{
     Answer, CatalogNode, CatalogServices, Client, Error, HealthCheck, KvPair, ServiceEntry,
     UserEvent,
@@ -159,13 +159,13 @@ pub struct Failure {
 pub struct Watch<S> {
     source: S,
     plan: Plan,
-    progress: Progress<Arc<Watched>>,
+    progress: WatchState<Arc<Watched>>,
 }
 
 impl<S: Source> Watch<S> {
     /// Creates a watch. Sends nothing yet.
     pub fn new(source: S, plan: Plan) -> Self {
-        Self { source, plan, progress: Progress::new() }
+        Self { source, plan, progress: WatchState::new() }
     }
 
     /// Waits for a new value: first for the current one, then for each that differs from the last.

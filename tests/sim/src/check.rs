@@ -19,7 +19,7 @@ use std::fmt;
 
 pub use backups::check_backups;
 pub use copies::{check_copies, copies_difference};
-pub use linear::{Checked, Verdict, check_key};
+pub use linear::{Checked, Linearizability, check_key};
 pub use locks::check_locks;
 pub use tokens::check_tokens;
 

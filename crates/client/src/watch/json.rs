@@ -5,7 +5,7 @@ use serde_json::ser::{CompactFormatter, Formatter, PrettyFormatter};
 use serde_json::{Map, Value};
 
 use super::plan::Kind;
-use super::progress::Progress;
+use super::progress::WatchState;
 use super::{Failure, Plan};
 use crate::{Answer, Client, Error, UserEvent};
 
@@ -41,7 +41,7 @@ pub struct JsonWatch {
     plan: Plan,
     fields: LaterFields,
     /// The last value is kept as text, which takes a fraction of the memory of its tree.
-    progress: Progress<String>,
+    progress: WatchState<String>,
 }
 
 /// A new value of a [`JsonWatch`].
@@ -56,7 +56,7 @@ pub struct JsonChange {
 impl JsonWatch {
     /// Creates a watch. Sends nothing yet.
     pub fn new(client: Client, plan: Plan) -> Self {
-        Self { client, plan, fields: LaterFields::All, progress: Progress::new() }
+        Self { client, plan, fields: LaterFields::All, progress: WatchState::new() }
     }
 
     /// Sets whether values have only the fields that a watch of Consul 0.7.1 has. Default: false.

@@ -22,7 +22,7 @@ const QUERY_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 /// The state of a watch whose values are compared as `V`.
 #[derive(Debug)]
-pub(super) struct Progress<V> {
+pub(super) struct WatchState<V> {
     /// The index of the next blocking query; 0 to return at once.
     pub(super) index: u64,
     /// The content hash of the next blocking query, for responses without an index.
@@ -33,7 +33,7 @@ pub(super) struct Progress<V> {
     not_before: Option<Instant>,
 }
 
-impl<V: PartialEq> Progress<V> {
+impl<V: PartialEq> WatchState<V> {
     pub(super) fn new() -> Self {
         Self { index: 0, hash: String::new(), last: None, failures: 0, not_before: None }
     }

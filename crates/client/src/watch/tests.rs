@@ -278,13 +278,13 @@ fn only_new_values_are_changes() {
         (services(0, &[]), false, 1),
     ];
     let plan = plan(json!({"type": "services"})).unwrap();
-    let mut progress = Progress::new();
+    let mut progress = WatchState::new();
     for (number, (answer, fires, next)) in cases.into_iter().enumerate() {
         let change = progress.on_response(&plan, Instant::now(), answer);
         assert_eq!((change.is_some(), progress.index), (fires, next), "{number}");
     }
 
-    let mut progress = Progress::new();
+    let mut progress = WatchState::new();
     let first = progress.on_response(&plan, Instant::now(), services(0, &[]));
     assert_eq!((first, progress.index), (Some(1), 1));
 }

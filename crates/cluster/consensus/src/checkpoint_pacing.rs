@@ -22,7 +22,7 @@ pub(crate) struct PacedWriter<'a> {
     log_bytes: &'a dyn Fn() -> u64,
     /// The bytes written in the current step.
     in_step: usize,
-    progress: Progress,
+    progress: WrittenBytes,
 }
 
 impl<'a> PacedWriter<'a> {
@@ -31,7 +31,7 @@ impl<'a> PacedWriter<'a> {
         file: &'a dyn File,
         log_bytes: &'a dyn Fn() -> u64,
     ) -> Self {
-        Self { out, file, log_bytes, in_step: 0, progress: Progress::new(log_bytes()) }
+        Self { out, file, log_bytes, in_step: 0, progress: WrittenBytes::new(log_bytes()) }
     }
 }
 
@@ -54,7 +54,7 @@ impl Write for PacedWriter<'_> {
 }
 
 /// How far the checkpoint and the log have come.
-struct Progress {
+struct WrittenBytes {
     steps: u64,
     log_start: u64,
     log_end: u64,
@@ -62,7 +62,7 @@ struct Progress {
     grew_at: u64,
 }
 
-impl Progress {
+impl WrittenBytes {
     fn new(log_bytes: u64) -> Self {
         Self { steps: 0, log_start: log_bytes, log_end: log_bytes, grew_at: 0 }
     }
@@ -86,7 +86,7 @@ mod tests {
     fn a_checkpoint_pauses_for_a_busy_log_but_does_not_fall_behind_it() {
         // The growth of the log in each step, and the pauses in 100 steps.
         for (growth, pauses) in [(0, 7), (100, 100), (512 << 10, 100), (1 << 20, 8)] {
-            let mut progress = Progress::new(5000);
+            let mut progress = WrittenBytes::new(5000);
             let paused = (1..=100).filter(|step| progress.end_step(5000 + step * growth));
             assert_eq!(paused.count(), pauses, "{growth}");
         }

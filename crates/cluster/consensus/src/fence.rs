@@ -201,7 +201,7 @@ pub(crate) async fn give_up_history(disk: &dyn Disk) -> io::Result<()> {
 
 /// What to do with a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum FenceAction {
     Accept,
     /// The sender is from before a recovery that hasn't committed anything yet, and may never.
     Refuse,
@@ -221,21 +221,21 @@ pub(crate) struct History {
 }
 
 /// Decides about a request of a peer.
-pub(crate) async fn judge(raft: &Raft, history: History, request: &Request) -> Verdict {
+pub(crate) async fn judge(raft: &Raft, history: History, request: &Request) -> FenceAction {
     let Some(claim) = Claim::of(request, history.committed) else {
-        return Verdict::Accept;
+        return FenceAction::Accept;
     };
     let sender: NodeId = claim.vote.leader_id.voted_for;
     let reported = raft.latest().vote;
-    if verdict(claim, history, reported, false) == Verdict::Accept {
-        return Verdict::Accept;
+    if verdict(claim, history, reported, false) == FenceAction::Accept {
+        return FenceAction::Accept;
     }
     // The metrics may lag behind the library's state.
     let exact = raft.with_raft_state(move |state| {
         let membership = state.membership_state.effective().membership();
         (*state.vote_ref(), membership.voter_ids().any(|voter| voter == sender))
     });
-    exact.await.map_or(Verdict::Refuse, |(vote, votes)| verdict(claim, history, vote, votes))
+    exact.await.map_or(FenceAction::Refuse, |(vote, votes)| verdict(claim, history, vote, votes))
 }
 
 /// What a request says about its sender.
@@ -286,21 +286,21 @@ fn exclude(one: EntryId, other: EntryId) -> bool {
     }
 }
 
-fn verdict(claim: Claim, history: History, vote: Vote, does_sender_vote: bool) -> Verdict {
+fn verdict(claim: Claim, history: History, vote: Vote, does_sender_vote: bool) -> FenceAction {
     let (ours, theirs) = (vote.leader_id.term, claim.vote.leader_id.term);
     // A voter may be that far behind because it was listed in the recovery without getting the file.
     // Term 0 is a leader's question about this server's log.
     if theirs > 0 && is_across_recovery(theirs, ours) && !does_sender_vote {
         let has_recovered = history.committed.is_some_and(|id| is_across_recovery(theirs, id.term));
-        return if has_recovered { Verdict::FenceSender } else { Verdict::Refuse };
+        return if has_recovered { FenceAction::FenceSender } else { FenceAction::Refuse };
     }
     if claim.replicates && is_across_recovery(ours, theirs) && !history.is_empty {
-        return Verdict::Recovered(claim.vote.leader_id.voted_for);
+        return FenceAction::Recovered(claim.vote.leader_id.voted_for);
     }
     match claim.contradicted {
         // A deposed leader may lack committed entries. The library rejects it.
-        Some(entry) if claim.vote >= vote => Verdict::FenceSelf(Cause::Contradicted(entry)),
-        Some(_) | None => Verdict::Accept,
+        Some(entry) if claim.vote >= vote => FenceAction::FenceSelf(Cause::Contradicted(entry)),
+        Some(_) | None => FenceAction::Accept,
     }
 }
 
@@ -330,7 +330,7 @@ mod tests {
 
     #[test]
     fn the_server_from_before_a_recovery_yields() {
-        use Verdict::{Accept, FenceSelf, FenceSender, Recovered, Refuse};
+        use FenceAction::{Accept, FenceSelf, FenceSender, Recovered, Refuse};
         let lacks = Some(id(5, 50));
         // Our term and committed term; the sender's term, whether it replicates, what it lacks, whether it votes.
         for (ours, committed, theirs, replicates, contradicted, votes, expected) in [

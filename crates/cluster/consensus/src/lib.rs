@@ -75,7 +75,7 @@ pub use machine::{
 };
 pub use metrics::MetricsSampler;
 pub use peer::{NodeId, Peer};
-pub use progress::Progress;
+pub use progress::MemberProgress;
 pub use rebuild::RebuildError;
 pub use recovery::{DirectoryInfo, describe_gap};
 pub use side_file::SideFile;

@@ -14,7 +14,7 @@ const RESPONSE_INTERVALS: u32 = 2;
 
 /// The replication to one member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Progress {
+pub struct MemberProgress {
     /// How long its next response is overdue; `None` if it has never responded to this leader.
     pub overdue: Option<Duration>,
     /// Index of the last entry that it has acknowledged.
@@ -25,7 +25,7 @@ pub struct Progress {
 
 impl Consensus {
     /// Returns the progress of a member. Only the leader knows it.
-    pub fn progress(&self, id: NodeId) -> Progress {
+    pub fn progress(&self, id: NodeId) -> MemberProgress {
         let metrics = self.raft().latest();
         let held = metrics.replication.as_ref().and_then(|held| *held.get(&id)?);
         let held = held.map(from_log_id).unwrap_or_default();
@@ -36,6 +36,6 @@ impl Consensus {
             let expected = self.config().heartbeat_interval * RESPONSE_INTERVALS;
             acked.map(|acked| acked.elapsed().saturating_sub(expected))
         };
-        Progress { overdue, index: held.index, term: held.term }
+        MemberProgress { overdue, index: held.index, term: held.term }
     }
 }

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use crate::checkpoint::Fingerprint;
 use crate::disk::Disk;
 use crate::election_pause::ElectionPause;
-use crate::fence::{self, Fence, History, Verdict};
+use crate::fence::{self, Fence, FenceAction, History};
 use crate::known_state::KnownState;
 use crate::last_contact::LastContact;
 use crate::leader_health::LeaderHealth;
@@ -109,16 +109,16 @@ impl RequestHandler {
             is_empty: self.log.bounds().1.is_none(),
         };
         match fence::judge(&self.raft, history, &request).await {
-            Verdict::Accept => {}
-            Verdict::Refuse => {
+            FenceAction::Accept => {}
+            FenceAction::Refuse => {
                 return refuse("this server is being recovered with raft/peers.json");
             }
-            Verdict::FenceSender => return Response::Fenced,
-            Verdict::Recovered(sender) => {
+            FenceAction::FenceSender => return Response::Fenced,
+            FenceAction::Recovered(sender) => {
                 self.fence.recovered_at(sender);
                 return refuse("this server's log is from before a recovery");
             }
-            Verdict::FenceSelf(cause) => {
+            FenceAction::FenceSelf(cause) => {
                 self.fence.raise(cause);
                 return refuse("this server is fenced off");
             }

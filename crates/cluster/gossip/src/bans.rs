@@ -15,7 +15,7 @@ pub struct Ban {
 
 /// What the bans say about a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Standing {
+pub enum BanStatus {
     /// It is removed from the pool, and can't return.
     Banned,
     /// It can't return, and is listed as failed until its successor arrives.
@@ -50,15 +50,15 @@ impl Bans {
     }
 
     /// Returns the standing of the member with this name and these tags.
-    pub fn standing(&self, name: &str, tags: &BTreeMap<String, String>) -> Standing {
+    pub fn standing(&self, name: &str, tags: &BTreeMap<String, String>) -> BanStatus {
         let ban = if self.is_empty() { None } else { self.names.get(&name.to_lowercase()) };
-        let Some(Ban { former, successor }) = ban else { return Standing::Unaffected };
+        let Some(Ban { former, successor }) = ban else { return BanStatus::Unaffected };
         match (tags.get(self.tag), successor) {
-            (Some(own), Some(successor)) if own == successor => Standing::Successor,
-            (Some(own), Some(_)) if former.contains(own) => Standing::Superseded,
-            (Some(own), None) if former.contains(own) => Standing::Banned,
-            (None, None) => Standing::Banned,
-            _ => Standing::Unaffected,
+            (Some(own), Some(successor)) if own == successor => BanStatus::Successor,
+            (Some(own), Some(_)) if former.contains(own) => BanStatus::Superseded,
+            (Some(own), None) if former.contains(own) => BanStatus::Banned,
+            (None, None) => BanStatus::Banned,
+            _ => BanStatus::Unaffected,
         }
     }
 }

@@ -50,7 +50,7 @@ mod private_file;
 #[cfg(feature = "sim")]
 pub mod sim;
 
-pub use bans::{Ban, Bans, Standing};
+pub use bans::{Ban, BanStatus, Bans};
 pub use config::{
     Admit, Config, Encounter, Gate, LABEL_LENGTH_MAX, NAME_LENGTH_MAX, PoolKind, StartError,
     TAGS_SIZE_MAX, TagsError, Timing,

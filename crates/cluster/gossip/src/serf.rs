@@ -46,7 +46,7 @@ pub use self::receive::decode_any;
 use self::relocation::Relocation;
 pub(crate) use self::sync::{Join, Purpose, Vetted};
 use self::tags::Record;
-use self::verdicts::{Outdating, Verdict};
+use self::verdicts::{Outdating, PendingDeath};
 use crate::bans::Bans;
 use crate::config::{Config, Timing};
 use crate::coordinate::{Client, Coordinate};
@@ -75,7 +75,7 @@ enum Timer {
     Ping(u32),
     Suspicion(Id),
     /// The next check of a verdict whose subject still acks.
-    Verdict(Verdict),
+    PendingDeath(PendingDeath),
     /// The end of the time in which a member that has acked should have refuted the accusation of this incarnation.
     Inquiry(Id, u32),
     Gossip,
@@ -297,7 +297,7 @@ impl Pool {
                 Timer::Probe => self.next_probe(now),
                 Timer::Ping(sequence) => self.ping_timeout(now, sequence),
                 Timer::Suspicion(id) => self.suspicion_timeout(now, id),
-                Timer::Verdict(verdict) => self.check_verdict(now, verdict),
+                Timer::PendingDeath(verdict) => self.check_verdict(now, verdict),
                 Timer::Inquiry(id, incarnation) => self.inquire(now, id, incarnation),
                 Timer::Gossip => {
                     self.gossip(now);

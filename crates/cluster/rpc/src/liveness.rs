@@ -63,7 +63,7 @@ pub struct Delivery {
 
 /// What to do about a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum LivenessAction {
     /// Check it again after this time.
     Wait(Duration),
     /// Send a ping, and check it again after this time.
@@ -110,10 +110,10 @@ impl Liveness {
         now: Instant,
         due: Instant,
         delivery: impl FnOnce() -> Option<Delivery>,
-    ) -> Verdict {
+    ) -> LivenessAction {
         let silence = self.silence(now);
         if self.pinged.is_none() && silence + GRID_SLACK < PING_AFTER {
-            return Verdict::Wait(PING_AFTER.saturating_sub(silence));
+            return LivenessAction::Wait(PING_AFTER.saturating_sub(silence));
         }
         if now > due + LATENESS_MAX && !std::mem::replace(&mut self.is_excused, true) {
             // The response may wait in the socket, or the whole machine was suspended.
@@ -131,20 +131,20 @@ impl Liveness {
                 if is_in_flight || since_data < REACTION_TIMEOUT {
                     self.silent_since = now;
                 } else if silence >= SILENCE_MAX {
-                    return Verdict::Dead(silence);
+                    return LivenessAction::Dead(silence);
                 }
                 return self.ping(now);
             }
             timeout = (timeout + round_trip * ROUND_TRIPS).min(SILENCE_MAX);
         }
         match timeout.saturating_sub(waited) {
-            Duration::ZERO => Verdict::Dead(silence),
-            rest => Verdict::Wait(rest),
+            Duration::ZERO => LivenessAction::Dead(silence),
+            rest => LivenessAction::Wait(rest),
         }
     }
 
-    fn ping(&mut self, now: Instant) -> Verdict {
+    fn ping(&mut self, now: Instant) -> LivenessAction {
         (self.asked, self.pinged) = (Some(now), Some(now));
-        Verdict::Ping(REACTION_TIMEOUT)
+        LivenessAction::Ping(REACTION_TIMEOUT)
     }
 }

@@ -30,7 +30,7 @@ use tokio::time::{Instant, Sleep};
 use crate::CallError;
 use crate::frame::{self, Assembler, FrameError, Kind};
 use crate::frame_io::{FrameIo, SendQueue};
-use crate::liveness::{Liveness, PING_AFTER, SILENCE_MAX, Tracked, Verdict};
+use crate::liveness::{Liveness, LivenessAction, PING_AFTER, SILENCE_MAX, Tracked};
 use crate::message::Message;
 use crate::preface::{Protocol, REQUEST};
 use crate::turn::{self, Quota, TurnEnd};
@@ -516,12 +516,12 @@ impl<T: AsyncRead + AsyncWrite + Tracked + Unpin> Driver<T> {
         }
         let stream = self.io.stream();
         let wait = match self.liveness.check(now, self.tick.deadline(), || stream.delivery()) {
-            Verdict::Wait(wait) => wait,
-            Verdict::Ping(wait) => {
+            LivenessAction::Wait(wait) => wait,
+            LivenessAction::Ping(wait) => {
                 state.queue.push_control(Kind::Ping, 0);
                 wait
             }
-            Verdict::Dead(silence) => {
+            LivenessAction::Dead(silence) => {
                 (self.is_dead, state.is_draining) = (true, true);
                 let reason = format!("no response from the server for {} s", silence.as_secs());
                 let is_write = |call: &PendingCall| call.kind == CallKind::Write;

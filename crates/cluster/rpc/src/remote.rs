@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout};
 use self::attempt::{RepeatBudget, Traits};
 use self::leader_path::LeaderPath;
 use self::routes::Routes;
-use crate::standing::{Rank, Standing};
+use crate::standing::{Rank, ServerClass};
 use crate::{
     Backend, ByteStream, CallError, Hop, OperateOptions, ReadOptions, Request, Response,
     RestoreOptions, RestoreSummary, RpcClient, SaveOptions, ServerAddress, ServerError, ServerList,
@@ -164,7 +164,7 @@ impl RemoteBackend {
     /// Records how a server does.
     fn report(&self, server: &ServerAddress, rank: Rank) {
         let is_new = self.servers().report(server, rank);
-        if rank.standing >= Standing::Leaderless {
+        if rank.standing >= ServerClass::Leaderless {
             self.leader.forget(server);
         }
         if is_new {
@@ -267,7 +267,7 @@ impl RemoteBackend {
             let Err(error) = self.ping(&server).await else {
                 return Ok(server);
             };
-            self.report(&server, Standing::Failed.into());
+            self.report(&server, ServerClass::Failed.into());
             if failures.record(attempt_start, self.hold_timeout) {
                 return Err(caller_error(error, true));
             }
@@ -423,7 +423,7 @@ impl Backend for RemoteBackend {
                 match backend.client.save(&server, Hop::First, options.clone()).await {
                     // The server lacks the cluster's state.
                     Err(CallError::Server(ServerError::NotLeader)) if untried > 0 => {
-                        backend.report(&server, Standing::Failed.into());
+                        backend.report(&server, ServerClass::Failed.into());
                     }
                     save => {
                         return save

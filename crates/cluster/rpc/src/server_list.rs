@@ -14,7 +14,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use tokio::time::Instant;
 
 use crate::ServerAddress;
-use crate::standing::{Rank, Standing};
+use crate::standing::{Rank, ServerClass};
 
 /// The shortest time between two shuffles.
 const REBALANCE_MIN: Duration = Duration::from_secs(120);
@@ -173,7 +173,7 @@ impl ServerList {
             return false;
         }
         let before = self.rank_of(server).standing;
-        if before == Standing::Outvoted && rank.standing < Standing::Leaderless {
+        if before == ServerClass::Outvoted && rank.standing < ServerClass::Leaderless {
             return false;
         }
         let is_worse = rank.standing > before;
@@ -181,7 +181,7 @@ impl ServerList {
         if !rank.is_good() {
             self.ranks.push((server.clone(), rank, Instant::now()));
         }
-        let has_failed = rank.standing == Standing::Failed;
+        let has_failed = rank.standing == ServerClass::Failed;
         if has_failed && self.revived.contains(server) {
             self.revived.retain(|it| it != server);
             self.list.retain(|it| it != server);
@@ -193,9 +193,9 @@ impl ServerList {
         is_worse
     }
 
-    /// Records the rank of a server that names the same leader as most others. Nothing else ends [`Standing::Outvoted`] early.
+    /// Records the rank of a server that names the same leader as most others. Nothing else ends [`ServerClass::Outvoted`] early.
     pub(crate) fn report_agreeing(&mut self, server: &ServerAddress, rank: Rank) {
-        if self.rank_of(server).standing == Standing::Outvoted {
+        if self.rank_of(server).standing == ServerClass::Outvoted {
             self.ranks.retain(|(it, ..)| it != server);
             self.report(server, rank);
             self.sort();
@@ -204,7 +204,7 @@ impl ServerList {
 
     /// Records that a server has answered, without telling the age of its state.
     pub(crate) fn note_alive(&mut self, server: &ServerAddress) {
-        if self.rank_of(server).standing == Standing::Failed {
+        if self.rank_of(server).standing == ServerClass::Failed {
             self.report(server, Rank::default());
         }
     }

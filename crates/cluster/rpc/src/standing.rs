@@ -15,7 +15,7 @@ const AGE_FACTOR: u64 = 8;
 
 /// The classes of servers, the best first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub(crate) enum Standing {
+pub(crate) enum ServerClass {
     /// Nothing speaks against it.
     #[default]
     Good,
@@ -29,7 +29,7 @@ pub(crate) enum Standing {
     Failed,
 }
 
-impl fmt::Display for Standing {
+impl fmt::Display for ServerClass {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Good => "works",
@@ -44,13 +44,13 @@ impl fmt::Display for Standing {
 /// The order in which servers are chosen; the least is the best.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(crate) struct Rank {
-    pub(crate) standing: Standing,
+    pub(crate) standing: ServerClass,
     /// The logarithm of an outdated state's age.
     age_class: u32,
 }
 
-impl From<Standing> for Rank {
-    fn from(standing: Standing) -> Self {
+impl From<ServerClass> for Rank {
+    fn from(standing: ServerClass) -> Self {
         Self { standing, age_class: 0 }
     }
 }
@@ -62,7 +62,8 @@ impl Rank {
         if meta.last_contact < AGE_MAX {
             return Self::default();
         }
-        let standing = if meta.known_leader { Standing::Behind } else { Standing::Leaderless };
+        let standing =
+            if meta.known_leader { ServerClass::Behind } else { ServerClass::Leaderless };
         Self { standing, age_class: meta.last_contact.as_secs().ilog(AGE_FACTOR) }
     }
 
@@ -71,9 +72,9 @@ impl Rank {
         match error {
             CallError::NotSent(Error::Unavailable(_))
             | CallError::OutcomeUnknown(_)
-            | CallError::Server(ServerError::NotLeader) => Some(Standing::Failed.into()),
+            | CallError::Server(ServerError::NotLeader) => Some(ServerClass::Failed.into()),
             CallError::Server(ServerError::Failed(Error::NoLeader)) => {
-                Some(Standing::Leaderless.into())
+                Some(ServerClass::Leaderless.into())
             }
             // The first is a limit of this agent's connection.
             CallError::NotSent(_) | CallError::Server(ServerError::Failed(_)) => None,
@@ -81,6 +82,6 @@ impl Rank {
     }
 
     pub(crate) fn is_good(self) -> bool {
-        self.standing == Standing::Good
+        self.standing == ServerClass::Good
     }
 }

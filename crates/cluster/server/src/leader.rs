@@ -55,7 +55,7 @@ pub(crate) struct Duties {
     pub(crate) timers: Arc<SessionTimers>,
     pub(crate) autopilot: Autopilot,
     pub(crate) comparisons: Arc<Comparisons>,
-    pub(crate) acl_replication: acl_replication::Progress,
+    pub(crate) acl_replication: acl_replication::PassResults,
     pub(crate) kv_replication: kv_replication::ProgressTable,
     pub(crate) runners: external_checks::Runners,
 }
@@ -71,7 +71,7 @@ impl Duties {
             timers,
             autopilot: Autopilot::new(local, leadership, Arc::clone(&comparisons)),
             comparisons,
-            acl_replication: acl_replication::Progress::default(),
+            acl_replication: acl_replication::PassResults::default(),
             kv_replication: kv_replication::ProgressTable::default(),
             runners: external_checks::Runners::default(),
         }

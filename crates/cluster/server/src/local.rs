@@ -47,7 +47,7 @@ pub(crate) struct LocalServer {
     /// The highest index of the stale reads that the leader has answered in this server's place.
     pub(crate) relayed_index: AtomicU64,
     pub(crate) hold: Arc<crate::hold::Hold>,
-    pub(crate) key_replacement: crate::trust::gossip_keys::Progress,
+    pub(crate) key_replacement: crate::trust::gossip_keys::ReplacementProgress,
     /// Why there is no leader, once this server knows that it is revoked.
     pub(crate) revocation: std::sync::OnceLock<model::Error>,
 }

@@ -217,7 +217,7 @@ impl Server {
             started: Instant::now(),
             relayed_index: 0.into(),
             hold,
-            key_replacement: crate::trust::gossip_keys::Progress::default(),
+            key_replacement: crate::trust::gossip_keys::ReplacementProgress::default(),
             revocation: std::sync::OnceLock::new(),
         };
         let core =

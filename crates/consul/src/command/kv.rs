@@ -16,7 +16,7 @@ use serde_json::json;
 use self::reader::Reader;
 use super::http::{self, with_client};
 use super::outcome::{Failure, Status};
-use super::progress::Progress;
+use super::progress::ProgressMeter;
 use super::{cause, history, output};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
@@ -434,7 +434,7 @@ pub(super) fn import(parsed: &Parsed, console: &mut Console<'_>) -> Result<Statu
         let mut rest = &puts[..];
         let mut count = 0;
         let is_json = output::json_is_chosen(parsed);
-        let mut progress = Progress::of_keys("Importing", puts.len(), console);
+        let mut progress = ProgressMeter::of_keys("Importing", puts.len(), console);
         while !rest.is_empty() {
             let (batch, after) = rest.split_at(batch_len(rest));
             rest = after;

@@ -20,7 +20,7 @@ mod tests;
 use std::path::PathBuf;
 
 use anyhow::{Result, bail};
-use config::{FileReview, Finding, Host, Verdict};
+use config::{FileReview, Finding, Host, KeyTreatment};
 use serde::Serialize;
 
 pub(super) use self::back::{BACK, back};
@@ -114,9 +114,11 @@ fn file_section(file: FileReview) -> Section {
         };
         let text = format!("line {line}: {subject}{message}");
         match verdict {
-            Verdict::Supported => section.works.push(key),
-            Verdict::NoEffect => section.changes.push(text),
-            Verdict::Refused | Verdict::Unknown | Verdict::Invalid => section.missing.push(text),
+            KeyTreatment::Supported => section.works.push(key),
+            KeyTreatment::NoEffect => section.changes.push(text),
+            KeyTreatment::Refused | KeyTreatment::Unknown | KeyTreatment::Invalid => {
+                section.missing.push(text)
+            }
         }
     }
     section

@@ -14,7 +14,7 @@ enum Unit {
 }
 
 /// A progress bar on standard error, shown after a second if that is a terminal.
-pub(super) struct Progress {
+pub(super) struct ProgressMeter {
     started: Instant,
     label: &'static str,
     unit: Unit,
@@ -24,7 +24,7 @@ pub(super) struct Progress {
     bar: Option<ProgressBar>,
 }
 
-impl Progress {
+impl ProgressMeter {
     pub(super) fn new(what: &'static str, total: Option<u64>, console: &Console<'_>) -> Self {
         Self {
             started: Instant::now(),
@@ -92,7 +92,7 @@ impl Progress {
     }
 }
 
-impl Drop for Progress {
+impl Drop for ProgressMeter {
     fn drop(&mut self) {
         self.finish();
     }
@@ -108,7 +108,7 @@ mod tests {
             let started = Instant::now().checked_sub(Duration::from_secs(2)).unwrap();
             let (label, unit, total) = ("Importing", Unit::Keys, Some(100));
             let mut progress =
-                Progress { started, label, unit, total, done: 0, enabled, bar: None };
+                ProgressMeter { started, label, unit, total, done: 0, enabled, bar: None };
             progress.advance(64);
             assert_eq!(progress.bar.as_ref().map(|bar| (bar.position(), bar.length())), expected);
         }

@@ -86,7 +86,7 @@ struct TokenChecks {
 
 /// How far the credentials have got. Each number counts their changes.
 #[derive(Debug, Default)]
-struct Progress {
+struct ChangeCounts {
     current: u64,
     used: u64,
     saved: u64,
@@ -102,7 +102,7 @@ pub struct Renewal {
     credentials: Credentials,
     /// The start and the end of the certificate's validity, in seconds since 1970.
     validity: Option<(u64, u64)>,
-    progress: Progress,
+    progress: ChangeCounts,
     saves: Attempts,
     foundings: Attempts,
     /// `None` while nothing is needed from the servers.
@@ -124,7 +124,7 @@ impl Renewal {
             validity: validity(&credentials.chain),
             problem: credentials.identity.is_revoked.then_some(Problem::Revoked),
             credentials,
-            progress: Progress { saved_roots, ..Progress::default() },
+            progress: ChangeCounts { saved_roots, ..ChangeCounts::default() },
             saves: Attempts::default(),
             foundings: Attempts::default(),
             requests: None,

@@ -118,8 +118,8 @@ pub use kv::{KvEntry, KvGet, KvKeys, KvList, KvOp, KvParts, KvVerb, VALUE_MAX};
 pub use operation::{Operation, OperationResponse, TypedOperation};
 pub use operator::autopilot::{AutopilotConfig, AutopilotSet, ClusterHealth, ServerHealth};
 pub use operator::comparison::{
-    ComparedServer, DigestReport, DigestRequest, NotCompared, RepairPhase, StateComparison,
-    StateStatus, Verdict,
+    ComparedServer, DigestReport, DigestRequest, NotCompared, RepairOrder, RepairPhase,
+    StateComparison, StateStatus,
 };
 pub use operator::lanes::{Lane, LaneUsage, SourceUsage};
 pub use operator::version::{LEGACY_VERSION, server_meta};

@@ -11,8 +11,8 @@ use crate::history::{ArchivePosition, Refusal, RevertRequest, Reverted, UndoRequ
 use crate::trust::{TrustRequest, TrustResponse};
 use crate::{
     AclReplicationStatus, ClusterHealth, DigestReport, DigestRequest, KeyringPool, KeyringVerb,
-    KvReplicationStatus, LaneUsage, NewEvent, NodeCoordinate, ResolvedToken, ServerRole, Session,
-    StateComparison, Text, Token, TokenCheck, Verdict,
+    KvReplicationStatus, LaneUsage, NewEvent, NodeCoordinate, RepairOrder, ResolvedToken,
+    ServerRole, Session, StateComparison, Text, Token, TokenCheck,
 };
 
 /// An operation whose response type is known at compile time.
@@ -196,7 +196,7 @@ operations! {
     /// Asks a server to send [`Operation::ReportDigests`] to its leader.
     RequestDigests(request: DigestRequest) => Nothing, token Skip, leader false, idempotent true;
     /// Reports a server's digests to the leader that asked for them.
-    ReportDigests(report: Box<DigestReport>) => Verdict(Box<Verdict>),
+    ReportDigests(report: Box<DigestReport>) => Verdict(Box<RepairOrder>),
         token Skip, leader false, idempotent false;
     /// Undoes a record, or returns keys to a point.
     Revert(request: Box<RevertRequest>) => Reverted(Box<Result<Reverted, Refusal>>),
@@ -269,7 +269,7 @@ pub enum OperationResponse {
     /// The result of a comparison of the servers' states.
     StateComparison(StateComparison),
     /// What the comparison means for the server that has reported.
-    Verdict(Box<Verdict>),
+    Verdict(Box<RepairOrder>),
     /// The outcome of an undo or a revert.
     Reverted(Box<Result<Reverted, Refusal>>),
     /// The response of the certificate authority.

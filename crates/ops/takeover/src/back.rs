@@ -2,7 +2,7 @@
 
 use crate::observations::{Entry, Observations, Phase, Seen};
 use crate::plan::{Plan, Server, Stage, WayBack};
-use crate::standing::Standing;
+use crate::standing::Situation;
 use crate::step::{Step, Wait};
 
 pub(crate) fn next(plan: &Plan, seen: &Observations) -> Step {
@@ -24,9 +24,9 @@ pub(crate) fn next(plan: &Plan, seen: &Observations) -> Step {
 pub(crate) fn cancel(plan: &Plan, seen: &Observations) -> Step {
     let has_not_run = !plan.is_in_place && seen.run.is_fenced && running(plan, seen).is_empty();
     match &seen.entry {
-        Some(entry) if entry.phase == Phase::Serving => Step::Stop(Standing::CalledOff),
-        Some(entry) if entry.phase == Phase::Awaiting => Step::Stop(Standing::of(plan)),
-        _ if plan.is_over() && !has_not_run => Step::Stop(Standing::TooLate),
+        Some(entry) if entry.phase == Phase::Serving => Step::Stop(Situation::CalledOff),
+        Some(entry) if entry.phase == Phase::Awaiting => Step::Stop(Situation::of(plan)),
+        _ if plan.is_over() && !has_not_run => Step::Stop(Situation::TooLate),
         Some(entry) => {
             let shared = entry.plan.as_ref().unwrap_or(plan);
             let plan = plan.with(|it| (it.stage, it.way_back) = (shared.stage, None));
@@ -47,17 +47,17 @@ fn hand_back(plan: &Plan, entry: &Entry, seen: &Observations) -> Step {
         // Servers that have never had the state serve too, and must not hand theirs back.
         match plan.stage {
             Stage::HandedBack | Stage::Joined | Stage::Done => {}
-            Stage::Checked => return Step::Stop(Standing::Abandoned),
+            Stage::Checked => return Step::Stop(Situation::Abandoned),
             Stage::Restored if plan.id.is_empty() && seen.has_joined => {}
             Stage::Saved | Stage::Restored if plan.id.is_empty() && !seen.has_joined => {
-                return Step::Stop(Standing::Abandoned);
+                return Step::Stop(Situation::Abandoned);
             }
-            Stage::Saved | Stage::Restored => return Step::Stop(Standing::Unknown),
+            Stage::Saved | Stage::Restored => return Step::Stop(Situation::Unknown),
         }
     }
     let running = running(plan, seen);
     if !plan.is_in_place && !running.is_empty() {
-        return Step::Stop(Standing::Split(running));
+        return Step::Stop(Situation::Split(running));
     }
     if !seen.run.is_checked {
         return Step::CheckBack;
@@ -186,8 +186,8 @@ fn release(plan: &Plan, seen: &Observations) -> Step {
         Some((server, _)) if seen.entry.is_some() => Step::Wait(Wait::Apply(server.clone())),
         Some((_, entry)) if !lacks_majority(plan, seen, entry) => Step::Wait(Wait::Leader),
         _ if !has_leader => Step::Wait(Wait::OldLeader),
-        Some((server, _)) => Step::Stop(Standing::Straggler(server.clone())),
-        None if plan.stage == Stage::HandedBack => Step::Stop(Standing::Back),
+        Some((server, _)) => Step::Stop(Situation::Straggler(server.clone())),
+        None if plan.stage == Stage::HandedBack => Step::Stop(Situation::Back),
         None => Step::record(plan.with(|it| it.stage = Stage::HandedBack)),
     }
 }
@@ -199,9 +199,9 @@ fn write(plan: &Plan, seen: &Observations) -> Step {
         Some(WayBack::Abandoned) if seen.run.can_fence && !seen.run.has_unfenced => {
             Step::Unfence(plan.servers.all().cloned().collect())
         }
-        Some(WayBack::Abandoned) => Step::Stop(Standing::Abandoned),
+        Some(WayBack::Abandoned) => Step::Stop(Situation::Abandoned),
         Some(WayBack::Releasing) if seen.run.written_term == Some(plan.back_term) => {
-            Step::Stop(Standing::Written)
+            Step::Stop(Situation::Written)
         }
         // The directory of an earlier command may be that of a way back that was called off.
         Some(WayBack::Releasing)
@@ -209,7 +209,7 @@ fn write(plan: &Plan, seen: &Observations) -> Step {
         {
             save(plan, seen, None).unwrap_or(Step::Write)
         }
-        Some(WayBack::Releasing) if is_written => Step::Stop(Standing::Written),
+        Some(WayBack::Releasing) if is_written => Step::Stop(Situation::Written),
         Some(WayBack::Begun | WayBack::Releasing) | None => Step::Wait(Wait::Leader),
     }
 }

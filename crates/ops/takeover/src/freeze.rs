@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::observations::{Entry, Log, Observations, Phase, Seen};
 use crate::plan::{Plan, Stage, Witness};
-use crate::standing::Standing;
+use crate::standing::Situation;
 use crate::step::{Step, Wait};
 
 fn majority(voters: usize) -> usize {
@@ -58,7 +58,7 @@ pub(crate) fn seal(plan: &Plan) -> Step {
 
 /// What the old leader says about the saved state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum Testimony {
     /// It is still the last one.
     Last,
     /// The old servers have run since.
@@ -69,15 +69,15 @@ pub(crate) enum Verdict {
     Lost,
 }
 
-pub(crate) fn verdict(plan: &Plan, seen: &Observations) -> Verdict {
+pub(crate) fn verdict(plan: &Plan, seen: &Observations) -> Testimony {
     let servers = &plan.servers;
     match seen.of(&servers.leader) {
         Seen::Old(log) if log.committed > servers.saved || log.last_term > servers.term => {
-            Verdict::Outdated
+            Testimony::Outdated
         }
-        Seen::Old(log) if log.committed == servers.saved => Verdict::Last,
-        Seen::Listening => Verdict::Pending,
-        Seen::Old(_) | Seen::Ours { .. } | Seen::Silent | Seen::Released => Verdict::Lost,
+        Seen::Old(log) if log.committed == servers.saved => Testimony::Last,
+        Seen::Listening => Testimony::Pending,
+        Seen::Old(_) | Seen::Ours { .. } | Seen::Silent | Seen::Released => Testimony::Lost,
     }
 }
 
@@ -90,9 +90,9 @@ pub(crate) fn restore(plan: &Plan, entry: &Entry, seen: &Observations) -> Option
         return (!is_restored).then_some(Step::Restore { cas: entry.index });
     }
     Some(match verdict(plan, seen) {
-        Verdict::Last => Step::Save { committed: plan.servers.saved },
-        Verdict::Pending => Step::Wait(Wait::Old(plan.servers.leader.clone())),
-        Verdict::Outdated | Verdict::Lost => Step::Stop(Standing::InDoubt),
+        Testimony::Last => Step::Save { committed: plan.servers.saved },
+        Testimony::Pending => Step::Wait(Wait::Old(plan.servers.leader.clone())),
+        Testimony::Outdated | Testimony::Lost => Step::Stop(Situation::InDoubt),
     })
 }
 
@@ -111,7 +111,7 @@ pub(crate) fn conclude(plan: &Plan, entry: &Entry, seen: &Observations) -> Step 
     if entry.plan.as_ref().is_some_and(|it| summary(it) != summary(&done)) {
         Step::commit(entry, Phase::Serving, done)
     } else if done == *plan {
-        Step::Stop(Standing::of(plan))
+        Step::Stop(Situation::of(plan))
     } else {
         Step::record(done)
     }

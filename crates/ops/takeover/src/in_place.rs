@@ -2,10 +2,10 @@
 //!
 //! Both sides have the same voters, and a host is on one side at a time, so they never have a majority at once.
 
-use crate::freeze::{self, Verdict};
+use crate::freeze::{self, Testimony};
 use crate::observations::{Entry, Log, Observations, Phase, Seen};
 use crate::plan::{Plan, Server, Stage};
-use crate::standing::Standing;
+use crate::standing::Situation;
 use crate::step::{Step, Wait};
 
 pub(crate) fn next(plan: &Plan, seen: &Observations) -> Step {
@@ -21,21 +21,21 @@ pub(crate) fn next(plan: &Plan, seen: &Observations) -> Step {
         return Step::Check;
     }
     if plan.way_back.is_some() {
-        return Step::Stop(Standing::of(plan));
+        return Step::Stop(Situation::of(plan));
     }
     let is_foreign = |it: &&Server| {
         seen.copy(it).and_then(|it| it.plan.as_ref()).is_some_and(|it| it.id != plan.id)
     };
     if let Some(server) = servers().find(is_foreign) {
-        return Step::Stop(Standing::Conflict(server.clone()));
+        return Step::Stop(Situation::Conflict(server.clone()));
     }
     if let Some(server) = stopped(plan).find(|it| seen.is_theirs(it)) {
-        return Step::Stop(Standing::Returned(server.clone()));
+        return Step::Stop(Situation::Returned(server.clone()));
     }
     match &seen.entry {
         Some(entry) if entry.phase == Phase::Serving && plan.stage < Stage::Restored => {
             // The entry of this takeover would have raised the stage.
-            Step::Stop(Standing::Unknown)
+            Step::Stop(Situation::Unknown)
         }
         Some(entry) if entry.phase == Phase::Serving => finish(plan, entry, seen),
         _ if plan.stage == Stage::Checked => stop_majority(plan, seen),
@@ -91,7 +91,7 @@ fn stop_majority(plan: &Plan, seen: &Observations) -> Step {
         } else if seen.run.trusts_snapshot && plan.held() > 0 {
             freeze::seal(plan)
         } else {
-            Step::Stop(Standing::InDoubt)
+            Step::Stop(Situation::InDoubt)
         }
     };
     let Some(log) = seen.log(leader) else {
@@ -163,15 +163,15 @@ fn replace_follower(plan: &Plan, seen: &Observations, log: &Log, margin: usize) 
     // One that is down goes first, because the old servers then keep their quorum.
     match silent.or_else(|| voters().next()) {
         Some(server) => Step::Replace(server.clone()),
-        None => Step::Stop(Standing::CannotFreeze),
+        None => Step::Stop(Situation::CannotFreeze),
     }
 }
 
 /// Replaces the remaining followers, restores the saved state, and serves.
 fn move_state(plan: &Plan, seen: &Observations) -> Step {
     let verdict = freeze::verdict(plan, seen);
-    if verdict == Verdict::Outdated && !seen.run.trusts_snapshot {
-        return Step::Stop(Standing::InDoubt);
+    if verdict == Testimony::Outdated && !seen.run.trusts_snapshot {
+        return Step::Stop(Situation::InDoubt);
     }
     if let Some(server) = plan.servers.followers.iter().find(|it| needs_replacing(plan, seen, it)) {
         return Step::Replace(server.clone());
@@ -181,7 +181,7 @@ fn move_state(plan: &Plan, seen: &Observations) -> Step {
     };
     // A host that was released never returns to this takeover. So the freeze has held if all of its hosts still run our program.
     match stopped(plan).find(|it| seen.copy(it).is_none()) {
-        Some(server) if verdict != Verdict::Last => Step::Wait(Wait::Ours(server.clone())),
+        Some(server) if verdict != Testimony::Last => Step::Wait(Wait::Ours(server.clone())),
         _ => freeze::restore(plan, entry, seen).unwrap_or_else(|| freeze::serve(plan, entry)),
     }
 }

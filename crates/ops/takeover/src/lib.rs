@@ -21,7 +21,7 @@ pub mod ticket;
 pub use fuzzing::fuzz;
 pub use observations::{Entry, Goal, Log, LogError, Observations, Phase, Run, Seen};
 pub use plan::{Plan, Server, Servers, Stage, WayBack, Witness, names};
-pub use standing::{Outcome, Standing};
+pub use standing::{Outcome, Situation};
 pub use step::{Step, Wait};
 
 /// Returns what to do next.

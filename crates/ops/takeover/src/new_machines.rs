@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use crate::freeze::{self, Verdict};
+use crate::freeze::{self, Testimony};
 use crate::observations::{Entry, Observations, Phase, Seen};
 use crate::plan::{Plan, Server, Stage, WayBack};
-use crate::standing::Standing;
+use crate::standing::Situation;
 use crate::step::{Step, Wait};
 
 pub(crate) fn next(plan: &Plan, seen: &Observations) -> Step {
@@ -19,7 +19,7 @@ pub(crate) fn next(plan: &Plan, seen: &Observations) -> Step {
         return Step::Check;
     }
     if plan.way_back.is_some() {
-        return Step::Stop(Standing::of(plan));
+        return Step::Stop(Situation::of(plan));
     }
     if !seen.run.needs_entry(plan) {
         return stop_followers(plan, seen, running);
@@ -35,7 +35,7 @@ pub(crate) fn next(plan: &Plan, seen: &Observations) -> Step {
         Phase::Awaiting if plan.stage == Stage::Checked => stop_followers(plan, seen, running),
         Phase::Awaiting => move_state(plan, entry, seen, &running),
         Phase::Serving => finish(plan, entry, seen, running),
-        Phase::HandedBack => Step::Stop(Standing::GoingBack),
+        Phase::HandedBack => Step::Stop(Situation::GoingBack),
     }
 }
 
@@ -50,9 +50,9 @@ fn enter(plan: &Plan, entry: &Entry, seen: &Observations, running: Vec<Server>) 
     {
         finish(plan, entry, seen, running)
     } else if plan.stage == Stage::Checked {
-        Step::Stop(Standing::Begun)
+        Step::Stop(Situation::Begun)
     } else {
-        Step::Stop(Standing::Unknown)
+        Step::Stop(Situation::Unknown)
     }
 }
 
@@ -70,13 +70,13 @@ fn stop_followers(plan: &Plan, seen: &Observations, running: Vec<Server>) -> Ste
         Seen::Old(log) => log,
         Seen::Listening => return Step::Wait(Wait::Old(leader.clone())),
         Seen::Ours { .. } | Seen::Silent | Seen::Released => {
-            return Step::Stop(Standing::LostLeader);
+            return Step::Stop(Situation::LostLeader);
         }
     };
     let margin = freeze::margin(log, &stopped);
     if !freeze::is_witnessed(plan, log) {
         if !freeze::leads(plan, log) {
-            return Step::Stop(Standing::LostLeader);
+            return Step::Stop(Situation::LostLeader);
         }
         // A leader steps down before others can have elected another, so none has been elected.
         if margin <= 1 && log.last_term == log.term {
@@ -86,7 +86,7 @@ fn stop_followers(plan: &Plan, seen: &Observations, running: Vec<Server>) -> Ste
     if !running.is_empty() {
         Step::Wait(Wait::Kill(running))
     } else if margin > 0 {
-        Step::Stop(Standing::CannotFreeze)
+        Step::Stop(Situation::CannotFreeze)
     } else if freeze::is_witnessed(plan, log) {
         freeze::save(plan, log).unwrap_or_else(|| freeze::seal(plan))
     } else {
@@ -97,15 +97,15 @@ fn stop_followers(plan: &Plan, seen: &Observations, running: Vec<Server>) -> Ste
 /// Fences the followers, restores the saved state, and serves if the old leader still confirms it.
 fn move_state(plan: &Plan, entry: &Entry, seen: &Observations, running: &[Server]) -> Step {
     let verdict = freeze::verdict(plan, seen);
-    if !running.is_empty() || verdict == Verdict::Outdated {
+    if !running.is_empty() || verdict == Testimony::Outdated {
         return Step::commit(
             entry,
             Phase::Awaiting,
             plan.with(|it| it.way_back = Some(WayBack::Abandoned)),
         );
     }
-    if verdict == Verdict::Lost && !seen.run.trusts_snapshot {
-        return Step::Stop(Standing::InDoubt);
+    if verdict == Testimony::Lost && !seen.run.trusts_snapshot {
+        return Step::Stop(Situation::InDoubt);
     }
     if entry.plan.as_ref().is_some_and(|it| it.stage < Stage::Saved) {
         return Step::commit(entry, Phase::Awaiting, plan.clone());
@@ -116,7 +116,7 @@ fn move_state(plan: &Plan, entry: &Entry, seen: &Observations, running: &[Server
         return Step::Fence(unfenced);
     }
     freeze::restore(plan, entry, seen).unwrap_or_else(|| {
-        if verdict == Verdict::Pending && !seen.run.trusts_snapshot {
+        if verdict == Testimony::Pending && !seen.run.trusts_snapshot {
             Step::Wait(Wait::Old(plan.servers.leader.clone()))
         } else {
             freeze::serve(plan, entry)
@@ -130,7 +130,7 @@ fn finish(plan: &Plan, entry: &Entry, seen: &Observations, running: Vec<Server>)
     if !running.is_empty() && !plan.was_split {
         Step::record(plan.with(|it| it.was_split = true))
     } else if !running.is_empty() {
-        Step::Stop(Standing::Split(running))
+        Step::Stop(Situation::Split(running))
     } else if plan.stage < Stage::Joined {
         Step::Join
     } else if plan.stage == Stage::Joined && !seen.run.has_finished {

@@ -10,7 +10,7 @@ const UNJOIN: &str = "If a client lists a new server as alive, first kill the ne
 
 /// Where a takeover stands.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub enum Standing {
+pub enum Situation {
     /// The old servers have the last state, and may not be frozen.
     Begun,
     /// The old servers are frozen, and their state is saved.
@@ -68,7 +68,7 @@ pub enum Outcome {
     Failure,
 }
 
-impl Standing {
+impl Situation {
     /// Returns what a plan alone tells, for a command that is interrupted or only asks.
     pub fn of(plan: &Plan) -> Self {
         match (plan.stage, plan.way_back) {

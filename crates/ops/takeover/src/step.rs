@@ -4,7 +4,7 @@ use std::fmt;
 
 use crate::observations::{Entry, Phase, Run};
 use crate::plan::{Plan, Server, Stage, names};
-use crate::standing::Standing;
+use crate::standing::Situation;
 
 /// One action. Each can be repeated, and is harmless if it arrives late.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -72,7 +72,7 @@ pub enum Step {
     /// Observe again after a moment.
     Wait(Wait),
     /// End the command.
-    Stop(Standing),
+    Stop(Situation),
 }
 
 impl Step {
@@ -134,7 +134,7 @@ pub enum Wait {
     Old(Server),
     /// Either program answers on this host.
     Host(Server),
-    /// The same, while the old servers are in use without it. A driver that gives up ends with [`Standing::Absent`].
+    /// The same, while the old servers are in use without it. A driver that gives up ends with [`Situation::Absent`].
     Absent(Server),
     /// Our servers have a leader.
     Leader,

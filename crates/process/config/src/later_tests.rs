@@ -158,14 +158,14 @@ fn a_review_reports_every_key_of_every_file() {
     let findings = review.files.iter().flat_map(|file| &file.findings);
     let findings: Vec<_> = findings.map(|it| (it.line, it.key.as_str(), it.verdict)).collect();
     let expected = [
-        (1, "server", Verdict::Supported),
-        (2, "sever", Verdict::Unknown),
-        (3, "connect", Verdict::NoEffect),
-        (4, "auto_config", Verdict::Refused),
-        (5, "log_level", Verdict::Invalid),
-        (1, "ui", Verdict::Invalid),
-        (2, "retry_join[0]", Verdict::Invalid),
-        (3, "retry_join[2]", Verdict::Invalid),
+        (1, "server", KeyTreatment::Supported),
+        (2, "sever", KeyTreatment::Unknown),
+        (3, "connect", KeyTreatment::NoEffect),
+        (4, "auto_config", KeyTreatment::Refused),
+        (5, "log_level", KeyTreatment::Invalid),
+        (1, "ui", KeyTreatment::Invalid),
+        (2, "retry_join[0]", KeyTreatment::Invalid),
+        (3, "retry_join[2]", KeyTreatment::Invalid),
     ];
     assert_eq!(findings, expected);
     assert!(
@@ -193,7 +193,7 @@ fn unknown_keys_of_definitions_are_warnings_in_json_and_errors_in_hcl() {
     assert!(from_hcl(text).unwrap_err().starts_with("unknown key 'prot'"));
     from_hcl(&format!(r#"{text} compatible_version = "0.7.1""#)).unwrap();
     let (_dir, sources) = directory(&[("a.hcl", text)]);
-    assert_eq!(review(&sources, &host()).files[0].findings[0].verdict, Verdict::Invalid);
+    assert_eq!(review(&sources, &host()).files[0].findings[0].verdict, KeyTreatment::Invalid);
 }
 
 #[test]

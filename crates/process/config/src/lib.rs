@@ -49,7 +49,7 @@ pub use field::Field;
 pub use host::Host;
 pub use location::Problem;
 pub use reload::{Changes, Live, differences};
-pub use review::{FileReview, Finding, Review, Verdict, review};
+pub use review::{FileReview, Finding, KeyTreatment, Review, review};
 pub use settings::{ClientAddr, EncryptKey, Listener, Pool, Settings};
 pub use sources::{FILE_SIZE_MAX, read_file, reason};
 pub use syntax::{Format, UnknownFormat};

@@ -56,14 +56,14 @@ pub struct Finding {
     /// The line, counted from 1.
     pub line: usize,
     /// How an agent treats the key.
-    pub verdict: Verdict,
+    pub verdict: KeyTreatment,
     /// The explanation; empty for a supported key.
     pub message: String,
 }
 
 /// How an agent treats a key. It does not start with one of the last three, except for some fields of definitions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verdict {
+pub enum KeyTreatment {
     /// The agent behaves as the key says.
     Supported,
     /// The key is accepted and changes nothing.
@@ -78,19 +78,24 @@ pub enum Verdict {
 
 impl Finding {
     /// Creates the finding about the value at the end of `steps`.
-    pub(crate) fn at(parsed: &Parsed, steps: &[Step], verdict: Verdict, message: String) -> Self {
+    pub(crate) fn at(
+        parsed: &Parsed,
+        steps: &[Step],
+        verdict: KeyTreatment,
+        message: String,
+    ) -> Self {
         let line = parsed.line(steps).unwrap_or(1);
         Self { key: location::format_path(steps), line, verdict, message }
     }
 
     /// Creates the finding about a field of a definition.
-    fn of_problem(parsed: &Parsed, problem: &Problem, verdict: Verdict, prefix: &str) -> Self {
+    fn of_problem(parsed: &Parsed, problem: &Problem, verdict: KeyTreatment, prefix: &str) -> Self {
         let (key, line) = location::locate(parsed, problem).unwrap_or(("definition".to_owned(), 1));
         Self { key, line, verdict, message: format!("{prefix}{problem}") }
     }
 
     fn is_fault(&self) -> bool {
-        !matches!(self.verdict, Verdict::Supported | Verdict::NoEffect)
+        !matches!(self.verdict, KeyTreatment::Supported | KeyTreatment::NoEffect)
     }
 
     /// Whether this is a fault of the key, or of a value inside it.
@@ -145,13 +150,16 @@ fn review_as(sources: &[PathBuf], host: &Host, is_server: bool) -> (Review, bool
         findings.extend(definition_findings(parsed, &document, parsed.is_hcl() && !is_legacy));
         if settings.as_ref().is_some_and(|it| !it.local.runs_file_scripts(it.behavior)) {
             let scripts = definitions::script_checks(&document).take(PROBLEMS_MAX);
-            findings
-                .extend(scripts.map(|it| Finding::of_problem(parsed, &it, Verdict::Refused, "")));
+            findings.extend(
+                scripts.map(|it| Finding::of_problem(parsed, &it, KeyTreatment::Refused, "")),
+            );
         }
         for accepted in accepted {
             let reason = effect::reason(&accepted, &written, &reasons);
             let (verdict, message) = reason
-                .map_or((Verdict::Supported, String::new()), |reason| (Verdict::NoEffect, reason));
+                .map_or((KeyTreatment::Supported, String::new()), |reason| {
+                    (KeyTreatment::NoEffect, reason)
+                });
             let finding = Finding::at(parsed, &accepted.location, verdict, message);
             if !findings.iter().any(|other| other.is_fault_within(&finding.key)) {
                 findings.push(finding);
@@ -164,17 +172,17 @@ fn review_as(sources: &[PathBuf], host: &Host, is_server: bool) -> (Review, bool
 
 /// Returns the findings about the fields of a file's services and checks. With `is_strict`, unknown keys are errors.
 fn definition_findings(parsed: &Parsed, document: &Document, is_strict: bool) -> Vec<Finding> {
-    let unknown = if is_strict { Verdict::Invalid } else { Verdict::NoEffect };
+    let unknown = if is_strict { KeyTreatment::Invalid } else { KeyTreatment::NoEffect };
     let classes = [
         (definitions::unknown_keys(document), unknown, ""),
-        (definitions::unusable_fields(document), Verdict::Invalid, ""),
+        (definitions::unusable_fields(document), KeyTreatment::Invalid, ""),
         (
             definitions::incomplete_checks(document).take(PROBLEMS_MAX).collect(),
-            Verdict::Invalid,
+            KeyTreatment::Invalid,
             "",
         ),
-        (definitions::mesh_fields(document), Verdict::Refused, "the agent ignores "),
-        (definitions::fields_without_effect(document), Verdict::NoEffect, ""),
+        (definitions::mesh_fields(document), KeyTreatment::Refused, "the agent ignores "),
+        (definitions::fields_without_effect(document), KeyTreatment::NoEffect, ""),
     ];
     let mut findings = Vec::new();
     for (problems, verdict, prefix) in classes {
@@ -231,7 +239,7 @@ impl Review {
         if let Some((path, key, line)) = loaded.files.locate(problem)
             && let Some(file) = self.files.iter_mut().rfind(|file| file.path == path)
         {
-            file.findings.push(Finding { key, line, verdict: Verdict::Invalid, message });
+            file.findings.push(Finding { key, line, verdict: KeyTreatment::Invalid, message });
         } else if !self.errors.contains(&message) {
             self.errors.push(message);
         }

@@ -16,7 +16,7 @@ use client::{Client, Pieces};
 use http_server::{Body, Listener, Method, Request, Response, Server, ServiceResponse, StatusCode};
 use tokio::sync::Notify;
 
-use self::gate::{Gate, Verdict};
+use self::gate::{Gate, GateAction};
 
 /// The console of this program.
 pub(crate) const FILES: api::UiFiles =
@@ -85,13 +85,13 @@ impl ConsoleServer {
 impl Relay {
     fn respond(&self, request: Request) -> ServiceResponse {
         match self.gate.judge(&request) {
-            Verdict::Refuse(reason) => Response::text(StatusCode::FORBIDDEN, reason).into(),
-            Verdict::Admit(redirect) => {
+            GateAction::Refuse(reason) => Response::text(StatusCode::FORBIDDEN, reason).into(),
+            GateAction::Admit(redirect) => {
                 self.link_used.notify_one();
                 redirect.into()
             }
-            Verdict::File(path) => self.file(request.method(), &path).into(),
-            Verdict::Api(target) => {
+            GateAction::File(path) => self.file(request.method(), &path).into(),
+            GateAction::Api(target) => {
                 let is_read = request.method() == Method::GET;
                 let response = forward(self.client.clone(), target, request);
                 if is_read {

@@ -63,7 +63,7 @@ struct Process<'a> {
     /// The limit on open file descriptors.
     open_files: usize,
     workers: workers::Workers,
-    progress: watchdog::Progress,
+    progress: watchdog::LoopPulse,
 }
 
 /// Runs an agent until it stops, and returns the exit status.

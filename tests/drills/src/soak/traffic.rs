@@ -13,7 +13,7 @@ use harness::Agent;
 use serde_json::{Value, json};
 
 use super::site::{SERVERS, Site, poll};
-use super::worker::{Connection, Progress, Violation, Worker};
+use super::worker::{Connection, Violation, Worker, WorkerProgress};
 
 /// The prefix of the keys whose writes must not be lost.
 pub(super) const ACKNOWLEDGED: &str = "acknowledged/";
@@ -108,7 +108,7 @@ impl Traffic {
     /// Fails if a worker has failed for longer than the faults explain.
     pub(super) fn judge(&self) -> Result<()> {
         for worker in &self.workers {
-            let Progress { time, failed_time, last_error, .. } = worker.progress();
+            let WorkerProgress { time, failed_time, last_error, .. } = worker.progress();
             ensure!(
                 failed_time * 100 <= time * FAILED_PERCENT_MAX,
                 "{} failed for {failed_time:.0?} of {time:.0?}, at last with: {last_error}",

@@ -27,7 +27,7 @@ impl fmt::Display for Violation {
 impl std::error::Error for Violation {}
 
 #[derive(Debug, Default, Clone)]
-pub(super) struct Progress {
+pub(super) struct WorkerProgress {
     pub(super) succeeded: u64,
     pub(super) failed: u64,
     /// The time of all rounds, and that of the failed ones, each with the pause after it.
@@ -38,7 +38,7 @@ pub(super) struct Progress {
 
 pub(super) struct Worker {
     pub(super) name: String,
-    progress: Arc<Mutex<Progress>>,
+    progress: Arc<Mutex<WorkerProgress>>,
     /// The worker stops when this is dropped.
     running: Sender<()>,
     thread: JoinHandle<()>,
@@ -53,7 +53,7 @@ impl Worker {
         period: Duration,
         mut round: impl FnMut(u64) -> Result<()> + Send + 'static,
     ) -> Self {
-        let progress = Arc::<Mutex<Progress>>::default();
+        let progress = Arc::<Mutex<WorkerProgress>>::default();
         let shared = Arc::clone(&progress);
         let (running, stopped) = channel();
         let thread = std::thread::spawn(move || {
@@ -82,7 +82,7 @@ impl Worker {
         Self { name, progress, running, thread }
     }
 
-    pub(super) fn progress(&self) -> Progress {
+    pub(super) fn progress(&self) -> WorkerProgress {
         self.progress.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 

@@ -22,7 +22,7 @@ const UNDECIDED: &str = "undecided: linearizable keys";
 
 /// The result of the search.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Verdict {
+pub enum Linearizability {
     /// A linearization exists.
     Linearizable,
     /// No linearization exists. The first listed operation fits no order of those that may precede
@@ -36,7 +36,7 @@ pub enum Verdict {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Checked {
     /// The verdict.
-    pub verdict: Verdict,
+    pub verdict: Linearizability,
     /// Steps of the search.
     pub steps: usize,
 }
@@ -53,8 +53,8 @@ pub(super) fn keys_are_linearizable(
     for (key, operations) in keys {
         let checked = check_key(key, &operations, history, restored);
         match checked.verdict {
-            Verdict::Linearizable => {}
-            Verdict::NotLinearizable(stuck) => {
+            Linearizability::Linearizable => {}
+            Linearizability::NotLinearizable(stuck) => {
                 return Err(Violation::new(
                     PROPERTY,
                     format!(
@@ -64,7 +64,7 @@ pub(super) fn keys_are_linearizable(
                 ));
             }
             // Continue, because another key may have a definite violation.
-            Verdict::Undecided => {
+            Linearizability::Undecided => {
                 undecided = Err(Violation::new(
                     UNDECIDED,
                     format!("key {key}: no order was found in {} steps", checked.steps),

@@ -85,8 +85,8 @@ fn incomplete_tls_settings_are_rejected() {
         }
     };
     // The table of `docs/reference/tls.md`. An error, warnings, or neither.
-    type Verdict = Result<&'static [&'static str], &'static str>;
-    let cases: &[(&str, Verdict)] = &[
+    type Complaints = Result<&'static [&'static str], &'static str>;
+    let cases: &[(&str, Complaints)] = &[
         // No TLS.
         ("", Ok(&[])),
         ("S", Ok(&[])),

@@ -8,7 +8,7 @@ use super::Pool;
 use super::members::{Entry, Liveness};
 use super::message::Alive;
 use super::tags::Record;
-use crate::bans::{Bans, Standing};
+use crate::bans::{BanStatus, Bans};
 use crate::id::Id;
 use crate::member::Status;
 
@@ -22,9 +22,9 @@ impl Pool {
         let standings = self.members.iter().map(|(id, it)| (id, self.standing(&it.record)));
         for (id, standing) in Vec::from_iter(standings) {
             match standing {
-                Standing::Banned => self.remove(id),
-                Standing::Superseded => self.fail_locally(now, id),
-                Standing::Unaffected | Standing::Successor => {}
+                BanStatus::Banned => self.remove(id),
+                BanStatus::Superseded => self.fail_locally(now, id),
+                BanStatus::Unaffected | BanStatus::Successor => {}
             }
         }
         // A member whose ban has ended doesn't announce itself again.
@@ -50,22 +50,22 @@ impl Pool {
         !self.bans.is_empty()
     }
 
-    pub(super) fn standing(&self, record: &Record) -> Standing {
+    pub(super) fn standing(&self, record: &Record) -> BanStatus {
         if self.is_withdrawn {
-            return Standing::Banned;
+            return BanStatus::Banned;
         }
         self.bans.standing(&record.profile.name, &record.profile.tags)
     }
 
     pub(super) fn is_refused(&self, record: &Record) -> bool {
-        matches!(self.standing(record), Standing::Banned | Standing::Superseded)
+        matches!(self.standing(record), BanStatus::Banned | BanStatus::Superseded)
     }
 
     /// Returns whether a statement is that of a known member's successor.
     pub(super) fn succeeds(&self, alive: &Alive<'_>, known: &Entry) -> bool {
         self.has_bans()
             && alive.incarnation > known.incarnation
-            && self.standing(&known.record) != Standing::Successor
-            && self.standing(&Record::of(alive).0) == Standing::Successor
+            && self.standing(&known.record) != BanStatus::Successor
+            && self.standing(&Record::of(alive).0) == BanStatus::Successor
     }
 }

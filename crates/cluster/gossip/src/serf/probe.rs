@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::intents::LeavePhase;
 use super::message::{Accusation, Message};
 use super::state::SwimState;
-use super::verdicts::Verdict;
+use super::verdicts::PendingDeath;
 use super::{Pool, Purpose, Timer};
 use crate::config::Timing;
 use crate::coordinate::Coordinate;
@@ -62,7 +62,7 @@ enum Ping {
     /// Another member's suspicion of this incarnation.
     Suspect(Id, u32),
     /// The statement that the member is dead.
-    Dead(Verdict),
+    Dead(PendingDeath),
     /// The statement that the member has moved.
     Former(Id),
     /// A test of the UDP path. It raises no suspicion.
@@ -191,7 +191,7 @@ impl Pool {
     }
 
     /// Pings the subject of a verdict. Without an ack by `due` on the run clock, the verdict stands.
-    pub(super) fn ping_dead(&mut self, verdict: Verdict, due: Instant) {
+    pub(super) fn ping_dead(&mut self, verdict: PendingDeath, due: Instant) {
         let sequence = self.send_ping(verdict.member);
         self.prober.pings.insert(sequence, Ping::Dead(verdict));
         self.timers.schedule_run(due, Timer::Ping(sequence));

@@ -10,7 +10,7 @@ use super::intents::LeavePhase;
 use super::members::{Entry, Liveness};
 use super::message::{Accusation, Alive, Message};
 use super::tags::Record;
-use super::verdicts::Verdict;
+use super::verdicts::PendingDeath;
 use super::{Pool, Timer};
 use crate::error::SyncError;
 use crate::id::Id;
@@ -240,7 +240,7 @@ impl Pool {
         let deferred_until = self.timers.run_time(now) + notice;
         self.check_verdict(
             now,
-            Verdict { member: id, incarnation: dead.incarnation, deferred_until },
+            PendingDeath { member: id, incarnation: dead.incarnation, deferred_until },
         );
     }
 

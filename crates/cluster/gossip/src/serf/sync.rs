@@ -19,7 +19,7 @@ use super::message::{Accusation, Message, kind};
 use super::state::{Node, State, Summary, SwimState};
 use super::tags::Record;
 use super::{Pool, Timer};
-use crate::bans::Standing;
+use crate::bans::BanStatus;
 use crate::config::Encounter;
 use crate::error::{DecodeError, SyncError};
 use crate::id::Id;
@@ -502,7 +502,7 @@ impl Pool {
             since: now.checked_sub(age).unwrap_or(now),
             intent_time: 0,
         };
-        if age < self.kept(&entry) && self.standing(&entry.record) != Standing::Banned {
+        if age < self.kept(&entry) && self.standing(&entry.record) != BanStatus::Banned {
             self.members.insert(id, entry);
             self.publish(id);
         }

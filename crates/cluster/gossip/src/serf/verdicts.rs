@@ -34,7 +34,7 @@ const PROMPTS_MAX: usize = 64;
 
 /// The statement that a member is dead, while it isn't published yet.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Verdict {
+pub(super) struct PendingDeath {
     pub(super) member: Id,
     pub(super) incarnation: u32,
     /// The time on the run clock from which acks no longer defer it.
@@ -74,7 +74,7 @@ impl Outdating {
 
 impl Pool {
     /// Pings the subject of a verdict, which tells it of the verdict, and gives it time to refute that.
-    pub(super) fn check_verdict(&mut self, now: Instant, verdict: Verdict) {
+    pub(super) fn check_verdict(&mut self, now: Instant, verdict: PendingDeath) {
         if self.is_pending(verdict) {
             let delay = self.config.timing.gossip_interval * (1 + 2 * log10_ceil(self.size()));
             self.ping_dead(verdict, self.timers.run_time(now) + delay);
@@ -82,11 +82,11 @@ impl Pool {
     }
 
     /// Handles an ack of a verdict's subject. It runs, so its refutation is on its way.
-    pub(super) fn defer_verdict(&mut self, now: Instant, verdict: Verdict) {
+    pub(super) fn defer_verdict(&mut self, now: Instant, verdict: PendingDeath) {
         let run_time = self.timers.run_time(now);
         if run_time < verdict.deferred_until {
             let due = run_time + self.timing().probe_interval;
-            self.timers.schedule_run(due, Timer::Verdict(verdict));
+            self.timers.schedule_run(due, Timer::PendingDeath(verdict));
             // All of our members check a verdict, and three inquiries suffice.
             let ours = u32::try_from(self.size() - self.members.hashicorp()).unwrap_or(u32::MAX);
             if self.rng.random_ratio(ours.min(3), ours) {
@@ -97,13 +97,13 @@ impl Pool {
         }
     }
 
-    pub(super) fn publish_verdict(&mut self, now: Instant, verdict: Verdict) {
+    pub(super) fn publish_verdict(&mut self, now: Instant, verdict: PendingDeath) {
         if self.is_pending(verdict) && !self.complete_move(now, verdict.member, None) {
             self.set_status(now, verdict.member, Status::Failed);
         }
     }
 
-    fn is_pending(&self, verdict: Verdict) -> bool {
+    fn is_pending(&self, verdict: PendingDeath) -> bool {
         self.members.get(verdict.member).is_some_and(|it| {
             it.is_down() && !it.is_gone() && it.incarnation == verdict.incarnation
         })

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::routes::Pending;
 use super::{RemoteBackend, is_server_fault};
-use crate::standing::{Rank, Standing};
+use crate::standing::{Rank, ServerClass};
 use crate::{
     CallError, Consistency, Hop, Request, Response, ServerAddress, ServerError, WithMeta,
     client_metrics, forward,
@@ -161,7 +161,7 @@ impl RemoteBackend {
             Either::Left((_, second)) => second.await,
             Either::Right((ended @ Some(Ok(_)), _)) => {
                 if self.is_silent_since(server, sent) {
-                    self.report(server, Standing::Failed.into());
+                    self.report(server, ServerClass::Failed.into());
                 } else {
                     self.servers().mark_failed(server);
                 }

@@ -16,7 +16,7 @@ use super::RemoteBackend;
 use super::attempt::SLOW_READ;
 use super::routes::Usage;
 use crate::liveness::PING_AFTER;
-use crate::standing::{Rank, Standing};
+use crate::standing::{Rank, ServerClass};
 use crate::{Consistency, Hop, OperateOptions, ReadOptions, Request, Response, ServerAddress};
 
 /// How long a server may send no byte after a question.
@@ -199,7 +199,7 @@ impl RemoteBackend {
                 Ok(Ok(Response::Read(read))) => Some(Rank::of_answer(&read.meta)),
                 Ok(Ok(_)) => None,
                 Ok(Err(error)) => Rank::of_error(&error),
-                Err(_) => self.is_silent_since(server, sent).then_some(Standing::Failed.into()),
+                Err(_) => self.is_silent_since(server, sent).then_some(ServerClass::Failed.into()),
             };
         match rank {
             Some(rank) => self.report(server, rank),
@@ -232,7 +232,7 @@ impl RemoteBackend {
             if let Some(id) = failed_id {
                 // A server of another cluster may have got its address.
                 peers.as_ref().filter(|peers| peers.ids.contains(&id))?;
-                rank.filter(|rank| rank.standing != Standing::Failed)?;
+                rank.filter(|rank| rank.standing != ServerClass::Failed)?;
                 self.servers().revive(&server);
             }
             let leader = peers.and_then(|peers| peers.leader.parse().ok());
@@ -247,7 +247,7 @@ impl RemoteBackend {
         for Finding { server, rank, leader } in &mut findings {
             match leader.map(|it| leaders.contains(&it)) {
                 Some(true) => self.servers().report_agreeing(server, rank.unwrap_or_default()),
-                Some(false) => self.report(server, *rank.insert(Standing::Outvoted.into())),
+                Some(false) => self.report(server, *rank.insert(ServerClass::Outvoted.into())),
                 None => {}
             }
         }

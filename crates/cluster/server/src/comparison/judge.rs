@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use consensus::NodeId;
 use model::{
-    ComparedServer, DigestReport, NotCompared, RaftServer, RepairPhase, StateComparison,
-    StateStatus, Verdict,
+    ComparedServer, DigestReport, NotCompared, RaftServer, RepairOrder, RepairPhase,
+    StateComparison, StateStatus,
 };
 use store::Digest;
 
@@ -50,7 +50,7 @@ impl Participant {
 #[derive(Debug)]
 pub(crate) struct Judgement {
     pub(crate) comparison: StateComparison,
-    pub(crate) verdicts: Vec<Verdict>,
+    pub(crate) verdicts: Vec<RepairOrder>,
 }
 
 impl Judgement {
@@ -131,7 +131,7 @@ fn judge_at(participants: &[Participant], index: u64) -> Judgement {
             (RepairPhase::Serving, Ok(_), None) => (without_majority, None),
             (RepairPhase::Serving, Err(reason), _) => (StateStatus::NotCompared(reason), None),
         };
-        let verdict = Verdict { phase, tables: tables.clone(), majority: holders.clone() };
+        let verdict = RepairOrder { phase, tables: tables.clone(), majority: holders.clone() };
         (ComparedServer { server: participant.server.clone(), status, tables }, verdict)
     };
     let (servers, verdicts) = participants.iter().zip(tables).map(decide).unzip();
@@ -212,7 +212,7 @@ mod tests {
         let verdicts = judge(&participants("b+damaged a a+quarantined"), INDEXES).verdicts;
         let tables = vec!["keys".to_owned(), "nodes".to_owned()];
         let phase = Some(RepairPhase::Quarantined);
-        assert_eq!(verdicts[0], Verdict { phase, tables, majority: vec![1, 2] });
+        assert_eq!(verdicts[0], RepairOrder { phase, tables, majority: vec![1, 2] });
         assert_eq!(verdicts[2].phase, Some(RepairPhase::Serving));
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use consensus::{Consensus, NodeId};
 use locks::Mutex;
-use model::{DigestReport, DigestRequest, Operation, OperationResponse, RepairPhase, Verdict};
+use model::{DigestReport, DigestRequest, Operation, OperationResponse, RepairOrder, RepairPhase};
 use protocol::FeatureLevel;
 use rpc::{Hop, OperateOptions, Request, Response};
 use store::Digest;
@@ -84,7 +84,7 @@ impl Repair {
     }
 
     /// Enters the phase that the leader has decided on.
-    pub(crate) fn obey(&self, Verdict { phase, tables, majority }: Verdict) {
+    pub(crate) fn obey(&self, RepairOrder { phase, tables, majority }: RepairOrder) {
         let mut state = lock(&self.state);
         if let Some(phase) = phase {
             match (state.phase == RepairPhase::Serving, phase == RepairPhase::Serving) {
@@ -143,7 +143,7 @@ async fn send_report(
     leadership: &LeaderTracker,
     repair: &Repair,
     request: &DigestRequest,
-) -> Option<Verdict> {
+) -> Option<RepairOrder> {
     let deadline = Instant::now() + CATCH_UP_TIMEOUT;
     while repair.history.newest_index() < request.indexes[0] && Instant::now() < deadline {
         sleep(CATCH_UP_POLL).await;

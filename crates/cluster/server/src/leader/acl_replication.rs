@@ -23,7 +23,7 @@ use tokio::time::Instant;
 
 use self::plan::History;
 use self::status::Reporter;
-pub(crate) use self::status::{Progress, status};
+pub(crate) use self::status::{PassResults, status};
 pub use self::token::ReplicationToken;
 use crate::access::{Resolver, ask_source, within};
 use crate::datacenters::Datacenters;
@@ -46,7 +46,7 @@ pub(crate) struct Replicator<'a> {
     pub(super) datacenters: &'a Datacenters,
     pub(super) resolver: &'a Resolver,
     pub(super) proposer: &'a Proposer,
-    pub(super) progress: &'a Progress,
+    pub(super) progress: &'a PassResults,
 }
 
 impl Replicator<'_> {

@@ -8,7 +8,7 @@ use futures::future::join_all;
 use locks::Mutex;
 use model::{
     ComparedServer, DigestReport, DigestRequest, Error, NotCompared, Operation, RaftServer,
-    StateComparison, StateStatus, Uuid, Verdict,
+    RepairOrder, StateComparison, StateStatus, Uuid,
 };
 use protocol::FeatureLevel;
 use rpc::{Hop, OperateOptions, Request};
@@ -38,7 +38,7 @@ const SILENT_REBUILD_MAX: Duration = Duration::from_secs(600);
 const REMINDER_INTERVAL: Duration = Duration::from_secs(600);
 
 /// A report, and the channel for its verdict.
-type Delivery = (DigestReport, oneshot::Sender<Verdict>);
+type Delivery = (DigestReport, oneshot::Sender<RepairOrder>);
 
 /// What the duty shares with requests. It is empty unless this server leads.
 #[derive(Debug, Default)]
@@ -69,7 +69,7 @@ impl Comparisons {
     }
 
     /// Passes a report to the current comparison, and waits for its verdict.
-    pub(crate) async fn deliver(&self, report: DigestReport) -> Result<Verdict, Error> {
+    pub(crate) async fn deliver(&self, report: DigestReport) -> Result<RepairOrder, Error> {
         let unexpected = || Error::Unavailable("no comparison waits for this report".to_owned());
         let expected = lock(&self.state).expected.remove(&report.nonce).ok_or_else(unexpected)?;
         let (sender, verdict) = oneshot::channel();
@@ -171,7 +171,7 @@ impl Duty<'_> {
         peer: &Peer,
         voter: bool,
         indexes: [u64; 3],
-    ) -> (Participant, Option<oneshot::Sender<Verdict>>) {
+    ) -> (Participant, Option<oneshot::Sender<RepairOrder>>) {
         let (leader, located) = (peer.id == self.local.consensus.id(), locate(self.local, peer.id));
         let server = RaftServer {
             node: located.as_ref().map_or(&peer.name, |(it, _)| &it.node).clone(),

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use authority::revocation;
-use gossip::{Bans, Standing, Status};
+use gossip::{BanStatus, Bans, Status};
 use model::trust::{Enrollment, TrustChange};
 use model::{Command, DeregisterTarget, Deregistration, Error, SERF_HEALTH, StateLookup, Text};
 use store::{TrustTable, View};
@@ -101,7 +101,7 @@ pub(crate) fn is_evicted(local: &LocalServer, name: &str) -> bool {
         bans(&table, &mut table.revoked().filter(|it| it.node.eq_ignore_ascii_case(name)), "");
     let mut namesakes = local.gossip.iter().flat_map(|it| it.members_named(name));
     namesakes.all(|it| {
-        it.status == Status::Left || bans.standing(&it.name, &it.tags) == Standing::Banned
+        it.status == Status::Left || bans.standing(&it.name, &it.tags) == BanStatus::Banned
     })
 }
 

@@ -33,7 +33,7 @@ const ATTEMPTS: usize = 4;
 
 /// What the leader knows of a replacement beside the table. A new leader finds it out again.
 #[derive(Default)]
-pub(crate) struct Progress {
+pub(crate) struct ReplacementProgress {
     known: Mutex<Known>,
     /// Orders the changes of the keys, which would invalidate each other.
     turn: tokio::sync::Mutex<()>,
@@ -48,7 +48,7 @@ struct Known {
     reports: BTreeMap<String, (Instant, GossipKeysReport)>,
 }
 
-impl Progress {
+impl ReplacementProgress {
     /// Returns who is known to lack these keys.
     fn waits_for(&self, keys: &GossipKeys) -> Vec<KeyLaggards> {
         let known = self.known.lock();

@@ -18,7 +18,7 @@ use self::plan::{Action, Change, Plan, Skipped};
 use self::undo::{Undo, UndoSearch};
 use crate::command::history::diff;
 use crate::command::outcome::{Failure, OK, Status};
-use crate::command::progress::Progress;
+use crate::command::progress::ProgressMeter;
 use crate::command::{cause, http, output};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
@@ -83,7 +83,7 @@ pub(in crate::command) fn sync(
             return Ok(if plan.changes.is_empty() { OK } else { WOULD_CHANGE });
         }
         let mut search = UndoSearch::begin(&client, parsed).await;
-        let mut progress = Progress::of_keys("Writing", plan.changes.len(), console);
+        let mut progress = ProgressMeter::of_keys("Writing", plan.changes.len(), console);
         let (options, mut count) = (http::write_options(parsed), Count::default());
         let written = http::interruptible(async {
             while count.done < plan.changes.len() {

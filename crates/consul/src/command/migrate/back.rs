@@ -6,7 +6,7 @@ use std::io::Seek as _;
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use jiff::Timestamp;
 use serde_json::json;
-use takeover::{Goal, Plan, Server, Servers, Stage, Standing, names};
+use takeover::{Goal, Plan, Server, Servers, Situation, Stage, names};
 use wire::archive::{Configuration, Meta};
 
 use super::driver::{Driver, Ending, Options};
@@ -78,9 +78,9 @@ pub(in crate::command) fn back(
     });
     // The old servers have what is needed, which is all that this command can give them.
     let is_given_up =
-        matches!(ending, Ok(Ending::Stopped(Standing::Abandoned))) && goal == Goal::Back;
+        matches!(ending, Ok(Ending::Stopped(Situation::Abandoned))) && goal == Goal::Back;
     let (status, advice) = if is_given_up {
-        driver.conclude(Ok(Ending::Asked(Standing::Abandoned)), &BACK, console)
+        driver.conclude(Ok(Ending::Asked(Situation::Abandoned)), &BACK, console)
     } else {
         driver.conclude(ending, &BACK, console)
     };
@@ -209,7 +209,7 @@ async fn write_snapshot(
     driver.write(&plan, console)?;
     plan.stage = Stage::HandedBack;
     driver.store(plan)?;
-    Ok(Ending::Stopped(Standing::Written))
+    Ok(Ending::Stopped(Situation::Written))
 }
 
 /// Parses a value of `-server`. Without a named release, a forgotten id would silently select 0.7.1.

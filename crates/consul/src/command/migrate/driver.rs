@@ -11,7 +11,7 @@ use futures::future::join_all;
 use jiff::Timestamp;
 use serde_json::Value;
 use takeover::{
-    Goal, Observations, Outcome, Phase, Plan, Run, Seen, Stage, Standing, Step, Wait, names,
+    Goal, Observations, Outcome, Phase, Plan, Run, Seen, Situation, Stage, Step, Wait, names,
 };
 use tokio::time::{Instant, sleep};
 
@@ -69,9 +69,9 @@ pub(super) struct Options {
 /// How a command ends, unless with an error.
 pub(super) enum Ending {
     /// The state machine has stopped.
-    Stopped(Standing),
+    Stopped(Situation),
     /// The command only tells where things stand.
-    Asked(Standing),
+    Asked(Situation),
     /// A dry run has passed the checks.
     Checked,
     /// Something needs the operator's attention, and has been printed.
@@ -187,7 +187,7 @@ impl<'a> Driver<'a> {
             self.phase = seen.entry.as_ref().map(|it| it.phase);
             let step = takeover::next(&plan, &seen);
             let only_looks = match &step {
-                Step::Stop(standing) => *standing != Standing::of(&plan),
+                Step::Stop(standing) => *standing != Situation::of(&plan),
                 other => matches!(other, Step::Record(_) | Step::Check | Step::ReadTickets(_)),
             };
             if self.options.dry_run && !only_looks {
@@ -258,7 +258,7 @@ impl<'a> Driver<'a> {
             None => "Our servers have no leader or don't answer, so what follows may be outdated.",
         });
         self.sides.faults.iter().for_each(|it| console.eprintln(format_args!("Warning: {it}")));
-        match Standing::of(plan) {
+        match Situation::of(plan) {
             // A success that nobody confirms is none.
             standing if self.phase.is_none() && standing.outcome() == Outcome::Success => {
                 Ending::Findings
@@ -362,7 +362,7 @@ impl<'a> Driver<'a> {
             if let Some(failure) = self.hosts.failure(Some(server)) {
                 console.eprintln(format_args!("Warning: {}", unlabeled(&failure)));
             }
-            return Ok(Executed::Ended(Ending::Stopped(Standing::Absent(server.clone()))));
+            return Ok(Executed::Ended(Ending::Stopped(Situation::Absent(server.clone()))));
         }
         let limit = limit.as_secs();
         if *wait == Wait::Clients {
@@ -392,7 +392,7 @@ impl<'a> Driver<'a> {
             .plan
             .as_ref()
             .filter(|it| self.run.goal == Goal::Takeover || it.way_back.is_some());
-        let unfinished = begun.map(Standing::of).filter(|it| it.outcome() != Outcome::Success);
+        let unfinished = begun.map(Situation::of).filter(|it| it.outcome() != Outcome::Success);
         let is_refusal =
             matches!(&ending, Ok(Ending::Stopped(it)) if it.outcome() == Outcome::Failure);
         let (status, standing) = match ending {

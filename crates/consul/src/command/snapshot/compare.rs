@@ -17,7 +17,7 @@ use super::{FORMAT, agent, describe_with_file, point, printable, wants_json};
 use crate::command::http;
 use crate::command::kv::pretty_json;
 use crate::command::outcome::{Failure, OK, Status};
-use crate::command::progress::Progress;
+use crate::command::progress::ProgressMeter;
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 
@@ -215,12 +215,16 @@ fn live_snapshot(
     options: &QueryOptions,
     console: &Console<'_>,
 ) -> Result<SnapshotCopy> {
-    let progress = Progress::new("Saving", None, console);
+    let progress = ProgressMeter::new("Saving", None, console);
     let saved = http::block_on(download(client, options, progress))?;
     Ok(SnapshotCopy::from_file(saved))
 }
 
-async fn download(client: &Client, options: &QueryOptions, progress: Progress) -> Result<File> {
+async fn download(
+    client: &Client,
+    options: &QueryOptions,
+    progress: ProgressMeter,
+) -> Result<File> {
     let download = client.snapshot_save(options).await.context("Error saving snapshot")?;
     super::download::to_file(download, progress).await
 }

@@ -11,10 +11,10 @@ use client::SnapshotDownload;
 use config::reason;
 use futures::{StreamExt, TryStreamExt, stream};
 
-use crate::command::progress::Progress;
+use crate::command::progress::ProgressMeter;
 
 /// Downloads a snapshot into an unnamed temporary file.
-pub(super) async fn to_file(download: SnapshotDownload, progress: Progress) -> Result<File> {
+pub(super) async fn to_file(download: SnapshotDownload, progress: ProgressMeter) -> Result<File> {
     let writing = |error| anyhow!("Error saving snapshot: {}", reason(&error));
     let mut scratch = tempfile::tempfile().map_err(writing)?;
     let mut pieces = verified_content(download, progress, drop);
@@ -43,7 +43,7 @@ pub(super) fn read_chunks(file: File) -> Content {
 /// The errors are complete messages for the user. `on_report` is called before the stream ends.
 pub(super) fn verified_content(
     download: SnapshotDownload,
-    progress: Progress,
+    progress: ProgressMeter,
     on_report: impl FnOnce(Report) + Send + 'static,
 ) -> Content {
     let verifier = StreamVerifier::start(|input| {

@@ -14,7 +14,7 @@ use super::source::{self, Source};
 use super::stores::{self, Wanted};
 use super::{agent, compare, describe_with_file, point, printable};
 use crate::command::outcome::{Failure, OK, Status};
-use crate::command::progress::Progress;
+use crate::command::progress::ProgressMeter;
 use crate::command::{http, output};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
@@ -152,7 +152,7 @@ pub(in crate::command) fn restore(
         skip_unknown: RestoreFlags::read(parsed).skip_unknown,
         part,
     };
-    let mut progress = Progress::new("Sending", None, console);
+    let mut progress = ProgressMeter::new("Sending", None, console);
     let Source { reader, size } = Source::of(found, identities.as_ref(), console)?;
     progress.set_total(size);
     let restored = restore_from(reader, &client, &options, keeps_deleted_tokens(parsed), progress);
@@ -181,7 +181,7 @@ fn restore_from(
     client: &Client,
     options: &RestoreOptions,
     keeps_deleted_tokens: bool,
-    progress: Progress,
+    progress: ProgressMeter,
 ) -> Result<RestoreReport> {
     // A few chunks keep the connection busy; reading pauses when the channel is full.
     let (sender, receiver) = mpsc::channel(4);
@@ -249,7 +249,7 @@ async fn late_signal(
 fn send(
     mut source: impl Read,
     sender: &mpsc::Sender<io::Result<Bytes>>,
-    mut progress: Progress,
+    mut progress: ProgressMeter,
 ) -> io::Result<()> {
     const PIECE_SIZE: usize = 64 << 10;
     let mut piece = BytesMut::zeroed(PIECE_SIZE);

@@ -21,7 +21,7 @@ use tokio::sync::oneshot;
 use super::download::{self, read_chunks, verified_content};
 use super::{Summary, convert, describe_with_file, file_argument, source, summarize};
 use crate::command::outcome::{Failure, OK, Status};
-use crate::command::progress::Progress;
+use crate::command::progress::ProgressMeter;
 use crate::command::{http, output};
 use crate::console::Console;
 use crate::flags::{Flag, Parsed, Syntax, flags};
@@ -233,7 +233,7 @@ async fn save_to(
     // Send the request before creating any file, so that a rejected one leaves none behind.
     let download = client.snapshot_save(&http::query_options(parsed)).await.context(SAVE_ERROR)?;
     let index = download.meta.index;
-    let progress = Progress::new("Saving", None, console);
+    let progress = ProgressMeter::new("Saving", None, console);
     let place = if has_parts { format!(" in {location}") } else { String::new() };
     let mut lines = vec![format!("Saved and verified snapshot to index {index}{place}")];
     if let Some(release) = release {

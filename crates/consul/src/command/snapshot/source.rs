@@ -11,7 +11,7 @@ use backup::seal::{Identities, SnapshotReader};
 use backup::{ArchiveError, Location, SnapshotError};
 
 use super::stores::Found;
-use crate::command::progress::Progress;
+use crate::command::progress::ProgressMeter;
 use crate::console::Console;
 use crate::flags::{Flag, Parsed, flags};
 use config::reason;
@@ -156,7 +156,7 @@ impl SnapshotCopy {
                 return Ok(Self::from_file(file));
             }
         }
-        let mut progress = Progress::new("Reading", None, console);
+        let mut progress = ProgressMeter::new("Reading", None, console);
         let (mut reader, _) = open_raw(location, console)?;
         let failed = |cause: io::Error| {
             anyhow!("Error reading snapshot file: {location}: {}", reason(&cause))
@@ -200,7 +200,7 @@ impl Read for FileReader {
 /// A reader that updates the progress bar.
 struct ProgressReader<'a, R> {
     inner: R,
-    progress: &'a mut Progress,
+    progress: &'a mut ProgressMeter,
 }
 
 impl<R: Read> Read for ProgressReader<'_, R> {

@@ -47,7 +47,7 @@ pub enum RepairPhase {
 
 /// The leader's response to a [`DigestReport`].
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Verdict {
+pub struct RepairOrder {
     /// The phase that the server has to enter; `None` if it stays as it is.
     pub phase: Option<RepairPhase>,
     /// The tables in which the server differs.

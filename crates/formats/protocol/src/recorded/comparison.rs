@@ -1,8 +1,8 @@
 //! The messages of the comparison of states.
 
 use model::{
-    ComparedServer, DigestReport, DigestRequest, NotCompared, RaftServer, RepairPhase,
-    StateComparison, StateStatus, Uuid, Verdict,
+    ComparedServer, DigestReport, DigestRequest, NotCompared, RaftServer, RepairOrder, RepairPhase,
+    StateComparison, StateStatus, Uuid,
 };
 
 pub(super) const REQUEST: DigestRequest =
@@ -19,9 +19,9 @@ pub(super) fn report() -> DigestReport {
     }
 }
 
-pub(super) fn verdict() -> Verdict {
+pub(super) fn verdict() -> RepairOrder {
     let phase = Some(RepairPhase::Rebuilding);
-    Verdict { phase, tables: vec!["keys".to_owned()], majority: vec![1, 2] }
+    RepairOrder { phase, tables: vec!["keys".to_owned()], majority: vec![1, 2] }
 }
 
 pub(super) fn result() -> StateComparison {

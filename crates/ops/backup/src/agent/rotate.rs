@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::continuous::kept_bases;
 use super::leader_lock::LeaderLock;
 use super::removal::remove_all;
-use super::standing::{Reach, Standing};
+use super::standing::{Conclusions, Reach};
 use super::take::{DestinationError, LONG_STORE_TIMEOUT, STORE_TIMEOUT, with_timeout};
 use super::verify::read_stored;
 use super::{Destination, Settings, VerifyMode, identity};
@@ -80,7 +80,10 @@ impl Rotation<'_> {
             let mut survey = Survey::read(&**store, Depth::All).await?;
             survey.insert(saved);
             let (writer, reach) = (Writer::Saved(name), Reach::Retention(u64::MAX));
-            Ok((Standing::read(self.settings, self.place, &survey, writer, reach).await?, survey))
+            Ok((
+                Conclusions::read(self.settings, self.place, &survey, writer, reach).await?,
+                survey,
+            ))
         };
         let (standing, survey) = match with_timeout(LONG_STORE_TIMEOUT, store, read).await {
             Ok(read) => read,
@@ -128,7 +131,7 @@ impl Rotation<'_> {
     }
 
     /// Returns the snapshots that history needs, also if another process uploads the changes.
-    fn kept_bases(&self, listed: &[Listed], standing: &Standing) -> BTreeSet<Name> {
+    fn kept_bases(&self, listed: &[Listed], standing: &Conclusions) -> BTreeSet<Name> {
         // The notes of earlier releases don't say for how long points are kept.
         let retain = standing.rules.continuous_retain.unwrap_or(Duration::MAX);
         let objects = &standing.changes.objects;

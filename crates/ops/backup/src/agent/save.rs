@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::continuous::NewBase;
 use super::leader_lock::{LeaderLock, NotConfirmed};
 use super::rotate::{Rotated, Rotation, describe_holds};
-use super::standing::{self, Reach, Standing};
+use super::standing::{self, Conclusions, Reach};
 use super::take::{
     LONG_STORE_TIMEOUT, PATIENCE, STORE_TIMEOUT, Share, Taken, Taker, Ticket, with_timeout, within,
 };
@@ -242,7 +242,7 @@ impl<'a> Saver<'a> {
             let unreadable = survey.unreadable();
             survey.insert(saved);
             let standing =
-                Standing::read(settings, place, &survey, Writer::Saved(name), Reach::Latest);
+                Conclusions::read(settings, place, &survey, Writer::Saved(name), Reach::Latest);
             Ok((standing.await?, survey, unreadable))
         };
         let (mut alarms, mut conflict) = (Vec::new(), None);
@@ -381,7 +381,7 @@ pub(super) fn base(note: &Note) -> Option<NewBase> {
 /// Returns the noted snapshot before a new one, of the same branch if there is any, and the new one.
 fn previous<'a>(
     survey: &'a Survey,
-    standing: &Standing,
+    standing: &Conclusions,
     name: Name,
 ) -> Option<(&'a Listed, &'a StoredSnapshot)> {
     let at = survey.snapshots.iter().rposition(|snapshot| snapshot.stored.name == name)?;

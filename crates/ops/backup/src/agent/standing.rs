@@ -26,7 +26,7 @@ pub(super) enum Reach {
 }
 
 /// What a writer concludes from a [`Survey`].
-pub(super) struct Standing {
+pub(super) struct Conclusions {
     pub(super) changes: Changes,
     pub(super) ownership: Ownership,
     /// The explicit settings, and the store's recorded rules in place of defaults.
@@ -78,7 +78,7 @@ pub(super) fn log_new(store: &dyn Store, before: &[String], alarms: &[String]) {
     }
 }
 
-impl Standing {
+impl Conclusions {
     /// Lists the changes, and finds the writer's branch.
     pub(super) async fn read(
         settings: &Settings,

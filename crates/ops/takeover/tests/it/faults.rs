@@ -5,7 +5,7 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use takeover::{Goal, Outcome, Standing, Step, Wait};
+use takeover::{Goal, Outcome, Situation, Step, Wait};
 
 use crate::operator::{Command, Directory, End, Operator};
 use crate::world::{Event, Program, World, server};
@@ -128,8 +128,8 @@ fn survives(voters: usize, is_in_place: bool, delay: u32, more: u32) {
     let operator = Operator::new(World::new(voters, is_in_place, delay));
     let mut calm = operator.clone();
     calm.finish();
-    let back = if is_in_place { Standing::Back } else { Standing::Written };
-    assert_eq!(calm.ends, [Standing::Complete, back].map(End::Stopped));
+    let back = if is_in_place { Situation::Back } else { Situation::Written };
+    assert_eq!(calm.ends, [Situation::Complete, back].map(End::Stopped));
     assert!(enumerate(operator, u32::MAX, more, &[]) > 500);
 }
 
@@ -193,7 +193,7 @@ fn another_machine_goes_on_from_every_step_without_going_back() {
             (0..3).for_each(|_| other.world.tick());
             assert_eq!(
                 end_of(&mut other),
-                End::Stopped(Standing::Complete),
+                End::Stopped(Situation::Complete),
                 "{voters} voters at {}",
                 operator.world.now
             );
@@ -221,7 +221,7 @@ fn a_broken_program_is_tried_again_on_the_same_host_while_writes_go_on() {
         assert!((1..voters).all(|it| operator.world.runs(it, Program::Theirs)));
         assert_eq!(operator.world.writer, Some(Program::Theirs));
         inject(&mut operator, repeat);
-        assert_eq!(end_of(&mut operator), End::Stopped(Standing::Complete));
+        assert_eq!(end_of(&mut operator), End::Stopped(Situation::Complete));
     }
 }
 
@@ -229,7 +229,7 @@ fn a_broken_program_is_tried_again_on_the_same_host_while_writes_go_on() {
 fn the_way_back_replaces_a_broken_program() {
     let mut operator = broken(3, true);
     inject(&mut operator, Fault::Interrupt { goal: Goal::Back, is_elsewhere: false });
-    assert_eq!(end_of(&mut operator), End::Stopped(Standing::Back));
+    assert_eq!(end_of(&mut operator), End::Stopped(Situation::Back));
 }
 
 #[test]
@@ -239,7 +239,7 @@ fn the_way_back_names_a_server_that_stays_down() {
     assert_eq!(end_of(&mut operator), End::GaveUp);
     assert_eq!(operator.command.waited, Some(Wait::Absent(server(0))));
     assert_eq!(operator.world.writer, Some(Program::Theirs));
-    assert_eq!(Standing::Absent(server(0)).outcome(), Outcome::Incomplete);
+    assert_eq!(Situation::Absent(server(0)).outcome(), Outcome::Incomplete);
 }
 
 #[test]
@@ -250,34 +250,34 @@ fn followers_may_stop_long_after_the_leader_has_stepped_down() {
     for (at, after) in [(0, 1), (1, 10), (2, 20), (3, 80)] {
         operator.world.schedule(after, at, Event::Stop);
     }
-    assert_eq!(end_of(&mut operator), End::Stopped(Standing::Complete));
+    assert_eq!(end_of(&mut operator), End::Stopped(Situation::Complete));
 }
 
 #[test]
 fn old_servers_that_can_return_are_no_success() {
     let mut operator = Operator::new(World::new(3, false, 1));
     operator.command.run.can_fence = false;
-    assert_eq!(end_of(&mut operator), End::Stopped(Standing::Unfenced));
-    assert_eq!(Standing::Unfenced.outcome(), Outcome::Incomplete);
+    assert_eq!(end_of(&mut operator), End::Stopped(Situation::Unfenced));
+    assert_eq!(Situation::Unfenced.outcome(), Outcome::Incomplete);
 
     let mut stated = operator.clone();
     stated.command.run.is_fenced = true;
-    assert_eq!(end_of(&mut stated), End::Stopped(Standing::Complete));
+    assert_eq!(end_of(&mut stated), End::Stopped(Situation::Complete));
 
     operator.world.start(0);
-    assert!(matches!(end_of(&mut operator), End::Stopped(Standing::Split(_))));
+    assert!(matches!(end_of(&mut operator), End::Stopped(Situation::Split(_))));
     operator.world.kill(0);
     operator.command.run.can_fence = true;
-    assert_eq!(end_of(&mut operator), End::Stopped(Standing::WasSplit));
+    assert_eq!(end_of(&mut operator), End::Stopped(Situation::WasSplit));
 }
 
 #[test]
 fn a_snapshot_that_the_leader_cannot_confirm_needs_the_operators_word() {
     let mut operator = until(World::new(3, false, 1), |it| matches!(it, Step::Restore { .. }));
     inject(&mut operator, Fault::Restart { at: 2, after: SHORT });
-    assert_eq!(end_of(&mut operator), End::Stopped(Standing::InDoubt));
+    assert_eq!(end_of(&mut operator), End::Stopped(Situation::InDoubt));
     operator.command.run.trusts_snapshot = true;
-    assert_eq!(end_of(&mut operator), End::Stopped(Standing::Complete));
+    assert_eq!(end_of(&mut operator), End::Stopped(Situation::Complete));
 }
 
 #[test]
@@ -290,7 +290,7 @@ fn a_way_back_is_called_off_only_before_the_first_release() {
         (end, operator.world.writer)
     };
     let early = cancel(|it| matches!(it, Step::Stage(_)));
-    assert_eq!(early, (End::Stopped(Standing::CalledOff), Some(Program::Ours)));
+    assert_eq!(early, (End::Stopped(Situation::CalledOff), Some(Program::Ours)));
     let late = cancel(|it| matches!(it, Step::Release { .. }));
-    assert_eq!(late, (End::Stopped(Standing::TooLate), None));
+    assert_eq!(late, (End::Stopped(Situation::TooLate), None));
 }

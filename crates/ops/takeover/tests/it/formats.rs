@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use takeover::{Entry, Goal, Log, LogError, Observations, Phase, Plan, Run, Seen, Standing, Step};
+use takeover::{Entry, Goal, Log, LogError, Observations, Phase, Plan, Run, Seen, Situation, Step};
 
 const PLAN: &str = r#"{
   "stage": "STAGE", "was_split": false, "is_in_doubt": false, "datacenter": "dc1", "primary": null, "from": "10.0.0.1:8500",
@@ -62,20 +62,20 @@ fn a_takeover_that_0_4_has_begun_goes_on_and_never_restores_over_used_servers() 
     for stage in ["Saved", "Restored"] {
         assert!(matches!(next(stage, false), Step::Commit { phase: Phase::Awaiting, cas: 0, .. }));
     }
-    assert_eq!(next("Checked", false), Step::Stop(Standing::Begun));
-    assert_eq!(next("Saved", true), Step::Stop(Standing::Unknown));
+    assert_eq!(next("Checked", false), Step::Stop(Situation::Begun));
+    assert_eq!(next("Saved", true), Step::Stop(Situation::Unknown));
     assert_eq!(next("Restored", true), Step::Join);
     assert_eq!(next("Joined", true), Step::Finish);
-    assert_eq!(next("Done", true), Step::Stop(Standing::Unfenced));
+    assert_eq!(next("Done", true), Step::Stop(Situation::Unfenced));
     assert_eq!(next("HandedBack", true), Step::Check);
 }
 
 #[test]
 fn servers_without_an_entry_hand_back_only_if_they_were_used() {
     for (stage, has_joined, expected) in [
-        ("Checked", true, Step::Stop(Standing::Abandoned)),
-        ("Saved", true, Step::Stop(Standing::Unknown)),
-        ("Restored", false, Step::Stop(Standing::Abandoned)),
+        ("Checked", true, Step::Stop(Situation::Abandoned)),
+        ("Saved", true, Step::Stop(Situation::Unknown)),
+        ("Restored", false, Step::Stop(Situation::Abandoned)),
         ("Restored", true, Step::CheckBack),
         ("Done", false, Step::CheckBack),
     ] {

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use takeover::{Entry, Goal, Observations, Phase, Plan, Run, Standing, Step, Wait};
+use takeover::{Entry, Goal, Observations, Phase, Plan, Run, Situation, Step, Wait};
 
 use crate::world::{Event, Program, World, position, server};
 
@@ -21,7 +21,7 @@ pub(crate) struct Directory {
 /// How a command has ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum End {
-    Stopped(Standing),
+    Stopped(Situation),
     /// It has found no takeover.
     NoPlan,
     /// It has waited in vain, or its checks have failed.
@@ -223,17 +223,17 @@ impl Operator {
     fn follow(&mut self, end: &End) -> Option<Goal> {
         let goal = self.command.run.goal;
         match end {
-            End::Stopped(Standing::Complete) => self.has_taken_over = true,
-            End::Stopped(Standing::Split(running)) => {
+            End::Stopped(Situation::Complete) => self.has_taken_over = true,
+            End::Stopped(Situation::Split(running)) => {
                 running.iter().for_each(|it| self.world.kill(position(it)));
             }
-            End::Stopped(Standing::Straggler(server)) => {
+            End::Stopped(Situation::Straggler(server)) => {
                 self.world.kill(position(server));
                 self.world.hosts[position(server)].ours = None;
                 self.world.hosts[position(server)].theirs = self.world.converted(0, 0);
                 self.start_all();
             }
-            End::Stopped(Standing::Written) if goal == Goal::Back => {
+            End::Stopped(Situation::Written) if goal == Goal::Back => {
                 let term = self.command.directory.plan.as_ref().unwrap().back_term;
                 for at in 0..self.world.voters {
                     if !self.world.hosts[at].is_up {
@@ -244,12 +244,12 @@ impl Operator {
                 }
                 return self.resume_old_servers();
             }
-            End::Stopped(Standing::Back | Standing::Abandoned) | End::NoPlan
+            End::Stopped(Situation::Back | Situation::Abandoned) | End::NoPlan
                 if goal == Goal::Back =>
             {
                 return self.resume_old_servers();
             }
-            End::Stopped(Standing::Begun | Standing::LostLeader | Standing::CannotFreeze)
+            End::Stopped(Situation::Begun | Situation::LostLeader | Situation::CannotFreeze)
                 if !self.world.is_in_place() =>
             {
                 return self.resume_old_servers();

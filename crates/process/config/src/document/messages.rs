@@ -5,7 +5,7 @@ use serde_json::Value;
 use super::decoder::{Decoder, Fault};
 use crate::key::Shape;
 use crate::location::Step;
-use crate::review::{Finding, Verdict};
+use crate::review::{Finding, KeyTreatment};
 use crate::syntax::Parsed;
 use crate::{keys, spelling};
 
@@ -100,15 +100,15 @@ pub(super) fn findings(decoder: &Decoder, parsed: &Parsed) -> Vec<Finding> {
     let faults = faults.into_iter().map(|(fault, steps)| match (fault, describe(fault, steps)) {
         (Fault::Unknown { .. }, name) => {
             let message = format!("unknown key{}", spelling::suggest_keys(&[name]));
-            finding(Verdict::Unknown, message, steps)
+            finding(KeyTreatment::Unknown, message, steps)
         }
-        (Fault::Refused(_), message) => finding(Verdict::Refused, message, steps),
+        (Fault::Refused(_), message) => finding(KeyTreatment::Refused, message, steps),
         (Fault::Type { .. } | Fault::Duration(..), message) => {
-            finding(Verdict::Invalid, message, steps)
+            finding(KeyTreatment::Invalid, message, steps)
         }
     });
     let tolerated = decoder.tolerated.iter().map(|(fault, steps)| {
-        finding(Verdict::NoEffect, format!("has no effect: {}", describe(fault, steps)), steps)
+        finding(KeyTreatment::NoEffect, format!("has no effect: {}", describe(fault, steps)), steps)
     });
     faults.chain(tolerated).collect()
 }

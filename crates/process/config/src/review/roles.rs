@@ -1,6 +1,6 @@
 //! Combines the reviews of one configuration as that of a client agent and as that of a server.
 
-use super::{Finding, Review, Verdict};
+use super::{Finding, KeyTreatment, Review};
 
 /// Returns what holds in both roles. The rest becomes warnings that name their role.
 pub(super) fn combine(client: &Review, server: Review) -> Review {
@@ -14,11 +14,13 @@ pub(super) fn combine(client: &Review, server: Review) -> Review {
         for finding in std::mem::take(&mut file.findings) {
             file.findings.extend(match (finding.verdict, other(&finding)) {
                 _ if as_client.findings.contains(&finding) => Some(finding),
-                (Verdict::Supported, Some(other)) if other.verdict == Verdict::NoEffect => {
+                (KeyTreatment::Supported, Some(other))
+                    if other.verdict == KeyTreatment::NoEffect =>
+                {
                     for_servers.push(finding.key.clone());
                     Some(finding)
                 }
-                (_, Some(other)) if other.verdict == Verdict::Supported => Some(other.clone()),
+                (_, Some(other)) if other.verdict == KeyTreatment::Supported => Some(other.clone()),
                 (_, other) if finding.is_fault() => other.filter(|it| !it.is_fault()).cloned(),
                 _ => Some(finding),
             });

@@ -19,7 +19,7 @@ fn review_of(texts: &[&str]) -> Review {
 }
 
 /// Returns the keys with a verdict, between spaces.
-fn keys_with(review: &Review, verdict: Verdict) -> String {
+fn keys_with(review: &Review, verdict: KeyTreatment) -> String {
     let findings = review.files.iter().flat_map(|file| &file.findings);
     Vec::from_iter(findings.filter(|it| it.verdict == verdict).map(|it| it.key.as_str())).join(" ")
 }
@@ -67,7 +67,7 @@ fn keys_without_effect_are_not_supported() {
     ];
     for (texts, expected) in cases {
         let review = review_of(texts);
-        assert_eq!(keys_with(&review, Verdict::NoEffect), *expected, "{texts:?}: {review:?}");
+        assert_eq!(keys_with(&review, KeyTreatment::NoEffect), *expected, "{texts:?}: {review:?}");
     }
 }
 
@@ -76,18 +76,18 @@ fn a_role_that_no_file_names_is_not_assumed() {
     let keys = "verify_incoming = true verify_outgoing = true ca_file = \"/a\" cert_file = \"/b\" key_file = \"/c\"
         auto_encrypt { allow_tls = true } bootstrap_expect = 3 log_rotate_bytes = 9";
     let review = review_of(&[keys]);
-    assert_eq!(keys_with(&review, Verdict::NoEffect), "log_rotate_bytes", "{review:?}");
-    assert_eq!(keys_with(&review, Verdict::Invalid), "", "{review:?}");
+    assert_eq!(keys_with(&review, KeyTreatment::NoEffect), "log_rotate_bytes", "{review:?}");
+    assert_eq!(keys_with(&review, KeyTreatment::Invalid), "", "{review:?}");
     let warnings = review.warnings.join("\n");
     assert!(!warnings.contains("no effect"), "{warnings}");
     assert!(warnings.contains("a server needs verify_incoming"), "{warnings}");
 
     let review = review_of(&[keys, "server = false"]);
-    assert!(keys_with(&review, Verdict::NoEffect).contains("verify_incoming"), "{review:?}");
+    assert!(keys_with(&review, KeyTreatment::NoEffect).contains("verify_incoming"), "{review:?}");
 
     // A fault of one role is a warning, and one of each an error.
     let review = review_of(&["auto_encrypt { tls = true }"]);
-    assert_eq!(keys_with(&review, Verdict::Invalid), "", "{review:?}");
+    assert_eq!(keys_with(&review, KeyTreatment::Invalid), "", "{review:?}");
     assert!(review.warnings.iter().any(|it| it.starts_with("a server would not start")));
     let review = review_of(&["auto_encrypt { tls = true } bootstrap_expect = 3"]);
     assert!(review.errors.iter().any(|it| it.starts_with("a server would not")), "{review:?}");
@@ -105,7 +105,8 @@ fn a_definition_that_loses_a_field_is_invalid() {
         (r#"{"services": [{"name": "a", "check": {"http": "u"}}]}"#, "services[0].check"),
     ] {
         let review = review_of(&[text]);
-        let keys = [Verdict::Invalid, Verdict::Supported].map(|it| keys_with(&review, it));
+        let keys =
+            [KeyTreatment::Invalid, KeyTreatment::Supported].map(|it| keys_with(&review, it));
         assert_eq!(keys, [key, ""], "{text}");
     }
 }
@@ -159,6 +160,6 @@ fn scripts_that_would_not_run_and_sidecars_are_missing() {
     ];
     for (other, refused) in cases {
         let review = review_of(&[service, &format!("ui = true {other}")]);
-        assert_eq!(keys_with(&review, Verdict::Refused), refused, "{other}");
+        assert_eq!(keys_with(&review, KeyTreatment::Refused), refused, "{other}");
     }
 }

@@ -16,7 +16,7 @@ const COOKIE: &str = "consul-ui=";
 
 /// What to do with a request.
 #[derive(Debug)]
-pub(super) enum Verdict {
+pub(super) enum GateAction {
     /// Deny it, for this reason.
     Refuse(&'static str),
     /// It has used the link, and gets this response.
@@ -87,14 +87,16 @@ impl Gate {
         format!("/{}/", self.root)
     }
 
-    pub(super) fn judge(&self, request: &Request) -> Verdict {
+    pub(super) fn judge(&self, request: &Request) -> GateAction {
         let header = |name| request.header(name).map(String::from_utf8_lossy);
         let host = header("Host").unwrap_or_default();
         let (name, port) = host.split_once(':').unwrap_or((&*host, "80"));
         if !matches!(name, "127.0.0.1" | "localhost") || port.parse() != Ok(self.port) {
-            return Verdict::Refuse("consul ui responds only at the address that it has printed.");
+            return GateAction::Refuse(
+                "consul ui responds only at the address that it has printed.",
+            );
         }
-        let other_site = Verdict::Refuse("consul ui doesn't respond to pages of other sites.");
+        let other_site = GateAction::Refuse("consul ui doesn't respond to pages of other sites.");
         if header("Origin").is_some_and(|origin| origin.strip_prefix("http://") != Some(&*host)) {
             return other_site;
         }
@@ -104,7 +106,7 @@ impl Gate {
         if first == "open" && request.method() == Method::GET && self.link.is(rest) {
             return self.admit();
         }
-        let stranger = Verdict::Refuse(
+        let stranger = GateAction::Refuse(
             "This browser has not opened the link of consul ui. Open it, or run consul ui again for a new one.",
         );
         if !self.root.is(first) {
@@ -112,7 +114,7 @@ impl Gate {
         }
         // The files are no secret. Their first request comes from the link in a file or a terminal, so it lacks a strict cookie.
         if rest.starts_with("ui/") {
-            return Verdict::File(format!("/{rest}"));
+            return GateAction::File(format!("/{rest}"));
         }
         if header("Sec-Fetch-Site").is_some_and(|site| !matches!(&*site, "same-origin" | "none")) {
             return other_site;
@@ -123,23 +125,23 @@ impl Gate {
             return stranger;
         }
         if !rest.starts_with("v1/") {
-            return Verdict::Refuse("consul ui serves only the console and its API.");
+            return GateAction::Refuse("consul ui serves only the console and its API.");
         }
-        Verdict::Api(match request.query() {
+        GateAction::Api(match request.query() {
             Some(query) => format!("/{rest}?{}", String::from_utf8_lossy(query)),
             None => format!("/{rest}"),
         })
     }
 
-    fn admit(&self) -> Verdict {
+    fn admit(&self) -> GateAction {
         if self.is_link_used.swap(true, Ordering::Relaxed) {
-            return Verdict::Refuse(
+            return GateAction::Refuse(
                 "This link works once, and was used. Stop consul ui, and run it again for a new one.",
             );
         }
         let (root, cookie) = (self.root(), &self.cookie);
         let cookie = format!("{COOKIE}{cookie}; Path={root}; HttpOnly; SameSite=Strict");
-        Verdict::Admit(
+        GateAction::Admit(
             Response::new(StatusCode::SEE_OTHER)
                 .with_header("Location", format!("{root}ui/"))
                 .with_header("Set-Cookie", cookie)

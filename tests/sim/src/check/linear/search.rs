@@ -16,7 +16,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::key::{KnownIndexes, ModelRow, Op, State};
-use super::{Checked, Verdict};
+use super::{Checked, Linearizability};
 use crate::history::{Moment, seconds};
 
 /// Maximum candidate comparisons per key, which take a few seconds. A typical step needs some tens.
@@ -45,7 +45,7 @@ pub(super) struct Step {
 pub(super) fn search(steps: &[Step], known_indexes: &KnownIndexes) -> Checked {
     let mut search = Search::new(steps, known_indexes);
     let verdict = match search.run() {
-        Ok(()) => Verdict::Linearizable,
+        Ok(()) => Linearizability::Linearizable,
         Err(end) => end.into(),
     };
     Checked { verdict, steps: search.count }
@@ -57,7 +57,7 @@ enum End {
     TooLong,
 }
 
-impl From<End> for Verdict {
+impl From<End> for Linearizability {
     fn from(end: End) -> Self {
         match end {
             End::Stuck(description) => Self::NotLinearizable(description),

@@ -27,7 +27,7 @@ const GONE: Outcome = Outcome::Found(None);
 fn judge_with(
     lines: &[Line],
     global_operations: &[(Moment, Option<Moment>, GlobalAction)],
-) -> Verdict {
+) -> Linearizability {
     let operations: Vec<Operation> = lines
         .iter()
         .enumerate()
@@ -56,9 +56,9 @@ fn judge_with(
 
 fn passes(lines: &[Line]) -> bool {
     match judge_with(lines, &[]) {
-        Verdict::Linearizable => true,
-        Verdict::NotLinearizable(_) => false,
-        Verdict::Undecided => panic!("undecided"),
+        Linearizability::Linearizable => true,
+        Linearizability::NotLinearizable(_) => false,
+        Linearizability::Undecided => panic!("undecided"),
     }
 }
 
@@ -182,7 +182,7 @@ fn a_deleted_key_does_not_come_back() {
 #[test]
 fn a_lock_has_one_holder() {
     let sessions = [(0, Some(1), GlobalAction::Begin(1)), (0, Some(1), GlobalAction::Begin(2))];
-    let judge = |lines: &[Line]| judge_with(lines, &sessions) == Verdict::Linearizable;
+    let judge = |lines: &[Line]| judge_with(lines, &sessions) == Linearizability::Linearizable;
     assert!(judge(&[
         (2, 3, lock(1, 1), DONE),
         (4, 5, lock(2, 2), NOT_DONE),
@@ -207,7 +207,7 @@ fn the_end_of_a_session_frees_its_keys_and_the_session_is_gone() {
     };
     let locked = (2, 3, lock(1, 1), DONE);
     let judge = |deletes, line: Line| {
-        judge_with(&[locked.clone(), line], &end(deletes)) == Verdict::Linearizable
+        judge_with(&[locked.clone(), line], &end(deletes)) == Linearizability::Linearizable
     };
     assert!(judge(false, (12, 13, lock(2, 2), DONE)));
     assert!(!judge(false, (12, 13, lock(2, 2), NOT_DONE)));
@@ -224,7 +224,8 @@ fn a_restore_replaces_keys_and_ends_sessions() {
     let global_operations =
         [(0, Some(1), GlobalAction::Begin(1)), (10, Some(20), GlobalAction::Restore(3))];
     let judge = |line: Line| {
-        judge_with(&[(2, 3, put(1), DONE), line], &global_operations) == Verdict::Linearizable
+        judge_with(&[(2, 3, put(1), DONE), line], &global_operations)
+            == Linearizability::Linearizable
     };
     assert!(judge((21, 22, Action::Get, found(1003, 503))));
     assert!(!judge((21, 22, Action::Get, found(1003, 504))), "another index");
@@ -243,7 +244,8 @@ fn a_partial_restore_keeps_locks_and_sessions() {
         ]
     };
     let judge = |global_operations: &[(u64, Option<u64>, GlobalAction)], line: Line| {
-        judge_with(&[(2, 3, lock(1, 1), DONE), line], global_operations) == Verdict::Linearizable
+        judge_with(&[(2, 3, lock(1, 1), DONE), line], global_operations)
+            == Linearizability::Linearizable
     };
     let read = |outcome| (21, 22, Action::Get, outcome);
     assert!(judge(&part(3, false), read(held(1003, 30, 1, 1))));
@@ -258,7 +260,8 @@ fn a_partial_restore_keeps_locks_and_sessions() {
 #[test]
 fn a_restore_of_unknown_outcome_happens_once_at_most() {
     let global_operations = [(4, None, GlobalAction::Restore(3))];
-    let judge = |lines: &[Line]| judge_with(lines, &global_operations) == Verdict::Linearizable;
+    let judge =
+        |lines: &[Line]| judge_with(lines, &global_operations) == Linearizability::Linearizable;
     assert!(judge(&[
         (2, 3, put(1), DONE),
         (30, 31, Action::Get, found(1, 10)),
@@ -294,7 +297,7 @@ fn a_sampled_write_has_taken_effect() {
     let mut history = History::default();
     let operations: Vec<&Operation> = operations.iter().collect();
     let verdict = |history: &History| check_key(1, &operations, history, restored).verdict;
-    assert_eq!(verdict(&history), Verdict::Linearizable);
+    assert_eq!(verdict(&history), Linearizability::Linearizable);
     history.samples.push(StateSample {
         server: 0,
         incarnation: 1,
@@ -303,7 +306,7 @@ fn a_sampled_write_has_taken_effect() {
         generation: 0,
         rows: vec![(1, row(1, 8))],
     });
-    assert!(matches!(verdict(&history), Verdict::NotLinearizable(_)));
+    assert!(matches!(verdict(&history), Linearizability::NotLinearizable(_)));
 }
 
 #[test]
@@ -341,7 +344,7 @@ fn unknown_locks_and_ends_explain_refusals_and_no_more() {
         (0, Some(1), GlobalAction::Begin(2)),
         (4, None, GlobalAction::End { session: 1, deletes: false }),
     ];
-    let judge = |lines: &[Line]| judge_with(lines, &sessions) == Verdict::Linearizable;
+    let judge = |lines: &[Line]| judge_with(lines, &sessions) == Linearizability::Linearizable;
     let lines = [
         (2, 2, lock(1, 1), Outcome::Unknown),
         (5, 6, lock(2, 2), NOT_DONE),
@@ -383,10 +386,10 @@ fn many_indeterminate_operations_are_decided() {
         lines.push((at + 30, at + 31, Action::Get, found(value + 3, 10 + 2 * u64::from(number))));
         lines.push((at + 40, at + 41, Action::Get, GONE));
     }
-    assert_eq!(judge_with(&lines, &global_operations), Verdict::Linearizable);
+    assert_eq!(judge_with(&lines, &global_operations), Linearizability::Linearizable);
     let again = found(1003, 10);
     lines.push((5000, 5001, Action::Get, again));
-    assert!(matches!(judge_with(&lines, &global_operations), Verdict::NotLinearizable(_)));
+    assert!(matches!(judge_with(&lines, &global_operations), Linearizability::NotLinearizable(_)));
 }
 
 #[test]

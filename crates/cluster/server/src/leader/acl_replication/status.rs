@@ -11,9 +11,9 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The results of this leader's passes.
 #[derive(Default)]
-pub(crate) struct Progress(Mutex<AclReplicationStatus>);
+pub(crate) struct PassResults(Mutex<AclReplicationStatus>);
 
-impl Progress {
+impl PassResults {
     /// Withdraws the message of an error that was resolved between two passes.
     pub(super) fn clear_error(&self) {
         self.lock().last_error_message.clear();
@@ -25,7 +25,7 @@ impl Progress {
 }
 
 /// Returns the status of replication on this server.
-pub(crate) fn status(local: &LocalServer, progress: &Progress) -> AclReplicationStatus {
+pub(crate) fn status(local: &LocalServer, progress: &PassResults) -> AclReplicationStatus {
     if !local.replicates_acls() {
         return AclReplicationStatus::default();
     }
@@ -40,13 +40,13 @@ pub(crate) fn status(local: &LocalServer, progress: &Progress) -> AclReplication
 /// Records and logs the results of passes. Dropping it resets the status.
 pub(super) struct Reporter<'a> {
     local: &'a LocalServer,
-    progress: &'a Progress,
+    progress: &'a PassResults,
     warned_at: Instant,
     source_policy: Option<DefaultPolicy>,
 }
 
 impl<'a> Reporter<'a> {
-    pub(super) fn new(local: &'a LocalServer, progress: &'a Progress) -> Self {
+    pub(super) fn new(local: &'a LocalServer, progress: &'a PassResults) -> Self {
         Self { local, progress, warned_at: Instant::now(), source_policy: None }
     }
 

@@ -16,10 +16,10 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The progress of the replications that run on this server, by target prefix.
 #[derive(Default)]
-pub(crate) struct ProgressTable(Mutex<BTreeMap<Text, Progress>>);
+pub(crate) struct ProgressTable(Mutex<BTreeMap<Text, PrefixProgress>>);
 
 impl ProgressTable {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Text, Progress>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Text, PrefixProgress>> {
         self.0.lock()
     }
 
@@ -30,7 +30,7 @@ impl ProgressTable {
 }
 
 #[derive(Clone)]
-struct Progress {
+struct PrefixProgress {
     state: KvReplicationState,
     /// The source's index of the last pass that this leader completed.
     index: Option<Index>,
@@ -41,7 +41,7 @@ struct Progress {
     upstream: Vec<(Text, Text)>,
 }
 
-impl Progress {
+impl PrefixProgress {
     fn lag(&self) -> Duration {
         let is_current = self.state == KvReplicationState::Current;
         if is_current { Duration::ZERO } else { self.current_at.elapsed() }
@@ -79,7 +79,7 @@ pub(super) struct Reporter<'a> {
     local: &'a LocalServer,
     table: &'a ProgressTable,
     setting: &'a KvReplication,
-    progress: Progress,
+    progress: PrefixProgress,
     pass_started_at: Instant,
     warned_at: Option<Instant>,
     /// The number of held deletions after the last pass.
@@ -93,7 +93,7 @@ impl<'a> Reporter<'a> {
         setting: &'a KvReplication,
     ) -> Self {
         let (state, now) = (KvReplicationState::Copying, Instant::now());
-        let progress = Progress {
+        let progress = PrefixProgress {
             state,
             index: None,
             current_at: now,

@@ -14,7 +14,7 @@ use platform::file::{Readers, replace};
 use serde_json::json;
 use takeover::ticket::{Ticket, Voter};
 use takeover::{
-    Observations, Phase, Plan, Seen, Server, Standing, Step, WayBack, names, raft_directory,
+    Observations, Phase, Plan, Seen, Server, Situation, Step, WayBack, names, raft_directory,
 };
 use tokio::time::sleep;
 
@@ -405,14 +405,14 @@ impl Driver<'_> {
     /// Removes what must not be used after the end.
     async fn tidy(
         &self,
-        standing: &Standing,
+        standing: &Situation,
         plan: &Plan,
         console: &mut Console<'_>,
     ) -> Result<()> {
         match standing {
-            Standing::CalledOff => self.journal.discard_way_back()?,
+            Situation::CalledOff => self.journal.discard_way_back()?,
             // A host has one still if its program was never replaced.
-            Standing::Back if self.hosts.can_run() => {
+            Situation::Back if self.hosts.can_run() => {
                 let servers = Vec::from_iter(plan.servers.all().cloned());
                 if let Err(error) = self.hosts.run(plan, &servers, Script::RemoveTicket).await {
                     console.eprintln(format_args!(

@@ -9,7 +9,7 @@ use crate::json::{Encode, object};
 pub(crate) fn ready(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let (readiness, pretty) = (call.api.config.readiness.clone(), call.pretty());
     Ok(ResponseFuture::new(async move {
-        let verdict = Verdict(match readiness {
+        let verdict = ReadinessBody(match readiness {
             Some(readiness) => readiness().await,
             None => Err("this agent's readiness is unknown".to_owned()),
         });
@@ -21,9 +21,9 @@ pub(crate) fn ready(call: Call<'_>) -> Result<ResponseFuture, Response> {
     }))
 }
 
-struct Verdict(Result<(), String>);
+struct ReadinessBody(Result<(), String>);
 
-impl Encode for Verdict {
+impl Encode for ReadinessBody {
     fn encode(&self, out: &mut Vec<u8>) {
         object(out, |o| {
             o.field("Ready", &self.0.is_ok())

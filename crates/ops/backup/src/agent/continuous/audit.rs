@@ -12,7 +12,7 @@ use uuid::Uuid;
 use super::Backup;
 use super::board::{Lane, NewBase, State};
 use crate::agent::rng::backoff;
-use crate::agent::standing::{Reach, Standing, latest_alarm, unlisted_alarm};
+use crate::agent::standing::{Conclusions, Reach, latest_alarm, unlisted_alarm};
 use crate::agent::take::{LONG_STORE_TIMEOUT, within};
 use crate::agent::{Destination, metrics};
 use crate::history::{ChangeName, StoredTimeline};
@@ -112,7 +112,7 @@ impl<'a> Auditor<'a> {
         let survey = Survey::read(&*place.store, Depth::Recent).await?;
         let writer = Writer::Following(timeline);
         let standing =
-            Standing::read(backup.settings, place, &survey, writer, Reach::Latest).await?;
+            Conclusions::read(backup.settings, place, &survey, writer, Reach::Latest).await?;
         let (timelines, branch) = (standing.timelines(&survey), standing.ownership.writer());
         let mut alarms = Vec::from_iter(latest_alarm(place, &timelines, branch));
         if matches!(timelines.conflict, Some(Conflict::Unreadable { .. })) {

@@ -13,7 +13,7 @@ use super::retain::expired_changes;
 use super::{Backup, NewBase};
 use crate::agent::leader_lock::LeaderLock;
 use crate::agent::removal::remove_all;
-use crate::agent::standing::{Reach, Standing};
+use crate::agent::standing::{Conclusions, Reach};
 use crate::agent::take::{LONG_STORE_TIMEOUT, within};
 use crate::agent::{Destination, metrics};
 use crate::history::{ChangeName, StoredTimeline, Timelines};
@@ -84,7 +84,7 @@ impl Upkeep<'_> {
             let (writer, reach) =
                 (Writer::Following(base.place.timeline), Reach::Retention(base.id));
             Ok((
-                Standing::read(self.backup.settings, self.place, &survey, writer, reach).await?,
+                Conclusions::read(self.backup.settings, self.place, &survey, writer, reach).await?,
                 survey,
             ))
         };

@@ -18,7 +18,7 @@ use rustix::time::{ClockId, clock_gettime};
 use scheduler::{current_task, grid};
 use tokio::time::{Instant, sleep};
 
-use super::watchdog::Progress;
+use super::watchdog::LoopPulse;
 use crate::run::runtime_metrics::task_count::Counted;
 
 /// The most sockets that one poll of the kernel wakes. tokio polls after every 61 tasks, so with fewer events than that a
@@ -45,7 +45,7 @@ const LONG_STEP: Duration = Duration::from_millis(10);
 const BOUNDS_MS: [u64; 13] = [1, 2, 3, 5, 10, 15, 20, 30, 50, 100, 200, 500, 1000];
 
 /// Runs `main` on a measured event loop on this thread, which reports its turns to `progress`.
-pub(crate) fn run<T>(progress: Progress, main: impl Future<Output = T>) -> io::Result<T> {
+pub(crate) fn run<T>(progress: LoopPulse, main: impl Future<Output = T>) -> io::Result<T> {
     grid::start();
     let meter = Arc::new(Mutex::new(Meter::new(progress)));
     let (parking, unparking) = (Arc::clone(&meter), Arc::clone(&meter));
@@ -90,7 +90,7 @@ pub(crate) fn run<T>(progress: Progress, main: impl Future<Output = T>) -> io::R
 
 /// The measurements of the current period.
 struct Meter {
-    progress: Progress,
+    progress: LoopPulse,
     steps: Steps,
     step_began: Instant,
     deadline: Instant,
@@ -103,7 +103,7 @@ struct Meter {
 }
 
 impl Meter {
-    fn new(progress: Progress) -> Self {
+    fn new(progress: LoopPulse) -> Self {
         let steps = Steps { last_reading: thread_cpu_time(), ..Steps::default() };
         let (now, waker) = (Instant::now(), Waker::noop().clone());
         let deadline = now + PERIOD;
@@ -272,7 +272,7 @@ mod tests {
                 tokio::task::yield_now().await;
             }
         };
-        metrics::with_local_recorder(&registry, || run(Progress::default(), main)).unwrap();
+        metrics::with_local_recorder(&registry, || run(LoopPulse::default(), main)).unwrap();
         let samples = registry.snapshot().totals.samples;
         let sum = |name: &str| samples.iter().find(|total| total.name == name).unwrap().sum;
         assert!(sum("consul.runtime.longest_step") >= 29.0);
@@ -292,7 +292,7 @@ mod tests {
             // Only the last task wakes this future, after ten periods.
             Vec::from_iter((0..1000).map(spawn)).pop().unwrap().await.unwrap();
         };
-        metrics::with_local_recorder(&registry, || run(Progress::default(), main)).unwrap();
+        metrics::with_local_recorder(&registry, || run(LoopPulse::default(), main)).unwrap();
         let samples = registry.snapshot().totals.samples;
         let steps = samples.iter().find(|it| it.name == "consul.runtime.longest_step").unwrap();
         assert!(steps.count >= 5, "{steps:?}");

@@ -19,7 +19,7 @@ use signal_hook::consts::SIGTERM;
 use telemetry::logging::Stream;
 
 use crate::run::EXIT_STOPPED;
-use rules::{Observation, Rules, TICK, Verdict};
+use rules::{ExitReason, Observation, Rules, TICK};
 
 /// The exit status after a hang: `EX_SOFTWARE` of sysexits(3).
 const EXIT_HUNG: u8 = 70;
@@ -29,7 +29,7 @@ const REPORT_TIME: Duration = Duration::from_millis(300);
 
 /// What the event loop reports to the watchdog.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Progress(Arc<Reported>);
+pub(crate) struct LoopPulse(Arc<Reported>);
 
 #[derive(Debug, Default)]
 struct Reported {
@@ -37,7 +37,7 @@ struct Reported {
     has_started: AtomicBool,
 }
 
-impl Progress {
+impl LoopPulse {
     /// Reports a turn of the event loop.
     pub(crate) fn turn(&self) {
         self.0.turns.fetch_add(1, Relaxed);
@@ -50,18 +50,18 @@ impl Progress {
 }
 
 /// Starts the watchdog for the event loop of the calling thread. Without a `timeout` it only enforces SIGTERM.
-pub(crate) fn start(timeout: Option<Duration>) -> io::Result<Progress> {
+pub(crate) fn start(timeout: Option<Duration>) -> io::Result<LoopPulse> {
     current_task::follow_this_thread();
     let is_terminated = Arc::new(AtomicBool::new(false));
     signal_hook::flag::register(SIGTERM, Arc::clone(&is_terminated))?;
-    let progress = Progress::default();
+    let progress = LoopPulse::default();
     let reported = Arc::clone(&progress.0);
     let watch = move || end(watch(Rules::new(timeout), &reported, &is_terminated));
     thread::Builder::new().name("watchdog".to_owned()).spawn(watch)?;
     Ok(progress)
 }
 
-fn watch(mut rules: Rules, reported: &Reported, is_terminated: &AtomicBool) -> Verdict {
+fn watch(mut rules: Rules, reported: &Reported, is_terminated: &AtomicBool) -> ExitReason {
     let (mut turns, mut cpu_time) = (0, Duration::ZERO);
     loop {
         // However long the sleep takes, it counts as one tick. So a paused machine is not a hang.
@@ -89,7 +89,7 @@ fn is_computing(before: &mut Duration) -> bool {
     now.saturating_sub(std::mem::replace(before, now)) > TICK / 100
 }
 
-fn end(verdict: Verdict) -> ! {
+fn end(verdict: ExitReason) -> ! {
     let message = message(verdict, current_task::last());
     let report = move || {
         // Not through the log first, whose locks the hung thread may hold.
@@ -100,27 +100,27 @@ fn end(verdict: Verdict) -> ! {
         thread::sleep(REPORT_TIME);
     }
     let status = match verdict {
-        Verdict::Hung(_) => EXIT_HUNG,
-        Verdict::IgnoresStop(_) | Verdict::StopsTooSlowly(_) => EXIT_STOPPED,
+        ExitReason::Hung(_) => EXIT_HUNG,
+        ExitReason::IgnoresStop(_) | ExitReason::StopsTooSlowly(_) => EXIT_STOPPED,
     };
     // Unlike `std::process::exit`, this runs no handler of the C library or the allocator.
     signal_hook::low_level::exit(status.into())
 }
 
-fn message(verdict: Verdict, task: Option<LastTask>) -> String {
+fn message(verdict: ExitReason, task: Option<LastTask>) -> String {
     let place = match task {
         Some(LastTask { name, is_running: true }) => format!("in the task \"{name}\""),
         Some(LastTask { name, is_running: false }) => format!("after the task \"{name}\""),
         None => "before its first task".to_owned(),
     };
     match verdict {
-        Verdict::Hung(time) => format!(
+        ExitReason::Hung(time) => format!(
             "The event loop has stood still for {time:?}, {place}. The agent exits so that it can be restarted; please report this as a bug"
         ),
-        Verdict::IgnoresStop(time) => format!(
+        ExitReason::IgnoresStop(time) => format!(
             "The event loop has stood still for {time:?}, {place}. The agent exits on SIGTERM without leaving the cluster"
         ),
-        Verdict::StopsTooSlowly(time) => {
+        ExitReason::StopsTooSlowly(time) => {
             format!("The agent has not stopped within {time:?} of SIGTERM, and exits now")
         }
     }

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use proptest::prelude::*;
 
 use super::{judge_with, restored};
-use crate::check::linear::Verdict;
+use crate::check::linear::Linearizability;
 use crate::history::{Action, GlobalAction, Moment, Outcome, Row, SessionNumber};
 
 /// Scale factor for indexes during the search, which leaves room for unobserved writes between any
@@ -327,7 +327,7 @@ fn corrupt(event: &mut Event, how: u8, rows: &[Row]) {
     };
 }
 
-fn judge(events: &[Event]) -> Verdict {
+fn judge(events: &[Event]) -> Linearizability {
     let mut lines = Vec::new();
     let mut global_operations = Vec::new();
     for event in events {
@@ -356,9 +356,9 @@ proptest! {
     ) {
         let events = history(&draws, corrupted);
         let verdict = judge(&events);
-        prop_assert_ne!(&verdict, &Verdict::Undecided);
+        prop_assert_ne!(&verdict, &Linearizability::Undecided);
         prop_assert_eq!(
-            verdict == Verdict::Linearizable,
+            verdict == Linearizability::Linearizable,
             is_linearizable(&events),
             "{:?} of {:#?}",
             verdict,

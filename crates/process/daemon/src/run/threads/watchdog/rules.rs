@@ -22,7 +22,7 @@ pub(super) enum Observation {
 
 /// The reason to end the process, with the time that it has lasted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum ExitReason {
     Hung(Duration),
     IgnoresStop(Duration),
     StopsTooSlowly(Duration),
@@ -43,7 +43,7 @@ impl Rules {
         Self { timeout, ..Self::default() }
     }
 
-    pub(super) fn tick(&mut self, seen: Observation, is_terminated: bool) -> Option<Verdict> {
+    pub(super) fn tick(&mut self, seen: Observation, is_terminated: bool) -> Option<ExitReason> {
         (self.still, self.stalled) = match seen {
             Observation::Progress => (Duration::ZERO, Duration::ZERO),
             Observation::Excused => (self.still + TICK, self.stalled),
@@ -53,11 +53,11 @@ impl Rules {
             self.stopping += TICK;
         }
         if self.timeout.is_some_and(|timeout| self.stalled >= timeout) {
-            Some(Verdict::Hung(self.still))
+            Some(ExitReason::Hung(self.still))
         } else if is_terminated && self.still >= STOP_STALL_MAX {
-            Some(Verdict::IgnoresStop(self.still))
+            Some(ExitReason::IgnoresStop(self.still))
         } else {
-            (self.stopping >= STOP_TIME_MAX).then_some(Verdict::StopsTooSlowly(self.stopping))
+            (self.stopping >= STOP_TIME_MAX).then_some(ExitReason::StopsTooSlowly(self.stopping))
         }
     }
 }

@@ -11,7 +11,7 @@ use crate::run::threads::event_loop;
 fn verdict(
     timeout: Option<u64>,
     phases: &[(usize, Observation, bool)],
-) -> Option<(usize, Verdict)> {
+) -> Option<(usize, ExitReason)> {
     let mut rules = Rules::new(timeout.map(Duration::from_secs));
     let ticks = phases.iter().flat_map(|&(count, seen, term)| vec![(seen, term); count]);
     (1..).zip(ticks).find_map(|(tick, (seen, term))| Some((tick, rules.tick(seen, term)?)))
@@ -19,7 +19,7 @@ fn verdict(
 
 #[test]
 fn only_a_stall_without_an_excuse_counts() {
-    let hung = |tick, seconds| Some((tick, Verdict::Hung(Duration::from_secs(seconds))));
+    let hung = |tick, seconds| Some((tick, ExitReason::Hung(Duration::from_secs(seconds))));
     assert_eq!(verdict(Some(60), &[(5, Progress, false), (99, Stalled, false)]), hung(65, 60));
     let recovers = [(59, Stalled, false), (1, Progress, false), (59, Stalled, false)];
     assert_eq!(verdict(Some(60), &recovers), None);
@@ -33,10 +33,10 @@ fn sigterm_always_ends_the_process() {
     let seconds = Duration::from_secs;
     for seen in [Stalled, Excused] {
         let ended = verdict(None, &[(9, seen, false), (9, seen, true)]);
-        assert_eq!(ended, Some((10, Verdict::IgnoresStop(seconds(10)))));
+        assert_eq!(ended, Some((10, ExitReason::IgnoresStop(seconds(10)))));
     }
     let ended = verdict(None, &[(9, Progress, false), (99, Progress, true)]);
-    assert_eq!(ended, Some((34, Verdict::StopsTooSlowly(seconds(25)))));
+    assert_eq!(ended, Some((34, ExitReason::StopsTooSlowly(seconds(25)))));
 }
 
 /// Runs the calling test again as a process. There this function hangs the event loop; here it returns when that has happened.
