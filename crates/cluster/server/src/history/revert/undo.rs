@@ -26,6 +26,22 @@ struct Decisions {
     conflicts: BTreeSet<(Kind, Text)>,
 }
 
+/// What has become of a changed object. The first that applies counts.
+enum Case {
+    /// The author has put the first version back, but over another's, which is still lost.
+    BackOverOther,
+    /// There is nothing to take back.
+    Back,
+    /// It belongs to a session, now or before, and the request lacks `force`.
+    OfSession,
+    /// Another has changed it after the author.
+    ChangedSince,
+    /// The author has written over another's version.
+    OverOther,
+    /// Only the author has changed it.
+    Untouched,
+}
+
 /// Plans the undo of these changes, which are sorted by kind and name.
 pub(super) fn plan(
     lookup: &Lookup,
@@ -125,30 +141,35 @@ impl Decisions {
         let Reversal { change: RowChange { kind, name, before, after }, live, .. } = &reversal;
         // A lock that was acquired or released has changed nothing that an undo writes.
         let is_needless = *before != Slot::Purged && holds(after, before.image());
-        if !returns_to_other && (is_needless || holds(before, live.as_ref())) {
-            // The author has put the first version back, but over another's, which is still lost.
-            let is_lost =
-                |other: &Slot| !belongs_to_session(other.image()) && !holds(other, live.as_ref());
-            if reversal.overwritten.as_ref().is_some_and(is_lost) && !reversal.has_changed_since() {
-                self.conflicts.insert((*kind, name.clone()));
-            }
-            return;
-        }
-        let is_changed = has_lost_id || reversal.has_changed_since();
-        if !request.force
+        let is_lost =
+            |other: &Slot| !belongs_to_session(other.image()) && !holds(other, live.as_ref());
+        let case = if !returns_to_other && (is_needless || holds(before, live.as_ref())) {
+            let hides_other =
+                reversal.overwritten.as_ref().is_some_and(is_lost) && !reversal.has_changed_since();
+            if hides_other { Case::BackOverOther } else { Case::Back }
+        } else if !request.force
             && (belongs_to_session(live.as_ref()) || belongs_to_session(before.image()))
         {
-            return self.left.push(reversal.left(LeftReason::Session));
-        }
-        if request.skip_changed && (is_changed || returns_to_other) {
-            self.left.push(reversal.left(LeftReason::Changed));
-            if is_changed || *before == Slot::Purged {
-                return;
-            }
-        } else if is_changed || reversal.overwritten.is_some() {
-            self.conflicts.insert((*kind, name.clone()));
-        }
-        self.writes.push(reversal);
+            Case::OfSession
+        } else if has_lost_id || reversal.has_changed_since() {
+            Case::ChangedSince
+        } else if returns_to_other || reversal.overwritten.is_some() {
+            Case::OverOther
+        } else {
+            Case::Untouched
+        };
+        let (is_written, is_conflict, left) = match (case, request.skip_changed) {
+            (Case::Back, _) => (false, false, None),
+            (Case::BackOverOther, _) => (false, true, None),
+            (Case::OfSession, _) => (false, false, Some(LeftReason::Session)),
+            (Case::ChangedSince | Case::OverOther, false) => (true, true, None),
+            (Case::ChangedSince, true) => (false, false, Some(LeftReason::Changed)),
+            (Case::OverOther, true) => (*before != Slot::Purged, false, Some(LeftReason::Changed)),
+            (Case::Untouched, _) => (true, false, None),
+        };
+        self.conflicts.extend(is_conflict.then(|| (*kind, name.clone())));
+        self.left.extend(left.map(|reason| reversal.left(reason)));
+        self.writes.extend(is_written.then_some(reversal));
     }
 
     /// Refuses what needs `force`.
