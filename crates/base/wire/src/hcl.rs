@@ -114,12 +114,19 @@ fn without_byte_order_mark(text: &[u8]) -> &[u8] {
 pub fn malformed(text: &[u8], offset: Offset, what: impl Into<String>) -> Malformed {
     let text = without_byte_order_mark(text);
     let before = &text[..offset.0.min(text.len())];
+    count_work(before.len());
     let line_start = before.iter().rposition(|byte| *byte == b'\n');
     Malformed {
         line: before.iter().filter(|byte| **byte == b'\n').count() + 1,
         column: before.len() - line_start.map_or(0, |at| at + 1) + 1,
         what: what.into(),
     }
+}
+
+/// Counts the bytes that are looked at, for the test of linear time. Every search of unbounded length calls it.
+fn count_work(_bytes: usize) {
+    #[cfg(test)]
+    tests::WORK.set(tests::WORK.get() + _bytes);
 }
 
 struct Reader<'a> {
@@ -166,6 +173,7 @@ impl<'a> Reader<'a> {
     }
 
     fn peek(&self) -> Option<u8> {
+        count_work(1);
         self.text.get(self.at).copied()
     }
 
@@ -209,13 +217,15 @@ impl<'a> Reader<'a> {
             self.skip_spaces();
             let rest = self.rest();
             if rest.starts_with(b"#") || rest.starts_with(b"//") {
-                let line = rest.iter().position(|byte| self.comment_ends.contains(byte));
+                let mut bytes = rest.iter().inspect(|_| count_work(1));
+                let line = bytes.position(|byte| self.comment_ends.contains(byte));
                 self.at += line.unwrap_or(rest.len());
                 if self.peek() == Some(b'\r') && !self.rest().starts_with(b"\r\n") {
                     self.first_lone_cr.get_or_insert(Offset(self.at));
                 }
             } else if rest.starts_with(b"/*") {
-                let end = rest.windows(2).skip(2).position(|two| two == b"*/");
+                let end =
+                    rest.windows(2).inspect(|_| count_work(1)).skip(2).position(|two| two == b"*/");
                 let Some(end) = end else {
                     return Err(self.malformed("unterminated comment"));
                 };
@@ -354,7 +364,7 @@ impl<'a> Reader<'a> {
             Some(rest) => (rest, true),
             None => (rest, false),
         };
-        let header = rest.iter().position(|byte| *byte == b'\n');
+        let header = rest.iter().inspect(|_| count_work(1)).position(|byte| *byte == b'\n');
         let header = header.unwrap_or(rest.len());
         let word = rest[..header].trim_ascii_end();
         if word.is_empty() {
@@ -363,6 +373,7 @@ impl<'a> Reader<'a> {
         let mut content = Vec::new();
         let mut at = (self.text.len() - rest.len() + header + 1).min(self.text.len());
         for line in self.text[at..].split_inclusive(|byte| *byte == b'\n') {
+            count_work(line.len());
             let bare = line.trim_ascii_end();
             let ending = bare.trim_ascii_start();
             if ending == word {
@@ -611,7 +622,31 @@ fn is_letter(byte: u8) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
+
     use super::*;
+
+    thread_local!(pub(super) static WORK: Cell<usize> = const { Cell::new(0) });
+
+    /// Each of these pieces has made other parsers rescan from the start.
+    #[test]
+    fn parses_long_input_in_linear_time() {
+        for (start, piece, end) in [
+            ("x = [", "<<A\nA\n,", "]"),
+            ("x = <<A\n", "B\n", "A\n"),
+            ("", "/**/", ""),
+            ("", "\"a\" ", "{}"),
+            ("", "a=1 ", ""),
+            ("", "# \n", ""),
+            ("x = \"", "\\\\", "\""),
+            ("{", "\"a\":1,", "}"),
+        ] {
+            let text = format!("{start}{}{end}", piece.repeat(10_000));
+            assert!(read(text.as_bytes()).is_ok(), "{piece:?}");
+            let work = WORK.take();
+            assert!((text.len() / 2..10 * text.len()).contains(&work), "{piece:?}: {work}");
+        }
+    }
 
     #[test]
     fn only_comments_that_hide_items_are_reported() {

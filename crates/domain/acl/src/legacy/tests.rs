@@ -209,17 +209,6 @@ fn rejects_deep_nesting() {
 }
 
 #[test]
-fn parses_long_input_in_linear_time() {
-    // Each of these inputs has made other parsers rescan from the start.
-    for piece in ["<<A\nA\n", "/**/", "\"a\" ", "a=1 ", "# \n", "\\"] {
-        let text = format!("x = [{}", piece.repeat(300_000));
-        let _ = read(text.as_bytes());
-        let text = piece.repeat(300_000);
-        let _ = read(text.as_bytes());
-    }
-}
-
-#[test]
 fn the_default_applies_when_no_rule_matches() {
     let text = r#"key "a" { policy = "read" } operator = "read" keyring = "deny""#;
     for (otherwise, elsewhere) in [(DefaultPolicy::Allow, Write), (DefaultPolicy::Deny, Deny)] {
