@@ -17,8 +17,8 @@ use crate::session_lock::{
     read_with_timeout, release_lock, remove_key,
 };
 use crate::{
-    Answer, Client, Consistency, KvPair, KvPut, NewSession, PutCondition, QueryOptions, Session,
-    SessionBehavior, Wait, WriteOptions,
+    Answer, Client, Consistency, KvPair, KvPut, NewSession, PutCondition, Session, SessionBehavior,
+    Wait, WriteOptions,
 };
 
 /// The flags of a key that is used as a lock.
@@ -262,12 +262,7 @@ impl Lock {
         wait: Option<Wait>,
         consistency: Consistency,
     ) -> Result<Answer<Option<KvPair>>, crate::Error> {
-        let options = QueryOptions {
-            datacenter: self.options.datacenter.clone(),
-            token: self.options.token.clone(),
-            consistency,
-            wait,
-        };
+        let options = self.session_options().query(consistency, wait);
         self.client.kv_get(&self.options.key, &options).await
     }
 

@@ -24,7 +24,7 @@ use crate::session_lock::{
 };
 use crate::{
     Answer, Cleanup, Client, Consistency, DeleteCondition, Error, KvPair, KvPut, NewSession,
-    PutCondition, QueryOptions, Session, SessionBehavior, SessionEnd, Wait, WriteOptions,
+    PutCondition, Session, SessionBehavior, SessionEnd, Wait, WriteOptions,
 };
 
 /// The flags of the keys that make up a semaphore.
@@ -298,12 +298,7 @@ impl Semaphore {
         wait: Option<Wait>,
         consistency: Consistency,
     ) -> Result<SemaphoreState, LockError> {
-        let options = QueryOptions {
-            datacenter: self.options.datacenter.clone(),
-            token: self.options.token.clone(),
-            consistency,
-            wait,
-        };
+        let options = self.session_options().query(consistency, wait);
         let answer = self.client.kv_list(&self.key(""), &options).await;
         let Answer { value: pairs, meta } = answer.map_err(LockError::call(READ))?;
         let (slots, modified) = self.parse_holders(&pairs)?;

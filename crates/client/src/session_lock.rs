@@ -10,7 +10,8 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::{
-    Cleanup, Client, DeleteCondition, Error, NewSession, Session, SessionEnd, Wait, WriteOptions,
+    Cleanup, Client, Consistency, DeleteCondition, Error, NewSession, QueryOptions, Session,
+    SessionEnd, Wait, WriteOptions,
 };
 
 /// The timeout of a call that doesn't block: longer than a server waits for a leader.
@@ -98,6 +99,14 @@ pub(crate) struct SessionOptions<'a> {
     pub(crate) shared: Option<&'a Arc<Session>>,
     pub(crate) new_session: &'a NewSession,
     pub(crate) write: WriteOptions,
+}
+
+impl SessionOptions<'_> {
+    /// Returns the options of a read, with the datacenter and the token of the writes.
+    pub(crate) fn query(self, consistency: Consistency, wait: Option<Wait>) -> QueryOptions {
+        let WriteOptions { datacenter, token } = self.write;
+        QueryOptions { datacenter, token, consistency, wait }
+    }
 }
 
 /// Acquires the lock; `None`, leaving nothing behind, if `stop` completes or `time` passes first.

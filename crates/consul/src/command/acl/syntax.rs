@@ -122,6 +122,11 @@ flags! {
     }
 }
 
+/// Lists the flags of a command that prints no ACL objects: its own, and those that all such commands have.
+macro_rules! calling {
+    ($($own:expr),*) => { &[$($own,)* FORMAT, DATACENTER, STALE, AGENT] };
+}
+
 /// Lists the flags of a command that prints ACL objects: its own, and those that all such commands have.
 macro_rules! printing {
     ($($own:expr),*) => { &[$($own,)* FORMAT, Meta::TABLE, DATACENTER, STALE, AGENT] };
@@ -152,7 +157,7 @@ pub(super) const POLICY_DELETE: Syntax = Syntax {
     summary: "Delete a policy",
     about: "Delete a policy by ID or name. Tokens and roles lose its rules.",
     example: "consul acl policy delete -name=web",
-    flags: &[Id::TABLE, Name::TABLE, FORMAT, DATACENTER, STALE, AGENT],
+    flags: calling![Id::TABLE, Name::TABLE],
 };
 
 pub(super) const POLICY_LIST: Syntax = Syntax {
@@ -203,7 +208,7 @@ pub(super) const ROLE_DELETE: Syntax = Syntax {
     summary: "Delete a role",
     about: "Delete a role by ID or name. Tokens lose what it grants.",
     example: "consul acl role delete -name=shop",
-    flags: &[Id::TABLE, Name::TABLE, FORMAT, DATACENTER, STALE, AGENT],
+    flags: calling![Id::TABLE, Name::TABLE],
 };
 
 pub(super) const ROLE_LIST: Syntax = Syntax {
@@ -249,7 +254,7 @@ pub(super) const SET_AGENT_TOKEN: Syntax = Syntax {
             config_file_service_registration. TOKEN is the secret, @FILE, or - for standard input. The change \
             survives a restart only with acl.enable_token_persistence.",
     example: "consul acl set-agent-token agent @agent.token",
-    flags: &[FORMAT, DATACENTER, STALE, AGENT],
+    flags: calling![],
 };
 
 pub(super) const TOKEN_CLONE: Syntax = Syntax {
@@ -298,7 +303,7 @@ pub(super) const TOKEN_DELETE: Syntax = Syntax {
     summary: "Delete a token",
     about: "Delete a token. Requests with its secret are rejected from then on.",
     example: "consul acl token delete -accessor-id=6a12",
-    flags: &[Accessor::TABLE, FORMAT, DATACENTER, STALE, AGENT],
+    flags: calling![Accessor::TABLE],
 };
 
 pub(super) const TOKEN_LIST: Syntax = Syntax {
@@ -353,7 +358,7 @@ pub(super) const WHO_CAN: Syntax = Syntax {
     summary: "List the tokens that allow an action",
     about: "List the tokens that allow an action, each with the rule that decides. The arguments are those of consul acl why.",
     example: "consul acl who-can kv write app/x\nconsul acl who-can -format=json operator write",
-    flags: &[FORMAT, DATACENTER, STALE, AGENT],
+    flags: calling![],
 };
 
 pub(super) const WHY: Syntax = Syntax {
@@ -365,5 +370,5 @@ pub(super) const WHY: Syntax = Syntax {
             and for kv also list, or write-prefix for the deletion of a tree. The exit status is 0 for either verdict.",
     example: "consul acl why -accessor-id=6a12 kv write app/x\n\
               consul acl why -accessor-id=6a12 kv write-prefix app/",
-    flags: &[Accessor::TABLE, FORMAT, DATACENTER, STALE, AGENT],
+    flags: calling![Accessor::TABLE],
 };

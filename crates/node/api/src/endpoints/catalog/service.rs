@@ -93,23 +93,29 @@ impl EncodeRow for Service {
             o.field("Meta", meta);
         }
         if !format.is_legacy {
-            let ServiceDetails { weights, tagged_addresses, socket_path, ports, locality } =
-                self.details();
-            o.field("Weights", weights);
-            if !tagged_addresses.is_empty() {
-                o.field("TaggedAddresses", tagged_addresses);
-            }
-            if !socket_path.is_empty() {
-                o.field("SocketPath", &Lossy(socket_path.as_bytes()));
-            }
-            if !ports.is_empty() {
-                o.field("Ports", ports.as_slice());
-            }
-            if !locality.is_empty() {
-                o.field("Locality", locality);
-            }
+            let keys = ["Weights", "TaggedAddresses", "SocketPath", "Ports", "Locality"];
+            write_details(self.details(), o, keys);
         }
         o.field("CreateIndex", create_index).field("ModifyIndex", modify_index);
+    }
+}
+
+/// Writes the weights, and the other details that are set.
+fn write_details(details: &ServiceDetails, o: &mut Object<'_>, keys: [&'static str; 5]) {
+    let ServiceDetails { weights, tagged_addresses, socket_path, ports, locality } = details;
+    let [weights_key, addresses_key, path_key, ports_key, locality_key] = keys;
+    o.field(weights_key, weights);
+    if !tagged_addresses.is_empty() {
+        o.field(addresses_key, tagged_addresses);
+    }
+    if !socket_path.is_empty() {
+        o.field(path_key, &Lossy(socket_path.as_bytes()));
+    }
+    if !ports.is_empty() {
+        o.field(ports_key, ports.as_slice());
+    }
+    if !locality.is_empty() {
+        o.field(locality_key, locality);
     }
 }
 
@@ -144,21 +150,14 @@ impl EncodeRow for ServiceNode<'_> {
             o.field("ServiceMeta", meta);
         }
         if !format.is_legacy {
-            let ServiceDetails { weights, tagged_addresses, socket_path, ports, locality } =
-                service.details();
-            o.field("ServiceWeights", weights);
-            if !tagged_addresses.is_empty() {
-                o.field("ServiceTaggedAddresses", tagged_addresses);
-            }
-            if !socket_path.is_empty() {
-                o.field("ServiceSocketPath", &Lossy(socket_path.as_bytes()));
-            }
-            if !ports.is_empty() {
-                o.field("ServicePorts", ports.as_slice());
-            }
-            if !locality.is_empty() {
-                o.field("ServiceLocality", locality);
-            }
+            let keys = [
+                "ServiceWeights",
+                "ServiceTaggedAddresses",
+                "ServiceSocketPath",
+                "ServicePorts",
+                "ServiceLocality",
+            ];
+            write_details(service.details(), o, keys);
         }
         o.field("ServicePort", port)
             .field("ServiceEnableTagOverride", enable_tag_override)
