@@ -19,6 +19,10 @@
 //!
 //! A follower whose disk hangs still responds to heartbeats. So a quorum also counts as lost if it needs such a follower,
 //! while the other voters could form one without it. They can when only this leader is cut off from some of them.
+//!
+//! The library's `quorum_loss_probe_interval` also alternates between silence and sending, but can't replace this. It counts
+//! every response to a heartbeat, so it misses the follower whose disk hangs. It falls silent after one maximum election
+//! timeout, which is too short. And it only holds messages back: the leader keeps its role, and pending proposals keep waiting.
 
 use std::pin::pin;
 use std::sync::Arc;
