@@ -4,10 +4,13 @@
 //! Only X25519 keys, the default of age-keygen, are supported: SSH keys include RSA, whose Rust implementation has an open
 //! vulnerability, and hardware keys need age's plugins.
 
+#![allow(deprecated, reason = "age prefers post-quantum keys, and operators have X25519 keys")]
+
 use std::fmt;
 use std::str::FromStr;
 
 use age::x25519;
+use zeroize::Zeroizing;
 
 mod identities;
 mod opened;
@@ -48,9 +51,9 @@ impl FromStr for Recipient {
     type Err = InvalidRecipient;
 
     fn from_str(text: &str) -> Result<Self, InvalidRecipient> {
-        let text = text.trim();
-        text.parse().map(Self).map_err(|_| {
-            let lower = text.to_ascii_lowercase();
+        // age demands lower case.
+        let lower = Zeroizing::new(text.trim().to_ascii_lowercase());
+        lower.parse().map(Self).map_err(|_| {
             if lower.starts_with("age-secret-key-") || lower.starts_with("age-plugin-") {
                 InvalidRecipient::Identity
             } else if lower.starts_with("ssh-") || lower.starts_with("ecdsa-") {

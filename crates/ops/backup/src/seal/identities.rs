@@ -150,9 +150,9 @@ fn starts_with(text: &[u8], with: &str) -> bool {
     text.get(..with.len()).is_some_and(|start| start.eq_ignore_ascii_case(with.as_bytes()))
 }
 
-/// Parses the identity at the start of a text.
+/// Parses the identity at the start of a text. age demands upper case.
 fn identity(text: &[u8]) -> Option<x25519::Identity> {
-    std::str::from_utf8(text.get(..LENGTH)?).ok()?.parse().ok()
+    Zeroizing::new(std::str::from_utf8(text.get(..LENGTH)?).ok()?.to_ascii_uppercase()).parse().ok()
 }
 
 /// Says what a line without an identity is.

@@ -385,6 +385,9 @@ fn generated_identities_are_parsed() {
     let lines: Vec<&str> = text.lines().collect();
     assert_eq!(lines[..2], ["# created: 1970-01-01T00:00:00Z", &public]);
     assert_eq!(identities(text).unwrap().recipients(), made.recipients());
+    assert_eq!(identities(&text.to_lowercase()).unwrap().recipients(), made.recipients());
+    let recipient = made.recipients().remove(0);
+    assert_eq!(recipient.to_string().to_uppercase().parse(), Ok(recipient));
 }
 
 #[test]
