@@ -83,8 +83,6 @@ pub struct Config {
     pub admit: Admit,
     /// With a gate, a member looks at a pool before it joins. Default: none.
     pub gate: Option<Gate>,
-    /// Whether it speaks only the format of releases before 0.4.0, to test upgrades. Default: no.
-    pub is_released: bool,
     /// The label of its metrics. Default: LAN.
     pub kind: PoolKind,
     /// Seed of all random generators.
@@ -130,7 +128,6 @@ impl Config {
             verify_incoming: true,
             verify_outgoing: true,
             gate: None,
-            is_released: false,
             coordinates: true,
             protocol: Versions::PROTOCOL,
             delegate: Versions::DELEGATE,

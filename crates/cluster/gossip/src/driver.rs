@@ -16,7 +16,6 @@ use tokio::time::{Instant, sleep_until};
 
 use self::joins::Joins;
 use crate::config::{Config, Gate, LABEL_LENGTH_MAX, StartError, Timing};
-use crate::engines::Engines;
 use crate::event::Event;
 use crate::handle::{DriverRequest, KeyOperation, KeyReport, SharedState};
 use crate::id::Id;
@@ -26,9 +25,9 @@ use crate::member::Status;
 use crate::member_file::{self, MemberFile, RejoinAfterLeave, WriteResult};
 use crate::metrics::Metrics;
 use crate::network::{Incoming, Network, NetworkFuture};
-use crate::output::{Output, Purpose, Requester};
+use crate::output::{Output, Requester};
 use crate::published::{PublishedMember, is_valid_name};
-use crate::serf::Vetted;
+use crate::serf::{Pool, Purpose, Vetted};
 
 /// Maximum number of outgoing requests in progress; further ones are queued.
 const EXCHANGES_MAX: usize = 32;
@@ -73,9 +72,8 @@ pub(crate) fn start(
         remembered = known;
         file = Some(opened);
     }
-    let mut pool = Engines::new(config.clone(), now);
+    let mut pool = Pool::new(config.clone(), now);
     pool.restore(remembered.clocks, remembered.coordinate);
-    network.set_request_filter(pool.legacy.request_filter());
     remembered.members.remove(&config.name);
     let mut driver = Driver {
         pool,
@@ -109,7 +107,7 @@ pub(crate) fn start(
 }
 
 struct Driver {
-    pool: Engines,
+    pool: Pool,
     network: Arc<dyn Network>,
     shared: Arc<SharedState>,
     requests: mpsc::Receiver<DriverRequest>,
@@ -235,7 +233,7 @@ impl Driver {
             Wakeup::Verdict(vetted, verdict) => {
                 // The gate may have set tags.
                 self.apply_settings();
-                self.pool.serf.continue_vetted(now, vetted, verdict);
+                self.pool.continue_vetted(now, vetted, verdict);
             }
 
             Wakeup::Request(request) => self.handle_request(now, request),
@@ -252,10 +250,9 @@ impl Driver {
                 let response = KeyResponse::of_change(changed);
                 match requester {
                     Requester::Caller(caller) => {
-                        self.count_key_response(caller, self.name.clone(), Some(response))
+                        self.count_key_response(caller, self.name.clone(), response)
                     }
-                    Requester::Query(query) => self.pool.serf.respond_with_keys(query, &response),
-                    Requester::Legacy(reply) => self.pool.legacy.respond_with_keys(reply, response),
+                    Requester::Query(query) => self.pool.respond_with_keys(query, &response),
                 }
             }
             // No thread could be started, so the file is given up.
@@ -270,7 +267,7 @@ impl Driver {
         let (bans, withdraws) = (Arc::clone(&roster.bans), roster.is_withdrawn);
         let tags = roster.tags.publish(&self.label);
         drop(roster);
-        self.pool.serf.set_bans(Instant::now(), &bans, withdraws);
+        self.pool.set_bans(Instant::now(), &bans, withdraws);
         self.pool.set_tags(tags);
     }
 
@@ -287,7 +284,7 @@ impl Driver {
             }
             DriverRequest::TryJoin { address, reply } => {
                 for join in self.joins.begin(&[address], false, self.pool.is_leaving(), reply) {
-                    self.pool.serf.try_join(join);
+                    self.pool.try_join(join);
                 }
             }
             DriverRequest::Leave { reply } => {
@@ -328,14 +325,14 @@ impl Driver {
         self.last_caller_id += 1;
         let caller = self.last_caller_id;
         let missing = BTreeSet::from_iter(self.shared.roster().members.up().chain([self.id]));
-        self.pool.request_key_operation(&missing, operation, caller);
+        self.pool.request_key_operation(operation, caller);
         let report = KeyReport { members: missing.len(), ..KeyReport::default() };
         self.key_reports.insert(
             caller,
             PendingKeyOperation { report, missing, until: now + limit, repeat_at: now, reply },
         );
         match keys::run(self.keyring.as_ref(), operation) {
-            Ok(own) => self.count_key_response(caller, self.name.clone(), Some(own)),
+            Ok(own) => self.count_key_response(caller, self.name.clone(), own),
             Err(change) => self.key_changes.push_back((change, Requester::Caller(caller))),
         }
     }
@@ -345,11 +342,11 @@ impl Driver {
         {
             keys.repeat_at = now + REPEAT_INTERVAL;
             // With bans, nothing else brings the query to the members.
-            let share = if self.pool.serf.has_bans() { keys.report.members / 4 } else { 0 };
+            let share = if self.pool.has_bans() { keys.report.members / 4 } else { 0 };
             keys.missing
                 .iter()
                 .take(REPEATED_MAX.max(share))
-                .for_each(|id| self.pool.serf.repeat_key_operation(*caller, *id));
+                .for_each(|id| self.pool.repeat_key_operation(*caller, *id));
         }
     }
 
@@ -365,7 +362,7 @@ impl Driver {
         }
     }
 
-    fn count_key_response(&mut self, caller: u64, name: String, reply: Option<KeyResponse>) {
+    fn count_key_response(&mut self, caller: u64, name: String, reply: KeyResponse) {
         if let Some(keys) = self.key_reports.get_mut(&caller) {
             keys.count(name, reply);
         }
@@ -376,7 +373,7 @@ impl Driver {
         for (caller, keys) in
             self.key_reports.extract_if(.., |_, keys| keys.missing.is_empty() || keys.until <= now)
         {
-            self.pool.serf.end_key_operation(caller);
+            self.pool.end_key_operation(caller);
             let _ = keys.reply.send(keys.report);
         }
         self.shared.roster().stats.query_queue = self.key_reports.len();
@@ -384,9 +381,9 @@ impl Driver {
 
     /// Carries out the pool's outputs and publishes its state.
     fn apply_outputs(&mut self, now: Instant) {
-        for output in self.pool.outputs(now) {
+        for output in self.pool.outputs() {
             match output {
-                Output::Send { .. } if self.pool.serf.is_withdrawn() => {}
+                Output::Send { .. } if self.pool.is_withdrawn() => {}
                 Output::Send { to, bytes } => self.network.send(to, bytes),
                 Output::Exchange { to, request, purpose } => self.exchange(to, request, purpose),
                 Output::Respond(reply, bytes) => drop(reply.send(bytes)),
@@ -471,7 +468,7 @@ impl Driver {
 
     fn exchange(&mut self, to: SocketAddr, request: Bytes, purpose: Purpose) {
         // A queued probe would measure the queue, not the member.
-        if self.exchanges < EXCHANGES_MAX * if purpose.is_probe() { 2 } else { 1 } {
+        if self.exchanges < EXCHANGES_MAX * if purpose == Purpose::Ping { 2 } else { 1 } {
             self.start_exchange(to, request, purpose);
         } else if self.queued.len() < EXCHANGES_QUEUED_MAX {
             self.queued.push_back((to, request, purpose));
@@ -488,7 +485,7 @@ impl Driver {
 
     fn start_exchange(&mut self, to: SocketAddr, request: Bytes, purpose: Purpose) {
         self.exchanges += 1;
-        if self.pool.serf.is_withdrawn() {
+        if self.pool.is_withdrawn() {
             let error = io::Error::other("this member is revoked, and has withdrawn from the pool");
             let failed = Wakeup::Response(to, purpose, Err(error));
             return self.running.push(Box::pin(std::future::ready(failed)));
@@ -498,7 +495,7 @@ impl Driver {
         self.running.push(Box::pin(async move {
             let began = Instant::now();
             let reply = exchange.await;
-            if !purpose.is_probe() {
+            if purpose != Purpose::Ping {
                 metrics.record_sync(began.elapsed());
             }
             Wakeup::Response(to, purpose, reply)

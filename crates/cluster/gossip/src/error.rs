@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use tokio::time::Instant;
 
 use crate::rate_limit::LogThrottle;
+use crate::serf::TooOld;
 
 /// Error of decoding a received message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -25,9 +26,6 @@ pub enum DecodeError {
     /// The packet can't be decrypted with any of this member's keys, or only one side is encrypted.
     #[error("cannot be decrypted with this member's keys")]
     Key,
-    /// The packet has the label of another pool.
-    #[error("label of another pool")]
-    Label,
     /// A field has an invalid value.
     #[error("invalid field value")]
     Value,
@@ -74,8 +72,8 @@ pub(crate) enum SyncError {
     OtherKey,
     #[error("member name '{0}' is taken by {1}")]
     NameTaken(String, SocketAddr),
-    #[error("it has the same name as this member")]
-    SameName,
+    #[error(transparent)]
+    TooOld(TooOld),
     /// One side has refused the other. Members exchange the reason as text.
     #[error("{0}")]
     Refused(String),

@@ -64,11 +64,11 @@ pub(crate) struct PendingKeyOperation {
 }
 
 impl PendingKeyOperation {
-    /// Counts a member's first response; `None` stands for a failed request.
-    pub(crate) fn count(&mut self, name: String, reply: Option<KeyResponse>) {
-        let Some(reply) = self.missing.remove(&Id::of(&name)).then_some(reply).flatten() else {
+    /// Counts a member's first response.
+    pub(crate) fn count(&mut self, name: String, reply: KeyResponse) {
+        if !self.missing.remove(&Id::of(&name)) {
             return;
-        };
+        }
         self.report.responded += 1;
         if !reply.error.is_empty() {
             self.report.errors.insert(name, reply.error);

@@ -9,7 +9,7 @@
 //! owns the state of the pool (`serf/`). That state is a pure state machine: time is an argument,
 //! the random generator is seeded, and its outputs are a list of packets to send and members to
 //! publish. It speaks the protocols of HashiCorp's memberlist and Serf; the crates of those names
-//! don't share Go's encoding. `legacy/` speaks to agents of earlier releases, and `engines.rs` combines the two.
+//! don't share Go's encoding.
 //!
 //! To add a gossiped message: a variant of `Message` in `serf/message.rs`, and its arm in `serf/receive.rs`.
 //!
@@ -19,13 +19,11 @@ mod bans;
 mod config;
 mod connections;
 mod driver;
-mod engines;
 mod error;
 mod event;
 mod handle;
 mod id;
 mod keys;
-mod legacy;
 mod limits;
 mod local_tags;
 mod member;
@@ -60,7 +58,6 @@ pub use error::DecodeError;
 pub use event::{EVENTS_QUEUED_MAX, Event, EventError, Events, USER_EVENT_SIZE_MAX, UserEvent};
 pub use handle::{Gossip, JoinReport, KeyOperation, KeyReport, Stats};
 pub use keyring::Keyring;
-pub use legacy::{RequestFilter, decode_content, decode_packet, decode_stream};
 pub use member::{JoinFilter, Member, MemberRef, Status, Versions};
 pub use member_table::MemberSnapshot;
 pub use name_conflict::NameConflict;

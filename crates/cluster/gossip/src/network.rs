@@ -11,7 +11,6 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 
 use crate::keyring::{KeyChange, KeyChangeResult};
-use crate::legacy::RequestFilter;
 use crate::member_file::{PendingWrite, WriteResult};
 
 /// The maximum size of a datagram that is sent, in bytes.
@@ -53,11 +52,6 @@ pub trait Network: fmt::Debug + Send + Sync + 'static {
     /// Returns the next datagram or request if one has already arrived, so that it is handled before overdue
     /// timers fire.
     fn try_receive(&self) -> Option<Incoming>;
-
-    /// Sets the filter for requests. Of a request that it rejects, only the first bytes need to be delivered.
-    fn set_request_filter(&self, filter: RequestFilter) {
-        let _ = filter;
-    }
 
     /// Stops listening. Nothing is received after this.
     fn close(&self) -> NetworkFuture<'_, ()>;

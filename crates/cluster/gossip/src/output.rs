@@ -1,4 +1,4 @@
-//! What the engines ask the driver to do.
+//! What the pool asks the driver to do.
 
 use std::net::SocketAddr;
 
@@ -14,15 +14,14 @@ use crate::keyring::KeyChange;
 use crate::keys::KeyResponse;
 use crate::name_conflict::NameConflict;
 use crate::published::PublishedMember;
-use crate::serf::{Join, QueryKey, Vetted};
-use crate::{legacy, serf};
+use crate::serf::{Join, Purpose, QueryKey, Vetted};
 
 /// An output. Outputs are carried out in order.
 #[derive(Debug)]
 pub(crate) enum Output {
     /// Send a datagram.
     Send { to: SocketAddr, bytes: Bytes },
-    /// Send a request, and pass its result to the engine.
+    /// Send a request, and pass its result to the pool.
     Exchange { to: SocketAddr, request: Bytes, purpose: Purpose },
     /// Respond to a request.
     Respond(oneshot::Sender<Bytes>, Bytes),
@@ -36,25 +35,12 @@ pub(crate) enum Output {
     NameConflict(NameConflict),
     /// Report the result of a join.
     Joined(Join, Result<(), SyncError>),
-    /// Ask the gate, and pass its verdict to the engine.
+    /// Ask the gate, and pass its verdict to the pool.
     Vet(Encounter, Vetted),
     /// Change the keyring, and report the result.
     ChangeKeys(KeyChange, Requester),
-    /// Count a member's response to a key operation; `None` if the request failed.
-    KeyResponse { caller: u64, name: String, response: Option<KeyResponse> },
-}
-
-/// The purpose of an outgoing request.
-#[derive(Debug)]
-pub(crate) enum Purpose {
-    Serf(serf::Purpose),
-    Legacy(legacy::Purpose),
-}
-
-impl Purpose {
-    pub(crate) const fn is_probe(&self) -> bool {
-        matches!(self, Self::Serf(serf::Purpose::Ping) | Self::Legacy(legacy::Purpose::Ping { .. }))
-    }
+    /// Count a member's response to a key operation.
+    KeyResponse { caller: u64, name: String, response: KeyResponse },
 }
 
 /// Who gets the result of a change of the keyring.
@@ -64,6 +50,4 @@ pub(crate) enum Requester {
     Caller(u64),
     /// Another member's query.
     Query(QueryKey),
-    /// A request in the former format.
-    Legacy(oneshot::Sender<Bytes>),
 }

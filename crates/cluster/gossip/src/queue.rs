@@ -61,12 +61,6 @@ impl BroadcastQueue {
         self.by_priority.len() - self.events
     }
 
-    /// Returns the number of transmissions of each broadcast.
-    #[cfg(test)]
-    pub(crate) fn transmit_counts(&self) -> Vec<u32> {
-        self.by_priority.keys().map(|(sent, _)| *sent).collect()
-    }
-
     pub(crate) fn push(&mut self, subject: Subject, section: Bytes) {
         self.remove(subject);
         if self.by_priority.len() >= BROADCASTS_MAX

@@ -23,6 +23,7 @@ mod sync;
 pub(crate) mod tags;
 #[cfg(test)]
 mod tests;
+mod too_old;
 mod verdicts;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -46,6 +47,8 @@ pub use self::receive::decode_any;
 use self::relocation::Relocation;
 pub(crate) use self::sync::{Join, Purpose, Vetted};
 use self::tags::Record;
+use self::too_old::Refusals;
+pub(crate) use self::too_old::TooOld;
 use self::verdicts::{Outdating, PendingDeath};
 use crate::bans::Bans;
 use crate::config::{Config, Timing};
@@ -61,7 +64,7 @@ use crate::member::{JoinFilter, Status};
 use crate::member_file::Clocks;
 use crate::metrics::Metrics;
 use crate::output::Output;
-use crate::published::{Profile, PublishedMember};
+use crate::published::Profile;
 use crate::queue::BroadcastQueue;
 use crate::rate_limit::{LogThrottle, RateLimit};
 use crate::timers::Timers;
@@ -87,6 +90,8 @@ enum Timer {
     Relocation,
     /// The time for the statement of an unknown member at this address to arrive has passed.
     Stranger(SocketAddr),
+    /// The time for the record of an agent that has closed the connection of a join has passed.
+    ClosedJoin(SocketAddr),
     /// The end of this phase of a leave.
     Leave(LeavePhase),
 }
@@ -135,6 +140,7 @@ pub(crate) struct Pool {
     unknown_syncs: RateLimit,
     /// Limits the exchanges that summaries cause. Two members that each refuse one of the other's would never stop.
     fetches: RateLimit,
+    refusals: Refusals,
     logs: Logs,
     stats: Stats,
     metrics: &'static Metrics,
@@ -181,7 +187,7 @@ impl Pool {
             envelope: Envelope::new(&config),
             id: Id::of(&config.name),
             local: Entry {
-                record: Record::own(Arc::new(profile), &config.label, false),
+                record: Record::own(Arc::new(profile), &config.label),
                 address: config.advertise,
                 incarnation: 1,
                 raised: now,
@@ -216,6 +222,7 @@ impl Pool {
             unknown_replies: RateLimit::new(UNKNOWN_REPLY_INTERVAL, UNKNOWN_REPLY_BURST, now),
             fetches: RateLimit::new(Duration::from_secs(5), 1, now),
             unknown_syncs: RateLimit::new(Duration::from_secs(5), 1, now),
+            refusals: Refusals::default(),
             logs: Logs {
                 key_mismatch: throttle(),
                 own_name: throttle(),
@@ -274,10 +281,6 @@ impl Pool {
         std::mem::take(&mut self.outputs)
     }
 
-    pub(crate) const fn has_outputs(&self) -> bool {
-        !self.outputs.is_empty()
-    }
-
     /// Returns the latest time for the next call of [`tick`](Self::tick).
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
         self.timers.next_deadline()
@@ -319,6 +322,7 @@ impl Pool {
                 Timer::ReclaimName => self.reclaim_name(now),
                 Timer::Relocation => self.continue_relocation(now),
                 Timer::Stranger(to) => self.join_stranger(now, to),
+                Timer::ClosedJoin(to) => self.end_closed_joins(to, None),
                 Timer::Leave(phase) if phase == self.leave_phase => self.advance_leave(now),
                 Timer::Leave(_) => {}
             }
@@ -354,7 +358,7 @@ impl Pool {
     }
 
     /// Whether all other members are down or unknown.
-    pub(crate) fn is_alone(&self) -> bool {
+    fn is_alone(&self) -> bool {
         self.size() == 1
     }
 
@@ -362,17 +366,8 @@ impl Pool {
         if id == self.id { Some(&self.local) } else { self.members.get(id) }
     }
 
-    pub(crate) fn shown(&self, id: Id) -> Option<PublishedMember> {
-        self.entry(id).map(Entry::published)
-    }
-
-    /// Whether this member says that it knows an agent of a release with the former format.
-    pub(crate) fn knows_released(&self, id: Id) -> bool {
-        self.entry(id).is_some_and(|it| it.record.knows_released)
-    }
-
     fn publish(&mut self, id: Id) {
-        self.outputs.push(Output::Member(id, self.shown(id)));
+        self.outputs.push(Output::Member(id, self.entry(id).map(Entry::published)));
     }
 
     fn publish_local_coordinate(&mut self) {
@@ -384,15 +379,7 @@ impl Pool {
     /// Replaces this member's tags, which must be valid.
     pub(crate) fn set_tags(&mut self, tags: BTreeMap<String, String>) {
         let profile = Profile { tags, ..Profile::clone(&self.local.record.profile) };
-        self.set_record(Arc::new(profile), self.local.record.knows_released);
-    }
-
-    pub(crate) fn set_knows_released(&mut self, knows_released: bool) {
-        self.set_record(Arc::clone(&self.local.record.profile), knows_released);
-    }
-
-    fn set_record(&mut self, profile: Arc<Profile>, knows_released: bool) {
-        let record = Record::own(profile, &self.config.label, knows_released);
+        let record = Record::own(Arc::new(profile), &self.config.label);
         if record.meta != self.local.record.meta {
             self.local.record = record;
             self.announce(self.local.incarnation);

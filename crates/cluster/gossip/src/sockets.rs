@@ -1,10 +1,10 @@
 //! The network of real members: a UDP and a TCP socket on the same port.
 //!
-//! A connection carries one request and one response. In the former format, each has a length prefix of four bytes.
+//! A connection carries one request and one response.
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -19,7 +19,6 @@ use tokio::time::timeout;
 use crate::config::PoolKind;
 use crate::connections::{Connections, Slot};
 use crate::keyring::{KeyChange, KeyChangeResult};
-use crate::legacy::{self, RequestFilter};
 use crate::member_file::{PendingWrite, WriteResult};
 use crate::metrics::Metrics;
 use crate::network::{EXCHANGE_SIZE_MAX, Incoming, Network, NetworkFuture, RECEIVED_SIZE_MAX};
@@ -28,7 +27,7 @@ use crate::serf::Framing;
 /// Maximum number of requests queued for the member's task. Further connections wait.
 const REQUESTS_WAITING_MAX: usize = 16;
 
-/// Timeout for the first bytes of a request, which name its pool.
+/// Timeout for the first bytes of a request.
 const BEGIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Timeout of an incoming connection as a whole.
@@ -47,7 +46,6 @@ pub struct Sockets {
     udp: UdpSocket,
     requests: AsyncMutex<mpsc::Receiver<Incoming>>,
     tasks: Mutex<JoinSet<()>>,
-    request_filter: Arc<OnceLock<RequestFilter>>,
     metrics: &'static Metrics,
 }
 
@@ -65,14 +63,12 @@ impl Sockets {
         let (sender, requests) = mpsc::channel(REQUESTS_WAITING_MAX);
         let mut tasks = JoinSet::new();
         let local = tcp.local_addr()?;
-        let request_filter = Arc::new(OnceLock::new());
-        tasks.spawn(accept(tcp, sender, Arc::clone(&request_filter), metrics));
+        tasks.spawn(accept(tcp, sender, metrics));
         Ok(Self {
             local,
             udp,
             requests: AsyncMutex::new(requests),
             tasks: Mutex::new(tasks),
-            request_filter,
             metrics,
         })
     }
@@ -122,12 +118,8 @@ impl Network for Sockets {
             let exchange = async {
                 let mut stream = TcpStream::connect(to).await?;
                 metrics.tcp_connect.increment(1);
-                write_frame(&mut stream, &request, metrics).await?;
-                if is_legacy(&request) {
-                    read_frame(&mut stream).await
-                } else {
-                    read_unframed(&mut stream, BytesMut::new(), |_| Ok(())).await
-                }
+                write_message(&mut stream, &request, metrics).await?;
+                read_message(&mut stream, BytesMut::new(), |_| Ok(())).await
             };
             timeout(limit, exchange).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
         })
@@ -158,11 +150,6 @@ impl Network for Sockets {
             return Some(self.datagram(&buffer, received));
         }
         self.requests.try_lock().ok()?.try_recv().ok()
-    }
-
-    fn set_request_filter(&self, request_filter: RequestFilter) {
-        // The filter is set once, since sockets belong to one member.
-        let _ = self.request_filter.set(request_filter);
     }
 
     fn close(&self) -> NetworkFuture<'_, ()> {
@@ -203,7 +190,6 @@ async fn run_blocking<T: Send + 'static>(
 async fn accept(
     listener: TcpListener,
     requests: mpsc::Sender<Incoming>,
-    request_filter: Arc<OnceLock<RequestFilter>>,
     metrics: &'static Metrics,
 ) {
     let open = Arc::new(Connections::default());
@@ -227,9 +213,9 @@ async fn accept(
             }
         };
         let id = slot.id();
-        let (requests, request_filter) = (requests.clone(), Arc::clone(&request_filter));
+        let requests = requests.clone();
         let task = tasks.spawn(async move {
-            let served = serve(stream, from, &requests, &request_filter, &slot, metrics);
+            let served = serve(stream, from, &requests, &slot, metrics);
             if let Ok(Err(error)) = timeout(SERVE_TIMEOUT, served).await {
                 tracing::debug!(%from, %error, "gossip connection failed");
             }
@@ -242,70 +228,28 @@ async fn serve(
     mut stream: TcpStream,
     from: SocketAddr,
     requests: &mpsc::Sender<Incoming>,
-    request_filter: &OnceLock<RequestFilter>,
     slot: &Slot,
     metrics: &Metrics,
 ) -> io::Result<()> {
     let mut first = BytesMut::new();
-    let begun = timeout(BEGIN_TIMEOUT, read_up_to(&mut stream, &mut first, 5));
+    let begun = timeout(BEGIN_TIMEOUT, stream.read_buf(&mut first));
     begun.await.map_err(|_| io::ErrorKind::TimedOut)??;
-    // The length of the former format begins with 0 or 1. So may a ping, which has another fifth byte.
-    let (bytes, missing) = if let [high @ (0 | 1), b, c, d, legacy::MAGIC] = first[..] {
-        let length = checked_length(u32::from_be_bytes([high, b, c, d]))?;
-        read_legacy(&mut stream, first.split_off(4), length, request_filter, slot).await?
-    } else {
-        (read_unframed(&mut stream, first, |more| slot.reserve(more)).await?, 0)
-    };
-    if missing == 0 {
-        slot.mark_complete();
-    }
+    slot.reserve(first.len())?;
+    let bytes = read_message(&mut stream, first, |more| slot.reserve(more)).await?;
+    slot.mark_complete();
     let (response, answered) = oneshot::channel();
     let request = Incoming::Request { from, bytes, reply: response };
     if requests.send(request).await.is_ok()
         && let Ok(response) = answered.await
     {
         slot.release_memory();
-        write_frame(&mut stream, &response, metrics).await?;
-        // The rest of the request is read and dropped: if the connection were closed before, the client would
-        // never read the response.
-        let rest = &mut stream.take(missing as u64);
-        tokio::io::copy_buf(
-            &mut tokio::io::BufReader::with_capacity(4096, rest),
-            &mut tokio::io::sink(),
-        )
-        .await?;
+        write_message(&mut stream, &response, metrics).await?;
     }
     Ok(())
 }
 
-fn is_legacy(message: &[u8]) -> bool {
-    message.first() == Some(&legacy::MAGIC)
-}
-
-/// Reads the rest of a request in the former format, unless it is for another pool. Returns it with the number of unread bytes.
-async fn read_legacy(
-    stream: &mut TcpStream,
-    mut bytes: BytesMut,
-    length: usize,
-    filter: &OnceLock<RequestFilter>,
-    slot: &Slot,
-) -> io::Result<(Bytes, usize)> {
-    let mut step = RequestFilter::PREFIX_SIZE;
-    while bytes.len() < length {
-        let wanted = length.min(bytes.len() + step);
-        slot.reserve(wanted - bytes.len())?;
-        read_up_to(stream, &mut bytes, wanted).await?;
-        if filter.get().is_some_and(|filter| filter.rejects(&bytes)) {
-            break;
-        }
-        step = READ_SIZE;
-    }
-    let missing = length.saturating_sub(bytes.len());
-    Ok((bytes.freeze(), missing))
-}
-
-/// Reads the rest of a message of memberlist, and tells `reserve` the size of each part.
-async fn read_unframed(
+/// Reads the rest of a message, and tells `reserve` the size of each part.
+async fn read_message(
     stream: &mut TcpStream,
     mut bytes: BytesMut,
     reserve: impl Fn(usize) -> io::Result<()>,
@@ -326,49 +270,16 @@ async fn read_unframed(
     }
 }
 
-async fn write_frame(stream: &mut TcpStream, bytes: &[u8], metrics: &Metrics) -> io::Result<()> {
+async fn write_message(stream: &mut TcpStream, bytes: &[u8], metrics: &Metrics) -> io::Result<()> {
     if bytes.len() > EXCHANGE_SIZE_MAX {
         return Err(io::Error::other(format!(
             "message of {} bytes exceeds the limit of {EXCHANGE_SIZE_MAX}",
             bytes.len()
         )));
     }
-    let length = u32::try_from(bytes.len()).map_err(io::Error::other)?;
-    let prefix = &length.to_be_bytes()[..if is_legacy(bytes) { 4 } else { 0 }];
-    stream.write_all(prefix).await?;
     stream.write_all(bytes).await?;
-    metrics.tcp_sent.increment((prefix.len() + bytes.len()) as u64);
-    // A released agent may have reset the connection by now, which the next read reports.
+    metrics.tcp_sent.increment(bytes.len() as u64);
+    // The other side may have reset the connection by now, which the next read reports.
     let _ = stream.shutdown().await;
-    Ok(())
-}
-
-/// Reads a message with its length prefix. Memory grows with the bytes received, not with the announced length.
-async fn read_frame(stream: &mut TcpStream) -> io::Result<Bytes> {
-    let length = checked_length(stream.read_u32().await?)?;
-    let mut bytes = BytesMut::new();
-    read_up_to(stream, &mut bytes, length).await?;
-    Ok(bytes.freeze())
-}
-
-fn checked_length(length: u32) -> io::Result<usize> {
-    let length = usize::try_from(length).map_err(io::Error::other)?;
-    if length > EXCHANGE_SIZE_MAX {
-        return Err(io::Error::other(format!(
-            "message of {length} bytes exceeds the limit of {EXCHANGE_SIZE_MAX}"
-        )));
-    }
-    Ok(length)
-}
-
-async fn read_up_to(stream: &mut TcpStream, bytes: &mut BytesMut, length: usize) -> io::Result<()> {
-    while bytes.len() < length {
-        let missing = length - bytes.len();
-        bytes.reserve(missing.min(READ_SIZE));
-        let read = (&mut *stream).take(missing as u64).read_buf(bytes).await?;
-        if read == 0 {
-            return Err(io::ErrorKind::UnexpectedEof.into());
-        }
-    }
     Ok(())
 }

@@ -75,11 +75,6 @@ impl<T> Timers<T> {
         self.running.remove(&key);
     }
 
-    #[cfg(test)]
-    pub(crate) fn len(&self) -> usize {
-        self.wall.len() + self.running.len()
-    }
-
     /// Returns the time of the next timer.
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
         let wall = self.wall.keys().next().map(|(at, _)| *at);

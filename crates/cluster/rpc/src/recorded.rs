@@ -45,7 +45,7 @@ fn messages_match_the_first_release() {
     let fired = new_event().with_id(Uuid::from_u128(47));
     let (name, envelope) = event::encode(&fired).unwrap();
     assert_eq!(event::decode(&name, &envelope), Some(Ok(fired)));
-    // The former gossip format respells this key, which must come first for that.
+    // The recording has this key as the first release spells it.
     let envelope =
         [&envelope[..1], b"\xa2id", envelope[1..].strip_prefix(b"\xa2ID").unwrap()].concat();
     let messages = [frames(), vec![(format!("Event({name})"), envelope)]];

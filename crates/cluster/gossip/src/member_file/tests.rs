@@ -81,6 +81,18 @@ fn the_documented_example_is_parsed() {
     assert_eq!(coordinate(written[4]), coordinate(lasting[4]));
 }
 
+/// A cluster that is upgraded with a full stop finds its members in it. It is from `fixtures/data/format-1.tar.gz`.
+#[test]
+fn the_file_of_release_0_0_0_is_read() {
+    let (_, known, ..) = open(
+        "alive: s2 127.0.0.2:8301\nalive: s3 127.0.0.3:8301\nclock: 3\nevent-clock: 1\n\
+         query-clock: 1\nalive: s4 127.0.0.4:8301\nevent-clock: 2\n",
+    );
+    let members = [2, 3, 4].map(|it| (format!("s{it}"), address(&format!("127.0.0.{it}:8301"))));
+    let clocks = Clocks { members: 3, events: 2, queries: 1 };
+    assert_eq!(known, SavedState { members: members.into(), clocks, ..SavedState::default() });
+}
+
 #[test]
 fn invalid_lines_are_skipped_and_counted() {
     let odd = [

@@ -18,11 +18,6 @@ impl Pool {
         ltime
     }
 
-    /// Advances the clock past an event of the former format.
-    pub(crate) fn witness_event(&mut self, ltime: u64) {
-        witness_message(&mut self.clocks.events, ltime);
-    }
-
     pub(super) fn handle_event(&mut self, event: UserEvent) {
         if !witness_message(&mut self.clocks.events, event.ltime) {
             return;

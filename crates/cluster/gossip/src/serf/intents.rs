@@ -111,7 +111,7 @@ impl Pool {
         matches!(self.leave_phase, LeavePhase::SpreadingIntent | LeavePhase::SpreadingLeft)
     }
 
-    pub(crate) fn has_left(&self) -> bool {
+    pub(super) fn has_left(&self) -> bool {
         self.leave_phase == LeavePhase::Finished
     }
 

@@ -259,11 +259,7 @@ impl Pool {
             let keys = std::mem::take(known).into_values().collect();
             response = KeyResponse { error: String::new(), keys };
         }
-        self.outputs.push(Output::KeyResponse {
-            caller: *caller,
-            name: from.to_owned(),
-            response: Some(response),
-        });
+        self.outputs.push(Output::KeyResponse { caller: *caller, name: from.to_owned(), response });
     }
 }
 

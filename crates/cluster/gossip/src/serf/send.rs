@@ -11,7 +11,7 @@ use super::envelope::ROOM;
 use super::message::Message;
 use super::state::SwimState;
 use super::{Pool, Purpose};
-use crate::output::{self, Output};
+use crate::output::Output;
 use crate::queue::Subject;
 use crate::suspicion::log10_ceil;
 
@@ -31,11 +31,7 @@ impl Pool {
         purpose: Purpose,
     ) {
         let request = self.envelope.wrap_stream(request, compresses, &mut self.rng);
-        self.outputs.push(Output::Exchange {
-            to,
-            request,
-            purpose: output::Purpose::Serf(purpose),
-        });
+        self.outputs.push(Output::Exchange { to, request, purpose });
     }
 
     /// Sends messages, and as many queued broadcasts as fit.

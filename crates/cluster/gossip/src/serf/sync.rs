@@ -115,7 +115,7 @@ impl Pool {
     }
 
     /// Handles another member's request. `verdict` is that of the gate, once it has been asked.
-    pub(crate) fn handle_request(
+    pub(super) fn handle_request(
         &mut self,
         now: Instant,
         from: SocketAddr,
@@ -190,7 +190,7 @@ impl Pool {
                 tracing::debug!(%to, %reason, "a gossip request failed")
             }
             (result, Purpose::Look(join) | Purpose::Trial(join) | Purpose::Join(join)) => {
-                self.outputs.push(Output::Joined(join, result))
+                self.finish_join(now, join, result)
             }
         }
     }

@@ -8,7 +8,6 @@ use wire::msgpack::{Decoder, Encoder};
 use super::message::Alive;
 use crate::config::{TAGS_SIZE_MAX, TagsError};
 use crate::error::DecodeError;
-use crate::legacy;
 use crate::member::Versions;
 use crate::published::Profile;
 
@@ -16,23 +15,24 @@ use crate::published::Profile;
 const MAGIC: u8 = 0xff;
 
 /// The tag that only our agents have. Its value is the label of their pool.
-pub(crate) const OURS: &str = "_serf";
+pub(super) const OURS: &str = "_serf";
+
+/// The tag of an agent of 0.4.0 or 0.5.0 that knows a member of an older release. It is not published.
+const KNOWS_OLDER: &str = "_legacy";
 
 /// What a member says about itself, with the tags that are not published.
 #[derive(Debug, Clone)]
 pub(super) struct Record {
     pub(super) profile: Arc<Profile>,
     pub(super) meta: Box<[u8]>,
-    /// Whether it has [`legacy::KNOWS_RELEASED`].
-    pub(super) knows_released: bool,
 }
 
 impl Record {
     /// Returns the record, and the label of the member's pool if it has one.
     pub(super) fn of(alive: &Alive<'_>) -> (Self, Option<String>) {
         let mut tags = decode(alive.meta).unwrap_or_default();
-        let (label, knows_released) =
-            (tags.remove(OURS), tags.remove(legacy::KNOWS_RELEASED).is_some());
+        let label = tags.remove(OURS);
+        tags.remove(KNOWS_OLDER);
         let [min, max, current, serf @ ..] = alive.versions;
         let profile = Profile {
             name: alive.name.to_owned(),
@@ -41,12 +41,12 @@ impl Record {
             delegate: Versions { min: serf[0], max: serf[1], current: serf[2] },
             is_hashicorp: label.is_none(),
         };
-        (Self { profile: Arc::new(profile), meta: alive.meta.into(), knows_released }, label)
+        (Self { profile: Arc::new(profile), meta: alive.meta.into() }, label)
     }
 
     /// Returns the record of this member.
-    pub(super) fn own(profile: Arc<Profile>, label: &str, knows_released: bool) -> Self {
-        Self { meta: encode(&profile.tags, label, knows_released).into(), profile, knows_released }
+    pub(super) fn own(profile: Arc<Profile>, label: &str) -> Self {
+        Self { meta: encode(&profile.tags, label).into(), profile }
     }
 
     pub(super) fn alive(&self, address: std::net::SocketAddr, incarnation: u32) -> Alive<'_> {
@@ -56,20 +56,17 @@ impl Record {
     }
 }
 
-/// Checks that these tags of this member fit into both formats.
+/// Checks that these tags of this member fit into its statements.
 pub(crate) fn check(tags: &BTreeMap<String, String>, label: &str) -> Result<(), TagsError> {
-    let size = encode(tags, label, true).len().max(legacy::tags_size(tags));
+    let size = encode(tags, label).len();
     if size > TAGS_SIZE_MAX { Err(TagsError { size }) } else { Ok(()) }
 }
 
-fn encode(tags: &BTreeMap<String, String>, label: &str, knows_released: bool) -> Vec<u8> {
-    let hidden = [(OURS, label), (legacy::KNOWS_RELEASED, "1")];
-    let hidden = &hidden[..=usize::from(knows_released)];
+fn encode(tags: &BTreeMap<String, String>, label: &str) -> Vec<u8> {
     let mut meta = vec![MAGIC];
     let mut out = Encoder::new(&mut meta);
-    out.map_len(tags.len() + hidden.len());
-    for (name, value) in
-        tags.iter().map(|(name, value)| (&**name, &**value)).chain(hidden.iter().copied())
+    out.map_len(tags.len() + 1);
+    for (name, value) in tags.iter().map(|(name, value)| (&**name, &**value)).chain([(OURS, label)])
     {
         out.raw(name.as_bytes()).raw(value.as_bytes());
     }

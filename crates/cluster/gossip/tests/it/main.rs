@@ -10,5 +10,5 @@ mod large;
 mod membership;
 mod pool;
 mod sockets;
-mod upgrade;
+mod too_old;
 mod wan;

@@ -443,7 +443,7 @@ fn new_tags_propagate_and_oversized_tags_are_rejected() {
         assert!(updated);
         let long = BTreeMap::from([(String::from("a"), "b".repeat(512))]);
         let error = pool.members[2].set_tags(long).unwrap_err();
-        assert_eq!(error.to_string(), "tags take 543 bytes, more than 512");
+        assert_eq!(error.to_string(), "tags take 533 bytes, more than 512");
     });
 }
 

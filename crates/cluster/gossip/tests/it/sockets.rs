@@ -71,36 +71,14 @@ async fn idle_connections_do_not_block_others() {
     one.shutdown().await;
 }
 
-/// Returns the first bytes of a request with this length.
-fn beginning(label: &str, length: u32) -> Vec<u8> {
-    let mut bytes = length.to_be_bytes().to_vec();
-    bytes.extend([b'g', 1, 0, u8::try_from(label.len()).unwrap()]);
-    bytes.extend(label.as_bytes());
-    bytes.resize(4 + 300, 0);
-    bytes
-}
-
-#[tokio::test]
-async fn a_request_for_another_pool_is_not_read_to_its_end() {
-    let (one, address) = start("one", 1).await;
-    let mut stream = TcpStream::connect(address).await.unwrap();
-    let request = beginning("wan", (16 << 20) - 1);
-    stream.write_all(&request).await.unwrap();
-    let mut answer = [0; 4 + 4 + 7];
-    timeout(SOON, stream.read_exact(&mut answer)).await.unwrap().unwrap();
-    assert_eq!(&answer[8..], b"lan:dc1");
-    drop(stream);
-    one.shutdown().await;
-}
-
 #[tokio::test]
 async fn unfinished_requests_share_a_memory_budget() {
     let (one, address) = start("one", 1).await;
     let mut streams = Vec::new();
     for _ in 0..5 {
         let mut stream = TcpStream::connect(address).await.unwrap();
-        let request = beginning("lan:dc1", (16 << 20) - 1);
-        stream.write_all(&request).await.unwrap();
+        // The header of an encrypted request of 15 MiB.
+        stream.write_all(&[10, 0, 0xf0, 0, 0]).await.unwrap();
         let part = vec![0; 9 << 20];
         stream.write_all(&part).await.unwrap();
         streams.push(stream);
