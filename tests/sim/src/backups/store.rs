@@ -135,6 +135,10 @@ impl SimStore {
         Some(object.content.clone())
     }
 
+    pub(crate) fn snapshot_count(&self) -> usize {
+        self.state().objects.snapshots.len()
+    }
+
     /// Takes the snapshots published since the previous call.
     pub(super) fn take_fresh(&self) -> Vec<(Name, Bytes)> {
         std::mem::take(&mut self.state().fresh)

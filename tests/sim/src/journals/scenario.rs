@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use backup::agent::Continuous;
@@ -36,6 +37,8 @@ const AGENT_SLOTS: [usize; 2] = [10, 11];
 
 /// A `history.max_bytes` that no run reaches.
 const AMPLE_BYTES: u64 = 2 << 20;
+
+const DAY_MS: i64 = 86_400_000;
 
 /// The statistics of a run with history.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -115,6 +118,29 @@ async fn found(sim: &mut Simulation, run: &Run) -> Result<Caller, Violation> {
     Ok(Caller::new(run, &mut sim.rng, &identity))
 }
 
+/// Sets the snapshot agents' clocks ahead by more than the retention, once a store has a base that could expire.
+///
+/// The newest base before the retention always stays, so it takes two. Few random jumps meet that condition.
+async fn leap_clocks(
+    run: Run,
+    stores: Vec<Arc<SimStore>>,
+    offsets: Vec<Arc<AtomicI64>>,
+    ahead_ms: i64,
+) {
+    while !run.world.with(|state| state.faults_are_over) {
+        if stores.iter().any(|store| store.snapshot_count() >= 2) {
+            for offset_ms in offsets {
+                offset_ms.fetch_add(ahead_ms, Ordering::Relaxed);
+            }
+            run.world
+                .record("fault", || format!("the snapshot agents' clocks leap by {ahead_ms} ms"));
+            run.count("leaps beyond the retention");
+            return;
+        }
+        sleep(Duration::from_millis(500)).await;
+    }
+}
+
 /// Draws the items that a run has.
 fn draw<T: Copy>(rng: &mut ChaCha8Rng, all: &[(T, f64)]) -> Vec<T> {
     all.iter().filter(|(_, probability)| rng.random_bool(*probability)).map(|it| it.0).collect()
@@ -189,8 +215,8 @@ impl Scenario {
         let process_faults = ProcessFaults { kills, shutdowns, suspensions, hosts, clocks };
         world.record("plan", || format!("{settings:?}, {process_faults:?}, {:?}", cluster.history));
         // Ten minutes, or far more than the retention.
-        let offset_max_ms = if rng.random_bool(0.3) { 600_000 } else { 400 * 86_400_000 };
-        let mut hosts = Vec::new();
+        let offset_max_ms = if rng.random_bool(0.3) { 600_000 } else { 400 * DAY_MS };
+        let (mut hosts, mut offsets) = (Vec::new(), Vec::new());
         for slot in AGENT_SLOTS {
             let host = Arc::new(Host::new(Machine {
                 slot,
@@ -213,8 +239,13 @@ impl Scenario {
                 rng: ChaCha8Rng::seed_from_u64(rng.random()),
                 offset_ms: Arc::default(),
             };
+            offsets.push(Arc::clone(&supervisor.offset_ms));
             tasks.spawn(supervisor.run());
             hosts.push(host);
+        }
+        if !retention.keeps_all() && rng.random_bool(0.7) {
+            let ahead_ms = rng.random_range(8 * DAY_MS..400 * DAY_MS);
+            tasks.spawn(leap_clocks(self.run.clone(), self.stores.clone(), offsets, ahead_ms));
         }
         Ok(hosts)
     }
