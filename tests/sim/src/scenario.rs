@@ -285,19 +285,8 @@ async fn read_final_state(world: &World) -> Result<(), Violation> {
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
+mod tests {
     use super::*;
-
-    /// Seeds that once failed, each with the cause.
-    const REGRESSION_SEEDS: &[(u64, &str)] = &[(
-        6115,
-        "a server stays paused while a transfer of leadership hangs, which delays its blocking queries",
-    )];
-
-    #[test]
-    fn regression_seeds_pass() {
-        assert_seeds_pass(run, REGRESSION_SEEDS);
-    }
 
     #[test]
     fn seeds_with_one_and_three_servers_replay() {
@@ -309,29 +298,6 @@ pub(crate) mod tests {
             assert!(first.answered > 0 && first.restores > 0, "{first:?}");
             assert!(first.summary.counts.crashes > 0, "{first:?}");
             assert_eq!(report(), first);
-        }
-    }
-
-    /// Asserts that these seeds violate no property.
-    pub(crate) fn assert_seeds_pass<T: fmt::Debug + Send + 'static>(
-        simulate: fn(Plan) -> Result<T, Box<Failure>>,
-        found: &[(u64, &str)],
-    ) {
-        assert_seeds_pass_for(Duration::from_secs(120), simulate, found);
-    }
-
-    /// Like `assert_seeds_pass`, with runs of the given length.
-    pub(crate) fn assert_seeds_pass_for<T: fmt::Debug + Send + 'static>(
-        length: Duration,
-        simulate: fn(Plan) -> Result<T, Box<Failure>>,
-        found: &[(u64, &str)],
-    ) {
-        for &(seed, what) in found {
-            let plan = Plan { seed, length, prints_trace: false };
-            // The Raft library uses a thread-local random generator.
-            let sim = std::thread::spawn(move || simulate(plan));
-            let outcome = sim.join().expect("it doesn't panic");
-            assert!(outcome.is_ok(), "{what}: {outcome:?}");
         }
     }
 }

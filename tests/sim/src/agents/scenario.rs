@@ -256,16 +256,3 @@ pub(super) async fn read(
     let checks = handle.cluster.read(HealthNode { node }, stale()).await?;
     Ok((found, checks.response))
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::scenario::tests::assert_seeds_pass;
-
-    #[test]
-    fn regression_seeds_pass() {
-        let what = "an external writer registers a node whose agent has left, and every server forgets that agent";
-        let unseen = "an agent registers its node and leaves before a leader sees it in gossip";
-        assert_seeds_pass(run_agents, &[(265, what), (359, what), (2_001_953, unseen)]);
-    }
-}

@@ -238,15 +238,3 @@ fn report(summary: RunSummary, history: &BackupHistory, recovered: Duration) -> 
         recovered,
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::scenario::tests::assert_seeds_pass_for;
-
-    #[test]
-    fn regression_seeds_pass() {
-        let cause = "two leaders whose clocks were set back continue from the same snapshot id";
-        assert_seeds_pass_for(Duration::from_secs(400), run_backups, &[(158, cause)]);
-    }
-}

@@ -188,20 +188,3 @@ async fn check_replication(federation: &Federation) -> Result<(), Violation> {
     federation.record_outage(ACL_DATACENTER, contact_end);
     check_tokens(&federation.history.borrow(), policies).and(decided)
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::scenario::tests::assert_seeds_pass;
-
-    #[test]
-    fn regression_seeds_pass() {
-        let what = "a wiped server reuses the version of its gossip record, so the leader keeps its old Raft id";
-        let late_restore =
-            "the archive of a failed restore arrives after its retry, and undoes a write";
-        let no_join =
-            "a wiped server learns its own datacenter by gossip, and so never joins the WAN pool";
-        let found = [(870, what), (2_000_222, late_restore), (2_000_579, no_join)];
-        assert_seeds_pass(run_datacenters, &found);
-    }
-}

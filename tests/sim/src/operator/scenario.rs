@@ -115,20 +115,3 @@ async fn strike(operator: &mut Operator<'_>, disaster: Disaster) -> Result<(), V
     operator.may_stop.clear();
     operator.cluster.world.verdict()
 }
-
-#[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use super::run_operator;
-    use crate::scenario::tests::assert_seeds_pass_for;
-
-    #[test]
-    fn regression_seeds_pass() {
-        let found = [
-            (2_026_339, "after a power failure, a server starts behind its last saved contact"),
-            (2_026_697, "a server catches up while it runs a stale read"),
-        ];
-        assert_seeds_pass_for(Duration::from_secs(60), run_operator, &found);
-    }
-}

@@ -1,5 +1,7 @@
 //! The program that `cargo xtask sim` runs.
 
+mod regressions;
+
 use std::process::Command;
 
 #[test]
