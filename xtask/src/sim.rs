@@ -1,17 +1,14 @@
 //! The command `sim`: builds the simulation of whole clusters, and runs seeds on all cores.
 
-mod campaign;
-mod ledger;
-
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::time::SystemTime;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use self::campaign::Campaign;
 use crate::arguments::{Arguments, UsageError, parse_number};
-use crate::cargo::{cargo, root, run};
+use crate::cargo::{cargo, output, root, run};
 use crate::steps::Steps;
 
 /// A scenario of the simulation. `docs/internals/simulation.md` describes each.
@@ -21,8 +18,6 @@ pub(crate) struct Kind {
     flags: &'static [&'static str],
     /// Its name in the heading of a planted bug.
     pub(crate) plural: &'static str,
-    /// The default number of seeds: as many as take three minutes on two cores.
-    seeds: u64,
     /// The number of fixed seeds in CI. They are few, since CI doesn't optimize the simulation.
     ci_seeds: u64,
     /// The simulated seconds per seed.
@@ -31,39 +26,37 @@ pub(crate) struct Kind {
 
 impl Kind {
     /// Clusters with clients that write keys.
-    pub(crate) const KEYS: Self = Self::new(&[], "keys", 200, 6, 120);
+    pub(crate) const KEYS: Self = Self::new(&[], "keys", 6, 120);
 
     /// Large clusters, in which delays are measured.
-    const CROWD: Self = Self::new(&["--crowd", "200"], "crowds", 2, 0, 120);
+    const CROWD: Self = Self::new(&["--crowd", "200"], "crowds", 0, 120);
 
-    pub(crate) const ALL: [Self; 13] = [
+    pub(crate) const ALL: [Self; 12] = [
         Self::KEYS,
-        Self::new(&["--agents"], "agents", 100, 2, 120),
-        Self::new(&["--locks"], "locks", 200, 4, 120),
+        Self::new(&["--agents"], "agents", 2, 120),
+        Self::new(&["--locks"], "locks", 4, 120),
         // Snapshots and failovers between snapshot agents take longer than anything else.
-        Self::new(&["--backups"], "backups", 100, 2, 400),
-        Self::new(&["--datacenters"], "datacenters", 200, 2, 120),
-        Self::new(&["--overload"], "overload", 100, 1, 30),
-        Self::new(&["--operator"], "operators", 200, 3, 60),
-        Self::new(&["--history"], "history", 200, 2, 30),
-        Self::new(&["--subscriptions"], "subscriptions", 1000, 6, 20),
-        Self::new(&["--identity"], "identity", 1000, 3, 60),
-        Self::new(&["--year"], "years", 400, 2, 52),
-        Self::new(&["--liveness"], "liveness", 1000, 6, 30),
+        Self::new(&["--backups"], "backups", 2, 400),
+        Self::new(&["--datacenters"], "datacenters", 2, 120),
+        Self::new(&["--overload"], "overload", 1, 30),
+        Self::new(&["--operator"], "operators", 3, 60),
+        Self::new(&["--history"], "history", 2, 30),
+        Self::new(&["--subscriptions"], "subscriptions", 6, 20),
+        Self::new(&["--year"], "years", 2, 52),
+        Self::new(&["--liveness"], "liveness", 6, 30),
         Self::CROWD,
     ];
 
     const fn new(
         flags: &'static [&'static str],
         plural: &'static str,
-        seeds: u64,
         ci_seeds: u64,
         seconds: u64,
     ) -> Self {
-        Self { flags, plural, seeds, ci_seeds, seconds }
+        Self { flags, plural, ci_seeds, seconds }
     }
 
-    /// Returns its name in the ledger.
+    /// Returns its name in reports.
     fn name(self) -> &'static str {
         self.flags.first().map_or("keys", |flag| &flag[2..])
     }
@@ -75,7 +68,7 @@ impl Kind {
     }
 
     /// Returns the command that prints the traces of these seeds.
-    fn replay_command(self, seeds: Range<u64>) -> String {
+    fn replay_command(self, seeds: impl Iterator<Item = u64>) -> String {
         let mut words = vec!["cargo xtask sim".to_owned()];
         words.extend(self.flags.first().map(|flag| (*flag).to_owned()));
         if !Self::ALL.contains(&self) {
@@ -89,16 +82,19 @@ impl Kind {
 /// One seed in this many is run twice, to check that it is deterministic.
 const TWICE: &str = "50";
 
-/// The CPU time that each scenario gets before a release.
-const CPU_MINUTES: u64 = 45;
+/// The default CPU time of one scenario.
+const CPU_MINUTES: u64 = 6;
+
+/// The default CPU time of all scenarios together, which is that of the run before a release.
+const ALL_CPU_MINUTES: u64 = 45 * Kind::ALL.len() as u64;
 
 /// The number of seeds of each scenario that CI derives from the commit.
 const COMMIT_SEEDS: u64 = 2;
 
-/// The lowest of those seeds, which no ledger will reach.
+/// The lowest of those seeds, far from the fixed ones.
 const COMMIT_SEEDS_START: u64 = 1_000_000_000_000;
 
-/// Runs the simulation with the given seeds and their traces, or with seeds that have not run before.
+/// Runs the simulation with the given seeds and their traces, or with new seeds.
 pub(crate) fn sim(mut arguments: Arguments) -> Result<()> {
     if arguments.switch("--ci") {
         let binary = arguments.path("--binary")?;
@@ -106,29 +102,26 @@ pub(crate) fn sim(mut arguments: Arguments) -> Result<()> {
         return ci(&binary.map_or_else(|| build(&root()), Ok)?);
     }
     let cpu_minutes = arguments.number("--cpu-minutes")?;
-    let shows_status = arguments.switch("--status");
-    if shows_status || arguments.switch("--all") {
+    let from = arguments.number("--from")?;
+    if arguments.switch("--all") {
         arguments.expect_no_operands()?;
-        let cpu_minutes = cpu_minutes.unwrap_or(CPU_MINUTES);
-        if shows_status {
-            return campaign::report(&Kind::ALL, &ledger::code()?, cpu_minutes);
-        }
-        return Campaign::build()?.run_until(&Kind::ALL, cpu_minutes);
+        return search(
+            &Kind::ALL,
+            from,
+            Budget::CpuMinutes(cpu_minutes.unwrap_or(ALL_CPU_MINUTES)),
+        );
     }
-    let (count, from) = (arguments.number("--seeds")?, arguments.number("--from")?);
+    let count = arguments.number("--seeds")?;
     let (seconds, size) = (arguments.number("--seconds")?, arguments.number("--size")?);
     let is_named = |kind: &Kind| kind.flags.first().is_some_and(|flag| arguments.switch(flag));
     let default = Kind::ALL.into_iter().find(is_named).unwrap_or(Kind::KEYS);
     let kind = Kind { seconds: seconds.unwrap_or(default.seconds), ..default };
     let named = arguments.operands()?;
     match (&named[..], size, cpu_minutes, from, count) {
-        ([], None, None, None, _) => {
-            Campaign::build()?.run_next(kind, count.unwrap_or(kind.seeds))?.check()
+        ([], None, None, _, Some(count)) => search(&[kind], from, Budget::Seeds(count)),
+        ([], None, minutes, _, None) => {
+            search(&[kind], from, Budget::CpuMinutes(minutes.unwrap_or(CPU_MINUTES)))
         }
-        ([], None, None, Some(from), _) => {
-            run_batch(&build(&root())?, kind, from..from + count.unwrap_or(kind.seeds))?.check()
-        }
-        ([], None, Some(minutes), None, None) => Campaign::build()?.run_until(&[kind], minutes),
         ([], Some(size), None, _, _) if kind == Kind::CROWD => {
             sized_crowd(size, from.unwrap_or(0), count.unwrap_or(1))
         }
@@ -137,16 +130,58 @@ pub(crate) fn sim(mut arguments: Arguments) -> Result<()> {
     }
 }
 
+/// What ends a search.
+#[derive(Debug, Clone, Copy)]
+enum Budget {
+    /// This number of seeds of each scenario.
+    Seeds(u64),
+    /// This CPU time, of which each scenario gets an equal share.
+    CpuMinutes(u64),
+}
+
+/// Runs consecutive seeds of some scenarios, and prints a line for each scenario.
+fn search(kinds: &[Kind], from: Option<u64>, budget: Budget) -> Result<()> {
+    // No scenario runs a seed in a millisecond, so a later search repeats none of these.
+    let from = from.unwrap_or(u64::try_from(SystemTime::UNIX_EPOCH.elapsed()?.as_millis())?);
+    let (seeds, cpu_seconds) = match budget {
+        Budget::Seeds(count) => (from..from.saturating_add(count), u64::MAX),
+        Budget::CpuMinutes(all) => (from..u64::MAX, all.saturating_mul(60) / kinds.len() as u64),
+    };
+    let commit = git(&["describe", "--always", "--dirty", "--exclude=*"])?;
+    let built = build(&root())?;
+    // A copy, so that a build during the run doesn't replace it.
+    let folder = tempfile::tempdir_in(built.parent().context("the build directory")?)?;
+    let program = folder.path().join("simulation");
+    std::fs::copy(&built, &program).context("copying the simulation")?;
+    println!("commit {commit}, seeds from {from}");
+    let mut failed = Vec::new();
+    for kind in kinds {
+        // A seed that aborts the program must not cost the other scenarios their time.
+        match run_batch(&program, *kind, seeds.clone(), cpu_seconds, kinds.len() == 1) {
+            Ok(batch) if batch.failed.is_empty() => continue,
+            Ok(_) => {}
+            Err(error) => println!("{}: {error:#}", kind.name()),
+        }
+        failed.push(kind.name());
+    }
+    ensure!(failed.is_empty(), "these scenarios have failed: {}", failed.join(", "));
+    Ok(())
+}
+
+fn git(words: &[&str]) -> Result<String> {
+    Ok(output(Command::new("git").args(words).current_dir(root()))?.trim().to_owned())
+}
+
 /// Runs the fixed seeds of each scenario, and some that follow from the commit.
 fn ci(program: &Path) -> Result<()> {
-    let commit = ledger::commit()?;
+    let commit = git(&["rev-parse", "--short=12", "HEAD"])?;
     let own = seeds_of_commit(&commit)?;
     let mut steps = Steps::default();
     for kind in Kind::ALL.into_iter().filter(|kind| kind.ci_seeds > 0) {
         steps.run(kind.name(), || {
-            let fixed = run_batch(program, kind, 0..kind.ci_seeds)?;
+            let fixed = run_batch(program, kind, 0..kind.ci_seeds, u64::MAX, true)?;
             println!("the seeds of commit {commit}: {}", kind.replay_command(own.clone()));
-            run_batch(program, kind, own.clone())?.check()?;
+            run_batch(program, kind, own.clone(), u64::MAX, true)?.check()?;
             fixed.check()
         });
     }
@@ -211,7 +246,8 @@ fn replay(kind: Kind, seeds: &[String]) -> Result<()> {
 pub(crate) struct Batch {
     /// The seeds that violate a property or are undecided, in their order, each with the property.
     failed: Vec<(u64, String)>,
-    simulated: f64,
+    /// The number of seeds that have run.
+    seeds: f64,
     cpu: f64,
 }
 
@@ -230,12 +266,25 @@ impl Batch {
         let mut failed = Vec::from_iter(text.lines().filter_map(failure));
         failed.sort_unstable();
         ensure!(failed.len() as f64 >= number("failures=")?, "a failure has no line in:\n{text}");
-        Ok(Self { failed, simulated: number("simulated=")?, cpu: number("cpu=")? })
+        Ok(Self { failed, seeds: number("seeds=")?, cpu: number("cpu=")? })
     }
 
     /// Returns the seeds that violate a property.
     pub(crate) fn violations(&self) -> impl Iterator<Item = &(u64, String)> {
         self.failed.iter().filter(|(_, property)| !property.starts_with(UNDECIDED))
+    }
+
+    /// Returns the line that reports it.
+    fn line(&self, kind: Kind) -> String {
+        let (name, seeds, minutes) = (kind.name(), self.seeds, self.cpu / 60.0);
+        let failed = match self.failed.len() {
+            0 => "none failed".to_owned(),
+            count => {
+                let replay = kind.replay_command(self.failed.iter().map(|(seed, _)| *seed));
+                format!("{count} failed: {replay}")
+            }
+        };
+        format!("{name:<13} {seeds:>6} seeds {minutes:>6.1} CPU minutes  {failed}")
     }
 
     fn check(&self) -> Result<()> {
@@ -249,9 +298,15 @@ impl Batch {
     }
 }
 
-/// Runs seeds, and prints their failures and their summary.
-fn run_batch(program: &Path, kind: Kind, seeds: Range<u64>) -> Result<Batch> {
-    const SUMMARIES: [&str; 8] = [
+/// Runs seeds until they or the CPU time are used up. Prints their failures, their statistics if asked, and a line for all.
+fn run_batch(
+    program: &Path,
+    kind: Kind,
+    seeds: Range<u64>,
+    cpu_seconds: u64,
+    shows_statistics: bool,
+) -> Result<Batch> {
+    const STATISTICS: [&str; 8] = [
         "catalogs ",
         "crowd: ",
         "locks: ",
@@ -262,21 +317,17 @@ fn run_batch(program: &Path, kind: Kind, seeds: Range<u64>) -> Result<Batch> {
         "cases: ",
     ];
     let mut simulation = Command::new(program);
-    let text = output_of(kind.select(seeds.clone(), &mut simulation).args(["--twice", TWICE]))?;
+    kind.select(seeds, &mut simulation);
+    let text =
+        output_of(simulation.args(["--twice", TWICE, "--cpu-seconds", &cpu_seconds.to_string()]))?;
     for line in text.lines() {
-        if let Some((seed, _)) = failure(line) {
-            println!("{line}\n  to print its trace: {}", kind.replay_command(seed..seed + 1));
-        } else if SUMMARIES.iter().any(|start| line.starts_with(start)) {
+        let is_statistic = STATISTICS.iter().any(|start| line.starts_with(start));
+        if failure(line).is_some() || shows_statistics && is_statistic {
             println!("{line}");
         }
     }
-    let batch = Batch::parse(&text).with_context(|| format!("seeds {seeds:?}"))?;
-    println!(
-        "seeds {seeds:?}: {} failed, {:.0} simulated seconds in {:.1} s of CPU",
-        batch.failed.len(),
-        batch.simulated,
-        batch.cpu
-    );
+    let batch = Batch::parse(&text)?;
+    println!("{}", batch.line(kind));
     Ok(batch)
 }
 
@@ -300,10 +351,12 @@ mod tests {
 
     #[test]
     fn the_output_of_the_simulation_is_parsed() {
-        let text = "FAILED seed=9 property=\"a b\" hash=1 what\n  more\nFAILED seed=4 property=\"c\" x\ndone seeds=3 failures=2 simulated=398 wall=2.4 cpu=4.5\n";
+        let text = "FAILED seed=9 property=\"a b\" hash=1 what\n  more\nFAILED seed=4 property=\"c\" x\ndone seeds=3 failures=2 simulated=398 wall=2.4 cpu=90.0\n";
         let batch = Batch::parse(text).unwrap();
         assert_eq!(batch.failed, [(4, "c".to_owned()), (9, "a b".to_owned())]);
-        assert_eq!((batch.simulated, batch.cpu), (398.0, 4.5));
+        let line =
+            "agents             3 seeds    1.5 CPU minutes  2 failed: cargo xtask sim --agents 4 9";
+        assert_eq!(batch.line(Kind::ALL[1]), line);
         Batch::parse("").unwrap_err();
         Batch::parse(&text.replace("failures=2", "failures=3")).unwrap_err();
     }

@@ -105,7 +105,6 @@ pub(crate) struct Cluster {
     /// The ACL settings of a cluster without a site.
     pub(crate) acl: server::Acl,
     pub(crate) history: server::HistoryConfig,
-    pub(crate) trust: server::TrustConfig,
     pub(crate) observer: Option<Observe>,
     /// The servers' `bootstrap_expect`.
     expected: usize,
@@ -158,7 +157,6 @@ impl Cluster {
             site: None,
             acl: server::Acl::default(),
             history: server::HistoryConfig::default(),
-            trust: server::TrustConfig::default(),
             observer: None,
             expected: servers,
             has_gossip: rng.random_bool(0.7),
@@ -306,7 +304,6 @@ impl Cluster {
 
     fn server_config(&mut self, slot: usize, level: FeatureLevel) -> server::Config {
         server::Config {
-            trust: self.trust.clone(),
             acl: self.acl.clone(),
             history: self.history,
             level,

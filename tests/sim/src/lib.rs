@@ -13,8 +13,7 @@
 //! [`run_backups`] for snapshot agents, [`run_datacenters`] for several datacenters,
 //! [`run_overload`] for bulk writes beside sessions, [`run_operator`] for disasters,
 //! [`run_history`] for journals and continuous backup, [`run_subscriptions`] for the lists that agents keep,
-//! [`run_identity`] for the certificate authority, [`run_year`] for a year of two secure datacenters,
-//! and [`run_liveness`] for progress beside permanent faults.
+//! [`run_year`] for a year of two secure datacenters, and [`run_liveness`] for progress beside permanent faults.
 //! A new fault goes into `faults.rs`; a new property is a function in [`check`].
 //!
 //! HTTP parsing, TLS, threads and processes are left out on purpose; `crates/consul/tests`
@@ -30,7 +29,6 @@ mod clients;
 mod cluster;
 mod datacenters;
 mod faults;
-mod identity;
 mod journals;
 mod liveness;
 mod locks;
@@ -42,13 +40,12 @@ mod scenario;
 mod site;
 mod subscriptions;
 mod world;
+mod year;
 
 pub use agents::{AgentsReport, CrowdReport, run_agents, run_crowd};
 pub use backups::{BackupsReport, run_backups};
 pub use cluster::Counts;
 pub use datacenters::{DatacentersReport, run_datacenters};
-pub use identity::year::{YearReport, run_year};
-pub use identity::{IdentityReport, run_identity};
 pub use journals::{HistoryReport, run_history};
 pub use liveness::{LivenessReport, run_liveness};
 pub use locks::{LocksReport, run_locks};
@@ -56,3 +53,4 @@ pub use operator::{OperatorReport, run_operator};
 pub use overload::{OverloadReport, run_overload};
 pub use scenario::{Failure, Plan, Report, RunSummary, run};
 pub use subscriptions::{SubscriptionsReport, run_subscriptions};
+pub use year::{YearReport, run_year};

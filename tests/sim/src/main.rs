@@ -16,10 +16,10 @@ use locks::Mutex;
 use rustix::time::{ClockId, clock_gettime};
 use simulation::{
     Failure, Plan, run, run_agents, run_backups, run_crowd, run_datacenters, run_history,
-    run_identity, run_liveness, run_locks, run_operator, run_overload, run_subscriptions, run_year,
+    run_liveness, run_locks, run_operator, run_overload, run_subscriptions, run_year,
 };
 
-const USAGE: &str = "usage: simulation FROM TO [--agents | --locks | --backups | --datacenters | --overload | --operator | --history | --subscriptions | --identity | --year | --liveness | --crowd AGENTS] [--seconds S] [--threads N] [--trace] [--twice EVERY]";
+const USAGE: &str = "usage: simulation FROM TO [--agents | --locks | --backups | --datacenters | --overload | --operator | --history | --subscriptions | --year | --liveness | --crowd AGENTS] [--seconds S] [--cpu-seconds C] [--threads N] [--trace] [--twice EVERY]";
 
 /// The scenario to run. Each has independent seeds.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -42,8 +42,6 @@ enum Kind {
     History,
     /// Readers at agents share subscriptions.
     Subscriptions,
-    /// Agents join and renew their certificates.
-    Identity,
     /// Two secure datacenters go through a year.
     Year,
     /// A majority makes progress beside permanent faults.
@@ -57,6 +55,8 @@ struct Arguments {
     to: u64,
     kind: Kind,
     seconds: u64,
+    /// No seed begins once the process has used this much CPU time.
+    cpu_max: Duration,
     threads: usize,
     trace: bool,
     /// Every n-th seed runs twice, to check determinism; 0 disables the check.
@@ -70,6 +70,7 @@ fn parse_arguments() -> Option<Arguments> {
         to: args.next()?.parse().ok()?,
         kind: Kind::Keys,
         seconds: 120,
+        cpu_max: Duration::MAX,
         threads: std::thread::available_parallelism().map_or(1, usize::from),
         trace: false,
         twice: 0,
@@ -77,6 +78,7 @@ fn parse_arguments() -> Option<Arguments> {
     while let Some(arg) = args.next() {
         match arg.as_str() {
             "--seconds" => arguments.seconds = args.next()?.parse().ok()?,
+            "--cpu-seconds" => arguments.cpu_max = Duration::from_secs(args.next()?.parse().ok()?),
             "--threads" => arguments.threads = args.next()?.parse().ok()?,
             "--twice" => arguments.twice = args.next()?.parse().ok()?,
             "--agents" => arguments.kind = Kind::Agents,
@@ -87,7 +89,6 @@ fn parse_arguments() -> Option<Arguments> {
             "--operator" => arguments.kind = Kind::Operator,
             "--history" => arguments.kind = Kind::History,
             "--subscriptions" => arguments.kind = Kind::Subscriptions,
-            "--identity" => arguments.kind = Kind::Identity,
             "--year" => arguments.kind = Kind::Year,
             "--liveness" => arguments.kind = Kind::Liveness,
             "--crowd" => arguments.kind = Kind::Crowd(args.next()?.parse().ok()?),
@@ -109,7 +110,7 @@ fn main() -> ExitCode {
     std::thread::scope(|scope| {
         for _ in 0..arguments.threads {
             scope.spawn(|| {
-                loop {
+                while cpu_time() < arguments.cpu_max {
                     let seed = next.fetch_add(1, Ordering::Relaxed);
                     if seed >= arguments.to {
                         return;
@@ -132,17 +133,20 @@ fn main() -> ExitCode {
     });
     let total = total.into_inner();
     let wall = started_at.elapsed().as_secs_f64();
-    let cpu = Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default();
     print_summary(arguments.kind, &total);
     println!(
         "done seeds={} failures={} simulated={:.0} wall={wall:.1} cpu={:.1} hash={:016x}",
         total.seeds,
         total.failures,
         total.simulated.as_secs_f64(),
-        cpu.as_secs_f64(),
+        cpu_time().as_secs_f64(),
         total.hash
     );
     if total.failures == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+fn cpu_time() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default()
 }
 
 /// Prints the figures that only this kind of scenario has.
@@ -173,7 +177,7 @@ fn print_summary(kind: Kind, total: &Total) {
                 total.delay.as_secs_f64()
             );
         }
-        Kind::History | Kind::Subscriptions | Kind::Identity | Kind::Year => {
+        Kind::History | Kind::Subscriptions | Kind::Year => {
             let cases = total.cases.iter().map(|(case, count)| format!("{count} × {case}"));
             println!("cases: {}", cases.collect::<Vec<_>>().join(", "));
         }
@@ -345,11 +349,6 @@ fn simulate(kind: Kind, plan: Plan) -> Result<RunResult, Box<Failure>> {
                 result(format!("{report:?}"), report.summary.simulated, report.summary.hash);
             RunResult { cases: report.cases, ..common }
         }
-        Kind::Identity => {
-            let report = run_identity(plan)?;
-            let common = result(format!("{report:?}"), report.summary.simulated, 0);
-            RunResult { cases: report.cases, ..common }
-        }
         Kind::Year => {
             let report = run_year(plan)?;
             let common = result(format!("{report:?}"), report.simulated, 0);
@@ -383,7 +382,7 @@ fn run_seed(arguments: &Arguments, seed: u64) -> Total {
     match run_on_thread(plan) {
         Ok(Ok(result)) => {
             // Keys and signatures differ from run to run.
-            let replays = !matches!(kind, Kind::Identity | Kind::Year);
+            let replays = kind != Kind::Year;
             if replays && arguments.twice > 0 && seed.is_multiple_of(arguments.twice) {
                 let again = run_on_thread(plan);
                 if !matches!(&again, Ok(Ok(again)) if *again == result) {

@@ -12,3 +12,11 @@ fn a_quarter_of_a_year_passes() {
     assert!(output.status.success() && text.contains("done seeds=1 failures=0"), "{text}");
     assert!(text.contains(" × renewals"), "{text}");
 }
+
+#[test]
+fn no_seed_begins_after_the_cpu_time_is_used() {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_simulation"));
+    let output = command.args(["0", "1", "--cpu-seconds", "0"]).output().unwrap();
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success() && text.contains("done seeds=0 failures=0"), "{text}");
+}

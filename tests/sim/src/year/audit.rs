@@ -40,7 +40,7 @@ impl Fleet {
         })
     }
 
-    /// Fails unless an agent is a member, has a certificate that its leader accepts, and has tokens that work.
+    /// Fails unless an agent is an enrolled member, has a certificate that its leader accepts, and has tokens that work.
     async fn check_access(&self, agent: &Agent) -> Result<(), String> {
         let Host { slot, name, datacenter, .. } = &*agent.host;
         let leader = self.leader(datacenter).map_err(|it| format!("{datacenter}: {it}"))?;
@@ -48,6 +48,7 @@ impl Fleet {
         ensure(member == Some((Status::Alive, pool_address(*slot))), || {
             format!("the leader lists {name} as {member:?}")
         })?;
+        ensure(leader.table().node(name).is_some(), || format!("{name} is not enrolled"))?;
         let verdict = agent.tls.verify(&leader.tls, datacenter, self.now_ms());
         verdict.map_err(|it| format!("{name} can't connect: {it}"))?;
         let identity = agent.identity();

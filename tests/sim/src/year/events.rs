@@ -4,16 +4,17 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use authority::PrivateKey;
+use authority::{PrivateKey, join_token};
+use futures::future::try_join_all;
 use gossip::Status;
-use model::trust::{JoinRole, TrustRequest};
-use model::{AclOp, Command, Error, Session, TokenList};
+use model::trust::{JoinRole, NewJoinToken, TrustRequest};
+use model::{AclOp, Command, Session, TokenList};
 use rand::RngExt;
 use rand::seq::IndexedRandom as _;
 use tokio::time::{Instant, sleep};
 
 use super::Year;
-use super::fleet::{PRIMARY, SECONDARY, server_slots};
+use super::fleet::{DAY, PRIMARY, SECONDARY, server_slots};
 use super::machine::Host;
 use crate::check::Violation;
 use crate::world::within;
@@ -27,7 +28,7 @@ const NOTICED_WITHIN: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Event {
-    /// A new client agent joins.
+    /// A new client agent joins, and another one is refused.
     ScaleOut,
     /// One leaves or vanishes for good.
     ScaleIn,
@@ -95,8 +96,7 @@ impl Year {
         let local = self.choose(|it| !it.is_server && it.datacenter == datacenter);
         match (event, local) {
             (Event::ScaleOut, _) if clients.len() < CLIENTS_MAX => {
-                let host = self.new_host(datacenter);
-                self.add(host).await?;
+                Box::pin(self.scale_out(datacenter)).await?;
             }
             (Event::ScaleIn, Some(host)) if clients.len() > CLIENTS_MIN => {
                 self.scale_in(&host).await;
@@ -271,6 +271,43 @@ impl Year {
         self.start(host.slot).await
     }
 
+    /// Lets two machines try a join token that is revoked or has expired, and then compete for one with a single use.
+    async fn scale_out(&mut self, datacenter: &'static str) -> Result<(), Violation> {
+        let hosts = [(); 2].map(|()| self.new_host(datacenter));
+        let fleet = self.fleet.clone();
+        let apply = async |token| {
+            try_join_all(hosts.iter().map(|it| fleet.apply(it, datacenter, token))).await
+        };
+        let is_revoked = self.rng.random_bool(0.5);
+        let ttl = if is_revoked { DAY } else { Duration::from_secs(1) };
+        let ended = NewJoinToken { ttl, ..NewJoinToken::default() };
+        let ended = fleet.create_token(datacenter, ended).await?;
+        if is_revoked {
+            let id = join_token::id(&ended.secret);
+            fleet.revoke(datacenter, TrustRequest::RevokeJoinToken(id)).await?;
+        } else {
+            sleep(ttl).await;
+        }
+        let case = if is_revoked { "revoked join tokens" } else { "expired join tokens" };
+        fleet.note(case, String::new);
+        if apply(&ended).await?.iter().any(Result::is_ok) {
+            return Err(Violation::new("a join token that has ended admits nobody", case));
+        }
+
+        let once = NewJoinToken { ttl: DAY, uses: Some(1), ..NewJoinToken::default() };
+        let once = fleet.create_token(datacenter, once).await?;
+        let answers = apply(&once).await?;
+        let admitted =
+            hosts.into_iter().zip(answers).filter_map(|(host, it)| Some((host, it.ok()?)));
+        let [(host, credentials)] =
+            Vec::from_iter(admitted).try_into().map_err(|all: Vec<_>| {
+                let what = format!("{} machines are admitted", all.len());
+                Violation::new("a join token with one use admits one node", what)
+            })?;
+        fleet.note("joins", || host.name.clone());
+        self.install(host, credentials).await
+    }
+
     async fn scale_in(&mut self, host: &Host) {
         let seen = self.fleet.leader(host.datacenter).ok().and_then(|it| it.lan.member(&host.name));
         if seen.is_none_or(|it| it.status != Status::Alive) {
@@ -293,7 +330,7 @@ impl Year {
         let hosts = Vec::from_iter((usize::from(has_joined)..2).map(copy));
         let token = self.fleet.invite(datacenter, JoinRole::Client).await?;
         let applications = hosts.iter().map(|it| self.fleet.apply(it, datacenter, &token));
-        let answers = futures::future::try_join_all(applications).await?;
+        let answers = try_join_all(applications).await?;
         let admitted = answers.iter().filter(|it| it.is_ok()).count();
         if usize::from(has_joined) + admitted != 1 {
             let what =
@@ -317,14 +354,7 @@ impl Year {
         if fleet.write(datacenter, Command::SessionCreate(Box::new(session))).await.is_ok() {
             fleet.note("sessions of revoked nodes", || host.name.clone());
         }
-        let revoke = async || {
-            match fleet.ask(datacenter, TrustRequest::RevokeNode(host.name.clone())).await {
-                // An earlier attempt may have succeeded without a response.
-                Err(error) if !matches!(error.kind(), Error::NotFound(_)) => Err(error.to_string()),
-                _ => Ok(()),
-            }
-        };
-        within(60, "an operator can revoke a node", revoke).await?;
+        fleet.revoke(datacenter, TrustRequest::RevokeNode(host.name.clone())).await?;
         host.is_revoked.store(true, Ordering::Relaxed);
         fleet.note("revocations", || host.name.clone());
         within(5, "a revocation evicts", async || fleet.check_eviction(host).await).await

@@ -73,13 +73,21 @@ impl Fleet {
         Ok(log.voters.iter().map(|it| it.name.clone()).collect())
     }
 
-    /// Creates a join token.
+    /// Creates a join token that lasts for a day.
     pub(super) async fn invite(
         &self,
         datacenter: &str,
         role: JoinRole,
     ) -> Result<Invitation, Violation> {
-        let wanted = NewJoinToken { role, ttl: DAY, ..NewJoinToken::default() };
+        self.create_token(datacenter, NewJoinToken { role, ttl: DAY, ..NewJoinToken::default() })
+            .await
+    }
+
+    pub(super) async fn create_token(
+        &self,
+        datacenter: &str,
+        wanted: NewJoinToken,
+    ) -> Result<Invitation, Violation> {
         let create = async || match self
             .ask(datacenter, TrustRequest::CreateJoinToken(wanted.clone()))
             .await
@@ -90,6 +98,20 @@ impl Fleet {
             other => Err(format!("{datacenter}: {other:?}")),
         };
         within(60, "an operator can create a join token", create).await
+    }
+
+    /// Repeats a revocation until it has succeeded.
+    pub(super) async fn revoke(
+        &self,
+        datacenter: &str,
+        request: TrustRequest,
+    ) -> Result<(), Violation> {
+        let revoke = async || match self.ask(datacenter, request.clone()).await {
+            // An earlier attempt may have succeeded without a response.
+            Err(error) if !matches!(error.kind(), Error::NotFound(_)) => Err(error.to_string()),
+            _ => Ok(()),
+        };
+        within(60, "an operator can revoke", revoke).await
     }
 
     /// Applies with a join token until the servers of a datacenter decide. The inner error is their refusal.
@@ -136,7 +158,13 @@ impl Year {
         host: Host,
         credentials: Credentials,
     ) -> Result<(), Violation> {
-        let slot = host.slot;
+        let (slot, identity) = (host.slot, &credentials.identity);
+        let admin_token = identity.membership.as_ref().map(|it| &it.cluster.management_token.0);
+        let has_secret =
+            identity.authority.is_some() || admin_token.is_some_and(|it| !it.is_empty());
+        if has_secret && !host.is_server {
+            return Err(Violation::new("a client gets no secret of servers", host.name));
+        }
         self.machines.insert(slot, Machine::new(&self.fleet, host, credentials, self.rng.random()));
         self.start(slot).await
     }
