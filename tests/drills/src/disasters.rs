@@ -18,8 +18,9 @@ use xtask::build_for_host;
 
 use self::servers::Servers;
 use self::site::{Machine, Site};
-use self::writes::{Ledger, Writer};
+use self::writes::Ledger;
 use crate::bench::table::{self, Measure};
+use crate::writer::Writer;
 
 /// When a disaster strikes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -121,7 +122,7 @@ impl Drill<'_> {
     ) -> Result<Instant> {
         let is_close = number.is_multiple_of(2);
         let writers = [&self.web, self.servers.first()]
-            .map(|machine| Writer::start(machine, self.servers.token(), number));
+            .map(|machine| Writer::start(&machine.spec, self.servers.token(), number));
         if let Some(since) = serving.filter(|_| moment != Moment::FirstServer) {
             self.finish_rebuild(since)?;
         }

@@ -11,11 +11,15 @@ mod bench;
 #[cfg(target_os = "linux")]
 mod disasters;
 #[cfg(target_os = "linux")]
+mod issuer;
+#[cfg(target_os = "linux")]
 mod rolling;
 #[cfg(target_os = "linux")]
 mod soak;
 #[cfg(target_os = "linux")]
 mod takeover;
+#[cfg(target_os = "linux")]
+mod writer;
 
 fn main() -> std::process::ExitCode {
     // The benchmarks start this program again for each process of their relay.

@@ -35,7 +35,8 @@ pub(crate) fn soak(mut arguments: Arguments) -> Result<()> {
         return Ok(());
     }
     let mut site = Site::start(&program)?;
-    println!("{minutes} minutes with seed {seed}; the agents' files are in {}", site.folder());
+    let folder = site.cluster.directory().display();
+    println!("{minutes} minutes with seed {seed}; the agents' files are in {folder}");
     let outcome = run(&mut site, minutes, Faults::new(seed));
     outcome.with_context(|| format!("the logs and the backup are in {}", site.keep().display()))
 }

@@ -12,7 +12,7 @@ use serde_json::{Map, Value, json};
 use crate::http::{Client, Response};
 use crate::namespace;
 use crate::ports::Ports;
-use crate::process::{Process, command};
+use crate::process::{CommandOutput, Process, command, output};
 use crate::program::knows_cores;
 use crate::wait::{TIMEOUT, or_panic, retry};
 
@@ -360,6 +360,28 @@ impl Agent {
     pub fn wipe(&self) {
         assert!(!self.is_running, "{} is still running", self.spec.name);
         std::fs::remove_dir_all(self.data_dir()).expect("removing the data directory");
+    }
+
+    /// Runs a command of the agent's program on its machine, with its address and its token.
+    ///
+    /// # Errors
+    /// If the command can't be started, or runs for longer than [`TIMEOUT`].
+    pub fn run(&self, words: &[&str]) -> Result<CommandOutput> {
+        let enter = self.spec.namespace.iter().flat_map(|it| namespace::command_in(it));
+        let start = Vec::from_iter(enter.map(PathBuf::from).chain([self.spec.program.clone()]));
+        let mut consul = command(&start[0]);
+        consul.args(&start[1..]).args(words).env("CONSUL_HTTP_ADDR", self.spec.http().to_string());
+        output(consul.env("CONSUL_HTTP_TOKEN", self.token.as_deref().unwrap_or_default()))
+    }
+
+    /// Like [`Self::run`], and returns the standard output.
+    ///
+    /// # Errors
+    /// Also if the exit status is not 0.
+    pub fn run_ok(&self, words: &[&str]) -> Result<String> {
+        let ended = self.run(words)?;
+        ensure!(ended.code == 0, "consul {}: {}{}", words.join(" "), ended.out, ended.err);
+        Ok(ended.out)
     }
 
     /// Opens an HTTP connection whose requests have the agent's token.

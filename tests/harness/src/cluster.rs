@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
@@ -28,7 +28,7 @@ pub fn quick_settings() -> Value {
 ///
 /// The default is the production set-up: the first server has `-init` and the other agents join with tokens, which brings TLS,
 /// gossip encryption, ACLs that deny by default and history. They have the default timing and the threads of eight cores.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct ClusterConfig {
     /// The number of servers.
     pub servers: usize,
@@ -42,6 +42,8 @@ pub struct ClusterConfig {
     pub programs: Vec<PathBuf>,
     /// Additional configuration for every agent.
     pub settings: Map<String, Value>,
+    /// Additional configuration for the servers.
+    pub server_settings: Map<String, Value>,
     /// The hosts of the first agents. The others get a random loopback address each.
     pub hosts: Vec<Host>,
 }
@@ -84,8 +86,7 @@ impl Host {
 impl ClusterConfig {
     /// A cluster of `servers` servers in the production set-up.
     pub fn servers(servers: usize) -> Self {
-        let (programs, settings, hosts) = Default::default();
-        Self { servers, clients: 0, uses_relays: false, is_plain: false, programs, settings, hosts }
+        Self { servers, ..Self::default() }
     }
 
     /// Asks for a cluster from `bootstrap_expect`, without TLS and ACLs, with [`quick_settings`] and the cores of this machine.
@@ -129,6 +130,13 @@ impl ClusterConfig {
         self.settings.extend(settings.as_object().cloned().unwrap_or_default());
         self
     }
+
+    /// Adds settings to the servers' configuration.
+    #[must_use]
+    pub fn with_on_servers(mut self, settings: &Value) -> Self {
+        self.server_settings.extend(settings.as_object().cloned().unwrap_or_default());
+        self
+    }
 }
 
 /// A set of agents. Dropping it kills them and removes their files.
@@ -161,6 +169,7 @@ impl Cluster {
                 let program = programs.next().unwrap_or_else(program);
                 let mut spec = host.spec(program, &name, is_server, config.is_plain);
                 merge(&mut spec.settings, &config.settings);
+                merge(&mut spec.settings, config.server_settings.iter().filter(|_| is_server));
                 spec
             })
             .collect();
@@ -276,6 +285,16 @@ impl Cluster {
     /// The HTTP addresses of all agents.
     pub fn addresses(&self) -> Vec<SocketAddr> {
         self.agents.iter().map(|agent| agent.spec.http()).collect()
+    }
+
+    /// The directory that has a directory for each agent.
+    pub fn directory(&self) -> &Path {
+        self.root.path()
+    }
+
+    /// Sets whether that directory outlasts the cluster.
+    pub fn keep_files(&mut self, keeps: bool) {
+        self.root.disable_cleanup(keeps);
     }
 
     /// The tail of every agent's log, for failure messages.
@@ -432,6 +451,23 @@ pub fn leader_of<'a>(servers: impl Iterator<Item = &'a Agent> + Clone) -> Result
         advertised == Some(leader) || *leader == server.spec.server().to_string()
     };
     servers.zip(&named).position(leads).with_context(|| format!("the servers follow {named:?}"))
+}
+
+/// Checks that these agents see each other alive, and that their three servers have a leader and tolerate a failure.
+///
+/// # Errors
+/// With the first thing that is not so.
+pub fn check_whole(agents: &[Agent]) -> Result<()> {
+    for agent in agents {
+        let name = &agent.spec.name;
+        let alive = agent.members("alive").map_err(anyhow::Error::msg);
+        let alive = alive.with_context(|| format!("asking {name}"))?;
+        ensure!(agents.iter().all(|it| alive.contains(&it.spec.name)), "{name} sees {alive:?}");
+    }
+    let leader = &agents[leader_of(agents.iter().take_while(|agent| agent.spec.is_server))?];
+    let health = leader.try_request("GET", "/v1/operator/autopilot/health", b"")?.json();
+    ensure!(health["FailureTolerance"] == 1, "{health}");
+    Ok(())
 }
 
 impl Agent {

@@ -20,7 +20,9 @@ mod rng;
 mod wait;
 
 pub use agent::{Agent, AgentSpec, Exit};
-pub use cluster::{Cluster, ClusterConfig, Host, leader_of, quick_settings, random_loopback};
+pub use cluster::{
+    Cluster, ClusterConfig, Host, check_whole, leader_of, quick_settings, random_loopback,
+};
 pub use ports::{Ports, free_ports};
 pub use process::{CommandOutput, Process, command, output, wait_for_child};
 pub use program::{consul, program};

@@ -8,7 +8,7 @@ use harness::{Signal, TIMEOUT, retry};
 
 use super::site::{Machine, Site, request};
 use super::steps::{self, Action, Step};
-use super::writes::PREFIX;
+use crate::writer::PREFIX;
 
 pub(super) struct Servers<'site> {
     site: &'site Site,

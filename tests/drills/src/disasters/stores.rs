@@ -12,8 +12,9 @@ use serde_json::Value;
 use super::gate::{Fault, Gate};
 use super::servers::Servers;
 use super::site::{self, KEYS, Machine, Site, request};
-use super::writes::{Ledger, Writer};
+use super::writes::Ledger;
 use crate::bench::table::Measure;
+use crate::writer::Writer;
 
 /// Where rclone and SeaweedFS listen, behind their relays.
 pub(super) const RCLONE: &str = "127.0.0.1:9100";
@@ -62,7 +63,7 @@ pub(super) fn run(site: &Site) -> Result<Vec<Measure>> {
     let (mut times, mut ledger) = (Times::default(), Ledger::default());
     for at in 0..3 {
         stores.wait_until_backed_up(&servers)?;
-        let writer = Writer::start(&web, servers.token(), at);
+        let writer = Writer::start(&web.spec, servers.token(), at);
         for fault in [Fault::Hang, Fault::Full, Fault::Denied(KEYS[0])] {
             let outage = stores.outage(at, fault, &servers, &web, &mut times);
             outage.with_context(|| format!("{}, {fault:?}", stores.urls[at]))?;

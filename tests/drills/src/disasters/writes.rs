@@ -1,53 +1,12 @@
-//! The constant writes, and the account of which ones a disaster has cost.
+//! The account of which writes a disaster has cost.
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
-use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 
-use super::site::{Machine, request};
-
-/// The prefix of all written keys.
-pub(super) const PREFIX: &str = "drill/";
-
-/// The pause between two writes.
-const PAUSE: Duration = Duration::from_millis(40);
-
-/// The keys of one writer in their order, and when each was acknowledged.
-pub(super) type Acknowledged = Vec<(String, Instant)>;
-
-/// Writes one key after another through an agent, and repeats each until it is acknowledged.
-pub(super) struct Writer {
-    /// The writer stops when this is dropped.
-    running: Sender<()>,
-    thread: JoinHandle<Acknowledged>,
-}
-
-impl Writer {
-    pub(super) fn start(machine: &Machine, token: &str, disaster: usize) -> Self {
-        let (agent, token) = (machine.spec.clone(), token.to_owned());
-        let (running, stopped) = channel();
-        let thread = std::thread::spawn(move || {
-            let mut written = Vec::new();
-            while stopped.recv_timeout(PAUSE) == Err(RecvTimeoutError::Timeout) {
-                let key = format!("{PREFIX}{disaster}/{}/{}", agent.name, written.len());
-                if request(&agent, &token, "PUT", &format!("/v1/kv/{key}")).is_ok() {
-                    written.push((key, Instant::now()));
-                }
-            }
-            written
-        });
-        Self { running, thread }
-    }
-
-    pub(super) fn finish(self) -> Result<Acknowledged> {
-        drop(self.running);
-        self.thread.join().ok().context("a writer has panicked")
-    }
-}
+use crate::writer::Acknowledged;
 
 /// The acknowledged writes of all disasters so far. Others may or may not be restored.
 #[derive(Default)]

@@ -6,10 +6,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use harness::namespace::{Router, command_in, sh};
+use harness::namespace::{Router, sh};
 use harness::{
-    Agent, AgentSpec, Cluster, ClusterConfig, Host, Ports, TIMEOUT, command, leader_of, output,
-    retry,
+    Agent, AgentSpec, Cluster, ClusterConfig, Host, Ports, TIMEOUT, check_whole, leader_of, retry,
 };
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -51,15 +50,9 @@ impl Site {
         let config = ClusterConfig::servers(SERVERS)
             .clients(CLIENTS)
             .on_hosts(hosts.collect::<Result<_>>()?)
-            .running(vec![program.to_owned(); SERVERS + CLIENTS]);
-        let mut cluster = Cluster::new(&config);
-        let settings = json!({"backup": {"stores": [store]}, "history": {"max_age": "5m"}});
-        for server in &mut cluster.agents[..SERVERS] {
-            server.spec = server.spec.clone().with(&settings);
-        }
-        (0..SERVERS + CLIENTS).for_each(|index| cluster.start(index));
-        cluster.wait_for_members(SERVERS + CLIENTS);
-        cluster.wait_for_voters(&Vec::from_iter(0..SERVERS));
+            .running(vec![program.to_owned(); SERVERS + CLIENTS])
+            .with_on_servers(&json!({"backup": {"stores": [store]}, "history": {"max_age": "5m"}}));
+        let cluster = Cluster::form(&config);
         let visitor_host = add_host(&router, SERVERS + CLIENTS + 1)?;
         Ok(Self { cluster, router, visitor: None, visitor_host, scratch })
     }
@@ -86,30 +79,12 @@ impl Site {
         self.scratch.path().join("recovery.key")
     }
 
-    /// Returns the folder that has a directory for each agent of the cluster.
-    pub(super) fn folder(&self) -> String {
-        let data = self.lasting_server().data_dir();
-        data.ancestors().nth(2).unwrap_or(&data).display().to_string()
-    }
-
     /// Takes the recovery key off the first server, and shortens the retention.
     pub(super) fn configure_backup(&self) -> Result<()> {
         std::fs::rename(self.lasting_server().data_dir().join("recovery.key"), self.recovery_key())
             .context("moving recovery.key")?;
-        self.consul(&[&["snapshot", "configure"][..], &RETENTION[..]].concat())?;
+        self.lasting_server().run_ok(&[&["snapshot", "configure"][..], &RETENTION[..]].concat())?;
         self.wait_until_whole()
-    }
-
-    /// Runs a command of the program on the first server, with the management token.
-    fn consul(&self, words: &[&str]) -> Result<()> {
-        let Agent { spec, token, .. } = self.lasting_server();
-        let enter = command_in(spec.namespace.as_deref().context("a namespace")?);
-        let mut consul = command(&enter[0]);
-        consul.args(&enter[1..]).arg(&spec.program).args(words);
-        consul.env("CONSUL_HTTP_ADDR", spec.http().to_string());
-        let ended = output(consul.env("CONSUL_HTTP_TOKEN", token.as_deref().unwrap_or_default()))?;
-        ensure!(ended.code == 0, "consul {}: {}{}", words.join(" "), ended.out, ended.err);
-        Ok(())
     }
 
     /// Sends a request with the management token to the first server, until it succeeds.
@@ -125,21 +100,10 @@ impl Site {
 
     /// Waits until all agents see each other, all servers are healthy voters, and the backup is up to date.
     pub(super) fn wait_until_whole(&self) -> Result<()> {
-        let agents = &self.cluster.agents;
-        poll("the cluster is whole", || {
-            for agent in agents {
-                let name = &agent.spec.name;
-                let alive = agent.members("alive").map_err(anyhow::Error::msg);
-                let alive = alive.with_context(|| format!("asking {name}"))?;
-                let sees_all = agents.iter().all(|other| alive.contains(&other.spec.name));
-                ensure!(sees_all, "{name} sees {alive:?}");
-            }
-            let path = "/v1/operator/autopilot/health";
-            let health = self.lasting_server().try_request("GET", path, b"")?.json();
-            ensure!(health["FailureTolerance"] == 1, "{health}");
-            Ok(())
-        })?;
-        poll("the backup has all writes", || self.consul(&["snapshot", "sync"]))
+        poll("the cluster is whole", || check_whole(&self.cluster.agents))?;
+        poll("the backup has all writes", || {
+            self.lasting_server().run_ok(&["snapshot", "sync"]).map(drop)
+        })
     }
 
     /// Lets the visitor leave, and a new one join and register a service.
@@ -173,7 +137,9 @@ impl Site {
     /// Kills all agents, and returns a server that was rebuilt from their backup.
     pub(super) fn rebuild(&mut self) -> Result<Agent> {
         self.wait_until_whole()?;
-        poll("the verdict on the backup is good", || self.consul(&["snapshot", "status"]))?;
+        poll("the verdict on the backup is good", || {
+            self.lasting_server().run_ok(&["snapshot", "status"])
+        })?;
         self.cluster.agents.iter_mut().chain(&mut self.visitor).for_each(Agent::kill);
         let mut spec = self.lasting_server().spec.clone();
         spec.settings.remove("backup");

@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 
 use super::site::{SERVERS, Site, poll};
 use super::worker::{Connection, Violation, Worker, WorkerProgress};
+use crate::issuer;
 
 /// The prefix of the keys whose writes must not be lost.
 pub(super) const ACKNOWLEDGED: &str = "acknowledged/";
@@ -32,12 +33,6 @@ const VALUE_BYTES: usize = 8 << 10;
 /// The share of its rounds would depend on the machine, since a refused round is quick and a successful one waits for disks.
 const FAILED_PERCENT_MAX: u32 = 25;
 
-/// An Ed25519 key, whose private part was discarded.
-const PUBLIC_KEY: &str = "-----BEGIN PUBLIC KEY-----\nMCowBQYDK2VwAyEAauTG5+TnvPrAKozj3j8i413PjrxQ1KdXkG3hUrnvOlw=\n-----END PUBLIC KEY-----\n";
-
-/// A JWT of that key for the audience `consul`, with the claim `app`, valid until 2100.
-const JWT: &str = "eyJhbGciOiJFZERTQSJ9.eyJpYXQiOjE3MDAwMDAwMDAsImV4cCI6NDEwMjQ0NDgwMCwiYXVkIjoiY29uc3VsIiwiYXBwIjoid2ViIn0.iCy5yHypDGcZ60wms1MRvPn-_LMW6jFdg7yId-gh6xNVTOBJtWidw6MMamEqWOwexAnMEIQ_W9lakctjFfANAg";
-
 /// The acknowledged keys of one writer that it has not begun to delete, oldest first.
 type Keys = Arc<Mutex<VecDeque<String>>>;
 
@@ -51,12 +46,8 @@ impl Traffic {
         let rules =
             r#"key_prefix "locks/" { policy = "write" } session_prefix "" { policy = "write" }"#;
         site.put("/v1/acl/policy", &json!({"Name": "locks", "Rules": rules}))?;
-        let config = json!({
-            "JWTValidationPubKeys": [PUBLIC_KEY],
-            "BoundAudiences": ["consul"],
-            "ClaimMappings": {"app": "app"},
-        });
-        let method = json!({"Name": "jobs", "Type": "jwt", "MaxTokenTTL": "1m", "Config": config});
+        let method =
+            json!({"Name": "jobs", "Type": "jwt", "MaxTokenTTL": "1m", "Config": issuer::config()});
         site.put("/v1/acl/auth-method", &method)?;
         let rule = json!({"AuthMethod": "jobs", "BindType": "service", "BindName": "${value.app}"});
         site.put("/v1/acl/binding-rule", &rule)?;
@@ -204,7 +195,7 @@ fn churn(agent: &Agent) -> impl FnMut(u64) -> Result<()> + use<> {
 fn logins(agent: &Agent) -> impl FnMut(u64) -> Result<()> + use<> {
     let mut connection = Connection::new(agent);
     move |number| {
-        let login = json!({"AuthMethod": "jobs", "BearerToken": JWT});
+        let login = json!({"AuthMethod": "jobs", "BearerToken": issuer::JWT});
         let token = connection.call(Some(""), ("POST", "/v1/acl/login"), &login)?.json();
         let secret = Some(text(&token, "SecretID")?);
         connection.call(secret, ("GET", "/v1/catalog/nodes"), &Value::Null)?;

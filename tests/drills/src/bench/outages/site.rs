@@ -7,7 +7,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use harness::namespace::{Router, sh};
-use harness::{Agent, Cluster, ClusterConfig, Host, Ports, command, leader_of, output, retry};
+use harness::{
+    Agent, Cluster, ClusterConfig, Host, Ports, check_whole, command, leader_of, output, retry,
+};
 use serde_json::json;
 
 use crate::bench::Setup;
@@ -181,18 +183,8 @@ impl Site {
 
     /// Waits until all servers are healthy voters, and every agent sees all others.
     fn wait_until_whole(&self) -> Result<()> {
-        let agents = &self.cluster.agents;
-        retry(TIMEOUT, "the cluster is whole", || {
-            for agent in agents {
-                let alive = agent.members("alive").map_err(anyhow::Error::msg)?;
-                ensure!(alive.len() == agents.len(), "{} sees {alive:?}", agent.spec.name);
-            }
-            leader_of(self.servers().iter())?;
-            let health = agents[0].try_request("GET", "/v1/operator/autopilot/health", b"")?.json();
-            ensure!(health["FailureTolerance"] == 1, "{health}");
-            Ok(())
-        })
-        .with_context(|| self.cluster.logs())
+        retry(TIMEOUT, "the cluster is whole", || check_whole(&self.cluster.agents))
+            .with_context(|| self.cluster.logs())
     }
 }
 

@@ -143,16 +143,11 @@ impl Site {
     fn check_whole(&self) -> Result<()> {
         let first = if self.program.kind == Kind::Relay { CLIENT } else { 0 };
         (first..self.agents.len()).try_for_each(|at| self.write(at, Duration::from_secs(2)))?;
-        let leader = &self.agents[self.leader()?];
         if self.program.is_consul() {
-            for agent in &self.agents {
-                let alive = agent.members("alive").map_err(anyhow::Error::msg)?;
-                ensure!(alive.len() == self.agents.len(), "{} sees {alive:?}", agent.spec.name);
-            }
-            let health = leader.try_request("GET", "/v1/operator/autopilot/health", b"")?.json();
-            ensure!(health["FailureTolerance"] == 1, "{health}");
+            harness::check_whole(&self.agents)
+        } else {
+            self.leader().map(drop)
         }
-        Ok(())
     }
 
     /// Makes the requests to a peer pass a follower, as two of three do if a server is chosen at random.
