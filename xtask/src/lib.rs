@@ -124,8 +124,8 @@ const COMMANDS: &[Command] = &[
     #[cfg(target_os = "linux")]
     Command {
         name: "rolling",
-        operands: "OLD_BINARY [--release] [--no-build] [--binary PATH]",
-        about: "upgrade a cluster from an older binary agent by agent under writes, downgrade a server and a client agent, and compare the responses of every endpoint; from 0.4.0 on, also take a cluster from -init there and back",
+        operands: "PREVIOUS SECOND_PREVIOUS OLDER [--roll | --full-stop] [--binary PATH]",
+        about: "upgrade from the binaries of three releases; --roll: only roll a production cluster of the previous release here and back under writes, with a client agent of the second previous one, and then finish the upgrade; --full-stop: only upgrade a cluster of the older release with a full stop",
         run: in_drills,
     },
     #[cfg(target_os = "linux")]

@@ -7,7 +7,7 @@
 
 mod acl;
 mod agent_path;
-mod by_hand;
+pub(crate) mod by_hand;
 mod ceiling;
 mod checkpoints;
 mod cluster;

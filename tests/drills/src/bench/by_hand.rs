@@ -8,11 +8,11 @@ use anyhow::{Context, Result, ensure};
 use harness::{Agent, Cluster, ClusterConfig, TIMEOUT, retry};
 use serde_json::{Value, json};
 
-/// The management token of HashiCorp's agents.
+/// The management token.
 const TOKEN: &str = "6f1c1f0e-5b1a-4c52-9d53-0c0e6a1b7e11";
 
-/// Creates HashiCorp's agents without starting them, and their certificates in `folder`.
-pub(super) fn cluster(config: &ClusterConfig, folder: &Path) -> Result<Cluster> {
+/// Creates the agents without starting them, and their certificates in `folder`.
+pub(crate) fn cluster(config: &ClusterConfig, folder: &Path) -> Result<Cluster> {
     make_certificates(folder, &[])?;
     let mut cluster = Cluster::new(&config.clone().plain());
     let settings = json!({

@@ -1,13 +1,16 @@
-//! The requests that are sent to each agent, and the normalization of responses for comparison.
+//! The sweep of endpoints through an agent, and the normalization of its responses for comparison.
 
-use std::net::SocketAddr;
+use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
+use harness::{Agent, TIMEOUT, retry};
 use serde_json::Value;
 
-use crate::bench::connection::once;
+/// How long a GET with an unexpected response is repeated, because the catalog follows an agent's changes with a delay.
+const SETTLING: Duration = Duration::from_secs(20);
 
-/// Method, path and body. `{me}` is the agent's name, `{id}` the last returned `ID`, and `{archive}` the last snapshot.
+/// Method, path and body. `{me}` is the agent's name, `{id}` the last returned id, and `{archive}` the last snapshot.
+/// In place of a body, a GET has a text for which it waits.
 ///
 /// Requests that stop an agent or never end are left out, and so is a restore of the whole state, which would undo the
 /// concurrent writes.
@@ -32,8 +35,8 @@ const REQUESTS: &[(&str, &str, &str)] = &[
     ("GET", "/v1/kv/t/{me}?recurse", ""),
     ("GET", "/v1/kv/t/{me}?keys&separator=/", ""),
     ("GET", "/v1/kv/t/none", ""),
-    ("GET", "/v1/snapshot?token=root", ""),
-    ("PUT", "/v1/snapshot/part?kv-prefix=t/{me}&mode=merge&token=root", "{archive}"),
+    ("GET", "/v1/snapshot", ""),
+    ("PUT", "/v1/snapshot/part?kv-prefix=t/{me}&mode=merge", "{archive}"),
     ("DELETE", "/v1/kv/t/{me}?recurse", ""),
     ("PUT", "/v1/session/create", r#"{"Name":"{me}","TTL":"60s","Behavior":"delete"}"#),
     ("GET", "/v1/session/info/{id}", ""),
@@ -46,10 +49,10 @@ const REQUESTS: &[(&str, &str, &str)] = &[
     ("DELETE", "/v1/kv/t/{me}?recurse", ""),
     ("GET", "/v1/catalog/datacenters", ""),
     ("GET", "/v1/catalog/nodes", ""),
-    ("GET", "/v1/catalog/nodes?near=server-2", ""),
+    ("GET", "/v1/catalog/nodes?near=s0", ""),
     ("GET", "/v1/catalog/services", ""),
     ("GET", "/v1/catalog/service/consul", ""),
-    ("GET", "/v1/catalog/node/server-2", ""),
+    ("GET", "/v1/catalog/node/s0", ""),
     (
         "PUT",
         "/v1/catalog/register",
@@ -64,27 +67,22 @@ const REQUESTS: &[(&str, &str, &str)] = &[
     ("GET", "/v1/query/{id}", ""),
     ("GET", "/v1/query/q-{me}/execute", ""),
     ("GET", "/v1/query/q-{me}/explain", ""),
-    ("GET", "/v1/query?token=root", ""),
+    ("GET", "/v1/query", ""),
     ("PUT", "/v1/query/{id}", r#"{"Name":"q-{me}","Service":{"Service":"db","Tags":["b"]}}"#),
     ("DELETE", "/v1/query/{id}", ""),
     ("PUT", "/v1/catalog/deregister", r#"{"Node":"out-{me}"}"#),
-    (
-        "PUT",
-        "/v1/acl/create?token=root",
-        r#"{"Name":"{me}","Rules":"key \"\" { policy = \"read\" }"}"#,
-    ),
-    ("GET", "/v1/acl/info/{id}", ""),
-    ("GET", "/v1/kv/t/none?token={id}", ""),
-    ("PUT", "/v1/kv/t/none?token={id}", "no"),
-    ("PUT", "/v1/acl/clone/{id}?token=root", ""),
-    ("PUT", "/v1/acl/update?token=root", r#"{"ID":"{id}","Name":"{me}","Type":"client"}"#),
-    ("GET", "/v1/acl/list?token=root", ""),
-    ("PUT", "/v1/acl/destroy/{id}?token=root", ""),
+    ("PUT", "/v1/acl/policy", r#"{"Name":"{me}","Rules":"key_prefix \"\" { policy = \"read\" }"}"#),
+    ("GET", "/v1/acl/policies", ""),
+    ("DELETE", "/v1/acl/policy/{id}", ""),
+    ("PUT", "/v1/acl/token", r#"{"Description":"{me}","Policies":[{"Name":"keys"}]}"#),
+    ("GET", "/v1/acl/token/{id}", ""),
+    ("PUT", "/v1/acl/token/{id}", r#"{"Description":"{me}"}"#),
+    ("DELETE", "/v1/acl/token/{id}", ""),
     ("GET", "/v1/acl/replication", ""),
     ("PUT", "/v1/event/fire/deploy?node=none", "v2"),
     ("GET", "/v1/event/list?name=none", ""),
     ("GET", "/v1/coordinate/datacenters", ""),
-    ("GET", "/v1/coordinate/nodes", ""),
+    ("GET", "/v1/coordinate/nodes", "Coord"),
     ("PUT", "/v1/agent/service/register", r#"{"Name":"web-{me}","Port":80,"Check":{"TTL":"60s"}}"#),
     ("PUT", "/v1/agent/check/pass/service:web-{me}?note=fine", ""),
     ("PUT", "/v1/agent/check/register", r#"{"Name":"mem","TTL":"60s"}"#),
@@ -93,25 +91,24 @@ const REQUESTS: &[(&str, &str, &str)] = &[
     ("PUT", "/v1/agent/check/update/mem", r#"{"Status":"passing","Output":"free"}"#),
     ("GET", "/v1/agent/services", ""),
     ("GET", "/v1/agent/checks", ""),
-    ("GET", "/v1/health/service/web-{me}?passing", ""),
+    ("GET", "/v1/health/service/web-{me}?passing", "fine"),
     ("PUT", "/v1/agent/service/maintenance/web-{me}?enable=true", ""),
-    ("GET", "/v1/health/checks/web-{me}", ""),
+    ("GET", "/v1/health/checks/web-{me}", "_service_maintenance"),
     ("PUT", "/v1/agent/service/deregister/web-{me}", ""),
     ("PUT", "/v1/agent/check/deregister/mem", ""),
     ("PUT", "/v1/agent/maintenance?enable=true&reason=x", ""),
-    ("GET", "/v1/health/node/{me}", ""),
+    ("GET", "/v1/health/node/{me}", "_node_maintenance"),
     ("PUT", "/v1/agent/maintenance?enable=false", ""),
     ("GET", "/v1/agent/self", ""),
     ("GET", "/v1/agent/metrics", ""),
     ("GET", "/v1/agent/members", ""),
-    ("PUT", "/v1/agent/join/127.0.0.2", ""),
+    ("PUT", "/v1/agent/join/127.0.0.1", ""),
     ("PUT", "/v1/agent/reload", ""),
-    ("GET", "/v1/operator/raft/configuration?token=root", ""),
-    ("DELETE", "/v1/operator/raft/peer?address=10.9.9.9:1&token=root", ""),
-    ("GET", "/v1/operator/keyring?token=root", ""),
-    ("POST", "/v1/operator/keyring?token=root", r#"{"Key":"AAAAAAAAAAAAAAAAAAAAAA=="}"#),
-    ("PUT", "/v1/operator/keyring?token=root", r#"{"Key":"pUqJrVyVRj5jsiYEkM/tFQ=="}"#),
-    ("DELETE", "/v1/operator/keyring?token=root", r#"{"Key":"AAAAAAAAAAAAAAAAAAAAAA=="}"#),
+    ("GET", "/v1/operator/raft/configuration", ""),
+    ("DELETE", "/v1/operator/raft/peer?address=10.9.9.9:1", ""),
+    ("GET", "/v1/operator/keyring", ""),
+    ("POST", "/v1/operator/keyring", r#"{"Key":"AAAAAAAAAAAAAAAAAAAAAA=="}"#),
+    ("DELETE", "/v1/operator/keyring", r#"{"Key":"AAAAAAAAAAAAAAAAAAAAAA=="}"#),
 ];
 
 /// Fields whose values change over time.
@@ -119,7 +116,10 @@ const CHANGING: &[&str] = &[
     "CreateIndex",
     "ModifyIndex",
     "LockIndex",
+    "LastIndex",
     "Index",
+    "CreateTime",
+    "Hash",
     "Leader",
     "TTLLeft",
     "Vec",
@@ -135,60 +135,63 @@ const CHANGING: &[&str] = &[
     "Samples",
 ];
 
-/// A request and its normalized response.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Exchange {
-    pub(super) request: String,
-    pub(super) response: String,
-}
+/// The service that moves with the leadership.
+const BACKUP: &str = "consul-backup";
 
-/// Sends all requests to an agent.
-///
-/// A GET whose response isn't the `expected` one is repeated while `pause` returns true, because the catalog follows an
-/// agent's changes with a delay.
-pub(super) fn send_all(
-    name: &str,
-    address: SocketAddr,
-    expected: &[Exchange],
-    mut pause: impl FnMut() -> bool,
-) -> Result<Vec<Exchange>> {
-    let (mut id, mut archive) = (String::new(), Vec::new());
-    let mut exchanges = Vec::with_capacity(REQUESTS.len());
+/// The normalized responses of one agent to [`REQUESTS`].
+pub(super) type Responses = Vec<String>;
+
+/// Sends all requests to an agent. A GET is repeated for a while if there are `known` responses, and it gets another.
+pub(super) fn sweep(agent: &Agent, known: &[Responses]) -> Result<Responses> {
+    let (mut id, mut archive, mut responses) = (String::new(), Vec::new(), Vec::new());
     for (at, (method, path, body)) in REQUESTS.iter().enumerate() {
-        let fill = |text: &str| text.replace("{me}", name).replace("{id}", &id);
+        let fill = |text: &str| text.replace("{me}", &agent.spec.name).replace("{id}", &id);
         let (path, text) = (fill(path), fill(body));
-        let sent = if *body == "{archive}" { &archive } else { text.as_bytes() };
-        let expected = expected.get(at);
-        let (status, body) = loop {
-            let response = once(address, method, &path, sent)?;
-            let status = response.status;
-            let body = response.into_body().with_context(|| format!("{method} {path}"))?;
-            let normalized = normalize_response(status, &body);
-            let is_expected = expected.is_none_or(|expected| expected.response == normalized);
-            if is_expected || *method != "GET" || !pause() {
-                break (status, body);
-            }
+        let sent = match (*method, *body) {
+            ("GET", _) => &[],
+            (_, "{archive}") => &archive[..],
+            _ => text.as_bytes(),
         };
-        match serde_json::from_slice::<Value>(&body) {
-            Ok(value) => {
-                let found = value["ID"].as_str().or_else(|| value[0]["ID"].as_str());
-                if let Some(found) = found.filter(|_| *method != "GET") {
-                    found.clone_into(&mut id);
-                }
-            }
-            Err(_) if path.starts_with("/v1/snapshot?") => archive.clone_from(&body),
-            Err(_) => {}
+        let send = || agent.connect()?.request(method, &path, sent, TIMEOUT);
+        let send_until_known = || {
+            let response = send()?;
+            let normalized = normalize_response(response.status, &response.body);
+            let is_known = known.is_empty() || known.iter().any(|it| it[at] == normalized);
+            ensure!(is_known && normalized.contains(&text), "it differs");
+            Ok(response)
+        };
+        let may_lag = *method == "GET";
+        let settled = may_lag.then(|| retry(SETTLING, &path, send_until_known).ok()).flatten();
+        let response = settled.map_or_else(send, Ok);
+        let response =
+            response.with_context(|| format!("{method} {path} at {}", agent.spec.name))?;
+        responses.push(normalize_response(response.status, &response.body));
+        let json = response.json();
+        let found = json["AccessorID"].as_str().or(json["ID"].as_str()).or(json[0]["ID"].as_str());
+        if let Some(found) = found.filter(|_| *method != "GET") {
+            found.clone_into(&mut id);
+        } else if path == "/v1/snapshot" {
+            archive = response.body;
         }
-        let (_, request, _) = REQUESTS[at];
-        exchanges.push(Exchange {
-            request: format!("{method} {request}"),
-            response: normalize_response(status, &body),
-        });
     }
-    Ok(exchanges)
+    Ok(responses)
 }
 
-/// Removes ids, changing fields and the numbers in names and addresses, and sorts and deduplicates lists.
+/// Checks that each response is one of the `known` ones, and has the status of the first of them.
+pub(super) fn compare(responses: &Responses, known: &[Responses]) -> Result<()> {
+    let mut differences = Vec::new();
+    for (at, ((method, path, _), response)) in REQUESTS.iter().zip(responses).enumerate() {
+        let expected = Vec::from_iter(known.iter().map(|it| it[at].as_str()));
+        if !expected.contains(&response.as_str()) || response[..3] != expected[0][..3] {
+            let expected = expected.join("\n  or: ");
+            differences.push(format!("{method} {path}: {response}\n  expected: {expected}"));
+        }
+    }
+    ensure!(differences.is_empty(), "{}", differences.join("\n"));
+    Ok(())
+}
+
+/// Removes ids, changing fields and the numbers in addresses, and sorts and deduplicates lists.
 fn normalize_response(status: u16, body: &[u8]) -> String {
     let body = match serde_json::from_slice::<Value>(body) {
         Ok(value) => normalize(value).to_string(),
@@ -200,26 +203,22 @@ fn normalize_response(status: u16, body: &[u8]) -> String {
 
 fn normalize(value: Value) -> Value {
     match value {
-        Value::Object(mut fields) => {
-            // The WAN pool grows with each upgraded server, so what counts is whether all its members have a key.
-            if fields.get("WAN") == Some(&Value::Bool(true))
-                && let Some(members) = fields.remove("NumNodes")
-                && let Some(Value::Object(keys)) = fields.get_mut("Keys")
-            {
-                keys.values_mut().for_each(|count| *count = Value::Bool(*count == members));
-            }
-            // Nodes send their coordinates at different times.
-            let is_coordinate = fields.contains_key("Coord");
-            let fields = fields.into_iter().map(|(key, value)| {
-                let is_changing =
-                    CHANGING.contains(&key.as_str()) || (is_coordinate && key == "Node");
+        Value::Object(fields) => {
+            // Nodes send their coordinates at different times, and the tags of a member name its release.
+            let (is_coordinate, is_member) =
+                (fields.contains_key("Coord"), fields.contains_key("DelegateCur"));
+            let fields = fields.into_iter().filter(|(key, _)| key != BACKUP).map(|(key, value)| {
+                let is_changing = CHANGING.contains(&key.as_str())
+                    || (is_coordinate && key == "Node")
+                    || (is_member && key == "Tags");
                 let value = if is_changing { Value::Null } else { normalize(value) };
                 (normalize_text(&key), value)
             });
             Value::Object(fields.collect())
         }
         Value::Array(values) => {
-            let mut values: Vec<Value> = values.into_iter().map(normalize).collect();
+            let values = values.into_iter().filter(|it| it["ServiceID"] != BACKUP);
+            let mut values: Vec<Value> = values.map(normalize).collect();
             values.sort_by_key(Value::to_string);
             values.dedup();
             Value::Array(values)
@@ -229,18 +228,21 @@ fn normalize(value: Value) -> Value {
     }
 }
 
-/// Removes ids and the numbers of agents, addresses and indexes.
+/// Removes ids, gossip keys, and the numbers of addresses and indexes.
 fn normalize_text(text: &str) -> String {
+    if text.len() == 44 && text.ends_with('=') {
+        return "<gossip key>".to_owned();
+    }
     let words = text.split_inclusive(|c: char| !c.is_ascii_hexdigit() && c != '-');
     let words = words.map(|word| {
         let hyphens = word.match_indices('-').map(|(at, _)| at);
         let is_id = word.len() >= 36 && hyphens.eq([8, 13, 18, 23]);
         if is_id { "<id>" } else { word }
     });
-    // Each hop adds this prefix, and a client agent may send its request to the leader or to a follower.
+    // Each hop adds this prefix, and the hops depend on which server leads.
     let text = words.collect::<String>();
-    let mut text = text.replace("rpc error: rpc error: ", "rpc error: ");
-    for before in ["server-", "client-", "127.0.0.", "modify index "] {
+    let mut text = text.replace("rpc error: ", "");
+    for before in ["127.0.0.", "modify index "] {
         let mut parts = text.split(before);
         let mut normalized = parts.next().unwrap_or_default().to_owned();
         for part in parts {
@@ -257,10 +259,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn responses_of_two_agents_are_equal_after_normalization() {
+    fn two_responses_are_equal_after_normalization() {
         let response = |id: u32, number: u32, value: &str| {
             let body = format!(
-                r#"[{{"ID":"{id:08}-f2ab-4d0a-9d5b-2f7e7c8a1b02","Index":{number},"Node":"server-{number}"}},{{"Value":"{value}"}}]"#
+                r#"[{{"ID":"{id:08}-f2ab-4d0a-9d5b-2f7e7c8a1b02","Index":{number},"Address":"127.0.0.{number}"}},{{"Value":"{value}"}}]"#
             );
             normalize_response(200, body.as_bytes())
         };
