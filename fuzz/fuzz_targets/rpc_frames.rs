@@ -1,7 +1,7 @@
 //! RPC frames from another member, their reassembly into messages, and the requests in them.
 #![no_main]
 
-use protocol::{Call, Format};
+use protocol::Call;
 use rpc::frame::{self, Assembler, ByteBudget, Kind};
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
@@ -24,8 +24,7 @@ libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
                         assembler.add_part(frame.id, frame.payload)
                     }
                     _ => assembler.finish(frame.id, frame.payload).map(|message| {
-                        let _ = Call::decode(&message, Format::One);
-                        let _ = Call::decode(&message, Format::Two);
+                        let _ = Call::decode(&message);
                     }),
                 };
                 if result.is_err() {

@@ -3,8 +3,7 @@
 
 use model::Error;
 use model::subscription::{Rows, Splice};
-use protocol::handshake::{self, Hello};
-use protocol::{Call, FeatureLevel, Reply, Response, ServerError, SnapshotRequest};
+use protocol::{Call, FeatureLevel, Reply, Response, ServerError, SnapshotRequest, handshake};
 
 /// The most hops of an error that must be readable after it was forwarded. A real error has a few.
 ///
@@ -21,8 +20,8 @@ fn hops(error: &Error) -> usize {
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     let _ = (
-        handshake::welcome(bytes, protocol::FeatureLevel::NEWEST),
-        Hello::FIRST.outcome(bytes),
+        handshake::welcome(bytes, FeatureLevel::NEWEST),
+        handshake::level_of_server(bytes),
         SnapshotRequest::decode(bytes),
     );
     let splice = [Splice { at: 0, removed: 0, inserted: bytes.into() }];
@@ -31,24 +30,20 @@ libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     for mut rows in lists {
         let _ = protocol::subscription::apply(&mut rows, &splice);
     }
-    // A member must be able to forward what it accepts, in either format.
-    let levels = [FeatureLevel::Four, FeatureLevel::Five];
-    for (from, to) in levels.into_iter().flat_map(|from| levels.map(|to| (from.format(), to))) {
-        match Call::decode(bytes, from) {
-            Ok((call, _)) => {
-                let written = call.encode(to).expect("a decoded call encodes");
-                Call::decode(&written, to.format()).expect("the encoded call decodes");
-            }
-            Err(error) => drop(error.to_string()),
+    // A member must be able to forward what it accepts.
+    match Call::decode(bytes) {
+        Ok(call) => {
+            let written = call.encode().expect("a decoded call encodes");
+            Call::decode(&written).expect("the encoded call decodes");
         }
-        if let Ok(result) = Reply::<Response>::decode(bytes, from) {
-            let is_deep = matches!(&result, Err(ServerError::Failed(it)) if hops(it) > HOPS_MAX);
-            let mut written = Vec::new();
-            let reply = Reply::new(result, to.format());
-            reply.write(Some(&mut written), usize::MAX).expect("a decoded reply encodes");
-            if let Err(error) = Reply::<Response>::decode(&written, to.format()) {
-                assert!(is_deep, "the reply doesn't decode: {error}");
-            }
+        Err(error) => drop(error.to_string()),
+    }
+    if let Ok(result) = Reply::<Response>::decode(bytes) {
+        let is_deep = matches!(&result, Err(ServerError::Failed(it)) if hops(it) > HOPS_MAX);
+        let mut written = Vec::new();
+        Reply::new(result).write(Some(&mut written), usize::MAX).expect("a decoded reply encodes");
+        if let Err(error) = Reply::<Response>::decode(&written) {
+            assert!(is_deep, "the reply doesn't decode: {error}");
         }
     }
 });

@@ -66,6 +66,7 @@ mod troubleshoot;
 mod typos;
 mod ui;
 pub mod unsupported;
+mod upgrade;
 mod version;
 mod watch;
 
@@ -217,6 +218,8 @@ impl Command {
         }),
         Self::new(&operator::RAFT, operator::raft),
         Self::new(&operator_recover::SYNTAX, operator_recover::run),
+        Self::new(&upgrade::FINISH, upgrade::finish),
+        Self::new(&upgrade::STATUS, upgrade::status),
         Self::new(&operator_usage::INSTANCES, |parsed, console| {
             http::flags_only(parsed, console, operator_usage::instances)
         }),
@@ -381,6 +384,11 @@ const GROUPS: &[Group] = &[
         name: "operator autopilot",
         summary: "Configure autopilot and show the health of the servers",
         about: "Autopilot tracks the health of the servers, promotes new ones, and can remove failed ones.",
+    },
+    Group {
+        name: "operator upgrade",
+        summary: "Inspect and finish an upgrade",
+        about: "Show the releases of the agents, and take the last step of an upgrade.",
     },
     Group {
         name: "operator usage",
@@ -677,6 +685,8 @@ mod tests {
             ("operator verify", &[&flag]),
             ("operator raft", &[&flag, "-list-peers"]),
             ("operator recover", &["-data-dir=/nonexistent"]),
+            ("operator upgrade finish", &[&flag]),
+            ("operator upgrade status", &[&flag]),
             ("operator usage instances", &[&flag]),
             ("reload", &[&flag]),
             ("rtt", &[&flag, "a", "b"]),

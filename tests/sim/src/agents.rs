@@ -59,8 +59,6 @@ pub(crate) struct Agent {
     pub(crate) local: LocalState,
     /// The agent's RPC handle to the servers.
     pub(crate) cluster: Cluster,
-    /// The level of the release that it stands for.
-    pub(crate) level: rpc::FeatureLevel,
     pub(crate) gossip: Option<Gossip>,
     /// The agent's tasks. Dropping the set aborts them.
     tasks: JoinSet<()>,
@@ -119,13 +117,7 @@ impl Machine {
         let started =
             self.spawn_local_state(task, &servers, gossip.clone(), definitions, &mut tasks);
         match started.await {
-            Ok(Ok(())) => Ok(Agent {
-                local,
-                cluster: Cluster::new(servers),
-                level: process.level,
-                gossip,
-                tasks,
-            }),
+            Ok(Ok(())) => Ok(Agent { local, cluster: Cluster::new(servers), gossip, tasks }),
             Ok(Err(reason)) => Err(violation(reason.to_string())),
             Err(_) => Err(violation("its local state task ended".to_owned())),
         }

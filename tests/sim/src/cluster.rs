@@ -307,6 +307,7 @@ impl Cluster {
             acl: self.acl.clone(),
             history: self.history,
             level,
+            starts_finished: !self.network.has_mixed_levels(),
             ..plain_config(slot, &self.slots[slot].name, self.behavior, self.rng.random())
         }
     }
@@ -355,7 +356,8 @@ impl Cluster {
     pub(crate) async fn try_start(&mut self, slot: usize) -> Result<(), StartError> {
         self.slots[slot].storage.set_bandwidth(self.disk_bandwidth);
         let log = self.log_config(slot);
-        let process = self.network.start_process(slot);
+        let mut process = self.network.start_process(slot);
+        process.level = process.level.max(FeatureLevel::OLDEST_SERVER);
         let mut config = self.server_config(slot, process.level);
         let gossip = match self.start_gossip(slot).await {
             Ok(gossip) => gossip,
@@ -929,6 +931,7 @@ pub(crate) fn plain_config(
         backup: server::BackupConfig::default(),
         autopilot: model::AutopilotConfig::defaults(behavior),
         behavior,
+        starts_finished: false,
         level: FeatureLevel::NEWEST,
         is_cleanup_explicit: false,
         awaited_takeover: None,

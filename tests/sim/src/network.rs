@@ -32,14 +32,9 @@ pub(crate) use self::socket::Process;
 use self::tcp::Tcp;
 pub(crate) use self::traffic::Traffic;
 
-/// The levels that processes draw while they are mixed: those of the releases, and more often today's.
-const LEVELS: [FeatureLevel; 5] = [
-    FeatureLevel::One,
-    FeatureLevel::Four,
-    FeatureLevel::Five,
-    FeatureLevel::Six,
-    FeatureLevel::NEWEST,
-];
+/// The levels that processes draw while they are mixed.
+const LEVELS: [FeatureLevel; 3] =
+    [FeatureLevel::OLDEST_CLIENT, FeatureLevel::OLDEST_SERVER, FeatureLevel::NEWEST];
 
 /// Returns the RPC address of a slot.
 pub(crate) fn address(slot: usize) -> String {
@@ -155,6 +150,10 @@ impl Network {
     /// Makes each process that starts from now on one of any release, as in rolling upgrades and downgrades.
     pub(crate) fn mix_levels(&self) {
         self.state().has_mixed_levels = true;
+    }
+
+    pub(crate) fn has_mixed_levels(&self) -> bool {
+        self.state().has_mixed_levels
     }
 
     /// Starts a process at a slot, in place of the one before.

@@ -244,6 +244,7 @@ impl World {
                 | Error::AclNotFound
                 | Error::NotFound(_)
                 | Error::Invalid(_)
+                | Error::Unenrolled(_)
                 | Error::AclsDisabled
                 | Error::Unavailable(_)
                 | Error::Busy(_)

@@ -41,12 +41,11 @@ use crate::leader_health::LeaderHealth;
 use crate::log::{EntryId, Log};
 use crate::lost_tail::LostTail;
 use crate::peer::{NodeId, Peer};
-use crate::raft::codec::{Candidacy, Request, Response};
 use crate::raft::link::Links;
 use crate::raft::machine::CheckpointTracker;
 use crate::raft::network::to_peer;
 use crate::raft::watch::Published;
-use crate::raft::{Membership, Node, Raft, Types, Vote};
+use crate::raft::{Membership, Node, Raft, Types};
 use crate::rebuild::{RebuildError, Rebuilds};
 use crate::recovery::DirectoryInfo;
 use crate::request_handler::RequestHandler;
@@ -215,11 +214,6 @@ impl Consensus {
         // Both clocks may be off by 1 %, in opposite directions.
         let lease = member.handler.held.length().mul_f64(0.98);
         acked.elapsed() < lease && member.suspension.awake_for() > acked.elapsed()
-    }
-
-    /// Says whether all servers know [short leases](crate::FastFailover). Otherwise this one states none when it leads.
-    pub fn allow_short_leases(&self, is_allowed: bool) {
-        self.member.handler.held.allow_stating(is_allowed);
     }
 
     pub(crate) fn raft(&self) -> &Raft {
@@ -410,24 +404,6 @@ impl Consensus {
         let leader =
             leader.filter(|leader| leader.id != self.id()).ok_or(RebuildError::NoLeader)?;
         Box::pin(self.member.rebuilds.run(&leader)).await
-    }
-
-    /// Returns whether a server has a log from before a recovery of this cluster; `None` if it doesn't answer.
-    ///
-    /// Servers of releases before 0.4.0 don't notice that themselves, so a leader must not add them.
-    pub async fn predates_recovery(&self, peer: &Peer) -> Option<bool> {
-        let term = self.member.leadership.borrow().term;
-        if !recovery::is_across_recovery(0, term) {
-            return Some(false);
-        }
-        // A pre-vote changes nothing, and this one is granted by no server with a log.
-        let probe = Request::PreVote(Candidacy::new(Vote::new(0, self.id()), None));
-        let network = &self.member.rebuilds.network;
-        let Ok(Response::Vote(answer)) = network.call(peer, probe, network.timeout).await else {
-            return None;
-        };
-        let is_older = recovery::is_across_recovery(answer.vote.leader_id.term, term);
-        Some(is_older && answer.last_log_id.is_some())
     }
 
     /// Shuts the member down, and returns when all data is on disk and all tasks have ended.

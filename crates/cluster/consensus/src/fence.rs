@@ -238,6 +238,12 @@ pub(crate) async fn judge(raft: &Raft, history: History, request: &Request) -> F
     exact.await.map_or(FenceAction::Refuse, |(vote, votes)| verdict(claim, history, vote, votes))
 }
 
+/// Returns the server that claims a vote with this message: a candidate or a leader.
+pub fn claimant_of(message: &bytes::Bytes) -> Option<NodeId> {
+    let request = crate::raft::codec::Envelope::decode(message).ok()?.request;
+    Some(Claim::of(&request, None)?.vote.leader_id.voted_for)
+}
+
 /// What a request says about its sender.
 #[derive(Clone, Copy, Debug)]
 struct Claim {

@@ -4,7 +4,6 @@
 //! lease exceeds [`Config::lease_max`]. A leader may state the length of its lease. Once that has ended, a follower that also
 //! suspects the leader may vote.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use locks::{Mutex, MutexGuard};
@@ -19,7 +18,6 @@ use crate::raft::Vote;
 pub(crate) struct HeldLease {
     length: Duration,
     short: Option<Duration>,
-    may_state: AtomicBool,
 }
 
 impl HeldLease {
@@ -27,16 +25,12 @@ impl HeldLease {
         let short = config.fast_failover.map(|timing| timing.lease);
         let own = short.unwrap_or(config.election_timeout_min);
         let length = own.min(config.lease_max.unwrap_or(own));
-        Self { length, short, may_state: AtomicBool::new(true) }
-    }
-
-    pub(crate) fn allow_stating(&self, is_allowed: bool) {
-        self.may_state.store(is_allowed, Ordering::Relaxed);
+        Self { length, short }
     }
 
     /// Returns the length to tell a follower, if there is one.
     pub(crate) fn state(&self) -> Option<Duration> {
-        self.short.filter(|_| self.may_state.load(Ordering::Relaxed))
+        self.short
     }
 
     /// Returns the time after a message for which the followers that have acknowledged it elect no other leader.

@@ -69,7 +69,7 @@ pub use consensus::{
 };
 pub use decode::{decode_checkpoint, decode_message, decode_records, decode_segment, decode_small};
 pub use disk::{Disk, MemoryDisk, RealDisk};
-pub use fence::FenceCause;
+pub use fence::{FenceCause, claimant_of};
 pub use machine::{
     ApplyFuture, ApplyResponse, Committed, MachineError, Payload, StateMachine, StateView,
 };

@@ -49,7 +49,21 @@ impl SideFile {
     /// # Errors
     /// Those of the disk. The file then has the old content or the new.
     pub async fn replace(&self, content: &[u8]) -> io::Result<()> {
-        let (Self { disk, name }, bytes) = (self.clone(), durable::encode(content));
+        self.replace_bytes(durable::encode(content)).await
+    }
+
+    /// Like [`Self::replace`], in a format at which the releases before 0.6.0 refuse the whole directory.
+    ///
+    /// # Errors
+    /// As [`Self::replace`].
+    pub async fn replace_in_format_2(&self, content: &[u8]) -> io::Result<()> {
+        let mut bytes = durable::encode(content);
+        bytes[..durable::MAGIC_2.len()].copy_from_slice(durable::MAGIC_2);
+        self.replace_bytes(bytes).await
+    }
+
+    async fn replace_bytes(&self, bytes: Vec<u8>) -> io::Result<()> {
+        let Self { disk, name } = self.clone();
         durable::simulate_delay(&*disk).await;
         let write = move || {
             let temporary = format!("{name}.tmp");

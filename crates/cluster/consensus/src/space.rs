@@ -156,7 +156,7 @@ impl SpaceState {
         self.changed.notify_waiters();
     }
 
-    /// Returns the space of a peer. Servers of releases before 0.4.0 send no notices, and count as ample.
+    /// Returns the space of a peer. One that has sent no notice counts as ample.
     fn of_peer(&self, peer: NodeId) -> Space {
         self.notices().get(&peer).map_or(Space::Ample, |(space, _)| *space)
     }

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared};
 use model::Error;
-use protocol::handshake::{Hello, Outcome};
-use protocol::{FeatureLevel, Format};
+use protocol::{FeatureLevel, handshake};
 use tokio::time::Instant;
 
 use crate::outbound::{CallKind, Connection, SendError};
@@ -21,32 +20,35 @@ pub(crate) type Agreement = Shared<BoxFuture<'static, Result<FeatureLevel, Error
 pub(crate) fn start(connection: Arc<Connection>, config: &PoolConfig) -> Agreement {
     let (own, timeout) = (config.level, config.response_timeout);
     let agreed = async move {
-        if own.format() == Format::One {
-            // The releases with only that format have no handshake.
-            return Ok(own);
-        }
-        let agreed = handshake(&connection, Instant::now() + timeout).await;
+        let agreed = shake_hands(&connection, own, Instant::now() + timeout).await;
         agreed.inspect_err(|_| connection.stop())
     };
     agreed.boxed().shared()
 }
 
-async fn handshake(connection: &Arc<Connection>, deadline: Instant) -> Result<FeatureLevel, Error> {
-    let mut hello = Hello::FIRST;
-    loop {
-        let answer = match connection.send(hello.encode().into(), deadline, CallKind::Repeatable) {
-            Ok(answer) => answer.await.map_err(CallError::into_cause)?,
-            Err(SendError::Full(limit)) => return Err(limit.error()),
-            Err(SendError::Closed) => {
-                let reason = connection.closed().map(|closed| closed.reason);
-                let reason = reason.unwrap_or_else(|| "the connection was closed".to_owned());
-                return Err(Error::Unavailable(reason));
-            }
-        };
-        match hello.outcome(&answer.into_vec()) {
-            Outcome::Agreed(level) => return Ok(level),
-            Outcome::Again(older) => hello = older,
-            Outcome::Failed(error) => return Err(error),
+async fn shake_hands(
+    connection: &Arc<Connection>,
+    own: FeatureLevel,
+    deadline: Instant,
+) -> Result<FeatureLevel, Error> {
+    let answer = match connection.send(handshake::hello(own).into(), deadline, CallKind::Repeatable)
+    {
+        Ok(answer) => answer.await.map_err(CallError::into_cause)?,
+        Err(SendError::Full(limit)) => return Err(limit.error()),
+        Err(SendError::Closed) => {
+            let reason = connection.closed().map(|closed| closed.reason);
+            let reason = reason.unwrap_or_else(|| "the connection was closed".to_owned());
+            return Err(Error::Unavailable(reason));
         }
+    };
+    handshake::level_of_server(&answer.into_vec()).map_err(|it| Error::Unavailable(it.to_string()))
+}
+
+/// Waits for the level of the server with this name. Fails if that is too old for any call.
+pub(crate) async fn require(agreement: Agreement, node: &str) -> Result<FeatureLevel, CallError> {
+    let level = agreement.await.map_err(CallError::NotSent)?;
+    if level < FeatureLevel::OLDEST_SERVER {
+        return Err(CallError::NotSent(FeatureLevel::OLDEST_SERVER.lacked_by(node, true)));
     }
+    Ok(level)
 }

@@ -11,15 +11,14 @@ use model::{
     ReadResponse, Text, TypedOperation, TypedRead, operation,
 };
 use protocol::{
-    Consistency, Leveled as _, Meta, OperateOptions, ReadOptions, RestoreOptions, RestoreSummary,
-    SaveOptions, SnapshotHistory, WithMeta, WriteOptions,
+    Consistency, Meta, OperateOptions, ReadOptions, RestoreOptions, RestoreSummary, SaveOptions,
+    SnapshotHistory, WithMeta, WriteOptions,
 };
 
-use crate::ByteStream;
 use crate::remote::unexpected_response;
 use crate::subscriptions::Subscriptions;
+use crate::{ByteStream, pages};
 
-mod first_write;
 mod lists;
 mod near;
 
@@ -141,7 +140,7 @@ impl Cluster {
         let caller = is_caller.then(|| (options.token.clone(), options.datacenter.clone()));
         let read: BoxFuture<'_, _> = match self.max_stale {
             Some(_) => Box::pin(self.read_fresh(request, options)),
-            None => first_write::read(&self.backend, request, options),
+            None => read_whole(&self.backend, request, options),
         };
         read.inspect_err(move |error| self.note_error(caller, error))
     }
@@ -152,15 +151,14 @@ impl Cluster {
         options: ReadOptions,
     ) -> Result<WithMeta<ReadResponse>, Error> {
         let started = tokio::time::Instant::now();
-        let first = first_write::read(&self.backend, request.clone(), options.clone()).await?;
+        let first = read_whole(&self.backend, request.clone(), options.clone()).await?;
         if !self.is_too_stale(options.consistency, &first.meta) {
             return Ok(first);
         }
         drop(first);
         let (consistency, wait) =
             (Consistency::Default, options.wait.saturating_sub(started.elapsed()));
-        first_write::read(&self.backend, request, ReadOptions { consistency, wait, ..options })
-            .await
+        read_whole(&self.backend, request, ReadOptions { consistency, wait, ..options }).await
     }
 
     /// Applies a command; when it returns, the effect is durable.
@@ -172,7 +170,6 @@ impl Cluster {
         command: Command,
         options: WriteOptions,
     ) -> Result<CommandResponse, Error> {
-        let feature = command.feature().map(|feature| feature.name);
         // These name other tokens.
         let is_caller = !matches!(command, Command::Acl(_) | Command::AclSet(_));
         let caller = is_caller.then(|| (options.token.clone(), options.datacenter.clone()));
@@ -181,7 +178,7 @@ impl Cluster {
         result.map_err(|error| match error.kind() {
             // Only for writes: lock holders retry their reads after status 500 alone.
             Error::Busy(cause) => Error::Overloaded { retry_seconds: 1, cause: cause.clone() },
-            _ => error.for_feature(feature),
+            _ => error,
         })
     }
 
@@ -229,9 +226,29 @@ impl Cluster {
     }
 }
 
+/// The index of data that was never written. No command has it, since a log begins with the entries of an election.
+const NEVER_WRITTEN: model::Index = 1;
+
+/// Returns whether a list would come in pages.
+fn is_paged(backend: &dyn Backend, request: &ReadRequest, options: &ReadOptions) -> bool {
+    !matches!(request, ReadRequest::KvGet(_)) && backend.subscribes(options)
+}
+
+fn read_whole(
+    backend: &Arc<dyn Backend>,
+    request: ReadRequest,
+    options: ReadOptions,
+) -> BoxFuture<'static, Result<WithMeta<ReadResponse>, Error>> {
+    if !is_paged(&**backend, &request, &options) {
+        return backend.read(request, options);
+    }
+    let backend = Arc::clone(backend);
+    Box::pin(async move { pages::read_whole(&backend, request, options).await })
+}
+
 /// Returns the response to a request of type `Q`.
 fn typed<Q: TypedRead>(result: WithMeta<ReadResponse>) -> Result<WithMeta<Q::Response>, Error> {
-    let meta = Meta { index: result.meta.index.max(first_write::NEVER_WRITTEN), ..result.meta };
+    let meta = Meta { index: result.meta.index.max(NEVER_WRITTEN), ..result.meta };
     Ok(WithMeta {
         response: Q::from_response(result.response).ok_or_else(unexpected_response)?,
         meta,

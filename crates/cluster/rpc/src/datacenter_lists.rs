@@ -1,12 +1,11 @@
-//! The lists of datacenters, which servers before feature level 3 don't have.
+//! The lists of datacenters.
 
 use model::{DatacenterCoordinates, Error, Text, TypedOperation, operation};
 
 use crate::{Cluster, OperateOptions};
 
 impl Cluster {
-    /// Returns the local datacenter and then the others, nearest first; `None` while this agent knows no server, or an
-    /// older one.
+    /// Returns the local datacenter and then the others, nearest first; `None` while this agent knows no server.
     ///
     /// # Errors
     /// If no server responds.

@@ -1,14 +1,13 @@
 //! The connection on which an agent without a valid certificate asks a server for one.
 //!
 //! The server sends its roots, the agent verifies it and sends an application, and the server responds. Each message is
-//! a length of four bytes and a value in format 2.
+//! a length of four bytes and a value in format 2. A refusal is followed by its [kind](Unenrolled), if it has one.
 
 use std::io;
 use std::time::Duration;
 
-use authority::admission::Refusal;
 use locks::Mutex;
-use model::trust::{Issued, Roots, SignedApplication, TrustRequest, TrustResponse};
+use model::trust::{Issued, Roots, SignedApplication, TrustRequest, TrustResponse, Unenrolled};
 use model::{Error, Operation, OperationResponse, Text};
 use rustls_pki_types::CertificateDer;
 use serde::de::DeserializeOwned;
@@ -47,10 +46,10 @@ pub enum Failure {
     #[error("{0}")]
     Unavailable(String),
     /// The cluster has revoked this agent, or has given its name to another.
-    #[error("{}", Refusal::Revoked)]
+    #[error("{}", Unenrolled::Revoked)]
     Revoked,
     /// The cluster has no record of this agent, as after a rebuild from an older snapshot.
-    #[error("{}", Refusal::UnknownNode)]
+    #[error("{}", Unenrolled::Unknown)]
     UnknownNode,
 }
 
@@ -58,13 +57,23 @@ impl Failure {
     /// Returns what the leader's error means for an applicant.
     pub fn of(error: &Error) -> Self {
         match error.kind() {
+            Error::Unenrolled(kind) => (*kind).into(),
             Error::Invalid(cause) => SentFailure::Refused(cause.clone()).into(),
             other => unavailable(other),
         }
     }
 }
 
-/// A [`Failure`] between members. Release 0.4.0 has no other kinds, so the texts of two refusals serve as their tags.
+impl From<Unenrolled> for Failure {
+    fn from(kind: Unenrolled) -> Self {
+        match kind {
+            Unenrolled::Revoked => Self::Revoked,
+            Unenrolled::Unknown => Self::UnknownNode,
+        }
+    }
+}
+
+/// A [`Failure`] in the kinds that every release decodes.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum SentFailure {
     Refused(String),
@@ -75,10 +84,9 @@ enum SentFailure {
 impl From<SentFailure> for Failure {
     fn from(sent: SentFailure) -> Self {
         match sent {
-            SentFailure::Refused(cause) => [Self::Revoked, Self::UnknownNode]
-                .into_iter()
-                .find(|it| it.to_string() == cause)
-                .unwrap_or(Self::Refused(cause)),
+            SentFailure::Refused(cause) => {
+                protocol::hidden::reveal_unenrolled(&cause).map_or(Self::Refused(cause), Self::from)
+            }
             SentFailure::Untrusted(cause) => Self::Untrusted(cause),
             SentFailure::Unavailable(cause) => Self::Unavailable(cause),
         }
@@ -161,7 +169,10 @@ impl Connection {
             send(&mut self.0, application).await?;
             receive(&mut self.0, RESPONSE_MAX).await
         };
-        within(RESPONSE_TIMEOUT, exchange).await.map_err(unavailable)?
+        let outcome = within(RESPONSE_TIMEOUT, exchange).await.map_err(unavailable)?;
+        let Err(failure) = outcome else { return outcome };
+        let kind = within(STEP_TIMEOUT, receive::<Unenrolled>(&mut self.0, APPLICATION_MAX)).await;
+        Err(kind.map_or(failure, Failure::from))
     }
 }
 
@@ -249,12 +260,17 @@ pub(crate) async fn serve(
     };
     within(STEP_TIMEOUT, send(&mut stream, &roots)).await?;
     let application = within(STEP_TIMEOUT, receive(&mut stream, APPLICATION_MAX)).await?;
-    let outcome = match ask(handler, TrustRequest::Apply(application)).await {
-        Ok(TrustResponse::Issued(issued)) => Ok(*issued),
+    let response = ask(handler, TrustRequest::Apply(application)).await;
+    let outcome = match &response {
+        Ok(TrustResponse::Issued(issued)) => Ok(issued),
         Ok(_) => Err(unavailable("unexpected response type from the leader")),
-        Err(error) => Err(Failure::of(&error)),
+        Err(error) => Err(Failure::of(error)),
     };
     within(STEP_TIMEOUT, send(&mut stream, &outcome)).await?;
+    if let Some(Error::Unenrolled(kind)) = response.as_ref().err().map(Error::kind) {
+        // An older agent has hung up by now.
+        let _ = within(STEP_TIMEOUT, send(&mut stream, kind)).await;
+    }
     Ok(outcome.map(drop))
 }
 
@@ -314,6 +330,8 @@ mod tests {
             assert_eq!(sent, SentFailure::Refused(text.to_owned()));
             assert_eq!(wire::compact::from_slice_skipping::<Failure>(&bytes).unwrap(), failure);
         }
+        let revoked = Error::Unenrolled(Unenrolled::Revoked).into_remote();
+        assert_eq!(Failure::of(&revoked), Failure::Revoked);
         assert_eq!(Failure::of(&Error::NoLeader), unavailable("No cluster leader"));
     }
 

@@ -6,8 +6,7 @@ use std::net::IpAddr;
 
 use futures::future::BoxFuture;
 use model::Operation;
-use protocol::{Call, FeatureLevel, Format, Source, SpanIds, format1};
-use scheduler::Priority;
+use protocol::{Call, FeatureLevel, Source, SpanIds};
 use spans::SpanContext;
 
 use crate::{CallError, Hop, Request, Response, RpcClient, RpcHandler, ServerAddress, ServerError};
@@ -16,9 +15,6 @@ tokio::task_local! {
     static SOURCE: Source;
     static SENDER_LEVEL: FeatureLevel;
 }
-
-/// The longest list that is reduced for an older member on the event loop.
-const INLINE_ROWS_MAX: usize = 256;
 
 /// Returns the source of the running write; `None` for this agent's own writes.
 pub fn current_source() -> Option<Source> {
@@ -35,7 +31,7 @@ pub fn with_source_sync<T>(source: Source, work: impl FnOnce() -> T) -> T {
     SOURCE.sync_scope(source, work)
 }
 
-/// Returns the level of the member that has sent the running write, or operation on the keyring.
+/// Returns the level of the member that has sent the running operation on the keyring.
 pub fn sender_level() -> FeatureLevel {
     SENDER_LEVEL.try_with(|level| *level).unwrap_or(FeatureLevel::NEWEST)
 }
@@ -83,7 +79,7 @@ impl Envelope {
         (Self { source, trace, level }, hop, request)
     }
 
-    /// Runs a received request in this context, and returns what its sender can decode of the response.
+    /// Runs a received request in this context.
     ///
     /// A write without a source counts for the member at `sender`.
     pub fn dispatch(
@@ -99,19 +95,16 @@ impl Envelope {
             request,
             Request::Operate(Operation::Keyring(_) | Operation::PoolKeyring { .. }, _)
         );
-        let mut response: BoxFuture<'static, _> = match trace {
+        let response: BoxFuture<'static, _> = match trace {
             Some(parent) => Box::pin(parent.scope(|| handler.handle(hop, request))),
             None => handler.handle(hop, request),
         };
         if has_source {
-            let source = accept_source(source, sender);
-            response = Box::pin(SENDER_LEVEL.scope(level, with_source(source, response)));
+            Box::pin(with_source(accept_source(source, sender), response))
         } else if is_keyring {
-            response = Box::pin(SENDER_LEVEL.scope(level, response));
-        }
-        match level.format() {
-            Format::One => Box::pin(async move { Ok(reduce(response.await?, level).await) }),
-            Format::Two => response,
+            Box::pin(SENDER_LEVEL.scope(level, response))
+        } else {
+            response
         }
     }
 }
@@ -119,14 +112,4 @@ impl Envelope {
 /// Returns the source that the member at `sender` has named, or else that member.
 pub(crate) fn accept_source(named: Option<Source>, sender: IpAddr) -> Source {
     named.filter(Source::has_valid_size).unwrap_or(Source::Address(sender.to_canonical()))
-}
-
-async fn reduce(mut response: Response, level: FeatureLevel) -> Response {
-    let is_long = response.row_count() > INLINE_ROWS_MAX;
-    let work = move || {
-        format1::reduce(&mut response, level);
-        response
-    };
-    // Boxed, so that the futures of blocking queries don't grow.
-    if is_long { Box::pin(scheduler::offload(Priority::Low, work)).await } else { work() }
 }

@@ -23,8 +23,7 @@ use futures::future::{AbortHandle, Abortable, BoxFuture, CatchUnwind};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use model::Error;
-use protocol::format1::Limit;
-use protocol::{FeatureLevel, Format, Pieces, Reply, handshake};
+use protocol::{FeatureLevel, Pieces, Reply, handshake};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, Sleep};
 
@@ -32,7 +31,7 @@ use self::long_responses::{Call, LongResponses};
 use crate::frame::{self, Assembler, ByteBudget, FrameError, Kind, PAYLOAD_MAX};
 use crate::frame_io::{BATCH_MAX, FrameIo, SendQueue};
 use crate::limits::Budgets;
-use crate::preface::{PROGRESS_INTERVAL, Protocol, RESPONSE, WRITE_TIMEOUT};
+use crate::preface::{Limit, PROGRESS_INTERVAL, Protocol, RESPONSE, WRITE_TIMEOUT};
 use crate::turn::{self, Quota, TurnEnd};
 use crate::{Envelope, Hop, ListenerConfig, Request, Response, RpcHandler, ServerError};
 
@@ -81,9 +80,9 @@ impl Shared {
     }
 
     /// Returns a permit from the reserve, if the message is a small urgent request.
-    fn admit_urgent(self: &Arc<Self>, message: &[u8], format: Format) -> Option<RequestPermit> {
+    fn admit_urgent(self: &Arc<Self>, message: &[u8]) -> Option<RequestPermit> {
         let is_urgent = message.len() <= RESERVED_SIZE
-            && protocol::Call::decode(message, format).is_ok_and(|(it, _)| it.request.is_urgent());
+            && protocol::Call::decode(message).is_ok_and(|it| it.request.is_urgent());
         is_urgent.then(|| self.admit_from_reserve())?
     }
 
@@ -147,7 +146,7 @@ where
         running_bytes,
         is_crowded,
         has_request: false,
-        level: FeatureLevel::One,
+        level: FeatureLevel::Four,
         last_received: now,
         last_progress: now,
         last_written: now,
@@ -429,17 +428,25 @@ impl<T: AsyncRead + AsyncWrite + Unpin> InboundConnection<T> {
             self.queue.push_message(RESPONSE, id, Bytes::from(answer));
             return;
         }
-        let format = self.level.format();
+        if self.level < FeatureLevel::OLDEST_CLIENT {
+            let (peer, through) = (self.peer, FeatureLevel::OLDEST_SERVER.release());
+            let text = format!(
+                "the agent at {peer} is too old for this server; upgrade it to release {through} first"
+            );
+            if is_first {
+                tracing::warn!("{text}");
+            }
+            self.queue.push_message(RESPONSE, id, Bytes::from(handshake::refusal(text)));
+            return;
+        }
         // Before it is decoded, because decoding may need more memory.
-        let from_reserve = |error| self.shared.admit_urgent(&message, format).ok_or(error);
+        let from_reserve = |error| self.shared.admit_urgent(&message).ok_or(error);
         let permit = match self.admit(size).or_else(from_reserve) {
             Ok(place) => place,
             Err(error) => return self.respond_with_error(id, error),
         };
-        let (envelope, hop, request) = match protocol::Call::decode(&message, format) {
-            Ok((call, level)) => {
-                Envelope::open(call, level.unwrap_or(self.level).min(self.shared.level))
-            }
+        let (envelope, hop, request) = match protocol::Call::decode(&message) {
+            Ok(call) => Envelope::open(call, self.level),
             Err(error) => {
                 let text = format!("cannot decode the request: {error}");
                 return self.respond_with_error(id, Error::Internal(text));
@@ -490,7 +497,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> InboundConnection<T> {
 
     /// Encodes a response if it fits into a frame, and otherwise adds it to the long ones. Called only when there is output capacity.
     fn respond(&mut self, call: Call, result: Result<Response, ServerError>) {
-        let reply = Reply::new(result, self.level.format());
+        let reply = Reply::new(result);
         let before = self.queue.len();
         let encode = |out: &mut Vec<u8>| reply.write(Some(out), PAYLOAD_MAX);
         if self.queue.push_encoded(Kind::Response, call.id, encode).is_ok() {

@@ -393,7 +393,7 @@ impl ConnectionHandler {
     ) -> Option<String> {
         let protocol = Protocol::from_byte(stream.read_u8().await.ok()?);
         let protocol = protocol.filter(|it| *it == Protocol::Raft)?;
-        protocol.format(stream.read_u8().await.ok()?)?;
+        stream.read_u8().await.ok().filter(|version| *version == protocol.preface()[1])?;
         let handler = Arc::new(OnlyGeneration(Arc::clone(&self.rpc_handler)));
         let (shared, budgets) = (Arc::clone(&self.shared), permit.budgets.clone());
         Some(inbound::run(stream, permit.address, protocol, handler, shared, budgets, false).await)
@@ -427,12 +427,12 @@ impl ConnectionHandler {
         if let Some(protocol) = version.and_then(|it| HashicorpProtocol::from_second(first, it)) {
             return self.hand_over(stream, protocol, version, permit).await;
         }
-        let Some(format) = version.and_then(|byte| protocol.format(byte)) else {
+        if version != Some(protocol.preface()[1]) {
             if protocol == Protocol::Raft && version.is_some_and(|it| it <= RAFT_TYPE_MAX) {
                 return Ok(self.refuse_hashicorp_raft(permit.address));
             }
             return Err("unsupported protocol version".into());
-        };
+        }
         if protocol == Protocol::Raft && !self.may_use_raft(identity) {
             return Err(
                 "Raft requires a server certificate, because verify_server_hostname is set".into(),
@@ -448,9 +448,7 @@ impl ConnectionHandler {
             inbound::run(stream, address, protocol, handler, shared, budgets, is_crowded)
         };
         match (protocol, &self.raft_runtime) {
-            (Protocol::Snapshot, _) => {
-                Ok(snapshots::serve(stream, address, format, rpc_handler).await)
-            }
+            (Protocol::Snapshot, _) => Ok(snapshots::serve(stream, address, rpc_handler).await),
             (Protocol::Raft, Some(runtime)) => {
                 let moved = async move {
                     // A socket belongs to the runtime that has registered it.

@@ -2,7 +2,7 @@
 
 use std::mem::take;
 
-use protocol::{DecodeError, Format, Reply, ReplyValue, ServerError};
+use protocol::{DecodeError, Reply, ReplyValue, ServerError};
 use scheduler::{DropInBackground, Priority, drop_in_background, offload};
 
 use crate::frame::PAYLOAD_MAX;
@@ -43,15 +43,12 @@ impl Message {
     }
 
     /// Decodes a reply; off the event loop if it is longer than a frame.
-    pub(crate) async fn decode<T: ReplyValue>(
-        self,
-        format: Format,
-    ) -> Result<Result<T, ServerError>, DecodeError> {
+    pub(crate) async fn decode<T: ReplyValue>(self) -> Result<Result<T, ServerError>, DecodeError> {
         if self.len <= PAYLOAD_MAX {
-            return Reply::decode(&self.into_vec(), format);
+            return Reply::decode(&self.into_vec());
         }
         // The caller may be cancelled while the value is on its way back.
-        let work = move || DropInBackground::new(Some(Reply::decode(&self.into_vec(), format)));
+        let work = move || DropInBackground::new(Some(Reply::decode(&self.into_vec())));
         // Boxed, so that the futures of small calls don't grow.
         let mut decoded = Box::pin(offload(Priority::Low, work)).await;
         decoded.take().expect("the value is taken once")
@@ -93,7 +90,7 @@ mod tests {
             for part in compact::to_vec(&Ok::<_, ()>(&text)).unwrap().chunks(1000) {
                 message.append(part, 4000);
             }
-            let Probe(decoded, was_offloaded) = message.decode(Format::Two).await.unwrap().unwrap();
+            let Probe(decoded, was_offloaded) = message.decode().await.unwrap().unwrap();
             assert_eq!((decoded, was_offloaded), (text, is_long));
         }
     }

@@ -20,8 +20,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::task::AtomicWaker;
 use locks::{Mutex, MutexGuard};
-use protocol::Format;
-use protocol::format1::Limit;
 use scheduler::grid;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::oneshot;
@@ -32,7 +30,7 @@ use crate::frame::{self, Assembler, FrameError, Kind};
 use crate::frame_io::{FrameIo, SendQueue};
 use crate::liveness::{Liveness, LivenessAction, PING_AFTER, SILENCE_MAX, Tracked};
 use crate::message::Message;
-use crate::preface::{Protocol, REQUEST};
+use crate::preface::{Limit, Protocol, REQUEST};
 use crate::turn::{self, Quota, TurnEnd};
 
 /// How often a connection without calls checks whether it has been idle for too long.
@@ -98,7 +96,7 @@ impl Connection {
     /// Creates a connection that accepts calls before [`run`] has established it.
     pub(crate) fn new(protocol: Protocol) -> Arc<Self> {
         let mut outbox = SendQueue::default();
-        outbox.push_raw(&protocol.preface(Format::One));
+        outbox.push_raw(&protocol.preface());
         Arc::new(Self {
             protocol,
             state: Mutex::new(State {

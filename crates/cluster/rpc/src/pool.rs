@@ -205,9 +205,11 @@ impl Pool {
         self.latest(&requests_key(server))
     }
 
-    /// Returns the level that the connection for requests to this server has agreed on. It is opened if necessary.
-    pub(crate) async fn level_of(&self, server: &ServerAddress) -> Result<FeatureLevel, CallError> {
-        self.slot(&requests_key(server))?.agreement.await.map_err(CallError::NotSent)
+    /// Fails unless this server takes calls. The connection for requests is opened if necessary.
+    pub(crate) async fn agree(&self, server: &ServerAddress) -> Result<(), CallError> {
+        agreement::require(self.slot(&requests_key(server))?.agreement, &server.node)
+            .await
+            .map(drop)
     }
 
     fn latest(&self, key: &SlotKey) -> Option<Arc<Connection>> {
@@ -349,13 +351,13 @@ impl Pool {
         all.iter().for_each(|connection| connection.verify());
     }
 
-    /// Sends a call in the format that its connection has agreed on. The first poll sends it, unless the connection is new.
+    /// Sends a call. The first poll sends it, unless the connection is new.
     ///
     /// The call is boxed and dropped once it is sent, so that the future of a blocking query needs no room for it.
     async fn request(
         self,
         mut key: SlotKey,
-        node: Text,
+        node: Box<str>,
         call: Box<Call>,
     ) -> Result<Response, CallError> {
         let deadline = Instant::now() + self.response_timeout(&call.request);
@@ -368,17 +370,13 @@ impl Pool {
             call.request.is_urgent() && self.latest(&key).is_some_and(|it| it.is_congested());
         for _ in 0..SEND_ATTEMPTS {
             let Slot { connection, agreement, .. } = self.slot(&key)?;
-            let level = agreement.await.map_err(CallError::NotSent)?;
+            let level = agreement::require(agreement, &node).await?;
             // The server would skip the fields that it lacks, and gossip may not know of its downgrade yet.
-            call.request
-                .level()
-                .require([(&*node.to_str_lossy(), Some(level))])
-                .map_err(ServerError::Failed)?;
-            let message = call.encode_as(self.0.config.level, level);
-            let message = message.map_err(|it| CallError::not_sent(it.to_string()))?;
+            call.request.level().require([(&*node, Some(level))]).map_err(ServerError::Failed)?;
+            let message = call.encode().map_err(|it| CallError::not_sent(it.to_string()))?;
             if let Some(response) = self.send(&key, &connection, message.into(), deadline, kind)? {
                 drop(call);
-                let reply = response.await?.decode(level.format()).await;
+                let reply = response.await?.decode().await;
                 return Ok(reply.map_err(|error| CallError::outcome_unknown(error.to_string()))??);
             }
         }

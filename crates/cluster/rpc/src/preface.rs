@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use protocol::Format;
+use model::Error;
 
 use crate::frame::Kind;
 
@@ -38,14 +38,9 @@ impl Protocol {
             .find(|protocol| protocol.byte() == byte)
     }
 
-    /// The bytes before the first frame: protocol and format.
-    pub(crate) fn preface(self, format: Format) -> [u8; 2] {
-        [self.byte(), format.number()]
-    }
-
-    /// Returns the format with this second byte. Requests begin in format 1, which every release reads.
-    pub(crate) fn format(self, byte: u8) -> Option<Format> {
-        Format::from_number(byte.into()).filter(|it| *it == Format::One || self == Self::Snapshot)
+    /// The bytes before the first frame: the protocol and its version.
+    pub(crate) fn preface(self) -> [u8; 2] {
+        [self.byte(), if self == Self::Snapshot { 2 } else { 1 }]
     }
 
     /// The largest request message, in bytes.
@@ -87,6 +82,31 @@ impl Protocol {
             Self::Requests => 32 << 20,
             Self::Snapshot => 0,
         }
+    }
+}
+
+/// A limit on pending requests.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Limit {
+    /// The number of a server's running requests.
+    Requests,
+    /// Their size.
+    RequestBytes,
+    /// This number of a connection's pending calls.
+    Calls(usize),
+    /// This size of its unsent calls.
+    QueuedBytes(usize),
+}
+
+impl Limit {
+    /// Returns the error of a call that meets it.
+    pub(crate) fn error(self) -> Error {
+        Error::Busy(match self {
+            Self::Requests => "this server has too many concurrent requests".to_owned(),
+            Self::RequestBytes => "the concurrent requests of this server are too large".to_owned(),
+            Self::Calls(count) => format!("{count} calls to this server are already pending"),
+            Self::QueuedBytes(size) => format!("{size} bytes are already queued for this server"),
+        })
     }
 }
 

@@ -1,7 +1,6 @@
 //! Prefaces, frames and user events, compared with the bytes of the first release.
 
 use model::{EventFilters, NewEvent, Uuid};
-use protocol::Format;
 use testkit::{assert_recorded, each_variant};
 
 use crate::event;
@@ -15,7 +14,7 @@ fn frames() -> Vec<(String, Vec<u8>)> {
     let mut messages = vec![("Protocol.TLS".to_owned(), vec![TLS])];
     messages.extend(protocols.into_iter().map(|(name, protocol)| {
         assert_eq!(Protocol::from_byte(protocol.byte()), Some(protocol));
-        (name, protocol.preface(Format::One).to_vec())
+        (name, protocol.preface().to_vec())
     }));
     let kinds = each_variant!(Kind {
         Request, RequestPart, Response, ResponsePart, Cancel, Ping, Pong, Chunk, End, Abort,

@@ -137,10 +137,10 @@ impl RemoteBackend {
         response.unwrap_or_else(|_| timed_out()).map(drop)
     }
 
-    fn first(&self, datacenter: &[u8]) -> Result<ServerAddress, Error> {
+    fn first(&self) -> Result<ServerAddress, Error> {
         self.check_revoked()?;
-        let mut servers = self.servers();
-        let (first, has_good) = (servers.first_for(datacenter).cloned(), servers.has_good());
+        let servers = self.servers();
+        let (first, has_good) = (servers.first().cloned(), servers.has_good());
         drop(servers);
         if !has_good {
             // No call would notice that another server has recovered.
@@ -185,7 +185,7 @@ impl RemoteBackend {
         {
             return Ok(server.clone());
         }
-        let server = self.first(request.datacenter())?;
+        let server = self.first()?;
         self.servers().require_level(request.level())?;
         Ok(server)
     }
@@ -259,10 +259,10 @@ impl RemoteBackend {
     }
 
     /// Returns a server that responds to a ping, for requests that can be sent only once.
-    async fn live_server(&self, datacenter: &[u8]) -> Result<ServerAddress, Error> {
+    async fn live_server(&self) -> Result<ServerAddress, Error> {
         let mut failures = FailureStreak::default();
         loop {
-            let server = self.first(datacenter)?;
+            let server = self.first()?;
             let attempt_start = Instant::now();
             let Err(error) = self.ping(&server).await else {
                 return Ok(server);
@@ -321,6 +321,7 @@ fn is_server_fault(error: &CallError, is_foreign: bool) -> bool {
             | Error::Busy(_)
             | Error::NotServing(_)
             | Error::ServerTooOld(_)
+            | Error::Unenrolled(_)
             | Error::Internal(_) => true,
             // Every server forwards to the same leader.
             Error::Overloaded { .. }
@@ -418,7 +419,7 @@ impl Backend for RemoteBackend {
             let datacenter = options.datacenter.clone();
             let mut untried = backend.servers().all().len();
             loop {
-                let server = backend.live_server(&datacenter).await?;
+                let server = backend.live_server().await?;
                 untried = untried.saturating_sub(1);
                 match backend.client.save(&server, Hop::First, options.clone()).await {
                     // The server lacks the cluster's state.
@@ -441,11 +442,10 @@ impl Backend for RemoteBackend {
     ) -> BoxFuture<'static, Result<RestoreSummary, Error>> {
         let backend = self.clone();
         Box::pin(async move {
-            backend.servers().require_level(options.level())?;
             let dry_run = options.dry_run;
             // The archive can be read only once, so there is no second attempt.
             let datacenter = options.datacenter.clone();
-            let server = backend.live_server(&datacenter).await?;
+            let server = backend.live_server().await?;
             let calls = Arc::clone(&backend.client);
             let restored = calls.restore(&server, Hop::First, options, archive).await;
             restored.map_err(|mut error| {

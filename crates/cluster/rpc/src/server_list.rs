@@ -113,7 +113,7 @@ impl ServerList {
 
     /// Returns whether all servers serve subscriptions, pages, and direct calls to the leader.
     pub(crate) fn has_shortcuts(&self) -> bool {
-        !self.has_hashicorp && self.require_level(FeatureLevel::Five).is_ok()
+        !self.has_hashicorp
     }
 
     /// Fails unless all servers support this level, because a server may forward the request to any other.
@@ -126,7 +126,7 @@ impl ServerList {
     }
 
     /// Returns a server's level, if gossip has reported it.
-    pub(crate) fn level_of(&self, server: &ServerAddress) -> Option<FeatureLevel> {
+    fn level_of(&self, server: &ServerAddress) -> Option<FeatureLevel> {
         self.levels.iter().find(|(node, _)| *node == server.node).map(|(_, level)| *level)
     }
 
@@ -145,15 +145,6 @@ impl ServerList {
             self.sort();
         }
         self.list.get(has_level(self)?)
-    }
-
-    /// The server to call for this datacenter. Servers of releases that reach no other datacenter are passed over, if there is a newer one.
-    pub(crate) fn first_for(&mut self, datacenter: &[u8]) -> Option<&ServerAddress> {
-        let has_wan = |server: &ServerAddress| self.level_of(server) >= Some(FeatureLevel::Three);
-        if self.first()?.is_outside(datacenter) && self.list.iter().any(has_wan) {
-            return self.first_with_level(FeatureLevel::Three);
-        }
-        self.first()
     }
 
     pub(crate) fn rank_of(&self, server: &ServerAddress) -> Rank {
@@ -317,19 +308,6 @@ mod tests {
         servers.mark_failed(&first);
         assert_eq!(servers.all(), [&rest[..], &[first]].concat());
         assert_eq!(ServerList::new(1).first(), None);
-    }
-
-    #[test]
-    fn requests_for_other_datacenters_avoid_older_servers() {
-        let mut servers = servers(&["old", "new"]);
-        servers.set_order(&[server("old"), server("new")]);
-        servers.set_levels(vec![
-            ("old".into(), FeatureLevel::Two),
-            ("new".into(), FeatureLevel::Three),
-        ]);
-        for (datacenter, expected) in [("", "old"), ("dc1", "old"), ("dc2", "new")] {
-            assert_eq!(servers.first_for(datacenter.as_bytes()).unwrap().node, expected);
-        }
     }
 
     #[test]

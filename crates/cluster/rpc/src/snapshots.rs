@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::{Format, Reply, ReplyValue, Saved, SnapshotRequest};
+use protocol::{Reply, ReplyValue, Saved, SnapshotRequest};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadHalf, WriteHalf, split};
 use tokio::time::{Instant, timeout};
 
@@ -81,10 +81,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     }
 
     /// Reads and decodes a response.
-    async fn response<V: ReplyValue>(
-        &mut self,
-        format: Format,
-    ) -> Result<Result<V, ServerError>, String> {
+    async fn response<V: ReplyValue>(&mut self) -> Result<Result<V, ServerError>, String> {
         let mut message = Message::default();
         while message.len() < RESPONSE_MAX {
             let (kind, payload) = self.next(READ_TIMEOUT).await?;
@@ -92,7 +89,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             match kind {
                 Kind::ResponsePart => {}
                 Kind::Response => {
-                    return message.decode(format).await.map_err(|error| error.to_string());
+                    return message.decode().await.map_err(|error| error.to_string());
                 }
                 _ => return Err(format!("unexpected frame of kind {kind:?} from the server")),
             }
@@ -213,13 +210,13 @@ async fn receive<R: AsyncRead + Unpin>(incoming: &mut FrameReader<R>, sender: &C
 type FramedHalves =
     (FrameReader<ReadHalf<Box<dyn Socket>>>, FrameWriter<WriteHalf<Box<dyn Socket>>>);
 
-/// Connects to a server and sends the request, in the format of the connection for other requests.
+/// Connects to a server and sends the request.
 async fn open(
     pool: &Pool,
     server: &ServerAddress,
     request: &SnapshotRequest,
-) -> Result<(FramedHalves, Format), CallError> {
-    let format = pool.level_of(server).await?.format();
+) -> Result<FramedHalves, CallError> {
+    pool.agree(server).await?;
     let connected = pool.connector().connect(server.address, &server.datacenter).await;
     let mut socket = connected.map_err(CallError::not_sent)?;
     if matches!(request, SnapshotRequest::Restore(..)) {
@@ -231,12 +228,12 @@ async fn open(
         FrameReader { io: FrameIo::new(read), requests: pool.requests_connection(server) };
     let mut outgoing = FrameWriter(write);
     let sent = async {
-        outgoing.write(&Protocol::Snapshot.preface(format)).await?;
-        let message = request.encode(format).map_err(|error| error.to_string())?;
+        outgoing.write(&Protocol::Snapshot.preface()).await?;
+        let message = request.encode().map_err(|error| error.to_string())?;
         outgoing.send_message(Kind::Request, &message).await
     };
     sent.await.map_err(CallError::outcome_unknown)?;
-    Ok(((incoming, outgoing), format))
+    Ok((incoming, outgoing))
 }
 
 /// Requests a snapshot from a server.
@@ -247,8 +244,8 @@ pub(crate) async fn save(
     options: SaveOptions,
 ) -> Result<SnapshotStream, CallError> {
     let request = SnapshotRequest::Save(hop, options);
-    let ((mut incoming, outgoing), format) = open(&pool, &server, &request).await?;
-    let response = incoming.response(format).await;
+    let (mut incoming, outgoing) = open(&pool, &server, &request).await?;
+    let response = incoming.response().await;
     let answer: Result<Saved, ServerError> = response.map_err(CallError::outcome_unknown)?;
     let (meta, history) = answer?.into_parts();
     let (sender, archive) = byte_stream();
@@ -276,10 +273,10 @@ pub(crate) async fn restore(
     mut archive: ByteStream,
 ) -> Result<RestoreSummary, CallError> {
     let request = SnapshotRequest::Restore(hop, options);
-    let ((mut incoming, mut outgoing), format) = open(&pool, &server, &request).await?;
+    let (mut incoming, mut outgoing) = open(&pool, &server, &request).await?;
     let mut is_sent = false;
     let response = {
-        let mut response = pin!(incoming.response(format));
+        let mut response = pin!(incoming.response());
         tokio::select! {
             biased;
             // The response may come before all is sent, as when the beginning is invalid.
@@ -306,12 +303,7 @@ pub(crate) async fn restore(
 }
 
 /// Serves a snapshot connection, and returns the reason why it ended.
-pub(crate) async fn serve<T>(
-    io: T,
-    peer: IpAddr,
-    format: Format,
-    handler: Arc<dyn RpcHandler>,
-) -> String
+pub(crate) async fn serve<T>(io: T, peer: IpAddr, handler: Arc<dyn RpcHandler>) -> String
 where
     T: AsyncRead + AsyncWrite + Unpin,
 {
@@ -326,7 +318,7 @@ where
         let request = SnapshotRequest::decode(&payload).map_err(|error| error.to_string())?;
         match request {
             SnapshotRequest::Save(hop, options) => {
-                let saving = send_snapshot(handler.save(hop, options), format, &mut outgoing);
+                let saving = send_snapshot(handler.save(hop, options), &mut outgoing);
                 tokio::select! {
                     biased;
                     sent = saving => sent,
@@ -354,7 +346,7 @@ where
                 };
                 let interval = if hop == Hop::Wan { PROGRESS_INTERVAL } else { PING_INTERVAL };
                 let done = outgoing.ping_during(work, interval).await?;
-                outgoing.respond(Reply::new(done, format)).await
+                outgoing.respond(Reply::new(done)).await
             }
         }
     };
@@ -374,14 +366,13 @@ where
 
 async fn send_snapshot<W: AsyncWrite + Unpin>(
     saving: impl Future<Output = Result<SnapshotStream, ServerError>>,
-    format: Format,
     outgoing: &mut FrameWriter<W>,
 ) -> Result<(), String> {
     match outgoing.ping_during(saving, PING_INTERVAL).await? {
         Ok(SnapshotStream { meta, history, mut archive }) => {
-            outgoing.respond(Reply::new(Ok(Saved::new(meta, history)), format)).await?;
+            outgoing.respond(Reply::new(Ok(Saved::new(meta, history)))).await?;
             outgoing.send_stream(&mut archive).await
         }
-        Err(rejection) => outgoing.respond(Reply::<Saved>::new(Err(rejection), format)).await,
+        Err(rejection) => outgoing.respond(Reply::<Saved>::new(Err(rejection))).await,
     }
 }

@@ -49,11 +49,9 @@ pub async fn serve_socket(
 ) -> io::Result<String> {
     let protocol = Protocol::from_byte(socket.read_u8().await?);
     let version = socket.read_u8().await?;
-    let format = protocol.and_then(|protocol| protocol.format(version));
-    Ok(match protocol.zip(format).ok_or(io::ErrorKind::InvalidData)? {
-        (Protocol::Snapshot, format) => snapshots::serve(socket, peer, format, handler).await,
-        (protocol, _) => {
-            inbound::run(socket, peer, protocol, handler, shared, budgets, false).await
-        }
+    let protocol = protocol.filter(|it| it.preface()[1] == version);
+    Ok(match protocol.ok_or(io::ErrorKind::InvalidData)? {
+        Protocol::Snapshot => snapshots::serve(socket, peer, handler).await,
+        protocol => inbound::run(socket, peer, protocol, handler, shared, budgets, false).await,
     })
 }

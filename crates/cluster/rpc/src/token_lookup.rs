@@ -1,4 +1,4 @@
-//! Token lookups, which work with servers of every release.
+//! Token lookups.
 
 use model::{Error, ResolvedToken, Text, operation};
 
@@ -11,12 +11,7 @@ impl Cluster {
     /// As [`Cluster::operate`]. An unknown token is no error, but a grant.
     pub async fn resolve_token(&self, token: Text) -> Result<ResolvedToken, Error> {
         let options = OperateOptions { token, ..OperateOptions::default() };
-        let mut result =
-            self.operate(operation::ResolveRules(Text::default()), options.clone()).await;
-        if result.as_ref().is_err_and(Error::is_server_too_old) {
-            result = self.operate(operation::ResolveToken, options).await;
-        }
-        Ok(*result?)
+        Ok(*self.operate(operation::ResolveRules(Text::default()), options).await?)
     }
 
     /// Asks what a token may do in another datacenter. Only the ACL datacenter evaluates policies for one that isn't its own.

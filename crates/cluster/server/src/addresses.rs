@@ -96,14 +96,19 @@ fn alive_addresses(servers: &[ServerInfo]) -> BTreeMap<NodeId, SocketAddr> {
     found.filter_map(|(id, at)| Some((id, at?))).collect()
 }
 
-/// A Raft transport that sends to each peer's current address.
+/// A Raft transport that sends to each peer's current address, and nothing to those that are too old.
 pub(crate) struct ResolvingTransport {
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) addresses: Addresses,
+    pub(crate) too_old: crate::too_old::TooOld,
 }
 
 impl Transport for ResolvingTransport {
     fn call(&self, peer: Peer, message: Bytes) -> TransportFuture {
+        if self.too_old.contains(peer.id) {
+            let error = consensus::TransportError::Unreachable("its release is too old".to_owned());
+            return Box::pin(std::future::ready(Err(error)));
+        }
         self.transport.call(self.addresses.resolve(peer), message)
     }
 }

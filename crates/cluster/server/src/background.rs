@@ -28,6 +28,7 @@ pub(crate) async fn run(core: Arc<Core>, signals: MachineSignals, mut stop: watc
         _ = stop.wait_for(|stop| *stop) => {}
         () = job(tracking_addresses) => {}
         () = job(levels::run(local)) => {}
+        () = job(crate::too_old::run(local)) => {}
         () = job(crate::trust::eviction::ban(local)) => {}
         () = job(generation::duty::run(local, leadership)) => {}
         () = job(label("leader", leader::run(&core, &signals))) => {}

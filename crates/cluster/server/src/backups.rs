@@ -20,7 +20,6 @@ use std::time::Duration;
 use model::Error;
 use model::backup::{Receipt, Rehearsal, Report, Request, Response, Status, StoreTest};
 use model::history::ArchivePosition;
-use protocol::FeatureLevel;
 use rpc::{Consistency, OperateOptions};
 use tokio::time::{Instant, timeout};
 
@@ -31,7 +30,6 @@ pub(crate) use self::ledger::Ledger;
 pub(crate) use self::settings::found;
 use crate::access::own;
 use crate::core::Core;
-use crate::directory;
 use crate::history::Author;
 use crate::read::ensure_consistency;
 
@@ -62,7 +60,6 @@ pub(crate) async fn execute(
             exchange::with_all(core).await;
         }
         Request::Configure(change) => {
-            directory::require_level(&core.local, FeatureLevel::Six)?;
             let accessor = core.resolver.accessor(&core.local.state.view(), &options.token);
             settings::configure(core, change, &Author::current(accessor)).await?;
             spread(core).await;

@@ -6,29 +6,13 @@ use model::{
     Access, BehaviorChange, BehaviorVersion, Command, CommandResponse, Error, KvOp, KvVerb,
     Permissions, ReadRequest, ReadResponse, Resource, TxnError, TxnOp, TxnOutcome,
 };
-use protocol::FeatureLevel;
 use store::View;
 
-use crate::directory;
-use crate::local::LocalServer;
-
-/// Returns the command for the log. While a server is older, it has the effect of the earlier version.
+/// Returns the command for the log.
 ///
 /// The state machine compares the rows, since the leader's state lacks the entries that are in flight.
-pub(crate) fn for_log(
-    local: &LocalServer,
-    mut command: Command,
-    version: BehaviorVersion,
-) -> Command {
-    let is_understood = || directory::require_level(local, FeatureLevel::Five).is_ok();
-    if let Command::SessionCreate(session) = &mut command
-        && session.lists.is_some()
-        && !is_understood()
-    {
-        session.merge_lists();
-    }
-    if version.has(BehaviorChange::UnchangedWrites) && command.may_repeat_rows() && is_understood()
-    {
+pub(crate) fn for_log(command: Command, version: BehaviorVersion) -> Command {
+    if version.has(BehaviorChange::UnchangedWrites) && command.may_repeat_rows() {
         return Command::KeepUnchanged(Box::new(command));
     }
     command

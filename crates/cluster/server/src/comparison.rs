@@ -13,7 +13,6 @@ pub(crate) mod repair;
 
 use consensus::NodeId;
 use locks::{Mutex, MutexGuard};
-use protocol::FeatureLevel;
 use rpc::ServerAddress;
 
 pub(crate) use self::history::History;
@@ -21,14 +20,11 @@ use crate::directory::{self, ServerInfo};
 use crate::local::LocalServer;
 
 /// Returns the address and level of a server, if gossip knows it.
-pub(crate) fn locate(local: &LocalServer, id: NodeId) -> Option<(ServerAddress, FeatureLevel)> {
+pub(crate) fn locate(local: &LocalServer, id: NodeId) -> Option<ServerAddress> {
     let members = directory::server_members(local.gossip.as_ref()?);
-    let servers = members.iter().filter_map(|it| Some((ServerInfo::from_member(it)?, it)));
+    let servers = members.iter().filter_map(ServerInfo::from_member);
     // A renamed server is known under both names for a while.
-    let (server, member) =
-        servers.filter(|(it, _)| it.id == Some(id)).max_by_key(|(it, _)| it.is_alive())?;
-    let level = member.tags.get(FeatureLevel::TAG).map(String::as_str);
-    Some((server.address(), FeatureLevel::from_tag(level)))
+    Some(servers.filter(|it| it.id == Some(id)).max_by_key(ServerInfo::is_alive)?.address())
 }
 
 /// Locks a value that stays valid if a holder panics.

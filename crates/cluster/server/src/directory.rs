@@ -158,12 +158,6 @@ pub(crate) fn reported_level(member: &Member) -> Option<FeatureLevel> {
     (level.is_some() || member.tags.contains_key(RAFT)).then(|| FeatureLevel::from_tag(level))
 }
 
-/// Returns the level of the server with this name, if gossip knows it.
-pub(crate) fn level_of(local: &LocalServer, name: &str) -> Option<FeatureLevel> {
-    let servers = server_members(local.gossip.as_ref()?);
-    reported_level(servers.iter().find(|server| server.name == name)?)
-}
-
 /// Returns the Consul version in a member's `build` tag; empty without one.
 pub(crate) fn version(member: &Member) -> &str {
     member.tags.get("build").and_then(|build| build.split(':').next()).unwrap_or_default()

@@ -9,7 +9,6 @@ use model::takeover::Phase;
 use model::{
     Command, CommandResponse, Error, Operation, OperationResponse, ReadRequest, ReadResponse,
 };
-use protocol::FeatureLevel;
 use rpc::{
     Backend, ByteStream, Consistency, Hop, OperateOptions, ReadOptions, Request, Response,
     RestoreOptions, RestoreSummary, RpcHandler, SaveOptions, ServerError, SnapshotStream, WithMeta,
@@ -17,7 +16,7 @@ use rpc::{
 };
 
 use crate::core::Core;
-use crate::{access, acl, directory, generation, hold, operate, read, restore, save, write};
+use crate::{access, generation, hold, operate, read, restore, save, write};
 
 /// Serves in-process requests.
 pub(crate) struct LocalBackend(pub(crate) Arc<Core>);
@@ -34,9 +33,8 @@ impl Backend for LocalBackend {
     /// A list that this server reads from its own state needs no subscription.
     fn subscribes(&self, options: &ReadOptions) -> bool {
         let Core { local, leadership, .. } = &*self.0;
-        let is_own = local.serves(&options.datacenter)
-            && (options.consistency == Consistency::Stale || leadership.leads());
-        !is_own && directory::require_level(local, FeatureLevel::Five).is_ok()
+        let is_own = options.consistency == Consistency::Stale || leadership.leads();
+        !(is_own && local.serves(&options.datacenter))
     }
 
     fn read(
@@ -168,7 +166,6 @@ impl RpcHandler for MemberHandler {
             }),
             Request::Write(command, options) => Box::pin(async move {
                 let _running = core.stopping.admit()?;
-                acl::older_senders::check_update(&core, hop, &command, &options).await?;
                 let reply =
                     write::write(&core, hop, command, options).await.map_err(member_error)?;
                 note_answer(&core, hop);
@@ -230,6 +227,9 @@ impl RpcHandler for MemberHandler {
                 }
                 core.local.journal.answer(&message).await
             });
+        }
+        if core.local.too_old.has_sent(&message) {
+            return Box::pin(std::future::ready(Bytes::new()));
         }
         Box::pin(async move { core.local.consensus.handle(message).await })
     }

@@ -8,7 +8,6 @@ use std::time::Duration;
 use futures::future::{join_all, join3};
 use gossip::{KeyOperation, KeyReport, Status};
 use model::{Error, KeyringPool, KeyringVerb, Operation, OperationResponse, Text};
-use protocol::FeatureLevel;
 use rpc::{Hop, OperateOptions, Request, Response};
 use tokio::time::timeout;
 
@@ -96,12 +95,10 @@ fn servers_outside_wan(local: &LocalServer) -> Vec<ServerInfo> {
     };
     let mut servers = directory::servers(lan, &local.config.datacenter);
     servers.retain(|server| {
-        let level = lan.member(&server.name).and_then(|mut it| it.tags.remove(FeatureLevel::TAG));
         let wan_name = format!("{}.{}", server.name, server.datacenter);
         let in_wan = local.wan.as_ref().and_then(|wan| wan.member(&wan_name));
         server.is_alive()
             && server.id != Some(local.consensus.id())
-            && FeatureLevel::from_tag(level.as_deref()) >= FeatureLevel::Three
             && in_wan.is_none_or(|member| member.status != Status::Alive)
     });
     servers

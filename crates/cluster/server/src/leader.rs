@@ -160,6 +160,8 @@ async fn lead(
         metrics::record(&metrics::BARRIER, started);
         metrics::BARRIERS.increment(1);
         proposer.resume_log_clock();
+        // The log clock is 0 before a cluster's first command.
+        let is_new = local.state.view().clock_ms() == 0;
         Box::pin(crate::takeover::found(local, proposer)).await;
         while let Err(error) = history::settings::start_timeline(local, proposer).await {
             tracing::warn!("cannot start a timeline of history: {error}");
@@ -167,6 +169,12 @@ async fn lead(
                 break;
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        if is_new
+            && local.config.starts_finished
+            && let Err(error) = Box::pin(crate::upgrade::found(proposer)).await
+        {
+            tracing::info!("this new cluster begins with an unfinished upgrade: {error}");
         }
         Box::pin(crate::backups::found(core)).await;
         // Clients use the master token as soon as they see a leader or its node in the catalog.

@@ -4,9 +4,8 @@
 //! Only a report changes a level: a server that is silent or still starting keeps its last one. Servers also publish the
 //! levels of absent Raft members in a tag, for those that have joined since or have missed a downgrade.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
-use std::sync::Arc;
 use std::time::Duration;
 
 use consensus::{NodeId, SideFile};
@@ -47,15 +46,6 @@ type Reports = BTreeMap<NodeId, Report>;
 pub(crate) struct Levels {
     file: SideFile,
     reports: Mutex<Reports>,
-    supported: Mutex<Option<Supported>>,
-}
-
-/// A level that all servers were found to support, and what that finding depends on.
-#[derive(Debug)]
-struct Supported {
-    level: FeatureLevel,
-    members: Arc<Vec<Member>>,
-    membership: Option<(u64, u64)>,
 }
 
 impl Levels {
@@ -66,60 +56,48 @@ impl Levels {
             None
         });
         let reports = decode(&String::from_utf8_lossy(&content.unwrap_or_default()));
-        Self { file, reports: Mutex::new(reports), supported: Mutex::new(None) }
+        Self { file, reports: Mutex::new(reports) }
     }
 
-    /// Sets the level of those of these servers that have not reported one.
-    pub(crate) fn assume(&self, servers: &[consensus::Peer], level: FeatureLevel) {
-        let mut reports = self.reports();
-        for server in servers {
-            reports.entry(server.id).or_insert_with(|| Report { name: server.name.clone(), level });
-        }
+    /// Returns the level that a server has last reported.
+    pub(crate) fn of(&self, id: NodeId) -> Option<FeatureLevel> {
+        self.reports().get(&id).map(|report| report.level)
+    }
+
+    /// Returns the servers that were too old to take part at their last report.
+    pub(crate) fn too_old(&self) -> BTreeSet<NodeId> {
+        let is_too_old = |(_, report): &(_, &Report)| report.level < FeatureLevel::OLDEST_SERVER;
+        self.reports().iter().filter(is_too_old).map(|(id, _)| *id).collect()
     }
 
     fn reports(&self) -> MutexGuard<'_, Reports> {
         self.reports.lock()
     }
-
-    fn supported(&self) -> MutexGuard<'_, Option<Supported>> {
-        self.supported.lock()
-    }
 }
 
 /// Fails unless every server of the datacenter supports `level`.
+pub(crate) fn require(local: &LocalServer, level: FeatureLevel) -> Result<(), Error> {
+    if level <= FeatureLevel::OLDEST_SERVER || local.state.view().finished_level() >= Some(level) {
+        return Ok(());
+    }
+    level.require(of_others(local).iter().map(|(name, _, level)| (name.as_str(), *level)))
+}
+
+/// Returns the names, ids and levels of the other servers; some of them twice.
 ///
 /// Raft members count with their last report. Other servers in gossip count unless they have left, because the leader
 /// adds them as soon as they are alive.
-///
-/// Every write calls this, so a success is remembered until a server or the Raft configuration changes.
-pub(crate) fn require(local: &LocalServer, level: FeatureLevel) -> Result<(), Error> {
-    if level == FeatureLevel::One {
-        return Ok(());
-    }
-    // These are read before the check, so that a change during it outdates the result.
-    let members = local.gossip.as_ref().map(directory::all_server_members).unwrap_or_default();
-    let membership = local.consensus.membership_id();
-    if local.levels.supported().as_ref().is_some_and(|it| {
-        it.level >= level && it.membership == membership && Arc::ptr_eq(&it.members, &members)
-    }) {
-        return Ok(());
-    }
-    check(local, level)?;
-    *local.levels.supported() = Some(Supported { level, members, membership });
-    Ok(())
-}
-
-fn check(local: &LocalServer, level: FeatureLevel) -> Result<(), Error> {
+pub(crate) fn of_others(local: &LocalServer) -> Vec<(String, NodeId, Option<FeatureLevel>)> {
     let members = local.gossip.as_ref().map(directory::server_members).unwrap_or_default();
     let servers = started_servers(&members, &local.config.datacenter);
     let status = local.consensus.status();
     let mut reports = local.levels.reports();
     observe(&mut reports, &servers, &status);
     let peers = status.voters.iter().chain(&status.learners);
-    let peers = peers.filter(|peer| peer.id != local.consensus.id());
     let others = servers.iter().filter(|server| server.status != Status::Left);
     let all = others.map(|it| (it.name, it.id)).chain(peers.map(|it| (it.name.as_str(), it.id)));
-    level.require(all.map(|(name, id)| (name, reports.get(&id).map(|report| report.level))))
+    let all = all.filter(|(_, id)| *id != local.consensus.id());
+    all.map(|(name, id)| (name.to_owned(), id, reports.get(&id).map(|it| it.level))).collect()
 }
 
 /// Keeps the file and the tag up to date. Never returns.
@@ -129,7 +107,6 @@ pub(crate) async fn run(local: &LocalServer) {
     let (mut saved, mut has_warned) = (String::new(), false);
     loop {
         let content = update(local, gossip);
-        local.consensus.allow_short_leases(require(local, FeatureLevel::Five).is_ok());
         if content != saved {
             match local.levels.file.replace(content.as_bytes()).await {
                 Ok(()) => (saved, has_warned) = (content, false),
@@ -254,7 +231,7 @@ fn decode(text: &str) -> Reports {
 #[cfg(test)]
 mod tests {
     use consensus::Peer;
-    use protocol::FeatureLevel::{Five, Four, Three};
+    use protocol::FeatureLevel::{Five, Seven, Six};
 
     use super::*;
 
@@ -262,23 +239,23 @@ mod tests {
     fn only_reports_change_a_level() {
         use Status::{Alive, Failed};
         let b = |name, status, level| Started { id: 2, name, status, level, absent: "" };
-        let witness = |status, absent| Started { id: 3, name: "c", status, level: Five, absent };
+        let witness = |status, absent| Started { id: 3, name: "c", status, level: Seven, absent };
         let voters = vec![Peer { id: 2, name: "b".to_owned(), ..Peer::default() }];
         let status = consensus::Status { voters, ..consensus::Status::default() };
         let mut reports = Reports::new();
         for (step, (servers, expected)) in [
             (vec![], None),
-            (vec![witness(Failed, "0000000000000002:4")], None),
-            (vec![witness(Alive, "x,0000000000000002:4")], Some(Four)),
-            (vec![witness(Alive, "0000000000000002:5")], Some(Four)),
-            (vec![b("b", Alive, Five), witness(Alive, "0000000000000002:4")], Some(Five)),
-            (vec![], Some(Five)),
-            (vec![witness(Alive, "0000000000000002:4")], Some(Four)),
-            (vec![b("b", Failed, Three)], Some(Three)),
+            (vec![witness(Failed, "0000000000000002:6")], None),
+            (vec![witness(Alive, "x,0000000000000002:6")], Some(Six)),
+            (vec![witness(Alive, "0000000000000002:7")], Some(Six)),
+            (vec![b("b", Alive, Seven), witness(Alive, "0000000000000002:6")], Some(Seven)),
+            (vec![], Some(Seven)),
+            (vec![witness(Alive, "0000000000000002:6")], Some(Six)),
+            (vec![b("b", Failed, Five)], Some(Five)),
             // It is upgraded and renamed, and then restarts.
-            (vec![b("b", Alive, Three), b("beta", Alive, Five)], Some(Three)),
-            (vec![b("b", Failed, Three), b("beta", Alive, Five)], Some(Five)),
-            (vec![b("b", Failed, Three)], Some(Five)),
+            (vec![b("b", Alive, Five), b("beta", Alive, Seven)], Some(Five)),
+            (vec![b("b", Failed, Five), b("beta", Alive, Seven)], Some(Seven)),
+            (vec![b("b", Failed, Five)], Some(Seven)),
         ]
         .into_iter()
         .enumerate()

@@ -65,8 +65,10 @@ mod stopping;
 mod subscriptions;
 mod takeover;
 mod tombstones;
+mod too_old;
 mod transport;
 mod trust;
+mod upgrade;
 mod wan;
 mod write;
 

@@ -38,6 +38,7 @@ pub(crate) struct LocalServer {
     /// The current addresses of the other servers.
     pub(crate) addresses: Addresses,
     pub(crate) levels: Levels,
+    pub(crate) too_old: crate::too_old::TooOld,
     pub(crate) generations: Generations,
     /// Verifies bearer tokens.
     pub(crate) logins: login::Verifier,

@@ -59,6 +59,7 @@ pub(crate) struct Machine {
     hold: Arc<Hold>,
     journal: Journal,
     pub(crate) observer: Option<Box<dyn Observer>>,
+    pub(crate) marker: Option<crate::upgrade::Marker>,
 }
 
 /// The entries that are applied but not published: the notifications to send once they are visible.
@@ -95,6 +96,7 @@ impl Machine {
             hold,
             journal,
             observer: None,
+            marker: None,
         }
     }
 
@@ -130,6 +132,10 @@ impl Machine {
             }
         }
         self.publish();
+        if let Some(marker) = &mut self.marker {
+            let finished = self.store.reader().view().finished_level();
+            marker.follow(finished).await;
+        }
         Ok(replies)
     }
 
@@ -313,7 +319,7 @@ mod tests {
         let hold = Arc::new(Hold::new(model::takeover::Phase::Serving));
         let mut machine =
             Machine::new(store, rows_max, replaced, Arc::default(), Arc::default(), hold, journal);
-        let bytes = protocol::log::encode(LogEntry::new(1, command)).unwrap();
+        let bytes = protocol::log::encode(&LogEntry::new(1, command)).unwrap();
         let other = tokio::spawn(async {});
         for index in 1..=batches {
             let payload = Payload::Command(bytes.clone().into());

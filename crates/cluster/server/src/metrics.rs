@@ -182,6 +182,7 @@ pub(crate) fn write_timer(command: &Command) -> Option<&'static Histogram> {
         | Command::AutopilotSet(_)
         | Command::LimitsSet(_)
         | Command::Takeover(_)
+        | Command::FinishUpgrade(_)
         | Command::BackupSet(_)
         | Command::History(_)
         | Command::RestoreBegin(_)
@@ -215,7 +216,10 @@ pub(crate) fn apply_timer(command: &Command) -> &'static Histogram {
         Command::Txn(_) | Command::CatalogTxn(_) => &FSM_TXN,
         Command::AutopilotSet(_) => &FSM_AUTOPILOT,
         Command::LimitsSet(_) => &FSM_LIMITS,
-        Command::History(_) | Command::BackupSet(_) | Command::Takeover(_) => &FSM_HISTORY,
+        Command::History(_)
+        | Command::BackupSet(_)
+        | Command::Takeover(_)
+        | Command::FinishUpgrade(_) => &FSM_HISTORY,
         Command::KvReplication(_) => &FSM_KV_REPLICATION,
         Command::SessionCreate(_) => &FSM_CREATE,
         Command::SessionDestroy(_) | Command::SessionExpire { .. } => &FSM_DESTROY,

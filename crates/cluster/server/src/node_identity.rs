@@ -13,7 +13,6 @@ use model::{
     CommandResponse, Error, Node, Permissions, Registration, RegistrationMode, Resource, Text,
     TxnError, TxnOp, TxnOutcome,
 };
-use protocol::FeatureLevel;
 use store::View;
 
 use self::claims::Claims;
@@ -25,12 +24,6 @@ use crate::local::LocalServer;
 
 /// How long the agent with a former name may take to show that it still runs.
 const PING_TIMEOUT: Duration = Duration::from_millis(500);
-
-/// Whether ids identify nodes. While a server is older they don't, so that the effect is the same under every leader.
-pub(crate) fn applies(local: &LocalServer, behavior: BehaviorVersion) -> bool {
-    behavior.has(BehaviorChange::NodeIdentity)
-        && directory::require_level(local, FeatureLevel::Five).is_ok()
-}
 
 /// Gives the deletions in a transaction that have only an id the name of that node, if the token may read it.
 pub(crate) fn resolve_deleted_ids(view: &View, command: &mut Command, permissions: &Permissions) {
@@ -59,7 +52,7 @@ pub(crate) struct Write<'a> {
 impl Write<'_> {
     /// Commits a prepared command, with the renames that its node ids ask for.
     pub(crate) async fn commit(&self, command: Command) -> Result<ApplyResult, Error> {
-        let applies = || applies(&self.core.local, self.behavior);
+        let applies = || self.behavior.has(BehaviorChange::NodeIdentity);
         // The boxes keep these cases out of the future of every write.
         match command {
             Command::Register(it) if !it.node.id.is_empty() && applies() => {
@@ -73,7 +66,7 @@ impl Write<'_> {
     }
 
     async fn propose(&self, command: Command) -> Result<ApplyResult, Error> {
-        let command = behavior::for_log(&self.core.local, command, self.behavior);
+        let command = behavior::for_log(command, self.behavior);
         self.core.proposer.commit(command, self.claim).await
     }
 

@@ -31,7 +31,11 @@ pub(crate) async fn operate(
         return Box::pin(core.datacenters.operate(hop, &operation, &options)).await;
     }
     crate::hold::check_operation(&core.local, &operation)?;
-    let needs_leader = operation.needs_leader() || source::is_remote_lookup(&operation, &options);
+    let needs_leader = match operation {
+        // An older leader couldn't answer it.
+        Operation::Upgrade => directory::require_level(&core.local, operation.level()).is_ok(),
+        _ => operation.needs_leader() || source::is_remote_lookup(&operation, &options),
+    };
     // The members are in the log, not in the state, and help to find out why there is no leader.
     let can_answer = || core.local.has_state() || matches!(operation, Operation::RaftConfiguration);
     let is_barred = core.repair.is_quarantined() && reads_tokens(&operation);
@@ -139,6 +143,9 @@ async fn operate_local(
             let status = Box::pin(crate::takeover::status(core, hop, options)).await;
             Ok(OperationResponse::Takeover(Box::new(status)))
         }
+        Operation::Upgrade => {
+            Ok(OperationResponse::Upgrade(Box::new(crate::upgrade::status(&core.local))))
+        }
         Operation::Login(login) => {
             Box::pin(crate::acl::login::login(core, login)).await.map(OperationResponse::Token)
         }
@@ -168,12 +175,9 @@ async fn operate_local(
         Operation::RaftRemovePeer(address) => {
             remove_peer(&core.local, address).await.map(|()| OperationResponse::Nothing)
         }
-        Operation::TransferLeader(address) => {
-            directory::require_level(&core.local, operation.level())?;
-            transfer_leader(&core.local, address.as_deref())
-                .await
-                .map(|()| OperationResponse::Nothing)
-        }
+        Operation::TransferLeader(address) => transfer_leader(&core.local, address.as_deref())
+            .await
+            .map(|()| OperationResponse::Nothing),
         Operation::Keyring(verb) => {
             let pools = keyring::all_pools(&core.local, &core.datacenters, verb, &options.token);
             Box::pin(pools).await.map(OperationResponse::Keyring)
@@ -194,7 +198,7 @@ async fn operate_local(
                     .await?
             };
             if matches!(operation, Operation::ResolveToken) {
-                protocol::format1::reduce_token(&mut resolved);
+                resolved.reduce_to_prefixes();
             }
             Ok(OperationResponse::Policy(Box::new(resolved)))
         }

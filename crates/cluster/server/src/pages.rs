@@ -10,7 +10,6 @@ use std::time::Duration;
 use locks::{Mutex, MutexGuard};
 use model::pages::{HeldList, ListPage, Page};
 use model::{Error, ReadResponse, Uuid};
-use protocol::FeatureLevel;
 use protocol::pages::{Pages, encode_if_short};
 use rpc::{Hop, Meta, ReadOptions, Request, Response, ServerAddress, ServerError, WithMeta};
 use scheduler::{DropInBackground, Priority, backlog};
@@ -18,7 +17,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
 use crate::local::LocalServer;
-use crate::{directory, route};
+use crate::route;
 
 /// The most lists that a server holds. Further ones are sent whole.
 const LISTS_MAX: usize = 16_384;
@@ -55,11 +54,7 @@ impl HeldLists {
         mut response: ReadResponse,
     ) -> ReadResponse {
         let rows_max = local.config.step_rows_max;
-        // A request for a page may arrive at any server.
-        if !encode_if_short(&mut response, rows_max)
-            || self.lock().len() >= LISTS_MAX
-            || directory::require_level(local, FeatureLevel::Five).is_err()
-        {
+        if !encode_if_short(&mut response, rows_max) || self.lock().len() >= LISTS_MAX {
             return response;
         }
         let counted = backlog::hold(model::Filter::row_count(&response));

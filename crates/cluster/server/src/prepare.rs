@@ -100,6 +100,11 @@ pub(crate) async fn prepare(local: &LocalServer, command: &mut Command) -> Resul
         | Command::AclDelete(_)
         | Command::Acl(_)
         | Command::QueryDelete(_) => Ok(()),
+        Command::FinishUpgrade(finish) => {
+            let level = protocol::FeatureLevel::NEWEST.number();
+            *finish = model::upgrade::Finish { level, is_founding: false };
+            Ok(())
+        }
         Command::Takeover(change) => change.validate(),
         Command::Coordinates(batch) => check_coordinates(batch),
         Command::History(op) => history::settings::prepare(local, op),

@@ -76,11 +76,14 @@ impl Proposer {
         crate::hold::check_phase(&self.local, |phase| phase.applies(&command))?;
         // An older server stops at a log entry that it cannot decode.
         directory::require_level(&self.local, command.level())?;
+        if !crate::upgrade::is_finished(&self.local) {
+            protocol::hidden::hide(&mut command);
+        }
         let (mut node_lock, mut agent) = (None, None);
         if let Command::Register(registration) = command.inner_mut() {
             let is_agent = registration.mode == RegistrationMode::SkipUnchanged;
             agent = is_agent.then(|| registration.node.name.clone());
-            registration::adapt_to_servers(&self.local, registration);
+            registration::for_log(registration);
             // A duty of the leader already holds the lock.
             node_lock = (claim.lane() != Lane::Consensus)
                 .then(|| self.node_locks.of(&registration.node.name));

@@ -64,6 +64,10 @@ pub(crate) async fn rebuild(
         restore::verify_revised(&core.local, None, archive, options).await?;
     checked.snapshot_index = checked.snapshot_index.saturating_add(index_margin);
     let trust = checked.credentials.trust.clone();
+    if checked.verified.finished.is_some() {
+        // First, since the restore gives the rows the form of this cluster.
+        crate::upgrade::found(&core.proposer).await?;
+    }
     let summary = restore::replicate(core, &Author::Leader, checked, None).await?;
     if !is_clone {
         let marked = core.local.generations.files.rebuild(core.local.consensus.id()).await;

@@ -11,7 +11,7 @@ use rpc::Consistency;
 use store::{Read, View, WatchSet};
 
 use crate::core::Core;
-use crate::directory::{self, ServerInfo};
+use crate::directory::ServerInfo;
 use crate::local::LocalServer;
 use crate::read::ensure_consistency;
 
@@ -177,10 +177,9 @@ pub(crate) fn add_first_health(local: &LocalServer, registration: &mut Registrat
     }
 }
 
-/// Removes what an older server would ignore, so that all servers reach the same state.
-pub(crate) fn adapt_to_servers(local: &LocalServer, registration: &mut Registration) {
-    let all_have = |level| directory::require_level(local, level).is_ok();
-    protocol::format1::adapt_registration(registration, all_have);
+/// Gives a registration the form that it has in the log.
+pub(crate) fn for_log(registration: &mut Registration) {
+    registration.keeps_unchanged_node = true;
     if registration.mode == RegistrationMode::SkipUnchanged {
         registration.mode = RegistrationMode::Write;
     }

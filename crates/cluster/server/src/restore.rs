@@ -13,7 +13,6 @@ use model::takeover::Phase;
 use model::{
     Command, Error, Index, RestoreBegin, RestoreChunk, RestoreCommit, RestorePart, TokenCheck,
 };
-use protocol::Leveled as _;
 use rpc::{ByteStream, CallError, Hop, RestoreOptions, RestoreSummary, ServerError};
 use scheduler::{DropInBackground, Priority, offload};
 use store::archive::{
@@ -26,7 +25,6 @@ use wire::archive;
 use crate::access;
 use crate::config::SnapshotExecution;
 use crate::core::Core;
-use crate::directory;
 use crate::history::Author;
 use crate::leader;
 use crate::local::LocalServer;
@@ -55,7 +53,6 @@ pub(crate) async fn restore(
     match route::target_without_hold(&core.leadership, hop).await? {
         Target::Local => restore_local(core, options, archive).await.map_err(ServerError::Failed),
         Target::Remote(leader) => {
-            directory::require_level(&core.local, options.level()).map_err(ServerError::Failed)?;
             let dry_run = options.dry_run;
             let restored =
                 core.local.rpc.restore(&leader.server, Hop::Forwarded, options, archive).await;
@@ -106,10 +103,6 @@ pub(crate) async fn replicate(
     checked: VerifiedArchive,
     review: Option<Review>,
 ) -> Result<RestoreSummary, Error> {
-    if let Some(feature) = checked.verified.feature {
-        crate::directory::require_level(&core.local, feature.level)
-            .map_err(|error| error.for_feature(Some(feature.name)))?;
-    }
     // Lock only after verification, so that a slow upload blocks no other restore.
     let _one_at_a_time = core.snapshots.try_lock_restore()?;
     let (mut verified, is_whole) = (checked.verified.clone(), checked.part.is_none());

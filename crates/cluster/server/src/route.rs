@@ -215,20 +215,14 @@ async fn responds(leadership: &LeaderTracker, leader: &Leader) -> bool {
     }
 }
 
-/// Sends a request to the leader, with this server's feature level. Fails unless the servers support the request.
+/// Sends a request to the leader. Fails unless the servers support the request.
 pub(crate) fn call_leader(
     leadership: &LeaderTracker,
     leader: &Leader,
     request: Request,
 ) -> Result<impl Future<Output = Result<Response, CallError>> + Send + use<>, Error> {
     let (local, server) = (&leadership.local, &leader.server);
-    if !request.tolerates_older_servers() {
-        directory::require_level(local, request.level())?;
-    } else if directory::level_of(local, &server.node).is_some_and(|it| it < request.level()) {
-        let (release, name) = (request.level().release(), &server.node);
-        let text = format!("this needs the leader on release {release}; {name} is older");
-        return Err(Error::Unavailable(text));
-    }
+    directory::require_level(local, request.level())?;
     Ok(rpc::forward(&*local.rpc, server, Hop::Forwarded, request))
 }
 

@@ -26,6 +26,8 @@ use crate::leader::{MachineSignals, SessionTimers};
 use crate::levels::{self, Levels};
 use crate::local::{IdGenerator, LocalServer};
 use crate::machine::{Machine, Observer};
+use crate::too_old::TooOld;
+use crate::upgrade::{self, Marker};
 use crate::{Config, ReplicationToken, WallClock, background, directory, leave, state_age};
 
 /// Why a server could not start.
@@ -104,6 +106,7 @@ pub struct Server {
     shutdown: watch::Sender<bool>,
     duties: Mutex<Option<JoinHandle<()>>>,
     journal_writer: WriterTask,
+    is_finished: watch::Receiver<bool>,
 }
 
 impl std::fmt::Debug for Server {
@@ -164,23 +167,28 @@ impl Server {
             journal.clone(),
         );
         machine.observer = observer;
+        let (marker, is_finished) =
+            Marker::new(consensus::SideFile::new(Arc::clone(&disk), upgrade::FILE));
+        machine.marker = Some(marker);
         let repair = Repair::new(machine.digests());
         let machine = Box::new(machine);
         let peer_config = log.clone();
-        let levels_file = consensus::SideFile::new(Arc::clone(&disk), levels::FILE);
+        let levels = Levels::load(consensus::SideFile::new(Arc::clone(&disk), levels::FILE));
+        let too_old = TooOld::new(levels.too_old());
         let addresses = Addresses::default();
         let backups = crate::backups::Ledger::load(&disk);
-        let transport = Arc::new(ResolvingTransport { transport, addresses: addresses.clone() });
+        let transport = Arc::new(ResolvingTransport {
+            transport,
+            addresses: addresses.clone(),
+            too_old: too_old.clone(),
+        });
         let generation_files = generation::record::Files::new(&disk);
         let log = consensus::Config { defers_fence: gossip.is_some(), ..log };
         let consensus = Consensus::start(log, disk, machine, transport.clone()).await?;
         let generations = Generations::load(generation_files, &consensus, clock.now_ms());
         let start = if generations.was_fenced() { BootstrapMode::Join } else { start };
-        let levels = Levels::load(levels_file);
         if let Some(in_place) = &config.in_place {
             in_place.bootstrap(&consensus).await.map_err(StartError::Bootstrap)?;
-            // No release below this level takes a ticket.
-            levels.assume(&in_place.voters, protocol::FeatureLevel::Six);
         }
         // Without gossip, other servers cannot be discovered.
         let is_first = match start {
@@ -212,6 +220,7 @@ impl Server {
             wan,
             addresses,
             levels,
+            too_old,
             generations,
             clock,
             started: Instant::now(),
@@ -228,7 +237,7 @@ impl Server {
             "server",
             background::run(Arc::clone(&core), signals, stop),
         ));
-        Ok(Self { core, shutdown, duties: Mutex::new(Some(duties)), journal_writer })
+        Ok(Self { core, shutdown, duties: Mutex::new(Some(duties)), journal_writer, is_finished })
     }
 
     /// Returns the handle for in-process requests to this server.
@@ -321,6 +330,14 @@ impl Server {
     /// Returns this server's copy of the entry of a takeover.
     pub fn takeover(&self) -> Entry {
         crate::takeover::entry(&self.core.local)
+    }
+
+    /// Completes when this server has applied the last step of the upgrade to this release.
+    pub async fn finished_upgrade(&self) {
+        let _ = self.is_finished.clone().wait_for(|is_finished| *is_finished).await;
+        if !upgrade::is_finished(&self.core.local) {
+            std::future::pending().await
+        }
     }
 
     /// Returns whether a snapshot has ever been restored into this server's state.

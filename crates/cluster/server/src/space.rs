@@ -52,6 +52,7 @@ pub(crate) fn needed_by(command: &Command) -> Space {
         | Command::BackupSet(_)
         // The way back to the former servers must stay open.
         | Command::Takeover(_)
+        | Command::FinishUpgrade(_)
         // It also aborts a restore, which prevents checkpoints while it is open.
         | Command::RestoreCommit(_) => true,
         Command::Register(_)

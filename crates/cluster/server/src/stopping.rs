@@ -6,12 +6,9 @@
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
-use model::Operation;
-use protocol::Leveled as _;
 use rpc::ServerError;
 use tokio::time::{sleep, timeout};
 
-use crate::directory;
 use crate::local::LocalServer;
 
 /// The longest wait for the running writes, and then for a successor, which may be stopping too.
@@ -57,8 +54,7 @@ impl Stopping {
         };
         let _ = timeout(STEP_TIMEOUT, finished).await;
         let is_leader = local.consensus.leadership().borrow().is_leader;
-        let level = Operation::TransferLeader(None).level();
-        if is_leader && directory::require_level(local, level).is_ok() {
+        if is_leader {
             match timeout(STEP_TIMEOUT, local.consensus.transfer_to_any()).await {
                 Ok(Ok(_)) => tracing::info!("transferred leadership"),
                 Ok(Err(error)) => tracing::debug!("stopping as the leader: {error}"),

@@ -1,7 +1,6 @@
 //! The write pipeline: route, authorize, prepare, admit, propose.
 
 use model::{Command, CommandResponse, Error, Filter};
-use protocol::Leveled as _;
 use rpc::{Consistency, Hop, Request, Response, ServerError, WriteOptions};
 use tokio::time::Instant;
 
@@ -9,7 +8,6 @@ use crate::access;
 use crate::acl;
 use crate::behavior;
 use crate::core::Core;
-use crate::directory;
 use crate::history::{self, Author};
 use crate::lanes::Claim;
 use crate::metrics;
@@ -100,7 +98,10 @@ async fn write_local(
     if registration::resolve_report(core, &mut command).await? == Report::Unchanged {
         return Ok(CommandResponse::Nothing);
     }
-    if registration::is_redundant(core, &command).await? || repeats_budgets(core, &command).await? {
+    if registration::is_redundant(core, &command).await?
+        || repeats_budgets(core, &command).await?
+        || crate::upgrade::is_repeated(core, &command).await?
+    {
         return Ok(CommandResponse::Nothing);
     }
     if let Command::History(op) = &command
@@ -120,10 +121,9 @@ async fn write_local(
     Ok(reply)
 }
 
-/// Returns whether the command sets budgets to their current values. Its log entry would prevent a downgrade.
+/// Returns whether the command sets budgets to their current values.
 async fn repeats_budgets(core: &Core, command: &Command) -> Result<bool, Error> {
     let Command::LimitsSet(limits) = command else { return Ok(false) };
-    directory::require_level(&core.local, command.level())?;
     // The write may become a read, which a deposed leader must not answer.
     ensure_consistency(core, Consistency::Default).await?;
     let view = core.local.state.view();

@@ -104,6 +104,7 @@ impl Applier<'_> {
             Command::Kv(op) => self.kv(&op),
             Command::AutopilotSet(set) => Ok(CommandResponse::Applied(self.set_autopilot(&set))),
             Command::LimitsSet(limits) => Ok(self.set_limits(&limits)),
+            Command::FinishUpgrade(finish) => Ok(self.finish_upgrade(&finish)),
             Command::BackupSet(settings) => {
                 self.state.backup = Some(settings.into());
                 Ok(CommandResponse::Nothing)

@@ -13,6 +13,7 @@ use std::io::{self, Write};
 
 use hashicorp::encode_record;
 use model::Index;
+use protocol::{FeatureLevel, hidden};
 use wire::msgpack::{DecodeError, Decoder, Encoder};
 
 use crate::state::State;
@@ -106,7 +107,7 @@ fn for_each_record<E>(
     state: &State,
     mut emit: impl FnMut(&dyn Fn(&mut Vec<u8>)) -> Result<(), E>,
 ) -> Result<(), E> {
-    emit(&|out| encode_header(out, state.indexes.max(&Table::ALL)))?;
+    emit(&|out| encode_header(out, state.indexes.max(&Table::ALL), state.finished))?;
     for node in state.catalog.nodes() {
         let lower = node.name.to_lowercase();
         emit(&|out| catalog::encode(begin(out, RecordKind::Register), node, None, None))?;
@@ -143,7 +144,9 @@ fn for_each_record<E>(
         emit(&|out| encode_record(begin(out, RecordKind::BindingRule), row))?;
     }
     for row in state.trust.iter() {
-        emit(&|out| trust::encode(begin(out, RecordKind::Trust), row))?;
+        let mut row = row.clone();
+        hidden::hide_trust_row(&mut row);
+        emit(&|out| trust::encode(begin(out, RecordKind::Trust), &row))?;
     }
     for row in state.kv.iter() {
         emit(&|out| kv::encode(begin(out, RecordKind::Kvs), &row.parts()))?;
@@ -160,18 +163,24 @@ fn for_each_record<E>(
     Ok(())
 }
 
-fn encode_header(out: &mut Vec<u8>, last_index: Index) {
-    Encoder::new(out).map_len(1).raw(b"LastIndex").uint(last_index);
+/// Encodes the header. The original and older releases skip the second field.
+fn encode_header(out: &mut Vec<u8>, last_index: Index, finished: Option<FeatureLevel>) {
+    let mut out = Encoder::new(out);
+    out.map_len(1 + usize::from(finished.is_some())).raw(b"LastIndex").uint(last_index);
+    if let Some(level) = finished {
+        out.raw(b"FinishedLevel").uint(level.number() as u64);
+    }
 }
 
-/// Decodes the header, which contains the highest index of any table.
-fn decode_header(bytes: &[u8]) -> Result<Index, DecodeError> {
-    let mut last_index = 0;
+/// Decodes the header: the highest index of any table, and the level of the last upgrade that was finished.
+fn decode_header(bytes: &[u8]) -> Result<(Index, Option<FeatureLevel>), DecodeError> {
+    let mut values = [None; 2];
     let mut decoder = Decoder::new(bytes);
-    decoder.fields(&["LastIndex"], |value, _| {
-        last_index = value.uint()?;
+    decoder.fields(&["LastIndex", "FinishedLevel"], |value, field| {
+        values[field] = Some(value.uint()?);
         Ok::<_, DecodeError>(())
     })?;
     decoder.finish()?;
-    Ok(last_index)
+    let level = |number| FeatureLevel::from_number(usize::try_from(number).unwrap_or(usize::MAX));
+    Ok((values[0].unwrap_or(0), values[1].map(level)))
 }

@@ -6,17 +6,17 @@
 //!
 //! On disk: frames with checksums ([`wire::frame`]); inside of them, cut without regard to where a frame ends, a header and records of a type byte and a value in the [`Format`] that the header names.
 //! The last record contains the number of records, since a file that is truncated between two frames looks complete.
-//! The state keeps format 1 until it first holds something that only format 2 can express. An unknown field is an error in both.
+//! Format 2 is written, and both are read. An unknown field is an error.
 
 use std::io::{self, BufReader, Read, Write};
 use std::sync::Arc;
 
 use model::{
-    AclPolicy, AclRole, AclToken, AuthMethod, AutopilotConfig, BindingRule, Check, Index, KvEntry,
-    Node, NodeCoordinate, PreparedQuery, Service, Session, Text,
+    AclPolicy, AclRole, AclToken, AuthMethod, BindingRule, Check, Index, KvEntry, Node,
+    NodeCoordinate, PreparedQuery, Service, Session, Text,
 };
 use protocol::Format;
-use protocol::format1::{Echoed, HiddenType};
+use protocol::hidden::{Echoed, HiddenType};
 use serde::{Deserialize, Serialize};
 use wire::compact;
 use wire::frame::{FrameReader, FrameWriter};
@@ -25,7 +25,6 @@ use wire::msgpack::{RecordError, RecordReader};
 use crate::changes::ChangeKey;
 use crate::state::State;
 use crate::tables::Table;
-use crate::tables::acl_accessor::accessor;
 use crate::tables::catalog::CatalogRows;
 use crate::tables::lock_delay::Delay;
 use crate::view::View;
@@ -65,6 +64,8 @@ mod kind {
     pub(super) const TRUST: u8 = 27;
     pub(super) const BACKUP: u8 = 28;
     pub(super) const TAKEOVER: u8 = 29;
+    pub(super) const FINISHED_UPGRADE: u8 = 30;
+    pub(super) const ACL_BOOTSTRAPPED: u8 = 31;
     pub(super) const END: u8 = 255;
 }
 
@@ -143,9 +144,8 @@ fn write_state(state: &State, out: &mut dyn Write) -> io::Result<()> {
         frames: FrameWriter::new(out),
         buffer: Vec::with_capacity(FRAME_SIZE + FRAME_SIZE / 4),
         records: 0,
-        format: state.format,
     };
-    out.value(&(NAME, state.format.number()))?;
+    out.value(&(NAME, Format::Two.number()))?;
     out.record(
         kind::POSITION,
         &Position {
@@ -165,7 +165,7 @@ fn write_state(state: &State, out: &mut dyn Write) -> io::Result<()> {
         out.record(kind::SERVICE, &(node, &**row))?;
     }
     for row in state.catalog.checks() {
-        write_check(row, &mut out)?;
+        out.record(kind::CHECK, &**row)?;
     }
     for row in state.kv.iter() {
         out.record(kind::KV, row)?;
@@ -196,7 +196,7 @@ fn write_state(state: &State, out: &mut dyn Write) -> io::Result<()> {
     }
     write_kv_replicas(state, &mut out)?;
     if let Some(config) = &state.autopilot {
-        write_autopilot(config, &mut out)?;
+        out.record(kind::AUTOPILOT, config)?;
     }
     if state.lane_limits.iter().any(|limit| *limit != 0) {
         out.record(kind::LANE_LIMITS, &state.lane_limits)?;
@@ -210,44 +210,21 @@ fn write_state(state: &State, out: &mut dyn Write) -> io::Result<()> {
     if let Some(entry) = &state.takeover {
         out.record(kind::TAKEOVER, entry)?;
     }
+    if let Some(level) = &state.finished {
+        out.record(kind::FINISHED_UPGRADE, level)?;
+    }
     out.end()
-}
-
-fn write_check(check: &Check, out: &mut CheckpointWriter<'_>) -> io::Result<()> {
-    if out.format == Format::One
-        && let Some((row, name)) = HiddenType::split(check).map_err(io::Error::other)?
-    {
-        out.record(kind::CHECK, &row)?;
-        return out.record(kind::CHANGE, &(name, 0_u64));
-    }
-    out.record(kind::CHECK, check)
-}
-
-fn write_autopilot(rules: &AutopilotConfig, out: &mut CheckpointWriter<'_>) -> io::Result<()> {
-    if out.format != Format::One || !rules.disable_upgrade_migration {
-        return out.record(kind::AUTOPILOT, rules);
-    }
-    out.record(kind::AUTOPILOT, &AutopilotConfig { disable_upgrade_migration: false, ..*rules })?;
-    out.echoed(&Echoed::UpgradeMigrationDisabled(rules.modify_index))
-}
-
-fn write_token(token: &AclToken, out: &mut CheckpointWriter<'_>) -> io::Result<()> {
-    let split = token.split_expiry_detail().filter(|_| out.format == Format::One);
-    let Some((plain, detail)) = split else { return out.record(kind::ACL, token) };
-    out.record(kind::ACL, &plain)?;
-    out.echoed(&Echoed::Expiry {
-        accessor: accessor(token),
-        expires_ms: token.expires_ms(),
-        detail,
-    })
 }
 
 fn write_acls(state: &State, out: &mut CheckpointWriter<'_>) -> io::Result<()> {
     for row in state.acls.iter() {
-        write_token(row, out)?;
+        out.record(kind::ACL, &**row)?;
     }
-    if state.acls.was_bootstrapped && !state.proves_bootstrap() {
-        out.echoed(&Echoed::Bootstrapped)?;
+    if state.acls.was_bootstrapped && state.finished.is_some() {
+        out.record(kind::ACL_BOOTSTRAPPED, &true)?;
+    } else if state.acls.was_bootstrapped && !state.proves_bootstrap() {
+        let name = Echoed::Bootstrapped.to_change().map_err(io::Error::other)?;
+        out.record(kind::CHANGE, &(name, 0_u64))?;
     }
     if state.acl_replica.modify_index > 0 {
         out.record(kind::ACL_REPLICA, &state.acl_replica)?;
@@ -274,7 +251,6 @@ struct CheckpointWriter<'a> {
     frames: FrameWriter<&'a mut dyn Write>,
     buffer: Vec<u8>,
     records: u64,
-    format: Format,
 }
 
 impl CheckpointWriter<'_> {
@@ -284,12 +260,8 @@ impl CheckpointWriter<'_> {
         self.value(row)
     }
 
-    fn echoed(&mut self, value: &Echoed) -> io::Result<()> {
-        self.record(kind::CHANGE, &(value.to_change().map_err(io::Error::other)?, 0_u64))
-    }
-
     fn value(&mut self, value: &impl Serialize) -> io::Result<()> {
-        self.format.append(&mut self.buffer, value).map_err(io::Error::other)?;
+        Format::Two.append(&mut self.buffer, value).map_err(io::Error::other)?;
         if self.buffer.len() >= FRAME_SIZE {
             self.flush()?;
         }
@@ -330,11 +302,11 @@ pub(crate) fn read(source: &mut dyn Read) -> Result<State, LoadError> {
             RecordError::Eof { .. } | RecordError::Unassigned { .. } | RecordError::TooLong { .. },
         ) => return Err(LoadError::NotACheckpoint),
     };
-    let format = match compact::from_slice(records.header()) {
+    match compact::from_slice(records.header()) {
         Ok((NAME, version)) => Format::from_number(version).ok_or(LoadError::Version(version))?,
         Ok((_, _)) | Err(_) => return Err(LoadError::NotACheckpoint),
     };
-    let mut state = State { format, ..State::default() };
+    let mut state = State::default();
     let mut catalog = CatalogRows::default();
     let mut echoed = Vec::new();
     let mut number = 0;
@@ -469,6 +441,8 @@ fn insert(
         kind::LANE_LIMITS => state.lane_limits = row(record)?,
         kind::BACKUP => state.backup = Some(row(record)?),
         kind::TAKEOVER => state.takeover = Some(row(record)?),
+        kind::FINISHED_UPGRADE => state.finished = Some(row(record)?),
+        kind::ACL_BOOTSTRAPPED => state.acls.was_bootstrapped = row(record)?,
         kind::HISTORY => state.history = Some(row(record)?),
         kind::REPLICATED_KEY => state.kv_replicas.insert_key(row(record)?),
         kind => {
@@ -508,7 +482,7 @@ impl<R: Read> Read for FramePayloads<R> {
 
 #[cfg(test)]
 mod tests {
-    use model::{Command, LogEntry, Registration};
+    use model::{AutopilotConfig, Command, LogEntry};
 
     use super::*;
     use crate::Store;
@@ -519,25 +493,49 @@ mod tests {
         bytes
     }
 
+    /// Returns a checkpoint in format 1 with these records.
+    fn in_format_1(records: &[(u8, Vec<u8>)]) -> Vec<u8> {
+        let mut payload = compact::to_vec(&(NAME, 1)).unwrap();
+        for (kind, row) in records.iter().chain([&record(kind::END, &records.len())]) {
+            payload.push(*kind);
+            payload.extend(row);
+        }
+        let mut frames = FrameWriter::new(Vec::new());
+        frames.write_frame(&payload).unwrap();
+        frames.into_inner()
+    }
+
+    fn record(kind: u8, row: &impl Serialize) -> (u8, Vec<u8>) {
+        (kind, compact::to_vec(row).unwrap())
+    }
+
     #[test]
-    fn format_1_keeps_what_clients_read_back() {
-        let state = |expiry_detail, disable_upgrade_migration| {
-            let plain = model::TokenDetails::with_accessor(model::Uuid::from_u128(900));
-            let details = model::TokenDetails { expires_ms: Some(5), expiry_detail, ..plain };
-            let rules = AutopilotConfig { disable_upgrade_migration, ..AutopilotConfig::default() };
-            let mut state = State { autopilot: Some(Arc::new(rules)), ..State::default() };
-            let details = Some(Box::new(details));
-            state.acls.insert(AclToken { id: "t".into(), details, ..AclToken::default() });
-            state
-        };
-        let given = state(model::TimeDetail { offset_minutes: 120, nanos: 7 }, true);
-        let loaded = read(&mut &written(&given)[..]).unwrap();
-        assert_eq!(
-            (loaded.acls.get(b"t"), &loaded.autopilot),
-            (given.acls.get(b"t"), &given.autopilot)
-        );
+    fn what_format_1_hides_in_changes_returns_to_its_rows() {
+        let (accessor, expires_ms) = (model::Uuid::from_u128(900), Some(5));
+        let details = model::TokenDetails { accessor, expires_ms, ..Default::default() };
+        let token =
+            AclToken { id: "t".into(), details: Some(details.into()), ..AclToken::default() };
+        let check = Check { node: "n".into(), check_id: "c".into(), ..Check::default() };
+        let detail = model::TimeDetail { offset_minutes: 120, nanos: 7 };
+        let change = |name: Text| record(kind::CHANGE, &(name, 0));
+        let typed = [vec![255], compact::to_vec(&(&check.node, &check.check_id, 0, 7)).unwrap()];
+        let records = [
+            record(kind::NODE, &Node { name: "n".into(), ..Node::default() }),
+            record(kind::CHECK, &check),
+            record(kind::ACL, &token),
+            record(kind::AUTOPILOT, &AutopilotConfig::default()),
+            change(typed.concat().into()),
+            change(Echoed::Expiry { accessor, expires_ms, detail }.to_change().unwrap()),
+            change(Echoed::UpgradeMigrationDisabled(0).to_change().unwrap()),
+        ];
+        let first = read(&mut &in_format_1(&records)[..]).unwrap();
+        let loaded = read(&mut &written(&first)[..]).unwrap();
+        let kind = loaded.catalog.checks().next().unwrap().details.as_ref().unwrap().only_type();
+        assert_eq!(kind, Some(&model::CheckType::Ttl));
+        assert_eq!(loaded.acls.get(b"t").unwrap().details.as_ref().unwrap().expiry_detail, detail);
+        assert!(loaded.autopilot.as_ref().unwrap().disable_upgrade_migration);
         // A server that has applied the entries with an older release lacks the values.
-        let older = state(model::TimeDetail::default(), false);
+        let older = read(&mut &in_format_1(&records[..4])[..]).unwrap();
         assert_eq!(View::new(0, loaded).digest(), View::new(0, older).digest());
     }
 
@@ -560,28 +558,11 @@ mod tests {
             assert_eq!(older.acls.was_bootstrapped, index > 1);
         }
         // A restore has left no trace of it.
-        let mut restored = State::default();
-        restored.acls.was_bootstrapped = true;
-        assert!(read(&mut &written(&restored)[..]).unwrap().acls.was_bootstrapped);
-    }
-
-    #[test]
-    fn both_formats_hold_the_same_state() {
-        let node = Node { name: "n".into(), address: "10.0.0.1".into(), ..Node::default() };
-        let mut check = Check { node: "n".into(), check_id: "c".into(), ..Check::default() };
-        check.set_kind(model::CheckType::Ttl);
-        let registration = Registration { node, checks: vec![check], ..Registration::default() };
-        let mut store = Store::new();
-        let command = Command::Register(Box::new(registration));
-        store.apply(1, 1, LogEntry::new(1, command)).result.unwrap();
-        store.publish();
-        let first = store.reader().view().state().clone();
-        assert_eq!(first.format, Format::One);
-
-        let tagged = written(&State { format: Format::Two, ..first.clone() });
-        let loaded = read(&mut &tagged[..]).unwrap();
-        assert_eq!(written(&loaded), tagged, "a state stays in format 2");
-        assert_ne!(tagged, written(&first));
-        assert_eq!(written(&State { format: Format::One, ..loaded }), written(&first));
+        for finished in [None, Some(protocol::FeatureLevel::NEWEST)] {
+            let mut restored = State { finished, ..State::default() };
+            restored.acls.was_bootstrapped = true;
+            let loaded = read(&mut &written(&restored)[..]).unwrap();
+            assert_eq!((loaded.acls.was_bootstrapped, loaded.finished), (true, finished));
+        }
     }
 }

@@ -75,6 +75,7 @@ pub(crate) fn charge(state: &State, command: &Command, budget: &RowBudget) {
         | Command::AutopilotSet(_)
         | Command::LimitsSet(_)
         | Command::Takeover(_)
+        | Command::FinishUpgrade(_)
         | Command::BackupSet(_)
         | Command::AclDelete(_)
         | Command::QuerySet(_)

@@ -4,9 +4,9 @@
 //! on the rows alone, and not on whether they came from the log, a checkpoint or a restore. It is never stored.
 //! It detects accidents; it is not a cryptographic hash.
 //!
-//! The digest omits what may differ between correct servers (see "Downgrade" in `docs/reference/release-notes.md`):
+//! The digest omits what may differ between correct servers that have applied entries under different releases:
 //!
-//! - the modify index of a node, the standard type of a check, and what [`protocol::format1::Echoed`] holds;
+//! - the modify index of a node, the standard type of a check, and what [`protocol::hidden::Echoed`] holds;
 //! - the indexes of the last changes, which only decide when a blocking query returns;
 //! - the secondary indexes, which are derived from the rows.
 
@@ -88,7 +88,7 @@ pub(crate) fn hash_check(check: &Check) -> u64 {
         modify_index,
         details,
     } = check;
-    let details = details.as_ref().filter(|_| !protocol::format1::hides_type(check));
+    let details = details.as_ref().filter(|_| !protocol::hidden::has_standard_type(check));
     let texts = [node, check_id, name, status, notes, output, service_id, service_name];
     hash_row(&(texts, create_index, modify_index, details))
 }
@@ -228,6 +228,9 @@ fn settings(state: &State) -> RowSum {
     }
     if let Some(entry) = &state.takeover {
         sum.add(hash_row(entry));
+    }
+    if let Some(level) = state.finished {
+        sum.add(hash_row(&level));
     }
     if let Some(history) = &state.history {
         let ((high, low), last) = (history.timeline.id.as_u64_pair(), history.last);

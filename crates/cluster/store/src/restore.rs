@@ -112,6 +112,7 @@ impl OpenRestore {
             )));
         }
         let mut state = self.loader.finish();
+        state.adapt_rows(live.finished);
         if let Some(part) = self.part {
             return Ok(RestoredState::Part(state, part));
         }
@@ -124,7 +125,7 @@ impl OpenRestore {
         state.lane_limits = live.lane_limits;
         state.backup.clone_from(&live.backup);
         state.history.clone_from(&live.history);
-        state.format = state.format.max(live.format);
+        state.finished = live.finished;
         // Rows may have higher indexes than the header claims, and blocking queries compare with those.
         let newest = state.indexes.newest();
         check_index(newest)?;

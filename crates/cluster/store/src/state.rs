@@ -38,8 +38,8 @@ pub(crate) struct State {
     /// The index of the newest deletion whose tombstone was reaped. Blocking queries with a lower index may have missed a
     /// deletion.
     pub(crate) reaped_index: Index,
-    /// The format of its checkpoints: the newest that any command or restored record has needed.
-    pub(crate) format: protocol::Format,
+    /// The level of the last upgrade that was finished.
+    pub(crate) finished: Option<protocol::FeatureLevel>,
     /// The index of the last change of each table.
     pub(crate) indexes: Indexes,
     /// The index of the last change of each name.

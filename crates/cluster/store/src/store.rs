@@ -8,7 +8,6 @@ use model::{
     ApplyResult, Command, CommandResponse, Error, Index, LogEntry, RestoreBegin, RestoreChunk,
     RestoreCommit, Uuid,
 };
-use protocol::Leveled as _;
 
 use crate::apply::{Applier, Effect};
 use crate::budget::RowBudget;
@@ -79,7 +78,6 @@ impl Store {
         self.state.clock_ms = self.state.clock_ms.max(entry.at_ms);
         self.state.lock_delays.expire(self.state.clock_ms);
         self.advance(log_index, term);
-        self.state.format = self.state.format.max(entry.command.level().format());
         let (operation, mut outputs) = (history::operation(&entry.command), Outputs::default());
         let phase = self.state.phase();
         let result = match entry.command {

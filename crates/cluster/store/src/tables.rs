@@ -26,6 +26,7 @@ pub(crate) mod session;
 mod takeover;
 pub(crate) mod tombstone;
 pub(crate) mod trust;
+pub(crate) mod upgrade;
 
 /// The tables whose last change the API shows as an index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -65,7 +65,7 @@ struct Report {
     services: Option<Services>,
     /// The worst comes first.
     problems: Vec<Finding>,
-    /// What this agent can never examine.
+    /// What this agent can never examine, and an upgrade that is not finished.
     notes: Vec<String>,
     /// Whether no problem is `Unchecked`.
     #[serde(rename = "Complete")]
@@ -240,7 +240,9 @@ impl Report {
     }
 
     fn add_findings(&mut self, mut findings: Vec<Finding>) {
-        let notes = findings.extract_if(.., |it| it.check == Finding::SCOPE);
+        let notes = findings.extract_if(.., |it| {
+            it.check == Finding::SCOPE || (it.check == Finding::UPGRADE && it.severity == Info)
+        });
         self.notes.extend(notes.map(|it| format!("{}. {}.", it.message, it.remedy)));
         // The doctor repeats the verdict on backups.
         findings

@@ -272,6 +272,7 @@ fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Request)>> {
             | "/v1/operator/backup/syncs"
             | "/v1/operator/limits"
             | "/v1/operator/takeover"
+            | "/v1/operator/upgrade"
             | "/v1/operator/usage"
             | "/v1/operator/verify"
             | "/v1/agent/configuration"
@@ -285,6 +286,7 @@ fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Request)>> {
             vec![send("POST", &format!("{path}?kind=rpc&address=127.0.0.1:1"), "")]
         }
         ("POST", "/v1/operator/raft/transfer-leader") => vec![send("POST", path, "")],
+        ("PUT", "/v1/operator/upgrade/finish") => vec![send("PUT", path, "")],
         ("PUT", "/v1/operator/generation/keep") => {
             vec![send("PUT", &format!("{path}?id=00000000"), "")]
         }

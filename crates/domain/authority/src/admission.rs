@@ -5,12 +5,13 @@ use std::sync::Arc;
 use model::Secret;
 use model::trust::{
     Application, Authority, ClusterSettings, Enrollment, JoinRole, TrustChange, TrustRow,
+    Unenrolled,
 };
 
 use crate::revocation::{self, Holders};
 use crate::tokens::management_token;
 pub use crate::tokens::new_secret;
-use crate::{gossip_keys, hash, join_token, tokens};
+use crate::{hash, join_token, tokens};
 
 /// The most bytes in the name of a member of gossip.
 const NAME_MAX: usize = 255;
@@ -57,9 +58,9 @@ pub enum Refusal {
     )]
     KeyTaken(String),
     /// Agents recognize this refusal and the next by their texts, which therefore never change.
-    #[error("this node was revoked, or another has taken its name")]
+    #[error("{}", Unenrolled::Revoked)]
     Revoked,
-    #[error("the cluster doesn't know this node")]
+    #[error("{}", Unenrolled::Unknown)]
     UnknownNode,
 }
 
@@ -106,7 +107,7 @@ pub fn check_name(node: &str) -> Result<(), Refusal> {
     } else if node.contains(char::is_control) || node.trim() != node {
         "it must have no control characters, and no space at its start or end"
     } else if folded.starts_with(tokens::DATACENTER_PREFIX.as_bytes())
-        || folded == gossip_keys::HOLDER
+        || folded == model::trust::BarredGossipKey::HOLDER
     {
         "it is reserved for the cluster's own records"
     } else {

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
+use locks::Mutex;
 use model::trust::{Authority, Membership, Roots, TrustChange};
 use model::{Text, TokenId};
 use platform::file::{Readers, create_parents, replace};
@@ -13,6 +14,13 @@ use crate::{PrivateKey, roots};
 
 /// The most bytes that are read from a file.
 const FILE_BYTES_MAX: u64 = 4 << 20;
+
+/// What precedes the [`Identity`] on a server whose upgrade is finished. Older releases renew their certificate before they
+/// look at the log. They fail at this string in MessagePack, and show it.
+const FINISHED: &[u8] = b"\xd9\x38the upgrade is finished, so start release 0.6.0 or later";
+
+/// Held while the file of the [`Identity`] is replaced, since that keeps a part of it.
+static SAVING: Mutex<()> = Mutex::new(());
 
 /// What an agent keeps beside its key and certificate.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -112,7 +120,8 @@ impl Directory {
     pub fn load(&self) -> io::Result<Option<Identity>> {
         let path = self.identity_file();
         let decode = |bytes: Vec<u8>| {
-            wire::compact::from_slice_skipping(&bytes).map_err(|it| failed(&path, it))
+            let bytes = bytes.strip_prefix(FINISHED).unwrap_or(&bytes);
+            wire::compact::from_slice_skipping(bytes).map_err(|it| failed(&path, it))
         };
         read(&path)?.map(decode).transpose()
     }
@@ -122,9 +131,21 @@ impl Directory {
     /// # Errors
     /// If the file can't be written. The text names it.
     pub fn save(&self, identity: &Identity) -> io::Result<()> {
-        let mut bytes = Vec::new();
+        let _saving = SAVING.lock();
+        let former = read(&self.identity_file()).ok().flatten().unwrap_or_default();
+        let mut bytes = if former.starts_with(FINISHED) { FINISHED.to_vec() } else { Vec::new() };
         wire::compact::write_tagged(&mut bytes, identity).map_err(io::Error::other)?;
         write(&self.identity_file(), &bytes)
+    }
+
+    /// Makes releases before 0.6.0 refuse the identity, if there is one.
+    ///
+    /// # Errors
+    /// If the file can't be read or written. The text names it.
+    pub fn refuse_older_releases(&self) -> io::Result<()> {
+        let _saving = SAVING.lock();
+        let bytes = read(&self.identity_file())?.filter(|it| !it.starts_with(FINISHED));
+        bytes.map_or(Ok(()), |it| write(&self.identity_file(), &[FINISHED, &it].concat()))
     }
 
     /// Returns the agent's key, which the first call makes.

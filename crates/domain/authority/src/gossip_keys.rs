@@ -11,7 +11,7 @@
 //!
 //! Members get the keys with a renewal, over TLS. Gossip carries only [tags](tag), which say who has to renew.
 
-use model::trust::{Enrollment, GossipKeys, TrustChange, TrustRow};
+use model::trust::{BarredGossipKey, GossipKeys, TrustChange, TrustRow};
 use model::{Secret, Text};
 
 use crate::admission::Rows;
@@ -21,9 +21,6 @@ pub const TAG: &str = "_keys";
 
 /// The gossip tag in which a leader announces the [`tag`] of the keys that all members need.
 pub const WANTED_TAG: &str = "_keys_wanted";
-
-/// The name in the row that bars a gossip key.
-pub const HOLDER: &str = "gossip:key";
 
 /// The most old keys that a replacement keeps, so that a keyring has room for the new one.
 const OLD_KEYS_MAX: usize = 63;
@@ -84,13 +81,8 @@ pub fn current(rows: Rows<'_>, stored: &[Secret], keyring: Vec<Secret>) -> Gossi
 /// Adds the rows that bar the revoked keys to a change, unless the table has them.
 pub fn bar(rows: Rows<'_>, keys: &GossipKeys, now_ms: u64, change: &mut TrustChange) {
     for key in keys.revoked.iter().filter(|it| !is_revoked(rows, it)) {
-        let row = Enrollment {
-            node: HOLDER.to_owned(),
-            key_hash: crate::hash(&key.0),
-            enrolled_ms: now_ms,
-            ..Enrollment::default()
-        };
-        change.put(None, TrustRow::Revoked(row));
+        let row = BarredGossipKey { hash: crate::hash(&key.0), barred_ms: now_ms };
+        change.put(None, TrustRow::BarredGossipKey(row));
     }
 }
 
@@ -106,8 +98,7 @@ pub fn begin(keys: &GossipKeys) -> GossipKeys {
     GossipKeys { all: revoked.iter().cloned().chain([new]).collect(), revoked }
 }
 
-/// Returns the new key of a replacement. Without exactly one, as after a leader of an older release, it has to
-/// [`begin`] again.
+/// Returns the new key of a replacement. Without exactly one, it has to [`begin`] again.
 pub fn successor(keys: &GossipKeys) -> Option<&Secret> {
     let mut new = keys.all.iter().filter(|it| !keys.revoked.contains(it));
     new.next().filter(|_| new.next().is_none())

@@ -37,6 +37,8 @@ pub struct Agent {
     pub hashicorp: Hashicorp,
     /// What the log says of it.
     pub takeover: Observed<TakeoverPhase>,
+    /// Where the upgrade stands; `None` while no server has this release.
+    pub upgrade: Option<Observed<Upgrade>>,
     /// The id of each generation that alive servers have, and their names.
     pub generations: Vec<(String, Vec<String>)>,
     /// Whether it is a client agent that has no server to send requests to.
@@ -72,6 +74,17 @@ pub enum TakeoverPhase {
     Serving,
     /// Its state goes back to HashiCorp's servers.
     HandedBack,
+}
+
+/// What a server knows of the upgrade to its release.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Upgrade {
+    /// That release.
+    pub release: String,
+    /// Whether the last step was taken.
+    pub is_finished: bool,
+    /// The names of the servers that are too old to take part.
+    pub refused: Vec<String>,
 }
 
 /// The state of a takeover from HashiCorp's servers. The default is that there is none.

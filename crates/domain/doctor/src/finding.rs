@@ -43,6 +43,9 @@ impl Severity {
 }
 
 impl Finding {
+    /// The check of the last step of an upgrade.
+    pub const UPGRADE: &str = "upgrade";
+
     /// The check that says what a client agent can never see of the servers. It is no sign of a fault.
     pub const SCOPE: &str = "scope";
 

@@ -15,6 +15,7 @@ mod servers;
 mod startup;
 #[cfg(test)]
 mod tests;
+mod upgrade;
 mod workload;
 
 pub use self::startup::diagnose_startup;
@@ -38,6 +39,7 @@ pub fn diagnose_agent(facts: &Agent) -> Vec<Finding> {
     findings.extend(servers::logs(facts));
     findings.extend(comparison::check(&facts.states));
     findings.extend(history::check(facts));
+    findings.extend(facts.upgrade.as_ref().and_then(upgrade::check));
     findings.extend(backup::check(&facts.backup));
     findings.extend(network::ports(facts));
     findings.extend(datacenters::check(facts));

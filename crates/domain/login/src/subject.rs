@@ -1,8 +1,8 @@
-//! Names the verified subject of a login in the description of its token, which history shows as the author.
+//! Names the verified subject of a login, which history shows as the author.
 
 use std::fmt::Write as _;
 
-use model::{Login, Text};
+use model::Text;
 
 use crate::Identity;
 
@@ -10,11 +10,9 @@ use crate::Identity;
 const SUBJECT_MAX: usize = 512;
 
 impl Identity {
-    /// Returns the description of this identity's token: `requested`, with the method and the subject before its `Meta`.
-    ///
-    /// The caller chooses only what follows the subject, and the issuer's text is quoted, so neither can pose as the other.
-    pub fn describe(&self, method: &Text, requested: &Text) -> Text {
-        let mut text = format!("{} ({method}", Login::DESCRIPTION);
+    /// Returns the auth method and the subject. The issuer's text is quoted, so it can't pose as what follows it.
+    pub fn verified_subject(&self, method: &Text) -> Text {
+        let mut text = method.to_string();
         let end = text.len() + SUBJECT_MAX;
         if let Some(subject) = &self.subject {
             text.push(' ');
@@ -29,10 +27,7 @@ impl Identity {
                 push_quoted(&mut text, value, end);
             }
         }
-        let meta = requested.strip_prefix(Login::DESCRIPTION.as_bytes());
-        let meta = meta.unwrap_or(requested.as_bytes());
-        let separator = if meta.is_empty() || meta.starts_with(b": ") { ")" } else { "): " };
-        [text.as_bytes(), separator.as_bytes(), meta].concat().into()
+        text.into()
     }
 }
 

@@ -314,7 +314,10 @@ async fn the_description_names_the_verified_subject() {
         (json!({"sub": long}), "", cut.as_str()),
     ] {
         let identity = verify(&verifier, &method, &signer.sign("", &claims(&more))).await.unwrap();
-        let description = identity.describe(&method.name, &requested.into());
+        let description = model::Login::describe(
+            &identity.verified_subject(&method.name),
+            Text::from(requested).as_bytes(),
+        );
         assert_eq!(description.to_string(), format!("token created via login {expected}"));
     }
 }

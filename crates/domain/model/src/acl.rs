@@ -182,6 +182,17 @@ pub struct ResolvedToken {
     pub expires_in: Option<Duration>,
 }
 
+impl ResolvedToken {
+    /// Reduces it to prefix rules without an expiry, for [`crate::Operation::ResolveToken`]. It never grants more.
+    pub fn reduce_to_prefixes(&mut self) {
+        self.grant = match std::mem::replace(&mut self.grant, Grant::Unknown).without_reports() {
+            Grant::Rules(policy) => Grant::Rules(policy.as_prefixes()),
+            grant => grant,
+        };
+        self.ttl = self.ttl.min(self.expires_in.take().unwrap_or(Duration::MAX));
+    }
+}
+
 /// The permissions that a token grants, in serializable form.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Grant {

@@ -117,6 +117,8 @@ commands! {
     BackupSet(settings: Box<crate::backup::Settings>), token Management, lane Consensus;
     /// Replaces the entry of a takeover by check-and-set. Returns [`CommandResponse::Applied`].
     Takeover(change: Box<crate::takeover::Change>), token Management, lane Consensus;
+    /// Finishes the upgrade to this release. Returns [`CommandResponse::Nothing`].
+    FinishUpgrade(finish: crate::upgrade::Finish), token Exists, lane Consensus;
 }
 
 /// Before version 8 of the ACL rules, everyone may register nodes and checks, even with an unknown token.

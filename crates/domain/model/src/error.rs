@@ -63,6 +63,9 @@ pub enum Error {
     /// The request is about ACLs, which are disabled.
     #[error("ACL support disabled")]
     AclsDisabled,
+    /// The cluster has no node for an agent that asks for a certificate.
+    #[error("{0}")]
+    Unenrolled(crate::trust::Unenrolled),
     /// The server has failed or is shutting down.
     #[error("{0}")]
     Internal(String),

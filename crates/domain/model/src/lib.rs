@@ -36,6 +36,7 @@ pub mod subscription;
 pub mod takeover;
 mod text;
 pub mod trust;
+pub mod upgrade;
 
 pub use acl::authorize::{StateLookup, authorize_session};
 pub use acl::login::{

@@ -135,7 +135,7 @@ operations! {
     Keyring(verb: KeyringVerb) => Keyring(Vec<KeyringPool>),
         token Exists, leader false, idempotent true;
     /// Returns the permissions of the token in the request's options.
-    /// They are reduced to prefix rules, without an expiry.
+    /// They are reduced to prefix rules without an expiry, as HashiCorp's agents with legacy ACLs need them.
     ResolveToken => Policy(Box<ResolvedToken>), token Skip, leader false, idempotent true;
     /// Like [`Operation::ResolveToken`], with all rules. A server of another datacenter names its own; agents name none.
     ResolveRules(datacenter: Text) => Policy(Box<ResolvedToken>),
@@ -229,6 +229,8 @@ operations! {
         token Exists, leader true, idempotent true;
     /// Returns where a takeover stands: as the leader confirms it, or else as the receiving server knows it.
     Takeover => Takeover(Box<crate::takeover::Status>), token Exists, leader false, idempotent true;
+    /// Returns where the upgrade stands. While a server is older, the receiving server answers instead of the leader.
+    Upgrade => Upgrade(Box<crate::upgrade::Status>), token Exists, leader true, idempotent true;
 }
 
 /// The response to an [`Operation`].
@@ -284,4 +286,6 @@ pub enum OperationResponse {
     UnattendedChecks(crate::external::UnattendedChecks),
     /// Where a takeover stands.
     Takeover(Box<crate::takeover::Status>),
+    /// Where an upgrade stands.
+    Upgrade(Box<crate::upgrade::Status>),
 }

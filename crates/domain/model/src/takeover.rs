@@ -53,6 +53,7 @@ impl Phase {
             | Command::Trust(_)
             | Command::BackupSet(_)
             | Command::LimitsSet(_)
+            | Command::FinishUpgrade(_)
             | Command::Coordinates(_)
             | Command::LockDelaysBegin(_)
             | Command::TombstoneReap(_)

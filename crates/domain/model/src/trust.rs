@@ -178,6 +178,31 @@ pub struct Enrollment {
     pub enrolled_ms: u64,
 }
 
+/// A gossip key that a revoked node may know.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct BarredGossipKey {
+    /// The SHA-256 hash of the key in base64.
+    pub hash: Text,
+    /// When it was barred, in milliseconds since 1970.
+    pub barred_ms: u64,
+}
+
+impl BarredGossipKey {
+    /// The name of the revoked node as which release 0.5.0 stores it. No agent may take that name.
+    pub const HOLDER: &str = "gossip:key";
+}
+
+/// Why the cluster has no node for an applicant. Agents before 0.6.0 match the texts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
+pub enum Unenrolled {
+    /// The cluster has revoked it, or has given its name to another.
+    #[error("this node was revoked, or another has taken its name")]
+    Revoked,
+    /// The cluster has no record of it, as after a rebuild from an older snapshot.
+    #[error("the cluster doesn't know this node")]
+    Unknown,
+}
+
 /// A row of the table of the authority.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TrustRow {
@@ -189,10 +214,12 @@ pub enum TrustRow {
     JoinToken(JoinToken),
     /// The current holder of a node name.
     Node(Enrollment),
-    /// A former holder, whose key and token are barred; or a gossip key that one has known.
+    /// A former holder, whose key and token are barred.
     ///
     /// If others use the holder's key, the hash is that of its key and its name.
     Revoked(Enrollment),
+    /// A barred gossip key. Its row is among those of the revoked keys.
+    BarredGossipKey(BarredGossipKey),
 }
 
 impl TrustRow {
@@ -215,6 +242,7 @@ impl TrustRow {
             Self::JoinToken(token) => Self::join_token_name(token.id),
             Self::Node(node) => Self::node_name(&node.node),
             Self::Revoked(node) => Self::revoked_name(&node.key_hash),
+            Self::BarredGossipKey(key) => Self::revoked_name(&key.hash),
         }
     }
 
@@ -225,7 +253,7 @@ impl TrustRow {
         match &mut row {
             Self::Authority(it) => (it.key, it.origin) = Default::default(),
             Self::Cluster(it) => (it.gossip_keys, it.management_token) = Default::default(),
-            Self::JoinToken(_) => {}
+            Self::JoinToken(_) | Self::BarredGossipKey(_) => {}
             Self::Node(it) | Self::Revoked(it) => it.token = TokenId::default(),
         }
         row

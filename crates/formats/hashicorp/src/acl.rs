@@ -44,6 +44,7 @@ table! {
     "Roles" = { token.details.privileges.roles, token.details.privileges.roles = links(input)? }, called(PRIVILEGES);
     "Local" = details.is_local;
     "AuthMethod" = details.auth_method;
+    "Subject" = details.subject, only_in(Snapshot), omit_unset;
     "Type" = legacy_type, omit_if(|token| !token.legacy_type.is_legacy());
     "Rules" = legacy_rules, omit_if(|token| !token.legacy_type.is_legacy());
     "ExpirationTime" = {

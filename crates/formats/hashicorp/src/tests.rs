@@ -113,6 +113,7 @@ fn token() -> Token {
             expires_ms: Some(1_800_000_000_456),
             auth_method: "m".into(),
             expiry_detail: TimeDetail { offset_minutes: 60, nanos: 789 },
+            subject: "".into(),
         },
         legacy_type: TokenKind::Client,
         legacy_rules: "rules".into(),

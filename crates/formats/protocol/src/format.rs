@@ -1,23 +1,22 @@
-//! The choice between the formats, and calls in each.
+//! The two formats of MessagePack.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use wire::compact::{self, DecodeError, EncodeError};
 
-use crate::{Call, FeatureLevel, format1};
+use crate::Call;
 
 /// A format of messages, log entries and the rows of checkpoints. Both are MessagePack.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Format {
-    /// A struct is an array, so a receiver can't skip a field. See [`format1`].
-    #[default]
+    /// A struct is an array. Stored data has it, so the order of fields never changes.
     One,
     /// A struct is a map from tags to fields. A tag is the field's name, or a number in the rows of long lists.
     Two,
 }
 
 impl Format {
-    /// Returns the number in the preface of a snapshot connection and in the header of a checkpoint.
+    /// Returns the number in the header of a checkpoint.
     pub fn number(self) -> u8 {
         match self {
             Self::One => 1,
@@ -30,7 +29,7 @@ impl Format {
         [Self::One, Self::Two].into_iter().find(|it| u32::from(it.number()) == number)
     }
 
-    /// Appends a value that needs none of the workarounds of [`format1`].
+    /// Appends a value.
     ///
     /// # Errors
     /// If its `Serialize` fails.
@@ -47,49 +46,25 @@ impl Format {
     }
 }
 
-/// Decodes a message of either format, without the fields that this release doesn't know.
+/// Decodes a message, without the fields that this release doesn't know.
 pub(crate) fn receive<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     compact::from_slice_skipping(bytes)
 }
 
 impl Call {
-    /// Encodes it for a server of this level. The caller has checked that the server has the request's level.
+    /// Encodes it. The caller has checked that the server has the request's level.
     ///
     /// # Errors
     /// If a value can't be encoded.
-    pub fn encode(&self, server: FeatureLevel) -> Result<Vec<u8>, EncodeError> {
-        self.encode_as(FeatureLevel::NEWEST, server)
+    pub fn encode(&self) -> Result<Vec<u8>, EncodeError> {
+        Format::Two.encode(self)
     }
 
-    /// Like [`Self::encode`], as a member of the level `own` sends it.
-    ///
-    /// # Errors
-    /// If a value can't be encoded.
-    pub fn encode_as(
-        &self,
-        own: FeatureLevel,
-        server: FeatureLevel,
-    ) -> Result<Vec<u8>, EncodeError> {
-        match server.format() {
-            Format::One => format1::call::encode(self, own, server),
-            Format::Two => Format::Two.encode(self),
-        }
-    }
-
-    /// Decodes it. In format 1, each call also tells the highest level that its response may have.
+    /// Decodes it.
     ///
     /// # Errors
     /// If the bytes are no call, or have a kind of request that this release lacks.
-    pub fn decode(
-        bytes: &[u8],
-        format: Format,
-    ) -> Result<(Self, Option<FeatureLevel>), DecodeError> {
-        match format {
-            Format::One => {
-                let (call, level) = format1::call::decode(bytes)?;
-                Ok((call, Some(level.min(FeatureLevel::Four))))
-            }
-            Format::Two => Ok((receive(bytes)?, None)),
-        }
+    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
+        receive(bytes)
     }
 }

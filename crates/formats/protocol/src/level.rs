@@ -8,45 +8,39 @@
 use model::{Error, Lacks, OlderServer};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::Format;
-
 /// The level of commands, read requests and operations that a server supports. It includes all lower levels.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FeatureLevel {
-    /// Everything that belongs to no other level. Servers of this release announce no level.
-    One,
-    /// [`model::Operation::TransferLeader`] and [`model::Registration::keeps_unchanged_node`].
-    Two,
-    /// Several datacenters; `docs/reference/release-notes.md` lists the features.
-    Three,
-    /// Write limits and traces; `docs/reference/release-notes.md` lists the features.
+    /// Every release that is too old to take part.
     Four,
-    /// Tagged fields, and the comparison of the servers' states; `docs/reference/release-notes.md` lists the features.
+    /// The oldest release of a client agent.
     Five,
-    /// Backups by the servers; `docs/reference/release-notes.md` lists the features.
+    /// The oldest release of a server.
     Six,
-    /// Parameters of stores; `docs/reference/release-notes.md` lists the features.
+    /// The last step of an upgrade, and parameters of stores.
     Seven,
 }
 
 impl FeatureLevel {
     /// All levels, in order.
-    const ALL: [Self; 7] =
-        [Self::One, Self::Two, Self::Three, Self::Four, Self::Five, Self::Six, Self::Seven];
+    pub const ALL: [Self; 4] = [Self::Four, Self::Five, Self::Six, Self::Seven];
 
     /// The level of this program.
     pub const NEWEST: Self = Self::Seven;
 
-    /// The gossip tag in which a server announces its level.
+    /// The level of the previous release. Older servers are refused.
+    pub const OLDEST_SERVER: Self = Self::Six;
+
+    /// The level of the release before the previous one. Older client agents are refused.
+    pub const OLDEST_CLIENT: Self = Self::Five;
+
+    /// The gossip tag in which an agent announces its level.
     pub const TAG: &str = "_level";
 
-    /// Returns the first release with this level.
+    /// Returns the release with this level.
     pub fn release(self) -> &'static str {
         match self {
-            Self::One => "0.0.0",
-            Self::Two => "0.1.0",
-            Self::Three => "0.2.0",
-            Self::Four => "0.3.0",
+            Self::Four => "0.3.2 or older",
             Self::Five => "0.4.0",
             Self::Six => "0.5.0",
             Self::Seven => "0.6.0",
@@ -56,9 +50,6 @@ impl FeatureLevel {
     /// Returns the number in the gossip tag.
     pub fn number(self) -> usize {
         match self {
-            Self::One => 1,
-            Self::Two => 2,
-            Self::Three => 3,
             Self::Four => 4,
             Self::Five => 5,
             Self::Six => 6,
@@ -72,17 +63,15 @@ impl FeatureLevel {
         Self::from_number(tag.and_then(|tag| tag.parse().ok()).unwrap_or(1))
     }
 
-    fn from_number(number: usize) -> Self {
+    /// Returns the highest level whose [number](Self::number) is not above this one.
+    pub fn from_number(number: usize) -> Self {
         let reached = |level: &Self| level.number() <= number;
-        Self::ALL.into_iter().rev().find(reached).unwrap_or(Self::One)
-    }
-
-    /// Returns the newest format that a member of this level reads.
-    pub fn format(self) -> Format {
-        if self >= Self::Five { Format::Two } else { Format::One }
+        Self::ALL.into_iter().rev().find(reached).unwrap_or(Self::Four)
     }
 
     /// Fails unless all of these servers support this level. The level of a server that gossip doesn't know yet is `None`.
+    ///
+    /// A server below [`Self::OLDEST_SERVER`] takes no part, so it holds up nothing that all others support.
     ///
     /// # Errors
     /// [`Error::ServerTooOld`] with the required release and the first server that is older.
@@ -90,19 +79,18 @@ impl FeatureLevel {
         self,
         servers: impl IntoIterator<Item = (&'a str, Option<Self>)>,
     ) -> Result<(), Error> {
-        if self == Self::One {
+        if self <= Self::OLDEST_SERVER {
             return Ok(());
         }
         let mut servers = servers.into_iter();
-        let Some((name, level)) = servers.find(|(_, level)| *level < Some(self)) else {
-            return Ok(());
-        };
+        let older = servers.find(|(_, level)| *level < Some(self));
+        older.map_or(Ok(()), |(name, level)| Err(self.lacked_by(name, level.is_some())))
+    }
+
+    /// Returns the error about a server that lacks this level, or has not reported its own.
+    pub fn lacked_by(self, name: &str, has_reported: bool) -> Error {
         let (name, lacks) = (name.to_owned(), Lacks::Release(self.release().to_owned()));
-        Err(Error::ServerTooOld(Box::new(OlderServer {
-            name,
-            lacks,
-            has_reported: level.is_some(),
-        })))
+        Error::ServerTooOld(Box::new(OlderServer { name, lacks, has_reported }))
     }
 }
 
@@ -124,15 +112,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn missing_or_invalid_tag_is_level_one() {
+    fn missing_or_invalid_tag_is_the_lowest_level() {
         for (tag, level) in [
-            (None, FeatureLevel::One),
-            (Some(""), FeatureLevel::One),
-            (Some("0"), FeatureLevel::One),
-            (Some("-2"), FeatureLevel::One),
-            (Some("many"), FeatureLevel::One),
-            (Some("1"), FeatureLevel::One),
-            (Some("2"), FeatureLevel::Two),
+            (None, FeatureLevel::Four),
+            (Some(""), FeatureLevel::Four),
+            (Some("0"), FeatureLevel::Four),
+            (Some("-2"), FeatureLevel::Four),
+            (Some("many"), FeatureLevel::Four),
+            (Some("2"), FeatureLevel::Four),
+            (Some("5"), FeatureLevel::Five),
             (Some("4000000000"), FeatureLevel::NEWEST),
         ] {
             assert_eq!(FeatureLevel::from_tag(tag), level, "{tag:?}");
@@ -151,18 +139,21 @@ mod tests {
 
     #[test]
     fn error_names_the_first_older_server() {
-        let (old, new) = (Some(FeatureLevel::One), Some(FeatureLevel::Two));
+        let (old, new) = (Some(FeatureLevel::Six), Some(FeatureLevel::Seven));
         let require = |level: FeatureLevel, servers: &[(&str, Option<FeatureLevel>)]| {
             let result = level.require(servers.iter().copied());
             result.map_err(|error| error.to_string())
         };
-        assert_eq!(require(FeatureLevel::One, &[("s1", old), ("s2", None)]), Ok(()));
-        assert_eq!(require(FeatureLevel::Two, &[("s1", new), ("s2", new)]), Ok(()));
+        assert_eq!(require(FeatureLevel::Six, &[("s1", old), ("s2", None)]), Ok(()));
+        assert_eq!(require(FeatureLevel::Seven, &[("s1", new), ("s2", new)]), Ok(()));
         let refused =
-            |reason: &str| Err(format!("this needs all servers on release 0.1.0; {reason}"));
-        assert_eq!(require(FeatureLevel::Two, &[("s1", new), ("s2", old)]), refused("s2 is older"));
+            |reason: &str| Err(format!("this needs all servers on release 0.6.0; {reason}"));
         assert_eq!(
-            require(FeatureLevel::Two, &[("s1", new), ("s3", None)]),
+            require(FeatureLevel::Seven, &[("s1", new), ("s2", old)]),
+            refused("s2 is older")
+        );
+        assert_eq!(
+            require(FeatureLevel::Seven, &[("s1", new), ("s3", None)]),
             refused("s3 has not reported its release yet")
         );
     }

@@ -1,24 +1,22 @@
 //! What members send to each other and what servers store: the messages, their feature levels, and their formats.
 //!
-//! [`Format::Two`] has tagged fields, so that a receiver skips what it doesn't know, and errors with kinds and data.
-//! [`format1`] is the format of the releases before, and the only place that knows its limits and workarounds.
+//! Fields have tags, so that a receiver skips what it doesn't know. [`hidden`] has the forms that older releases need.
 //! This crate turns values into bytes and back; `rpc` has the connections, and `store` the checkpoint's records.
 //!
 //! Start with [`Call`] and [`Reply`]; `docs/internals/rpc.md` tells how to add a field, a request or a kind of error.
 //!
 //! ```
-//! use protocol::{Call, FeatureLevel, Format, Hop, Request};
+//! use protocol::{Call, Hop, Request};
 //! let call = Call::new(Hop::First, Request::Ping);
-//! let bytes = call.encode(FeatureLevel::NEWEST).unwrap();
-//! assert_eq!(Call::decode(&bytes, Format::Two).unwrap().0, call);
+//! assert_eq!(Call::decode(&call.encode().unwrap()).unwrap(), call);
 //! ```
 
+mod failure;
 mod features;
 mod format;
-pub mod format1;
-mod format2;
 mod generation;
 pub mod handshake;
+pub mod hidden;
 mod level;
 mod lists;
 pub mod log;
@@ -33,7 +31,7 @@ mod snapshot;
 mod source;
 pub mod subscription;
 
-pub use features::{Feature, Leveled};
+pub use features::Leveled;
 pub use format::Format;
 pub use generation::{GenerationId, GenerationTag, InvalidGenerationId};
 pub use level::FeatureLevel;

@@ -24,7 +24,7 @@ pub(crate) trait List: Send + Sync {
 
     fn take_all(&mut self) -> Box<dyn List>;
 
-    /// Appends a row in format 2.
+    /// Appends a row.
     fn encode_row(&self, position: usize, out: &mut Vec<u8>);
 
     /// Appends the rows of an encoded array.
@@ -63,7 +63,7 @@ impl<T: Serialize + DeserializeOwned + Clone + Send + Sync + 'static> List for V
 /// Rows that are still to be encoded.
 pub(crate) trait Rows: Send {
     fn remaining(&self) -> usize;
-    fn encode_next(&mut self, format: Format, out: &mut Vec<u8>) -> Result<(), EncodeError>;
+    fn encode_next(&mut self, out: &mut Vec<u8>) -> Result<(), EncodeError>;
 }
 
 impl<T: Serialize + Send> Rows for std::vec::IntoIter<T> {
@@ -71,8 +71,8 @@ impl<T: Serialize + Send> Rows for std::vec::IntoIter<T> {
         self.len()
     }
 
-    fn encode_next(&mut self, format: Format, out: &mut Vec<u8>) -> Result<(), EncodeError> {
-        self.next().map_or(Ok(()), |row| format.append(out, &row))
+    fn encode_next(&mut self, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+        self.next().map_or(Ok(()), |row| Format::Two.append(out, &row))
     }
 }
 

@@ -1,13 +1,10 @@
 //! Entries of the replicated log.
-//!
-//! An entry has the oldest format that its command and its stamp allow. So an upgraded server writes what the release before
-//! can read, until a user asks for a feature which that release lacks.
 
 use model::LogEntry;
 use model::history::Stamp;
 use wire::compact::{self, DecodeError, EncodeError};
 
-use crate::{Format, Leveled as _, format1};
+use crate::{Format, hidden};
 
 /// The first byte of an entry in format 1: an array of two fields.
 const FORMAT_1_START: u8 = 0x92;
@@ -16,9 +13,8 @@ const FORMAT_1_START: u8 = 0x92;
 ///
 /// # Errors
 /// If a value can't be encoded.
-pub fn encode(entry: LogEntry) -> Result<Vec<u8>, EncodeError> {
-    let format = if entry.stamp.is_some() { Format::Two } else { entry.command.level().format() };
-    encode_as(format, entry)
+pub fn encode(entry: &LogEntry) -> Result<Vec<u8>, EncodeError> {
+    Format::Two.encode(entry)
 }
 
 /// An encoded entry whose stamp has no time yet.
@@ -39,7 +35,7 @@ impl PendingEntry {
     pub fn new(mut entry: LogEntry) -> Result<Self, EncodeError> {
         // The last field of the last field: with this value it takes the last eight bytes.
         entry.stamp = entry.stamp.map(|stamp| Stamp { time_ms: u64::MAX, ..stamp });
-        Ok(Self { is_stamped: entry.stamp.is_some(), bytes: encode(entry)? })
+        Ok(Self { is_stamped: entry.stamp.is_some(), bytes: encode(&entry)? })
     }
 
     /// Returns the encoding.
@@ -61,14 +57,6 @@ impl PendingEntry {
     }
 }
 
-pub(crate) fn encode_as(format: Format, mut entry: LogEntry) -> Result<Vec<u8>, EncodeError> {
-    if format == Format::One {
-        format1::registration::hide(&mut entry.command);
-        format1::echoed::hide(&mut entry.command);
-    }
-    format.encode(&entry)
-}
-
 /// Decodes an entry of either format.
 ///
 /// # Errors
@@ -76,8 +64,7 @@ pub(crate) fn encode_as(format: Format, mut entry: LogEntry) -> Result<Vec<u8>, 
 pub fn decode(bytes: &[u8]) -> Result<LogEntry, DecodeError> {
     let mut entry: LogEntry = compact::from_slice(bytes)?;
     if bytes.first() == Some(&FORMAT_1_START) {
-        format1::registration::reveal(&mut entry.command);
-        format1::echoed::reveal(&mut entry.command);
+        hidden::reveal_format_1(&mut entry.command);
     }
     Ok(entry)
 }
@@ -87,16 +74,13 @@ mod tests {
     use model::Command;
 
     use super::*;
-    use crate::FeatureLevel;
 
     #[test]
-    fn commands_of_earlier_releases_stay_in_format_1() {
+    fn entries_of_both_formats_are_read() {
         for command in crate::recorded::commands() {
-            let (entry, level) = (LogEntry::new(1, command.clone()), command.level());
-            let bytes = encode(entry.clone()).unwrap();
-            assert_eq!(bytes[0] == FORMAT_1_START, level <= FeatureLevel::Four, "{command:?}");
-            assert_eq!(decode(&bytes).unwrap(), entry);
-            assert_eq!(decode(&encode_as(Format::Two, entry.clone()).unwrap()).unwrap(), entry);
+            let entry = LogEntry::new(1, command);
+            assert_eq!(decode(&encode(&entry).unwrap()).unwrap(), entry);
+            assert_eq!(decode(&Format::One.encode(&entry).unwrap()).unwrap(), entry);
         }
     }
 

@@ -1,4 +1,4 @@
-//! Requests and responses, whatever their format.
+//! Requests and responses.
 
 use model::{
     Command, CommandResponse, Error, Lane, Operation, OperationResponse, ReadRequest, ReadResponse,

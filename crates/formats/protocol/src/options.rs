@@ -33,10 +33,10 @@ pub struct ReadOptions {
     pub index: Index,
     /// The longest wait of a blocking query. The caller adds the jitter. Unused if `index` is 0.
     pub wait: Duration,
-    /// The version of the agent that received the request. Servers below level 5 don't get it.
+    /// The version of the agent that received the request.
     #[serde(default, skip_serializing_if = "model::is_default")]
     pub behavior: BehaviorVersion,
-    /// Whether a list may be answered by its first [page](model::pages). Servers below level 5 don't get it.
+    /// Whether a list may be answered by its first [page](model::pages).
     #[serde(rename = "pages", default, skip_serializing_if = "model::is_default")]
     pub accepts_pages: bool,
 }
@@ -48,7 +48,7 @@ pub struct WriteOptions {
     pub token: Text,
     /// The target datacenter; empty for the local one.
     pub datacenter: Text,
-    /// The version of the agent that received the request. Servers below level 5 don't get it.
+    /// The version of the agent that received the request.
     #[serde(default, skip_serializing_if = "model::is_default")]
     pub behavior: BehaviorVersion,
 }
@@ -79,7 +79,7 @@ pub struct RestoreOptions {
     /// Change nothing, and return [`RestoreSummary::preview`].
     #[serde(default)]
     pub dry_run: bool,
-    /// The client that history names as the author. Servers below level 5 don't get it.
+    /// The client that history names as the author.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source: Option<Source>,
     /// Leave out the tokens that the cluster doesn't have.

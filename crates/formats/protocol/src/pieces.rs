@@ -5,7 +5,7 @@ use wire::compact::EncodeError;
 use wire::msgpack;
 
 use crate::lists::{List, Rows, list_of};
-use crate::{Format, Reply, ServerError};
+use crate::{Reply, ServerError};
 
 /// The frames that a piece fills. Each piece waits for a worker thread, so much smaller ones would cost throughput.
 const PIECE_FRAMES: usize = 16;
@@ -14,7 +14,6 @@ const PIECE_FRAMES: usize = 16;
 pub struct Pieces {
     /// The reply, until the first piece is encoded.
     reply: Option<Reply>,
-    format: Format,
     size_max: usize,
     frame_size: usize,
     /// Encoded bytes that belong to the next piece.
@@ -27,8 +26,8 @@ pub struct Pieces {
 impl Pieces {
     /// Creates an encoder that encodes an error instead of a reply of more than `size_max` bytes.
     pub fn new(reply: Reply, size_max: usize, frame_size: usize) -> Self {
-        let (format, buffer, suffix) = (reply.format, Vec::new(), Vec::new());
-        Self { reply: Some(reply), format, size_max, frame_size, buffer, rows: None, suffix }
+        let (buffer, suffix) = (Vec::new(), Vec::new());
+        Self { reply: Some(reply), size_max, frame_size, buffer, rows: None, suffix }
     }
 
     /// Returns the next piece and whether it is the last. No piece is empty, and all but the last fill whole frames.
@@ -47,7 +46,7 @@ impl Pieces {
                     self.buffer.split_off(self.buffer.len() / self.frame_size * self.frame_size);
                 return Ok((std::mem::replace(&mut self.buffer, rest), false));
             }
-            rows.encode_next(self.format, &mut self.buffer)?;
+            rows.encode_next(&mut self.buffer)?;
         }
         self.buffer.append(&mut self.suffix);
         Ok((std::mem::take(&mut self.buffer), true))
@@ -58,7 +57,7 @@ impl Pieces {
         // Measured first, because the protocol can't replace a response by an error after its first part.
         if reply.write(None, self.size_max).is_err() {
             let text = format!("the response exceeds the maximum of {} bytes", self.size_max);
-            reply = Reply::new(Err(ServerError::Failed(Error::Internal(text))), self.format);
+            reply = Reply::new(Err(ServerError::Failed(Error::Internal(text))));
         }
         self.rows = list(&mut reply).map(|list| list.take_rows(1));
         reply.write(Some(&mut self.buffer), usize::MAX)?;
@@ -85,7 +84,7 @@ fn list(reply: &mut Reply) -> Option<&mut dyn List> {
 
 impl std::fmt::Debug for Pieces {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Pieces").field("format", &self.format).finish_non_exhaustive()
+        f.debug_struct("Pieces").finish_non_exhaustive()
     }
 }
 
@@ -104,9 +103,9 @@ mod tests {
         ReadResponse::KvKeys((0..count).map(key).collect())
     }
 
-    fn reply(response: ReadResponse, format: Format) -> Reply {
+    fn reply(response: ReadResponse) -> Reply {
         let meta = Meta { index: 7, ..Meta::default() };
-        Reply::new(Ok(Response::Read(WithMeta { response, meta })), format)
+        Reply::new(Ok(Response::Read(WithMeta { response, meta })))
     }
 
     fn pieces(reply: Reply, size_max: usize) -> Vec<Vec<u8>> {
@@ -123,26 +122,22 @@ mod tests {
 
     #[test]
     fn pieces_equal_the_whole_encoding() {
-        for format in [Format::One, Format::Two] {
-            let many = ReadResponse::KvKeys(vec![Text::from("k"); 65_536]);
-            let recorded = crate::recorded::answers().into_iter();
-            let recorded = recorded.chain([crate::recorded::subscription::response()]);
-            for response in recorded.chain([0, 1, 15, 16, 3000].map(keys)).chain([many]) {
-                let (reply, mut whole) = (reply(response, format), Vec::new());
-                reply.write(Some(&mut whole), usize::MAX).unwrap();
-                let pieces = pieces(reply, whole.len());
-                assert_eq!(pieces.len(), whole.len().div_ceil(1 << 20));
-                assert_eq!(pieces.concat(), whole);
-            }
+        let many = ReadResponse::KvKeys(vec![Text::from("k"); 65_536]);
+        let recorded = crate::recorded::answers().into_iter();
+        let recorded = recorded.chain([crate::recorded::subscription::response()]);
+        for response in recorded.chain([0, 1, 15, 16, 3000].map(keys)).chain([many]) {
+            let (reply, mut whole) = (reply(response), Vec::new());
+            reply.write(Some(&mut whole), usize::MAX).unwrap();
+            let pieces = pieces(reply, whole.len());
+            assert_eq!(pieces.len(), whole.len().div_ceil(1 << 20));
+            assert_eq!(pieces.concat(), whole);
         }
     }
 
     #[test]
     fn an_oversized_response_becomes_an_error() {
-        for format in [Format::One, Format::Two] {
-            let bytes = pieces(reply(keys(2), format), 1500).concat();
-            let error = Reply::<Response>::decode(&bytes, format).unwrap().unwrap_err();
-            assert!(error.to_string().contains("exceeds the maximum of 1500 bytes"));
-        }
+        let bytes = pieces(reply(keys(2)), 1500).concat();
+        let error = Reply::<Response>::decode(&bytes).unwrap().unwrap_err();
+        assert!(error.to_string().contains("exceeds the maximum of 1500 bytes"));
     }
 }

@@ -10,9 +10,9 @@ use testkit::{assert_recorded, each_variant};
 use wire::compact;
 
 use crate::{
-    Consistency, FeatureLevel, Format, Hop, Meta, OperateOptions, ReadOptions, Reply, ReplyValue,
-    Request, Response, RestoreOptions, RestoreSummary, SaveOptions, Saved, ServerError,
-    SnapshotRequest, WithMeta, WriteOptions, log,
+    Consistency, Format, Hop, Meta, OperateOptions, ReadOptions, Reply, ReplyValue, Request,
+    Response, RestoreOptions, RestoreSummary, SaveOptions, Saved, ServerError, SnapshotRequest,
+    WithMeta, WriteOptions,
 };
 
 mod backup;
@@ -26,6 +26,7 @@ mod identity;
 mod pages;
 pub(crate) mod subscription;
 mod takeover;
+mod upgrade;
 
 mod acl;
 mod autopilot;
@@ -34,53 +35,31 @@ mod autopilot;
 type Messages = Vec<(String, Format, Vec<u8>)>;
 
 /// Encodes the values in both formats, and checks that they decode to the same.
-fn coded<T>(
-    values: Vec<(String, T)>,
-    encode: impl Fn(&T, Format) -> Vec<u8>,
-    decode: impl Fn(&[u8], Format) -> T,
-) -> Messages {
+fn encoded<T: Serialize + DeserializeOwned>(values: Vec<(String, T)>) -> Messages {
     let mut messages = Vec::new();
     for (name, value) in &values {
-        for format in [Format::One, Format::Two] {
-            let bytes = encode(value, format);
-            assert_eq!(
-                encode(&decode(&bytes, format), format),
-                bytes,
-                "{name} is read differently"
-            );
-            messages.push((name.clone(), format, bytes));
-        }
+        let bytes = Format::Two.encode(value).unwrap();
+        let read: T = compact::from_slice(&bytes).unwrap();
+        assert_eq!(Format::Two.encode(&read).unwrap(), bytes, "{name} is read differently");
+        messages.push((name.clone(), Format::One, Format::One.encode(value).unwrap()));
+        messages.push((name.clone(), Format::Two, bytes));
     }
     messages
 }
 
-/// [`coded`] for values without workarounds in format 1.
-fn encoded<T: Serialize + DeserializeOwned>(values: Vec<(String, T)>) -> Messages {
-    let decode = |bytes: &[u8], _| compact::from_slice(bytes).unwrap();
-    coded(values, |value, format| format.encode(value).unwrap(), decode)
-}
-
-/// Keeps the messages of one format.
-fn only(format: Format, messages: Messages) -> Messages {
-    messages.into_iter().filter(|message| message.1 == format).collect()
-}
-
-/// Encodes the results that `results` returns.
-fn replies<T: ReplyValue>(results: impl Fn() -> Vec<(String, Result<T, ServerError>)>) -> Messages {
-    let encode = |result: Result<T, ServerError>, format| {
+/// Encodes the results.
+fn replies<T: ReplyValue>(results: Vec<(String, Result<T, ServerError>)>) -> Messages {
+    let encode = |result: Result<T, ServerError>| {
         let mut bytes = Vec::new();
-        Reply::new(result, format).write(Some(&mut bytes), usize::MAX).unwrap();
+        Reply::new(result).write(Some(&mut bytes), usize::MAX).unwrap();
         bytes
     };
-    let mut messages = Vec::new();
-    for format in [Format::One, Format::Two] {
-        for (name, result) in results() {
-            let bytes = encode(result, format);
-            assert_eq!(encode(Reply::decode(&bytes, format).unwrap(), format), bytes, "{name}");
-            messages.push((name, format, bytes));
-        }
-    }
-    messages
+    let message = |(name, result)| {
+        let bytes = encode(result);
+        assert_eq!(encode(Reply::decode(&bytes).unwrap()), bytes, "{name}");
+        (name, Format::Two, bytes)
+    };
+    results.into_iter().map(message).collect()
 }
 
 fn id(number: u128) -> Uuid {
@@ -659,7 +638,8 @@ fn operated() -> Vec<OperationResponse> {
 }
 
 fn errors() -> Vec<Error> {
-    let too_old = FeatureLevel::Three.require([("s2", None)]).unwrap_err();
+    let (name, lacks) = ("s2".to_owned(), Lacks::Release("0.2.0".to_owned()));
+    let too_old = Error::ServerTooOld(Box::new(OlderServer { name, lacks, has_reported: false }));
     let text = || "why".to_owned();
     vec![
         Error::NoLeader,
@@ -681,20 +661,16 @@ fn errors() -> Vec<Error> {
         too_old.for_feature(Some("roles")),
         Error::AclsDisabled,
         Error::NotServing(model::takeover::Phase::Awaiting),
+        Error::Unenrolled(model::trust::Unenrolled::Revoked),
     ]
 }
 
-/// Format 1 has only the kinds that are their own general kind.
 fn error_kinds() -> Messages {
-    let kinds = each_variant!(Error {
+    encoded(each_variant!(Error {
         NoLeader, NoServers, NoPath, PermissionDenied, PermissionDeniedBecause, AclNotFound,
         NotFound, Invalid, Restored, OutcomeUnknown, Unavailable, Internal, Remote,
-        Busy, Overloaded, ServerTooOld, AclsDisabled, NotServing,
-    } of errors());
-    let is_general =
-        |(_, it): &(String, Error)| crate::format1::errors::generalize(it.clone()) == *it;
-    let (general, later) = kinds.into_iter().partition(is_general);
-    [encoded(general), only(Format::Two, encoded(later))].concat()
+        Busy, Overloaded, ServerTooOld, AclsDisabled, NotServing, Unenrolled,
+    } of errors()))
 }
 
 fn new_event() -> NewEvent {
@@ -753,16 +729,9 @@ fn envelopes() -> Messages {
     let requests = each_variant!(Request { Read, Write, Operate, Ping } of requests);
     let asked = requests.into_iter().zip(hops.iter().cycle());
     let asked = asked.map(|((name, request), hop)| (name, crate::Call::new(*hop, request)));
-    let asked = coded(
-        asked.collect(),
-        |call, format| match format {
-            Format::One => call.encode(FeatureLevel::One).unwrap(),
-            Format::Two => call.encode(FeatureLevel::Five).unwrap(),
-        },
-        |bytes, format| crate::Call::decode(bytes, format).unwrap().0,
-    );
+    let asked = encoded(asked.collect());
     let filtered = vec![("Meta.Filtered".to_owned(), Meta { is_filtered: true, ..meta })];
-    [asked, replies(answers), encoded(filtered)].concat()
+    [asked, replies(answers()), encoded(filtered)].concat()
 }
 
 /// The request and the responses on a snapshot connection.
@@ -797,14 +766,10 @@ fn snapshots() -> Messages {
     let previewed = RestoreSummary { preview: Some(vec![keys]), ..RestoreSummary::default() };
     let warned = RestoreSummary { warnings: vec!["why".to_owned()], ..RestoreSummary::default() };
     [
-        coded(
-            each_variant!(SnapshotRequest { Save, Restore } of snapshot_requests),
-            |request, format| request.encode(format).unwrap(),
-            |bytes, _| SnapshotRequest::decode(bytes).unwrap(),
-        ),
-        replies(|| vec![("Saved".to_owned(), saved.clone())]),
-        replies(|| vec![("Restored".to_owned(), restored.clone())]),
-        replies(|| vec![("Warned".to_owned(), Ok(warned.clone()))]),
+        encoded(each_variant!(SnapshotRequest { Save, Restore } of snapshot_requests)),
+        replies(vec![("Saved".to_owned(), saved)]),
+        replies(vec![("Restored".to_owned(), restored)]),
+        replies(vec![("Warned".to_owned(), Ok(warned))]),
         encoded(vec![("Previewed".to_owned(), previewed)]),
     ]
     .concat()
@@ -931,18 +896,14 @@ fn messages_match_their_recordings() {
         envelopes(),
         envelope::parts(),
         snapshots(),
-        coded(
-            vec![("Entry".to_owned(), entry)],
-            |entry, format| log::encode_as(format, entry.clone()).unwrap(),
-            |bytes, _| log::decode(bytes).unwrap(),
-        ),
+        encoded(vec![("Entry".to_owned(), entry)]),
         encoded(each_variant!(Command {
             Register, Deregister, Kv, Txn, SessionCreate, SessionDestroy, AclSet, AclDelete,
             QuerySet, QueryDelete, Coordinates, SessionExpire, LockDelaysBegin, TombstoneReap,
             RestoreBegin, RestoreChunk, RestoreCommit, KvReplication, CatalogTxn,
             AclReplicate, Acl, AutopilotSet, LimitsSet, KeepUnchanged, History, Trust, BackupSet,
-            Takeover,
-        } of commands().into_iter().chain([identity::command(), backup::command(), takeover::command()]))),
+            Takeover, FinishUpgrade,
+        } of commands().into_iter().chain([identity::command(), backup::command(), takeover::command(), upgrade::command()]))),
         encoded(each_variant!(ReadRequest {
             KvGet, KvList, KvKeys, KvListPage, TxnRead, CatalogNodes, CatalogServices, CatalogService,
             CatalogNode, HealthNode, HealthChecks, HealthState, HealthService, SessionInfo,
@@ -974,15 +935,15 @@ fn messages_match_their_recordings() {
             AutopilotConfig, AutopilotHealth, Limits,
             AclVersion, AclReplication, AclReplicationAcceptLoss, ResolveRules,
             CompareStates, RequestDigests, ReportDigests, Revert, Undo, ReportArchives,
-            Trust, Login, Logout, Backup, RunExternalChecks, UnattendedChecks, Takeover,
-        } of [operations(), history::operations(), identity::operations(), vec![backup::operation(), Operation::Takeover], external::operations()].concat())),
+            Trust, Login, Logout, Backup, RunExternalChecks, UnattendedChecks, Takeover, Upgrade,
+        } of [operations(), history::operations(), identity::operations(), vec![backup::operation(), Operation::Takeover, Operation::Upgrade], external::operations()].concat())),
         encoded(each_variant!(OperationResponse {
             Nothing, Peers, RaftConfiguration, Keyring, Policy, Fired, Session,
             Datacenters, DatacenterCoordinates, Role, KvReplication,
             AutopilotConfig, AutopilotHealth, Limits,
             AclVersion, AclReplication, StateComparison, Verdict, Reverted, Trust, Token, Backup,
-            ShareUpdate, UnattendedChecks, Takeover,
-        } of operated().into_iter().chain(identity::operated()).chain([backup::operated(), takeover::operated()]).chain(external::operated()))),
+            ShareUpdate, UnattendedChecks, Takeover, Upgrade,
+        } of operated().into_iter().chain(identity::operated()).chain([backup::operated(), takeover::operated(), upgrade::operated()]).chain(external::operated()))),
         parts().concat(),
         behavior::fields(),
         catalog::fields(),
@@ -993,11 +954,12 @@ fn messages_match_their_recordings() {
         backup::parts(),
         takeover::parts(),
     ];
-    for (format, recorded) in [
-        (Format::One, include_str!("recorded/format1.txt")),
-        (Format::Two, include_str!("recorded/format2.txt")),
-    ] {
-        let messages = only(format, messages.concat()).into_iter();
+    let (first, second) =
+        (include_str!("recorded/format1.txt"), include_str!("recorded/format2.txt"));
+    for (format, recorded) in [(Format::One, first), (Format::Two, second)] {
+        // Format 1 is only read from stored data, so it gets no further message.
+        let is_due = |name: &str| format == Format::Two || first.contains(&format!("\n{name} "));
+        let messages = messages.concat().into_iter().filter(|it| it.1 == format && is_due(&it.0));
         assert_recorded(recorded, &Vec::from_iter(messages.map(|(name, _, bytes)| (name, bytes))));
     }
 }

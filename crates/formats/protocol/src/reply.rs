@@ -1,4 +1,4 @@
-//! The result of a call, in each format.
+//! The result of a call.
 
 use std::io;
 
@@ -7,37 +7,25 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use wire::compact::{self, DecodeError, EncodeError};
 
+use crate::failure::{Failure, generalize};
 use crate::format::receive;
-use crate::format1::errors::{generalize, recognize};
-use crate::format2::Failure;
-use crate::{Format, Response, ServerError};
+use crate::{Response, ServerError};
 
-/// A result that is ready to be encoded in one format.
+/// A result that is ready to be encoded.
 #[derive(Debug)]
 pub struct Reply<T = Response> {
-    pub(crate) result: Result<T, SentError>,
-    pub(crate) format: Format,
-}
-
-#[derive(Debug, Serialize)]
-#[serde(untagged)]
-pub(crate) enum SentError {
-    One(ServerError),
-    Two(Failure),
+    pub(crate) result: Result<T, Failure>,
 }
 
 /// What a successful call returns.
 pub trait ReplyValue: Serialize + DeserializeOwned + Send + 'static {
-    /// Rewrites it as this format expresses it.
-    fn before_sending(&mut self, _format: Format) {}
-
-    /// Undoes [`Self::before_sending`].
-    fn after_receiving(&mut self, _format: Format) {}
+    /// Rewrites it so that every receiver decodes it.
+    fn before_sending(&mut self) {}
 }
 
 impl ReplyValue for Response {
     /// An error within a response has one of the kinds that every release has.
-    fn before_sending(&mut self, _: Format) {
+    fn before_sending(&mut self) {
         use ReadResponse as R;
         if let Self::Read(read) = self
             && let R::QueryGet(Err(error))
@@ -52,16 +40,12 @@ impl ReplyValue for Response {
 }
 
 impl<T: ReplyValue> Reply<T> {
-    /// Prepares a result for a member that reads this format.
-    pub fn new(mut result: Result<T, ServerError>, format: Format) -> Self {
+    /// Prepares a result.
+    pub fn new(mut result: Result<T, ServerError>) -> Self {
         if let Ok(value) = &mut result {
-            value.before_sending(format);
+            value.before_sending();
         }
-        let result = result.map_err(|error| match format {
-            Format::One => SentError::One(error.map(generalize)),
-            Format::Two => SentError::Two(error.into()),
-        });
-        Self { result, format }
+        Self { result: result.map_err(Failure::from) }
     }
 
     /// Appends the encoding to `out`. Without `out`, it only measures the reply.
@@ -69,28 +53,15 @@ impl<T: ReplyValue> Reply<T> {
     /// # Errors
     /// As soon as the encoding exceeds `size_max` bytes.
     pub fn write(&self, out: Option<&mut Vec<u8>>, size_max: usize) -> Result<(), EncodeError> {
-        let mut out = BoundedWriter { out, remaining: size_max };
-        match self.format {
-            Format::One => compact::write(&mut out, &self.result),
-            Format::Two => compact::write_tagged(&mut out, &self.result),
-        }
+        compact::write_tagged(&mut BoundedWriter { out, remaining: size_max }, &self.result)
     }
 
     /// Decodes a result.
     ///
     /// # Errors
     /// If the bytes are no result of this type.
-    pub fn decode(bytes: &[u8], format: Format) -> Result<Result<T, ServerError>, DecodeError> {
-        let mut result = match format {
-            Format::One => {
-                receive::<Result<T, ServerError>>(bytes)?.map_err(|it| it.map(recognize))
-            }
-            Format::Two => receive::<Result<T, Failure>>(bytes)?.map_err(ServerError::from),
-        };
-        if let Ok(value) = &mut result {
-            value.after_receiving(format);
-        }
-        Ok(result)
+    pub fn decode(bytes: &[u8]) -> Result<Result<T, ServerError>, DecodeError> {
+        Ok(receive::<Result<T, Failure>>(bytes)?.map_err(ServerError::from))
     }
 }
 

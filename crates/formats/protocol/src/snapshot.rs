@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use wire::compact::{DecodeError, EncodeError};
 
 use crate::format::receive;
-use crate::{Format, Hop, Meta, ReplyValue, RestoreOptions, RestoreSummary, SaveOptions, format1};
+use crate::{Format, Hop, Meta, ReplyValue, RestoreOptions, RestoreSummary, SaveOptions};
 
 /// The first message on a snapshot connection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,14 +24,11 @@ impl SnapshotRequest {
     ///
     /// # Errors
     /// If a value can't be encoded.
-    pub fn encode(&self, format: Format) -> Result<Vec<u8>, EncodeError> {
-        match (self, format) {
-            (Self::Restore(hop, options), Format::One) => format1::restore::encode(*hop, options),
-            _ => format.encode(self),
-        }
+    pub fn encode(&self) -> Result<Vec<u8>, EncodeError> {
+        Format::Two.encode(self)
     }
 
-    /// Decodes it from either format.
+    /// Decodes it.
     ///
     /// # Errors
     /// If the bytes are no such request.
@@ -73,22 +70,6 @@ impl Saved {
     }
 }
 
-impl ReplyValue for Saved {
-    fn before_sending(&mut self, format: Format) {
-        self.history.take_if(|_| format == Format::One);
-    }
-}
+impl ReplyValue for Saved {}
 
-impl ReplyValue for RestoreSummary {
-    fn before_sending(&mut self, format: Format) {
-        if format == Format::One {
-            format1::restore::hide_warnings(self);
-        }
-    }
-
-    fn after_receiving(&mut self, format: Format) {
-        if format == Format::One {
-            format1::restore::reveal_warnings(self);
-        }
-    }
-}
+impl ReplyValue for RestoreSummary {}

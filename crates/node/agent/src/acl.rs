@@ -202,6 +202,7 @@ impl AclResolver {
                 | Error::AclNotFound
                 | Error::NotFound(_)
                 | Error::Invalid(_)
+                | Error::Unenrolled(_)
                 | Error::AclsDisabled => {
                     let mut cache = inner.cache();
                     cache.tokens.remove(&digest);

@@ -448,6 +448,7 @@ fn is_transient(error: &Error) -> bool {
         | Error::AclNotFound
         | Error::NotFound(_)
         | Error::Invalid(_)
+        | Error::Unenrolled(_)
         | Error::AclsDisabled
         | Error::Internal(_)
         | Error::Remote(_) => false,

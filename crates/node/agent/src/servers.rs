@@ -257,8 +257,8 @@ mod tests {
             member.tags.insert(RAFT_ID.to_owned(), "00000000000000ff".to_owned());
             level(&member, "dc1").map(|(_, level)| level)
         };
-        assert_eq!(level("dc1", Some("2"), Status::Alive), Some(FeatureLevel::Two));
-        assert_eq!(level("dc1", None, Status::Failed), Some(FeatureLevel::One));
+        assert_eq!(level("dc1", Some("6"), Status::Alive), Some(FeatureLevel::Six));
+        assert_eq!(level("dc1", None, Status::Failed), Some(FeatureLevel::Four));
         assert_eq!(level("dc1", None, Status::Left), None);
         assert_eq!(level("dc2", None, Status::Alive), None);
     }

@@ -55,6 +55,7 @@ fn status(error: &Error) -> StatusCode {
         | Error::NoPath
         | Error::NotFound(_)
         | Error::Invalid(_)
+        | Error::Unenrolled(_)
         | Error::AclsDisabled
         | Error::Restored
         | Error::NotServing(_)

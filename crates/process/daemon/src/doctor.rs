@@ -18,6 +18,7 @@ mod startup;
 mod takeover;
 mod timeout;
 mod traffic;
+mod upgrade;
 
 pub(crate) use self::pools::NO_WAN_PORT;
 pub(crate) use self::security::Protection;
@@ -102,6 +103,7 @@ impl Examiner {
             load,
             security,
             takeover,
+            upgrade,
         ) = tokio::join!(
             traffic::collect(&self.cluster, &token).boxed(),
             self.reporter.survey().boxed(),
@@ -113,6 +115,7 @@ impl Examiner {
             load::collect(self.agent.clone(), self.limits.clone()),
             self.protection.collect(&self.agent).boxed(),
             takeover::collect(&self.cluster, token.clone()).boxed(),
+            upgrade::collect(&self.cluster, token.clone()).boxed(),
         );
         let hashicorp = self.reporter.hashicorp();
         let generations = self.reporter.generations();
@@ -129,6 +132,7 @@ impl Examiner {
             security,
             hashicorp,
             takeover,
+            upgrade,
             generations,
             gets_no_reports: self.reporter.gets_no_reports(),
             uses_no_server: self.remote.as_ref().is_some_and(|it| it.servers().all().is_empty()),

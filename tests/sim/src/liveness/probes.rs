@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use locks::watch;
 use model::{CatalogServices, Command, KvVerb, Node, Registration, Service, Text};
-use rpc::{Cluster, Consistency, FeatureLevel, ReadOptions, WriteOptions};
+use rpc::{Cluster, Consistency, ReadOptions, WriteOptions};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -44,7 +44,7 @@ impl Probe {
     pub(super) fn start(slot: usize, agent: Agent, world: &World, tasks: &mut JoinSet<()>) -> Self {
         let mut watchers = Vec::new();
         for consistency in [Consistency::Default, Consistency::Stale] {
-            for is_subscription in [false, agent.level >= FeatureLevel::Five] {
+            for is_subscription in [false, true] {
                 let (watcher, (seen, names)) =
                     (Watcher { consistency, is_subscription }, watch::channel(BTreeSet::new()));
                 tasks.spawn(watcher.run(agent.cluster.clone(), seen));

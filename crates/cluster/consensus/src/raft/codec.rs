@@ -34,7 +34,7 @@ pub(crate) enum Request {
     Vote(Candidacy),
     PreVote(Candidacy),
     Snapshot(Chunk),
-    /// To all members, from one whose disk is full or has space again. Releases before 0.4.0 refuse it.
+    /// To all members, from one whose disk is full or has space again.
     Space {
         node: NodeId,
         space: Space,
@@ -46,13 +46,12 @@ pub(crate) enum Request {
     },
     /// From a leader, with its address, to a server that responded with [`Response::Stranger`].
     Introduce(Peer),
-    /// To the leader, from a member that needs a checkpoint at this index or later in place of its state. Releases before
-    /// 0.4.0 refuse it.
+    /// To the leader, from a member that needs a checkpoint at this index or later in place of its state.
     Rebuild {
         node: NodeId,
         at_least: u64,
     },
-    /// To the leader with this vote, from a follower that asks whether it still leads. Releases before 0.4.0 refuse it.
+    /// To the leader with this vote, from a follower that asks whether it still leads.
     Probe(Vote),
 }
 
@@ -138,7 +137,7 @@ pub(crate) enum Response {
     Stranger,
     /// The address from [`Request::Introduce`] was accepted.
     Introduced,
-    /// The cluster was recovered without the sender. Releases before 0.4.0 take it for a broken response.
+    /// The cluster was recovered without the sender.
     Fenced,
     /// The receiver of a [`Request::Probe`] leads, and relies on no longer lease than this one, if it states one.
     Leads(Option<Duration>),

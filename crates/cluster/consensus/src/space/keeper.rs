@@ -156,7 +156,7 @@ impl Keeper {
             let membership = Arc::clone(&self.raft.latest().membership_config);
             let others = membership.membership().nodes().filter(|(id, _)| **id != node);
             let peers: Vec<_> = others.map(|(id, address)| to_peer(*id, address)).collect();
-            // Older releases refuse the notice, and a lost one is repeated or expires.
+            // A lost notice is repeated or expires.
             let notify = |peer| self.network.call(peer, Request::Space { node, space }, INTERVAL);
             let calls: Vec<_> = peers.iter().map(notify).collect();
             join_all(calls).await;

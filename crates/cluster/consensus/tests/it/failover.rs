@@ -176,12 +176,3 @@ fn one_follower_that_suspects_the_leader_replaces_nobody() {
         assert!(servers.all.iter().all(|it| it.status().term == term), "seed {seed}");
     });
 }
-
-#[test]
-fn beside_older_servers_the_election_timeout_stays() {
-    each_seed(async |seed| {
-        let servers = Servers::start(3, seed, |server| server.allow_short_leases(false)).await;
-        let taken = servers.kill_leader().await;
-        assert!(taken > ms(4400), "seed {seed}: {taken:?}");
-    });
-}

@@ -143,7 +143,6 @@ fn lost_servers_that_return_together_are_fenced_off_and_rejoin_empty() {
         leader(&[&kept]).await.write(2, 20).await;
         let term = kept.consensus.status().term;
         let (one, two) = (lab.start(1, one).await, lab.start(2, two).await);
-        assert_eq!(kept.consensus.predates_recovery(&peer(1)).await, None, "it has just started");
         let failure = tokio::select! {
             failure = one.failure() => failure,
             failure = two.failure() => failure,
@@ -163,17 +162,15 @@ fn lost_servers_that_return_together_are_fenced_off_and_rejoin_empty() {
 }
 
 #[test]
-fn a_leader_recognizes_a_server_from_before_its_recovery() {
+fn a_leader_cannot_add_a_server_from_before_its_recovery() {
     run(async |lab| {
         let [one, _, three] = lab.outage().await;
         let kept = lab.recover(3, three, &[3]).await;
         leader(&[&kept]).await.write(2, 1).await;
         // It never stands for election, so only the leader's messages can reach it.
         let patient = Config { election_timeout_max: Duration::from_secs(600), ..config(1) };
-        let (lost, _new) = (lab.start_with(patient, one).await, lab.empty(4).await);
+        let lost = lab.start_with(patient, one).await;
         sleep(Duration::from_millis(700)).await;
-        assert_eq!(kept.consensus.predates_recovery(&peer(1)).await, Some(true));
-        assert_eq!(kept.consensus.predates_recovery(&peer(4)).await, Some(false));
         assert!(kept.consensus.add_voter(peer(1)).await.is_err());
         assert!(lost.failure().await.contains("without this server"));
         assert!(lost.consensus.status().term < 1000);

@@ -5,7 +5,7 @@ use model::subscription::ListQuery;
 use model::{Error, ReadRequest, ReadResponse, TypedRead};
 use tokio::time::Instant;
 
-use super::{first_write, typed};
+use super::{NEVER_WRITTEN, is_paged, typed};
 use crate::pages::{self, Paged, Received};
 use crate::remote::unexpected_response;
 use crate::{CacheControl, Cluster, Consistency, Meta, ReadOptions, Subscribed, WithMeta};
@@ -138,7 +138,7 @@ impl Cluster {
                     ListBody::Streamed(Box::new(ListStream { query, paged: *paged, unwrap }))
                 }
             };
-            let index = meta.index.max(first_write::NEVER_WRITTEN);
+            let index = meta.index.max(NEVER_WRITTEN);
             Ok(WithMeta { response, meta: Meta { index, ..meta } })
         }))
     }
@@ -149,7 +149,7 @@ impl Cluster {
         request: ReadRequest,
         options: &mut ReadOptions,
     ) -> Option<Result<WithMeta<Received>, Error>> {
-        while first_write::is_paged(&*self.backend, &request, options) {
+        while is_paged(&*self.backend, &request, options) {
             let started = Instant::now();
             match pages::read_streaming(&self.backend, request.clone(), options.clone()).await {
                 Ok(found) if self.is_too_stale(options.consistency, &found.meta) => {

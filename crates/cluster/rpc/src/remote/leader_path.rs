@@ -92,7 +92,7 @@ impl RemoteBackend {
 
     /// Returns the leader, if it accepts this agent and none of its calls is overdue.
     async fn find_leader(&self) -> Option<ServerAddress> {
-        let first = self.first(b"").ok()?;
+        let first = self.first().ok()?;
         self.servers().has_shortcuts().then_some(())?;
         let address = self.peers_of(&first, PING_TIMEOUT).await?.leader.parse().ok()?;
         let leader = self.servers().all().iter().find(|it| it.address == address).cloned()?;

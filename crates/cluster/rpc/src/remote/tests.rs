@@ -221,26 +221,14 @@ async fn rebalancing_puts_a_live_server_first() {
 async fn requests_unsupported_by_older_servers_are_not_sent() {
     let script = ScriptedClient::default().then(Duration::ZERO, Outcome::Done);
     let remote = remote(&script, &["a", "b"]);
-    let transfer = || {
-        let operation = Operation::TransferLeader(None);
-        remote.operate(operation, OperateOptions::default())
-    };
-    let levels = |b| vec![("a".to_owned(), FeatureLevel::Two), ("b".to_owned(), b)];
-    remote.servers().set_levels(levels(FeatureLevel::One));
-    let refused = transfer().await.unwrap_err().to_string();
-    assert_eq!(refused, "this needs all servers on release 0.1.0; b is older");
+    let status = || remote.operate(Operation::Upgrade, OperateOptions::default());
+    let levels = |b| vec![("a".to_owned(), FeatureLevel::Seven), ("b".to_owned(), b)];
+    remote.servers().set_levels(levels(FeatureLevel::Six));
+    let refused = status().await.unwrap_err().to_string();
+    assert_eq!(refused, "this needs all servers on release 0.6.0; b is older");
     assert!(script.asked().is_empty());
-    remote.servers().set_levels(levels(FeatureLevel::Two));
-    assert_eq!(transfer().await, Ok(OperationResponse::Nothing));
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_dry_run_is_not_sent_to_older_servers() {
-    let remote = remote(&ScriptedClient::default(), &["a"]);
-    remote.servers().set_levels(vec![("a".to_owned(), FeatureLevel::Two)]);
-    let options = RestoreOptions { dry_run: true, ..RestoreOptions::default() };
-    let refused = remote.restore(options, crate::byte_stream().1).await.unwrap_err();
-    assert!(refused.is_server_too_old(), "{refused}");
+    remote.servers().set_levels(levels(FeatureLevel::Seven));
+    assert_eq!(status().await, Ok(OperationResponse::Nothing));
 }
 
 #[tokio::test(start_paused = true)]
@@ -248,8 +236,7 @@ async fn a_server_without_a_wan_path_is_replaced_in_the_background() {
     let no_path = || Outcome::Failed(Error::NoPath);
     let script = ScriptedClient::default().then(NOW, no_path());
     let script = script.then(NOW, no_path()).then(NOW, Outcome::Done).then(NOW, no_path());
-    let remote = remote(&script, &["a", "old", "b"]);
-    remote.servers().set_levels(["a", "b"].map(|it| (it.to_owned(), FeatureLevel::Three)).into());
+    let remote = remote(&script, &["a", "b"]);
     let background = remote.clone();
     tokio::spawn(async move { background.rebalance(|| 3).await });
     tokio::task::yield_now().await;

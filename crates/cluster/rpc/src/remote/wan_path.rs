@@ -4,7 +4,6 @@
 
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use model::{Error, Operation, Text};
-use protocol::Leveled as _;
 
 use super::RemoteBackend;
 use crate::{CallError, Hop, OperateOptions, Request, ServerAddress, ServerError};
@@ -40,8 +39,7 @@ impl RemoteBackend {
 
     /// Returns the first server through which the datacenter responds to a probe.
     async fn find_server_for(&self, datacenter: Text) -> Option<ServerAddress> {
-        let mut servers = self.servers().all().to_vec();
-        servers.retain(|server| self.servers().level_of(server) >= Some(Operation::Probe.level()));
+        let servers = self.servers().all().to_vec();
         let options = OperateOptions { datacenter, ..OperateOptions::default() };
         let mut probes = FuturesUnordered::new();
         for server in servers {

@@ -281,6 +281,7 @@ fn is_outage(error: &Error) -> bool {
         Error::PermissionDenied
         | Error::PermissionDeniedBecause(_)
         | Error::AclNotFound
+        | Error::Unenrolled(_)
         | Error::AclsDisabled
         | Error::NotFound(_)
         | Error::Invalid(_)

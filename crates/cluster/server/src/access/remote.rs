@@ -164,10 +164,7 @@ async fn look_up(resolver: &Resolver, token: &Text) -> Result<Answer, LookupErro
         (Instant::now(), resolver.local.state.view().acl_replica().modify_index);
     let lookup = Operation::ResolveRules(Text::from(resolver.local.config.datacenter.as_str()));
     let asked = ask_source(resolver, lookup, token.clone());
-    let (mut response, accessor) = join(asked, Box::pin(find_accessor(resolver, token))).await;
-    if response.as_ref().is_err_and(Error::is_server_too_old) {
-        response = ask_source(resolver, Operation::ResolveToken, token.clone()).await;
-    }
+    let (response, accessor) = join(asked, Box::pin(find_accessor(resolver, token))).await;
     let answered = match response {
         Ok(OperationResponse::Policy(resolved)) if resolved.grant != Grant::Disabled => {
             Resolved::from_response(&resolver.local, *resolved).map(|resolved| {

@@ -6,7 +6,6 @@ use model::{
     ANONYMOUS, Access, AclToken, Error, Grant, Operation, OperationResponse, Permissions, Policy,
     ResolvedToken, Text, TokenKind,
 };
-use protocol::FeatureLevel;
 use rpc::{CallError, Hop, OperateOptions, Request, Response, ServerError};
 use store::View;
 use tokio::time::{Duration, Instant};
@@ -14,8 +13,8 @@ use tokio::time::{Duration, Instant};
 use super::privileges_cache::Scope;
 use super::{ROOT_IDS, Resolver, remote};
 use crate::local::LocalServer;
+use crate::metrics;
 use crate::route::{LeaderRequest, call_leader};
-use crate::{directory, metrics};
 
 /// The timeout for asking the leader about a token that is unknown locally.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -218,10 +217,7 @@ async fn ask_leader(
         .leader()
         .filter(|_| hop == Hop::First && resolver.leadership.knows_leader());
     let Some(leader) = leader else { return Err(unanswered) };
-    let operation = match directory::require_level(&resolver.local, FeatureLevel::Three) {
-        Ok(()) => Operation::ResolveRules(Text::default()),
-        Err(_) => Operation::ResolveToken,
-    };
+    let operation = Operation::ResolveRules(Text::default());
     let options = OperateOptions { token: token.clone(), ..OperateOptions::default() };
     let call = call_leader(&resolver.leadership, &leader, Request::Operate(operation, options))?;
     match tokio::time::timeout(LEADER_TIMEOUT, call).await {

@@ -38,7 +38,8 @@ pub(crate) async fn login(core: &Core, login: &Login) -> Result<Arc<Token>, Erro
             },
         )?;
     let (datacenter, bound) = (Text::from(local.config.datacenter.as_str()), Arc::clone(&method));
-    let description = identity.describe(&method.name, &login.description);
+    let subject = identity.verified_subject(&method.name);
+    let description = Login::describe(&subject, &login.description);
     let binder = local.logins.binder(&method)?;
     let bind = move || {
         let rules: Vec<&BindingRule> = definitions.rules_of(&bound).map(Arc::as_ref).collect();
@@ -58,6 +59,7 @@ pub(crate) async fn login(core: &Core, login: &Login) -> Result<Arc<Token>, Erro
         is_local: !method.makes_global_tokens(),
         expires_ms: ttl_ms.map(|it| local.clock.now_ms().saturating_add(it)),
         auth_method: method.name.clone(),
+        subject,
         ..TokenDetails::default()
     };
     let mut token = Token { description, details, ..Token::default() };

@@ -3,15 +3,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus::Peer;
 use futures::future::join_all;
-use protocol::FeatureLevel;
 use scheduler::Priority;
 use tokio::time::timeout;
 
 use super::memory::{self, Memory, ServerEntry};
 use crate::core::Core;
-use crate::directory;
 
 /// The beginning of a request and of its response. A message of the log begins with its version, which is never 0.
 const PREFIX: &[u8] = b"\0backups";
@@ -41,10 +38,6 @@ pub(super) async fn with_all(core: &Core) {
     }
     look_for_key(core).await;
     let local = &*core.local;
-    let understands = |peer: &Peer| {
-        local.gossip.is_none()
-            || directory::level_of(local, &peer.name).is_some_and(|it| it >= FeatureLevel::Six)
-    };
     let request = encode(core);
     let call = async |peer| {
         if let Ok(Ok(response)) =
@@ -53,7 +46,7 @@ pub(super) async fn with_all(core: &Core) {
             receive(core, &response);
         }
     };
-    join_all(local.peers().into_iter().filter(understands).map(call)).await;
+    join_all(local.peers().into_iter().map(call)).await;
     forget_former_servers(core);
 }
 

@@ -6,13 +6,12 @@ use std::time::Duration;
 use consensus::{Consensus, NodeId};
 use locks::Mutex;
 use model::{DigestReport, DigestRequest, Operation, OperationResponse, RepairOrder, RepairPhase};
-use protocol::FeatureLevel;
 use rpc::{Hop, OperateOptions, Request, Response};
 use store::Digest;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{History, locate, lock};
+use super::{History, lock};
 use crate::leader::comparison::Comparisons;
 use crate::leadership::LeaderTracker;
 use crate::local::LocalServer;
@@ -150,9 +149,6 @@ async fn send_report(
     }
     let report = Operation::ReportDigests(Box::new(repair.report(request)));
     let leader = leadership.leader()?;
-    if locate(local, leader.id).is_some_and(|(_, level)| level < FeatureLevel::Five) {
-        return None;
-    }
     let request = Request::Operate(report, OperateOptions::default());
     match timeout(VERDICT_TIMEOUT, local.rpc.call(&leader.server, Hop::Forwarded, request)).await {
         Ok(Ok(Response::Operate(OperationResponse::Verdict(verdict)))) => Some(*verdict),

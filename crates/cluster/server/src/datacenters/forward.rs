@@ -55,7 +55,11 @@ impl Datacenters {
             Request::Read(request.clone(), ReadOptions { wait, ..options.clone() })
         };
         let mut routing = WanRequest::new(self, hop, &options.datacenter, needs_leader)?;
-        match routing.call(request.level(), attempt).await.map_err(ServerError::Failed)? {
+        match routing
+            .call(FeatureLevel::OLDEST_SERVER, attempt)
+            .await
+            .map_err(ServerError::Failed)?
+        {
             Response::Read(result) => Ok(result),
             _ => Err(unexpected_response()),
         }
@@ -70,11 +74,7 @@ impl Datacenters {
     ) -> Result<CommandResponse, ServerError> {
         let attempt = || Request::Write(command.clone(), options.clone());
         let mut routing = WanRequest::new(self, hop, &options.datacenter, true)?;
-        match routing
-            .call(Request::level_of_write(command), attempt)
-            .await
-            .map_err(ServerError::Failed)?
-        {
+        match routing.call(command.level(), attempt).await.map_err(ServerError::Failed)? {
             Response::Write(reply) => Ok(reply),
             _ => Err(unexpected_response()),
         }

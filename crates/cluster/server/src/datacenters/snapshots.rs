@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use model::Error;
 use protocol::FeatureLevel;
-use protocol::Leveled as _;
 use rpc::{
     ByteStream, CallError, CheckedSender, Hop, RestoreOptions, RestoreSummary, SaveOptions,
     ServerError, SnapshotStream, StreamError, byte_stream,
@@ -24,7 +23,7 @@ impl Datacenters {
         let mut routing = WanRequest::new(self, hop, &options.datacenter, !options.stale)?;
         loop {
             let (path, demand) =
-                routing.next_path(FeatureLevel::One).await.map_err(snapshot_error)?;
+                routing.next_path(FeatureLevel::OLDEST_SERVER).await.map_err(snapshot_error)?;
             match path
                 .unless_silent(self.local.rpc.save(&path.server, Hop::Wan, options.clone()))
                 .await
@@ -48,7 +47,8 @@ impl Datacenters {
         archive: ByteStream,
     ) -> Result<RestoreSummary, ServerError> {
         let mut routing = WanRequest::new(self, hop, &options.datacenter, true)?;
-        let (path, _demand) = routing.next_path(options.level()).await.map_err(snapshot_error)?;
+        let (path, _demand) =
+            routing.next_path(FeatureLevel::OLDEST_SERVER).await.map_err(snapshot_error)?;
         let call = self.local.rpc.restore(&path.server, Hop::Wan, options.clone(), archive);
         path.unless_silent(call).await.map_err(|error| {
         let error = match error {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use journal::{Item, Order, Place};
 use locks::{Mutex, MutexGuard};
 use model::history::{Change, ChangeFilter, Image, Kind, Slot};
-use model::{AclToken, Index, Text, Uuid, parse_uuid};
+use model::{AclToken, Index, Login, Text, Uuid, parse_uuid};
 
 use super::lookup::{Lookup, Stop};
 
@@ -25,9 +25,13 @@ struct Described {
 
 impl Described {
     fn of(token: &AclToken) -> Self {
-        let description = match token.name.get(..DESCRIPTION_MAX) {
+        let subject = token.details.as_ref().map(|it| &it.subject).filter(|it| !it.is_empty());
+        // An update may have replaced the description, which then can't hide who has logged in.
+        let lost = subject.filter(|it| !token.name.starts_with(&Login::describe(it, b"")));
+        let name = lost.map_or_else(|| token.name.clone(), |it| Login::describe(it, &token.name));
+        let description = match name.get(..DESCRIPTION_MAX) {
             Some(start) => start.utf8_chunks().next().map_or("", |it| it.valid()).into(),
-            None => token.name.clone(),
+            None => name.clone(),
         };
         Self { description, is_public: !token.has_chosen_secret() }
     }

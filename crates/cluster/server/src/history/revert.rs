@@ -11,7 +11,6 @@ use std::sync::Arc;
 
 use model::history::{HistoryKv, Refusal, RevertCause, Reverted, UndoRequest, UndoScope};
 use model::{Access, Error, OperationResponse, Permissions, Resource, Text};
-use protocol::FeatureLevel;
 use rpc::Consistency;
 
 use self::plan::Plan;
@@ -19,9 +18,9 @@ use self::rules::Caller;
 use super::Author;
 use super::authors::DeletedTokens;
 use super::lookup::{Lookup, Stop};
+use crate::access;
 use crate::core::Core;
 use crate::read::ensure_consistency;
-use crate::{access, directory};
 
 /// How often a request is computed, while other writes come between.
 const ATTEMPTS_MAX: usize = 5;
@@ -40,15 +39,10 @@ pub(crate) async fn revert(
     token: &Text,
     permissions: Permissions,
 ) -> Result<OperationResponse, Error> {
-    let older_server = directory::require_level(&core.local, FeatureLevel::Six).err();
-    match (request.to_revert(), &older_server) {
-        (None, Some(error)) => return Err(error.clone()),
-        _ => directory::require_level(&core.local, FeatureLevel::Five)?,
-    }
     let accessor = core.resolver.accessor(&core.local.state.view(), token);
     let (acl, is_secondary) = (core.local.config.acl.clone(), core.local.config.is_acl_secondary());
     let token = token.clone();
-    let caller = Caller { permissions, token, accessor, acl, is_secondary, older_server };
+    let caller = Caller { permissions, token, accessor, acl, is_secondary };
     let outcome = execute(core, &request, &Arc::new(caller)).await;
     Ok(OperationResponse::Reverted(Box::new(outcome?)))
 }

@@ -2,11 +2,9 @@
 
 use model::history::{Configure, EXCLUDED_PREFIXES_MAX, HistoryOp, HistoryState, Kind, Purge};
 use model::{Command, CommandResponse, Error, Text};
-use protocol::Leveled as _;
 use rpc::Consistency;
 
 use crate::core::Core;
-use crate::directory;
 use crate::local::LocalServer;
 use crate::proposer::Proposer;
 use crate::read::ensure_consistency;
@@ -62,7 +60,7 @@ fn prepare_purge(purge: &mut Purge) -> Result<(), Error> {
     Ok(())
 }
 
-/// Returns the response to a prepared command that would change nothing. Its log entry would prevent a downgrade.
+/// Returns the response to a prepared command that would change nothing.
 pub(crate) async fn skip_unchanged(
     core: &Core,
     op: &HistoryOp,
@@ -99,10 +97,6 @@ pub(crate) async fn start_timeline(local: &LocalServer, proposer: &Proposer) -> 
     let Some(settings) = owed_timeline(local) else { return Ok(()) };
     let settings = Configure { timeline: local.ids.generate(), ..settings };
     let command = Command::History(Box::new(HistoryOp::Configure(settings)));
-    if let Err(error) = directory::require_level(local, command.level()) {
-        tracing::info!("history starts no timeline: {error}");
-        return Ok(());
-    }
     proposer.propose(command).await.map(drop)
 }
 

@@ -16,7 +16,6 @@ use model::{
     AclChange, AclObject, AclObjects, AclReplicate, AclVersion, Command, Error, Index, Operation,
     OperationResponse, ReadRequest, Text, TypedRead,
 };
-use protocol::FeatureLevel;
 use rpc::{Hop, ReadOptions};
 use scheduler::Priority;
 use tokio::time::Instant;
@@ -28,8 +27,8 @@ pub use self::token::ReplicationToken;
 use crate::access::{Resolver, ask_source, within};
 use crate::datacenters::Datacenters;
 use crate::local::LocalServer;
+use crate::metrics;
 use crate::proposer::Proposer;
-use crate::{directory, metrics};
 
 /// The pause between passes, in which changes accumulate.
 const PAUSE: Duration = Duration::from_millis(250);
@@ -56,19 +55,12 @@ impl Replicator<'_> {
             return std::future::pending().await;
         }
         let mut reporter = Reporter::new(self.local, self.progress);
-        let (mut known, mut had_older_servers) = (None, false);
+        let mut known = None;
         loop {
             while !self.local.replicates_acls() {
                 tokio::time::sleep(RETRY).await;
             }
-            let has_older_servers =
-                directory::require_level(self.local, FeatureLevel::Four).is_err();
-            // After an upgrade, the replica gets what older servers could not store.
-            if had_older_servers && !has_older_servers {
-                known = None;
-            }
-            had_older_servers = has_older_servers;
-            let result = Box::pin(self.pass(known.take(), has_older_servers)).await;
+            let result = Box::pin(self.pass(known.take())).await;
             reporter.report(&result);
             known = result.ok();
             tokio::time::sleep(if known.is_some() { PAUSE } else { RETRY }).await;
@@ -94,12 +86,7 @@ impl Replicator<'_> {
     }
 
     /// Brings the replica up to date, and returns its version. `known` is the result of the previous pass.
-    async fn pass(
-        &self,
-        known: Option<AclVersion>,
-        has_older_servers: bool,
-    ) -> Result<AclVersion, Error> {
-        directory::require_level(self.local, FeatureLevel::Three)?;
+    async fn pass(&self, known: Option<AclVersion>) -> Result<AclVersion, Error> {
         let version = self.next_version(known.clone()).await?;
         if known.as_ref() == Some(&version)
             && self.local.state.view().acl_replica().version == known
@@ -107,13 +94,10 @@ impl Replicator<'_> {
             return Ok(version);
         }
         let started = Instant::now();
-        let mut objects = match self.fetch().await {
+        let objects = match self.fetch().await {
             Ok(objects) => objects,
             Err(error) => return Err(self.handle_fetch_error(&version, error).await),
         };
-        if has_older_servers {
-            protocol::format1::reduce_acl_objects(&mut objects, FeatureLevel::Three);
-        }
         // The objects may be newer than the version, but an unnoticed restore or rebuild would look like deletions.
         if History::between(Some(&version), &self.next_version(None).await?) != History::Continued {
             return Err(Error::Unavailable("the source was replaced while it was read".to_owned()));

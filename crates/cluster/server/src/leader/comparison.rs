@@ -10,7 +10,6 @@ use model::{
     ComparedServer, DigestReport, DigestRequest, Error, NotCompared, Operation, RaftServer,
     RepairOrder, StateComparison, StateStatus, Uuid,
 };
-use protocol::FeatureLevel;
 use rpc::{Hop, OperateOptions, Request};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout};
@@ -174,7 +173,7 @@ impl Duty<'_> {
     ) -> (Participant, Option<oneshot::Sender<RepairOrder>>) {
         let (leader, located) = (peer.id == self.local.consensus.id(), locate(self.local, peer.id));
         let server = RaftServer {
-            node: located.as_ref().map_or(&peer.name, |(it, _)| &it.node).clone(),
+            node: located.as_ref().map_or(&peer.name, |it| &it.node).clone(),
             address: self.local.addresses.resolve(peer.clone()).address,
             leader,
             voter,
@@ -185,10 +184,7 @@ impl Duty<'_> {
                 (Ok(self.repair.report(&DigestRequest { nonce: Uuid::nil(), indexes })), None)
             }
             None => (Err(NotCompared::NoResponse), None),
-            Some((_, level)) if level < FeatureLevel::Five => {
-                (Err(NotCompared::OlderRelease), None)
-            }
-            Some((address, _)) => {
+            Some(address) => {
                 let (nonce, (sender, delivery)) = (self.local.ids.generate(), oneshot::channel());
                 lock(&self.comparisons.state).expected.insert(nonce, sender);
                 let operation = Operation::RequestDigests(DigestRequest { nonce, indexes });

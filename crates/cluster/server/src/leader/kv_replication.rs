@@ -6,7 +6,6 @@ use model::{
     Command, CommandResponse, Error, Index, KvCursor, KvPage, KvPass, KvReplicationOp, ReadRequest,
     ReadResponse, Text,
 };
-use protocol::FeatureLevel;
 use rpc::{Consistency, Hop, ReadOptions, ServerError};
 use scheduler::Priority;
 use specs::KvReplication;
@@ -16,7 +15,7 @@ use tokio::time::{Instant, sleep, timeout};
 use self::status::Reporter;
 use crate::core::Core;
 use crate::local::LocalServer;
-use crate::{directory, read};
+use crate::read;
 
 mod cycle;
 mod status;
@@ -113,7 +112,6 @@ impl<'a> Replicator<'a> {
 
     /// Copies one page and returns the new cursor; `None` if another command changed the replica meanwhile.
     async fn copy_page(&mut self) -> Result<Option<KvCursor>, Error> {
-        directory::require_level(&self.core.local, FeatureLevel::Three)?;
         let (revision, cursor) = self.position();
         let limit = self.core.local.config.step_rows_max.saturating_mul(2);
         let page = self.read_page(&cursor, limit).await?;

@@ -248,6 +248,9 @@ impl PeerReconciler<'_> {
         members: &Members<'_>,
         server: &ServerInfo,
     ) -> Result<(), StepError> {
+        if server.id.is_some_and(|id| self.local.too_old.contains(id)) {
+            return Err(StepError::TooOld);
+        }
         let request = Request::Operate(Operation::Peers, OperateOptions::default());
         let response = self.local.rpc.call(&server.address(), Hop::First, request).await?;
         let Response::Operate(OperationResponse::Peers(peers)) = response else {
@@ -260,17 +263,7 @@ impl PeerReconciler<'_> {
         if let Some(id) = gossip.and_then(|it| self.local.generations.other_of(it, &server.name)) {
             return Err(StepError::OtherGeneration(id));
         }
-        // Servers of later releases notice themselves that their history was given up.
-        let is_older =
-            directory::level_of(self.local, &server.name) < Some(protocol::FeatureLevel::Five);
-        let Some(peer) = server.peer().filter(|_| is_older && !peers.ids.is_empty()) else {
-            return Ok(());
-        };
-        match self.local.consensus.predates_recovery(&peer).await {
-            Some(false) => Ok(()),
-            Some(true) => Err(StepError::BeforeRecovery),
-            None => Err(StepError::UnknownHistory),
-        }
+        Ok(())
     }
 
     /// Whether a server is, or ever was, found in another cluster.
@@ -285,12 +278,8 @@ impl PeerReconciler<'_> {
 /// Why a step was not completed.
 #[derive(Debug, thiserror::Error)]
 enum StepError {
-    #[error(
-        "its data is from before the recovery with raft/peers.json; to join it needs an empty data directory"
-    )]
-    BeforeRecovery,
-    #[error("it does not say whether its data is from before the recovery with raft/peers.json")]
-    UnknownHistory,
+    #[error("its release is too old")]
+    TooOld,
     #[error(transparent)]
     Membership(#[from] MembershipError),
     #[error(transparent)]
@@ -318,11 +307,10 @@ impl StepError {
         match self {
             Self::Membership(_) | Self::Promotion(_) | Self::FormerName(_) => SOON,
             Self::Call(_)
-            | Self::UnknownHistory
             | Self::UnexpectedResponse
             | Self::OtherCluster(_)
             | Self::OtherGeneration(_)
-            | Self::BeforeRecovery => RETRY,
+            | Self::TooOld => RETRY,
             Self::Refused(_) => INTERVAL,
         }
     }

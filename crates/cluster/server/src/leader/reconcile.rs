@@ -200,7 +200,7 @@ impl Catalog<'_> {
     /// Deregisters the former name of a member whose id is its identity. Returns whether its node may have the id now.
     async fn free_id(&self, subject: &CatalogMember) -> Result<bool, Error> {
         let CatalogMember { name, id, .. } = subject;
-        if id.is_empty() || !node_identity::applies(self.local, self.local.config.behavior) {
+        if id.is_empty() || !self.local.config.behavior.has(model::BehaviorChange::NodeIdentity) {
             return Ok(false);
         }
         let Some(former) = subject.former_name(&self.local.state.view()) else { return Ok(true) };
@@ -543,6 +543,7 @@ mod tests {
             trust: crate::TrustConfig::default(),
             backup: crate::BackupConfig::default(),
             step_rows_max: Config::STEP_ROWS_MAX,
+            starts_finished: false,
             level: rpc::FeatureLevel::NEWEST,
             seed: Some(1),
         }

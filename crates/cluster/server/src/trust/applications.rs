@@ -132,6 +132,8 @@ pub(super) async fn sign_request(
 fn refused(refusal: Refusal) -> Error {
     match refusal {
         Refusal::NameArriving(_) => Error::Unavailable(refusal.to_string()),
+        Refusal::Revoked => Error::Unenrolled(model::trust::Unenrolled::Revoked),
+        Refusal::UnknownNode => Error::Unenrolled(model::trust::Unenrolled::Unknown),
         _ => Error::Invalid(refusal.to_string()),
     }
 }

@@ -10,7 +10,6 @@ use authority::tokens;
 use gossip::{Member, Status};
 use model::trust::{Enrollment, TrustChange, TrustRequest};
 use model::{Error, Operation, TokenId};
-use protocol::FeatureLevel;
 use rpc::{Hop, OperateOptions};
 use tokio::time::Instant;
 
@@ -72,7 +71,7 @@ async fn step(core: &Core, attempts: &mut BTreeMap<String, Attempt>) -> Result<(
         let Some(name) = tokens::datacenter_of(&row).map(str::to_owned) else { continue };
         // No management token is made for a datacenter that is gone, or that couldn't take it.
         let is_alive = servers(local, &name).iter().any(|it| it.status == Status::Alive);
-        if !is_alive || require_release(local, &name).is_err() {
+        if !is_alive {
             continue;
         }
         let Enrollment { token, .. } = super::tokens::ensure(core, row).await?;
@@ -104,13 +103,6 @@ fn servers(local: &LocalServer, datacenter: &str) -> Vec<Member> {
     let all = local.wan.as_ref().map(directory::server_members).unwrap_or_default();
     let counts = |it: &&Member| it.status != Status::Left && directory::is_agent_of(it, datacenter);
     all.iter().filter(counts).cloned().collect()
-}
-
-/// Fails if a server of this datacenter has a release that takes no new replication token.
-pub(super) fn require_release(local: &LocalServer, datacenter: &str) -> Result<(), Error> {
-    let servers = servers(local, datacenter);
-    let levels = servers.iter().map(|it| (it.name.as_str(), directory::reported_level(it)));
-    FeatureLevel::Six.require(levels.filter(|(_, level)| level.is_some()))
 }
 
 /// Sends a datacenter its replication token, which also authorizes the request.

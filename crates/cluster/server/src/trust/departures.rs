@@ -15,9 +15,7 @@ use store::WatchSet;
 
 use super::commit;
 use crate::core::Core;
-use crate::directory;
 use crate::history::Author;
-use crate::local::LocalServer;
 
 /// The time between two checks for changes of members and tokens.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -58,15 +56,6 @@ fn can_fetch(member: &Member) -> bool {
     FeatureLevel::from_tag(level) >= FeatureLevel::Six
 }
 
-/// Returns whether a server has announced a release that issues no new tokens, and wouldn't take back an expiration time.
-fn has_older_server(local: &LocalServer, gossip: &Gossip) -> bool {
-    directory::server_members(gossip).iter().any(|it| {
-        it.status != Status::Left
-            && directory::is_agent_of(it, &local.config.datacenter)
-            && directory::reported_level(it).is_some_and(|level| level < FeatureLevel::Six)
-    })
-}
-
 /// Sets and removes expiration times. `fetchers` has the nodes that could fetch a token when gossip last listed them.
 async fn examine(
     core: &Core,
@@ -75,7 +64,6 @@ async fn examine(
 ) -> Result<(), Error> {
     let local = &*core.local;
     let (table, peers) = (local.state.view().trust().clone(), local.peers());
-    let is_suspended = has_older_server(local, gossip);
     let ttl_ms = u64::try_from(local.config.trust.departed_token_ttl.as_millis());
     let expires_ms = local.clock.now_ms().saturating_add(ttl_ms.unwrap_or(u64::MAX));
     let nodes = Vec::from_iter(table.nodes().filter(|it| tokens::datacenter_of(it).is_none()));
@@ -95,8 +83,7 @@ async fn examine(
             } else if expires || !members.is_empty() {
                 fetchers.insert(node.node.clone());
             }
-            let should_expire = !is_suspended
-                && fetchers.contains(&node.node)
+            let should_expire = fetchers.contains(&node.node)
                 && members.iter().all(|it| matches!(it.status, Status::Left | Status::Failed))
                 && peers.iter().all(|it| !it.name.eq_ignore_ascii_case(&node.node))
                 && tokens::is_unedited(token, node, &local.config.datacenter);

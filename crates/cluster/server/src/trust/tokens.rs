@@ -74,7 +74,6 @@ pub(super) async fn replace_replication(
     let before = before.ok_or_else(|| {
         Error::NotFound(format!("no datacenter {datacenter:?} has joined with a token"))
     })?;
-    datacenters::require_release(local, datacenter)?;
     let now_ms = local.clock.now_ms();
     let (after, mut change) = tokens::reissue(&before, &local.config.datacenter, now_ms);
     let deleted_tokens = std::mem::take(&mut change.deleted_tokens);

@@ -7,7 +7,6 @@ use model::*;
 use rpc::{Cluster, ReadOptions, WriteOptions};
 use tokio::time::Instant;
 
-use crate::members::advertise_level;
 use crate::servers::TestServers;
 use crate::setup::{SingleServer, config, set};
 
@@ -81,29 +80,6 @@ async fn a_write_is_compared_with_the_entries_in_flight() {
     );
     let found = cluster.read(KvGet { key: "k".into() }, ReadOptions::default()).await.unwrap();
     assert_eq!(found.response.unwrap().value(), b"a");
-}
-
-#[tokio::test(start_paused = true)]
-async fn with_an_older_server_a_write_has_its_earlier_effect() {
-    let env = TestServers::expecting(3).await;
-    let follower = env.follower().await;
-    let cluster = env.cluster(follower);
-    write(&cluster, register(80), V0_7).await;
-    write(&cluster, set("k", "a"), V0_7).await;
-    for (level, is_older) in [("4", true), ("5", false)] {
-        advertise_level(&env, follower, Some(level)).await;
-        let before = index_of_key(&cluster).await;
-        write(&cluster, set("k", "a"), V1_22).await;
-        assert_eq!(index_of_key(&cluster).await != before, is_older);
-
-        let lists = Some(CheckLists { checks: 0, node_checks: 0 });
-        let session = Session { node: "n".into(), lists, ..Session::default() };
-        let created = write(&cluster, Command::SessionCreate(Box::new(session)), V1_22).await;
-        let CommandResponse::Id(id) = created else { panic!("{created:?}") };
-        let info = SessionInfo { id: parse_uuid(&id).unwrap() };
-        let found = cluster.read(info, ReadOptions::default()).await.unwrap().response.unwrap();
-        assert_eq!(found.session.lists.is_none(), is_older);
-    }
 }
 
 #[tokio::test(start_paused = true)]

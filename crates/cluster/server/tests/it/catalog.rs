@@ -1,15 +1,10 @@
 //! The catalog's fields of a current Consul: derived values, permissions, and clusters with older members.
 
 use model::*;
-use protocol::FeatureLevel;
-use rpc::{Consistency, Hop, OperateOptions, ReadOptions, Request, Response};
-use testkit::catalog::{defined_check, weighted_service};
+use testkit::catalog::weighted_service;
 
 use crate::access::AclServer;
-use crate::federation::server_address;
-use crate::members::advertise_level;
-use crate::servers::{TestServers, address, peer};
-use crate::setup::{SingleServer, config, fixture};
+use crate::setup::{SingleServer, config};
 
 fn service(id: &str, name: &str) -> Service {
     Service {
@@ -98,79 +93,6 @@ async fn the_weight_of_an_endpoint_follows_its_health() {
         });
         server.write(command).await.unwrap();
         assert_eq!(server.read(srv_lookup()).await.response.endpoints[0].weight, Some(weight));
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_older_server_blocks_new_features_by_name() {
-    let env = TestServers::expecting(3).await;
-    let (leader, follower) = (env.leader().await, env.follower().await);
-    let op = KvOp { verb: KvVerb::CheckNotExists, key: "k".into(), value: "".into(), flags: 0 };
-    let commands = [
-        ("service weights", register(add_weights)),
-        ("check definitions", register(|it| it.checks = vec![defined_check(check("d", ""))])),
-        ("registrations with SkipNodeUpdate", register(|it| it.mode = RegistrationMode::KeepNode)),
-        ("the verbs get-or-empty and check-not-exists", Command::Txn(vec![op])),
-        ("transactions on the catalog", Command::CatalogTxn(Vec::new())),
-    ];
-    let name = peer(follower).name;
-    for (level, kind) in [("2", ""), ("3", "ttl")] {
-        advertise_level(&env, follower, Some(level)).await;
-        let refusal = |feature: &str| {
-            let (name, lacks) = (name.clone(), model::Lacks::Feature(feature.to_owned()));
-            let older = model::OlderServer { name, lacks, has_reported: true };
-            (level == "2").then(|| Error::ServerTooOld(Box::new(older)))
-        };
-        env.write(leader, register(|_| {})).await.unwrap();
-        let found = env.read(leader, instances(), Consistency::Default).await.unwrap().response;
-        assert_eq!(found[0].checks[0].kind().name(), kind.as_bytes());
-        for (feature, command) in commands.clone() {
-            assert_eq!(env.write(leader, command).await.err(), refusal(feature));
-        }
-        let options = rpc::RestoreOptions { skip_unknown: true, ..Default::default() };
-        let archive = crate::setup::stream(fixture("from-1.4.0.snap"));
-        let restored = env.cluster(leader).restore(options, archive).await;
-        assert_eq!(restored.err(), refusal("service weights"));
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn only_new_members_receive_the_new_fields() {
-    let env = TestServers::expecting(3).await;
-    let follower = env.follower().await;
-    env.write(follower, register(add_weights)).await.unwrap();
-    let session =
-        Session { node: "n".into(), checks: vec!["disk".into(), "c".into()], ..Session::default() };
-    env.write(follower, Command::SessionCreate(Box::new(session))).await.unwrap();
-    let id = env.read(follower, SessionList, Consistency::Default).await.unwrap().response[0].id;
-
-    let read = |request: ReadRequest| Request::Read(request, ReadOptions::default());
-    let (weights, tags, bound) =
-        ("passing: 10", r#"service_tags: ["v1"]"#, r#"checks: Some(["c"])"#);
-    let client = env.rpc_network.client(address(10));
-    for (request, field) in [
-        (read(instances().into()), weights),
-        (read(srv_lookup().into()), weights),
-        (read(CatalogService { service: "web".into(), tag: None }.into()), weights),
-        (read(CatalogNode { node: "n".into() }.into()), weights),
-        (read(HealthNode { node: "n".into() }.into()), tags),
-        (read(HealthChecks { service: "web".into() }.into()), tags),
-        (read(HealthState { state: "any".into() }.into()), tags),
-        (read(SessionList.into()), bound),
-        (read(SessionNode { node: "n".into() }.into()), bound),
-        (read(SessionInfo { id }.into()), bound),
-        (Request::Operate(Operation::SessionRenew(id), OperateOptions::default()), bound),
-    ] {
-        for (level, is_new) in [(FeatureLevel::Three, true), (FeatureLevel::One, false)] {
-            let response: Response = client
-                .call_from(level, &server_address(follower), Hop::First, request.clone())
-                .await
-                .unwrap();
-            let shown = format!("{response:?}");
-            let new_fields = ["details: Some", "weight: Some", "service_checks: Some"];
-            assert_eq!(new_fields.iter().any(|it| shown.contains(it)), is_new, "{shown}");
-            assert_eq!(shown.contains(field), is_new, "{shown}");
-        }
     }
 }
 

@@ -7,7 +7,6 @@ use model::{
     DigestReport, DigestRequest, KvGet, NotCompared, Operation, OperationResponse, StateComparison,
     StateStatus, Uuid, operation,
 };
-use protocol::FeatureLevel;
 use rpc::Consistency;
 use testkit::Log;
 use tokio::time::{Instant, sleep};
@@ -163,41 +162,12 @@ async fn without_a_majority_there_is_only_an_alarm() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn older_and_silent_servers_are_not_compared() {
+async fn a_silent_server_is_not_compared() {
     let mut env = TestServers::expecting(3).await;
     let (leader, others) = (env.leader().await, followers(&env).await);
-    let announce_older = |env: &TestServers, id: NodeId| {
-        let mut tags = env.pool[&id].local().tags;
-        tags.insert(FeatureLevel::TAG.to_owned(), "4".to_owned());
-        env.pool[&id].set_tags(tags).unwrap();
-    };
-    announce_older(&env, others[0]);
-    sleep(Duration::from_secs(5)).await;
-    let calls = env.rpc_network.reached(crate::servers::address(others[0]));
-    let comparison = compare(&env, others[1]).await;
-    let older = StateStatus::NotCompared(NotCompared::OlderRelease);
-    assert_eq!(
-        others.iter().map(|id| result(&comparison, *id).0).collect::<Vec<_>>(),
-        [older, StateStatus::Equal]
-    );
-    assert_eq!(env.rpc_network.reached(crate::servers::address(others[0])), calls);
-
-    env.kill(others[0]).await;
-    env.run(others[0]).await;
-    env.join(others[0]).await;
-    sleep(Duration::from_secs(5)).await;
     env.kill(others[0]).await;
     let silent = StateStatus::NotCompared(NotCompared::NoResponse);
     assert_eq!(result(&compare(&env, leader).await, others[0]).0, silent);
-
-    announce_older(&env, leader);
-    sleep(Duration::from_secs(5)).await;
-    let error = env.operate(others[1], Operation::CompareStates, false).await.unwrap_err();
-    let name = peer(leader).name;
-    assert_eq!(
-        error.to_string(),
-        format!("this needs the leader on release 0.4.0; {name} is older")
-    );
 }
 
 #[tokio::test(start_paused = true)]

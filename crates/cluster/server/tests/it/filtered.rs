@@ -1,11 +1,10 @@
-//! The flag of responses that ACLs have filtered, for new and old members.
+//! The flag of responses that ACLs have filtered.
 
 use model::{
     AclToken, CatalogNode, CatalogNodes, CatalogServices, Command, DefaultPolicy, KvGet, KvKeys,
     KvList, KvOp, KvVerb, ReadRequest, SessionList, TxnRead,
 };
-use protocol::FeatureLevel;
-use rpc::{Hop, ReadOptions, Request, Response, WriteOptions};
+use rpc::{Hop, ReadOptions, Request, Response, RpcClient as _, WriteOptions};
 
 use crate::federation::{Federation, server_address};
 use crate::servers::{address, peer};
@@ -28,17 +27,11 @@ pub(crate) async fn start(sizes: &[u64]) -> Federation {
     env
 }
 
-async fn is_filtered(
-    env: &Federation,
-    id: u64,
-    (hop, level): (Hop, FeatureLevel),
-    token: &str,
-    read: ReadRequest,
-) -> bool {
+async fn is_filtered(env: &Federation, token: &str, read: ReadRequest) -> bool {
     let options =
         ReadOptions { token: token.into(), datacenter: "dc1".into(), ..ReadOptions::default() };
     let client = env.rpc_network.client(address(10));
-    match client.call_from(level, &server_address(id), hop, Request::Read(read, options)).await {
+    match client.call(&server_address(11), Hop::First, Request::Read(read, options)).await {
         Ok(Response::Read(result)) => result.meta.is_filtered,
         other => panic!("{other:?}"),
     }
@@ -62,27 +55,18 @@ async fn lists_that_may_lack_results_are_flagged() {
     ];
     for (read, flagged) in cases {
         for token in ["", "app", "root"] {
-            let found =
-                is_filtered(&env, 11, (Hop::First, FeatureLevel::Three), token, read.clone()).await;
+            let found = is_filtered(&env, token, read.clone()).await;
             assert_eq!(found, flagged.contains(&token), "{read:?} with {token:?}");
         }
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_new_members_receive_the_flag() {
+async fn the_flag_survives_forwarding() {
     let env = start(&[3, 1]).await;
-    let (leader, follower) = (env.dc(1).leader().await, env.dc(1).follower().await);
+    let follower = env.dc(1).follower().await;
     for cluster in [env.cluster(follower), env.client_agent(1), env.client_agent(2)] {
         let options = ReadOptions { datacenter: "dc1".into(), ..ReadOptions::default() };
         assert!(cluster.read(CatalogNodes, options).await.unwrap().meta.is_filtered);
-    }
-    for (id, hop) in
-        [(leader, Hop::First), (leader, Hop::Forwarded), (follower, Hop::First), (21, Hop::First)]
-    {
-        assert!(
-            !is_filtered(&env, id, (hop, FeatureLevel::One), "", CatalogNodes.into()).await,
-            "{id} {hop:?}"
-        );
     }
 }

@@ -46,7 +46,7 @@ async fn a_client_beyond_its_share_is_refused_through_a_follower() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn unchanged_budgets_write_nothing_that_an_older_server_cannot_read() {
+async fn unchanged_budgets_write_nothing() {
     let env = TestServers::start(1).await;
     let writes = || env.servers[&1].lane_usage()[Lane::Consensus as usize].writes;
     env.write(1, set("k", "v")).await.unwrap();

@@ -48,5 +48,6 @@ mod suite;
 mod summary;
 mod takeover;
 mod traces;
+mod upgrade;
 mod wan_pool;
 mod without_state;

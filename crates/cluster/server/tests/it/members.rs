@@ -829,28 +829,10 @@ pub(crate) async fn advertise_level(env: &TestServers, id: NodeId, level: Option
 }
 
 #[tokio::test(start_paused = true)]
-async fn new_features_require_all_servers_to_be_upgraded() {
-    let mut env = TestServers::expecting(3).await;
-    let leader = env.leader().await;
-    let follower = env.follower().await;
-    let transfer = |address| Operation::TransferLeader(address);
-    advertise_level(&env, follower, None).await;
-    let refused =
-        format!("this needs all servers on release 0.1.0; {} is older", peer(follower).name);
-    for via in 1..=3 {
-        let result = env.operate(via, transfer(None), false).await;
-        assert_eq!(result.unwrap_err().to_string(), refused, "asked {via}");
-    }
-    // A failed server still counts, because it may return with the same version.
-    env.kill(follower).await;
-    until_health(&env, leader, &name(follower), Some("critical")).await;
-    let result = env.operate(leader, transfer(None), false).await;
-    assert_eq!(result.unwrap_err().to_string(), refused);
-    // The server returns upgraded.
-    env.run(follower).await;
-    env.join(follower).await;
-    until_health(&env, leader, &name(follower), Some(PASSING)).await;
-    advertise_level(&env, follower, Some("3")).await;
+async fn a_follower_can_ask_for_the_leadership() {
+    let env = TestServers::expecting(3).await;
+    let (leader, follower) = (env.leader().await, env.follower().await);
+    let transfer = Operation::TransferLeader;
     let address = peer(follower).address;
     let result = env.operate(follower, transfer(Some(address)), false).await;
     assert_eq!(result, Ok(OperationResponse::Nothing));

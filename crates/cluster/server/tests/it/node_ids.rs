@@ -8,7 +8,6 @@ use server::Config;
 use tokio::time::sleep;
 
 use crate::access::AclServer;
-use crate::members::advertise_level;
 use crate::servers::TestServers;
 use crate::setup::{SingleServer, config};
 
@@ -162,20 +161,6 @@ async fn a_node_is_found_by_its_id() {
     let waiting = single.wait(CatalogNode { node: id(1) }, index, Duration::from_secs(600));
     let (found, _) = tokio::join!(waiting, single.cluster.write(register("e:1"), current("")));
     assert_eq!(found.response.unwrap().node.name, "e");
-}
-
-#[tokio::test(start_paused = true)]
-async fn with_an_older_server_ids_have_no_effect() {
-    let env = TestServers::expecting(3).await;
-    let (leader, follower) = (env.leader().await, env.follower().await);
-    for (level, written, expected) in
-        [("5", "a:1", "a:1"), ("4", "b:1", "a:1 b:1"), ("5", "c:1", "b:1 c:1")]
-    {
-        advertise_level(&env, follower, Some(level)).await;
-        env.cluster(follower).write(register(written), current("")).await.unwrap();
-        let nodes = env.read(leader, CatalogNodes, Consistency::Default).await.unwrap();
-        assert_eq!(list(&nodes.response), expected);
-    }
 }
 
 #[tokio::test(start_paused = true)]

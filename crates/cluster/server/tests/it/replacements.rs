@@ -17,7 +17,12 @@ use crate::setup::set;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Writes the rules of autopilot, which needs level 3.
+/// Returns the releases of the servers, as one of them knows them.
+async fn releases(env: &TestServers, via: NodeId) -> Vec<Option<String>> {
+    let status = env.operate(via, operation::Upgrade, true).await.unwrap();
+    status.servers.into_iter().map(|it| it.release).collect()
+}
+
 async fn set_cleanup(env: &TestServers, via: NodeId, is_on: bool) -> Result<(), Error> {
     let config = AutopilotConfig { cleanup_dead_servers: is_on, ..AutopilotConfig::default() };
     let command = Command::AutopilotSet(Box::new(AutopilotSet { config, cas: None }));
@@ -63,7 +68,7 @@ async fn a_majority_remembers_the_level_and_the_name_of_an_absent_server() {
     let mut env = TestServers::expecting(3).await;
     power_failure(&mut env, &[1, 2]).await;
     for via in [1, 2] {
-        set_cleanup(&env, via, false).await.unwrap();
+        assert_eq!(releases(&env, via).await[2].as_deref(), Some("0.6.0"));
     }
     let found = env.operate(1, operation::RaftConfiguration, false).await.unwrap();
     assert_eq!(found.servers[2].node, "server-3");
@@ -75,7 +80,7 @@ async fn a_majority_remembers_the_level_and_the_name_of_an_absent_server() {
     // A server that has never met it learns its level from the others.
     start(&mut env, 4).await;
     env.voters(4).await;
-    set_cleanup(&env, 4, false).await.unwrap();
+    assert_eq!(releases(&env, 4).await[2].as_deref(), Some("0.6.0"));
 
     // It gets no further than gossip in its start.
     env.start_gossip(&server_config(3), 3).await;
@@ -83,15 +88,15 @@ async fn a_majority_remembers_the_level_and_the_name_of_an_absent_server() {
     env.pool[&3].set_tags(tags.map(|(name, value)| (name.into(), value.into())).into()).unwrap();
     env.join(3).await;
     sleep(SECOND).await;
-    set_cleanup(&env, 1, false).await.unwrap();
+    crate::upgrade::finish(&env, 1).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_downgrade_is_remembered() {
     let mut env = TestServers::expecting(3).await;
-    advertise_level(&env, 3, None).await;
+    advertise_level(&env, 3, Some("6")).await;
     power_failure(&mut env, &[1, 2]).await;
-    let error = set_cleanup(&env, 1, false).await.unwrap_err().to_string();
+    let error = crate::upgrade::finish(&env, 1).await.unwrap_err().to_string();
     assert!(error.ends_with("server-3 is older"), "{error}");
 }
 

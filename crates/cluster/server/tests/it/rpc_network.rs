@@ -201,19 +201,6 @@ pub(crate) struct SimRpcClient {
     from: SocketAddr,
 }
 
-impl SimRpcClient {
-    /// Calls a server as a member of this level does.
-    pub(crate) fn call_from(
-        &self,
-        level: protocol::FeatureLevel,
-        server: &ServerAddress,
-        hop: Hop,
-        request: Request,
-    ) -> BoxFuture<'static, Result<Response, CallError>> {
-        self.call_with_envelope(server, hop, request, Envelope { level, ..Envelope::default() })
-    }
-}
-
 impl RpcClient for SimRpcClient {
     fn call_with_envelope(
         &self,

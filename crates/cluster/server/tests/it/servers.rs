@@ -124,6 +124,7 @@ pub(crate) fn server_config(id: NodeId) -> server::Config {
         seed: Some(id),
         snapshot_execution: SnapshotExecution::InPlace,
         step_rows_max: server::Config::STEP_ROWS_MAX,
+        starts_finished: false,
         level: rpc::FeatureLevel::NEWEST,
         ..setup::config(&peer(id).name)
     }

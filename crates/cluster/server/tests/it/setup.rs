@@ -42,6 +42,7 @@ pub(crate) fn config(node: &str) -> Config {
         trust: server::TrustConfig::default(),
         backup: server::BackupConfig::default(),
         step_rows_max: Config::STEP_ROWS_MAX,
+        starts_finished: false,
         level: rpc::FeatureLevel::NEWEST,
         seed: Some(7),
     }

@@ -200,8 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn expectations_need_level_6_and_a_leader_that_knows_them() {
-        use protocol::{FeatureLevel, Leveled as _};
+    fn expectations_need_a_leader_that_knows_them() {
         let node = Node { name: "n".into(), ..Node::default() };
         let plain = Check { check_id: "a".into(), status: "passing".into(), ..Check::default() };
         let mut check = plain.clone();
@@ -211,7 +210,7 @@ mod tests {
         encode(&mut record, &node, None, Some(&check));
 
         let restored = decode(to_chunk(&record, &mut room).unwrap()).unwrap();
-        assert_eq!((restored.level(), restored.checks), (FeatureLevel::Six, vec![check]));
+        assert_eq!(restored.checks, [check]);
         assert_eq!(decode(&strip_unmarked(&record).unwrap()).unwrap().checks, [plain]);
     }
 

@@ -1,7 +1,6 @@
 //! Loading records into a state, with the indexes of a restore.
 
 use model::{Check, Error, Index, KvEntry, Node, Registration, RestorePart, Service, Text};
-use protocol::Leveled as _;
 use wire::msgpack::Decoder;
 
 use super::error::{RecordPosition, StateError};
@@ -44,6 +43,12 @@ impl Loader {
             number: 0,
             offset: 0,
         }
+    }
+
+    /// Makes the state one whose upgrade to this level is finished.
+    pub(super) fn finished(mut self, level: Option<protocol::FeatureLevel>) -> Self {
+        self.state.finished = level;
+        self
     }
 
     /// Loads one record.
@@ -103,7 +108,6 @@ impl Loader {
 
     fn insert(&mut self, record: Record<'_>) {
         let Self { state, last_index, .. } = self;
-        state.format = state.format.max(record.level().format());
         match record {
             Record::Register(registration) => self.register(registration),
             Record::Kv(entry) => {

@@ -8,7 +8,6 @@ use model::{
     AclPolicy, AclRole, AclToken, AuthMethod, BindingRule, Index, KvParts, NodeCoordinate,
     PreparedQuery, Registration, Session, Text, Uuid,
 };
-use protocol::{Feature, FeatureLevel, Leveled};
 
 use super::invalid_record::{ACL_STEP, InvalidRecord, RowError};
 use super::kind::{RecordKind, begin};
@@ -46,23 +45,6 @@ pub enum Record<'a> {
     BindingRule(BindingRule),
     /// A row of the certificate authority.
     Trust(TrustRow),
-}
-
-impl Leveled for Record<'_> {
-    fn feature(&self) -> Option<Feature> {
-        let third = |name| FeatureLevel::Three.has(name);
-        match self {
-            Self::Register(registration) => registration.feature(),
-            Self::Acl(token) if token.details.is_some() => third("tokens with accessors"),
-            Self::AclPolicy(policy) => policy.feature(),
-            Self::AclRole(_) => third("roles"),
-            Self::Query(query) => query.service.feature(),
-            Self::ReplicatedKey(_) => third("records of replicated keys"),
-            Self::AuthMethod(_) | Self::BindingRule(_) => FeatureLevel::Five.has("auth methods"),
-            Self::Trust(_) => FeatureLevel::Five.has("certificates from the cluster's authority"),
-            _ => None,
-        }
-    }
 }
 
 impl Record<'_> {

@@ -5,7 +5,6 @@ use std::io::Read;
 
 use model::{Index, KvParts, RESTORE_CHUNK_MAX, RESTORE_RECORD_MAX, RestorePart};
 use protocol::FeatureLevel;
-use protocol::{Feature, Leveled as _};
 use wire::msgpack::{Record, RecordReader};
 use wire::sha256::Hasher;
 
@@ -58,21 +57,12 @@ pub struct Verified {
     pub chunks: u32,
     /// The SHA-256 hash of the records of all chunks.
     pub hash: [u8; 32],
-    /// The first feature of the highest level among the records that will be restored.
-    pub feature: Option<Feature>,
+    /// The level of the last upgrade that its cluster had finished, from the header.
+    pub finished: Option<FeatureLevel>,
     /// The objects of a later release that are left out or will behave differently.
     pub warnings: Vec<String>,
     /// The skipped records of the mesh's authority.
     pub mesh_authority: super::MeshAuthority,
-}
-
-impl Verified {
-    fn note_feature(&mut self, kind: RecordKind, record: &super::Record<'_>) {
-        // Chunks keep the record's type, which older servers don't know even if it holds a legacy token.
-        let of_kind = FeatureLevel::Three.has("tokens of Consul 1.4 and later");
-        let of_kind = of_kind.filter(|_| kind == RecordKind::AclToken);
-        self.feature = Feature::newest([self.feature, record.feature(), of_kind]);
-    }
 }
 
 /// Validates all records like a [`Loader`](super::Loader).
@@ -109,14 +99,15 @@ pub fn verify_each(
 ) -> Result<Verified, StateError> {
     let mut reader = RecordReader::open(state)?;
     let header = reader.header();
+    let (last_index, finished) = decode_header(header)?;
     let mut verified = Verified {
-        last_index: decode_header(header)?,
+        last_index,
         header_bytes: header.len() as u64,
         records: BTreeMap::new(),
         skipped: BTreeMap::new(),
         chunks: 0,
         hash: [0; 32],
-        feature: None,
+        finished,
         warnings: Vec::new(),
         mesh_authority: super::MeshAuthority::default(),
     };
@@ -149,7 +140,6 @@ pub fn verify_each(
             return Err(too_large(&record, len));
         }
         each(record.kind, object)?;
-        verified.note_feature(kind, &validated);
         filter.review(&validated);
         verified.records.entry(kind).or_default().add(len);
         hash.update(&[record.kind]);
@@ -173,7 +163,8 @@ pub fn load(
     part: Option<&RestorePart>,
 ) -> Result<Loader, StateError> {
     let mut reader = RecordReader::open(state)?;
-    let mut loader = Loader::new(decode_header(reader.header())?.min(INDEX_MAX));
+    let (last_index, finished) = decode_header(reader.header())?;
+    let mut loader = Loader::new(last_index.min(INDEX_MAX)).finished(finished);
     let (mut filter, mut rules) = (RecordFilter::default(), RecordValidator::default());
     let mut room = Vec::new();
     while let Some(record) = reader.next_record()? {

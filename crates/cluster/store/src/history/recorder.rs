@@ -13,6 +13,7 @@ pub(crate) struct Recorder {
     touched: Vec<(RowKey, Option<Image>)>,
     /// The start of a timeline, or a purge.
     event: Option<Image>,
+    noted: Option<RowChange>,
 }
 
 impl Recorder {
@@ -33,6 +34,11 @@ impl Recorder {
         self.event = Some(event);
     }
 
+    /// Adds a change that no row shows.
+    pub(crate) fn note(&mut self, change: RowChange) {
+        self.noted = Some(change);
+    }
+
     /// Returns the changes between the first noted version of each row and the state.
     fn changes(mut self, state: &State) -> Vec<RowChange> {
         // The sort is stable, so the first version of each row stays.
@@ -45,7 +51,7 @@ impl Recorder {
             (key, before, after)
         });
         let event = self.event.map(|event| (RowKey::of(&event), None, Some(event)));
-        changes.extend(rows.chain(event).filter_map(change));
+        changes.extend(rows.chain(event).filter_map(change).chain(self.noted));
         changes.sort_by(|one, other| (one.kind, &one.name).cmp(&(other.kind, &other.name)));
         changes
     }
@@ -131,6 +137,7 @@ pub(crate) fn operation(command: &Command) -> &'static str {
         Command::QueryDelete(_) => "query.delete",
         Command::AutopilotSet(_) => "operator.autopilot",
         Command::LimitsSet(_) => "operator.limits",
+        Command::FinishUpgrade(_) => "operator.upgrade",
         Command::RestoreBegin(_) | Command::RestoreChunk(_) | Command::RestoreCommit(_) => {
             "restore"
         }

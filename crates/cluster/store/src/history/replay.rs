@@ -9,9 +9,9 @@ use model::{Index, Text, parse_uuid};
 use super::RowKey;
 use super::digest::hash_image;
 use crate::state::State;
-use crate::tables::Table;
 use crate::tables::acl_accessor::accessor;
 use crate::tables::catalog::CatalogRows;
+use crate::tables::{Table, upgrade};
 use crate::view::View;
 
 /// Why records don't give a state.
@@ -69,6 +69,7 @@ impl Replay {
             .chain(queries.iter().cloned().map(Image::Query));
         let state = State {
             indexes: base.indexes,
+            finished: base.finished,
             kv: base.kv.clone(),
             kv_replicas: base.kv_replicas.clone(),
             tombstones: base.tombstones.clone(),
@@ -85,7 +86,10 @@ impl Replay {
     /// [`ReplayError::Mismatch`]. The replay must not be used afterwards.
     pub fn apply(&mut self, record: &Record) -> Result<(), ReplayError> {
         for change in &record.changes {
-            let Some(table) = table_of(change.kind) else { continue };
+            let Some(table) = table_of(change.kind) else {
+                self.state.finished = self.state.finished.max(upgrade::finished_by(change));
+                continue;
+            };
             if !self.replace(record.index, change) {
                 let (index, kind, name) = (record.index, change.kind, change.name.clone());
                 return Err(ReplayError::Mismatch { index, kind, name });

@@ -12,7 +12,6 @@ use crate::state::State;
 impl Applier<'_> {
     /// Merges the loaded part into the state. After an error the state is inconsistent, so it has to be a copy.
     pub(crate) fn restore_part(&mut self, loaded: &State, part: &RestorePart) -> Result<(), Error> {
-        self.state.format = self.state.format.max(loaded.format);
         let mode = part.mode();
         for section in Section::ALL {
             if !part.includes(section) {

@@ -79,7 +79,10 @@ impl View {
         self.stored_acl_definitions()
             .chain(methods.map(AclObject::AuthMethod))
             .chain(rules.map(AclObject::BindingRule))
-            .chain(global.cloned().map(AclObject::Token))
+            .chain(global.cloned().map(|mut token| {
+                protocol::hidden::hide_token(&mut token);
+                AclObject::Token(token)
+            }))
     }
 
     /// Returns the stored policies and roles.

@@ -104,8 +104,9 @@ impl TrustTable {
 
     /// Returns the nodes whose keys are barred.
     pub fn revoked(&self) -> impl Iterator<Item = &Enrollment> {
+        // No other rows follow those.
         let rows = self.from(TrustRow::REVOKED);
-        rows.map_while(|row| if let TrustRow::Revoked(it) = row { Some(it) } else { None })
+        rows.filter_map(|row| if let TrustRow::Revoked(it) = row { Some(it) } else { None })
     }
 
     /// Returns the hashes of the keys of revoked servers.

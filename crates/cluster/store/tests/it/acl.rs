@@ -8,7 +8,7 @@ use model::{
     TokenId, Uuid,
 };
 use serde_json::{Value, json};
-use store::archive::{Record, RecordValidator, UnknownRecords, verify};
+use store::archive::{Record, RecordValidator};
 use store::{Applied, Store, View};
 
 use crate::archive::{fixture, restored, written};
@@ -98,6 +98,7 @@ fn objects(secret: &str, id: u128) -> [Record<'static>; 3] {
         expires_ms: Some(1_800_000_000_123),
         auth_method: "k8s".into(),
         expiry_detail: model::TimeDetail { offset_minutes: -210, nanos: 456_789 },
+        subject: "k8s \"web\"".into(),
     }));
     [
         Record::Acl(AclToken { id: secret.into(), details, ..AclToken::default() }),
@@ -177,16 +178,6 @@ fn records_of_consul_1_4_keep_their_fields() {
             );
         }
     }
-}
-
-#[test]
-fn a_legacy_token_in_a_later_record_needs_upgraded_servers() {
-    let feature = |state: &[u8]| verify(state, UnknownRecords::Refuse).unwrap().feature;
-    let mut state = state_of(&[legacy("a", 1)]);
-    assert_eq!(feature(&state), None);
-    state.push(17);
-    wire::msgpack::Encoder::new(&mut state).map_len(1).raw(b"SecretID").raw(b"b");
-    assert_eq!(feature(&state).map(|it| it.name), Some("tokens of Consul 1.4 and later"));
 }
 
 #[test]

@@ -207,13 +207,6 @@ fn a_restore_at_the_target_keeps_the_record_and_voids_planned_batches() {
 }
 
 #[test]
-fn restoring_a_replica_needs_new_servers() {
-    let state = written(&Pair::synced().target.freeze());
-    let verified = verify(&state[..], UnknownRecords::Refuse).unwrap();
-    assert_eq!(verified.feature.map(|it| it.name), Some("records of replicated keys"));
-}
-
-#[test]
 fn a_forgotten_replica_leaves_only_records_of_the_original() {
     let mut pair = Pair::synced();
     let kinds = |store: &Store| {

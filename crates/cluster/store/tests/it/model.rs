@@ -406,6 +406,7 @@ fn may_concern(command: &Command, request: &ReadRequest, before: &Naive, after: 
         | Command::AutopilotSet(_)
         | Command::Trust(_)
         | Command::LimitsSet(_)
+        | Command::FinishUpgrade(_)
         | Command::Takeover(_)
         | Command::BackupSet(_)
         | Command::History(_)

@@ -157,6 +157,7 @@ impl Naive {
             | Command::AutopilotSet(_)
             | Command::Trust(_)
             | Command::LimitsSet(_)
+            | Command::FinishUpgrade(_)
             | Command::Takeover(_)
             | Command::BackupSet(_)
             | Command::History(_)

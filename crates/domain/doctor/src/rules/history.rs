@@ -26,8 +26,6 @@ fn suggestion(facts: &Agent) -> Option<Finding> {
         && facts.servers.iter().all(|server| server.report.as_ref().is_ok_and(is_disabled));
     applies.then(|| {
         Info.finding("history", "history is disabled, so changes cannot be listed or undone")
-            .remedy(
-                "Run `consul history enable` once you need no downgrade to a release before 0.4.0",
-            )
+            .remedy("Run `consul history enable`")
     })
 }

@@ -38,6 +38,7 @@ fn healthy() -> Agent {
         generations: Vec::new(),
         uses_no_server: false,
         takeover: Ok(crate::facts::TakeoverPhase::Serving),
+        upgrade: upgrade(true, &[]),
         gets_no_reports: false,
         client: None,
         servers: peers.iter().map(server).collect(),
@@ -244,6 +245,14 @@ fn faults_beside_a_leader() {
             (
                 |it| it.takeover = Ok(crate::facts::TakeoverPhase::HandedBack),
                 "CRITICAL  takeover: this cluster has handed its state back",
+            ),
+            (
+                |it| it.upgrade = upgrade(false, &[]),
+                "INFO      upgrade: the upgrade to 0.6.0 is not finished",
+            ),
+            (
+                |it| it.upgrade = upgrade(true, &["s2"]),
+                "CRITICAL  upgrade: these servers are too old to take part: s2",
             ),
             (
                 |it| it.takeover = Err("denied".into()),
@@ -469,4 +478,12 @@ fn a_client_agent_that_gets_no_reports_says_so_once() {
     }
     let [finding] = &super::servers::availability(&facts)[..] else { panic!() };
     assert_eq!((finding.severity, &*finding.check), (crate::Severity::Unchecked, "scope"));
+}
+
+fn upgrade(
+    is_finished: bool,
+    refused: &[&str],
+) -> Option<crate::facts::Observed<crate::facts::Upgrade>> {
+    let refused = refused.iter().map(|it| (*it).to_owned()).collect();
+    Some(Ok(crate::facts::Upgrade { release: "0.6.0".to_owned(), is_finished, refused }))
 }

@@ -66,7 +66,7 @@ impl Command {
             Self::Txn(ops) => {
                 return Ok(txn_denials(ops, TxnKind::Write, permissions).map(CommandResponse::Txn));
             }
-            Self::LimitsSet(_) | Self::AutopilotSet(_) => {
+            Self::LimitsSet(_) | Self::FinishUpgrade(_) | Self::AutopilotSet(_) => {
                 permissions.require(Resource::Operator, b"", Access::Write)?
             }
             Self::KvReplication(op) => op.authorize(permissions)?,
@@ -287,6 +287,7 @@ impl Operation {
             | Self::AutopilotConfig
             | Self::Limits
             | Self::Takeover
+            | Self::Upgrade
             | Self::CompareStates
             | Self::AutopilotHealth => permissions.require(Resource::Operator, b"", Access::Read),
             Self::RaftRemovePeer(_) | Self::TransferLeader(_) => {

@@ -95,6 +95,13 @@ pub struct Login {
 impl Login {
     /// The words with which the description of a login's token begins.
     pub const DESCRIPTION: &str = "token created via login";
+
+    /// Returns the description of a token: `requested`, with the verified `subject` before what the caller has chosen.
+    pub fn describe(subject: &[u8], requested: &[u8]) -> Text {
+        let meta = requested.strip_prefix(Self::DESCRIPTION.as_bytes()).unwrap_or(requested);
+        let separator = if meta.is_empty() || meta.starts_with(b": ") { ")" } else { "): " };
+        [Self::DESCRIPTION.as_bytes(), b" (", subject, separator.as_bytes(), meta].concat().into()
+    }
 }
 
 /// Reads the auth method with this name.

@@ -59,6 +59,9 @@ pub struct TokenDetails {
     /// The zone and the precision in which its expiration time was written.
     #[serde(default, skip_serializing_if = "crate::is_default")]
     pub expiry_detail: TimeDetail,
+    /// Who has logged in, as in `github "repo:acme/shop"`: the auth method, and what it has verified. No update changes it.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub subject: Text,
 }
 
 impl TokenDetails {

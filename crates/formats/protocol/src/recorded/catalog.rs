@@ -1,13 +1,11 @@
-//! Samples of the catalog's messages of level 3.
+//! Samples of the catalog's messages.
 
 use std::sync::Arc;
 
 use model::*;
 use testkit::catalog::{defined_check, placed_service, weighted_service};
-use wire::compact;
 
-use super::{Messages, check, coded, encoded, entry, node, service, session};
-use crate::Format;
+use super::{Messages, check, encoded, entry, node, service, session};
 
 pub(super) fn ops() -> Vec<TxnOp> {
     let ops = [
@@ -46,32 +44,11 @@ pub(super) fn fields() -> Messages {
     let bound = Session { service_checks: Some(Arc::new(vec!["c".into()])), ..session() };
     let endpoint = Endpoint::new(Arc::default(), Arc::new(weighted_service(service())), true);
     [
-        coded(registrations, encode_registration, decode_registration),
-        super::only(
-            Format::Two,
-            encoded(vec![("Service.placement".to_owned(), placed_service(service()))]),
-        ),
-        super::only(Format::Two, encoded(vec![("Registration.Report".to_owned(), report)])),
+        encoded(registrations),
+        encoded(vec![("Service.placement".to_owned(), placed_service(service()))]),
+        encoded(vec![("Registration.Report".to_owned(), report)]),
         encoded(vec![("Session.service_checks".to_owned(), bound)]),
         encoded(vec![("Endpoint.weight".to_owned(), endpoint)]),
     ]
     .concat()
-}
-
-fn encode_registration(registration: &Registration, format: Format) -> Vec<u8> {
-    let mut command = Command::Register(Box::new(registration.clone()));
-    if format == Format::One {
-        crate::format1::registration::hide(&mut command);
-    }
-    let Command::Register(registration) = command else { unreachable!() };
-    format.encode(&registration).unwrap()
-}
-
-fn decode_registration(bytes: &[u8], format: Format) -> Registration {
-    let mut command = Command::Register(compact::from_slice(bytes).unwrap());
-    if format == Format::One {
-        crate::format1::registration::reveal(&mut command);
-    }
-    let Command::Register(registration) = command else { unreachable!() };
-    *registration
 }

@@ -6,10 +6,8 @@ use model::history::*;
 use model::{Command, KvVerb, Lane, LogEntry, Operation, ReadRequest, ReadResponse};
 use testkit::each_variant;
 
-use super::{Messages, coded, encoded, entry, id, only, op, replies};
-use crate::{
-    Format, Hop, Meta, RestoreOptions, Saved, SnapshotHistory, SnapshotRequest, Source, log,
-};
+use super::{Messages, encoded, entry, id, op, replies};
+use crate::{Hop, Meta, RestoreOptions, Saved, SnapshotHistory, SnapshotRequest, Source};
 
 const RECORD: RecordId = RecordId { index: 7, time_ms: 1_800_000_000_000 };
 const GAP: Gap = Gap { from: 2, to: 3 };
@@ -169,19 +167,15 @@ pub(super) fn reverted() -> Box<Result<Reverted, Refusal>> {
 pub(super) fn parts() -> Messages {
     let stamp = Stamp { accessor: Some(id(3)), address: "::1".into(), time_ms: RECORD.time_ms };
     let stamped = LogEntry { at_ms: 1, command: Command::Kv(op(KvVerb::Set)), stamp: Some(stamp) };
-    let stamped = coded(
-        vec![("Entry.Stamped".to_owned(), stamped)],
-        |entry, _| log::encode(entry.clone()).unwrap(),
-        |bytes, _| log::decode(bytes).unwrap(),
-    );
+    let stamped = encoded(vec![("Entry.Stamped".to_owned(), stamped)]);
     let source = Some(Source::UnixSocket("a.dc1".into()));
     let restore =
         SnapshotRequest::Restore(Hop::First, RestoreOptions { source, ..Default::default() });
     let restore = encoded(vec![("SnapshotRequest.Source".to_owned(), restore)]);
     let history = SnapshotHistory { cursor: cursor(), origin: Origin::Restore };
     let saved = Saved::new(Meta::default(), Some(history));
-    let saved = replies(|| vec![("Saved.History".to_owned(), Ok(saved))]);
-    [only(Format::Two, [stamped, restore, enums(), images(), undos()].concat()), saved].concat()
+    let saved = replies(vec![("Saved.History".to_owned(), Ok(saved))]);
+    [stamped, restore, enums(), images(), undos(), saved].concat()
 }
 
 fn enums() -> Messages {

@@ -32,13 +32,14 @@ fn authority() -> Authority {
     Authority { roots: Roots { all: vec![Root::default()], retired: 0 }, ..Authority::default() }
 }
 
-pub(super) fn rows() -> [TrustRow; 5] {
+pub(super) fn rows() -> [TrustRow; 6] {
     [
         TrustRow::Authority(authority()),
         TrustRow::Cluster(ClusterSettings::default()),
         TrustRow::JoinToken(JoinToken::default()),
         TrustRow::Node(Enrollment::default()),
         TrustRow::Revoked(Enrollment::default()),
+        TrustRow::BarredGossipKey(model::trust::BarredGossipKey::default()),
     ]
 }
 
@@ -134,7 +135,7 @@ pub(super) fn parts() -> Messages {
     [
         encoded(each_variant!(TrustRequest { Roots, Apply, CreateJoinToken, RevokeJoinToken, RevokeNode, Rotate, Status, Export, SignRequest, GossipKeys, ReplaceAdminToken, ReplaceReplicationToken, UseReplicationToken } of requests)),
         encoded(each_variant!(TrustResponse { Roots, Issued, JoinToken, Status, Authority, Signed, GossipKeys, Token, Done } of responses)),
-        encoded(each_variant!(TrustRow { Authority, Cluster, JoinToken, Node, Revoked } of rows())),
+        encoded(each_variant!(TrustRow { Authority, Cluster, JoinToken, Node, Revoked, BarredGossipKey } of rows())),
         encoded(each_variant!(Credential { JoinToken, Renewal, AutoEncrypt } of credentials)),
         encoded(each_variant!(JoinRole { Client, Server, Datacenter } of roles)),
         encoded(vec![("Application".to_owned(), application)]),

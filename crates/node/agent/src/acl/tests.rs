@@ -1,7 +1,5 @@
 use futures::future::BoxFuture;
 use model::{Command, CommandResponse, Operation, OperationResponse, ReadRequest, ReadResponse};
-use protocol::FeatureLevel;
-use protocol::Leveled as _;
 use rpc::{
     Backend, ByteStream, OperateOptions, ReadOptions, RestoreOptions, RestoreSummary, SaveOptions,
     SnapshotStream, WithMeta, WriteOptions,
@@ -20,7 +18,6 @@ struct State {
     response: Option<Result<Grant, Error>>,
     requests: Vec<Text>,
     expires_in: Option<Duration>,
-    are_older: bool,
 }
 
 impl Servers {
@@ -55,11 +52,7 @@ impl Backend for Servers {
         options: OperateOptions,
     ) -> BoxFuture<'static, Result<OperationResponse, Error>> {
         let mut state = self.state();
-        let level = if state.are_older { FeatureLevel::Two } else { FeatureLevel::NEWEST };
-        if let Err(refusal) = operation.level().require([("s1", Some(level))]) {
-            return Box::pin(async { Err(refusal) });
-        }
-        assert_eq!(operation.name(), if state.are_older { "ResolveToken" } else { "ResolveRules" });
+        assert_eq!(operation.name(), "ResolveRules");
         let expires_in = state.expires_in;
         state.requests.push(options.token);
         let response = state.response.clone().unwrap();
@@ -268,13 +261,4 @@ async fn neither_the_cache_nor_an_outage_extends_the_life_of_a_token() {
         tokio::time::advance(Duration::from_secs(1)).await;
         assert_eq!(resolver.resolve(&token).await.unwrap_err(), Error::AclNotFound);
     }
-}
-
-#[tokio::test]
-async fn older_servers_are_asked_in_their_own_way() {
-    let servers = Servers::default();
-    servers.state().are_older = true;
-    servers.respond_with(Grant::Unknown);
-    let result = servers.tokens(DownPolicy::Allow).resolve(&"t".into()).await;
-    assert_eq!(result.unwrap_err(), Error::AclNotFound);
 }

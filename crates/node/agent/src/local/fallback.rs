@@ -136,10 +136,6 @@ impl State {
             None if may_exist(&item) && is_reportable => Some(Fallback::Report),
             // The comparison that follows the agent's next token begins again.
             Some(Fallback::Report) if *error.kind() == Error::AclNotFound => None,
-            // Older servers accept the node's token for a check of the node.
-            Some(Fallback::Report) if service_key.is_empty() => (error.is_server_too_old()
-                && self.fallbacks.in_catalog.contains(&item))
-            .then_some(Fallback::Register),
             None | Some(Fallback::Report) => withdraws.then_some(Fallback::Withdraw),
             Some(Fallback::Register | Fallback::Withdraw) => None,
         }

@@ -11,7 +11,6 @@ use model::{
     OperationResponse, ReadRequest, ReadResponse, Registration, RegistrationMode, SERF_HEALTH,
     Service, Text,
 };
-use protocol::Leveled as _;
 use rpc::{
     Backend, ByteStream, Cluster, Meta, OperateOptions, ReadOptions, RestoreOptions,
     RestoreSummary, SaveOptions, SnapshotStream, WithMeta, WriteOptions,
@@ -113,8 +112,6 @@ pub(super) struct Inner {
     pub(super) error: Option<Error>,
     /// The token whose writes are denied.
     pub(super) refused: Option<Text>,
-    /// Whether a server is too old for named features.
-    pub(super) is_older: bool,
     /// The delay of writes.
     pub(super) delay: Duration,
     /// All requests in order, with their tokens.
@@ -163,10 +160,6 @@ impl Inner {
         }
         if self.refused.as_ref() == Some(token) {
             return Err(Error::PermissionDenied.into_remote());
-        }
-        if self.is_older {
-            let allowed = command.level().require([("s2", Some(protocol::FeatureLevel::Two))]);
-            allowed.map_err(|error| error.for_feature(command.feature().map(|it| it.name)))?;
         }
         self.model.apply(command).map(|()| CommandResponse::Nothing)
     }

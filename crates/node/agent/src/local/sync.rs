@@ -57,6 +57,7 @@ impl Outcome {
                 | Error::AclNotFound
                 | Error::NotFound(_)
                 | Error::Invalid(_)
+                | Error::Unenrolled(_)
                 | Error::AclsDisabled
                 | Error::ServerTooOld(_) => Self::Rejected,
                 Error::NoLeader

@@ -540,7 +540,7 @@ impl RunningTask {
             async move {
                 let options =
                     WriteOptions { token: push.token.clone(), behavior, ..WriteOptions::default() };
-                let write = with_timeout(write(&cluster, &push.command, options));
+                let write = with_timeout(cluster.write(push.command.clone(), options));
                 let answer = match push.requester.as_ref().and_then(|it| it.source.clone()) {
                     Some(source) => rpc::with_source(source, write).await,
                     None => write.await,
@@ -643,26 +643,6 @@ impl State {
             }
             Change::AwaitSync => Ok(0),
         }
-    }
-}
-
-/// Writes a command. If an older server prevents some fields of a service, it writes the rest, so
-/// that the service and its health stay current. Each comparison tries them again.
-async fn write(
-    cluster: &Cluster,
-    command: &Command,
-    options: WriteOptions,
-) -> Result<CommandResponse, Error> {
-    let mut command = command.clone();
-    loop {
-        let error = match cluster.write(command.clone(), options.clone()).await {
-            Err(error) if error.is_server_too_old() => error,
-            outcome => return outcome,
-        };
-        let Command::Register(registration) = &mut command else { return Err(error) };
-        let Some(service) = &mut registration.service else { return Err(error) };
-        let Some(group) = service.remove_newest_details() else { return Err(error) };
-        tracing::warn!("syncing {} without {}: {error}", describe(&command), group.keys());
     }
 }
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use http_server::{Response, ResponseBody};
 use model::{
     BehaviorChange, CatalogNodes, CatalogService, CatalogServices, Command, CommandResponse, Error,
-    Instance, MatchingServices, Registration, ServiceTags, Text,
+    Instance, MatchingServices, ServiceTags, Text,
 };
 use rpc::{Cluster, ListBody, ReadOptions, WithMeta, WriteOptions};
 use scheduler::Priority;
@@ -18,7 +18,6 @@ use crate::call::{
 };
 use crate::error::{bad_request, cluster_error, internal_error};
 use crate::json::{Encode, decode, object, render};
-use crate::state::Api;
 
 mod body;
 pub(crate) mod fields;
@@ -141,10 +140,8 @@ pub(crate) fn register(call: Call<'_>) -> Result<ResponseFuture, Response> {
         if api.config.behavior.has(BehaviorChange::Registrations) {
             model::validate::registration(&registration).map_err(internal_error)?;
         }
-        respond(
-            write_registration(&api, registration, in_datacenter(options, datacenter)).await,
-            pretty,
-        )
+        let command = Command::Register(Box::new(registration));
+        respond(api.cluster.write(command, in_datacenter(options, datacenter)).await, pretty)
     }))
 }
 
@@ -160,29 +157,6 @@ pub(crate) fn deregister(call: Call<'_>) -> Result<ResponseFuture, Response> {
         let command = Command::Deregister(deregistration);
         respond(api.cluster.write(command, in_datacenter(options, datacenter)).await, pretty)
     }))
-}
-
-/// Writes a registration. While a server is older, the fields that release 0.0.0 ignored are still ignored.
-async fn write_registration(
-    api: &Api,
-    mut registration: Registration,
-    options: WriteOptions,
-) -> Result<CommandResponse, Error> {
-    let write = |it| api.cluster.write(Command::Register(Box::new(it)), options.clone());
-    let was_ignored = |it: &model::Service| it.newest_details() > Some(model::DetailGroup::Routing);
-    while let Some(mut reduced) =
-        registration.service.as_ref().filter(|it| was_ignored(it)).cloned()
-    {
-        match write(registration.clone()).await {
-            Err(error) if error.is_server_too_old() => {
-                tracing::warn!("registering service {:?} without some fields: {error}", reduced.id);
-                reduced.remove_newest_details();
-                registration.service = Some(reduced);
-            }
-            result => return result,
-        }
-    }
-    write(registration).await
 }
 
 /// Lets the `datacenter` of a request body take precedence over `?dc`.

@@ -22,6 +22,7 @@ pub(crate) mod generation;
 pub(crate) mod kv_replication;
 pub(crate) mod lanes;
 pub(crate) mod takeover;
+pub(crate) mod upgrade;
 pub(crate) mod usage;
 
 /// The version of HashiCorp's Raft protocol whose features servers have: ids, learners and autopilot.

@@ -236,6 +236,8 @@ pub(super) const ROUTES: &[Route] = &[
     route(Put, Exact("/v1/operator/limits"), Write, operator::lanes::set_limits),
     route(Get, Exact("/v1/operator/takeover"), Read, operator::takeover::status),
     route(Put, Exact("/v1/operator/takeover"), Write, operator::takeover::set),
+    route(Get, Exact("/v1/operator/upgrade"), Read, operator::upgrade::status),
+    route(Put, Exact("/v1/operator/upgrade/finish"), Write, operator::upgrade::finish),
     route(Get, Exact("/v1/operator/verify"), Read, operator::comparison::verify),
     route(Get, Exact("/v1/operator/usage"), Read, operator::usage::usage),
     route(Get, Exact("/v1/operator/keyring"), Read, operator::keys),

@@ -1,13 +1,10 @@
-//! The headers of reads, and blocking queries for data that was never written.
-
-use std::time::Duration;
+//! The headers of reads.
 
 use api::Config;
 use http_server::{Method, Request, Response, Service, ServiceResponse};
 use model::ReadResponse;
 use rpc::Meta;
 use testkit::{FakeCluster, FakeResponse};
-use tokio::time::Instant;
 
 use crate::fixtures;
 
@@ -43,17 +40,8 @@ async fn only_reads_of_the_state_name_their_backend() {
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn the_agent_waits_in_place_of_an_older_server() {
-    for (query, indexes, index, waits_ms) in [
-        ("", &[0][..], "1", 0..1),
-        ("?index=1&wait=1m", &[0, 0, 7], "7", 1000..1010),
-        ("?index=1&wait=2s", &[0; 9], "1", 2000..2200),
-    ] {
-        let started = Instant::now();
-        let response = get(&format!("/v1/session/list{query}"), indexes, false).await;
-        assert_eq!(header(&response, "X-Consul-Index").as_deref(), Some(index), "{query}");
-        let waits = Duration::from_millis(waits_ms.start)..Duration::from_millis(waits_ms.end);
-        assert!(waits.contains(&started.elapsed()), "{query}: {:?}", started.elapsed());
-    }
+#[tokio::test]
+async fn data_that_was_never_written_has_index_1() {
+    let response = get("/v1/session/list", &[0], false).await;
+    assert_eq!(header(&response, "X-Consul-Index").as_deref(), Some("1"));
 }

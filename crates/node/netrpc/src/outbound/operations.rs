@@ -82,6 +82,7 @@ pub(super) async fn operate(
         Operation::TransferLeader(_) => return Err(server.unsupported("transfers of leadership")),
         Operation::KvReplication => return Err(server.unsupported("replicas of keys")),
         Operation::Takeover => return Err(server.unsupported("takeovers")),
+        Operation::Upgrade => return Err(server.unsupported("steps of an upgrade")),
         Operation::Limits => return Err(server.unsupported("limits of lanes")),
         Operation::Backup(_) => return Err(server.unsupported("verdicts on backups")),
         Operation::RunExternalChecks(_) | Operation::UnattendedChecks => {

@@ -94,6 +94,7 @@ pub(super) async fn write(
         | Command::KeepUnchanged(_)
         | Command::BackupSet(_)
         | Command::Trust(_) => Err(server.unsupported("the commands of a leader")),
+        Command::FinishUpgrade(_) => Err(server.unsupported("steps of an upgrade")),
         Command::Takeover(_) => Err(server.unsupported("takeovers")),
     }
 }

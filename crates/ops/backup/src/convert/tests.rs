@@ -28,7 +28,8 @@ fn occurrences(state: &[u8], text: &[u8]) -> usize {
 #[test]
 fn policies_become_legacy_rules() {
     let (state, view, losses) = converted(&snapshot("from-1.7.3.snap"), Release::Original);
-    assert_eq!(store::archive::verify(&state[..], UnknownRecords::Refuse).unwrap().feature, None);
+    let kinds = store::archive::verify(&state[..], UnknownRecords::Refuse).unwrap().records;
+    assert!(kinds.keys().all(|kind| kind.byte() < 8), "{kinds:?}");
     let rules = |number| {
         let token = view.token(format!("55555555-0000-0000-0000-00000000000{number}").as_bytes());
         token.map(|token| token.rules.to_string())

@@ -5,19 +5,14 @@
 use bytes::Bytes;
 use doctor::Finding;
 use doctor::facts::{Agent, Observed, Peer, Report, Server};
-use protocol::FeatureLevel;
 
 /// The beginning of the request. A Raft message begins with its version, which is never 0.
 const REQUEST: &[u8] = b"\0report";
 
-/// The level from which servers answer it.
-pub(super) const LEVEL: FeatureLevel = FeatureLevel::Three;
-
 const RESPONSE_BYTES_MAX: usize = 128 << 10;
 
-/// Encodes the request to a server of this level. From level 4 it names its sender, whose ports the server probes.
-pub(super) fn request(sender: &str, level: FeatureLevel) -> Bytes {
-    let sender = if level >= FeatureLevel::Four { sender } else { "" };
+/// Encodes the request. It names its sender, whose ports the server probes.
+pub(super) fn request(sender: &str) -> Bytes {
     [REQUEST, sender.as_bytes()].concat().into()
 }
 
@@ -55,6 +50,7 @@ pub fn diagnose_report(bytes: &[u8]) -> Vec<Finding> {
     doctor::diagnose_agent(&Agent {
         hashicorp: Default::default(),
         takeover: Err(String::new()),
+        upgrade: None,
         generations: Vec::new(),
         uses_no_server: false,
         gets_no_reports: false,
@@ -110,9 +106,8 @@ mod tests {
     }
 
     #[test]
-    fn only_newer_servers_get_the_name_of_the_sender() {
-        assert_eq!(request("c", FeatureLevel::Three), "\0report");
-        assert_eq!(request("c", FeatureLevel::Four), "\0reportc");
+    fn a_request_names_its_sender() {
+        assert_eq!(request("c"), "\0reportc");
         assert_eq!([requester(b"\0report"), requester(b"\0reportc")], [Some(""), Some("c")]);
     }
 

@@ -13,7 +13,6 @@ use futures::future::{BoxFuture, OptionFuture, join_all};
 use gossip::{Gossip, Member, Status};
 use locks::Mutex;
 use model::member_tags::{MemberTags, ROLE, SERVER};
-use protocol::FeatureLevel;
 use rpc::{Pool, PoolConfig, ServerAddress};
 use tls::Tls;
 use tokio::sync::Semaphore;
@@ -232,14 +231,10 @@ impl Reporter {
         if target.member.is_none() {
             return Err("gossip does not list it; run `consul join`".to_owned());
         }
-        let level = FeatureLevel::from_tag(target.tag(FeatureLevel::TAG));
-        if level < message::LEVEL {
-            return Err("it runs a release before 0.2.0".to_owned());
-        }
         if self.gets_no_reports() {
             return Err("with verify_server_hostname, it reports only to servers".to_owned());
         }
-        let request = message::request(&self.node, level);
+        let request = message::request(&self.node);
         let response = pool.send_raft_message(target.rpc.address, &target.rpc.node, request);
         message::decode(&within(TIMEOUT * 2, response).await?)
     }

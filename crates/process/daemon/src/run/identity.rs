@@ -119,6 +119,19 @@ pub(super) fn open(settings: &Settings) -> anyhow::Result<Option<Identity>> {
     Ok(Some(identity))
 }
 
+/// Makes older releases refuse the identity once the upgrade is finished. Never returns.
+pub(super) async fn follow_upgrade(
+    data_dir: std::path::PathBuf,
+    server: std::sync::Arc<server::Server>,
+) {
+    server.finished_upgrade().await;
+    let refuse = move || Directory::of(&data_dir).refuse_older_releases();
+    if let Ok(Err(error)) = tokio::task::spawn_blocking(refuse).await {
+        tracing::warn!("cannot mark the identity as that of a finished upgrade: {error}");
+    }
+    std::future::pending().await
+}
+
 fn write_private(path: &Path, content: &[u8]) -> io::Result<()> {
     create_parents(path).and_then(|()| replace(path, content, Readers::Owner))
 }

@@ -179,6 +179,10 @@ impl Node {
                 );
                 tasks.push(spawn_until(&stopped, Box::pin(follow)));
             }
+            if let Some(data_dir) = settings.node.data_dir.clone().filter(|_| enrolled.is_some()) {
+                let follow = super::identity::follow_upgrade(data_dir, Arc::clone(&server));
+                tasks.push(spawn_until(&stopped, follow));
+            }
             let fetcher = agent::checks::Fetcher::new(
                 settings.local.enable_link_local_checks,
                 workers.clone(),
@@ -354,7 +358,7 @@ fn has_join_targets(settings: &Settings) -> bool {
     targets.any(|address| *address != me) || discovery.is_some()
 }
 
-/// Returns the gossip tags. A client agent that has joined adds its feature level, from which its servers know that it fetches a lost token.
+/// Returns the gossip tags. A client agent adds its feature level, from which its servers know its release.
 fn lan_tags(
     settings: &Settings,
     identity: &Identity,
@@ -367,7 +371,7 @@ fn lan_tags(
     if settings.local.runs_external_checks {
         tags.insert(api::RUNNER_TAG.to_owned(), "1".to_owned());
     }
-    if settings.identity.is_enrolled && !settings.server.enabled {
+    if !settings.server.enabled {
         let level = rpc::FeatureLevel::NEWEST.number().to_string();
         tags.insert(rpc::FeatureLevel::TAG.to_owned(), level);
     }
@@ -409,6 +413,7 @@ pub(super) fn server_config(
         awaited_takeover: None,
         snapshot_execution: server::SnapshotExecution::OnAThread,
         step_rows_max: server::Config::STEP_ROWS_MAX,
+        starts_finished: true,
         level: rpc::FeatureLevel::NEWEST,
         seed: None,
     }

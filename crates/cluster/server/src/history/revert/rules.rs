@@ -18,8 +18,6 @@ pub(super) struct Caller {
     pub(super) acl: Acl,
     /// Whether another datacenter manages the ACLs.
     pub(super) is_secondary: bool,
-    /// The error of an undo of the catalog, while a server can't apply one.
-    pub(super) older_server: Option<Error>,
 }
 
 /// Returns a denial that names no object.

@@ -54,7 +54,7 @@ pub(super) fn plan(
     if let UndoScope::Record(index) = request.scope
         && covered.is_empty()
     {
-        return Err(nothing_covered(index, &decisions.left, caller).into());
+        return Err(nothing_covered(index, &decisions.left).into());
     }
     let nodes = covered.iter().filter(|it| it.change.kind == Kind::Node);
     let nodes = nodes.map(|it| it.change.name.clone()).collect();
@@ -102,7 +102,7 @@ fn covered(
         }
         let reason = if agents.own(reversal) {
             LeftReason::Agent
-        } else if !kind.can_undo() || (kind.is_catalog() && caller.older_server.is_some()) {
+        } else if !kind.can_undo() {
             LeftReason::Unsupported
         } else {
             return true;
@@ -116,11 +116,7 @@ fn covered(
 }
 
 /// Returns the error for a record of which nothing can be undone.
-fn nothing_covered(index: Index, left: &[Left], caller: &Caller) -> Error {
-    let is_external = |it: &Left| it.kind.is_catalog() && it.reason == LeftReason::Unsupported;
-    if let Some(error) = caller.older_server.as_ref().filter(|_| left.iter().any(is_external)) {
-        return error.clone();
-    }
+fn nothing_covered(index: Index, left: &[Left]) -> Error {
     let objects = if left.iter().any(|it| it.reason == LeftReason::Agent) {
         "the rows of a node that has an agent; register or deregister them at that agent"
     } else if left.is_empty() {

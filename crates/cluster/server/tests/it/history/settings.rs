@@ -7,7 +7,6 @@ use rpc::{RestoreOptions, SaveOptions, Source};
 
 use super::*;
 use crate::federation::Federation;
-use crate::members::advertise_level;
 use crate::setup::{generation, stream};
 
 #[tokio::test(start_paused = true)]
@@ -24,17 +23,12 @@ async fn a_new_cluster_records_its_first_write() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cluster_with_data_or_an_older_server_is_not_enabled() {
+async fn a_cluster_with_data_is_not_enabled() {
     let mut env = TestServers::start(1).await;
     env.write(1, set("k", "v")).await.unwrap();
     env.kill(1).await;
     env.run_with_config(with_history(server_config(1)), 1, BootstrapMode::Join).await;
     assert_eq!(Client::new(env.cluster(1)).status().await, Status::default());
-
-    let env = TestServers::expecting(3).await;
-    advertise_level(&env, env.follower().await, Some("4")).await;
-    let refused = env.write(env.leader().await, configure(Some(true), None)).await;
-    assert!(refused.unwrap_err().is_server_too_old());
 }
 
 #[tokio::test(start_paused = true)]

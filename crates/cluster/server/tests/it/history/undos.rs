@@ -10,7 +10,6 @@ use super::reverts::counts;
 use super::*;
 use crate::access::{deregister, node, register, with_check, with_service};
 use crate::external_checks::defined;
-use crate::members::advertise_level;
 
 type Outcome = Result<Result<Reverted, Refusal>, Error>;
 
@@ -176,17 +175,6 @@ async fn the_rows_of_an_agent_are_never_undone() {
         let error = root.undo(root.apply(command).await, true).await.unwrap_err().to_string();
         assert!(error.contains("has an agent"), "{error}");
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn beside_an_older_server_the_catalog_is_not_undone() {
-    let env = start_three(Acl::default()).await;
-    let root = Client::new(env.cluster(env.leader().await));
-    let (row, key) = (root.apply(database()).await, root.put("k", "1").await);
-    advertise_level(&env, env.follower().await, Some("5")).await;
-    assert!(root.undo(row, false).await.unwrap_err().is_server_too_old());
-    assert!(root.take_back(UndoScope::Record(key), "skip").await.unwrap_err().is_server_too_old());
-    assert_eq!(counts(root.undo(key, false).await), [0, 0, 1]);
 }
 
 #[tokio::test(start_paused = true)]

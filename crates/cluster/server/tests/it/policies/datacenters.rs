@@ -8,7 +8,6 @@ use tokio::time::sleep;
 
 use super::*;
 use crate::federation::Federation;
-use crate::members::advertise_level;
 
 const REPLICATED: Duration = Duration::from_secs(4);
 
@@ -89,11 +88,9 @@ async fn datacenters_that_name_each_other_do_not_forward_in_circles() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn listing_and_deleting_legacy_tokens_writes_nothing_new() {
+async fn a_legacy_token_is_listed_and_deleted_by_its_accessor() {
     let env = Box::pin(Federation::start_with(&[3], |config| config.acl = settings())).await;
-    advertise_level(env.dc(1), env.dc(1).follower().await, Some("2")).await;
     let root = Caller(env.cluster(env.dc(1).leader().await), "root".into());
-    root.is_refused(AclOp::PolicyCreate(policy("p", "")), "policies need all servers").await;
     root.write(Command::AclSet(Box::<AclToken>::default())).await.unwrap();
     let mut tokens = root.read(TokenList).await.unwrap();
     root.apply(AclOp::TokenDelete(tokens.pop().unwrap().details.accessor)).await;

@@ -247,6 +247,11 @@ impl Encode for TrustRow {
             }),
             Self::JoinToken(it) => it.encode(out),
             Self::Node(it) | Self::Revoked(it) => it.encode(out),
+            Self::BarredGossipKey(it) => {
+                let (node, enrolled_ms) =
+                    (model::trust::BarredGossipKey::HOLDER.into(), it.barred_ms);
+                Enrollment { node, enrolled_ms, ..Enrollment::default() }.encode(out);
+            }
         }
     }
 }

@@ -24,33 +24,6 @@ async fn details_survive_a_restart() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn older_servers_get_the_service_now_and_its_details_after_their_upgrade() {
-    let servers = MockServers::default();
-    servers.with(|inner| inner.is_older = true);
-    let agent = Agent::start(&servers, config()).await;
-    agent.local.register_service(weighted()).await.unwrap();
-    let stored = || servers.with(|inner| inner.model.services[b"web".as_slice()].clone());
-    assert_eq!(stored(), Service { details: None, ..weighted().service });
-    assert_eq!(servers.with(|inner| inner.model.lines()), ["web 80", "service:web critical"]);
-    servers.with(|inner| inner.is_older = false);
-    until("weighted", || stored() == weighted().service).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn older_servers_get_the_default_of_named_ports() {
-    let servers = MockServers::default();
-    servers.with(|inner| inner.is_older = true);
-    let agent = Agent::start(&servers, config()).await;
-    let mut web = weighted();
-    web.service = testkit::catalog::placed_service(Service { port: 0, ..web.service });
-    agent.local.register_service(web.clone()).await.unwrap();
-    assert_eq!(servers.with(|inner| inner.model.lines()), ["web 8080", "service:web critical"]);
-    servers.with(|inner| inner.is_older = false);
-    let stored = || servers.with(|inner| inner.model.services[b"web".as_slice()].clone());
-    until("placed", || stored() == web.service).await;
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_missing_check_type_is_sent_once_after_a_start() {
     let servers = MockServers::default();
     let check = CheckDefinition { kind: Some(CheckKind::Ttl(9999 * SECOND)), ..ttl("c") };

@@ -69,24 +69,6 @@ async fn the_success_of_a_denied_definition_does_not_count_for_the_former() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn with_older_servers_a_failing_instance_is_removed_once() {
-    let servers = MockServers::default();
-    servers.with(|inner| inner.is_older = true);
-    let agent = start(&servers).await;
-    end_token(&servers, "job");
-    set(&agent.local, "service:web", Status::Warning).await;
-    assert_eq!(lines(&servers), ["web 80", "service:web passing"]);
-    set(&agent.local, "service:web", Status::Critical).await;
-    assert_eq!(lines(&servers), [""; 0]);
-    servers.requests();
-    sleep(300 * SECOND).await;
-    assert!(servers.requests().iter().all(|it| it.starts_with("read") || it.ends_with("[job]")));
-    let again = ServiceDefinition { token: "next".into(), ..service("web", 80) };
-    agent.local.register_service(again).await.unwrap();
-    assert_eq!(lines(&servers), ["web 80", "service:web critical"]);
-}
-
-#[tokio::test(start_paused = true)]
 async fn an_instance_stays_out_while_a_check_fails_that_the_catalog_lacks() {
     let servers = MockServers::default();
     let agent = start(&servers).await;
@@ -102,23 +84,6 @@ async fn an_instance_stays_out_while_a_check_fails_that_the_catalog_lacks() {
     set(&agent.local, "service:web", Status::Passing).await;
     set(&agent.local, "deep", Status::Passing).await;
     assert_eq!(lines(&servers), ["web 80", "service:web passing"]);
-}
-
-#[tokio::test(start_paused = true)]
-async fn older_servers_get_the_failure_of_a_check_of_the_node() {
-    let servers = MockServers::default();
-    servers.with(|inner| inner.is_older = true);
-    let agent = Agent::start(&servers, config()).await;
-    agent
-        .local
-        .register_check(CheckDefinition { token: "job".into(), ..ttl("disk") })
-        .await
-        .unwrap();
-    end_token(&servers, "job");
-    for status in [Status::Passing, Status::Critical] {
-        set(&agent.local, "disk", status).await;
-        assert_eq!(lines(&servers), [format!("disk {}", status.name())]);
-    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,13 +1,8 @@
-//! Values that are only stored so that clients read them back, in places that releases before 0.4.0 ignore.
-//!
-//! Those releases accept the same requests and drop the values. As further fields, they would prevent a downgrade.
+//! Values that only clients read back, in the places of format 1 that releases before 0.4.0 ignore; and one flag.
 
 use std::sync::Arc;
 
-use model::{
-    AclChange, AclObject, AclOp, AutopilotConfig, Command, Index, Text, TimeDetail, TokenDetails,
-    Uuid,
-};
+use model::{AclChange, AclObject, AclOp, Command, Index, Text, TimeDetail, TokenDetails, Uuid};
 use serde::{Deserialize, Serialize};
 use wire::compact::{self, EncodeError};
 
@@ -17,23 +12,8 @@ const MARK: u8 = 255;
 /// The first byte of the name of a change that holds a value. No kind of change has this number.
 const PREFIX: u8 = 254;
 
-/// Moves the values of a command into its create indexes.
-pub(crate) fn hide(command: &mut Command) {
-    if let Command::AutopilotSet(set) = command {
-        let AutopilotConfig { disable_upgrade_migration, create_index, .. } = &mut set.config;
-        let is_set = std::mem::take(disable_upgrade_migration);
-        *create_index = if is_set { Index::MAX } else { (*create_index).min(Index::MAX - 1) };
-    }
-    each_token(command, |details, create_index| {
-        let detail = std::mem::take(&mut details.expiry_detail);
-        if detail != TimeDetail::default() || unpack(*create_index).is_some() {
-            *create_index = pack(detail);
-        }
-    });
-}
-
-/// Undoes [`hide`].
-pub(crate) fn reveal(command: &mut Command) {
+/// Moves the values of a command out of its create indexes.
+pub(super) fn reveal(command: &mut Command) {
     if let Command::AutopilotSet(set) = command
         && set.config.create_index == Index::MAX
     {
@@ -64,13 +44,6 @@ fn each_token(command: &mut Command, visit: fn(&mut TokenDetails, &mut Index)) {
     }
 }
 
-fn pack(detail: TimeDetail) -> Index {
-    let mut bytes = [MARK; 8];
-    bytes[2..4].copy_from_slice(&detail.offset_minutes.to_be_bytes());
-    bytes[4..].copy_from_slice(&detail.nanos.to_be_bytes());
-    Index::from_be_bytes(bytes)
-}
-
 fn unpack(index: Index) -> Option<TimeDetail> {
     let [MARK, MARK, high, low, nanos @ ..] = index.to_be_bytes() else { return None };
     let offset_minutes = i16::from_be_bytes([high, low]);
@@ -91,9 +64,9 @@ pub enum Echoed {
         /// The value.
         detail: TimeDetail,
     },
-    /// The rules of autopilot with this modify index have [`AutopilotConfig::disable_upgrade_migration`].
+    /// The rules of autopilot with this modify index have [`model::AutopilotConfig::disable_upgrade_migration`].
     UpgradeMigrationDisabled(Index),
-    /// The ACLs were bootstrapped, although no token is left. Format 2 has it here too, since 0.4.0 refuses unknown records.
+    /// The ACLs were bootstrapped, although no token is left. Format 2 has it here too, until the upgrade is finished.
     Bootstrapped,
 }
 
@@ -115,17 +88,22 @@ impl Echoed {
 
 #[cfg(test)]
 mod tests {
-    use model::{AclReplicate, AclToken, AutopilotSet, LogEntry, Token};
+    use model::{AclReplicate, AclToken, AutopilotConfig, AutopilotSet, LogEntry, Token};
 
     use super::*;
-    use crate::{Call, FeatureLevel, Format, Hop, Request, WriteOptions, log};
+    use crate::{Format, log};
 
-    fn commands(expiry_detail: TimeDetail, disable_upgrade_migration: bool) -> [Command; 4] {
+    fn commands(expiry_detail: TimeDetail, is_disabled: bool, indexes: [Index; 2]) -> [Command; 4] {
         let details = TokenDetails { expires_ms: Some(5), expiry_detail, ..Default::default() };
-        let token = Token { details: details.clone(), ..Token::default() };
-        let row = AclToken { details: Some(Box::new(details)), ..AclToken::default() };
+        let create_index = indexes[0];
+        let token = Token { details: details.clone(), create_index, ..Token::default() };
+        let row = AclToken { details: Some(Box::new(details)), create_index, ..Default::default() };
         let changes = vec![AclChange::Put(AclObject::Token(Arc::new(row)))];
-        let config = AutopilotConfig { disable_upgrade_migration, ..AutopilotConfig::default() };
+        let config = AutopilotConfig {
+            disable_upgrade_migration: is_disabled,
+            create_index: indexes[1],
+            ..AutopilotConfig::default()
+        };
         [
             Command::Acl(Box::new(AclOp::TokenCreate { token: token.clone(), ttl: None })),
             Command::Acl(Box::new(AclOp::TokenUpdate(token))),
@@ -135,22 +113,12 @@ mod tests {
     }
 
     #[test]
-    fn values_survive_format_1_without_a_further_field() {
-        let detail = TimeDetail { offset_minutes: -570, nanos: 999_999 };
-        let plain = commands(TimeDetail::default(), false);
-        for (command, plain) in commands(detail, true).into_iter().zip(plain) {
-            let entry = LogEntry::new(1, command.clone());
-            let bytes = log::encode(entry.clone()).unwrap();
-            assert_eq!(log::decode(&bytes).unwrap(), entry);
-            // Only the create index grows, from one byte to nine.
-            let plain = log::encode(LogEntry::new(1, plain)).unwrap();
-            assert_eq!(bytes.len(), plain.len() + 8, "{command:?}");
-
-            if !matches!(command, Command::AclReplicate(_)) {
-                let call = Call::new(Hop::First, Request::Write(command, WriteOptions::default()));
-                let sent = call.encode(FeatureLevel::Four).unwrap();
-                assert_eq!(Call::decode(&sent, Format::One).unwrap().0, call);
-            }
+    fn values_are_read_from_the_create_indexes() {
+        let stored = commands(TimeDetail::default(), false, [0xffff_fdc6_000f_423f, Index::MAX]);
+        let expected = commands(TimeDetail { offset_minutes: -570, nanos: 999_999 }, true, [0, 0]);
+        for (stored, expected) in stored.into_iter().zip(expected) {
+            let bytes = Format::One.encode(&LogEntry::new(1, stored)).unwrap();
+            assert_eq!(log::decode(&bytes).unwrap().command, expected);
         }
     }
 }

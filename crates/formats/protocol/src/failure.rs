@@ -1,10 +1,11 @@
-//! Errors in format 2, which a receiver understands even if it lacks their kind.
+//! Errors as they are sent, which a receiver understands even if it lacks their kind.
 
+use model::Error;
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
 use crate::format::receive;
-use crate::{Format, ServerError, format1};
+use crate::{Format, ServerError};
 
 /// An error as it is sent.
 #[derive(Debug, Serialize, Deserialize)]
@@ -16,9 +17,33 @@ pub(crate) struct Failure {
     exact: Option<ByteBuf>,
 }
 
+/// Returns the error as one of the kinds that every release has, with the same text.
+pub(crate) fn generalize(error: Error) -> Error {
+    match error {
+        Error::Busy(_)
+        | Error::Overloaded { .. }
+        | Error::NotServing(_)
+        | Error::ServerTooOld(_) => Error::Unavailable(error.to_string()),
+        Error::AclsDisabled | Error::Unenrolled(_) => Error::Invalid(error.to_string()),
+        Error::Remote(inner) => generalize(*inner).into_remote(),
+        Error::NoLeader
+        | Error::NoServers
+        | Error::NoPath
+        | Error::PermissionDenied
+        | Error::PermissionDeniedBecause(_)
+        | Error::AclNotFound
+        | Error::NotFound(_)
+        | Error::Invalid(_)
+        | Error::Restored
+        | Error::OutcomeUnknown
+        | Error::Unavailable(_)
+        | Error::Internal(_) => error,
+    }
+}
+
 impl From<ServerError> for Failure {
     fn from(error: ServerError) -> Self {
-        let general = error.clone().map(format1::errors::generalize);
+        let general = error.clone().map(generalize);
         let exact = (general != error).then(|| Format::Two.encode(&error).ok()).flatten();
         Self { general, exact: exact.map(ByteBuf::from) }
     }
@@ -32,7 +57,7 @@ impl From<Failure> for ServerError {
 
 #[cfg(test)]
 mod tests {
-    use model::{Error, KvGet, Node, ReadResponse};
+    use model::{KvGet, Node, ReadResponse};
 
     use super::*;
     use crate::{Call, Hop, Meta, ReadOptions, Reply, Request, Response};
@@ -101,7 +126,7 @@ mod tests {
     fn fields_of_a_later_release_are_skipped() {
         let request = Request::Read(KvGet { key: "k".into() }.into(), ReadOptions::default());
         let call = later::Call { hop: Hop::Wan, deadline_ms: 5, request: &request };
-        let (received, _) = Call::decode(&sent(&call), Format::Two).unwrap();
+        let received = Call::decode(&sent(&call)).unwrap();
         assert_eq!(received, Call::new(Hop::Wan, request));
 
         let node = |name: &str| later::Node {
@@ -117,7 +142,7 @@ mod tests {
         let response = later::ReadResponse::CatalogNodes(vec![node("a"), node("b")]);
         let meta = Meta { index: 9, ..Meta::default() };
         let reply = Ok::<_, ()>(later::Response::Read { response, meta, is_cached: true });
-        let Ok(Response::Read(read)) = Reply::decode(&sent(&reply), Format::Two).unwrap() else {
+        let Ok(Response::Read(read)) = Reply::decode(&sent(&reply)).unwrap() else {
             panic!("the response is no read")
         };
         let ReadResponse::CatalogNodes(nodes) = read.response else { panic!("{read:?}") };
@@ -138,7 +163,7 @@ mod tests {
         ] {
             let exact = sent(&later::Error::Failed(Box::new(exact))).into();
             let failure = later::Failure { general: ServerError::Failed(general.clone()), exact };
-            let reply = Reply::<Response>::decode(&sent(&Err::<(), _>(failure)), Format::Two);
+            let reply = Reply::<Response>::decode(&sent(&Err::<(), _>(failure)));
             assert_eq!(reply.unwrap().unwrap_err(), ServerError::Failed(expected));
         }
     }
