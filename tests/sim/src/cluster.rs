@@ -105,6 +105,8 @@ pub(crate) struct Cluster {
     /// The ACL settings of a cluster without a site.
     pub(crate) acl: server::Acl,
     pub(crate) history: server::HistoryConfig,
+    /// Whether the upgrade is finished from the start, unless releases are mixed.
+    pub(crate) starts_finished: bool,
     pub(crate) observer: Option<Observe>,
     /// The servers' `bootstrap_expect`.
     expected: usize,
@@ -157,6 +159,7 @@ impl Cluster {
             site: None,
             acl: server::Acl::default(),
             history: server::HistoryConfig::default(),
+            starts_finished: true,
             observer: None,
             expected: servers,
             has_gossip: rng.random_bool(0.7),
@@ -307,7 +310,7 @@ impl Cluster {
             acl: self.acl.clone(),
             history: self.history,
             level,
-            starts_finished: !self.network.has_mixed_levels(),
+            starts_finished: self.starts_finished && !self.network.has_mixed_levels(),
             ..plain_config(slot, &self.slots[slot].name, self.behavior, self.rng.random())
         }
     }

@@ -28,6 +28,6 @@ pub use certificates::{Authority, CertificateFiles, Validity};
 pub use fake_cluster::{FakeCluster, FakeResponse, ReceivedRequest};
 pub use fake_server::FakeServer;
 pub use log::Log;
-pub use recorded::{assert_recorded, name_variants};
+pub use recorded::{assert_recorded, name_variants, recording};
 pub use skip::skip;
 pub use suite::{TestCluster, cluster_suite};

@@ -83,6 +83,22 @@ pub fn assert_recorded(recorded: &str, messages: &[(String, Vec<u8>)]) {
     );
 }
 
+/// Returns the bytes of one message in a golden file.
+///
+/// # Panics
+/// If the file lacks it.
+pub fn recording(recorded: &str, name: &str) -> Vec<u8> {
+    let line = recorded.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(" \""));
+    let mut rest = line.and_then(|it| it.strip_suffix('"')).expect("the message is recorded");
+    let escaped = Vec::from_iter((0..=u8::MAX).map(|byte| (byte.escape_ascii().to_string(), byte)));
+    let next = || {
+        let (text, byte) = escaped.iter().find(|(text, _)| rest.starts_with(text))?;
+        rest = &rest[text.len()..];
+        Some(*byte)
+    };
+    std::iter::from_fn(next).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use std::panic::catch_unwind;
@@ -113,6 +129,7 @@ Message.Goodbye ""
 Message.Hello.2 "\x02\""
 "#;
         assert_recorded(recorded, &all);
+        assert_eq!(recording(recorded, "Message.Hello"), all[0].1);
         for other in [
             recorded.replace("x02", "x03"),
             recorded.replace("Message.Goodbye \"\"\n", ""),

@@ -110,3 +110,35 @@ fn print(status: &UpgradeStatus, console: &mut Console<'_>) {
         ));
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use crate::command::mock_agent::{MockAgent, MockResponse};
+
+    #[test]
+    fn the_status_names_the_servers_that_hold_up_the_last_step() {
+        let body = r#"{"Release":"0.6.0","Finished":false,
+            "Servers":[{"Name":"s1","Release":"0.6.0","Alive":true},{"Name":"s2","Release":"0.5.0"}],
+            "Clients":[{"Release":"0.5.0","Count":2},{"Release":"0.6.0","Count":1}]}"#;
+        let mock = MockAgent::tcp(move |_| MockResponse::ok(body));
+        let (status, output) = mock.run("operator upgrade status", "");
+        let start = "\
+Server  Release  Status
+s1      0.6.0    alive
+s2      0.5.0    not alive
+
+Client agents: 2 of 0.5.0, 1 of 0.6.0
+
+The upgrade to 0.6.0 is not finished";
+        assert!(status == 0 && output.starts_with(start), "{output}");
+        assert!(output.ends_with("remove those that won't return: s2\n"), "{output}");
+    }
+
+    #[test]
+    fn finishing_is_one_request() {
+        let mock = MockAgent::tcp(|_| MockResponse::ok("true"));
+        let printed = mock.run("operator upgrade finish", "-datacenter=dc2");
+        assert_eq!(printed, (0, "The upgrade is finished.\n".to_owned()));
+        assert_eq!(mock.request_lines(), ["PUT /v1/operator/upgrade/finish?dc=dc2"]);
+    }
+}

@@ -342,6 +342,26 @@ fn a_directory_keeps_key_and_identity() {
 }
 
 #[test]
+fn after_a_finished_upgrade_older_releases_cannot_read_the_identity() {
+    let data_dir = tempfile::tempdir().unwrap();
+    let directory = Directory::of(data_dir.path());
+    directory.refuse_older_releases().unwrap();
+    assert_eq!(directory.load().unwrap(), None);
+    let older_reads = || {
+        let bytes = std::fs::read(data_dir.path().join("identity/state")).unwrap();
+        wire::compact::from_slice_skipping::<Identity>(&bytes).is_ok()
+    };
+    directory.save(&Identity::default()).unwrap();
+    assert!(older_reads());
+    for _ in 0..2 {
+        directory.refuse_older_releases().unwrap();
+    }
+    assert!(!older_reads());
+    directory.save(&directory.load().unwrap().unwrap()).unwrap();
+    assert!(!older_reads());
+}
+
+#[test]
 fn a_request_to_hashicorps_servers_names_the_agent() {
     let key = PrivateKey::generate();
     let application = Application {

@@ -72,8 +72,8 @@ fn upgrade(programs: &Programs, cluster: &mut Cluster) -> Result<String> {
     let name = &forgotten.spec.name;
     retry(&format!("a server refuses {name}"), || {
         let logs = String::from_iter(servers.iter().map(|server| server.process().log()));
-        let explains = |line: &str| line.contains("too old") && line.contains(&previous.release);
-        ensure!(logs.lines().any(explains), "no line has `too old` and {}", previous.release);
+        let advice = format!("upgrade it to {} first", previous.release);
+        ensure!(logs.contains(&advice), "no log says {advice:?}");
         for server in servers {
             ensure!(
                 !alive_members(server)?.contains(name),

@@ -61,6 +61,7 @@ fn commands(unique: u64) -> Vec<Command> {
         Command::Acl(Box::new(AclOp::PolicyCreate(policy))),
         Command::Acl(Box::new(AclOp::TokenCreate { token: Token::default(), ttl: None })),
         Command::LimitsSet(vec![(Lane::Keys, 0)]),
+        Command::FinishUpgrade(model::upgrade::Finish::default()),
     ]
 }
 

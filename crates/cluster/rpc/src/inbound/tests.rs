@@ -3,8 +3,6 @@
 use model::{KvGet, ReadResponse, Text};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 
-use wire::compact;
-
 use super::*;
 use crate::frame::{Frame, HEADER_SIZE, PARTIAL_MAX};
 use crate::{
@@ -61,7 +59,7 @@ struct Peer {
 
 impl Peer {
     /// Connects to a server whose blocking reads return `count` keys after `gate`; its other reads return none at once.
-    fn connect(count: usize, gate: impl Future<Output = ()> + Send + 'static) -> Self {
+    async fn connect(count: usize, gate: impl Future<Output = ()> + Send + 'static) -> Self {
         let (stream, io) = tokio::io::duplex(PAYLOAD_MAX);
         let shared = Arc::new(Shared::new(&ListenerConfig::default()));
         let budgets = Budgets { partial: ByteBudget::new(0), running: ByteBudget::new(usize::MAX) };
@@ -75,13 +73,19 @@ impl Peer {
             budgets,
             false,
         ));
-        Self { stream, shared, server }
+        let mut peer = Self { stream, shared, server };
+        peer.send(0, &handshake::hello(FeatureLevel::NEWEST)).await;
+        peer.receive().await;
+        peer
     }
 
     async fn request(&mut self, id: u32, index: u64) {
         let options = ReadOptions { index, ..ReadOptions::default() };
         let request = Request::Read(KvGet { key: Text::from("k") }.into(), options);
-        let payload = &compact::to_vec(&(Hop::First, request)).unwrap();
+        self.send(id, &protocol::Call::new(Hop::First, request).encode().unwrap()).await;
+    }
+
+    async fn send(&mut self, id: u32, payload: &[u8]) {
         let mut bytes = Vec::new();
         frame::append(&mut bytes, Frame { kind: Kind::Request, id, payload });
         self.stream.write_all(&bytes).await.unwrap();
@@ -100,7 +104,7 @@ impl Peer {
 
 #[tokio::test(start_paused = true)]
 async fn a_small_read_overtakes_a_long_response() {
-    let mut peer = Peer::connect(3000, async {});
+    let mut peer = Peer::connect(3000, async {}).await;
     peer.request(1, 1).await;
     assert_eq!(peer.receive().await.0, Kind::ResponsePart);
     peer.request(2, 0).await;
@@ -113,12 +117,13 @@ async fn a_small_read_overtakes_a_long_response() {
 
 #[tokio::test(start_paused = true)]
 async fn a_slow_peer_receives_many_long_responses() {
-    let mut peer = Peer::connect(1100, async {});
+    let mut peer = Peer::connect(1100, async {}).await;
     let mut pending = PARTIAL_MAX + 2;
     for id in (1..).take(pending) {
         peer.request(id, 1).await;
     }
-    let expected = compact::to_vec(&keys(1100)).unwrap();
+    let mut expected = Vec::new();
+    Reply::new(keys(1100)).write(Some(&mut expected), usize::MAX).unwrap();
     let mut assembler = Assembler::new(usize::MAX, ByteBudget::new(usize::MAX));
     while pending > 0 {
         tokio::time::advance(Duration::from_secs(1)).await;
@@ -135,7 +140,7 @@ async fn a_slow_peer_receives_many_long_responses() {
 
 #[tokio::test(start_paused = true)]
 async fn a_peer_that_takes_nothing_is_cut_off() {
-    let mut peer = Peer::connect(3000, async {});
+    let mut peer = Peer::connect(3000, async {}).await;
     peer.request(1, 1).await;
     let closed = tokio::time::timeout(WRITE_TIMEOUT + 2 * TICK, peer.server).await;
     assert_eq!(closed.unwrap().unwrap(), "the peer does not read its responses");
@@ -144,7 +149,7 @@ async fn a_peer_that_takes_nothing_is_cut_off() {
 #[tokio::test(start_paused = true)]
 async fn blocking_reads_that_complete_at_once_are_served_in_portions() {
     let (open, gate) = tokio::sync::oneshot::channel::<()>();
-    let mut peer = Peer::connect(0, gate.map(drop));
+    let mut peer = Peer::connect(0, gate.map(drop)).await;
     for id in 1..=1000 {
         peer.request(id, 1).await;
     }
@@ -164,7 +169,7 @@ async fn blocking_reads_that_complete_at_once_are_served_in_portions() {
 
 #[tokio::test(start_paused = true)]
 async fn a_read_passes_suspended_blocking_queries() {
-    let mut peer = Peer::connect(1100, async {});
+    let mut peer = Peer::connect(1100, async {}).await;
     for id in (2..).take(3 * LONG_RESPONSES_MAX) {
         peer.request(id, 1).await;
     }

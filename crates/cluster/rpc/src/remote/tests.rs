@@ -221,14 +221,15 @@ async fn rebalancing_puts_a_live_server_first() {
 async fn requests_unsupported_by_older_servers_are_not_sent() {
     let script = ScriptedClient::default().then(Duration::ZERO, Outcome::Done);
     let remote = remote(&script, &["a", "b"]);
-    let status = || remote.operate(Operation::Upgrade, OperateOptions::default());
-    let levels = |b| vec![("a".to_owned(), FeatureLevel::Seven), ("b".to_owned(), b)];
-    remote.servers().set_levels(levels(FeatureLevel::Six));
-    let refused = status().await.unwrap_err().to_string();
-    assert_eq!(refused, "this needs all servers on release 0.6.0; b is older");
+    let levels = vec![("a".to_owned(), FeatureLevel::Six), ("b".to_owned(), FeatureLevel::Seven)];
+    remote.servers().set_levels(levels);
+    let finish = model::Command::FinishUpgrade(model::upgrade::Finish::default());
+    let refused = remote.write(finish, WriteOptions::default()).await.unwrap_err().to_string();
+    assert_eq!(refused, "this needs all servers on release 0.6.0; a is older");
     assert!(script.asked().is_empty());
-    remote.servers().set_levels(levels(FeatureLevel::Seven));
-    assert_eq!(status().await, Ok(OperationResponse::Nothing));
+    // One upgraded server suffices for the status.
+    remote.operate(Operation::Upgrade, OperateOptions::default()).await.unwrap();
+    assert_eq!(names(script.asked()), ["b"]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -217,13 +217,13 @@ async fn one_address_has_a_quarter_of_the_connections() {
 #[tokio::test(start_paused = true)]
 async fn a_connection_that_asks_nothing_is_closed_soon() {
     let listening = Listening::start().await;
-    let request = wire::compact::to_vec(&(Hop::First, Request::Ping)).unwrap();
+    let request = call(Request::Ping);
     let cases = [
         // The clients send nothing, half a request, and a whole request.
         (framed(&[4, 1], &[]), 10..20),
         (framed(&[1, 1], &[]), 10..20),
         (framed(&[4, 1], &[(Kind::RequestPart, 1, b"x")]), 60..70),
-        (framed(&[4, 1], &[(Kind::Request, 1, &request)]), 600..610),
+        (after_hello(&[(Kind::Request, 1, &request)]), 600..610),
     ];
     for (bytes, expected) in cases {
         let begun = Instant::now();
@@ -265,6 +265,19 @@ fn framed(preface: &[u8], frames: &[(Kind, u32, &[u8])]) -> Vec<u8> {
     bytes
 }
 
+fn call(request: Request) -> Vec<u8> {
+    protocol::Call::new(Hop::First, request).encode().unwrap()
+}
+
+/// The id of the first call of [`after_hello`].
+const HELLO: u32 = 9999;
+
+/// Returns the start of a connection for requests, and these frames.
+fn after_hello(frames: &[(Kind, u32, &[u8])]) -> Vec<u8> {
+    let hello = protocol::handshake::hello(protocol::FeatureLevel::NEWEST);
+    framed(&framed(&[4, 1], &[(Kind::Request, HELLO, &hello)]), frames)
+}
+
 #[tokio::test]
 async fn garbage_closes_its_connection_and_no_other() {
     let config =
@@ -288,15 +301,15 @@ async fn garbage_closes_its_connection_and_no_other() {
         framed(&[4, 1], &[(Kind::Response, 1, b"")]),
         framed(&[4, 1], &parts),
         framed(&[1, 1], &[(Kind::Chunk, 0, b"")]),
-        framed(&[5, 1], &[(Kind::Request, 0, b"garbage")]),
-        framed(&[5, 1], &[(Kind::End, 0, b"")]),
+        framed(&[5, 2], &[(Kind::Request, 0, b"garbage")]),
+        framed(&[5, 2], &[(Kind::End, 0, b"")]),
     ];
     for case in &cases {
         send(address, case).await;
     }
     let mut rng_state = 1_u32;
     for _ in 0..200 {
-        let mut bytes = vec![[1, 4, 5][rng_state as usize % 3], 1];
+        let mut bytes = [[1, 1], [4, 1], [5, 2]][rng_state as usize % 3].to_vec();
         for _ in 0..64 {
             rng_state = rng_state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
             bytes.push(rng_state.to_be_bytes()[0] % 12);
@@ -317,17 +330,20 @@ async fn a_malformed_request_is_rejected_and_the_connection_survives() {
         (Kind::Request, 2, b"\xc1"),
         (Kind::Ping, 0, b""),
     ];
-    stream.write_all(&framed(&[4, 1], &asks)).await.unwrap();
+    stream.write_all(&after_hello(&asks)).await.unwrap();
     let mut bytes = Vec::new();
     let mut kinds = Vec::new();
-    while kinds.len() < 3 {
+    while kinds.len() < 4 {
         timeout(SOON, stream.read_buf(&mut bytes)).await.unwrap().unwrap();
         while let Some((frame, size)) = frame::decode(&bytes).unwrap() {
             kinds.push((frame.kind, frame.id));
             bytes.drain(..size);
         }
     }
-    assert_eq!(kinds, [(Kind::Response, 1), (Kind::Response, 2), (Kind::Pong, 0)]);
+    assert_eq!(
+        kinds,
+        [(Kind::Response, HELLO), (Kind::Response, 1), (Kind::Response, 2), (Kind::Pong, 0)]
+    );
 }
 
 #[tokio::test]
@@ -346,9 +362,9 @@ async fn a_handler_that_panics_fails_its_own_call() {
 async fn a_client_that_does_not_read_blocks_only_itself() {
     let listening = Listening::start().await;
     let mut stream = TcpStream::connect(listening.server.address).await.unwrap();
-    let request = wire::compact::to_vec(&(Hop::First, get("long/1000000", 0))).unwrap();
+    let request = call(get("long/1000000", 0));
     let asks: Vec<_> = (0..1000).map(|id| (Kind::Request, id, &request[..])).collect();
-    stream.write_all(&framed(&[4, 1], &asks)).await.unwrap();
+    stream.write_all(&after_hello(&asks)).await.unwrap();
     assert_eq!(value(&pool(), &listening.server, "k").await, b"k");
     // The server closes the connection after its timeout, so most responses never arrive.
     tokio::time::sleep(Duration::from_secs(120)).await;
@@ -363,11 +379,11 @@ async fn writes_are_applied_although_the_client_does_not_read() {
     let listening = Listening::start().await;
     let echo = &listening.member.0;
     let mut stream = TcpStream::connect(listening.server.address).await.unwrap();
-    let write = wire::compact::to_vec(&(Hop::First, put("slow", vec![1]))).unwrap();
-    let read = wire::compact::to_vec(&(Hop::First, get("long/1000000", 0))).unwrap();
+    let write = call(put("slow", vec![1]));
+    let read = call(get("long/1000000", 0));
     let mut asks: Vec<_> = (0..100).map(|id| (Kind::Request, id, &write[..])).collect();
     asks.extend((100..200).map(|id| (Kind::Request, id, &read[..])));
-    stream.write_all(&framed(&[4, 1], &asks)).await.unwrap();
+    stream.write_all(&after_hello(&asks)).await.unwrap();
     until(|| echo.waiting.load(Ordering::SeqCst) == WRITES).await;
     // The responses have filled the socket buffers by now.
     for _ in 0..100 {
@@ -383,7 +399,7 @@ async fn writes_are_applied_although_the_client_does_not_read() {
         assert!(read.unwrap() > 0, "cut off after {answered} answers");
         let mut start = 0;
         while let Some((frame, size)) = frame::decode(&bytes[start..]).unwrap() {
-            answered += usize::from(frame.kind == Kind::Response);
+            answered += usize::from(frame.kind == Kind::Response && frame.id != HELLO);
             start += size;
         }
         bytes.drain(..start);
@@ -394,8 +410,8 @@ async fn writes_are_applied_although_the_client_does_not_read() {
 async fn a_disconnect_cancels_blocking_reads() {
     let listening = Listening::start().await;
     let mut stream = TcpStream::connect(listening.server.address).await.unwrap();
-    let request = wire::compact::to_vec(&(Hop::First, get("k", 1))).unwrap();
-    let ask = framed(&[4, 1], &[(Kind::Request, 1, &request)]);
+    let request = call(get("k", 1));
+    let ask = after_hello(&[(Kind::Request, 1, &request)]);
     stream.write_all(&ask).await.unwrap();
     let echo = &listening.member.0;
     until(|| echo.waiting.load(Ordering::SeqCst) == 1).await;

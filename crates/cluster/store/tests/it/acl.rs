@@ -98,7 +98,7 @@ fn objects(secret: &str, id: u128) -> [Record<'static>; 3] {
         expires_ms: Some(1_800_000_000_123),
         auth_method: "k8s".into(),
         expiry_detail: model::TimeDetail { offset_minutes: -210, nanos: 456_789 },
-        subject: "k8s \"web\"".into(),
+        subject: Text::default(),
     }));
     [
         Record::Acl(AclToken { id: secret.into(), details, ..AclToken::default() }),
@@ -209,5 +209,27 @@ fn the_digest_follows_a_replica() {
         let expected: Vec<_> = table.into_iter().chain(["acl-replication"]).collect();
         assert_eq!(store.digest().1.differing_tables(&before), expected, "{log_index}");
         crate::checkpoint::checkpoint(&store.freeze());
+    }
+}
+
+#[test]
+fn a_subject_outlasts_an_update_and_is_restored_only_after_the_upgrade() {
+    let (accessor, subject) = (Uuid::from_u128(9), Text::from("ci \"shop\""));
+    let details =
+        TokenDetails { subject: subject.clone(), ..TokenDetails::with_accessor(accessor) };
+    let row = AclToken { id: "t".into(), details: Some(details.into()), ..AclToken::default() };
+    for (is_finished, expected) in [(false, Text::default()), (true, subject)] {
+        let mut store = Store::new();
+        if is_finished {
+            let finish = model::upgrade::Finish { level: 7, is_founding: true };
+            store.apply(1, 1, LogEntry::new(1, Command::FinishUpgrade(finish))).result.unwrap();
+        }
+        merge(&mut store, &[Record::Acl(row.clone())]).result.unwrap();
+        let details = TokenDetails::with_accessor(accessor);
+        let token = model::Token { description: "mine".into(), details, ..Default::default() };
+        let update = Command::Acl(Box::new(AclOp::TokenUpdate(token)));
+        store.apply(store.freeze().log_index() + 1, 1, LogEntry::new(1, update)).result.unwrap();
+        let view = store.freeze();
+        assert_eq!(view.token(b"t").unwrap().details.as_ref().unwrap().subject, expected);
     }
 }

@@ -269,3 +269,17 @@ fn a_policy_whose_name_is_taken_is_not_brought_back() {
         (None, None)
     );
 }
+
+#[test]
+fn snapshots_and_records_say_whether_the_upgrade_is_finished() {
+    let mut store = enabled();
+    let before = loaded(&saved(&store.freeze()));
+    let finish = Command::FinishUpgrade(model::upgrade::Finish { level: 7, is_founding: false });
+    let record = apply(&mut store, finish.clone()).record.unwrap();
+    assert_eq!(apply(&mut store, finish).record, None);
+    let mut replay = Replay::new(&before);
+    replay.apply(&record).unwrap();
+    let levels = [before, replay.view().unwrap(), loaded(&saved(&store.freeze()))];
+    let finished = Some(protocol::FeatureLevel::Seven);
+    assert_eq!(levels.map(|view| view.finished_level()), [None, finished, finished]);
+}

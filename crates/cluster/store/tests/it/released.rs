@@ -125,7 +125,11 @@ fn the_same_log_gives_the_state_of_the_first_release() {
             let applied = store.apply(log_index, 1, LogEntry::new(at_ms, command));
             recorded.push((name, compact::to_vec(&applied.result).unwrap()));
         }
-        recorded.push((state.to_owned(), checkpoint(&store.freeze())));
+        // That release has written its checkpoints in format 1.
+        let theirs = testkit::recording(include_str!("released.txt"), state);
+        let loaded = crate::checkpoint::installed(&theirs).unwrap().freeze();
+        assert_eq!(checkpoint(&store.freeze()), checkpoint(&loaded), "{state}");
+        recorded.push((state.to_owned(), theirs));
     }
     assert_recorded(include_str!("released.txt"), &recorded);
 }

@@ -247,10 +247,6 @@ fn faults_beside_a_leader() {
                 "CRITICAL  takeover: this cluster has handed its state back",
             ),
             (
-                |it| it.upgrade = upgrade(false, &[]),
-                "INFO      upgrade: the upgrade to 0.6.0 is not finished",
-            ),
-            (
                 |it| it.upgrade = upgrade(true, &["s2"]),
                 "CRITICAL  upgrade: these servers are too old to take part: s2",
             ),
@@ -486,4 +482,11 @@ fn upgrade(
 ) -> Option<crate::facts::Observed<crate::facts::Upgrade>> {
     let refused = refused.iter().map(|it| (*it).to_owned()).collect();
     Some(Ok(crate::facts::Upgrade { release: "0.6.0".to_owned(), is_finished, refused }))
+}
+
+#[test]
+fn an_unfinished_upgrade_is_only_a_notice() {
+    let findings = diagnose_agent(&Agent { upgrade: upgrade(false, &[]), ..healthy() });
+    assert!(findings.iter().all(|it| it.severity == Severity::Info), "{findings:#?}");
+    assert!(findings.iter().any(|it| it.message == "the upgrade to 0.6.0 is not finished"));
 }

@@ -72,6 +72,7 @@ pub(crate) fn response(name: &str, meta: &Meta) -> FakeResponse {
         }
         "comparison" => return FakeResponse::Operate(comparison()),
         "backup" => return FakeResponse::Operate(backup(rest)),
+        "upgrade" => return FakeResponse::Operate(upgrade()),
         "takeover" => return FakeResponse::Operate(takeover(rest)),
         "limits" => return FakeResponse::Operate(limits()),
         "autopilot" => return FakeResponse::Operate(autopilot(rest)),
@@ -838,6 +839,14 @@ fn backup(kind: &str) -> OperationResponse {
         }),
         _ => Response::Status(Box::new(status)),
     }))
+}
+
+fn upgrade() -> OperationResponse {
+    use model::upgrade::{Clients, Server, Status};
+    let server = Server { name: "s1".into(), is_alive: true, ..Server::default() };
+    let clients = vec![Clients { release: Some("0.5.0".into()), count: 2 }];
+    let (release, servers) = ("0.6.0".into(), vec![server]);
+    OperationResponse::Upgrade(Box::new(Status { release, is_finished: false, servers, clients }))
 }
 
 fn takeover(plan: &str) -> OperationResponse {
