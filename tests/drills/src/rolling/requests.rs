@@ -133,6 +133,7 @@ const CHANGING: &[&str] = &[
     "Points",
     "Counters",
     "Samples",
+    "Coordinates",
 ];
 
 /// The service that moves with the leadership.

@@ -154,20 +154,18 @@ impl Drill<'_> {
 
     /// Waits until each running server says from its own state whether the upgrade is finished, and counts the old client agent.
     fn expect_finished(&self, is_finished: bool) -> Result<()> {
-        let Programs { new, second_previous, .. } = self.programs;
+        let new = &self.programs.new;
         for server in
             self.site.cluster.running().into_iter().map(|at| &self.site.cluster.agents[at])
         {
             retry(&format!("{} says that finished is {is_finished}", server.spec.name), || {
                 let status = get(server, "/v1/operator/upgrade?stale")?;
-                let has = |list, release: &str| {
-                    items(&status[list]).iter().any(|it| it["Release"] == release)
+                let has = |list, release: Option<&str>| {
+                    items(&status[list]).iter().any(|it| it["Release"].as_str() == release)
                 };
                 ensure!(status["Finished"] == is_finished, "{status}");
-                ensure!(
-                    has("Servers", &new.release) && has("Clients", &second_previous.release),
-                    "{status}"
-                );
+                // A client agent of 0.4.0 announces no release.
+                ensure!(has("Servers", Some(&new.release)) && has("Clients", None), "{status}");
                 Ok(())
             })?;
         }
