@@ -6,7 +6,6 @@ use model::{
     Error, Index, NewEvent, Operation, OperationResponse, Peers, RaftConfiguration, RaftServer,
     TokenCheck, Uuid,
 };
-use protocol::Leveled as _;
 use rpc::{Consistency, Hop, OperateOptions, Request, Response, ServerError};
 
 use crate::access::{self, source};
@@ -32,8 +31,7 @@ pub(crate) async fn operate(
     }
     crate::hold::check_operation(&core.local, &operation)?;
     let needs_leader = match operation {
-        // An older leader couldn't answer it.
-        Operation::Upgrade => directory::require_level(&core.local, operation.level()).is_ok(),
+        Operation::Upgrade => !crate::upgrade::answers_itself(core),
         _ => operation.needs_leader() || source::is_remote_lookup(&operation, &options),
     };
     // The members are in the log, not in the state, and help to find out why there is no leader.

@@ -36,10 +36,13 @@ impl TooOld {
         self.0.lock().contains(&id)
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.lock().is_empty()
+    }
+
     /// Returns whether a message of Raft is from such a server.
     pub(crate) fn has_sent(&self, message: &Bytes) -> bool {
-        let is_empty = self.0.lock().is_empty();
-        !is_empty && consensus::claimant_of(message).is_some_and(|id| self.contains(id))
+        !self.is_empty() && consensus::claimant_of(message).is_some_and(|id| self.contains(id))
     }
 }
 

@@ -88,6 +88,14 @@ pub(crate) async fn found(proposer: &Proposer) -> Result<(), Error> {
     }
 }
 
+/// Returns whether this server reports the [`status`] in place of the leader, which may be too old for it.
+///
+/// Without a leader it may have missed the last step, so only a server that refuses others answers then.
+pub(crate) fn answers_itself(core: &Core) -> bool {
+    directory::require_level(&core.local, FeatureLevel::NEWEST).is_err()
+        && (core.leadership.knows_leader() || !core.local.too_old.is_empty())
+}
+
 /// Returns what this server knows of the upgrade.
 pub(crate) fn status(local: &LocalServer) -> upgrade::Status {
     let members = local.gossip.iter().flat_map(gossip::Gossip::members);

@@ -89,15 +89,16 @@ fn print(status: &UpgradeStatus, console: &mut Console<'_>) {
     table.print(console);
     let counts = Vec::from_iter(clients.iter().map(|it| match &it.release {
         Some(release) => format!("{} of {release}", it.count),
-        None => format!("{} of 0.4.0, 0.5.0 or HashiCorp's that announce no release", it.count),
+        None => format!("{} of an earlier release", it.count),
     }));
     let counts = if counts.is_empty() { "none".to_owned() } else { counts.join(", ") };
     console.println(format_args!("\nClient agents: {counts}\n"));
     if *finished {
         return console.println(format_args!("The upgrade to {release} is finished."));
     }
-    console
-        .println(format_args!("The upgrade to {release} is not finished, so servers can go back."));
+    console.println(format_args!(
+        "The upgrade to {release} is not finished, so servers can go back one release."
+    ));
     EFFECT.lines().for_each(|line| console.println(line));
     let older = servers.iter().filter(|it| it.release.as_ref() != Some(release));
     let older = Vec::from_iter(older.map(|it| it.name.as_str()));

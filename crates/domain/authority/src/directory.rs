@@ -16,8 +16,9 @@ use crate::{PrivateKey, roots};
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
 /// What precedes the [`Identity`] on a server whose upgrade is finished. Older releases renew their certificate before they
-/// look at the log. They fail at this string in MessagePack, and show it.
-const FINISHED: &[u8] = b"\xd9\x38the upgrade is finished, so start release 0.6.0 or later";
+/// look at the log. They read this as an identity whose `founding` has a row of an unknown kind, and show that name.
+const FINISHED: &[u8] = b"\x97\x92\x90\x00\x90\xc0\x90\xc0\xc2\x93\x91\x93\xa0\xd9\x38\
+    the upgrade is finished, so start release 0.6.0 or later";
 
 /// Held while the file of the [`Identity`] is replaced, since that keeps a part of it.
 static SAVING: Mutex<()> = Mutex::new(());
@@ -256,4 +257,15 @@ fn write(path: &Path, content: &[u8]) -> io::Result<()> {
     create_parents(path)
         .and_then(|()| replace(path, content, Readers::Owner))
         .map_err(|it| failed(path, it))
+}
+
+#[cfg(test)]
+mod upgrade_tests {
+    use super::*;
+
+    #[test]
+    fn a_reader_that_doesnt_know_the_prefix_shows_what_to_do() {
+        let error = wire::compact::from_slice_skipping::<Identity>(FINISHED).unwrap_err();
+        assert!(error.to_string().contains("so start release 0.6.0 or later"), "{error}");
+    }
 }

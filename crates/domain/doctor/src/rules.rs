@@ -27,8 +27,8 @@ const NAMES_MAX: usize = 10;
 
 /// Returns the findings about a running agent and its servers, worst first. A missing leader is the first of all.
 pub fn diagnose_agent(facts: &Agent) -> Vec<Finding> {
-    let mut findings =
-        vec![hashicorp::only_theirs(facts).unwrap_or_else(|| leader::explain(facts))];
+    let leader = hashicorp::only_theirs(facts).unwrap_or_else(|| leader::explain(facts));
+    let mut findings = vec![upgrade::explain_leader(facts, leader)];
     findings.extend(servers::generations(facts));
     findings.extend(hashicorp::check(facts));
     findings.extend(servers::clusters(facts));

@@ -218,7 +218,10 @@ fn normalize(value: Value) -> Value {
             Value::Object(fields.collect())
         }
         Value::Array(values) => {
-            let values = values.into_iter().filter(|it| it["ServiceID"] != BACKUP);
+            // An agent forgets failed members when it restarts.
+            let is_failed = |it: &Value| it["DelegateCur"].is_number() && it["Status"] == 4;
+            let values =
+                values.into_iter().filter(|it| it["ServiceID"] != BACKUP && !is_failed(it));
             let mut values: Vec<Value> = values.map(normalize).collect();
             values.sort_by_key(Value::to_string);
             values.dedup();

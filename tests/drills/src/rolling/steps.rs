@@ -119,7 +119,9 @@ impl Drill<'_> {
         server.spec.program.clone_from(&previous.path);
         server.try_start()?;
         let exit = server.exit_within(harness::TIMEOUT)?;
-        ensure!(matches!(exit, Exit::Exited(1..)), "{exit:?}: {}", server.process().log());
+        let log = server.process().log();
+        let says_why = log.contains(&format!("start release {}", new.release));
+        ensure!(matches!(exit, Exit::Exited(1..)) && says_why, "{exit:?}: {log}");
         let after = files(&server.data_dir())?;
         let changed =
             before.keys().chain(after.keys()).find(|it| before.get(*it) != after.get(*it));

@@ -12,8 +12,8 @@ const OFFSET_MIN_MS: u64 = 2_000;
 
 /// Reports failed probes of client agents, and of servers that show a sign of life.
 pub(super) fn ports(facts: &Agent) -> Vec<Finding> {
-    let up: BTreeSet<_> =
-        facts.servers.iter().filter(|it| facts.is_up(it)).map(|it| &it.peer.name).collect();
+    let up = facts.servers.iter().filter(|it| facts.is_up(it)).map(|it| &it.peer.name);
+    let up: BTreeSet<_> = up.filter(|it| !super::upgrade::is_refused(facts, it)).collect();
     let mut probes = Vec::new();
     for report in facts.reports() {
         let servers = report.probes.iter().chain(&report.pings).filter(|it| up.contains(&it.to));

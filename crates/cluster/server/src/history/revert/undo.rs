@@ -97,7 +97,9 @@ fn covered(
         (Viewer::new(view, &caller.permissions, None), Agents::new(view, &reversals));
     reversals.retain(|reversal| {
         let RowChange { kind, before, after, .. } = &reversal.change;
-        if (before, after) == (&Slot::Absent, &Slot::Absent) && reversal.overwritten.is_none() {
+        // The end of an upgrade has no versions.
+        let is_void = (before, after) == (&Slot::Absent, &Slot::Absent) && *kind != Kind::Operator;
+        if is_void && reversal.overwritten.is_none() {
             return false;
         }
         let reason = if agents.own(reversal) {
