@@ -27,7 +27,13 @@ fn restore_and_save(bytes: &[u8], unknown: UnknownRecords) -> Option<Vec<u8>> {
         index += 1;
         store.apply(index, 1, LogEntry::new(0, command)).result
     };
-    let begin = RestoreBegin { id, last_index: verified.last_index, snapshot_index: 0, part: None };
+    let begin = RestoreBegin {
+        follows: Vec::new(),
+        id,
+        last_index: verified.last_index,
+        snapshot_index: 0,
+        part: None,
+    };
     // An implausibly large index is rejected here. A server checks it before proposing the restore.
     apply(Command::RestoreBegin(begin)).ok()?;
     let mut chunks = Chunks::open(bytes).expect("the same bytes were read before");

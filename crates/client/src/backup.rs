@@ -122,17 +122,23 @@ pub struct Rehearsal {
     point_time_ms: u64,
     duration: Duration,
     failure: Option<String>,
+    has_wrong_key: bool,
 }
 
 impl Rehearsal {
     /// Describes the rebuild of the point with this index and this time, in milliseconds since 1970.
     pub fn new(point_index: u64, point_time_ms: u64, duration: Duration) -> Self {
-        Self { point_index, point_time_ms, duration, failure: None }
+        Self { point_index, point_time_ms, duration, failure: None, has_wrong_key: false }
     }
 
     /// Describes why a store doesn't restore its latest point. The servers then have a new snapshot saved there.
     pub fn failed(why: String) -> Self {
         Self { failure: Some(why), ..Self::new(0, 0, Duration::ZERO) }
+    }
+
+    /// Describes that the given keys don't open a store. The verdict then fails until a rehearsal succeeds.
+    pub fn with_wrong_key(why: String) -> Self {
+        Self { has_wrong_key: true, ..Self::failed(why) }
     }
 }
 
@@ -165,6 +171,9 @@ pub struct BackupSynced {
     /// What may still keep a write from being restored.
     #[serde(default)]
     pub warnings: Vec<String>,
+    /// Whether every continuous destination has a new snapshot too.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub saved: bool,
 }
 
 fn duration(time: Duration) -> String {
@@ -192,6 +201,7 @@ fn destination(part: &DestinationReport) -> Value {
         "Alarms": alarms,
         "NeedsBase": needs_base,
         "AuditedSync": audit.sync,
+        "SavedSync": audit.snapshot,
         "Contested": audit.is_contested,
     })
 }
@@ -243,6 +253,20 @@ impl Client {
             .await
     }
 
+    /// Like [`Self::backup_sync`], and has a snapshot saved and old ones removed. An agent before 0.6.0 only syncs, which
+    /// [`BackupSynced::saved`] shows.
+    ///
+    /// # Errors
+    /// As [`Self::backup_sync`].
+    pub async fn backup_sync_with_snapshot(
+        &self,
+        wait: Duration,
+        options: &WriteOptions,
+    ) -> Result<BackupSynced, Error> {
+        let request = request(Method::PUT, "/sync", options).parameter("wait", duration(wait));
+        self.backup_call(request.parameter("snapshot", String::new())).await
+    }
+
     /// Tells the servers that a rebuild from the store with this description has succeeded.
     ///
     /// # Errors
@@ -258,6 +282,7 @@ impl Client {
         let body = json!({
             "Store": store,
             "Failure": rehearsal.failure,
+            "WrongKey": rehearsal.has_wrong_key,
             "PointIndex": rehearsal.point_index,
             "PointTime": time.to_string(),
             "Duration": duration(Duration::from_millis(
@@ -311,12 +336,14 @@ impl Client {
         struct Received {
             number: u64,
             index: u64,
+            #[serde(default)]
+            snapshot: u64,
         }
         // Agents recognize a request that waits by a positive index.
         let request =
             request(Method::GET, "/syncs", options).parameter("index", known.max(1).to_string());
-        let Received { number, index } = self.backup_call(request).await?;
-        Ok(model::backup::Wanted { number, index })
+        let Received { number, index, snapshot } = self.backup_call(request).await?;
+        Ok(model::backup::Wanted { number, index, snapshot })
     }
 
     async fn backup_call<T: DeserializeOwned>(&self, request: ApiRequest) -> Result<T, Error> {

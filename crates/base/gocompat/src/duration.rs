@@ -96,6 +96,19 @@ impl GoDuration {
         Ok(Self(if negative { -total } else { total }))
     }
 
+    /// Like [`Self::parse`], and also takes whole days of 24 hours at the start, as in `14d` and `1d12h`.
+    ///
+    /// # Errors
+    /// As [`Self::parse`].
+    pub fn parse_with_days(text: &str) -> Result<Self, DurationError> {
+        let days =
+            text.split_once('d').and_then(|(it, rest)| Some((it.parse::<u32>().ok()?, rest)));
+        match days.filter(|(_, rest)| rest.is_empty() || Self::parse(rest).is_ok()) {
+            Some((days, rest)) => Self::parse(&format!("{}h{rest}", u64::from(days) * 24)),
+            None => Self::parse(text),
+        }
+    }
+
     /// Converts it to a standard duration. A negative one becomes zero.
     pub fn to_std(self) -> std::time::Duration {
         std::time::Duration::from_nanos(u64::try_from(self.0).unwrap_or(0))
@@ -154,6 +167,16 @@ impl fmt::Display for GoDuration {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn days_are_taken_on_request() {
+        for (text, same) in [("14d", "336h"), ("1d12h", "36h"), ("90m", "90m")] {
+            assert_eq!(GoDuration::parse_with_days(text), GoDuration::parse(same));
+        }
+        for text in ["d", "-1d", "1.5d", "1d1d", "1days", "999999d"] {
+            GoDuration::parse_with_days(text).unwrap_err();
+        }
+    }
 
     #[test]
     fn parses_and_formats() {

@@ -23,6 +23,7 @@ use model::history::ArchivePosition;
 use rpc::{Consistency, OperateOptions};
 use tokio::time::{Instant, timeout};
 
+pub use self::carrier::recorded_backup;
 pub use self::handle::{
     BackupAssignment, BackupConfig, BackupFounding, Backups, CheckSetting, InvalidSetting,
 };
@@ -68,11 +69,18 @@ pub(crate) async fn execute(
             let (store, time_ms) = (memory::name(&rehearsal.store), core.local.clock.now_ms());
             let failure = rehearsal.failure.as_deref().map(memory::sentence);
             let rehearsal = Rehearsal { store, time_ms, failure, ..*rehearsal };
-            core.backups.update(|it| it.rehearse(rehearsal));
+            let stores = core.local.state.view().backup().map(|it| it.stores.clone());
+            core.backups.update(|memory| {
+                stores.iter().for_each(|it| memory.follow(it, time_ms));
+                memory.rehearse(rehearsal)
+            })?;
             spread(core).await;
         }
         Request::Report(report) => return record_report(core, report).map(Response::Receipt),
-        Request::Sync(time) => return sync::sync(core, *time).await.map(Response::Synced),
+        Request::Sync(time) | Request::SyncWithSnapshot(time) => {
+            let saves = matches!(request, Request::SyncWithSnapshot(_));
+            return sync::sync(core, *time, saves).await.map(Response::Synced);
+        }
         Request::AwaitSync(known) => return sync::wanted(core, *known).await.map(Response::Wanted),
     }
     let status = status(core);

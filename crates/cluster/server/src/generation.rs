@@ -108,10 +108,14 @@ impl Generations {
         self.record.lock().generation.as_ref().map(|it| it.id)
     }
 
+    /// Returns the id and the rank of this server's generation, if it has one.
+    pub(crate) fn ranked(&self) -> Option<GenerationTag> {
+        self.record.lock().generation.as_ref().map(Generation::tag)
+    }
+
     /// Returns the value of this server's tag.
     fn tag(&self) -> String {
-        let tag = self.record.lock().generation.as_ref().map(Generation::tag);
-        tag.map_or_else(|| GenerationTag::NONE.to_owned(), |tag| tag.to_string())
+        self.ranked().map_or_else(|| GenerationTag::NONE.to_owned(), |tag| tag.to_string())
     }
 
     pub(crate) fn publish(&self, gossip: &Gossip) {

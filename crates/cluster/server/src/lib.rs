@@ -74,6 +74,7 @@ mod write;
 
 pub use backups::{
     BackupAssignment, BackupConfig, BackupFounding, Backups, CheckSetting, InvalidSetting,
+    recorded_backup,
 };
 pub use clock::{SystemClock, WallClock};
 pub use config::{Config, SnapshotExecution};

@@ -23,6 +23,8 @@ pub struct RebuildOptions {
     pub is_clone: bool,
     /// The prefix of the keys to leave out.
     pub omitted_keys: Option<Text>,
+    /// The lowest rank of the new generation, whatever the clock says.
+    pub rank_min: u64,
 }
 
 impl Reviser for RebuildOptions {
@@ -60,9 +62,10 @@ pub(crate) async fn rebuild(
     options: RebuildOptions,
     archive: ByteStream,
 ) -> Result<Rebuilt, Error> {
-    let (mut checked, RebuildOptions { index_margin, is_clone, .. }) =
+    let (mut checked, RebuildOptions { index_margin, is_clone, rank_min, .. }) =
         restore::verify_revised(&core.local, None, archive, options).await?;
     checked.snapshot_index = checked.snapshot_index.saturating_add(index_margin);
+    checked.verified.follows.retain(|_| !is_clone);
     let trust = checked.credentials.trust.clone();
     if checked.verified.finished.is_some() {
         // First, since the restore gives the rows the form of this cluster.
@@ -70,7 +73,8 @@ pub(crate) async fn rebuild(
     }
     let summary = restore::replicate(core, &Author::Leader, checked, None).await?;
     if !is_clone {
-        let marked = core.local.generations.files.rebuild(core.local.consensus.id()).await;
+        let marked =
+            core.local.generations.files.rebuild(core.local.consensus.id(), rank_min).await;
         marked
             .map_err(|error| Error::Internal(format!("cannot record the generation: {error}")))?;
     }

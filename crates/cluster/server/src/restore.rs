@@ -245,8 +245,8 @@ async fn send(
 ) -> Result<Vec<String>, Error> {
     let VerifiedArchive { state, snapshot_index, verified, part, credentials, takeover } = checked;
     let proposer = &core.proposer;
-    let begin =
-        RestoreBegin { id, last_index: verified.last_index, snapshot_index, part: part.clone() };
+    let (last_index, follows) = (verified.last_index, verified.follows);
+    let begin = RestoreBegin { id, last_index, snapshot_index, part: part.clone(), follows };
     proposer.propose_for(author, Command::RestoreBegin(begin)).await.map_err(
         |error| match error {
             // Nothing has begun.

@@ -363,7 +363,7 @@ impl Server {
     /// # Errors
     /// Those of the disk.
     pub async fn mark_rebuilt(&self) -> std::io::Result<()> {
-        self.core.local.generations.files.rebuild(self.consensus().id()).await
+        self.core.local.generations.files.rebuild(self.consensus().id(), 0).await
     }
 
     /// Makes this server's generation replace the others in the pool, and returns the names of their servers.

@@ -36,7 +36,7 @@ pub(crate) fn needed_by(command: &Command) -> Space {
         ),
         // Disabling and purging free space, and a backup needs its new timeline.
         Command::History(op) => match &**op {
-            HistoryOp::Configure(_) | HistoryOp::Purge(_) => true,
+            HistoryOp::Configure(_) | HistoryOp::Purge(_) | HistoryOp::Recover(_) => true,
             HistoryOp::Revert(revert) => revert.rows.iter().all(|row| row.image.is_none()),
         },
         Command::Deregister(_)

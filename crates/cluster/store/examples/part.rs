@@ -82,6 +82,7 @@ fn measure(what: &str, section: Section, then: Vec<Command>, since: Vec<Command>
     lap(&mut times);
     let id = Uuid::from_u128(1);
     log.apply(Command::RestoreBegin(RestoreBegin {
+        follows: Vec::new(),
         id,
         last_index: verified.last_index,
         snapshot_index: 0,

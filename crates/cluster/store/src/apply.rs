@@ -146,6 +146,7 @@ impl Applier<'_> {
             }
             Command::History(op) => match *op {
                 HistoryOp::Configure(change) => Ok(self.configure_history(change)),
+                HistoryOp::Recover(id) => Ok(self.recover_history(id)),
                 HistoryOp::Purge(purge) => Ok(self.purge_history(purge)),
                 HistoryOp::Revert(_) => {
                     Err(Error::Internal("revert applied to the live state".to_owned()))

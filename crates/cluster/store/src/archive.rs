@@ -12,12 +12,8 @@
 use std::io::{self, Write};
 
 use hashicorp::encode_record;
-use model::Index;
-use protocol::{FeatureLevel, hidden};
-use wire::msgpack::{DecodeError, Decoder, Encoder};
 
 use crate::state::State;
-use crate::tables::Table;
 use crate::view::View;
 
 mod acl;
@@ -27,6 +23,7 @@ mod coordinate;
 mod credentials;
 mod enterprise;
 mod error;
+mod header;
 mod import;
 mod invalid_record;
 mod items;
@@ -48,6 +45,7 @@ pub use crate::tables::kv_replication::ReplicatedKey;
 pub use autopilot::encode_autopilot;
 pub use credentials::{AbsentTokens, Credentials, Revision};
 pub use error::{RecordPosition, StateError};
+pub use header::Header;
 pub use import::{RecordFilter, Warnings};
 pub use invalid_record::{InvalidRecord, RowError, UuidError};
 pub use items::{Item, ItemKind, ItemReader, ItemVisitor, is_known};
@@ -107,7 +105,7 @@ fn for_each_record<E>(
     state: &State,
     mut emit: impl FnMut(&dyn Fn(&mut Vec<u8>)) -> Result<(), E>,
 ) -> Result<(), E> {
-    emit(&|out| encode_header(out, state.indexes.max(&Table::ALL), state.finished))?;
+    emit(&|out| Header::of(state).encode(out))?;
     for node in state.catalog.nodes() {
         let lower = node.name.to_lowercase();
         emit(&|out| catalog::encode(begin(out, RecordKind::Register), node, None, None))?;
@@ -144,9 +142,7 @@ fn for_each_record<E>(
         emit(&|out| encode_record(begin(out, RecordKind::BindingRule), row))?;
     }
     for row in state.trust.iter() {
-        let mut row = row.clone();
-        hidden::hide_trust_row(&mut row);
-        emit(&|out| trust::encode(begin(out, RecordKind::Trust), &row))?;
+        emit(&|out| trust::encode(begin(out, RecordKind::Trust), row))?;
     }
     for row in state.kv.iter() {
         emit(&|out| kv::encode(begin(out, RecordKind::Kvs), &row.parts()))?;
@@ -161,26 +157,4 @@ fn for_each_record<E>(
         emit(&|out| kv_replication::encode(begin(out, RecordKind::ReplicatedKey), &key))?;
     }
     Ok(())
-}
-
-/// Encodes the header. The original and older releases skip the second field.
-fn encode_header(out: &mut Vec<u8>, last_index: Index, finished: Option<FeatureLevel>) {
-    let mut out = Encoder::new(out);
-    out.map_len(1 + usize::from(finished.is_some())).raw(b"LastIndex").uint(last_index);
-    if let Some(level) = finished {
-        out.raw(b"FinishedLevel").uint(level.number() as u64);
-    }
-}
-
-/// Decodes the header: the highest index of any table, and the level of the last upgrade that was finished.
-fn decode_header(bytes: &[u8]) -> Result<(Index, Option<FeatureLevel>), DecodeError> {
-    let mut values = [None; 2];
-    let mut decoder = Decoder::new(bytes);
-    decoder.fields(&["LastIndex", "FinishedLevel"], |value, field| {
-        values[field] = Some(value.uint()?);
-        Ok::<_, DecodeError>(())
-    })?;
-    decoder.finish()?;
-    let level = |number| FeatureLevel::from_number(usize::try_from(number).unwrap_or(usize::MAX));
-    Ok((values[0].unwrap_or(0), values[1].map(level)))
 }

@@ -230,7 +230,7 @@ fn settings(state: &State) -> RowSum {
         sum.add(hash_row(entry));
     }
     if let Some(level) = state.finished {
-        sum.add(hash_row(&level));
+        sum.add(hash_row(&(level, &state.follows)));
     }
     if let Some(history) = &state.history {
         let ((high, low), last) = (history.timeline.id.as_u64_pair(), history.last);

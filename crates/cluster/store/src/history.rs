@@ -11,6 +11,7 @@ mod replay;
 mod revert;
 mod row_key;
 mod settings;
+mod succession;
 
 pub use codec::{DecodeError, decode, decode_image, encode, encode_image, parts, weight};
 pub use digest::RecordedDigest;

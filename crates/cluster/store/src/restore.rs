@@ -28,6 +28,7 @@ pub(crate) struct OpenRestore {
     loader: Loader,
     /// The part of the state to restore; `None` for all of it.
     part: Option<RestorePart>,
+    follows: Vec<model::history::TimelineEnd>,
 }
 
 /// The completely loaded state of a restore.
@@ -62,6 +63,7 @@ impl OpenRestore {
             hash: Hasher::default(),
             loader: Loader::new(begin.last_index),
             part: begin.part.clone(),
+            follows: begin.follows.clone(),
         })
     }
 
@@ -126,6 +128,8 @@ impl OpenRestore {
         state.backup.clone_from(&live.backup);
         state.history.clone_from(&live.history);
         state.finished = live.finished;
+        state.follows.clone_from(&live.follows);
+        state.follow(&self.follows);
         // Rows may have higher indexes than the header claims, and blocking queries compare with those.
         let newest = state.indexes.newest();
         check_index(newest)?;

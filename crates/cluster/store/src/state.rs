@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use model::history::HistoryState;
+use model::history::{HistoryState, TimelineEnd};
 use model::{AutopilotConfig, Index, Lane};
 
 use crate::changes::Changes;
@@ -62,6 +62,8 @@ pub(crate) struct State {
     pub(crate) takeover: Option<Arc<model::takeover::Entry>>,
     /// `None` while history is disabled.
     pub(crate) history: Option<HistoryState>,
+    /// The ends of the timelines from which this state has come, oldest first. Empty until an upgrade is finished.
+    pub(crate) follows: Arc<Vec<TimelineEnd>>,
 }
 
 impl State {

@@ -60,6 +60,8 @@ flags! {
         timeline: Option<String> as "id",
         /// With -at, leave out the tokens that were deleted after the point.
         keep_deleted_tokens: bool,
+        /// With -at, keep the stores and recipients that were added to the backup after the point.
+        keep_later_settings: bool,
     }
 
     /// Flag for the data directory, which is also checked before the configuration is read.
@@ -260,12 +262,21 @@ fn load_failure(problem: &anyhow::Error, parsed: &Parsed) -> Failure {
 impl RestoreFlags {
     /// Returns the flags that choose and decrypt the state, as `consul snapshot restore` takes them.
     fn selector(&self) -> Result<Vec<String>> {
-        let Self { restore, clone, identity, at, timeline, keep_deleted_tokens } = self;
+        let Self {
+            restore,
+            clone,
+            identity,
+            at,
+            timeline,
+            keep_deleted_tokens,
+            keep_later_settings,
+        } = self;
         let at = at.as_deref().or(timeline.as_ref().map(|_| "latest"));
         ensure!(
             !restore.is_empty() || (!clone && at.is_none() && !keep_deleted_tokens),
             "-clone, -at, -timeline and -keep-deleted-tokens need -restore"
         );
+        ensure!(at.is_some() || !keep_later_settings, "-keep-later-settings needs -at");
         let words = identity.iter().map(|file| format!("-identity={file}"));
         Ok(words
             .chain(at.map(|point| format!("-at={point}")))
@@ -295,8 +306,11 @@ fn start(
         (!restore.is_empty()).then_some(rebuild),
         &mut read_keys,
     )?;
+    let keeps_later_settings = flags.keep_later_settings;
+    let successor = super::snapshot::Successor { settings: &settings, keeps_later_settings };
+    let successor = Some(successor).filter(|_| !flags.clone);
     let mut fetch = |file: &mut std::fs::File| {
-        super::snapshot::fetch_for_agent(restore, selector.clone(), file, console)
+        super::snapshot::fetch_for_agent(restore, selector.clone(), successor, file, console)
     };
     let source = daemon::run::Restore { source: &mut fetch, clone: flags.clone };
     let source = (!restore.is_empty()).then_some(source);

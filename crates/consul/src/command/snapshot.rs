@@ -28,7 +28,7 @@ pub(super) use configure::{CONFIGURE, configure};
 pub(super) use decode::{DECODE, decode};
 pub(super) use inspect::{INSPECT, inspect};
 pub(super) use list::{LIST, SHOW, list, show};
-pub(super) use rebuild::fetch_for_agent;
+pub(super) use rebuild::{Successor, fetch_for_agent};
 pub(super) use redact::{REDACT, redact};
 pub(super) use rehearse::{REHEARSE, rehearse};
 pub(super) use release::{RELEASE, release};

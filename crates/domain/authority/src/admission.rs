@@ -180,10 +180,11 @@ pub fn join(
         token: new_secret(),
         join_token: id,
         enrolled_ms: context.now_ms,
+        is_replaced: false,
     };
     let mut change = enroll(before.as_ref(), &node, context.cluster);
     if let Some(before) = &before {
-        revocation::bar(rows, holders, before, &mut change);
+        revocation::replace(rows, holders, before, &mut change);
     }
     if let Some(datacenter) = &new_datacenter {
         change.new_tokens = vec![management_token(
@@ -246,7 +247,7 @@ pub fn renew(rows: Rows<'_>, applicant: &Application) -> Result<Enrollment, Refu
 
 /// Returns the change that gives a node its row and its token, in place of an earlier holder of its name.
 ///
-/// The caller [bars](revocation::bar) that one.
+/// The caller [bars](revocation::replace) that one.
 pub fn enroll(
     before: Option<&Enrollment>,
     node: &Enrollment,

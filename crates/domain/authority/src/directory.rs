@@ -10,6 +10,7 @@ use model::{Text, TokenId};
 use platform::file::{Readers, create_parents, replace};
 use serde::{Deserialize, Serialize};
 
+pub use crate::barred::Barred;
 use crate::{PrivateKey, roots};
 
 /// The most bytes that are read from a file.
@@ -18,7 +19,7 @@ const FILE_BYTES_MAX: u64 = 4 << 20;
 /// What precedes the [`Identity`] on a server whose upgrade is finished. Older releases renew their certificate before they
 /// look at the log. They read this as an identity whose `founding` has a row of an unknown kind, and show that name.
 const FINISHED: &[u8] = b"\x97\x92\x90\x00\x90\xc0\x90\xc0\xc2\x93\x91\x93\xa0\xd9\x38\
-    the upgrade is finished, so start release 0.6.0 or later";
+    the upgrade is finished, so start release 0.6.0 or later\xc0\x90\x90";
 
 /// Held while the file of the [`Identity`] is replaced, since that keeps a part of it.
 static SAVING: Mutex<()> = Mutex::new(());
@@ -45,6 +46,9 @@ pub struct Identity {
     /// The hashes of the keys of revoked servers, as of its last certificate from another agent.
     #[serde(default)]
     pub revoked_servers: Vec<Text>,
+    /// In which generations those count.
+    #[serde(default, skip_serializing_if = "model::is_default")]
+    pub barred: Barred,
     /// Whether `-clone` has made the restored data another cluster's.
     #[serde(default, skip_serializing_if = "model::is_default")]
     pub is_clone: bool,

@@ -5,6 +5,7 @@
 
 pub mod admission;
 pub mod application;
+mod barred;
 pub mod certificates;
 pub mod directory;
 pub mod gossip_keys;

@@ -400,14 +400,11 @@ impl Renewal {
     }
 
     fn take_grant(&mut self, grant: Grant) {
+        self.change().take_revoked(&grant);
         self.set_chain(grant.chain);
         let identity = self.change();
         (identity.roots, identity.membership) = (grant.roots, grant.membership);
         identity.authority = grant.authority;
-        // A leader of an older release sends none.
-        if !grant.revoked_servers.is_empty() {
-            identity.revoked_servers = grant.revoked_servers;
-        }
     }
 
     /// Asks about the tokens at the start, after a refusal, and now and then for those that no request uses.

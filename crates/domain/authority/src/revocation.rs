@@ -42,21 +42,25 @@ pub fn is_revoked(rows: Rows<'_>, node: &str, key_hash: &[u8]) -> bool {
     is_barred(key_hash) || is_barred(&holder_hash(node, key_hash))
 }
 
-/// Adds the row that bars the holder of a name to a change. Returns the other nodes that keep its key in use.
-pub fn bar(
+/// Adds to a change the row that bars the holder of a name, because another takes it.
+pub fn replace(rows: Rows<'_>, holders: Holders<'_>, node: &Enrollment, change: &mut TrustChange) {
+    bar(rows, holders, Enrollment { is_replaced: true, ..node.clone() }, change);
+}
+
+/// Returns the other nodes that keep the key in use.
+fn bar(
     rows: Rows<'_>,
     holders: Holders<'_>,
-    node: &Enrollment,
+    mut node: Enrollment,
     change: &mut TrustChange,
 ) -> Vec<Enrollment> {
     let is_key_barred = rows(&TrustRow::revoked_name(&node.key_hash)).is_some();
     let mut others = holders(&node.key_hash);
     others.retain(|it| it.node != node.node && !is_key_barred);
-    let mut row = node.clone();
-    if is_key_barred || !others.is_empty() || tokens::datacenter_of(node).is_some() {
-        row.key_hash = holder_hash(&node.node, &node.key_hash);
+    if is_key_barred || !others.is_empty() || tokens::datacenter_of(&node).is_some() {
+        node.key_hash = holder_hash(&node.node, &node.key_hash);
     }
-    change.put(None, TrustRow::Revoked(row));
+    change.put(None, TrustRow::Revoked(node));
     // Without this condition, concurrent revocations of all holders would leave the key valid.
     if let Some(other) = others.first() {
         change.put(Some(TrustRow::Node(other.clone())), TrustRow::Node(other.clone()));
@@ -64,7 +68,7 @@ pub fn bar(
     others
 }
 
-/// Like [`bar`], and also deletes the node's row and its token.
+/// Bars the holder of a name, and deletes its row and its token. Returns the other nodes that keep its key in use.
 pub fn revoke(
     rows: Rows<'_>,
     holders: Holders<'_>,
@@ -73,5 +77,17 @@ pub fn revoke(
 ) -> Vec<Enrollment> {
     change.delete(TrustRow::Node(node.clone()));
     change.deleted_tokens.push(node.token.clone());
-    bar(rows, holders, node, change)
+    bar(rows, holders, node.clone(), change)
+}
+
+/// Bars the former holders of a name in every generation. `revoked` are all barred nodes.
+pub fn revoke_former<'a>(
+    revoked: impl Iterator<Item = &'a Enrollment>,
+    name: &str,
+    change: &mut TrustChange,
+) {
+    for former in revoked.filter(|it| it.is_replaced && it.node.eq_ignore_ascii_case(name)) {
+        let barred = Enrollment { is_replaced: false, ..former.clone() };
+        change.put(Some(TrustRow::Revoked(former.clone())), TrustRow::Revoked(barred));
+    }
 }

@@ -29,6 +29,8 @@ pub struct Agent {
     pub backup: Observed<Backup>,
     /// Why the leader's last attempt to replicate the ACLs has failed.
     pub acl_replication: Option<String>,
+    /// The datacenters that have joined this one with a token, and are not in the WAN pool.
+    pub absent_datacenters: Vec<String>,
     /// The leader's comparison of the servers' states.
     pub states: Observed<Vec<ComparedState>>,
     /// What protects this agent.

@@ -159,6 +159,9 @@ pub struct Audit {
     pub sync: u64,
     /// Whether a restore of the latest point would fail: the store has another cluster's backup too, or denies reading.
     pub is_contested: bool,
+    /// The last [wish for a snapshot](Wanted::snapshot) that the store has one for.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub snapshot: u64,
 }
 
 /// What the syncs at a leader wait for.
@@ -168,6 +171,9 @@ pub struct Wanted {
     pub number: u64,
     /// The highest index that one has asked for.
     pub index: Index,
+    /// The number of the last one that waits for a snapshot; 0 if none does.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub snapshot: u64,
 }
 
 /// The newest snapshot of a cluster at a destination.
@@ -213,6 +219,9 @@ pub struct Rehearsal {
     pub time_ms: u64,
     /// Why the store doesn't restore its latest point; `None` if the rebuild has succeeded.
     pub failure: Option<String>,
+    /// Whether it has failed since its keys don't open the store, which no new snapshot repairs.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub has_wrong_key: bool,
 }
 
 /// Whether a disaster would be survived.
@@ -321,6 +330,9 @@ pub struct Synced {
     pub index: Index,
     /// What may still keep a write from being restored, in sentences.
     pub warnings: Vec<String>,
+    /// Whether each of them has a new snapshot too.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub has_saved: bool,
 }
 
 /// A request about backups.
@@ -338,6 +350,8 @@ pub enum Request {
     Sync(Duration),
     /// Waits some seconds for a sync with another number than this, and returns [`Response::Wanted`].
     AwaitSync(u64),
+    /// Like [`Self::Sync`], and has a snapshot saved and old ones removed.
+    SyncWithSnapshot(Duration),
 }
 
 impl Request {

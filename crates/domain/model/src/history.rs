@@ -87,6 +87,32 @@ impl Timeline {
     }
 }
 
+/// The last record that a cluster has of a timeline. A later timeline *follows* it. Its text is `TIMELINE:INDEX`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TimelineEnd {
+    /// The timeline's id.
+    pub timeline: Uuid,
+    /// The record's index; 0 if that is unknown.
+    pub index: Index,
+}
+
+impl TimelineEnd {
+    /// The most ends that a cluster remembers.
+    pub const KEPT: usize = 16;
+
+    /// Parses its text.
+    pub fn parse(text: &str) -> Option<Self> {
+        let (timeline, index) = text.split_once(':')?;
+        Some(Self { timeline: timeline.parse().ok()?, index: index.parse().ok()? })
+    }
+}
+
+impl std::fmt::Display for TimelineEnd {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}:{}", self.timeline, self.index)
+    }
+}
+
 /// The removal of the images of some objects, except the versions that were current at its index.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Purge {

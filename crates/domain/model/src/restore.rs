@@ -34,6 +34,9 @@ pub struct RestoreBegin {
     /// `None` is left out of the serialized form, which releases without partial restores can read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub part: Option<RestorePart>,
+    /// The ends of the timelines that the archive's state follows, from its header.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub follows: Vec<crate::history::TimelineEnd>,
 }
 
 /// A chunk of consecutive records in the archive's encoding.

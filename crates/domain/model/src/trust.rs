@@ -3,6 +3,7 @@
 mod gossip_keys;
 mod request;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -121,6 +122,13 @@ pub struct ClusterSettings {
     pub primary_wan: Vec<String>,
     /// The first management token; in a secondary datacenter, the replication token. Only servers get it.
     pub management_token: TokenId,
+    /// Where the primary datacenter finds those that have joined it, and they find it: names and addresses with the port of
+    /// WAN gossip. Only servers get it.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub datacenters: BTreeMap<String, Vec<String>>,
+    /// A copy of the settings of the servers' backup, from which a rebuild learns them. No agent gets it.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub backup: Option<Box<crate::backup::Settings>>,
 }
 
 /// What a join token admits.
@@ -176,6 +184,9 @@ pub struct Enrollment {
     pub join_token: Uuid,
     /// When it joined, in milliseconds since 1970.
     pub enrolled_ms: u64,
+    /// Whether it is barred only because another has taken its name. That doesn't count in earlier generations.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub is_replaced: bool,
 }
 
 /// A gossip key that a revoked node may know.

@@ -17,22 +17,28 @@ impl Leveled for Command {
     fn level(&self) -> FeatureLevel {
         match self {
             Self::FinishUpgrade(_) => FeatureLevel::Seven,
+            Self::History(op) if matches!(**op, model::history::HistoryOp::Recover(_)) => {
+                FeatureLevel::Seven
+            }
             Self::BackupSet(it) if !it.with_parameters.is_empty() => FeatureLevel::Seven,
             _ => FeatureLevel::OLDEST_SERVER,
         }
     }
 }
 
-fn adds_parameters(request: &model::backup::Request) -> bool {
-    let model::backup::Request::Configure(change) = request else { return false };
-    change.add.iter().any(|store| model::backup::has_parameters(store))
+fn needs_level_seven(request: &model::backup::Request) -> bool {
+    use model::backup::{Request, has_parameters};
+    match request {
+        Request::Configure(change) => change.add.iter().any(|store| has_parameters(store)),
+        request => matches!(request, Request::SyncWithSnapshot(_)),
+    }
 }
 
 impl Leveled for Operation {
     fn level(&self) -> FeatureLevel {
         match self {
             Self::Upgrade => FeatureLevel::Seven,
-            Self::Backup(request) if adds_parameters(request) => FeatureLevel::Seven,
+            Self::Backup(request) if needs_level_seven(request) => FeatureLevel::Seven,
             _ => FeatureLevel::OLDEST_SERVER,
         }
     }

@@ -11,11 +11,12 @@
 //! | that the ACLs were bootstrapped | the name of a change in a checkpoint | until the upgrade is finished |
 //! | the subject of a login | only its token's description | likewise, and for other datacenters |
 //! | a barred gossip key | the row of a revoked node | likewise, and in snapshots and history, which client agents decode |
+//! | the settings of the backup, for a rebuild | a key; see `server/src/backups/carrier.rs` | until the upgrade is finished |
+//! | that a key was only replaced; where other datacenters are; what a timeline follows | none | |
 //! | why the cluster has no node for an applicant | the text of an error | beside the kind, for agents before 0.6.0 |
 //!
 //! The readers stay for ever, because logs, checkpoints, snapshots and stores keep these forms. The writers for unfinished
-//! clusters go with release 0.7.0. The settings and destinations of backups have hidden forms of their own, in
-//! `server/src/backups/carrier.rs` and `memory.rs`.
+//! clusters go with release 0.7.0. The destinations of backups are beside the log, in `server/src/backups/memory.rs`.
 
 mod check_types;
 mod echoed;
@@ -26,14 +27,20 @@ use model::{AclOp, Command};
 
 pub use check_types::{HiddenType, has_standard_type};
 pub use echoed::Echoed;
-pub use rows::{hide_token, hide_trust_row, reveal_trust_row, reveal_unenrolled};
+pub use rows::{
+    hide_token, hide_trust_fields, hide_trust_row, reveal_trust_row, reveal_unenrolled,
+};
 
 /// Gives a command the form that release 0.5.0 reads.
 pub fn hide(command: &mut Command) {
     match command {
         Command::Trust(change) => {
-            change.rows.iter_mut().filter_map(|it| it.after.as_mut()).for_each(hide_trust_row);
+            for row in change.rows.iter_mut().filter_map(|it| it.after.as_mut()) {
+                hide_trust_row(row);
+                hide_trust_fields(row);
+            }
         }
+        Command::RestoreBegin(begin) => begin.follows.clear(),
         Command::Acl(op) => {
             if let AclOp::Login { token, .. } = &mut **op {
                 token.details.subject = model::Text::default();

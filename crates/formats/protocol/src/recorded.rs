@@ -293,7 +293,13 @@ fn kv_replication() -> Messages {
 }
 
 pub(crate) fn commands() -> Vec<Command> {
-    let begin = RestoreBegin { id: id(24), last_index: 25, snapshot_index: 26, part: None };
+    let begin = RestoreBegin {
+        follows: Vec::new(),
+        id: id(24),
+        last_index: 25,
+        snapshot_index: 26,
+        part: None,
+    };
     let restore_part = RestoreBegin { part: Some(part()), ..begin.clone() };
     vec![
         Command::Register(Box::new(Registration {

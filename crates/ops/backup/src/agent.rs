@@ -45,7 +45,7 @@
 //! # Modules
 //!
 //! `leader` runs a `lane` for each destination during a `term`. A lane has the schedule, which `observe` and `takeover` start.
-//! `take` downloads snapshots, `save` uploads one, `verify` verifies it there, and `rotate` removes old ones. `identity` and
+//! `take` downloads snapshots, `save` uploads one, `verify` verifies it there, and `rotate` removes those that `retain` names. `identity` and
 //! `generation` tell clusters apart,
 //! `standing` finds this one's place in a store, and `service` registers the agent with its health checks. `continuous` uploads
 //! the changes between snapshots. `report` sends the `findings` to the servers, and `heartbeat` tells a monitor elsewhere.
@@ -62,6 +62,7 @@ mod metrics;
 mod observe;
 mod removal;
 mod report;
+mod retain;
 mod rng;
 mod rotate;
 mod save;
@@ -95,8 +96,9 @@ use service::{CheckReports, ServiceRegistration};
 use take::Taker;
 use term::LeadershipEnd;
 
-pub use generation::LocalGeneration;
+pub use generation::OwnServer;
 pub use heartbeat::{Heartbeat, InvalidHeartbeat};
+pub use retain::{Preview, PreviewError, preview};
 pub use settings::{Clock, Continuous, Destination, Environment, Host, Settings};
 
 use crate::stores::StoreError;

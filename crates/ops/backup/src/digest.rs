@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::io::Read;
 
 use store::archive::{
-    Item, ItemVisitor, Loader, Record, StateError, TypeName, UnknownRecords, Verified, verify_each,
+    Header, Item, ItemVisitor, Loader, Record, StateError, TypeName, UnknownRecords, Verified,
+    verify_each,
 };
 use store::diff::Fingerprints;
 use wire::archive::{Contents, Meta};
 
 use crate::fingerprints::{DigestBuilder, digest_of};
-use crate::items::{SnapshotError, for_each_record};
+use crate::items::{SnapshotError, read_with_header};
 use crate::pipe::{PipeReader, unpack};
 
 /// A digest of a snapshot's state. It is the same for any two archives of the same state, whatever the order of their records.
@@ -46,24 +47,24 @@ pub struct SnapshotDigest {
 /// # Errors
 /// If the archive is invalid or can't be read.
 pub fn digest(input: impl Read) -> Result<SnapshotDigest, SnapshotError> {
-    digest_with(input, |_| {}, |_| {})
+    digest_with(input, |_| {}, |_| {}).map(|(digest, _)| digest)
 }
 
-/// Like [`digest()`], and calls `each` with every object and `each_record` with every record.
+/// Like [`digest()`], and calls `each` with every object and `each_record` with every record. Returns the header too.
 pub(crate) fn digest_with(
     input: impl Read,
     mut each: impl FnMut(Item<'_>) + Send,
     mut each_record: impl FnMut(Record<'_>) + Send,
-) -> Result<SnapshotDigest, SnapshotError> {
+) -> Result<(SnapshotDigest, Header), SnapshotError> {
     let (mut items, mut prints) = (ItemVisitor::default(), Fingerprints::default());
-    let Contents { meta, state_size } = for_each_record(input, |record| {
+    let (Contents { meta, state_size }, header) = read_with_header(input, |record| {
         items.visit_record(&record, &mut |item| {
             each(item);
             prints.add(item);
         });
         each_record(record);
     })?;
-    Ok(SnapshotDigest { meta, state_size, digest: digest_of(prints) })
+    Ok((SnapshotDigest { meta, state_size, digest: digest_of(prints) }, header))
 }
 
 /// What a restore of a snapshot would load and leave out.

@@ -6,12 +6,14 @@
 
 mod losses;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
+use store::View;
+use uuid::Uuid;
 
 pub use self::losses::Loss;
 use self::losses::Losses;
@@ -102,7 +104,12 @@ pub(crate) fn holds_to_record(listed: &[Listed]) -> BTreeMap<Name, Hold> {
     };
     // The newest snapshot has no note while it is verified.
     let noted = listed.iter().rev().find(|snapshot| snapshot.summary().is_some());
-    let cluster = noted.and_then(|snapshot| snapshot.note.present()?.cluster.as_ref());
+    let ancestry = noted.map(|noted| ancestry(listed, noted)).unwrap_or_default();
+    let is_related = |it: &Listed| it.timeline().is_some_and(|it| ancestry.contains(&it));
+    // The servers' own backup has no identity, and continues the last one.
+    let related = listed.iter().rev().filter(|it| is_related(it));
+    let cluster =
+        noted.into_iter().chain(related).find_map(|it| it.note.present()?.cluster.as_ref());
     let since = cluster.map_or(0, |cluster| cluster.since);
     // The index of the next newer snapshot, if that is of this cluster.
     let mut next_index = Some(newest.summary().map_or(u64::MAX, |summary| summary.index));
@@ -113,6 +120,7 @@ pub(crate) fn holds_to_record(listed: &[Listed]) -> BTreeMap<Name, Hold> {
         let index = snapshot.summary().map(|summary| summary.index);
         let is_own = match note.and_then(|note| note.cluster.as_ref()) {
             Some(its) => cluster.is_some_and(|cluster| cluster.id == its.id),
+            None if !ancestry.is_empty() && snapshot.timeline().is_some() => is_related(snapshot),
             // The index of a cluster never decreases, not even by a restore.
             None => {
                 snapshot.stored.name.id >= since
@@ -147,6 +155,32 @@ pub(crate) fn holds_to_record(listed: &[Listed]) -> BTreeMap<Name, Hold> {
         holds.entry(name).or_insert(Hold::BeforeLoss(loss));
     }
     holds
+}
+
+/// Returns the timelines of a snapshot's generation, and all that those follow; none unless its note records that.
+fn ancestry(listed: &[Listed], newest: &Listed) -> BTreeSet<Uuid> {
+    let generation = |it: &Listed| it.note.present()?.generation;
+    let mut timelines = BTreeSet::from_iter(newest.follows().and(newest.timeline()));
+    for snapshot in listed.iter().rev().filter(|_| newest.follows().is_some()) {
+        let is_own = generation(snapshot).is_some() && generation(snapshot) == generation(newest);
+        if let Some(timeline) = snapshot.timeline().filter(|it| is_own || timelines.contains(it)) {
+            let followed = snapshot.follows().unwrap_or_default().iter().map(|it| it.timeline);
+            timelines.extend(followed.chain([timeline]));
+        }
+    }
+    timelines
+}
+
+/// Returns the newest snapshot since which a state has lost most of its keys or tokens, among the held ones and the last.
+pub fn much_larger<'a>(listed: &'a [Listed], state: &View) -> Option<&'a Listed> {
+    let holds = find_holds(listed);
+    let now = [(ItemKind::Key, state.key_count()), (ItemKind::Token, state.tokens().count())];
+    let is_larger = |it: &Summary| {
+        now.iter().any(|&(kind, now)| exceeds_share(count(it, &[kind]), now as u64, 2, LOSS_MIN))
+    };
+    let held =
+        listed.iter().rev().filter(|it| holds.get(&it.stored.name) == Some(&HoldReason::StateLoss));
+    listed.last().into_iter().chain(held).find(|it| it.summary().is_some_and(is_larger))
 }
 
 /// Returns the snapshot against which a slow loss is measured: the largest recent one that is not held, if the cluster has

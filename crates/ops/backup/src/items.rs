@@ -3,7 +3,7 @@
 use std::io::Read;
 
 use store::archive::{
-    self, InvalidRecord, Item, ItemVisitor, RecordFilter, RecordPosition, RecordValidator,
+    self, Header, InvalidRecord, Item, ItemVisitor, RecordFilter, RecordPosition, RecordValidator,
     StateError,
 };
 use wire::archive::{ArchiveError, Contents, Meta};
@@ -59,19 +59,26 @@ pub fn has_data(input: impl Read) -> Result<(Meta, bool), SnapshotError> {
 /// Like [`for_each_item`], with every decoded record.
 pub(crate) fn for_each_record(
     input: impl Read,
-    mut each: impl FnMut(archive::Record<'_>) + Send,
+    each: impl FnMut(archive::Record<'_>) + Send,
 ) -> Result<Contents, SnapshotError> {
-    let (contents, read) = unpack(input, |state| read_records(state, &mut each));
-    let contents = contents?;
-    read?;
-    Ok(contents)
+    read_with_header(input, each).map(|(contents, _)| contents)
+}
+
+/// Like [`for_each_record`], and returns the header too.
+pub(crate) fn read_with_header(
+    input: impl Read,
+    mut each: impl FnMut(archive::Record<'_>) + Send,
+) -> Result<(Contents, Header), SnapshotError> {
+    let (contents, header) = unpack(input, |state| read_records(state, &mut each));
+    Ok((contents?, header?))
 }
 
 fn read_records(
     state: &mut PipeReader,
     each: &mut impl FnMut(archive::Record<'_>),
-) -> Result<(), SnapshotError> {
+) -> Result<Header, SnapshotError> {
     let mut reader = RecordReader::open(state).map_err(SnapshotError::state)?;
+    let header = Header::decode(reader.header()).unwrap_or_default();
     let mut rules = RecordValidator::default();
     let mut filter = RecordFilter::default();
     while let Some(record) = reader.next_record().map_err(SnapshotError::state)? {
@@ -81,7 +88,7 @@ fn read_records(
         let validated = rules.validate(record.kind, record.bytes);
         each(validated.map_err(|refusal| rejection(&record, refusal))?);
     }
-    Ok(())
+    Ok(header)
 }
 
 /// Describes why a restore would reject a record, with the record's position.

@@ -42,6 +42,7 @@ mod pipe;
 mod redact;
 mod retention;
 pub mod seal;
+mod select;
 #[cfg(any(test, feature = "sim"))]
 pub mod sim;
 pub mod stores;
@@ -56,7 +57,7 @@ pub use digest::{Digest, SnapshotDigest, Verification, digest, verify, verify_re
 pub use expiry::{Expiry, predict_expiry};
 #[doc(hidden)]
 pub use fuzzing::read_store_document;
-pub use hold::{Hold, HoldReason, Loss, find_holds};
+pub use hold::{Hold, HoldReason, Loss, find_holds, much_larger};
 pub use inspect::{KeyDetails, Options, Report, Usage, inspect};
 pub use items::{SnapshotError, has_data};
 pub use listing::{Listed, NoteState};
@@ -67,6 +68,7 @@ pub use ownership::{Branch, Conflict, ParseBranchError, RecordName};
 pub use part::diff_part;
 pub use redact::{RedactError, Redacted, redact};
 pub use retention::{Defaulted, Retention};
+pub use select::{SelectError, select};
 pub use store::archive::{ItemKind, TypeName};
 pub use store::diff::{Change, Difference, LISTED_MAX};
 pub use survey::{ChooseError, Depth, Survey};

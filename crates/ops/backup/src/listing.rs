@@ -1,6 +1,7 @@
 //! The snapshots of a store with their notes.
 
 use futures::{StreamExt, stream};
+use model::history::TimelineEnd;
 use uuid::Uuid;
 
 use crate::stores::{Store, StoreError, StoredSnapshot};
@@ -87,6 +88,11 @@ impl Listed {
 
     pub(crate) fn timeline(&self) -> Option<Uuid> {
         Some(self.place()?.timeline)
+    }
+
+    /// Returns the ends that its timeline follows, if its note records them.
+    pub(crate) fn follows(&self) -> Option<&[TimelineEnd]> {
+        self.note.present()?.follows.as_deref()
     }
 
     /// Returns what the snapshot contains, if that is known.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use gocompat::GoDuration;
 use jiff::Timestamp;
-use model::history::{Cursor, Origin, RecordId};
+use model::history::{Cursor, Origin, RecordId, TimelineEnd};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use uuid::Uuid;
 
@@ -44,6 +44,10 @@ pub struct Note {
     pub recipients: Vec<String>,
     /// For how long the store had been backed up, by a clock that doesn't jump. Earlier releases don't record it.
     pub elapsed: Option<Duration>,
+    /// The ends of the timelines that its own follows; `None` until the cluster's upgrade to 0.6.0 is finished.
+    pub follows: Option<Vec<TimelineEnd>>,
+    /// The rank of the generation, which a rebuild must exceed.
+    pub rank: Option<u64>,
 }
 
 /// The place of a snapshot in the history of its cluster.
@@ -162,6 +166,10 @@ struct NoteJson {
     recipients: Vec<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     elapsed_millis: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    follows: Option<Vec<String>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    rank: Option<u64>,
 }
 
 /// The rules, named like the agent's settings.
@@ -250,6 +258,8 @@ impl Note {
             generation: None,
             recipients: Vec::new(),
             elapsed: None,
+            follows: None,
+            rank: None,
         }
     }
 
@@ -280,6 +290,8 @@ impl Note {
             elapsed_millis: self
                 .elapsed
                 .map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
+            follows: (self.follows.as_ref()).map(|it| it.iter().map(ToString::to_string).collect()),
+            rank: self.rank,
         };
         let mut text = serde_json::to_vec_pretty(&written)
             .expect("numbers, texts, and a map whose keys are texts are always JSON");
@@ -316,6 +328,9 @@ impl Note {
             generation: read.generation.and_then(|text| text.parse().ok()),
             recipients: read.recipients,
             elapsed: read.elapsed_millis.map(Duration::from_millis),
+            follows: (read.follows)
+                .map(|it| it.iter().filter_map(|it| TimelineEnd::parse(it)).collect()),
+            rank: read.rank,
         })
     }
 }
@@ -347,6 +362,8 @@ mod tests {
             generation: Some(Branch::Generation(42)),
             recipients: vec!["age1x".to_owned()],
             elapsed: Some(Duration::from_millis(1500)),
+            follows: None,
+            rank: None,
             exclude_prefixes: vec!["vault/".to_owned()],
             history: Some(HistoryPlace {
                 timeline: Uuid::from_u128(7),

@@ -1,12 +1,15 @@
 //! Decides which cluster owns a store, from its newest owner record and from what was stored since.
 //!
-//! A cluster's snapshots and changes are its *branch*. A new cluster takes the owner's place, and records where the owner's
-//! branch ends. Nothing tells a rebuild from a copy at that moment. A copy shows later, when the former owner writes beyond its
-//! end: it is then the owner again, and the two are rivals until an operator chooses.
+//! A cluster's snapshots and changes are its *branch*. Their notes name the ends of the timelines that they follow. A new cluster
+//! takes the owner's place if it follows the owner's last write. Otherwise, and if the former owner writes again, the two are
+//! rivals until an operator chooses. Notes without those ends are ordered by their ids, and any newcomer takes the store.
 //!
 //! Agents and the command line use the same function, so they agree also where a writer could not append its record.
 
+mod heads;
 mod permit;
+#[cfg(test)]
+mod properties;
 mod record;
 #[cfg(test)]
 mod tests;
@@ -14,7 +17,7 @@ mod tests;
 use std::collections::BTreeMap;
 
 use model::Index;
-use model::history::Origin;
+use model::history::{Origin, TimelineEnd};
 use uuid::Uuid;
 
 pub(crate) use self::permit::Permit;
@@ -41,6 +44,22 @@ pub enum Conflict {
         owner: Branch,
         /// The others.
         rivals: Vec<Branch>,
+    },
+    /// The store has writes that a cluster lacks.
+    #[error(
+        "the store has later writes in timeline {}, up to index {}, but timeline {} of generation {branch} {}",
+        ShownTimeline(.end.timeline), .end.index, ShownTimeline(*.by),
+        .left_at.filter(|it| *it > 0).map_or("doesn't follow them".to_owned(), |it| format!("has left it at index {it}"))
+    )]
+    LaterWrites {
+        /// The last of them.
+        end: TimelineEnd,
+        /// The last record that the cluster has of their timeline, if it has any.
+        left_at: Option<Index>,
+        /// The timeline in which the cluster has gone on.
+        by: Uuid,
+        /// The cluster.
+        branch: Branch,
     },
     /// Two clusters of one generation write to it, as after a copy of the servers' disks.
     #[error(
@@ -83,6 +102,10 @@ pub(crate) struct Ownership {
     writer: Option<(Branch, Option<Uuid>)>,
     /// Two timelines of one branch that go on side by side.
     twins: Option<(Branch, Uuid, Uuid)>,
+    /// The index of the last record of each timeline.
+    last_records: BTreeMap<Uuid, Index>,
+    /// The writes that `latest` would lack.
+    later_writes: Option<Conflict>,
 }
 
 /// The listed objects of a store.
@@ -106,6 +129,17 @@ impl Stored<'_> {
         let indexes = bases.filter_map(|base| Some(base.summary()?.index));
         indexes.chain(objects.map(|object| object.name.last)).max().unwrap_or(0)
     }
+
+    /// Returns the index of the last record of each timeline.
+    fn last_records(self) -> BTreeMap<Uuid, Index> {
+        let bases = self.snapshots.iter().filter_map(Listed::place);
+        let objects = self.changes.iter().map(|it| (it.name.timeline, it.name.last));
+        let mut last = BTreeMap::new();
+        for (timeline, index) in bases.map(|it| (it.timeline, it.record.index)).chain(objects) {
+            last.entry(timeline).and_modify(|it| *it = index.max(*it)).or_insert(index);
+        }
+        last
+    }
 }
 
 /// Returns the index up to which a cluster may still upload the changes of its predecessor: a recovery keeps the journal.
@@ -126,7 +160,9 @@ impl Ownership {
                 *branch = note.generation.unwrap_or(*branch);
             }
         }
-        let mut this = Self { record, timelines, writer: None, twins: None };
+        let last_records = stored.last_records();
+        let mut this =
+            Self { record, timelines, writer: None, twins: None, last_records, later_writes: None };
         this.writer = writer.and_then(|writer| this.identify(writer, stored));
         this.follow_renames();
         this.resume_ended(stored);
@@ -139,8 +175,10 @@ impl Ownership {
         if let Some((branch, _)) = this.writer.filter(|_| this.owner().is_none()) {
             this.record.branches.push(this.new_entry(branch, stored));
         }
+        this.end_followed(stored);
         this.refresh(stored);
         this.twins = this.find_twins(stored);
+        this.later_writes = this.find_later_writes(stored);
         this
     }
 
@@ -201,15 +239,19 @@ impl Ownership {
 
     /// Returns the timeline that the owner had when an operator chose it.
     pub(crate) fn chosen_timeline(&self) -> Option<Uuid> {
-        self.record.choice?.timeline
+        self.record.choice.as_ref()?.timeline
     }
 
     pub(crate) fn conflict(&self) -> Option<Conflict> {
         let rivals: Vec<Branch> = self.running().skip(1).collect();
-        if rivals.is_empty() {
-            return self.twins.map(|(branch, one, other)| Conflict::Timelines(branch, one, other));
+        match &self.later_writes {
+            // That says more than the list of the rivals.
+            Some(Conflict::LaterWrites { left_at: Some(_), .. }) => self.later_writes.clone(),
+            _ if !rivals.is_empty() => Some(Conflict::Rivals { owner: self.owner()?, rivals }),
+            other => {
+                other.clone().or(self.twins.map(|(it, one, two)| Conflict::Timelines(it, one, two)))
+            }
         }
-        Some(Conflict::Rivals { owner: self.owner()?, rivals })
     }
 
     /// Gives an entry the generation that its timeline turns out to have, as after an upgrade of the servers.
@@ -253,15 +295,43 @@ impl Ownership {
         };
         let owner = self.record.branches[at].generation;
         let owners_first = self.snapshots_of(owner, stored).next();
-        if owners_first.is_some_and(|since| !self.has_written(branch, since, stored)) {
+        // A new cluster follows nothing, and `may_be_replacement` asks about it.
+        let is_recorded = first.follows().is_some()
+            && first.place().is_some_and(|it| it.origin != Origin::Bootstrap)
+            && self.newest_timeline(owner, stored).or(self.record.branches[at].timeline).is_some();
+        let may_be_forgotten = !is_recorded || self.record.branches.len() >= BRANCHES_MAX;
+        if may_be_forgotten && owners_first.is_some_and(|it| !self.has_written(branch, it, stored))
+        {
             Self::end(&mut entry, self.newest_timeline(branch, stored), 0, stored);
             self.record.branches.insert(0, entry);
-        } else if is_fresh || !self.has_written(owner, first, stored) {
+        } else if !is_recorded && (is_fresh || !self.has_written(owner, first, stored)) {
             let timeline = self.newest_timeline(owner, stored);
             Self::end(&mut self.record.branches[at], timeline, inherited_index(first), stored);
             self.record.branches.insert(at + 1, entry);
         } else {
             self.record.branches.push(entry);
+        }
+    }
+
+    /// Ends each branch whose last write another follows. That is decided once, since the former may run again.
+    fn end_followed(&mut self, stored: Stored<'_>) {
+        let running = self.record.branches.iter().filter(|it| it.end.is_none());
+        for (branch, known) in Vec::from_iter(running.map(|it| (it.generation, it.timeline))) {
+            let newest = self.snapshots_of(branch, stored).rfind(|it| it.place().is_some());
+            let Some(newest) = newest else { continue };
+            for end in newest.follows().unwrap_or_default() {
+                let other = self.branch_of_timeline(end.timeline).filter(|other| {
+                    ![Some(branch), self.writer()].contains(&Some(*other))
+                        && self.newest_timeline(*other, stored).is_none_or(|it| it == end.timeline)
+                        && self.last_records.get(&end.timeline) <= Some(&end.index)
+                });
+                let entry = self.record.branches.iter_mut().find(|it| Some(it.generation) == other);
+                if let Some(entry) = entry.filter(|it| it.end.is_none())
+                    && (newest.timeline() != known || entry.timeline.is_none())
+                {
+                    Self::end(entry, Some(end.timeline), end.index, stored);
+                }
+            }
         }
     }
 
@@ -328,7 +398,8 @@ impl Ownership {
 
     /// Finds a timeline of the owner that goes on after another one has begun, both by ids and by the servers' clocks.
     fn find_twins(&self, stored: Stored<'_>) -> Option<(Branch, Uuid, Uuid)> {
-        let (owner, since) = (self.owner()?, self.record.choice.map(|choice| choice.snapshot));
+        let (owner, since) =
+            (self.owner()?, self.record.choice.as_ref().map(|choice| choice.snapshot));
         let snapshots =
             self.snapshots_of(owner, stored).filter(|it| Some(it.stored.name.id) > since);
         let (mut times, mut previous) = (BTreeMap::new(), None::<(Uuid, u64)>);
@@ -362,8 +433,8 @@ impl Ownership {
         }
     }
 
-    /// Makes a known branch the owner, and ends all others.
-    pub(crate) fn choose(&mut self, owner: Branch, stored: Stored<'_>) {
+    /// Makes a known branch the owner, and ends all others. `timeline` is the one of that branch that stays.
+    pub(crate) fn choose(&mut self, owner: Branch, timeline: Option<Uuid>, stored: Stored<'_>) {
         for entry in &mut self.record.branches {
             if entry.generation == owner {
                 entry.end = None;
@@ -373,9 +444,10 @@ impl Ownership {
         }
         // It remains the owner if another writes again.
         self.record.branches.sort_by_key(|entry| entry.end.is_some());
-        let timeline = self.entry(owner).and_then(|entry| entry.timeline);
-        self.record.choice = Some(Choice { snapshot: stored.newest_id(), timeline });
-        self.twins = None;
+        let (head, gives_up) = self.choose_head(timeline, stored);
+        let timeline = head.or_else(|| self.entry(owner)?.timeline);
+        self.record.choice = Some(Choice { snapshot: stored.newest_id(), timeline, gives_up });
+        (self.twins, self.later_writes) = (None, None);
     }
 
     /// Returns the record to append; `None` if `before` is up to date.

@@ -12,7 +12,7 @@ use crate::stores::{Inventory, Store, StoreError};
 use crate::{Branch, Conflict, Listed, NoteState, RecordName};
 
 /// The number of snapshots that [`Depth::Recent`] reads.
-const RECENT: usize = 100;
+pub(crate) const RECENT: usize = 100;
 
 /// Of which snapshots the notes are read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -118,7 +118,9 @@ impl Survey {
                 *index = place.record.index;
             }
         }
-        for (timeline, index) in self.record().into_iter().flat_map(OwnerRecord::ends) {
+        let followed = self.snapshots.iter().rev().filter_map(Listed::follows).flatten();
+        let ended = self.record().into_iter().flat_map(OwnerRecord::ends);
+        for (timeline, index) in ended.chain(followed.map(|it| (it.timeline, it.index))) {
             needed.entry(timeline).or_insert(index);
         }
         Changes::since(store, &needed, head).await
@@ -131,14 +133,14 @@ impl Survey {
 
     /// Makes a cluster the store's owner, and ends the branches of all others. `random` becomes part of the record's name.
     ///
-    /// It also replaces a record that is invalid.
+    /// A cluster and a copy of its disks have one branch, and then `timeline` says which stays. It also replaces a record that is invalid.
     ///
     /// # Errors
     /// If the store fails, or doesn't have that branch.
     pub async fn choose_owner(
         &self,
         store: &dyn Store,
-        owner: Branch,
+        (owner, timeline): (Branch, Option<uuid::Uuid>),
         random: u64,
     ) -> Result<(), ChooseError> {
         let is_invalid = matches!(self.record, Some((_, Err(RecordError::Invalid(_)))));
@@ -150,8 +152,15 @@ impl Survey {
         if ownership.branches().all(|branch| branch != owner) {
             return Err(ChooseError::Unknown(owner, ownership.branches().collect()));
         }
-        ownership.choose(owner, self.stored(&changes));
+        ownership.choose(owner, timeline, self.stored(&changes));
         Ok(self.append(store, &ownership, &changes, random).await?)
+    }
+
+    /// Returns what a store with these contents would give.
+    #[cfg(test)]
+    pub(crate) fn of(snapshots: Vec<Listed>, record: OwnerRecord) -> Self {
+        let name = RecordName { number: 1, random: 0 };
+        Self { snapshots, is_partial: false, record: Some((name, Ok(record))) }
     }
 
     /// Replaces the entry of a snapshot whose note may not be written yet.

@@ -4,6 +4,7 @@ mod backup;
 mod catalog;
 mod comparison;
 mod data_dir;
+mod datacenters;
 mod host;
 mod lanes;
 mod load;
@@ -99,6 +100,7 @@ impl Examiner {
             lanes,
             backup,
             acl_replication,
+            absent_datacenters,
             states,
             load,
             security,
@@ -111,6 +113,7 @@ impl Examiner {
             lanes::collect(&self.cluster, token.clone()).boxed(),
             backup::collect(&self.cluster, token.clone()).boxed(),
             replication::failure(&self.cluster).boxed(),
+            datacenters::absent(&self.cluster, token.clone()).boxed(),
             comparison::collect(&self.cluster, token.clone()).boxed(),
             load::collect(self.agent.clone(), self.limits.clone()),
             self.protection.collect(&self.agent).boxed(),
@@ -128,6 +131,7 @@ impl Examiner {
             lanes,
             backup,
             acl_replication,
+            absent_datacenters,
             states,
             security,
             hashicorp,

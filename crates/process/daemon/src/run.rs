@@ -30,7 +30,9 @@ mod threads;
 mod tokens;
 mod watches;
 
-pub use backups::{BackupPlan, Rebuild, normalize_store, plan_backup};
+pub use backups::{
+    BackupPlan, Later, Rebuild, backup_rules, normalize_store, plan_backup, readable_stores,
+};
 use components::Components;
 use data_dir::{datacenter_file, node_id};
 use hashicorp::in_place;
@@ -44,6 +46,7 @@ use process::open_files;
 use process::pid_file::PidFile;
 use reload::Reload;
 use reports::banner;
+pub use server::recorded_backup;
 use threads::{event_loop, watchdog, workers};
 use watches::Watches;
 

@@ -44,6 +44,8 @@ macro_rules! scripts {
 
 scripts!(joining, moving, renewal, upkeep, disaster, rebuild, new_key, datacenters, logins);
 
+scripts!(intrusion, stores, apart);
+
 scripts!(reports);
 scripts!(sources);
 scripts!(gossip_key);

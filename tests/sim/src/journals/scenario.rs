@@ -362,7 +362,10 @@ impl Scenario {
             let own = timelines.get(self.timeline()).and_then(|timeline| timeline.branch);
             if let Some(own) = own.filter(|_| timelines.choose(At::Latest).is_err()) {
                 random += 1;
-                survey.choose_owner(&*handle, own, random).await.map_err(|it| it.to_string())?;
+                survey
+                    .choose_owner(&*handle, (own, Some(self.timeline())), random)
+                    .await
+                    .map_err(|it| it.to_string())?;
                 self.run.count("chosen owners");
             }
             Err(reason)

@@ -90,10 +90,11 @@ pub(super) async fn join(
 ) -> Result<Credentials, Denial> {
     let roots = std::slice::from_ref(&token.root_hash);
     let contacts = Contacts { datacenter, roots, draw: host.slot };
-    let Grant { chain, roots, membership, authority, revoked_servers } =
-        apply(fleet, host, contacts, Credential::JoinToken(token.secret.clone())).await?;
-    let identity =
-        Identity { roots, membership, authority, revoked_servers, ..Identity::default() };
+    let grant = apply(fleet, host, contacts, Credential::JoinToken(token.secret.clone())).await?;
+    let mut identity = Identity::default();
+    identity.take_revoked(&grant);
+    let Grant { chain, roots, membership, authority, .. } = grant;
+    let identity = Identity { roots, membership, authority, ..identity };
     Ok(Credentials { identity, chain })
 }
 

@@ -86,7 +86,7 @@ impl Agent {
 
     /// Bars the servers that it has heard of, and the nodes in its table.
     pub(super) fn enforce_revocations(&self) {
-        let (heard, table) = (self.identity().revoked_servers, self.table());
+        let (heard, table) = (self.identity().barred_servers(|_, _| false), self.table());
         let stored = table.revoked().map(|it| it.key_hash.clone());
         self.tls.set_revoked(stored.chain(heard).collect());
     }

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use model::{
-    ANONYMOUS, Access, AclToken, Error, Grant, Operation, OperationResponse, Permissions, Policy,
-    ResolvedToken, Text, TokenKind,
+    ANONYMOUS, Access, AclToken, DefaultPolicy, Error, Grant, Operation, OperationResponse,
+    Permissions, Policy, ResolvedToken, Text, TokenKind,
 };
 use rpc::{CallError, Hop, OperateOptions, Request, Response, ServerError};
 use store::View;
@@ -191,13 +191,24 @@ async fn resolve_in_secondary(
             resolved => resolved,
         };
     };
-    let Some(scope) = remote::replica_scope(&resolver.local, view) else {
+    let scope = remote::replica_scope(&resolver.local, view);
+    let Some(scope) = scope.or_else(|| scope_of_node(&resolver.local, view, row)) else {
         let reason = "local tokens need a current ACL replica; check `consul acl replication`";
         let version_8 = resolver.local.config.acl.enforce_version_8;
         let permissions = Permissions::unresolved(Access::Deny, version_8, reason.to_owned());
         return Ok(Resolved::without_expiry(permissions, Duration::ZERO));
     };
     evaluate(resolver, view, row, &scope).await
+}
+
+/// Returns the scope of a token that this datacenter has issued to a node. It has no policies, so it needs no replica, which
+/// a rebuilt datacenter lacks until it meets the primary one.
+fn scope_of_node(local: &LocalServer, view: &View, row: &AclToken) -> Option<Scope> {
+    let name = &row.privileges()?.node_identities.first()?.name;
+    let node = view.trust().node(&name.to_str_lossy()).filter(|it| it.token.0 == row.id)?;
+    let datacenter = local.config.datacenter.as_str();
+    authority::tokens::is_unedited(row, node, datacenter)
+        .then(|| Scope { datacenter: datacenter.into(), default_policy: DefaultPolicy::Deny })
 }
 
 /// Asks the leader about a token, which may be committed and acknowledged but not yet applied on this follower.

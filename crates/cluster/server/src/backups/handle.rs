@@ -69,6 +69,8 @@ pub struct BackupFounding {
     pub restored_from: Option<String>,
     /// Whether its stores can have parameters. In a plan of 0.5.0, a question mark is a part of the prefix.
     pub knows_parameters: bool,
+    /// The settings of the lost cluster, if they are not those in the restored state.
+    pub inherited: Option<Settings>,
 }
 
 /// The order to run the engine.
@@ -121,6 +123,16 @@ impl Backups {
                 () = elected => {}
             }
         }
+    }
+
+    /// Returns this server's generation, once it has one.
+    pub fn generation(&self) -> Option<protocol::GenerationTag> {
+        self.0.local.generations.ranked()
+    }
+
+    /// Returns the ends of the cluster's recent timelines; `None` until the upgrade is finished.
+    pub fn timeline_ends(&self) -> Option<Vec<model::history::TimelineEnd>> {
+        self.0.local.state.view().timeline_ends()
     }
 
     /// Returns the id of the newest snapshot that a leader has saved to a store.

@@ -19,6 +19,9 @@ pub(super) const DESTINATIONS_MAX: usize = 32;
 pub(super) const NAME_MAX: usize = 400;
 const SENTENCE_MAX: usize = 400;
 
+/// The bytes that a destination keeps of the failure of a rehearsal.
+const DAMAGE_MAX: usize = 200;
+
 /// The most alarms of a destination.
 const ALARMS_MAX: usize = 2;
 
@@ -61,6 +64,10 @@ pub(super) struct Destination {
     pub(super) audit: Audit,
     /// Whether this cluster, or the lost one that it continues, has saved there since it was added.
     pub(super) is_used: bool,
+    /// When its last rehearsal has found it damaged, and why.
+    damage: Option<(u64, String)>,
+    /// Whether a rehearsal's keys haven't opened it, and none has succeeded since.
+    pub(super) has_wrong_key: bool,
 }
 
 /// What a server has found out by itself.
@@ -179,7 +186,7 @@ impl Memory {
     pub(super) fn outline(&self) -> Self {
         let mut outline = self.clone();
         for it in outline.destinations.values_mut() {
-            (it.version, it.heard_ms, it.audit.sync) = (0, 0, 0);
+            (it.version, it.heard_ms, it.audit.sync, it.audit.snapshot) = (0, 0, 0, 0);
             it.position = it.position.map(|(timeline, _)| (timeline, 0));
         }
         outline
@@ -329,15 +336,32 @@ impl Memory {
     }
 
     /// Returns why the last rehearsal has failed, if that was of this destination, and no snapshot has repaired it since.
-    pub(super) fn damage(&self, key: &str, entry: &Destination) -> Option<&str> {
-        let rehearsal = self.rehearsal.as_ref()?;
-        let applies = rehearsal.store == entry.name(key) && entry.snapshot_ms < rehearsal.time_ms;
-        rehearsal.failure.as_deref().filter(|_| applies)
+    pub(super) fn damage<'a>(&'a self, key: &str, entry: &'a Destination) -> Option<&'a str> {
+        // A leader of release 0.5.0 keeps only the last rehearsal of all.
+        let last = self.rehearsal.as_ref().filter(|it| it.store == entry.name(key));
+        let (time_ms, why) = match last {
+            Some(it) if !it.has_wrong_key => (it.time_ms, it.failure.as_deref()?),
+            _ => entry.damage.as_ref().map(|(time_ms, why)| (*time_ms, &**why))?,
+        };
+        (entry.snapshot_ms < time_ms).then_some(why)
     }
 
-    pub(super) fn rehearse(&mut self, rehearsal: Rehearsal) {
+    /// Records the rehearsal of a destination. That of another cluster's store proves nothing.
+    pub(super) fn rehearse(&mut self, rehearsal: Rehearsal) -> Result<(), Error> {
+        let Rehearsal { store, time_ms, failure, has_wrong_key, .. } = &rehearsal;
+        let found = self.live().find(|(key, it)| it.name(key) == store);
+        let (key, mut entry) = found
+            .map(|(key, it)| (key.clone(), it.clone()))
+            .ok_or_else(|| Error::Invalid(format!("this cluster has no backup in {store}")))?;
+        entry.has_wrong_key = *has_wrong_key || (entry.has_wrong_key && failure.is_some());
+        if !has_wrong_key {
+            let short = |why: &String| why[..why.floor_char_boundary(DAMAGE_MAX)].to_owned();
+            entry.damage = failure.as_ref().map(|why| (*time_ms, short(why)));
+        }
+        self.write(&key, entry, *time_ms);
         self.rehearsal_version = next_version(self.rehearsal_version, rehearsal.time_ms);
         self.rehearsal = Some(rehearsal);
+        Ok(())
     }
 
     /// Takes the newer entries of another server's memory.

@@ -145,7 +145,9 @@ pub(crate) async fn found(core: &Core) {
         return;
     };
     while core.local.state.view().backup().is_none() {
-        let inherited = carrier::read(&core.local.state.view()).filter(|_| founding.is_rebuild);
+        let recorded = || carrier::recorded_backup(&core.local.state.view());
+        let inherited =
+            founding.inherited.clone().or_else(recorded).filter(|_| founding.is_rebuild);
         let is_same = |one: &str, other: &str| one == other || is_same(core, one, other);
         let Some(settings) = first_settings(founding, inherited, &is_same) else {
             tracing::warn!(
@@ -204,9 +206,7 @@ fn first_settings(
             .with_parameters
             .extend(lost.with_parameters.into_iter().filter(|it| others.contains(it)));
         settings.stores.append(&mut others);
-        tracing::warn!(
-            "the lost cluster also saved to {names}, where the backup goes on; if 'consul snapshot list -timelines' shows later writes there than the rebuild has read, restore those with -timeline"
-        );
+        tracing::warn!("the lost cluster also saved to {names}, where the backup goes on");
     } else {
         tracing::warn!(
             "the lost cluster saved to {names}, but this one doesn't; 'consul snapshot configure' adds a store"

@@ -15,8 +15,21 @@ use crate::read::ensure_consistency;
 /// How long an engine waits for a sync before it asks again.
 const WAIT: Duration = Duration::from_secs(30);
 
-/// Waits until every continuous destination has the writes that were committed before the call.
-pub(super) async fn sync(core: &Core, time: Duration) -> Result<Synced, Error> {
+/// A wish for a snapshot, which ends with its sync. An engine that starts later would fulfill it again.
+struct Wish<'a>(&'a Core, u64);
+
+impl Drop for Wish<'_> {
+    fn drop(&mut self) {
+        let mut wanted = self.0.backups.wanted.lock();
+        if wanted.snapshot == self.1 {
+            wanted.snapshot = 0;
+        }
+    }
+}
+
+/// Waits until every continuous destination has the writes that were committed before the call, and a new
+/// snapshot if it `saves`.
+pub(super) async fn sync(core: &Core, time: Duration, saves: bool) -> Result<Synced, Error> {
     ensure_consistency(core, Consistency::Consistent).await?;
     // A rebuild must find the stores of now.
     super::carrier::update(core).await?;
@@ -27,9 +40,15 @@ pub(super) async fn sync(core: &Core, time: Duration) -> Result<Synced, Error> {
     let own = {
         let mut wanted = core.backups.wanted.lock();
         let number = memory::next_version(wanted.number, core.local.clock.now_ms());
-        *wanted = Wanted { number, index: wanted.index.max(index) };
-        Wanted { number, index }
+        let snapshot = if saves { number } else { 0 };
+        *wanted = Wanted {
+            number,
+            index: wanted.index.max(index),
+            snapshot: wanted.snapshot.max(snapshot),
+        };
+        Wanted { number, index, snapshot }
     };
+    let _wish = Wish(core, own.snapshot);
     core.backups.notify();
     let time = time.min(Request::SYNC_TIMEOUT_MAX);
     let waited = timeout(time, until(core, || lacking(core, own).is_empty())).await;
@@ -50,8 +69,9 @@ pub(super) async fn sync(core: &Core, time: Duration) -> Result<Synced, Error> {
             problem.map_or_else(|| it.name.clone(), |problem| format!("{} ({problem})", it.name))
         });
         let late = Vec::from_iter(late).join(", ");
+        let what = if saves { "the snapshot or the writes" } else { "the writes" };
         return Err(Error::Unavailable(format!(
-            "after {time:?}, the writes up to index {index} are still missing in {late}"
+            "after {time:?}, {what} up to index {index} are still missing in {late}"
         )));
     };
     waited?;
@@ -78,11 +98,11 @@ pub(super) async fn sync(core: &Core, time: Duration) -> Result<Synced, Error> {
         })
         .collect::<Vec<_>>();
     warnings.extend(excluded);
-    Ok(Synced { index, warnings })
+    Ok(Synced { index, warnings, has_saved: saves })
 }
 
 /// Returns the keys of the continuous destinations that aren't known to restore the index of this sync.
-fn lacking(core: &Core, Wanted { number, index }: Wanted) -> Vec<String> {
+fn lacking(core: &Core, Wanted { number, index, snapshot }: Wanted) -> Vec<String> {
     // A higher number is of an earlier leader.
     let numbers = number..=core.backups.wanted.lock().number;
     let view = core.local.state.view();
@@ -94,7 +114,9 @@ fn lacking(core: &Core, Wanted { number, index }: Wanted) -> Vec<String> {
             let is_damaged = it.needs_base || memory.damage(key, it).is_some();
             // Snapshot agents before 0.5.0 report only positions.
             let is_unaudited = it.interval_ms > 0 && !numbers.contains(&it.audit.sync);
-            it.is_continuous() && (is_damaged || is_unaudited || !it.position.is_some_and(has_it))
+            let is_unsaved = snapshot > 0 && !numbers.contains(&it.audit.snapshot);
+            it.is_continuous()
+                && (is_damaged || is_unaudited || is_unsaved || !it.position.is_some_and(has_it))
         });
         let unknown = stores.iter().filter(|store| memory.of_store(store).is_none());
         behind.map(|(key, _)| key).chain(unknown).cloned().collect()

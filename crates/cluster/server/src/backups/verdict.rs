@@ -88,6 +88,11 @@ impl Facts<'_> {
         let damage = self.memory.damage(key, entry);
         problems.extend(damage.map(|why| format!("a rehearsal could not restore it: {why}")));
         let mut fail = |text: &str| problems.push(text.to_owned());
+        if entry.has_wrong_key {
+            fail(
+                "the key of the last rehearsal could not open it; rehearse with the right one, or encrypt to a key that you have",
+            );
+        }
         let is_own = entry.own_name.is_some();
         let is_daemon = is_own || entry.interval_ms > 0;
         let mut is_starting = entry.needs_base;
@@ -227,13 +232,26 @@ mod tests {
     fn a_failed_rehearsal_is_a_problem_until_the_next_snapshot() {
         let mut memory = Memory::default();
         save(&mut memory, 60 * MINUTE, DAY);
-        for (store, expected) in [("other", State::Ok), ("dir", State::Failing)] {
-            let (store, failure) = (store.to_owned(), Some("a gap".to_owned()));
-            memory.rehearse(Rehearsal { store, failure, time_ms: DAY + 1, ..Rehearsal::default() });
-            assert_eq!(state(&memory, DAY + 1), expected);
-        }
+        let failed = |store: &str, has_wrong_key| Rehearsal {
+            store: store.to_owned(),
+            failure: Some("a gap".to_owned()),
+            time_ms: DAY + 1,
+            has_wrong_key,
+            ..Rehearsal::default()
+        };
+        memory.rehearse(failed("other", false)).unwrap_err();
+        assert_eq!(state(&memory, DAY + 1), State::Ok);
+        memory.rehearse(failed("dir", false)).unwrap();
+        assert_eq!(state(&memory, DAY + 1), State::Failing);
         save(&mut memory, 60 * MINUTE, DAY + 2);
         assert_eq!(state(&memory, DAY + 2), State::Ok);
+
+        // No snapshot makes a key fit.
+        memory.rehearse(failed("dir", true)).unwrap();
+        save(&mut memory, 60 * MINUTE, DAY + 3);
+        assert_eq!(state(&memory, DAY + 3), State::Failing);
+        memory.rehearse(Rehearsal { failure: None, ..failed("dir", false) }).unwrap();
+        assert_eq!(state(&memory, DAY + 3), State::Ok);
     }
 
     #[test]

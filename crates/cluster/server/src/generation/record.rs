@@ -124,8 +124,10 @@ impl Files {
     }
 
     /// Starts the generation of a rebuild. It begins at the server's next start.
-    pub(crate) async fn rebuild(&self, server: NodeId) -> io::Result<()> {
-        let generation = Some(Generation::rebuilt(server));
+    pub(crate) async fn rebuild(&self, server: NodeId, rank_min: u64) -> io::Result<()> {
+        let mut generation = Generation::rebuilt(server);
+        generation.rank = rank_min;
+        let generation = Some(generation);
         self.write(&Record { generation, ..Record::default() }.encode()).await
     }
 }

@@ -21,6 +21,9 @@ pub(crate) fn prepare(local: &LocalServer, op: &mut HistoryOp) -> Result<(), Err
         }
         HistoryOp::Purge(purge) => prepare_purge(purge),
         HistoryOp::Revert(_) => Err(Error::invalid("revert commands are internal to the leader")),
+        HistoryOp::Recover(_) => {
+            Err(Error::invalid("only a leader starts the timeline of a recovery"))
+        }
     }
 }
 
@@ -71,7 +74,7 @@ pub(crate) async fn skip_unchanged(
     let state = view.history();
     let changes = match op {
         HistoryOp::Configure(settings) => changes_state(settings, state)?,
-        HistoryOp::Purge(_) | HistoryOp::Revert(_) => state.is_some(),
+        HistoryOp::Purge(_) | HistoryOp::Revert(_) | HistoryOp::Recover(_) => state.is_some(),
     };
     Ok((!changes).then_some(CommandResponse::Applied(state.is_some())))
 }
@@ -95,9 +98,12 @@ fn changes_state(settings: &Configure, state: Option<&HistoryState>) -> Result<b
 /// Starts the timeline that a new leader owes, if any. It calls this before all else that it writes.
 pub(crate) async fn start_timeline(local: &LocalServer, proposer: &Proposer) -> Result<(), Error> {
     let Some(settings) = owed_timeline(local) else { return Ok(()) };
-    let settings = Configure { timeline: local.ids.generate(), ..settings };
-    let command = Command::History(Box::new(HistoryOp::Configure(settings)));
-    proposer.propose(command).await.map(drop)
+    let timeline = local.ids.generate();
+    let op = match settings.new_timeline && crate::upgrade::is_finished(local) {
+        true => HistoryOp::Recover(timeline),
+        false => HistoryOp::Configure(Configure { timeline, ..settings }),
+    };
+    proposer.propose(Command::History(Box::new(op))).await.map(drop)
 }
 
 /// A cluster that has never had a command needs its first timeline, and one that uses indexes again needs another.

@@ -70,7 +70,9 @@ pub(super) async fn answer(core: &Core, signed: &SignedApplication) -> Result<Is
         local.clock.now_ms(),
     );
     let is_enrolled = local.config.trust.is_enrolled;
+    let generation = local.generations.id().map(|it| it.0);
     let sign = move || {
+        let replaced = table.revoked().filter(|it| is_enrolled && it.is_server && it.is_replaced);
         let Application { names, public_key, .. } = &applicant;
         let subject = Subject {
             is_server,
@@ -88,6 +90,8 @@ pub(super) async fn answer(core: &Core, signed: &SignedApplication) -> Result<Is
             membership,
             authority: is_server.then_some(signer),
             revoked_servers: table.revoked_servers().filter(|_| is_enrolled).cloned().collect(),
+            replaced_servers: replaced.map(|it| it.key_hash.clone()).collect(),
+            generation,
         })
     };
     scheduler::offload(Priority::Low, sign).await
@@ -261,6 +265,8 @@ fn membership(
     new_datacenter: Option<String>,
 ) -> Membership {
     let mut token = node.token;
+    cluster.backup = None;
+    cluster.datacenters.retain(|_, _| node.is_server && new_datacenter.is_none());
     if let Some(datacenter) = new_datacenter {
         // The token that was made for it replicates. It makes its own node's token itself.
         let management_token = std::mem::take(&mut token);

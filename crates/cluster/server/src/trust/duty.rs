@@ -1,7 +1,9 @@
 //! The leader's care of the authority: it founds it, keeps the settings current, and ends rotations.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
+use authority::tokens::{DATACENTER_PREFIX, datacenter_of};
 use gossip::Status;
 use model::trust::{
     Authority, ClusterSettings, TrustChange, TrustRequest, TrustResponse, TrustRow,
@@ -9,7 +11,7 @@ use model::trust::{
 use model::{Command, Error, Operation, OperationResponse};
 use store::TrustTable;
 
-use super::{announced, commit, laggards};
+use super::{announced, laggards};
 use crate::core::Core;
 use crate::history::Author;
 use crate::local::LocalServer;
@@ -36,6 +38,11 @@ pub(crate) async fn found(local: &LocalServer, proposer: &Proposer) -> Result<()
     Ok(())
 }
 
+/// Returns whether this server has yet to write its first rows. In a rebuilt cluster, that expects the others unchanged.
+pub(crate) fn is_founding(local: &LocalServer, table: &TrustTable) -> bool {
+    local.config.trust.founding.as_ref().is_some_and(|it| table.permits(it))
+}
+
 /// Runs while this server leads. Never returns.
 pub(crate) async fn run(core: &Core) {
     let config = &core.local.config.trust;
@@ -57,9 +64,7 @@ async fn step(core: &Core, knows_members: bool) -> Result<(), Error> {
     let local = &*core.local;
     let (table, now_ms) = (local.state.view().trust().clone(), local.clock.now_ms());
     let mut change = TrustChange::default();
-    // The founding of a rebuilt cluster may expect a row that this step would change.
-    let is_founding = local.config.trust.founding.as_ref().is_some_and(|it| table.permits(it));
-    let Some(stored) = table.authority().filter(|_| !is_founding) else {
+    let Some(stored) = table.authority().filter(|_| !is_founding(local, &table)) else {
         return found(local, &core.proposer).await;
     };
     let mut wanted = stored.clone();
@@ -87,7 +92,11 @@ async fn step(core: &Core, knows_members: bool) -> Result<(), Error> {
     {
         change.delete(TrustRow::JoinToken(token.clone()));
     }
-    if change.rows.is_empty() { Ok(()) } else { commit(core, &Author::Leader, change).await }
+    // If another change comes first, the next step starts from that.
+    if !change.rows.is_empty() {
+        core.proposer.propose_for(&Author::Leader, Command::Trust(Box::new(change))).await?;
+    }
+    Ok(())
 }
 
 /// Returns the datacenter whose authority this one shares, if that is another.
@@ -148,6 +157,19 @@ pub(super) fn current_settings(local: &LocalServer, stored: &ClusterSettings) ->
     let primary = local.wan.as_ref().map(|wan| addresses(wan, &stored.primary_datacenter));
     if let Some(primary) = primary.filter(|it| !it.is_empty()) {
         settings.primary_wan = primary;
+    }
+    if let Some(wan) = local.wan.as_ref().filter(|_| crate::upgrade::is_finished(local)) {
+        let table = local.state.view().trust().clone();
+        let joined = table.nodes_with_prefix(DATACENTER_PREFIX).filter_map(datacenter_of);
+        let others = joined.chain([&*stored.primary_datacenter]);
+        let contacts = |datacenter: &str| {
+            // Names stay, since they may lead to the servers of a rebuild.
+            let (seen, known) = (addresses(wan, datacenter), stored.datacenters.get(datacenter));
+            let stays = |it: &&String| seen.is_empty() || it.parse::<SocketAddr>().is_err();
+            let kept = known.into_iter().flatten().filter(stays);
+            (datacenter.to_owned(), sorted(kept.chain(&seen).cloned()))
+        };
+        settings.datacenters = others.filter(|it| *it != stored.datacenter).map(contacts).collect();
     }
     settings
 }

@@ -45,6 +45,7 @@ pub(super) fn revoke(
     }
     let holders = |key_hash: &[u8]| table.holders(key_hash).cloned().collect();
     let others = revocation::revoke(&|row| table.get(row).cloned(), &holders, node, change);
+    revocation::revoke_former(table.revoked(), name, change);
     if let Some(other) = others.first() {
         tracing::warn!(
             "the key of node {name:?} stays valid, since {:?} has it too; if it was stolen, revoke all nodes that have it",

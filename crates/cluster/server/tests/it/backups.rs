@@ -147,7 +147,7 @@ async fn a_sync_waits_for_the_store_and_wakes_the_engine() {
             let wanted = ask(&cluster, Request::AwaitSync(known)).await;
             let Ok(Response::Wanted(wanted)) = wanted else { panic!() };
             let sync = if is_audited { wanted.number } else { known };
-            report_audit(&cluster, Audit { sync, is_contested }).await;
+            report_audit(&cluster, Audit { sync, is_contested, snapshot: 0 }).await;
             wanted
         };
         let (wanted, synced) = tokio::join!(engine, ask(&cluster, sync.clone()));

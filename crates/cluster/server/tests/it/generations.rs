@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use consensus::NodeId;
 use futures::FutureExt as _;
-use model::backup::{Rehearsal, Request};
+use model::backup::{DestinationReport, Rehearsal, Report, Request, Role};
 use model::{AutopilotConfig, AutopilotSet, Command, KvGet};
 use protocol::GenerationId;
 use rpc::Consistency;
@@ -251,7 +251,11 @@ async fn news_of_a_backup_stays_in_its_generation() {
     for order in [[1, 3], [3, 1]] {
         let env = recovered_during_a_partition().await;
         for id in order {
-            let rehearsal = Rehearsal { point_index: id, ..Rehearsal::default() };
+            let name = "dir".to_owned();
+            let destinations = vec![DestinationReport { name: name.clone(), ..Default::default() }];
+            let report = Report { role: Role::Saving, destinations, ..Report::default() };
+            backups::ask(&env.cluster(id), Request::Report(report)).await.unwrap();
+            let rehearsal = Rehearsal { store: name, point_index: id, ..Rehearsal::default() };
             backups::ask(&env.cluster(id), Request::Rehearsal(rehearsal)).await.unwrap();
             sleep(SETTLE).await;
         }

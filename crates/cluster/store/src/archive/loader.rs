@@ -45,10 +45,12 @@ impl Loader {
         }
     }
 
-    /// Makes the state one whose upgrade to this level is finished.
-    pub(super) fn finished(mut self, level: Option<protocol::FeatureLevel>) -> Self {
-        self.state.finished = level;
-        self
+    /// Creates an empty loader for the records behind a header.
+    pub(super) fn of(header: super::Header) -> Self {
+        let mut loader = Self::new(header.last_index.min(super::INDEX_MAX));
+        loader.state.finished = header.finished;
+        loader.state.follow(&header.follows.unwrap_or_default());
+        loader
     }
 
     /// Loads one record.

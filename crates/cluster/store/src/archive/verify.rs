@@ -8,7 +8,7 @@ use protocol::FeatureLevel;
 use wire::msgpack::{Record, RecordReader};
 use wire::sha256::Hasher;
 
-use super::decode_header;
+use super::Header;
 use super::error::{RecordPosition, StateError};
 use super::import::RecordFilter;
 use super::invalid_record::{InvalidRecord, RowError};
@@ -59,6 +59,8 @@ pub struct Verified {
     pub hash: [u8; 32],
     /// The level of the last upgrade that its cluster had finished, from the header.
     pub finished: Option<FeatureLevel>,
+    /// The ends of the timelines from which it has come, from the header.
+    pub follows: Vec<model::history::TimelineEnd>,
     /// The objects of a later release that are left out or will behave differently.
     pub warnings: Vec<String>,
     /// The skipped records of the mesh's authority.
@@ -99,7 +101,7 @@ pub fn verify_each(
 ) -> Result<Verified, StateError> {
     let mut reader = RecordReader::open(state)?;
     let header = reader.header();
-    let (last_index, finished) = decode_header(header)?;
+    let Header { last_index, finished, follows } = Header::decode(header)?;
     let mut verified = Verified {
         last_index,
         header_bytes: header.len() as u64,
@@ -108,6 +110,7 @@ pub fn verify_each(
         chunks: 0,
         hash: [0; 32],
         finished,
+        follows: follows.unwrap_or_default(),
         warnings: Vec::new(),
         mesh_authority: super::MeshAuthority::default(),
     };
@@ -163,8 +166,7 @@ pub fn load(
     part: Option<&RestorePart>,
 ) -> Result<Loader, StateError> {
     let mut reader = RecordReader::open(state)?;
-    let (last_index, finished) = decode_header(reader.header())?;
-    let mut loader = Loader::new(last_index.min(INDEX_MAX)).finished(finished);
+    let mut loader = Loader::of(Header::decode(reader.header())?);
     let (mut filter, mut rules) = (RecordFilter::default(), RecordValidator::default());
     let mut room = Vec::new();
     while let Some(record) = reader.next_record()? {

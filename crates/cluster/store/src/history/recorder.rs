@@ -142,7 +142,7 @@ pub(crate) fn operation(command: &Command) -> &'static str {
             "restore"
         }
         Command::History(op) => match &**op {
-            HistoryOp::Configure(_) => "history.configure",
+            HistoryOp::Configure(_) | HistoryOp::Recover(_) => "history.configure",
             HistoryOp::Purge(_) => "history.purge",
             HistoryOp::Revert(revert) => match revert.cause {
                 RevertCause::Undo => "undo",

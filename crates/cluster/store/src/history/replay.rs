@@ -70,6 +70,7 @@ impl Replay {
         let state = State {
             indexes: base.indexes,
             finished: base.finished,
+            follows: Arc::clone(&base.follows),
             kv: base.kv.clone(),
             kv_replicas: base.kv_replicas.clone(),
             tombstones: base.tombstones.clone(),

@@ -18,6 +18,7 @@ pub(crate) fn start_timeline(
     (id, origin): (Uuid, Origin),
     exclude_prefixes: Vec<Text>,
 ) {
+    state.leave_timeline();
     let first_index = state.user_index(state.log_index);
     let timeline = Arc::new(Timeline { id, origin, first_index, exclude_prefixes });
     recorder.event(Image::Timeline(Arc::clone(&timeline)));
@@ -38,6 +39,7 @@ impl Applier<'_> {
     pub(crate) fn configure_history(&mut self, change: Configure) -> CommandResponse {
         let current = self.state.history.as_ref().map(|history| &history.timeline.exclude_prefixes);
         if !change.enabled.unwrap_or(current.is_some()) {
+            self.state.leave_timeline();
             self.state.history = None;
             return CommandResponse::Applied(false);
         }
@@ -53,6 +55,21 @@ impl Applier<'_> {
         if let Some(origin) = origin {
             start_timeline(self.state, &mut self.recorder, (change.timeline, origin), wanted);
         }
+        // It is asked for when the cluster may have used indexes twice, and nothing says from where on.
+        if origin == Some(Origin::Diverged) && self.state.finished.is_some() {
+            Arc::make_mut(&mut self.state.follows)
+                .last_mut()
+                .into_iter()
+                .for_each(|it| it.index = 0);
+        }
+        CommandResponse::Applied(true)
+    }
+
+    /// Starts the timeline of a recovery. Returns whether history is enabled.
+    pub(crate) fn recover_history(&mut self, id: Uuid) -> CommandResponse {
+        let Some(history) = &self.state.history else { return CommandResponse::Applied(false) };
+        let excluded = history.timeline.exclude_prefixes.clone();
+        start_timeline(self.state, &mut self.recorder, (id, Origin::Diverged), excluded);
         CommandResponse::Applied(true)
     }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use model::trust::{Authority, ClusterSettings, Enrollment, JoinToken, TrustChange, TrustRow};
-use model::{AclToken, Text};
+use model::{AclToken, Text, TokenId};
 
 use super::acl::Acls;
 use crate::apply::Applier;
@@ -124,12 +124,16 @@ impl TrustTable {
         change.rows.iter().all(|row| self.get(&row.name) == row.before.as_ref())
     }
 
+    /// Returns the secrets of the tokens that this authority has issued.
+    fn issued(&self) -> impl Iterator<Item = &TokenId> {
+        let first = self.cluster().map(|cluster| &cluster.management_token);
+        self.nodes().map(|node| &node.token).chain(first)
+    }
+
     /// Returns the tokens of a snapshot with those that this authority has issued, and without those that it has revoked.
     pub(crate) fn keep_tokens(&self, live: &Acls, loaded: &Acls) -> Acls {
         let mut tokens = loaded.clone();
-        let issued = self.nodes().map(|node| &node.token);
-        let issued = issued.chain(self.cluster().map(|cluster| &cluster.management_token));
-        for token in issued.filter_map(|secret| live.get(&secret.0)) {
+        for token in self.issued().filter_map(|secret| live.get(&secret.0)) {
             tokens.insert(AclToken::clone(token));
         }
         for node in self.revoked() {
@@ -143,6 +147,29 @@ impl View {
     /// Returns the table of the certificate authority.
     pub fn trust(&self) -> &TrustTable {
         &self.state().trust
+    }
+
+    /// Returns this state with the authority of a later one, as a rebuild at a point needs it.
+    ///
+    /// What that has retired stays so. An intruder may have made its new join tokens and its first management token, and
+    /// changed any token, so those are left out.
+    #[must_use]
+    pub fn with_authority_of(&self, later: &Self) -> Self {
+        let (own, later, mut state) = (self.state(), later.state(), self.state().clone());
+        (state.trust, state.finished) = (later.trust.clone(), own.finished.max(later.finished));
+        for name in later.trust.join_tokens().map(|it| TrustRow::join_token_name(it.id)) {
+            if own.trust.get(&name).is_none() {
+                state.trust.remove(&name);
+            }
+        }
+        for secret in own.trust.issued().filter(|it| later.acls.get(&it.0).is_none()) {
+            state.acls.remove(&secret.0);
+        }
+        let new = later.trust.nodes().filter(|it| own.acls.get(&it.token.0).is_none());
+        for token in new.filter_map(|it| later.acls.get(&it.token.0)) {
+            state.acls.insert(AclToken::clone(token));
+        }
+        Self::new(0, state)
     }
 }
 

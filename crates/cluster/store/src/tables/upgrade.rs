@@ -26,7 +26,11 @@ impl State {
             Vec::from_iter(keys).into_iter().for_each(|row| self.trust.insert(row.into()));
             return;
         }
-        // A server of the release before has skipped that field of the same records.
+        // A server of the release before has skipped those fields of the same records.
+        for mut row in Vec::from_iter(self.trust.iter().cloned()) {
+            hidden::hide_trust_fields(&mut row);
+            self.trust.insert(row);
+        }
         let has_subject =
             |it: &&Arc<AclToken>| it.details.as_ref().is_some_and(|it| !it.subject.is_empty());
         for mut token in Vec::from_iter(self.acls.iter().filter(has_subject).cloned()) {

@@ -56,6 +56,7 @@ fn restore_at(
     apply(
         store,
         Command::RestoreBegin(RestoreBegin {
+            follows: Vec::new(),
             id,
             last_index: verified.last_index,
             snapshot_index,

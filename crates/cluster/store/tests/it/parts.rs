@@ -35,6 +35,7 @@ pub(crate) fn restore_part(
 fn commands(state: &[u8], part: &RestorePart, verified: &Verified) -> Vec<Command> {
     let id = Uuid::from_u128(1);
     let mut commands = vec![Command::RestoreBegin(RestoreBegin {
+        follows: Vec::new(),
         id,
         last_index: verified.last_index,
         snapshot_index: 0,

@@ -203,6 +203,7 @@ impl Runner {
             archive::verify_part(&saved[..], archive::UnknownRecords::Refuse, Some(&part)).unwrap();
         let id = self.id("part");
         let mut commands = vec![Command::RestoreBegin(RestoreBegin {
+            follows: Vec::new(),
             id,
             last_index: verified.last_index,
             snapshot_index: 0,
@@ -435,6 +436,7 @@ impl Runner {
             ),
             "reap" => Command::TombstoneReap(words[1].parse().unwrap()),
             "restore-begin" => Command::RestoreBegin(RestoreBegin {
+                follows: Vec::new(),
                 id: self.id(&words[1]),
                 last_index: self.header().1,
                 snapshot_index: named.get("snapshot").unwrap_or("0").parse().unwrap(),

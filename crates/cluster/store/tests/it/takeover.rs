@@ -28,7 +28,13 @@ fn put() -> Command {
 
 fn begin() -> Command {
     let id = Uuid::from_u128(1);
-    Command::RestoreBegin(RestoreBegin { id, last_index: 90, snapshot_index: 90, part: None })
+    Command::RestoreBegin(RestoreBegin {
+        follows: Vec::new(),
+        id,
+        last_index: 90,
+        snapshot_index: 90,
+        part: None,
+    })
 }
 
 fn commit() -> Command {

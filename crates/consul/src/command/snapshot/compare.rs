@@ -62,12 +62,15 @@ flags! {
     struct DiffFlags {
         /// Compare with the current state of the cluster.
         live: bool,
+        /// Compare the state at this point of a continuous backup: an index, a time with its zone, an age such as -1d, or
+        /// latest. Give two, or one with -live.
+        at: Vec<String> as "point",
     }
 }
 
 pub(in crate::command) const DIFF: Syntax = Syntax {
     name: "snapshot diff",
-    arguments: "FILE [FILE]",
+    arguments: "FILE [FILE] | -at=POINT -at=POINT STORE",
     summary: "Show the differences between two snapshots",
     about: describe_with_file!(
         "Print what is added, changed and removed from the first snapshot to the second. With -live, the second is the \
@@ -76,9 +79,11 @@ pub(in crate::command) const DIFF: Syntax = Syntax {
     ),
     example: "consul snapshot diff monday.snap tuesday.snap\n\
               consul snapshot diff -live monday.snap\n\
+              consul snapshot diff -at=-1h -at=latest /var/backups/consul\n\
               consul snapshot diff -format=json monday.snap tuesday.snap",
     flags: &[
         DiffFlags::TABLE,
+        point::TIMELINE,
         FORMAT,
         NamesFlag::TABLE,
         source::IDENTITY,
@@ -121,25 +126,43 @@ pub(in crate::command) fn diff(
     parsed: &Parsed,
     console: &mut Console<'_>,
 ) -> Result<Status, Failure> {
-    let (first, second) = match (&parsed.arguments[..], DiffFlags::read(parsed).live) {
-        ([first], true) => (first, None),
-        ([first, second], false) => (first, Some(second)),
-        (_, true) => {
-            return Err(Failure::usage("Exactly one FILE is required with -live"));
-        }
-        (_, false) => {
-            let message = "Two FILE arguments are required, or one with -live";
-            return Err(Failure::usage(message));
-        }
-    };
+    let DiffFlags { live, at } = DiffFlags::read(parsed);
+    let store =
+        (!at.is_empty()).then(|| stores::argument(parsed)).transpose().map_err(Failure::usage)?;
+    let (first, second) =
+        match (if store.is_some() { &at[..] } else { &parsed.arguments[..] }, live) {
+            ([first], true) => (first, None),
+            ([first, second], false) => (first, Some(second)),
+            _ if store.is_some() => {
+                return Err(Failure::usage("Two -at are required, or one with -live"));
+            }
+            (_, true) => {
+                return Err(Failure::usage("Exactly one FILE is required with -live"));
+            }
+            (_, false) => {
+                let message = "Two FILE arguments are required, or one with -live";
+                return Err(Failure::usage(message));
+            }
+        };
+    if store.is_none() && parsed.has_any(point::TIMELINE) {
+        return Err(Failure::usage("-timeline requires -at"));
+    }
     if first == "-" && second.is_some_and(|second| second == "-") {
         return Err(Failure::usage("Only one FILE can be standard input"));
     }
     let as_json = wants_json(parsed)?;
     let identities = source::identities(parsed, console)?;
-    let one = SnapshotCopy::fetch(&source::location(first, console)?, console)?;
+    let fetch = |word: &str, console: &mut Console<'_>| {
+        let Some(store) = store else {
+            return SnapshotCopy::fetch(&source::location(word, console)?, console);
+        };
+        let built = point::build_named(store, word, parsed, console)?;
+        console.eprintln(format_args!("Built {}", point::describe(&built)));
+        point::to_file(|file| built.write(file)).map(SnapshotCopy::from_file)
+    };
+    let one = fetch(first, console)?;
     let other = match second {
-        Some(second) => SnapshotCopy::fetch(&source::location(second, console)?, console)?,
+        Some(second) => fetch(second, console)?,
         None => {
             let client = http::client(parsed, console)?;
             live_snapshot(&client, &http::query_options(parsed), console)?
@@ -160,10 +183,10 @@ pub(super) fn dry_run(
     let as_json = wants_json(parsed)?;
     let identities = source::identities(parsed, console)?;
     let identities = identities.as_ref();
-    let wanted = match file.find(false, parsed, console)? {
+    let wanted = match super::restore::find(file, false, parsed, console)? {
         Found::Stored(location) => SnapshotCopy::fetch(&location, console)?,
         Found::Built(file, point) => {
-            console.eprintln(format_args!("Built {point}"));
+            point.iter().for_each(|point| console.eprintln(format_args!("Built {point}")));
             SnapshotCopy::from_file(file)
         }
     };

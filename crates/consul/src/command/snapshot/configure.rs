@@ -1,5 +1,7 @@
 //! `consul snapshot configure`.
 
+mod preview;
+
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
@@ -7,6 +9,7 @@ use backup::location::parse_store;
 use backup::seal::Recipient;
 use client::{BackupChange, BackupRules, BackupStatus, BackupTest, Client, QueryOptions};
 use daemon::run::normalize_store;
+use gocompat::GoDuration;
 
 use super::status;
 use crate::command::outcome::{Failure, Status};
@@ -36,8 +39,10 @@ flags! {
         retain_weekly: Option<u64> as "number",
         /// Number of monthly snapshots to keep as well.
         retain_monthly: Option<u64> as "number",
-        /// Time for which every point can be restored; at first 168h.
-        continuous_retain: Option<GoTime> as "time",
+        /// Time for which every point can be restored, such as 14d; at first 7d.
+        continuous_retain: Option<String> as "time",
+        /// Change nothing, and list what the rules would remove. This machine must be able to list the stores.
+        dry_run: bool,
     }
 }
 
@@ -55,12 +60,18 @@ pub(in crate::command) const CONFIGURE: Syntax = Syntax {
             encryption_scope. One that chooses a host or credentials needs backup.allow too.",
     example: "consul snapshot configure -encrypt-to=age1... s3://bucket/prod\n\
               consul snapshot configure 's3://offsite/prod?region=eu-west-1'\n\
-              consul snapshot configure -retain-daily=30",
+              consul snapshot configure -dry-run -retain=5 -retain-daily=30",
     flags: &[ConfigureFlags::TABLE, output::FORMAT, http::DATACENTER, http::AGENT],
 };
 
 fn duration(flag: &str, time: Option<GoTime>) -> Result<Option<Duration>> {
     time.map(|it| it.to_std().with_context(|| format!("-{flag} must not be negative"))).transpose()
+}
+
+fn retention(text: &str) -> Result<Duration> {
+    let time = GoDuration::parse_with_days(text).context("Invalid -continuous-retain")?;
+    ensure!(time.0 >= 0, "-continuous-retain must not be negative");
+    Ok(time.to_std())
 }
 
 fn change(parsed: &Parsed) -> Result<BackupChange> {
@@ -89,7 +100,7 @@ fn change(parsed: &Parsed) -> Result<BackupChange> {
             retain_daily: flags.retain_daily,
             retain_weekly: flags.retain_weekly,
             retain_monthly: flags.retain_monthly,
-            continuous_retain: duration("continuous-retain", flags.continuous_retain)?,
+            continuous_retain: flags.continuous_retain.as_deref().map(retention).transpose()?,
         },
     })
 }
@@ -121,6 +132,9 @@ pub(in crate::command) fn configure(
     console: &mut Console<'_>,
 ) -> Result<Status, Failure> {
     let mut change = change(parsed)?;
+    if ConfigureFlags::read(parsed).dry_run {
+        return preview::print(&change, parsed, console);
+    }
     http::with_client(parsed, console, async |client, console| {
         let options = http::write_options(parsed);
         // An empty change needs the same token as the real one.

@@ -9,6 +9,7 @@ use backup::Depth;
 use backup::history::{
     self, At, BuildError, Built, Event, Obstacle, ShownPoint, ShownTimeline, Source, Timelines,
 };
+use backup::seal::DecryptionError;
 use backup::stores::StoreSettings;
 use config::reason;
 use daemon::snapshot_agent::store_arguments;
@@ -35,6 +36,9 @@ flags! {
     }
 }
 
+/// The most states that are tried in search of the furthest one.
+const ATTEMPTS_MAX: usize = 64;
+
 pub(super) const AT: &[Flag] = AtFlag::TABLE;
 pub(in crate::command) const TIMELINE: &[Flag] = TimelineFlag::TABLE;
 
@@ -42,9 +46,11 @@ pub(in crate::command) const TIMELINE: &[Flag] = TimelineFlag::TABLE;
 #[derive(Debug, thiserror::Error)]
 #[error("Error: {}", printable(.why))]
 pub(super) struct Unrestorable {
-    /// The store's description.
-    pub(super) store: String,
+    /// The store.
+    pub(super) store: StoreSettings,
     pub(super) why: String,
+    /// Whether the identities don't open it.
+    pub(super) has_wrong_key: bool,
 }
 
 /// Returns whether the flags select the store's latest point.
@@ -73,10 +79,14 @@ pub(super) fn at(parsed: &Parsed) -> Result<Option<At>> {
             Ok(None)
         };
     };
-    match api::parse_point(split_timeline(&text).1) {
+    parse(&text).map(Some)
+}
+
+fn parse(text: &str) -> Result<At> {
+    match api::parse_point(split_timeline(text).1) {
         // A store knows the present only up to its last change.
-        Ok(Point::Age(0)) => Ok(Some(At::Latest)),
-        Ok(point) => Ok(Some(resolve(point))),
+        Ok(Point::Age(0)) => Ok(At::Latest),
+        Ok(point) => Ok(resolve(point)),
         Err(error) => Err(anyhow!("Invalid point {text:?} in -at: {error}")),
     }
 }
@@ -107,7 +117,31 @@ pub(super) fn build(
     parsed: &Parsed,
     console: &mut Console<'_>,
 ) -> Result<Built> {
-    read(store, parsed, console, async |source, report| {
+    build_in(store, (chosen_timeline(parsed), at), parsed, console)
+}
+
+/// Like [`build`], for one of several values of `-at`.
+pub(super) fn build_named(
+    store: Option<&str>,
+    text: &str,
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<Built> {
+    let timeline =
+        split_timeline(text).0.map(str::to_owned).or(TimelineFlag::read(parsed).timeline);
+    build_in(store, (timeline, parse(text)?), parsed, console)
+}
+
+/// Older objects are listed only when the point needs them.
+fn build_in(
+    store: Option<&str>,
+    (timeline, at): (Option<String>, At),
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<Built> {
+    let depth = if at == At::Latest && timeline.is_none() { Depth::Recent } else { Depth::All };
+    let stores = stores::list_ends(depth, store, parsed, console)?;
+    read_listed(stores, timeline, parsed, console, async |source, report| {
         let refused = match history::build(source, at, &mut *report).await {
             Err(BuildError::Unrestorable(refused)) => refused,
             outcome => return outcome,
@@ -125,25 +159,61 @@ pub(super) fn build(
     })
 }
 
-/// Builds the latest state, or else the last one before the damage that prevents that.
-pub(super) fn build_newest_restorable(
+/// Builds the furthest state that continues a point, if there is one. Also returns why that is not the newest of all.
+pub(super) fn build_furthest(
     store: Option<&str>,
+    point: &Built,
     parsed: &Parsed,
     console: &mut Console<'_>,
-) -> Result<Built> {
-    read(store, parsed, console, async |source, report| {
-        let refused = match history::build(source, At::Latest, &mut *report).await {
-            Err(BuildError::Unrestorable(refused)) => refused,
-            outcome => return outcome,
-        };
-        let Some(before) = refused.before else { return Err(BuildError::Unrestorable(refused)) };
-        report(Event::Warning(format!(
-            "what happened after index {} is unknown",
-            ShownPoint(before)
-        )));
-        let id = refused.timeline.to_string();
-        history::build(Source { timeline: Some(&id), ..source }, At::Index(before.index), report)
-            .await
+) -> Result<(Option<Built>, Option<String>)> {
+    let roots =
+        |it: &Built| it.view.trust().authority().map(|it| it.roots.all.clone()).unwrap_or_default();
+    let stores = stores::list_ends(Depth::All, store, parsed, console)?;
+    read_listed(stores, None, parsed, console, async |source, report| {
+        let mut cause = None;
+        for (timeline, at) in later_points(source.timelines, point).take(ATTEMPTS_MAX) {
+            let source = Source { timeline: Some(&timeline), ..source };
+            let mut built = history::build(source, at, &mut *report).await;
+            if let Err(BuildError::Unrestorable(refused)) = &built
+                && let Some(before) = refused.before
+            {
+                report(Event::Warning(format!(
+                    "what happened after index {} is unknown",
+                    ShownPoint(before)
+                )));
+                built = history::build(source, At::Index(before.index), &mut *report).await;
+            }
+            match built {
+                Ok(it) if it.timeline == point.timeline && it.point.index < point.point.index => {}
+                Ok(it) if roots(&it).starts_with(&roots(point)) => return Ok((Some(it), cause)),
+                // It is of another cluster.
+                Ok(_) => {}
+                Err(error) => cause = cause.or(Some(error.to_string())),
+            }
+        }
+        Ok((None, cause))
+    })
+}
+
+/// Returns the end of each timeline from that of a point on, and the indexes before their bases, the latest first.
+fn later_points<'a>(
+    timelines: &'a Timelines,
+    point: &'a Built,
+) -> impl Iterator<Item = (String, At)> + 'a {
+    let branch = timelines.get(point.timeline).and_then(|it| it.branch);
+    let later = Vec::from_iter(timelines.all.iter().skip_while(|it| it.id != point.timeline));
+    let later = later
+        .into_iter()
+        .rev()
+        .filter(move |it| timelines.conflict.is_none() || it.branch == branch);
+    later.flat_map(|timeline| {
+        // A base may be the first object with another key.
+        let bases = timeline.bases.iter().skip(1).rev().map(|it| it.record.index.saturating_sub(1));
+        let indexes = bases.filter(|it| timeline.id != point.timeline || *it > point.point.index);
+        [At::Latest]
+            .into_iter()
+            .chain(indexes.map(At::Index))
+            .map(|at| (timeline.id.to_string(), at))
     })
 }
 
@@ -170,30 +240,26 @@ pub(in crate::command) fn read_whole<T>(
     console: &mut Console<'_>,
     work: impl AsyncFnOnce(Source<'_>, &mut dyn FnMut(Event)) -> Result<T, BuildError>,
 ) -> Result<T> {
-    read_listed(stores::list_timelines(store, parsed, console)?, parsed, console, work)
+    read_listed(
+        stores::list_timelines(store, parsed, console)?,
+        chosen_timeline(parsed),
+        parsed,
+        console,
+        work,
+    )
 }
 
-/// Runs `work`, which builds points, on the history of a store. Older objects are listed only when a point needs them.
-fn read<T>(
-    store: Option<&str>,
-    parsed: &Parsed,
-    console: &mut Console<'_>,
-    work: impl AsyncFnOnce(Source<'_>, &mut dyn FnMut(Event)) -> Result<T, BuildError>,
-) -> Result<T> {
-    let depth = if is_latest(parsed) { Depth::Recent } else { Depth::All };
-    read_listed(stores::list_ends(depth, store, parsed, console)?, parsed, console, work)
-}
-
-/// Runs `work` on the history of a store, with `-identity` and `-timeline`, and prints what it reports.
+/// Runs `work` on the history of a store, with `-identity` and a chosen timeline, and prints what it reports.
 fn read_listed<T>(
     stores: Vec<(StoreSettings, Timelines)>,
+    timeline: Option<String>,
     parsed: &Parsed,
     console: &mut Console<'_>,
     work: impl AsyncFnOnce(Source<'_>, &mut dyn FnMut(Event)) -> Result<T, BuildError>,
 ) -> Result<T> {
     let identities = source::identities(parsed, console)?;
     let (settings, timelines) = most_recent_store(stores, console)?;
-    let (store, timeline) = (stores::open(&settings, console)?, chosen_timeline(parsed));
+    let store = stores::open(&settings, console)?;
     let source = Source {
         store: &*store,
         timelines: &timelines,
@@ -215,7 +281,10 @@ fn read_listed<T>(
                 )
             }
             BuildError::Unrestorable(why) => {
-                Unrestorable { store: store.describe(), why: why.to_string() }.into()
+                Unrestorable { store: settings, why: why.to_string(), has_wrong_key: false }.into()
+            }
+            BuildError::Identity(why @ DecryptionError::WrongIdentity) => {
+                Unrestorable { store: settings, why: why.to_string(), has_wrong_key: true }.into()
             }
             BuildError::NoHistory | BuildError::Identity(_) | BuildError::AmbiguousTime(..) => {
                 anyhow!(message)

@@ -1,20 +1,24 @@
 //! Chooses and fetches the state from which `consul agent -init -restore` and `consul snapshot rehearse` rebuild a cluster.
 
+mod state;
+
 use std::fs::File;
 use std::io::{self, BufWriter};
 use std::path::Path;
 
 use anyhow::{Result, anyhow, bail};
 use backup::history::At;
+use backup::much_larger;
 use backup::stores::StoreSettings;
 use config::reason;
 use daemon::run::Fetched;
 use model::history::RecordId;
 
+use self::state::Rebuild;
+use super::point;
 use super::restore::{self, RESTORE};
 use super::source::{self, Source};
 use super::stores::{self, Selection};
-use super::{point, printable};
 use crate::console::Console;
 use crate::flags::Parsed;
 
@@ -27,18 +31,32 @@ pub(super) struct Chosen {
     pub(super) store: Option<StoreSettings>,
 }
 
+/// The server that is to take the place of a lost cluster.
+#[derive(Clone, Copy)]
+pub(in crate::command) struct Successor<'a> {
+    pub(in crate::command) settings: &'a config::Settings,
+    /// Whether it has `-keep-later-settings`.
+    pub(in crate::command) keeps_later_settings: bool,
+}
+
 /// Fetches the backup of `-restore`. `flags` are those that `consul agent` shares with `consul snapshot restore`.
 pub(in crate::command) fn fetch_for_agent(
     backup: &str,
     mut flags: Vec<String>,
+    successor: Option<Successor<'_>>,
     to: &mut File,
     console: &mut Console<'_>,
 ) -> Result<Fetched> {
     flags.extend(["--".to_owned(), backup.to_owned()]);
     let parsed = RESTORE.parse(&flags).map_err(|_| anyhow!("invalid -restore {backup:?}"))?;
-    let Chosen { fetched, point, .. } = fetch(Some(backup), &parsed, to, console)?;
+    let Chosen { fetched, point, .. } = fetch(Some(backup), successor, &parsed, to, console)?;
     if let Some((_, description)) = point {
+        let why = match point::is_latest(&parsed) {
+            true => "That is the newest state of the backup",
+            false => "That is the chosen point; the authority is the newest one",
+        };
         console.println(format_args!("    Using {description}"));
+        console.println(format_args!("    {why}"));
     }
     Ok(fetched)
 }
@@ -47,6 +65,7 @@ pub(in crate::command) fn fetch_for_agent(
 /// newest. Without `backup`, the flags name the stores.
 pub(super) fn fetch(
     backup: Option<&str>,
+    successor: Option<Successor<'_>>,
     parsed: &Parsed,
     to: &mut File,
     console: &mut Console<'_>,
@@ -61,13 +80,22 @@ pub(super) fn fetch(
     };
     let listings = listed.as_deref().unwrap_or_default();
     let store = listings.iter().find(|it| !it.survey.snapshots.is_empty());
-    let is_continuous = match store {
-        Some(store) => !store.timelines(console)?.all.is_empty(),
-        None => false,
-    };
+    let timelines = store.map(|it| it.timelines(console)).transpose()?.unwrap_or_default();
     let (store, at) = (store.map(|it| it.settings.clone()), at.unwrap_or(At::Latest));
-    if is_continuous || (at != At::Latest && !is_file) {
-        return fetch_point(backup, at, parsed, to, console).map(|it| Chosen { store, ..it });
+    if !timelines.all.is_empty() || (at != At::Latest && !is_file) {
+        let (mut rebuild, snapshots) = (Rebuild { parsed, console, successor }, listings.iter());
+        let (built, fetched) = rebuild.build(backup, at, timelines)?;
+        let larger = snapshots.filter_map(|it| much_larger(&it.survey.snapshots, &built.view));
+        for index in larger.filter_map(|it| Some(it.summary()?.index)).filter(|_| at == At::Latest)
+        {
+            rebuild.warn(&format!(
+                "the state at index {index} has much more data than this one; if that was lost by accident, \
+                 rebuild with -at={index}"
+            ));
+        }
+        let written = built.write_for_restore(point::now_ms(), BufWriter::new(to));
+        written.map_err(|error| anyhow!("Error writing snapshot file: {}", reason(&error)))?;
+        return Ok(Chosen { fetched, point: Some((built.point, point::describe(&built))), store });
     }
     if at != At::Latest {
         bail!("Error: -at needs a store, but {} is one snapshot", backup.unwrap_or_default());
@@ -93,7 +121,8 @@ pub(super) fn fetch(
             _ => error,
         });
     }
-    Ok(Chosen { fetched: Fetched::default(), point: None, store })
+    let fetched = Fetched { rank: timelines.highest_rank, ..Fetched::default() };
+    Ok(Chosen { fetched, point: None, store })
 }
 
 fn copy_snapshot(
@@ -107,49 +136,4 @@ fn copy_snapshot(
     let mut source = Source::open(&location, identities.as_ref(), console)?;
     let copied = io::copy(&mut source.reader, to);
     copied.map(drop).map_err(|error| anyhow!("Error reading {location}: {error}"))
-}
-
-fn fetch_point(
-    store: Option<&str>,
-    at: At,
-    parsed: &Parsed,
-    to: &mut File,
-    console: &mut Console<'_>,
-) -> Result<Chosen> {
-    let built = point::build(store, at, parsed, console)?;
-    let written = built.write_for_restore(point::now_ms(), BufWriter::new(to));
-    written.map_err(|error| anyhow!("Error writing snapshot file: {}", reason(&error)))?;
-    let point = Some((built.point, point::describe(&built)));
-    let mut fetched = Fetched { has_raised_index: true, ..Fetched::default() };
-    if at == At::Latest {
-        return Ok(Chosen { fetched, point, store: None });
-    }
-    // Only the store knows which tokens were deleted after the point.
-    let tokens = Vec::from_iter(built.view.tokens().cloned());
-    drop(built);
-    let keeps_deleted = restore::keeps_deleted_tokens(parsed);
-    let warnings = match point::build_newest_restorable(store, parsed, console) {
-        Ok(newest) => {
-            let mut tokens = tokens.iter().map(|it| &**it);
-            let absent = newest.view.absent_tokens(&mut tokens, point::now_ms());
-            if keeps_deleted {
-                fetched.deleted_tokens = absent.secrets();
-            }
-            absent.warnings(keeps_deleted)
-        }
-        Err(error) if keeps_deleted => {
-            return Err(error.context("-keep-deleted-tokens needs the newest state of the store"));
-        }
-        Err(error) => {
-            let cause = error.to_string();
-            let cause = cause.lines().next().unwrap_or_default();
-            vec![format!(
-                "tokens that were deleted after this point are valid again, and can't be listed. {cause}"
-            )]
-        }
-    };
-    for warning in warnings {
-        console.eprintln(format_args!("Warning: {}", printable(&warning)));
-    }
-    Ok(Chosen { fetched, point, store: None })
 }

@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{BufReader, Seek as _};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow};
 use backup::history::ShownTime;
+use backup::stores::StoreSettings;
 use client::{Rehearsal, WriteOptions};
 use daemon::run::Rehearsed;
 use gocompat::GoDuration;
@@ -52,8 +54,8 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A rehearsal that has succeeded.
 struct Report {
-    /// The description of the store; `None` for a single snapshot.
-    store: Option<String>,
+    /// The store and its description; `None` for a single snapshot.
+    store: Option<(StoreSettings, String)>,
     /// The time is 0 if a snapshot doesn't name it.
     point: RecordId,
     /// The point as `-at` takes it.
@@ -71,17 +73,18 @@ pub(in crate::command) fn rehearse(
     point::at(parsed).map_err(Failure::usage)?;
     let as_json = wants_json(parsed)?;
     let report = run(backup, parsed, console).inspect_err(|error| {
-        if let Some(point::Unrestorable { store, why }) = error.downcast_ref()
+        if let Some(point::Unrestorable { store, why, has_wrong_key }) = error.downcast_ref()
             && point::is_latest(parsed)
         {
-            record(store, &Rehearsal::failed(why.clone()), parsed, console);
+            let failed = if *has_wrong_key { Rehearsal::with_wrong_key } else { Rehearsal::failed };
+            record(store, &failed(why.clone()), parsed, console);
         }
     })?;
     for warning in &report.rehearsed.warnings {
         console.eprintln(format_args!("Warning: {}", printable(warning)));
     }
     console.println(if as_json { report.json() } else { report.text() });
-    if let Some(store) = &report.store {
+    if let Some((store, _)) = &report.store {
         let rehearsal = Rehearsal::new(report.point.index, report.point.time_ms, report.duration);
         record(store, &rehearsal, parsed, console);
     }
@@ -89,14 +92,36 @@ pub(in crate::command) fn rehearse(
 }
 
 /// Reports the rehearsal of a store to the servers, or warns that this fails.
-fn record(store: &str, rehearsal: &Rehearsal, parsed: &Parsed, console: &mut Console<'_>) {
+fn record(
+    store: &StoreSettings,
+    rehearsal: &Rehearsal,
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) {
+    // The servers know a directory by the path that its uploader was given.
+    let mut spellings = vec![store.clone()];
+    if let StoreSettings::Local(dir) = store {
+        let absolute = std::path::absolute(dir).map(|it| PathBuf::from_iter(it.components()));
+        spellings
+            .extend([absolute, dir.canonicalize()].into_iter().flatten().map(StoreSettings::Local));
+    }
+    let names = Vec::from_iter(
+        spellings.iter().flat_map(|it| stores::open(it, console)).map(|it| it.describe()),
+    );
     let recorded = stores::connect(parsed, console).and_then(|(client, datacenter)| {
         let options = WriteOptions { datacenter, ..WriteOptions::default() };
         long_running::block_on(&client, console, async |_| {
-            let reported = client.backup_report_rehearsal(store, rehearsal, &options);
-            Ok(tokio::time::timeout(REPORT_TIMEOUT, reported)
-                .await
-                .context("the agent didn't respond")??)
+            let mut outcome = Ok(());
+            for name in &names {
+                let reported = client.backup_report_rehearsal(name, rehearsal, &options);
+                outcome = tokio::time::timeout(REPORT_TIMEOUT, reported)
+                    .await
+                    .context("the agent didn't respond")?;
+                if !matches!(outcome, Err(client::Error::Unexpected { code: 400, .. })) {
+                    break;
+                }
+            }
+            Ok(outcome?)
         })
     });
     if let Err(error) = recorded {
@@ -110,7 +135,7 @@ fn record(store: &str, rehearsal: &Rehearsal, parsed: &Parsed, console: &mut Con
 fn run(backup: Option<&str>, parsed: &Parsed, console: &mut Console<'_>) -> Result<Report> {
     let (started, mut used) = (Instant::now(), None);
     let rehearsed = daemon::run::rehearse(&mut |file: &mut File| {
-        let Chosen { fetched, point, store } = rebuild::fetch(backup, parsed, file, console)?;
+        let Chosen { fetched, point, store } = rebuild::fetch(backup, None, parsed, file, console)?;
         used = Some((file.try_clone()?, point, store));
         Ok(fetched)
     })?;
@@ -125,7 +150,9 @@ fn run(backup: Option<&str>, parsed: &Parsed, console: &mut Console<'_>) -> Resu
         let point = RecordId { index: contents.meta.index, time_ms: time_ms.unwrap_or(0) };
         (point, format!("the snapshot of index {}", point.index))
     });
-    let store = store.map(|it| stores::open(&it, console)).transpose()?.map(|it| it.describe());
+    let store = store
+        .map(|it| stores::open(&it, console).map(|store| (it, store.describe())))
+        .transpose()?;
     Ok(Report { store, point, description, counts: contents.digest.counts, duration, rehearsed })
 }
 
@@ -144,7 +171,7 @@ impl Report {
             None => "without an authority; bring it back with 'consul snapshot restore'".to_owned(),
         };
         let mut table = Table::default();
-        if let Some(store) = &self.store {
+        if let Some((_, store)) = &self.store {
             table.row(["Store", store]);
         }
         table.row(["Cluster", &cluster]);
@@ -157,7 +184,7 @@ impl Report {
     fn json(&self) -> String {
         let age = self.age();
         let value = json!({
-            "Store": self.store,
+            "Store": self.store.as_ref().map(|(_, it)| it),
             "Index": self.point.index,
             "Time": age.map(|_| ShownTime(self.point.time_ms).to_string()),
             "AgeSeconds": age.map(|it| it.as_secs()),

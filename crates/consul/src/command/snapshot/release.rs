@@ -1,6 +1,6 @@
 //! `consul snapshot release`: lets rotation remove the snapshots that it holds.
 
-use anyhow::{Context as _, Result, anyhow};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use backup::{Branch, Hold, find_holds};
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -18,6 +18,8 @@ flags! {
         /// Make this generation the store's owner, and release no held snapshot. The latest point is then its own, and the
         /// backups of other clusters expire after the retention.
         owner: Option<String> as "generation",
+        /// With -owner, the timeline that stays, if a copy of a server has written with the same generation.
+        timeline: Option<String> as "id",
     }
 }
 
@@ -44,6 +46,9 @@ pub(in crate::command) fn release(
             .map_err(|why| anyhow!("Invalid generation {text:?} in -owner: {why}"))
     };
     let owner = OwnerFlag::read(parsed).owner.map(parse).transpose().map_err(Failure::usage)?;
+    if owner.is_none() && OwnerFlag::read(parsed).timeline.is_some() {
+        return Err(Failure::usage("-timeline requires -owner"));
+    }
     let listings = stores::list(store, parsed, console)?;
     if let Some(owner) = owner {
         listings.iter().try_for_each(|it| choose_owner(it, owner, parsed, console))?;
@@ -68,7 +73,14 @@ fn choose_owner(
     console: &mut Console<'_>,
 ) -> Result<()> {
     let store = stores::open(&listing.settings, console)?;
-    let chosen = listing.survey.choose_owner(&*store, owner, rand::random());
+    let find = |prefix: String| {
+        let timelines = listing.timelines(console)?;
+        let found = timelines.find(&prefix).map_err(|why| anyhow!("Error: {why}"))?;
+        ensure!(found.branch == Some(owner), "Error: that timeline is not of generation {owner}");
+        Ok(found.id)
+    };
+    let timeline = OwnerFlag::read(parsed).timeline.map(find).transpose()?;
+    let chosen = listing.survey.choose_owner(&*store, (owner, timeline), rand::random());
     http::block_on(async { chosen.await.map_err(|why| anyhow!("Error: {why}")) })?;
     output::say(parsed, console, format_args!("Generation {owner} now owns {}", store.describe()));
     Ok(())

@@ -1,9 +1,9 @@
 //! `consul snapshot restore`: restores the state of a cluster, or a part of it.
 
-use std::io::{self, Read};
+use std::io::{self, Read, Write as _};
 use std::thread;
 
-use anyhow::{Context as _, Result, anyhow};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use bytes::{Bytes, BytesMut};
 use client::{Client, RestoreOptions, RestoreReport, Skipped, WriteOptions};
 use model::{PartError, PartParams, RestorePart};
@@ -11,7 +11,7 @@ use serde_json::json;
 use tokio::sync::{mpsc, oneshot};
 
 use super::source::{self, Source};
-use super::stores::{self, Wanted};
+use super::stores::{self, Found, Wanted};
 use super::{agent, compare, describe_with_file, point, printable};
 use crate::command::outcome::{Failure, OK, Status};
 use crate::command::progress::ProgressMeter;
@@ -37,10 +37,21 @@ flags! {
         /// deleted.
         merge: bool,
     }
+
+    /// Flags that select single objects.
+    struct ObjectFlags {
+        /// Restore exactly this key, and nothing else.
+        kv_key: Vec<String> as "key",
+        /// Restore exactly the token with this accessor, without its policies and roles.
+        acl_token: Vec<String> as "accessor",
+    }
 }
 
 /// Parses the flags of a partial restore; `None` restores everything.
 fn part(parsed: &Parsed) -> Result<Option<RestorePart>> {
+    if parsed.has_any(ObjectFlags::TABLE) {
+        return part_of_objects(parsed).map(Some);
+    }
     if !parsed.has_any(PartFlags::TABLE) {
         return Ok(None);
     }
@@ -69,13 +80,64 @@ fn part(parsed: &Parsed) -> Result<Option<RestorePart>> {
     })
 }
 
+/// Returns the part that merges a snapshot which has only the selected objects.
+fn part_of_objects(parsed: &Parsed) -> Result<RestorePart> {
+    ensure!(
+        !parsed.has_any(PartFlags::TABLE) && !keeps_deleted_tokens(parsed),
+        "-kv-key and -acl-token exclude the other flags that select a part"
+    );
+    let (has_keys, has_tokens) =
+        (!ObjectFlags::read(parsed).kv_key.is_empty(), !accessors(parsed)?.is_empty());
+    let only = [has_keys.then_some("kv"), has_tokens.then_some("acl")];
+    let only = Vec::from_iter(only.into_iter().flatten()).join(",");
+    let (only, mode) = (Some(only.as_bytes()), Some(&b"merge"[..]));
+    Ok(RestorePart::parse(PartParams {
+        only,
+        skip: None,
+        kv_prefixes: &[],
+        into_prefix: None,
+        mode,
+    })?)
+}
+
+fn accessors(parsed: &Parsed) -> Result<Vec<model::Uuid>> {
+    // The error omits the value, which may be a secret.
+    let accessors = ObjectFlags::read(parsed).acl_token.into_iter().map(|it| it.parse());
+    accessors.collect::<Result<_, _>>().ok().context("-acl-token takes the accessor of a token")
+}
+
+/// Finds or builds the snapshot, and reduces it to the selected objects.
+pub(super) fn find(
+    wanted: Wanted<'_>,
+    is_full_restore: bool,
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<Found> {
+    let found = wanted.find(is_full_restore, parsed, console)?;
+    if !parsed.has_any(ObjectFlags::TABLE) {
+        return Ok(found);
+    }
+    let (point, identities) = (found.point(), source::identities(parsed, console)?);
+    let Source { reader, .. } = Source::of(found, identities.as_ref(), console)?;
+    let mut selected = Vec::new();
+    backup::select(reader, &ObjectFlags::read(parsed).kv_key, &accessors(parsed)?, &mut selected)
+        .map_err(|why| anyhow!("Error: {why}; nothing was changed"))?;
+    let file = point::to_file(|mut file| file.write_all(&selected).and_then(|()| file.flush()))?;
+    Ok(Found::Built(file, point))
+}
+
 /// Describes what was restored: a snapshot, or this point of a continuous backup.
-fn summary(part: Option<&RestorePart>, point: Option<&str>) -> String {
+fn summary(part: Option<&RestorePart>, objects: ObjectFlags, point: Option<&str>) -> String {
     let Some(part) = part else {
         return format!("Restored {}", point.unwrap_or("snapshot"));
     };
-    let sections: Vec<&str> = part.sections().iter().map(|it| it.name()).collect();
-    format!("Restored {} of {}", sections.join(", "), point.unwrap_or("the snapshot"))
+    let keys = objects.kv_key.iter().map(|it| format!("key {it:?}"));
+    let mut names =
+        Vec::from_iter(keys.chain(objects.acl_token.iter().map(|it| format!("token {it}"))));
+    if names.is_empty() {
+        names.extend(part.sections().iter().map(ToString::to_string));
+    }
+    format!("Restored {} of {}", names.join(", "), point.unwrap_or("the snapshot"))
 }
 
 flags! {
@@ -108,6 +170,7 @@ pub(in crate::command) const RESTORE: Syntax = Syntax {
               consul snapshot restore /var/backups/consul latest\n\
               consul snapshot restore -at=2027-01-12T09:14:00Z -kv-prefix=app/ s3://backups/consul-snapshot\n\
               consul snapshot restore -dry-run backup.snap\n\
+              consul snapshot restore -at=-1h -kv-key=app/db/pool /var/backups/consul\n\
               consul snapshot restore -only=kv,queries backup.snap\n\
               consul snapshot restore -kv-prefix=app/ -into-prefix=app-restored/ backup.snap\n\
               consul snapshot restore -identity=key.txt s3://backups/dc1.snap.age",
@@ -116,6 +179,7 @@ pub(in crate::command) const RESTORE: Syntax = Syntax {
         point::AT,
         point::TIMELINE,
         PartFlags::TABLE,
+        ObjectFlags::TABLE,
         RestoreFlags::TABLE,
         source::IDENTITY,
         output::FORMAT,
@@ -141,8 +205,8 @@ pub(in crate::command) fn restore(
         return compare::dry_run(file, part.as_ref(), parsed, console);
     }
     let identities = source::identities(parsed, console)?;
-    let found = file.find(part.is_none(), parsed, console)?;
-    let done = summary(part.as_ref(), found.point().as_deref());
+    let found = find(file, part.is_none(), parsed, console)?;
+    let done = summary(part.as_ref(), ObjectFlags::read(parsed), found.point().as_deref());
     let parts =
         part.as_ref().map(|part| Vec::from_iter(part.sections().iter().map(|it| it.name())));
     let mut json = json!({"Parts": parts, "Point": found.point()});

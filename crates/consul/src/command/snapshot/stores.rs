@@ -212,8 +212,8 @@ pub(super) enum Wanted<'a> {
 pub(super) enum Found {
     /// A file or an object.
     Stored(Location),
-    /// An unnamed temporary file, and the description of the point that it was built for.
-    Built(File, String),
+    /// An unnamed temporary file, and the description of the point that it was built for, if any.
+    Built(File, Option<String>),
 }
 
 impl<'a> Wanted<'a> {
@@ -244,7 +244,7 @@ impl<'a> Wanted<'a> {
                 built.write(file)
             }
         })?;
-        Ok(Found::Built(file, point::describe(&built)))
+        Ok(Found::Built(file, Some(point::describe(&built))))
     }
 }
 
@@ -253,7 +253,7 @@ impl Found {
     pub(super) fn point(&self) -> Option<String> {
         match self {
             Self::Stored(_) => None,
-            Self::Built(_, point) => Some(point.clone()),
+            Self::Built(_, point) => point.clone(),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! `consul snapshot sync`.
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use client::Client;
 use model::backup::Request;
 use serde_json::json;
@@ -15,6 +15,8 @@ flags! {
     struct SyncFlags {
         /// Time after which to fail; at most 10m.
         timeout: GoTime as "time" = "1m",
+        /// Also save a snapshot now, and remove those that have expired.
+        snapshot: bool,
     }
 }
 
@@ -36,13 +38,22 @@ pub(in crate::command) async fn sync(
     let timeout = SyncFlags::read(parsed).timeout.to_std();
     let timeout = timeout.filter(|it| !it.is_zero() && *it <= Request::SYNC_TIMEOUT_MAX);
     let timeout = timeout.context("-timeout must be more than 0, and at most 10m")?;
-    let synced = client.backup_sync(timeout, &http::write_options(parsed)).await;
+    let (saves, options) = (SyncFlags::read(parsed).snapshot, http::write_options(parsed));
+    let synced = match saves {
+        true => client.backup_sync_with_snapshot(timeout, &options).await,
+        false => client.backup_sync(timeout, &options).await,
+    };
     let synced = synced.context("Error waiting for the backup")?;
+    ensure!(
+        synced.saved == saves,
+        "No snapshot was saved: -snapshot needs an agent of release 0.6.0"
+    );
     for warning in &synced.warnings {
         let warning = console.escape(warning);
         console.eprintln(format_args!("Warning: {warning}"));
     }
-    let text = format!("All writes up to index {} are in the backup", synced.index);
+    let further = if saves { ", and so is a new snapshot" } else { "" };
+    let text = format!("All writes up to index {} are in the backup{further}", synced.index);
     output::report(parsed, console, text, &json!(synced));
     Ok(())
 }

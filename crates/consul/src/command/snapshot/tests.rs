@@ -716,6 +716,8 @@ fn kept_snapshots() -> tempfile::TempDir {
             generation: None,
             recipients: Vec::new(),
             elapsed: None,
+            follows: None,
+            rank: None,
             size: 2048,
             checked_at: jiff::Timestamp::from_second(1_704_067_260).unwrap(),
             failure: (hour == 1).then(|| "the object is cut off\u{1b}".to_owned()),

@@ -124,12 +124,23 @@ pub struct Grant {
     pub authority: Option<Authority>,
     /// The hashes of the keys of revoked servers.
     pub revoked_servers: Vec<Text>,
+    /// Those of them that were only replaced.
+    pub replaced_servers: Vec<Text>,
+    /// The id of the issuer's generation.
+    pub generation: Option<u32>,
 }
 
 impl From<Issued> for Grant {
-    fn from(Issued { roots, certificate, membership, authority, revoked_servers }: Issued) -> Self {
-        let chain = crate::roots::chain_pem(&certificate, &roots);
-        Self { chain, roots, membership, authority, revoked_servers }
+    fn from(issued: Issued) -> Self {
+        Self {
+            chain: crate::roots::chain_pem(&issued.certificate, &issued.roots),
+            roots: issued.roots,
+            membership: issued.membership,
+            authority: issued.authority,
+            revoked_servers: issued.revoked_servers,
+            replaced_servers: issued.replaced_servers,
+            generation: issued.generation,
+        }
     }
 }
 

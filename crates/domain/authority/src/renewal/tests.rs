@@ -32,6 +32,8 @@ fn grant(agent: &Agent, authority: &Authority, token: &str, now_ms: u64) -> Gran
     let (is_server, token) = (agent.is_server, TokenId(token.into()));
     let certificate = roots::issue(authority, subject, now_ms, TTL).unwrap();
     Grant {
+        replaced_servers: Vec::new(),
+        generation: None,
         chain: roots::chain_pem(&certificate, &authority.roots),
         roots: authority.roots.clone(),
         membership: Some(Membership { is_server, token, cluster, ..Membership::default() }),

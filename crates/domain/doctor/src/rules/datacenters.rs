@@ -19,6 +19,12 @@ pub(super) fn check(facts: &Agent) -> Vec<Finding> {
             .finding("datacenter", format!("the replication of ACLs fails: {cause}"))
             .remedy("Run `consul acl replication`")
     }));
+    let absent = facts.absent_datacenters.iter().filter(|it| !by_name.contains_key(it.as_str()));
+    findings.extend(absent.map(|name| {
+        Warning.finding("datacenter", format!("{name} has joined this datacenter, but is absent")).remedy(format!(
+            "Join one of its servers with `consul join -wan`; if it is gone for good, run `consul tls revoke datacenter:{name}`"
+        ))
+    }));
     for (name, servers) in by_name {
         let probes: Vec<_> = servers
             .iter()

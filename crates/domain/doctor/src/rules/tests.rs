@@ -48,6 +48,7 @@ fn healthy() -> Agent {
         lanes: Ok(Vec::new()),
         backup: Ok(crate::facts::Backup::Ok),
         acl_replication: None,
+        absent_datacenters: Vec::new(),
         states: Ok(Vec::new()),
     }
 }
@@ -436,6 +437,14 @@ fn servers_must_agree_on_the_default_policy() {
     report(&mut facts, 2).default_policy = Some("allow".into());
     let first = &diagnose_agent(&facts)[0];
     assert_eq!(first.message, "the servers' default policies differ: allow on s2; deny on s0, s1");
+}
+
+#[test]
+fn an_absent_datacenter_is_a_warning() {
+    let facts = Agent { absent_datacenters: vec!["dc2".to_owned()], ..healthy() };
+    let [finding] = &super::datacenters::check(&facts)[..] else { panic!() };
+    assert_eq!(finding.severity, crate::Severity::Warning);
+    assert!(format!("{finding:?}").contains("consul tls revoke datacenter:dc2"));
 }
 
 #[test]

@@ -21,6 +21,9 @@ pub enum HistoryOp {
     /// Writes earlier versions. Only the leader proposes it, for a [`RevertRequest`]. The last part returns
     /// [`CommandResponse::Reverted`](crate::CommandResponse::Reverted), the others nothing.
     Revert(Revert),
+    /// Starts the timeline with this id after a recovery. It follows the current one up to its last record, which one that
+    /// [`Configure::new_timeline`] starts can't claim. Only the leader proposes it.
+    Recover(Uuid),
 }
 
 /// A change of the settings of history. What it leaves out stays as it is.

@@ -175,6 +175,12 @@ pub struct Issued {
     /// The SHA-256 hashes of the keys of revoked servers, to which the agent must not connect.
     #[serde(default, skip_serializing_if = "crate::is_default")]
     pub revoked_servers: Vec<Text>,
+    /// Those of them that were only [replaced](Enrollment::is_replaced).
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub replaced_servers: Vec<Text>,
+    /// The id of the issuer's generation.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub generation: Option<u32>,
 }
 
 /// The request for a join token.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use model::trust::{BarredGossipKey, Enrollment, TrustRow, Unenrolled};
+use model::trust::{BarredGossipKey, ClusterSettings, Enrollment, TrustRow, Unenrolled};
 use model::{AclToken, Text};
 
 /// Removes the subject of a login, which the token's description has too.
@@ -21,6 +21,21 @@ pub fn hide_trust_row(row: &mut Arc<TrustRow>) {
             enrolled_ms: *barred_ms,
             ..Enrollment::default()
         }));
+    }
+}
+
+/// Removes the fields that release 0.5.0 lacks.
+pub fn hide_trust_fields(row: &mut Arc<TrustRow>) {
+    match &**row {
+        TrustRow::Revoked(it) if it.is_replaced => {
+            *row = Arc::new(TrustRow::Revoked(Enrollment { is_replaced: false, ..it.clone() }));
+        }
+        TrustRow::Cluster(it) if it.backup.is_some() || !it.datacenters.is_empty() => {
+            let (backup, datacenters) = Default::default();
+            *row =
+                Arc::new(TrustRow::Cluster(ClusterSettings { backup, datacenters, ..it.clone() }));
+        }
+        _ => {}
     }
 }
 

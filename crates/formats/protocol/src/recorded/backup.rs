@@ -23,7 +23,11 @@ pub(super) fn operation() -> Operation {
 }
 
 pub(super) fn operated() -> OperationResponse {
-    OperationResponse::Backup(Box::new(Response::Wanted(Wanted { number: 1, index: 2 })))
+    OperationResponse::Backup(Box::new(Response::Wanted(Wanted {
+        number: 1,
+        index: 2,
+        snapshot: 0,
+    })))
 }
 
 pub(super) fn parts() -> Messages {
@@ -35,20 +39,21 @@ pub(super) fn parts() -> Messages {
         Request::Rehearsal(Rehearsal::default()),
         Request::Sync(Duration::from_secs(1)),
         Request::AwaitSync(2),
+        Request::SyncWithSnapshot(Duration::from_secs(1)),
     ];
     let status = Status { destinations: vec![DestinationStatus::default()], ..Status::default() };
     let responses = [
         Response::Status(Box::new(status)),
         Response::Receipt(Receipt::default()),
         Response::Synced(Synced::default()),
-        Response::Wanted(Wanted { number: 3, index: 4 }),
+        Response::Wanted(Wanted { number: 3, index: 4, snapshot: 0 }),
     ];
     let newest = [Newest::Unknown, Newest::Absent, Newest::Snapshot { id: 4, age: Duration::ZERO }];
     let roles = [Role::Standby, Role::Starting, Role::Saving];
     let states = [State::None, State::Starting, State::Ok, State::Failing];
     let messages = [
         encoded(each_variant!(Request {
-            Status, Configure, Report, Rehearsal, Sync, AwaitSync,
+            Status, Configure, Report, Rehearsal, Sync, AwaitSync, SyncWithSnapshot,
         } of requests)),
         encoded(each_variant!(Response { Status, Receipt, Synced, Wanted } of responses)),
         encoded(each_variant!(Newest { Unknown, Absent, Snapshot } of newest)),

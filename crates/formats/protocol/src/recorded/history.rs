@@ -30,7 +30,7 @@ fn archive() -> ArchivePosition {
     ArchivePosition { destination: "s3://a".into(), timeline: id(1), first, last: RECORD }
 }
 
-fn ops() -> [HistoryOp; 3] {
+fn ops() -> [HistoryOp; 4] {
     let row = RowWrite {
         kind: Kind::Kv,
         name: "a".into(),
@@ -46,6 +46,7 @@ fn ops() -> [HistoryOp; 3] {
             is_bootstrap: true,
         }),
         HistoryOp::Purge(purge()),
+        HistoryOp::Recover(id(2)),
         HistoryOp::Revert(Revert {
             id: id(2),
             sequence: 3,
@@ -196,7 +197,7 @@ fn enums() -> Messages {
     let shown =
         [ShownImage::Row(Image::Purge(Arc::new(purge()))), ShownImage::Token(Arc::default())];
     [
-        encoded(each_variant!(HistoryOp { Configure, Purge, Revert } of ops())),
+        encoded(each_variant!(HistoryOp { Configure, Purge, Recover, Revert } of ops())),
         encoded(each_variant!(Point { Index, Time, Age } of points)),
         encoded(each_variant!(Position { Point, Cursor } of positions)),
         encoded(each_variant!(RevertTarget { Record, Keys } of targets)),

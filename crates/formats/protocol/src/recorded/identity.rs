@@ -105,6 +105,8 @@ pub(super) fn parts() -> Messages {
     let responses = [
         TrustResponse::Roots(Roots::default()),
         TrustResponse::Issued(Box::new(Issued {
+            replaced_servers: Vec::new(),
+            generation: None,
             membership: Some(Membership::default()),
             ..Issued::default()
         })),

@@ -830,8 +830,10 @@ fn backup(kind: &str) -> OperationResponse {
     let (server, store) = ("s1".to_owned(), "s3://b".to_owned());
     status.tests = vec![model::backup::StoreTest { server, store, is_done: true, failure: None }];
     OperationResponse::Backup(Box::new(match kind {
-        "synced" => Response::Synced(Synced { index: 7, warnings: Vec::new() }),
-        "wanted" => Response::Wanted(model::backup::Wanted { number: 8, index: 7 }),
+        "synced" => Response::Synced(Synced { has_saved: false, index: 7, warnings: Vec::new() }),
+        "wanted" => Response::Wanted(model::backup::Wanted { number: 8, index: 7, snapshot: 0 }),
+        "saved" => Response::Synced(Synced { has_saved: true, index: 7, warnings: Vec::new() }),
+        "wish" => Response::Wanted(model::backup::Wanted { number: 8, index: 7, snapshot: 8 }),
         "receipt" => Response::Receipt(Receipt {
             restore_index: 3,
             holders: vec!["a".to_owned()],

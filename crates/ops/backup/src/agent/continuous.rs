@@ -32,7 +32,7 @@ use tokio::time::sleep;
 
 pub(super) use self::board::{Board, NewBase};
 use self::follow::Follower;
-pub(super) use self::retain::kept_bases;
+pub(super) use self::retain::{expired_changes, kept_bases};
 use self::source::ReadError;
 pub(super) use self::source::Source;
 use super::leader_lock::LeaderLock;

@@ -38,6 +38,9 @@ pub(super) async fn read(
     client: &Client,
     settings: &Settings,
 ) -> Result<Option<ClusterId>, IdentityError> {
+    if !settings.uses_keys() {
+        return Ok(None);
+    }
     let value = get(client, settings, &key(settings)).await?;
     Ok(value.map(|value| serde_json::from_slice(&value)).transpose()?)
 }
@@ -48,7 +51,7 @@ pub(super) async fn ensure(
     settings: &Settings,
     mut identity: ClusterId,
 ) -> Result<(), IdentityError> {
-    if read(client, settings).await?.is_some() {
+    if !settings.uses_keys() || read(client, settings).await?.is_some() {
         return Ok(());
     }
     let status = get(client, settings, &status_key(&settings.lock_key)).await?;

@@ -40,6 +40,8 @@ pub(super) struct Lane<'a, 't, 's> {
     seen: Option<Name>,
     /// The last snapshot, while it may not be in the store, or lacks its verification or its note.
     unsettled: Option<Box<Fresh>>,
+    /// The last sync that had asked for a snapshot when the last one began.
+    wish: u64,
 }
 
 impl<'a, 't, 's> Lane<'a, 't, 's> {
@@ -57,6 +59,7 @@ impl<'a, 't, 's> Lane<'a, 't, 's> {
             failing_since: None,
             seen: None,
             unsettled: None,
+            wish: 0,
         }
     }
 
@@ -139,9 +142,11 @@ impl<'a, 't, 's> Lane<'a, 't, 's> {
             }
         };
         let wanted = self.saver.taker.backup.map(|it| it.board.wanted_base(position));
+        let wish = self.saver.taker.backup.map(|it| it.board.next_wish(self.wish));
         tokio::select! {
             biased;
             () = scheduled => true,
+            Some(()) = OptionFuture::from(wish) => true,
             Some(()) = OptionFuture::from(self.retry_at.map(sleep_until)) => false,
             Some(()) = OptionFuture::from(wanted) => {
                 tracing::info!("Saving a snapshot ahead of the schedule, as the base for changes");
@@ -254,6 +259,7 @@ impl<'a, 't, 's> Lane<'a, 't, 's> {
     async fn save(&mut self, mut ticket: Ticket<'a>, began: Instant) -> Result<(), LeadershipEnd> {
         self.update(|lane| lane.is_busy = true);
         self.unsettled = None;
+        self.wish = self.saver.taker.backup.map_or(0, |it| it.board.wish());
         loop {
             match Box::pin(self.saver.save(ticket, self.term)).await {
                 Ok(fresh) => self.record_published(Box::new(fresh)),
@@ -338,6 +344,9 @@ impl<'a, 't, 's> Lane<'a, 't, 's> {
             self.report_held();
         }
         let is_settled = fresh.is_noted && fresh.outcome == Some(Outcome::Verified);
+        if let Some(backup) = self.saver.taker.backup.filter(|_| is_settled && self.wish > 0) {
+            term.run(backup.board.fulfill(self.saver.position, self.wish)).await?;
+        }
         let delay = schedule::retry_delay(fresh.taken.size, self.saver.taker.settings.interval);
         (self.retry_at, self.unsettled) = (!is_settled).then(|| (began + delay, fresh)).unzip();
         Ok(())

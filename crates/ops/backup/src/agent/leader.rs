@@ -231,6 +231,9 @@ impl<'a> StatusEntry<'a> {
 
     /// Reads the entry of the previous instance and returns the id of the newest snapshot in it.
     async fn read(&mut self) -> Option<u64> {
+        if !self.settings.uses_keys() {
+            return None;
+        }
         let options = QueryOptions {
             datacenter: self.settings.datacenter.clone(),
             ..QueryOptions::default()
@@ -268,6 +271,9 @@ impl<'a> StatusEntry<'a> {
 
     /// Writes the entry, with the time of the next snapshot if it is known.
     async fn write(&mut self, failures: u32, next: Option<Instant>, now: Timestamp) {
+        if !self.settings.uses_keys() {
+            return;
+        }
         if self.status.node.is_empty() {
             self.status.node =
                 timeout(STATUS_TIMEOUT, self.own_node()).await.ok().flatten().unwrap_or_default();

@@ -127,16 +127,21 @@ impl Observer<'_> {
     /// Returns whether every snapshot is known to be of another cluster.
     pub(super) async fn is_foreign(self, stored: &[StoredSnapshot]) -> bool {
         let Taker { client, settings, .. } = *self.taker;
-        let (Ok(Some(cluster)), Some(generation)) =
+        let (Ok(cluster), Some(generation)) =
             (identity::read(client, settings).await, generation::read(client, settings).await)
         else {
             return false;
         };
+        let timelines = settings.server.as_ref().and_then(|it| it.timelines());
+        let is_foreign = |note: Note| {
+            let is_unrelated = match (&timelines, note.history) {
+                (Some(own), Some(place)) => !own.contains(&place.timeline),
+                _ => note.cluster.is_some() && cluster.is_some() && note.cluster != cluster,
+            };
+            is_unrelated && note.generation != Some(generation)
+        };
         for snapshot in stored.iter().rev() {
-            let note = read_note(self.place, snapshot.name).await;
-            if !note.is_some_and(|it| {
-                it.cluster.is_some_and(|it| it != cluster) && it.generation != Some(generation)
-            }) {
+            if !read_note(self.place, snapshot.name).await.is_some_and(is_foreign) {
                 return false;
             }
         }
@@ -151,10 +156,13 @@ impl Observer<'_> {
             .await
             .ok()?
             .pop()?;
-        let note =
-            listed.note.present().filter(|it| it.failure.is_none() && it.cluster.is_some())?;
-        let is_own = note.cluster == identity::read(client, settings).await.ok()?
-            && note.generation == generation::read(client, settings).await;
+        let note = listed.note.present().filter(|it| it.failure.is_none())?;
+        let has_identity = if settings.uses_keys() {
+            note.cluster.is_some() && note.cluster == identity::read(client, settings).await.ok()?
+        } else {
+            note.generation.is_some()
+        };
+        let is_own = has_identity && note.generation == generation::read(client, settings).await;
         is_own.then_some(listed)
     }
 

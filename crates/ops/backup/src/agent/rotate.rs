@@ -9,16 +9,15 @@ use futures::{FutureExt, TryFutureExt};
 use jiff::Timestamp;
 use tokio::time::Instant;
 
-use super::continuous::kept_bases;
 use super::leader_lock::LeaderLock;
 use super::removal::remove_all;
+use super::retain::expired_snapshots;
 use super::standing::{Conclusions, Reach};
 use super::take::{DestinationError, LONG_STORE_TIMEOUT, STORE_TIMEOUT, with_timeout};
 use super::verify::read_stored;
 use super::{Destination, Settings, VerifyMode, identity};
-use crate::aging::kept_by_the_stores_clock;
 use crate::digest::verify_with;
-use crate::hold::{baseline, holds_to_record};
+use crate::hold::holds_to_record;
 use crate::ownership::Writer;
 use crate::seal::{DecryptionError, SnapshotReader};
 use crate::stores::StoredSnapshot;
@@ -100,54 +99,20 @@ impl Rotation<'_> {
         let Some(saved) = own.pop().filter(|_| !retention.keeps_all()) else {
             return Rotated { newest, holds: Some(BTreeMap::new()), failures: Vec::new() };
         };
-        let Examined { mut listed, mut damaged, failure } = self.examine(own).await;
+        let Examined { mut listed, damaged, failure } = self.examine(own).await;
         listed.push(saved);
         let holds = find_holds(&listed);
-        let baseline = baseline(&listed, &holds);
-        let names = listed.iter().map(|snapshot| snapshot.stored.name).chain(damaged.clone());
-        let names: Vec<Name> = names.filter(|name| !holds.contains_key(name)).collect();
-        let mut expired = retention.expired(&names);
-        // A damaged file expires like the others, but takes no place from one that can be restored.
-        damaged.extend(listed.iter().filter(|it| it.has_changed()).map(|it| it.stored.name));
-        let intact: Vec<Name> = names.into_iter().filter(|name| !damaged.contains(name)).collect();
-        let superfluous: BTreeSet<Name> = retention.expired(&intact).into_iter().collect();
-        expired.retain(|name| {
-            Some(*name) != baseline && (superfluous.contains(name) || damaged.contains(name))
-        });
+        let (objects, uploads) = (&standing.changes.objects, self.settings.continuous.is_some());
+        let mut expired = expired_snapshots(&listed, damaged, standing.rules, objects, uploads);
+        expired.retain(|name| !permit.spared.contains(name));
         let is_complete = failure.is_none();
         let mut failures = Vec::from_iter(failure);
-        let kept = [
-            self.kept_bases(&listed, &standing),
-            kept_by_the_stores_clock(&listed, retention),
-            permit.spared,
-        ];
-        expired.retain(|name| kept.iter().all(|kept| !kept.contains(name)));
         // Until the holds are recorded, the snapshots that show the loss must stay too.
         match self.record(&listed).await {
             Ok(()) => failures.extend(self.remove(expired).await),
             Err(error) => failures.push(error),
         }
         Rotated { newest, holds: is_complete.then_some(holds), failures }
-    }
-
-    /// Returns the snapshots that history needs, also if another process uploads the changes.
-    fn kept_bases(&self, listed: &[Listed], standing: &Conclusions) -> BTreeSet<Name> {
-        // The notes of earlier releases don't say for how long points are kept.
-        let retain = standing.rules.continuous_retain.unwrap_or(Duration::MAX);
-        let objects = &standing.changes.objects;
-        let mut kept = kept_bases(listed, Some((retain, objects)));
-        if self.settings.continuous.is_none() {
-            let ends: BTreeMap<_, _> =
-                objects.iter().map(|it| (it.name.timeline, it.name.last)).collect();
-            for snapshot in listed {
-                let place = snapshot.place();
-                if place.is_some_and(|it| ends.get(&it.timeline) <= Some(&it.record.index)) {
-                    kept.remove(&snapshot.stored.name);
-                }
-            }
-            kept.extend(kept_bases(listed, None));
-        }
-        kept
     }
 
     /// Reads the snapshots that have no note.

@@ -270,7 +270,8 @@ impl<'a> Saver<'a> {
                 }
                 let (timelines, branch) =
                     (standing.timelines(&survey), standing.ownership.writer());
-                let alarm = standing::latest_alarm(place, &timelines, branch);
+                let own = branch.map(|it| (it, note.history.map(|it| it.timeline)));
+                let alarm = standing::latest_alarm(place, &timelines, own);
                 let has_rival =
                     timelines.conflict.is_some_and(|it| !matches!(it, Conflict::Unreadable { .. }));
                 conflict = alarm.clone().filter(|_| has_rival);
@@ -310,6 +311,8 @@ impl<'a> Saver<'a> {
             failure: None,
             rules: None,
             generation: origin.generation,
+            rank: origin.rank,
+            follows: origin.follows.clone(),
             recipients: standing::texts(&fresh.recipients),
             elapsed: None,
             hold: None,

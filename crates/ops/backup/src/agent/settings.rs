@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use locks::Mutex;
 
-use super::{Heartbeat, LocalGeneration};
+use super::{Heartbeat, OwnServer};
 use crate::seal::Recipient;
 use crate::stores::Store;
 use crate::verifier::VerifyMode;
@@ -32,8 +32,8 @@ pub struct Settings {
     pub lock_key: String,
     /// After how many consecutive failures the leader releases the lock, so that another instance can try; 0: never. Default: 3.
     pub max_failures: u32,
-    /// Where a server reads its own generation. Default: nowhere, so the local agent is asked.
-    pub generation: Option<LocalGeneration>,
+    /// The server in which the engine runs. Default: none, so the local agent is asked.
+    pub server: Option<Arc<dyn OwnServer>>,
     /// The recipients that snapshots are encrypted to. Default: none, which disables encryption.
     pub recipients: Vec<Recipient>,
     /// Whether, without `recipients`, each destination is encrypted to the keys that its store records. Default: no.
@@ -99,6 +99,13 @@ impl Destination {
     }
 }
 
+impl Settings {
+    /// Returns whether the identity and the status are keys of the cluster.
+    pub(super) fn uses_keys(&self) -> bool {
+        self.server.as_ref().is_none_or(|it| it.timelines().is_none())
+    }
+}
+
 impl Default for Settings {
     fn default() -> Self {
         const HOUR: u64 = 60 * 60;
@@ -110,7 +117,7 @@ impl Default for Settings {
             deregister_after: Some(Duration::from_secs(72 * HOUR)),
             lock_key: "consul-snapshot/lock".to_owned(),
             max_failures: 3,
-            generation: None,
+            server: None,
             recipients: Vec::new(),
             adopts_keys: false,
             destinations: Vec::new(),

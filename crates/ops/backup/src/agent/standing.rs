@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use model::history::Origin;
+use uuid::Uuid;
 
 use super::take::{STORE_TIMEOUT, within};
 use super::{Destination, Settings};
 use crate::aging::cutoff;
-use crate::history::{Changes, PAGE, Timelines};
+use crate::history::{Changes, PAGE, ShownTimeline, Timelines};
 use crate::ownership::{Ownership, Permit, Writer};
 use crate::seal::Recipient;
 use crate::stores::{Store, StoreError};
@@ -141,20 +142,33 @@ pub(super) fn unlisted_alarm(error: &StoreError) -> String {
     format!("it can't be listed, so what it can restore is unknown and nothing is removed: {error}")
 }
 
-/// Returns the alarm for a destination in which `latest` selects nothing. `own` is this cluster's branch.
+/// Returns the alarm for a destination in which `latest` selects nothing. `own` is this cluster's branch and timeline.
 pub(super) fn conflict_alarm(
     place: &Destination,
     conflict: &Conflict,
-    own: Option<Branch>,
+    own: Option<(Branch, Option<Uuid>)>,
 ) -> String {
     let arguments = &place.arguments;
-    let own = own.map_or_else(String::new, |own| format!("; this cluster is generation {own}"));
-    match conflict {
-        Conflict::Unreadable { .. } => format!("{conflict}; nothing is removed"),
-        Conflict::Rivals { .. } | Conflict::Timelines(..) => format!(
-            "{conflict}{own}. A restore of the latest point is refused. Give each cluster a store of its own, \
-             then run this for the one that stays: consul snapshot release -owner=GENERATION {arguments}"
+    match (conflict, own) {
+        (Conflict::Unreadable { .. }, _) => format!("{conflict}; nothing is removed"),
+        (Conflict::LaterWrites { by, .. }, Some((branch, Some(timeline)))) => format!(
+            "{conflict}. {}, stop any other writer and run: consul snapshot release -owner={branch} -timeline={} {arguments}",
+            if *by == timeline {
+                "Restore that timeline, or to give it up"
+            } else {
+                "To keep this cluster, which has them"
+            },
+            ShownTimeline(timeline)
         ),
+        (Conflict::LaterWrites { .. } | Conflict::Rivals { .. } | Conflict::Timelines(..), _) => {
+            format!(
+                "{conflict}{}. A restore of the latest point is refused. Give each cluster a store of its own, \
+             then run this for the one that stays: consul snapshot release -owner=GENERATION {arguments}",
+                own.map_or_else(String::new, |(own, _)| format!(
+                    "; this cluster is generation {own}"
+                ))
+            )
+        }
     }
 }
 
@@ -162,7 +176,7 @@ pub(super) fn conflict_alarm(
 pub(super) fn latest_alarm(
     place: &Destination,
     timelines: &Timelines,
-    own: Option<Branch>,
+    own: Option<(Branch, Option<Uuid>)>,
 ) -> Option<String> {
     if let Some(conflict) = &timelines.conflict {
         return Some(conflict_alarm(place, conflict, own));

@@ -68,8 +68,12 @@ pub(super) struct SnapshotOrigin {
     pub(super) cluster: Option<ClusterId>,
     /// The cluster's generation, if it is known.
     pub(super) generation: Option<Branch>,
+    /// Its rank.
+    pub(super) rank: Option<u64>,
     /// Its place in history, if that is enabled.
     pub(super) history: Option<HistoryPlace>,
+    /// The ends that its timeline follows, if the snapshot names them.
+    pub(super) follows: Option<Vec<model::history::TimelineEnd>>,
     /// The prefixes of the keys that its timeline doesn't record, as far as they are known.
     pub(super) exclude_prefixes: Vec<String>,
 }
@@ -254,19 +258,21 @@ impl<'a> Taker<'a> {
         // A transfer error also makes the archive invalid, so it is reported first.
         let size =
             sent.map_err(|error| format!("the download of the snapshot was interrupted: {error}"))?;
-        let received =
+        let (received, header) =
             received.map_err(|error| format!("the servers sent an invalid snapshot: {error}"))?;
         if let (Some(backup), Some(place), Some(recorded)) = (self.backup, history, recorded) {
             backup.board.start_proof(place.cursor(), recorded);
         }
         #[expect(clippy::cast_precision_loss, reason = "a metric doesn't need full precision")]
         metrics::SIZE.set(size as f64);
-        let generation = generation::read(self.client, self.settings).await;
-        Ok(Taken {
-            size,
-            received,
-            origin: SnapshotOrigin { cluster, generation, history, exclude_prefixes },
-        })
+        let (generation, rank) = generation::read_ranked(self.client, self.settings).await.unzip();
+        let follows = header.follows.zip(history).map(|(ends, own)| {
+            ends.into_iter().filter(|end| end.timeline != own.timeline).collect()
+        });
+        let (cluster, rank) = (cluster.filter(|_| self.settings.uses_keys()), rank.flatten());
+        let origin =
+            SnapshotOrigin { cluster, generation, rank, history, follows, exclude_prefixes };
+        Ok(Taken { size, received, origin })
     }
 
     /// Gives the cluster an identity unless it has one, so that the next snapshot contains it.

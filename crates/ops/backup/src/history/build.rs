@@ -4,7 +4,7 @@ use std::io::{self, Write};
 use std::ops::ControlFlow::{Break, Continue};
 
 use model::Index;
-use model::history::{Record, RecordId};
+use model::history::{Record, RecordId, TimelineEnd};
 use store::View;
 use store::history::Replay;
 use uuid::Uuid;
@@ -70,15 +70,26 @@ pub struct Built {
     highest_index: Index,
     /// The time of the state in the store's latest snapshot, in milliseconds since 1970.
     saved_ms: u64,
+    /// The ends of the store's newest timelines. Whoever restores this point has chosen it over them.
+    ends: Vec<TimelineEnd>,
 }
 
 impl Built {
+    /// Lets a restore follow the ends of the newest timelines of a store.
+    pub fn follow(&mut self, timelines: &Timelines) {
+        let newest = timelines.all.iter().rev().take(TimelineEnd::KEPT / 2).rev();
+        self.ends.extend(newest.map(StoredTimeline::end));
+        self.highest_index = self.highest_index.max(timelines.highest_index);
+    }
+
     /// Writes the state as an ordinary snapshot.
     ///
     /// # Errors
     /// The errors of `output`.
     pub fn write(&self, output: impl Write) -> io::Result<()> {
-        self.write_at(self.point.index, output)
+        let end = TimelineEnd { timeline: self.timeline, index: self.point.index };
+        let end = self.view.timeline_ends().map(|_| end);
+        self.write_at(self.point.index, end.as_slice(), output)
     }
 
     /// Writes a snapshot whose restore raises the cluster's index far above all that the store has seen, and above
@@ -89,16 +100,16 @@ impl Built {
     pub fn write_for_restore(&self, now_ms: u64, output: impl Write) -> io::Result<()> {
         let outage_ms = now_ms.saturating_sub(self.saved_ms).min(OUTAGE_MAX_MS);
         let margin = INDEX_MARGIN + outage_ms * INDEXES_PER_MS;
-        self.write_at(self.highest_index.saturating_add(margin), output)
+        self.write_at(self.highest_index.saturating_add(margin), &self.ends, output)
     }
 
-    fn write_at(&self, index: Index, output: impl Write) -> io::Result<()> {
-        let time_ms = self.point.time_ms;
-        let size = i64::try_from(store::archive::size(&self.view)).map_err(io::Error::other)?;
+    fn write_at(&self, index: Index, ends: &[TimelineEnd], output: impl Write) -> io::Result<()> {
+        let (view, time_ms) = (self.view.following(ends), self.point.time_ms);
+        let size = i64::try_from(store::archive::size(&view)).map_err(io::Error::other)?;
         let id = format!("{}-{index}-{time_ms}", self.meta.term);
         let meta = Meta { id, index, size, ..self.meta.clone() };
         let mut writer = Writer::new(output, &meta, time_ms / 1000, Compression::default())?;
-        store::archive::write(&self.view, &mut writer)?;
+        store::archive::write(&view, &mut writer)?;
         writer.finish()?.flush()
     }
 }
@@ -267,12 +278,14 @@ impl<F: FnMut(Event)> Builder<'_, F> {
         for (name, fault) in walk.into_faults() {
             (self.report)(Event::Warning(format!("cannot use {name}: {fault}")));
         }
-        let highest_index = timelines.highest_index;
         // If a clock was ahead, ids stay ahead. The servers' clock may have been right.
         let latest =
             timelines.all.last().and_then(|it| it.all_bases().max_by_key(|base| base.name));
         let saved_ms = latest.map_or(0, |base| base.taken_ms().min(base.record.time_ms));
-        Ok(Built { timeline: timeline.id, point, view, meta, highest_index, saved_ms })
+        let (ends, timeline) = (vec![timeline.end()], timeline.id);
+        let mut built = Built { timeline, point, view, meta, highest_index: 0, saved_ms, ends };
+        built.follow(timelines);
+        Ok(built)
     }
 
     /// Applies the records up to the point, and returns its index.

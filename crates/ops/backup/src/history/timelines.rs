@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 use model::Index;
-use model::history::{Gap, Origin, RecordId};
+use model::history::{Gap, Origin, RecordId, TimelineEnd};
 use uuid::Uuid;
 
 use super::Changes;
@@ -53,6 +53,8 @@ pub struct StoredTimeline {
     pub is_partial: bool,
     /// The cluster that has written it, if that is known.
     pub branch: Option<Branch>,
+    /// The ends of the timelines that it is recorded to follow.
+    pub follows: Vec<TimelineEnd>,
 }
 
 impl StoredTimeline {
@@ -115,6 +117,13 @@ impl StoredTimeline {
         bases.chain(self.objects.iter().map(|object| object.name.last)).max().unwrap_or(0)
     }
 
+    /// Returns its last record that the store has seen.
+    pub fn end(&self) -> TimelineEnd {
+        let bases = self.all_bases().map(|base| base.record.index);
+        let index = bases.chain(self.objects.iter().map(|object| object.name.last)).max();
+        TimelineEnd { timeline: self.id, index: index.unwrap_or(0) }
+    }
+
     /// Returns the verified bases, and then the others.
     pub fn all_bases(&self) -> impl Iterator<Item = &Base> {
         self.bases.iter().chain(&self.failed_bases)
@@ -157,6 +166,8 @@ pub struct Timelines {
     pub unreadable: Vec<Name>,
     /// The highest index of all snapshots and objects, and of the owner record.
     pub highest_index: Index,
+    /// The highest rank of a generation in the notes.
+    pub highest_rank: u64,
     /// The newest snapshot, leaving out those of clusters that another has replaced.
     pub latest_snapshot: Option<Name>,
     /// Why the latest point is in doubt.
@@ -177,6 +188,8 @@ impl Timelines {
                 found.unreadable.push(stored.name);
                 continue;
             }
+            let rank = note.present().and_then(|note| note.rank);
+            found.highest_rank = found.highest_rank.max(rank.unwrap_or(0));
             let known = note.present().and_then(|note| Some((note, note.summary.clone()?)));
             let index = known.as_ref().map_or(0, |(_, summary)| summary.index);
             found.highest_index = found.highest_index.max(index);
@@ -186,6 +199,7 @@ impl Timelines {
             };
             let timeline = by_id.entry(place.timeline).or_default();
             timeline.origin = Some(place.origin);
+            note.follows.iter().for_each(|ends| timeline.follows.clone_from(ends));
             if timeline.exclude_prefixes.is_empty() {
                 timeline.exclude_prefixes.clone_from(&note.exclude_prefixes);
             }
@@ -207,7 +221,18 @@ impl Timelines {
             }
             found.all.push(timeline);
         }
-        found.all.sort_by_cached_key(|timeline| timeline.rank(snapshots));
+        // A timeline comes after all that it follows, whatever the clocks have said.
+        let ranks = BTreeMap::from_iter(found.all.iter().map(|it| (it.id, it.rank(snapshots))));
+        found.all.sort_by_cached_key(|timeline| {
+            let (own, followed) = (ranks[&timeline.id], timeline.follows.iter());
+            let later = followed.filter_map(|it| ranks.get(&it.timeline)).filter(|it| **it > own);
+            (
+                later.clone().fold(own, |max, it| max.max(*it)),
+                later.count() > 0,
+                timeline.follows.len(),
+                own,
+            )
+        });
         found
     }
 
@@ -218,7 +243,9 @@ impl Timelines {
             timeline.is_partial = changes.partial.contains(&timeline.id);
             timeline.branch = ownership.branch_of_timeline(timeline.id);
         }
-        found.all.sort_by_key(|timeline| !ownership.has_ended(timeline.branch));
+        found
+            .all
+            .sort_by_key(|it| (!ownership.has_ended(it.branch), !ownership.is_given_up(it.id)));
         let recorded = survey.record().map_or(0, |record| record.highest_index);
         let latest =
             survey.snapshots.iter().rfind(|it| !ownership.has_ended(ownership.branch_of(it)));
@@ -257,6 +284,25 @@ impl Timelines {
                 && (!older.is_empty() || self.has_unlisted_branches)
                 && self.chosen != Some(newest.id)
         })
+    }
+
+    /// Returns whether this store has writes that follow the end of another store of the same cluster.
+    pub fn is_ahead_of(&self, other: &Self) -> bool {
+        let Some((own, end)) = self.all.last().zip(other.all.last().map(StoredTimeline::end))
+        else {
+            return false;
+        };
+        let in_store = self.get(end.timeline).map(StoredTimeline::end);
+        let mut known =
+            own.follows.iter().chain(&in_store).filter(|it| it.timeline == end.timeline);
+        known.any(|it| it.index > end.index || (it.index == end.index && own.id != end.timeline))
+    }
+
+    /// Returns the end of another store, if this one neither has nor follows it.
+    pub fn lacks(&self, other: &Self) -> Option<TimelineEnd> {
+        let end = other.all.last()?.end();
+        let known = self.all.iter().flat_map(|it| it.follows.iter().copied().chain([it.end()]));
+        known.filter(|it| it.timeline == end.timeline).all(|it| it.index < end.index).then_some(end)
     }
 
     /// Returns the timeline with this id.

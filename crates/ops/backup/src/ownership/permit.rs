@@ -65,21 +65,18 @@ impl Ownership {
         }
     }
 
-    /// Permits only what is known to be the writer's.
+    /// Permits only what is known to be the writer's, and nothing during a conflict.
     fn permit_own(&self, snapshots: &[Listed]) -> Permit {
-        let is_own = |branch: Option<Branch>, timeline: Option<Uuid>| {
-            self.writer.is_some_and(|writer| {
-                branch == Some(writer.0) && (self.twins.is_none() || timeline == writer.1)
-            })
-        };
+        let writer = self.writer().filter(|_| self.conflict().is_none());
+        let is_own = |branch: Option<Branch>| writer.is_some() && branch == writer;
         // A writer that names no cluster can't mark its snapshots either.
         let nameless = (self.writer == Some((Branch::Unnamed, None))).then_some(Branch::Unnamed);
         let foreign = snapshots.iter().filter(|snapshot| {
             let branch = self.branch_of(snapshot);
             let is_nameless = branch.is_none() && snapshot.note.present().is_some();
-            !is_own(if is_nameless { nameless } else { branch }, snapshot.timeline())
+            !is_own(if is_nameless { nameless } else { branch })
         });
-        let timelines = self.timelines.iter().map(|(id, it)| (*id, is_own(Some(*it), Some(*id))));
+        let timelines = self.timelines.iter().map(|(id, it)| (*id, is_own(Some(*it))));
         Permit {
             foreign: foreign.map(|snapshot| snapshot.stored.name).collect(),
             timelines: timelines.collect(),

@@ -3,6 +3,7 @@
 //! Each record has the whole state, so only the newest is read. None is overwritten or removed.
 //! `docs/internals/snapshot-status.md` describes the format for other programs.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
@@ -134,7 +135,7 @@ pub(super) struct End {
 }
 
 /// An operator's last choice of an owner.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Choice {
     /// The id of the store's newest snapshot.
@@ -142,6 +143,9 @@ pub(super) struct Choice {
     pub(super) snapshot: u64,
     /// The owner's timeline.
     pub(super) timeline: Option<Uuid>,
+    /// The last index of each timeline that has writes which the owner lacks.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) gives_up: BTreeMap<Uuid, Index>,
 }
 
 impl Default for OwnerRecord {

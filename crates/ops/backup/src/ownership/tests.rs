@@ -43,7 +43,7 @@ fn play(text: &str) -> String {
         let writer = (action == "!").then_some(Writer::Saved(name));
         let mut ownership = Ownership::new(record.clone(), stored, writer);
         if action == "=" {
-            ownership.choose(generation.unwrap(), stored);
+            ownership.choose(generation.unwrap(), None, stored);
         }
         if ["!", "="].contains(&action) {
             record = ownership.next_record(None, stored).unwrap();

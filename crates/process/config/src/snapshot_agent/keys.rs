@@ -111,7 +111,8 @@ declare! {
         continuous_flush_interval "continuous.flush_interval": Duration = "2s" => Rebuild,
             flag("flush-interval", "time"), note("It is 100 ms to 1 h.");
         /// Time for which every point stays restorable, with -continuous.
-        continuous_retain "continuous.retain": Duration = "168h" => Rebuild, flag("continuous-retain", "time");
+        continuous_retain "continuous.retain": Text = "168h" => Rebuild, flag("continuous-retain", "time"),
+            note("It is a duration, which may begin with days, as in `14d`.");
     }
 
     "Local storage" {

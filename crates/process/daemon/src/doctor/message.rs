@@ -63,6 +63,7 @@ pub fn diagnose_report(bytes: &[u8]) -> Vec<Finding> {
         lanes: Ok(Vec::new()),
         backup: Err(String::new()),
         acl_replication: None,
+        absent_datacenters: Vec::new(),
         states: Ok(Vec::new()),
     })
 }

@@ -4,6 +4,7 @@
 
 mod engine;
 mod founding;
+mod later;
 mod loopback;
 mod places;
 mod probe;
@@ -17,9 +18,11 @@ use backup::agent::Heartbeat;
 use config::Settings;
 use tokio::sync::oneshot;
 
+pub use self::engine::backup_rules;
 pub use self::founding::{BackupPlan, Rebuild, plan_backup};
+pub use self::later::Later;
 use self::places::Places;
-pub use self::places::normalize_store;
+pub use self::places::{normalize_store, readable_stores};
 use super::node::{Node, Role};
 use super::runtime_metrics::task_count::Counted;
 use super::threads::tasks::{spawn_until, until};

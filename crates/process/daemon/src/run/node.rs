@@ -116,7 +116,8 @@ impl Node {
                 data_dir::create_private(&data_dir.join(dir))?;
             }
         }
-        revocations::enforce(tls, enrolled.as_ref(), &server::TrustTable::default());
+        let barred = enrolled.as_ref().map(|it| revocations::barred(it, &[])).unwrap_or_default();
+        revocations::enforce(tls, &barred, &server::TrustTable::default());
         // Bind first: a port in use is the most likely failure.
         let listener = bind_rpc(settings, rpc_config, &workers)?;
         let mut tags = lan_tags(settings, identity, reported);

@@ -73,7 +73,7 @@ impl PreparedAgent {
             deregister_after: settings.deregister_after,
             lock_key: settings.lock_key.clone(),
             max_failures: settings.max_failures,
-            generation: None,
+            server: None,
             recipients: settings.recipients.clone(),
             adopts_keys: !settings.is_unencrypted,
             destinations,

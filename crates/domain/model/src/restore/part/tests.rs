@@ -108,8 +108,13 @@ fn rejects_invalid_parameters() {
 /// A full restore has the same serialized form as in releases without partial restores.
 #[test]
 fn full_restore_is_serialized_as_before() {
-    let begin =
-        RestoreBegin { id: Uuid::from_u128(7), last_index: 1000, snapshot_index: 3, part: None };
+    let begin = RestoreBegin {
+        follows: Vec::new(),
+        id: Uuid::from_u128(7),
+        last_index: 1000,
+        snapshot_index: 3,
+        part: None,
+    };
     let mut recorded = vec![0x93, 0xc4, 16];
     recorded.extend([0; 15]);
     recorded.extend([7, 0xcd, 0x03, 0xe8, 3]);

@@ -32,7 +32,9 @@ pub(crate) fn configure(call: Call<'_>) -> Result<ResponseFuture, Response> {
 /// Returns when the stores have all earlier writes, or after `?wait`.
 pub(crate) fn sync(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let wait = call.index_and_wait()?.1.unwrap_or(Request::SYNC_TIMEOUT);
-    Ok(ask(&call, Request::Sync(wait), call.leader_options()))
+    let request =
+        if call.query.has("snapshot") { Request::SyncWithSnapshot } else { Request::Sync };
+    Ok(ask(&call, request(wait), call.leader_options()))
 }
 
 /// Waits for a sync above `?index`.
@@ -96,9 +98,15 @@ impl Encode for backup::Response {
             }),
             Self::Synced(synced) => object(out, |o| {
                 o.field("Index", &synced.index).field("Warnings", &synced.warnings);
+                if synced.has_saved {
+                    o.field("Saved", &true);
+                }
             }),
             Self::Wanted(wanted) => object(out, |o| {
                 o.field("Number", &wanted.number).field("Index", &wanted.index);
+                if wanted.snapshot > 0 {
+                    o.field("Snapshot", &wanted.snapshot);
+                }
             }),
         }
     }

@@ -43,7 +43,10 @@ pub(super) async fn run(backup: &Backup<'_>, reports: &CheckReports) -> Infallib
                 }
             }))
         });
-        let audits = Vec::from_iter(changes.iter().map(|it| it.audit));
+        let news = |state: &State| {
+            Vec::from_iter(state.lanes.iter().map(|it| (it.audit, it.alarms.clone())))
+        };
+        let known = backup.board.get(news);
         reports.findings.set_changes(changes);
         metrics::LAG.set(lag.as_secs_f64());
         if report != reported {
@@ -53,10 +56,8 @@ pub(super) async fn run(backup: &Backup<'_>, reports: &CheckReports) -> Infallib
             }
             reported = report;
         }
-        // A sync waits for the report of its audit.
-        let has_news = |state: &mut State| {
-            state.lanes.iter().zip(&audits).any(|(lane, it)| lane.audit != *it).then_some(())
-        };
+        // A sync waits for the report of its audit, and that of a snapshot must not overtake the alarms of its store.
+        let has_news = |state: &mut State| (news(state) != known).then_some(());
         let _ = timeout(TICK, backup.board.until(has_news)).await;
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use client::Consistency;
 use model::backup::Audit;
-use model::history::Cursor;
+use model::history::{Cursor, RecordId, TimelineEnd};
 use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 
@@ -40,7 +40,10 @@ pub(super) async fn serve_syncs(backup: &Backup<'_>, position: usize) -> Infalli
             Some(false) if auditor.lane(|lane| lane.wants_base) => {}
             Some(is_contested) => {
                 failures = 0;
-                backup.board.update(|it| it.lanes[position].audit = Audit { sync, is_contested });
+                backup.board.update(|state| {
+                    let audit = &mut state.lanes[position].audit;
+                    *audit = Audit { sync, is_contested, ..*audit };
+                });
             }
             None => {
                 failures = failures.saturating_add(1);
@@ -114,9 +117,22 @@ impl<'a> Auditor<'a> {
         let standing =
             Conclusions::read(backup.settings, place, &survey, writer, Reach::Latest).await?;
         let (timelines, branch) = (standing.timelines(&survey), standing.ownership.writer());
-        let mut alarms = Vec::from_iter(latest_alarm(place, &timelines, branch));
+        let mut alarms =
+            Vec::from_iter(latest_alarm(place, &timelines, branch.map(|it| (it, Some(timeline)))));
         if matches!(timelines.conflict, Some(Conflict::Unreadable { .. })) {
             return Ok((alarms, None));
+        }
+        if let Some(end) = timelines.get(timeline).map(StoredTimeline::end)
+            && end.index > stored.record.index
+            && self.lacks(end).await
+        {
+            let at = Cursor::after(timeline, RecordId { index: end.index, time_ms: 0 });
+            // The next audit repeats it. The note of the new timeline's base then shows the conflict to every reader.
+            let _ = backup.leave_timeline(&*place.store, at).await;
+            alarms.push(
+                "it has changes that this cluster has never made, as from a copy of a server"
+                    .to_owned(),
+            );
         }
         let is_contested = !alarms.is_empty();
         if survey.is_behind(&standing.ownership, &standing.changes) && self.runs(timeline).await {
@@ -151,6 +167,12 @@ impl<'a> Auditor<'a> {
     async fn runs(&self, timeline: Uuid) -> bool {
         let status = self.backup.source.status(Consistency::Consistent).await;
         status.is_ok_and(|(current, _)| current.id == timeline)
+    }
+
+    /// Returns whether the cluster is in a timeline, but has not come as far as the store.
+    async fn lacks(&self, end: TimelineEnd) -> bool {
+        let status = self.backup.source.status(Consistency::Consistent).await;
+        status.is_ok_and(|(current, it)| current.id == end.timeline && it.last.index < end.index)
     }
 
     fn want_base(&self) {

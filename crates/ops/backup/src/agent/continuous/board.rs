@@ -42,6 +42,8 @@ pub(super) struct Lane {
     pub(super) wants_base: bool,
     /// The base after which objects are yet to be merged and removed.
     pub(super) upkeep: Option<NewBase>,
+    /// Whether that has begun.
+    pub(super) is_in_upkeep: bool,
     /// The oldest point from which all later ones can be restored; `None` while there is no position.
     pub(super) first: Option<Cursor>,
     /// The newest record that the destination was seen or reported to have.
@@ -110,6 +112,23 @@ impl Board {
     /// Makes the changes of a sync, and an audit, due at once.
     pub(in crate::agent) fn set_wanted(&self, wanted: Wanted) {
         self.update(|state| state.wanted = wanted);
+    }
+
+    /// Returns the number of the last sync that waits for a snapshot; 0 if none does.
+    pub(in crate::agent) fn wish(&self) -> u64 {
+        self.get(|state| state.wanted.snapshot)
+    }
+
+    /// Waits for another such sync than this.
+    pub(in crate::agent) async fn next_wish(&self, known: u64) {
+        self.until(|state| (![0, known].contains(&state.wanted.snapshot)).then_some(())).await;
+    }
+
+    /// Records that a destination has the snapshot for a sync, once its changes are rotated too.
+    pub(in crate::agent) async fn fulfill(&self, position: usize, wish: u64) {
+        let is_done = |lane: &Lane| lane.upkeep.is_none() && !lane.is_in_upkeep;
+        self.until(|state| is_done(&state.lanes[position]).then_some(())).await;
+        self.update(|state| state.lanes[position].audit.snapshot = wish);
     }
 
     /// Has a snapshot saved to a destination ahead of the schedule.

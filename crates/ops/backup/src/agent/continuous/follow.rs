@@ -287,30 +287,13 @@ impl<'a, 's> Follower<'a, 's> {
                 self.update_lane(|lane| lane.gap = Some((Instant::now(), refusal.to_string())));
             }
             ReadError::Missing(_) | ReadError::Diverged => {
-                while let Err(error) = self.leave_timeline(at).await {
+                while let Err(error) = self.backup.leave_timeline(self.store, at).await {
                     let pause = self.fail(&format_args!("cannot start a timeline: {error}"));
                     sleep_until(Instant::now() + pause).await;
                 }
             }
             _ => {}
         }
-    }
-
-    async fn leave_timeline(&self, at: Cursor) -> Result<(), ReadError> {
-        let _only = self.backup.diverging.lock().await;
-        match self.backup.source.status(Consistency::Consistent).await {
-            Ok((current, _)) if current.id == at.timeline => {}
-            Ok(_) | Err(ReadError::Disabled) => return Ok(()),
-            Err(error) => return Err(error),
-        }
-        self.backup.source.start_timeline().await?;
-        tracing::warn!(
-            "Started a timeline, because {} has changes up to index {} that the cluster has lost; they stay in timeline {}",
-            self.store.describe(),
-            at.record.index,
-            at.timeline
-        );
-        Ok(())
     }
 
     fn due(&self, run: &Run) -> Option<Instant> {
@@ -405,6 +388,28 @@ impl<'a, 's> Follower<'a, 's> {
 }
 
 impl Backup<'_> {
+    /// Starts a timeline, since a store has records of the current one that the cluster lacks. `at` is the last of them.
+    pub(super) async fn leave_timeline(
+        &self,
+        store: &dyn Store,
+        at: Cursor,
+    ) -> Result<(), ReadError> {
+        let _only = self.diverging.lock().await;
+        match self.source.status(Consistency::Consistent).await {
+            Ok((current, _)) if current.id == at.timeline => {}
+            Ok(_) | Err(ReadError::Disabled) => return Ok(()),
+            Err(error) => return Err(error),
+        }
+        self.source.start_timeline().await?;
+        tracing::warn!(
+            "Started a timeline, because {} has changes up to index {} that the cluster lacks; they stay in timeline {}",
+            store.describe(),
+            at.record.index,
+            at.timeline
+        );
+        Ok(())
+    }
+
     /// Returns the name of the object with the records above `after`, up to `end`.
     pub(super) fn name(&self, position: usize, after: Index, end: Cursor) -> ChangeName {
         let encrypted = !self.settings.destinations[position].recipients(self.settings).is_empty();

@@ -169,7 +169,7 @@ impl Follower<'_, '_> {
         let (listed, alarm) = match take::within(STORE_TIMEOUT, read).await {
             Ok(listed) => {
                 // Until this cluster has a base, the store's latest point is another's.
-                let own = listed.get(timeline).and_then(|own| own.branch);
+                let own = listed.get(timeline).and_then(|own| Some((own.branch?, Some(timeline))));
                 let is_concerned = own.is_some() || listed.conflict.is_some();
                 let alarm = latest_alarm(place, &listed, own).filter(|_| is_concerned);
                 (Some(listed), alarm)

@@ -87,7 +87,7 @@ pub(in crate::agent) fn kept_bases(
 /// Returns the objects that are known to be old and precede the oldest base that needs them, sorted.
 ///
 /// Snapshots that only a rule for hours, days, weeks or months keeps need none, or a monthly one would keep a year of changes.
-pub(super) fn expired_changes(
+pub(in crate::agent) fn expired_changes(
     listed: &[Listed],
     objects: &[StoredChanges],
     newest: NewBase,

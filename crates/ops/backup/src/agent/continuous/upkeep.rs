@@ -13,7 +13,7 @@ use super::retain::expired_changes;
 use super::{Backup, NewBase};
 use crate::agent::leader_lock::LeaderLock;
 use crate::agent::removal::remove_all;
-use crate::agent::standing::{Conclusions, Reach};
+use crate::agent::standing::{Conclusions, Reach, texts};
 use crate::agent::take::{LONG_STORE_TIMEOUT, within};
 use crate::agent::{Destination, metrics};
 use crate::history::{ChangeName, StoredTimeline, Timelines};
@@ -39,7 +39,11 @@ pub(super) async fn run(backup: &Backup<'_>, position: usize, lock: &LeaderLock<
     let mut previous = None::<Cursor>;
     let (mut auditor, mut due) = (Auditor::new(backup, position), Instant::now() + audit::INTERVAL);
     loop {
-        let next = backup.board.until(|state| state.lanes[position].upkeep.take());
+        backup.board.update(|state| state.lanes[position].is_in_upkeep = false);
+        let next = backup.board.until(|state| {
+            let lane = &mut state.lanes[position];
+            lane.upkeep.take().inspect(|_| lane.is_in_upkeep = true)
+        });
         let Ok(base) = timeout_at(due, next).await else {
             due = Instant::now() + audit::INTERVAL;
             auditor.tick().await;
@@ -90,7 +94,7 @@ impl Upkeep<'_> {
         };
         let (standing, survey) = within(LONG_STORE_TIMEOUT, read).await?;
         // The audit reports it.
-        if survey.unreadable().is_some() {
+        if survey.unreadable().is_some() || standing.ownership.conflict().is_some() {
             return Ok(None);
         }
         let (permit, rules) = (standing.permit(&survey), standing.rules);
@@ -108,8 +112,22 @@ impl Upkeep<'_> {
         objects.retain(|object| expired.binary_search(&object.name).is_err());
         let timelines = Timelines::new(&listed, &objects);
         let timeline = timelines.get(base.place.timeline);
+        // The earlier points must stay readable with the keys of their base.
+        let keys = texts(&self.place.recipients(self.backup.settings));
+        let previous = listed
+            .iter()
+            .rfind(|it| it.stored.name.id < base.id && it.timeline() == Some(base.place.timeline));
+        let has_same_keys = previous.is_none_or(|it| {
+            it.stored.name.encrypted != keys.is_empty()
+                && it
+                    .note
+                    .present()
+                    .is_none_or(|it| it.recipients.iter().all(|it| keys.contains(it)))
+        });
         let merged = match timeline {
-            Some(timeline) if base.is_verified => self.merge(timeline, base, from).await,
+            Some(timeline) if base.is_verified && has_same_keys => {
+                self.merge(timeline, base, from).await
+            }
             Some(_) | None => Ok(()),
         };
         self.remove(expired).await.and(merged)?;

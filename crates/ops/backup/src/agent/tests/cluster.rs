@@ -200,7 +200,7 @@ impl Cluster {
     pub(super) fn sync(&self) {
         let index = self.journal(|journal| journal.end().record.index);
         let mut state = self.state();
-        state.wanted = Wanted { number: state.wanted.number + 2, index };
+        state.wanted = Wanted { number: state.wanted.number + 2, index, snapshot: 0 };
     }
 
     /// Replaces the servers by empty ones, whose index starts again.

@@ -88,7 +88,7 @@ async fn a_copy_removes_nothing_of_the_owner_and_is_never_latest() {
     let of_owner =
         |name: &Name| store.note(*name).unwrap().generation == Some(Branch::Generation(1));
     assert_eq!(store.names().iter().filter(|name| of_owner(name)).count(), 16);
-    assert!(published.count() > store.names().len(), "the copy rotates its own");
+    assert_eq!(published.count(), store.names().len(), "nothing is removed during a conflict");
     let end = production.journal(|journal| journal.end().record.index);
     assert_eq!(ranges(&store, &production).await, [(2, end)]);
 
@@ -97,8 +97,8 @@ async fn a_copy_removes_nothing_of_the_owner_and_is_never_latest() {
     work(&[&production], 3).await;
     assert!(matches!(latest(&store).await, Err(BuildError::Conflict(Conflict::Rivals { .. }))));
     let survey = Survey::read(&store, Depth::All).await.unwrap();
-    survey.choose_owner(&store, Branch::Generation(3), 0).await.unwrap_err();
-    survey.choose_owner(&store, Branch::Generation(1), 0).await.unwrap();
+    survey.choose_owner(&store, (Branch::Generation(3), None), 0).await.unwrap_err();
+    survey.choose_owner(&store, (Branch::Generation(1), None), 0).await.unwrap();
     work(&[&production], 1).await;
     assert_eq!(latest(&store).await.unwrap(), timeline(&production));
     assert_eq!(alarm(&production).0, "passing");

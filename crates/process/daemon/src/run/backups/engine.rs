@@ -80,6 +80,13 @@ async fn run(host: &Host, settings: Arc<Settings>, stopping: oneshot::Receiver<(
 
 fn destination(places: &Places, store: &str, rules: Rules) -> Result<Destination, PlaceError> {
     let settings = places.parse(store)?;
+    let (rules, defaulted) = backup_rules(rules);
+    let store = Arc::new(Layout::lasting(&settings));
+    Ok(Destination::new(store, rules.retention, defaulted, store_arguments(&settings)))
+}
+
+/// Returns the rules of the servers' backup with their defaults, and which those are.
+pub fn backup_rules(rules: Rules) -> (backup::Rules, Defaulted) {
     let count = |rule: Option<u64>| usize::try_from(rule.unwrap_or(0)).unwrap_or(usize::MAX);
     let retention = Retention {
         newest: count(rules.retain.or(Some(RETAIN))),
@@ -96,12 +103,22 @@ fn destination(places: &Places, store: &str, rules: Rules) -> Result<Destination
         monthly: rules.retain_monthly.is_none(),
         continuous: rules.continuous_retain.is_none(),
     };
-    Ok(Destination::new(
-        Arc::new(Layout::lasting(&settings)),
-        retention,
-        defaulted,
-        store_arguments(&settings),
-    ))
+    let interval = rules.interval.unwrap_or(engine::Settings::default().interval);
+    let continuous_retain = rules.continuous_retain.or(Some(Continuous::default().retain));
+    (backup::Rules { retention, interval, continuous_retain }, defaulted)
+}
+
+#[derive(Debug)]
+struct OwnServer(Backups);
+
+impl engine::OwnServer for OwnServer {
+    fn generation(&self) -> Option<(u32, u64)> {
+        self.0.generation().map(|it| (it.id.0, it.rank))
+    }
+
+    fn timelines(&self) -> Option<Vec<model::Uuid>> {
+        Some(self.0.timeline_ends()?.iter().map(|it| it.timeline).collect())
+    }
 }
 
 async fn save(
@@ -115,10 +132,8 @@ async fn save(
     let (stores, destinations): (Vec<_>, _) = opened.into_iter().unzip();
     let (defaults, continuous) = (engine::Settings::default(), Continuous::default());
     let retain = rules.continuous_retain.unwrap_or(continuous.retain);
-    let agent = host.agent.clone();
-    let generation = move || agent.stats().remove("consul")?.remove("generation");
     let settings = engine::Settings {
-        generation: Some(engine::LocalGeneration::new(generation)),
+        server: Some(Arc::new(OwnServer(host.backups.clone()))),
         interval: rules.interval.unwrap_or(defaults.interval),
         recipients: recipients.iter().map(|it| it.parse()).collect::<Result<_, _>>()?,
         destinations,

@@ -14,6 +14,7 @@ use config::Settings;
 use platform::file::{Readers, create_parents, replace};
 use server::{BackupFounding, CheckSetting as _};
 
+use super::Later;
 use super::places::{Places, normalize_store};
 use crate::run::{data_dir, identity, say};
 
@@ -107,6 +108,7 @@ pub fn plan_backup(
         is_rebuild: rebuild.is_some(),
         restored_from: rebuild.map(|it| it.source).filter(|it| is_store(it)).map(normalize_store),
         knows_parameters: true,
+        inherited: None,
     })))
 }
 
@@ -115,6 +117,16 @@ pub fn plan_backup(
 pub struct BackupPlan(BackupFounding);
 
 impl BackupPlan {
+    /// Decides what a rebuild at a point inherits, and says what it leaves out.
+    pub(in crate::run) fn settle(&mut self, settings: &Settings, later: &Later) -> Result<()> {
+        let (Self(plan), places) = (self, Places::new(settings));
+        let is_source = |store: &str| plan.restored_from.iter().any(|it| places.is_same(it, store));
+        let (inherited, warnings) = later.settle(plan, &|it| places.names(it) || is_source(it))?;
+        warnings.iter().for_each(|it| say(&format!("==> WARNING: {it}")));
+        plan.inherited = Some(inherited);
+        Ok(())
+    }
+
     /// Writes the plan, and makes a key if it has none.
     ///
     /// Call it when nothing can refuse the start any more: a key that decrypts nothing could be taken for the real one.

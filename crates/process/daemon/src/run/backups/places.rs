@@ -44,6 +44,21 @@ pub fn normalize_store(store: &str) -> String {
     }
 }
 
+/// Returns the stores that a rebuild may read: those of the configuration, and of the `lost` cluster's settings.
+///
+/// It sends its credentials only where the server may write.
+pub fn readable_stores(settings: &Settings, lost: &model::backup::Settings) -> Vec<String> {
+    let (places, mut stores) = (Places::new(settings), Vec::<String>::new());
+    let given = settings.backup.stores.iter().map(|it| normalize_store(it));
+    for store in given.chain(lost.stores.iter().map(|it| lost.url(it))) {
+        let may_read = store.starts_with('/') || places.parse(&store).is_ok();
+        if may_read && !stores.iter().any(|it| places.is_same(it, &store)) {
+            stores.push(store);
+        }
+    }
+    stores
+}
+
 /// The places that this server's operator has allowed.
 #[derive(Debug)]
 pub(super) struct Places(Vec<String>);
@@ -67,6 +82,11 @@ impl Places {
                 })
         };
         self.0.iter().any(is_below)
+    }
+
+    /// Returns whether the configuration names a store, or a place above it.
+    pub(super) fn names(&self, store: &str) -> bool {
+        parse_store(store, &env).is_ok_and(|it| self.allows(store, &it))
     }
 
     /// Returns the settings of a store, if this server may use it.

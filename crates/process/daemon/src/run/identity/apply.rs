@@ -52,13 +52,7 @@ pub(super) async fn apply(
             Ok(Issuer::Hashicorp(stream)) => {
                 let place = (&*settings.node.datacenter, &*settings.dns.domain);
                 let issued = Box::pin(netrpc::certificate(stream, &application, place, key)).await;
-                issued.map(|(chain, roots)| Grant {
-                    chain,
-                    roots,
-                    membership: None,
-                    authority: None,
-                    revoked_servers: Vec::new(),
-                })
+                issued.map(|(chain, roots)| Grant { chain, roots, ..Grant::default() })
             }
             Err(failure) => Err(failure),
         };

@@ -55,16 +55,20 @@ impl Contacts {
 
     /// Returns where to join the LAN pool. A host whose port of gossip is unknown gets those of the known servers.
     pub(super) async fn members(&self) -> BTreeSet<SocketAddr> {
-        let servers = self.servers.iter().flat_map(|it| JoinAddress::parse(it, 0));
-        // One lookup for each, so that a name without an answer delays no other.
-        let lookups = servers.map(async |it| agent::join::resolve(&[it], &SystemResolver).await.0);
-        let hosts = futures::future::join_all(Vec::from_iter(lookups)).await.into_iter().flatten();
+        let hosts = resolve_each(&self.servers).await.into_iter();
         let unknown = hosts.filter(|host| self.members.iter().all(|it| it.ip() != host.ip()));
         let at_ports = |host: SocketAddr| {
             self.gossip_ports.iter().map(move |it| SocketAddr::new(host.ip(), *it))
         };
         unknown.flat_map(at_ports).chain(self.members.iter().copied()).collect()
     }
+}
+
+/// Resolves texts of the form `host:port`. Each has its own lookup, so that a name without an answer hides no other.
+pub(super) async fn resolve_each(hosts: &[String]) -> Vec<SocketAddr> {
+    let hosts = hosts.iter().flat_map(|it| JoinAddress::parse(it, 0));
+    let lookups = hosts.map(async |it| agent::join::resolve(&[it], &SystemResolver).await.0);
+    futures::future::join_all(Vec::from_iter(lookups)).await.concat()
 }
 
 fn add(addresses: &mut Vec<String>, address: String) {

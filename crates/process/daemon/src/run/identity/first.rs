@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Read as _};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
@@ -41,7 +42,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
 pub fn prepare(
     settings: &Settings,
     snapshot: Option<Restore<'_>>,
-    backup: Option<BackupPlan>,
+    mut backup: Option<BackupPlan>,
 ) -> Result<bool> {
     let wanted = &settings.identity;
     ensure!(
@@ -93,6 +94,8 @@ pub fn prepare(
         Snapshot::fetch(dir, source, if clone { Purpose::Clone } else { Purpose::Rebuild })
     });
     let snapshot = snapshot.transpose()?;
+    let later = snapshot.as_ref().and_then(|it| it.fetched.later.as_ref());
+    backup.as_mut().zip(later).map_or(Ok(()), |(plan, later)| plan.settle(settings, later))?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let enrolling = Enrolling::new(settings, dir, &directory)?;
     let done = runtime.block_on(async {
@@ -201,7 +204,7 @@ impl<'a> Enrolling<'a> {
         let mut founding = admission::enroll(before, &node, &cluster);
         if let Some(before) = before.filter(|it| it.key_hash != node.key_hash) {
             let holders = |key_hash: &[u8]| table.holders(key_hash).cloned().collect();
-            revocation::bar(&|name| table.get(name).cloned(), &holders, before, &mut founding);
+            revocation::replace(&|name| table.get(name).cloned(), &holders, before, &mut founding);
         }
         // In another datacenter it is the replication token, which only the primary one can issue.
         let needs_token =
@@ -292,21 +295,12 @@ impl<'a> Enrolling<'a> {
         issue_own(self.directory, &mut identity, &self.key, self.settings)
     }
 
-    fn save(
-        &self,
-        Grant { chain, roots, membership, authority, revoked_servers }: Grant,
-        contacts: Vec<String>,
-    ) -> Result<()> {
-        let names = wanted_names(self.settings);
-        let identity = Identity {
-            roots,
-            names,
-            membership,
-            contacts,
-            authority,
-            revoked_servers,
-            ..Identity::default()
-        };
+    fn save(&self, grant: Grant, contacts: Vec<String>) -> Result<()> {
+        let mut identity = Identity::default();
+        identity.take_revoked(&grant);
+        let (Grant { chain, roots, membership, authority, .. }, names) =
+            (grant, wanted_names(self.settings));
+        let identity = Identity { roots, names, membership, contacts, authority, ..identity };
         Ok(self.directory.save_certificate(&chain, &identity)?)
     }
 
@@ -341,14 +335,23 @@ impl<'a> Enrolling<'a> {
         };
         let issued = persist(attempt).await?;
         match issued {
-            Grant { authority: Some(authority), membership: Some(member), .. } if founds => {
+            Grant { authority: Some(authority), membership: Some(mut member), .. } if founds => {
                 record_backup()?;
+                let names = wan_names(&token.servers, &member.cluster.primary_wan);
+                member.cluster.datacenters.insert(member.cluster.primary_datacenter.clone(), names);
                 self.found(authority, (member.cluster, member.revoked_gossip_keys), false)
             }
             Grant { membership: Some(_), .. } => self.save(issued, token.servers),
             _ => bail!("the server's response has no settings"),
         }
     }
+}
+
+/// Returns the names among the servers of a join token, with the port that these addresses have in the WAN pool.
+fn wan_names(servers: &[String], wan: &[String]) -> Vec<String> {
+    let port = wan.iter().find_map(|it| it.parse::<SocketAddr>().ok()).map(|it| it.port());
+    let names = servers.iter().filter(|it| it.parse::<SocketAddr>().is_err());
+    names.filter_map(|it| Some(format!("{}:{}", it.rsplit_once(':')?.0, port?))).collect()
 }
 
 /// Fails if a server listens at one of the join addresses. Servers that wait for their join token don't listen yet.

@@ -78,6 +78,8 @@ pub(in crate::run) struct Keeper {
     replaced_tokens: watch::Sender<Replacements>,
     /// The server's table, and the number of revoked servers in it.
     table: (TrustTable, usize),
+    /// The keys of the servers that TLS refuses, apart from those in the table.
+    barred: Vec<model::Text>,
     is_installing_keys: bool,
     troubles: Troubles,
 }
@@ -129,6 +131,7 @@ impl Keeper {
             rejoin: Rejoin::new(Arc::clone(&settings), lan.clone(), wan.clone(), server.clone()),
             context: Arc::new(Context { data_dir, directory, key, settings, agent_token, cluster }),
             tokens: tokens_of(&credentials.identity),
+            barred: revocations::barred(&credentials.identity, &[]),
             renewal: Renewal::new(agent, credentials),
             started: Instant::now(),
             tls: tls.clone(),
@@ -154,6 +157,7 @@ impl Keeper {
                 self.revocation.show();
             }
             let servers = self.other_servers();
+            self.bar(&servers);
             self.rejoin.join(self.renewal.identity(), &servers);
             for step in self.decide(&servers) {
                 self.start(step, &servers);
@@ -181,6 +185,17 @@ impl Keeper {
         let mut others = Vec::from_iter(others.cloned());
         others.sort_by_key(|it| it.address);
         others
+    }
+
+    /// Makes TLS refuse the barred servers. A client agent may have to return to replaced ones.
+    fn bar(&mut self, servers: &[Member]) {
+        let alive = if self.server.is_some() { &[] } else { servers };
+        let barred = revocations::barred(self.renewal.identity(), alive);
+        if barred != self.barred {
+            let table = self.server.as_ref().map(|it| it.trust()).unwrap_or_default();
+            revocations::enforce(&self.tls, &barred, &table);
+            self.barred = barred;
+        }
     }
 
     fn decide(&mut self, servers: &[Member]) -> Vec<Step> {
@@ -229,7 +244,8 @@ impl Keeper {
                 });
             }
             Step::Apply(proof) => {
-                let identity = self.renewal.identity().clone();
+                let revoked_servers = self.barred.clone();
+                let identity = Identity { revoked_servers, ..self.renewal.identity().clone() };
                 let known = servers.iter().filter_map(peer).map(|it| it.rpc_address).collect();
                 self.tasks.spawn(async move {
                     let answer = Box::pin(context.apply(proof, &identity, known)).await;
@@ -291,10 +307,6 @@ impl Keeper {
         }
         let failed = |error| format!("cannot use this agent's renewed certificate: {error}");
         self.troubles.load = self.tls.supply(files).err().map(failed);
-        if identity.membership.is_some() || !identity.revoked_servers.is_empty() {
-            let table = self.server.as_ref().map(|it| it.trust()).unwrap_or_default();
-            revocations::enforce(&self.tls, Some(identity), &table);
-        }
         let before = std::mem::replace(&mut self.tokens, tokens_of(identity));
         for pair in before.iter().zip(&self.tokens) {
             if let (Some(old), Some(new)) = pair

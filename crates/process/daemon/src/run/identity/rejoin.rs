@@ -1,6 +1,6 @@
 //! Leads an agent back into the pools of its servers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,11 +8,12 @@ use authority::directory::Identity;
 use config::Settings;
 use gossip::{Gossip, JoinReport, Member, Status};
 use model::member_tags::{MemberTags, ROLE, SERVER};
+use model::trust::ClusterSettings;
 use server::Server;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::contacts::Contacts;
+use super::contacts::{Contacts, resolve_each};
 
 /// The time between two joins while no server is alive in a pool, and while only some members of the Raft configuration are.
 const JOIN_INTERVAL: Duration = Duration::from_secs(5);
@@ -87,6 +88,20 @@ impl Rejoin {
         }
     }
 
+    /// Returns the names and addresses of the datacenters that have no live server in the WAN pool, if there are any.
+    fn missing_datacenters(&self, wan: &Gossip, joined: &ClusterSettings) -> Option<Vec<String>> {
+        let (servers, table) = (wan.members_tagged(ROLE, SERVER), self.server.as_ref()?.trust());
+        let is_missing = |name: &str| {
+            !servers
+                .iter()
+                .any(|it| it.status == Status::Alive && MemberTags::parse(&it.tags).is_in(name))
+        };
+        let recorded = &table.cluster().unwrap_or(joined).datacenters;
+        let all = recorded.iter().chain([(&joined.primary_datacenter, &joined.primary_wan)]);
+        let missing = all.filter(|(name, _)| is_missing(name)).flat_map(|(_, it)| it.clone());
+        Some(Vec::from_iter(BTreeSet::from_iter(missing))).filter(|it| !it.is_empty())
+    }
+
     /// Logs why a join has reached nobody.
     fn warn_of_failure(&mut self, pool: Pool, report: &JoinReport) {
         let is_due =
@@ -99,7 +114,7 @@ impl Rejoin {
         let failures = Vec::from_iter(failures.map(|(address, why)| format!("{address}: {why}")));
         let servers = match pool {
             Pool::Lan => "the servers",
-            Pool::Wan => "the servers of the primary datacenter",
+            Pool::Wan => "the servers of another datacenter",
         };
         tracing::warn!(
             "cannot join {servers} ({}); retrying. They must run, and be reachable at that port over TCP and UDP",
@@ -127,22 +142,18 @@ impl Rejoin {
         if self.joins.len() >= JOINS_MAX || self.lan.local().status != Status::Alive {
             return;
         }
-        let is_primary = |it: &Member| {
-            it.status == Status::Alive
-                && MemberTags::parse(&it.tags).is_in(&cluster.primary_datacenter)
-        };
-        let wan = self.wan.clone().filter(|it| {
-            is_due(JOIN_INTERVAL) && !it.members_tagged(ROLE, SERVER).iter().any(is_primary)
-        });
+        let wan = self.wan.clone().filter(|_| is_due(JOIN_INTERVAL));
+        let wan = wan.and_then(|wan| self.missing_datacenters(&wan, cluster).map(|it| (wan, it)));
         let joins_lan = self.lan_join_interval(identity, alive).is_some_and(is_due);
         if joins_lan || wan.is_some() {
             self.last_join = Some(Instant::now());
         }
-        if let Some(wan) = wan {
-            let own = wan.local().address;
-            let addresses = cluster.primary_wan.iter().flat_map(|it| it.parse());
-            let addresses = Vec::from_iter(addresses.filter(|it| *it != own));
-            self.joins.spawn(async move { (Pool::Wan, wan.join(&addresses, false).await) });
+        if let Some((wan, contacts)) = wan {
+            self.joins.spawn(async move {
+                let (own, mut addresses) = (wan.local().address, resolve_each(&contacts).await);
+                addresses.retain(|it| *it != own);
+                (Pool::Wan, wan.join(&addresses, false).await)
+            });
         }
         if joins_lan {
             let (identity, settings, lan) =

@@ -45,6 +45,10 @@ pub struct Fetched {
     pub has_raised_index: bool,
     /// The secrets of its tokens that have to stay deleted.
     pub deleted_tokens: BTreeSet<TokenId>,
+    /// The highest rank of a generation that the backup has recorded.
+    pub rank: u64,
+    /// The settings of the backup, if the snapshot is of an earlier point than the newest.
+    pub later: Option<crate::run::Later>,
 }
 
 /// The flag `-restore`.
@@ -75,7 +79,7 @@ pub(super) enum Purpose {
 /// A snapshot that is ready to be restored.
 pub(super) struct Snapshot {
     file: File,
-    fetched: Fetched,
+    pub(super) fetched: Fetched,
     pub(super) purpose: Purpose,
 }
 
@@ -196,6 +200,7 @@ async fn load(settings: &Settings, dir: &Path, snapshot: Snapshot) -> Result<Reb
         index_margin: if fetched.has_raised_index { 0 } else { backup::history::INDEX_MARGIN },
         deleted_tokens: fetched.deleted_tokens,
         is_clone,
+        rank_min: fetched.rank.saturating_add(1),
         omitted_keys: is_clone.then(|| SNAPSHOT_AGENT_KEYS.into()),
     };
     let server = start(settings, dir, None).await?;

@@ -6,8 +6,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use authority::directory::{Directory, Identity};
 use authority::revocation;
 use config::Settings;
-use gossip::Gossip;
-use model::Error;
+use gossip::{Gossip, Member};
+use model::{Error, Text};
+use protocol::GenerationTag;
 use server::{Server, TrustTable};
 use tls::Tls;
 
@@ -66,10 +67,21 @@ pub(in crate::run) fn holder_tag(
     Ok(Some((revocation::TAG.to_owned(), revocation::tag(&settings.node.name, &key_hash))))
 }
 
+/// Returns the keys of the servers that an agent refuses. `alive` are the servers in its pool.
+pub(in crate::run) fn barred(identity: &Identity, alive: &[Member]) -> Vec<Text> {
+    identity.barred_servers(|key, generation| {
+        alive.iter().any(|it| {
+            let announced =
+                it.tags.get(GenerationTag::NAME).and_then(|it| GenerationTag::parse(it));
+            announced.is_some_and(|it| it.id.0 == generation)
+                && it.tags.get(revocation::TAG) == Some(&revocation::tag(&it.name, key))
+        })
+    })
+}
+
 /// Bars the servers that an agent has heard of, and the nodes in a server's table.
-pub(in crate::run) fn enforce(tls: &Tls, identity: Option<&Identity>, table: &TrustTable) {
-    let heard = identity.iter().flat_map(|it| &it.revoked_servers);
-    let keys = heard.chain(table.revoked().map(|it| &it.key_hash));
+pub(in crate::run) fn enforce(tls: &Tls, heard: &[Text], table: &TrustTable) {
+    let keys = heard.iter().chain(table.revoked().map(|it| &it.key_hash));
     tls.set_revoked(keys.map(|it| it.to_vec()).collect());
 }
 
@@ -79,12 +91,12 @@ pub(in crate::run) fn follow(
     identity: Option<Identity>,
     server: Arc<Server>,
 ) -> impl Future<Output = ()> {
-    let mut table = server.trust();
-    enforce(&tls, identity.as_ref(), &table);
+    let (heard, mut table) = (barred(&identity.unwrap_or_default(), &[]), server.trust());
+    enforce(&tls, &heard, &table);
     async move {
         loop {
             table = server.changed_trust(&table).await;
-            enforce(&tls, identity.as_ref(), &table);
+            enforce(&tls, &heard, &table);
         }
     }
 }

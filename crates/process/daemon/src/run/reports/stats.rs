@@ -45,7 +45,9 @@ pub(crate) fn collector(
         if let Some((generation, consul)) =
             generation(&role, &gossip).zip(sections.get_mut("consul"))
         {
-            consul.insert("generation".to_owned(), generation);
+            let id = generation.map_or(GenerationTag::NONE.to_owned(), |it| it.id.to_string());
+            consul.insert("generation".to_owned(), id);
+            consul.extend(generation.map(|it| ("generation_rank".to_owned(), it.rank.to_string())));
         }
         sections
     }
@@ -53,8 +55,9 @@ pub(crate) fn collector(
 
 /// Returns the generation of this server, or of the servers that this client agent uses. Backups name their cluster by it.
 ///
-/// It is `-` until there is exactly one, and `None` with servers of a release without generations.
-fn generation(role: &node::Role, gossip: &Gossip) -> Option<String> {
+/// It is empty until there is exactly one, and `None` with servers of a release without generations.
+#[expect(clippy::option_option, reason = "unknown is not absent")]
+fn generation(role: &node::Role, gossip: &Gossip) -> Option<Option<GenerationTag>> {
     let servers: Vec<Member> = match role {
         node::Role::Server(_) => vec![gossip.local()],
         node::Role::Client(remote) => {
@@ -64,10 +67,9 @@ fn generation(role: &node::Role, gossip: &Gossip) -> Option<String> {
         }
     };
     let tags = Vec::from_iter(servers.iter().filter_map(|it| it.tags.get(GenerationTag::NAME)));
-    let ids: BTreeSet<_> =
-        tags.iter().filter_map(|tag| Some(GenerationTag::parse(tag)?.id)).collect();
-    let only = ids.first().filter(|_| ids.len() == 1).map(ToString::to_string);
-    (!tags.is_empty()).then(|| only.unwrap_or_else(|| GenerationTag::NONE.to_owned()))
+    let all = BTreeSet::from_iter(tags.iter().filter_map(|tag| GenerationTag::parse(tag)));
+    let only = all.last().copied().filter(|last| all.iter().all(|it| it.id == last.id));
+    (!tags.is_empty()).then_some(only)
 }
 
 fn section(pairs: &[(&str, String)]) -> Section {

@@ -19,8 +19,9 @@ impl Layers<'_> {
         warnings: &mut Vec<String>,
     ) -> Result<Option<Continuous>> {
         let values = &self.values;
-        let (flush_interval, retain) =
-            (values.continuous_flush_interval.get(), values.continuous_retain.get());
+        let flush_interval = values.continuous_flush_interval.get();
+        let retain = GoDuration::parse_with_days(values.continuous_retain.get());
+        let retain = retain.context("continuous.retain")?.to_std();
         if !Continuous::FLUSH_INTERVALS.contains(&flush_interval) {
             bail!(
                 "continuous.flush_interval: {} is out of range: must be from {} to {}",

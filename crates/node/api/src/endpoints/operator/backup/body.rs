@@ -93,6 +93,7 @@ fn destination(reader: &mut Reader<'_>) -> Result<DestinationReport, DecodeError
             b"snapshotage" => age = duration(reader)?,
             b"needsbase" => part.needs_base = reader.bool()?.unwrap_or_default(),
             b"auditedsync" => part.audit.sync = reader.u64()?.unwrap_or_default(),
+            b"savedsync" => part.audit.snapshot = reader.u64()?.unwrap_or_default(),
             b"contested" => part.audit.is_contested = reader.bool()?.unwrap_or_default(),
             b"alarms" => part.alarms = list(reader, string)?.unwrap_or_default(),
             _ => reader.skip()?,
@@ -122,6 +123,7 @@ pub(super) fn rehearsal(reader: &mut Reader<'_>) -> Result<Request, DecodeError>
                 rehearsal.point_time_ms = time_ms.ok_or_else(|| invalid("a time in RFC 3339"))?;
             }
             b"failure" => rehearsal.failure = reader.string()?.map(String::from),
+            b"wrongkey" => rehearsal.has_wrong_key = reader.bool()?.unwrap_or_default(),
             b"duration" => rehearsal.duration = duration(reader)?.unwrap_or_default(),
             _ => reader.skip()?,
         }

@@ -1,0 +1,187 @@
+//! Builds the state for a rebuild from a continuous backup: from the store that is furthest, and with the newest authority.
+
+use anyhow::{Result, bail};
+use backup::history::{At, Built, ShownTimeline, Timelines};
+use backup::stores::StoreSettings;
+use backup::{Depth, Survey};
+use daemon::run::{Fetched, Later, readable_stores, recorded_backup};
+use model::backup::Settings;
+
+use super::Successor;
+use crate::command::http;
+use crate::command::snapshot::{point, printable, restore, source, stores};
+use crate::console::Console;
+use crate::flags::Parsed;
+
+/// The most nodes that a warning names.
+const NODES_MAX: usize = 100;
+
+/// The command line of a rebuild, a clone or a rehearsal.
+pub(super) struct Rebuild<'a, 'c> {
+    pub(super) parsed: &'a Parsed,
+    pub(super) console: &'a mut Console<'c>,
+    pub(super) successor: Option<Successor<'a>>,
+}
+
+impl Rebuild<'_, '_> {
+    pub(super) fn warn(&mut self, text: &str) {
+        self.console.eprintln(format_args!("Warning: {}", printable(text)));
+    }
+
+    /// Builds a point of a store, whose ends are `timelines`.
+    pub(super) fn build(
+        &mut self,
+        store: Option<&str>,
+        at: At,
+        mut timelines: Timelines,
+    ) -> Result<(Built, Fetched)> {
+        let mut built = match point::build(store, at, self.parsed, self.console) {
+            Ok(built) => built,
+            // The point may be in a further store of the configuration.
+            Err(error) => {
+                let ahead =
+                    self.store_ahead(&Settings::default(), &mut timelines.clone()).ok_or(error)?;
+                self.warn(&format!("the store {ahead} has later writes, so it is used instead"));
+                point::build(Some(&ahead), at, self.parsed, self.console)?
+            }
+        };
+        let ahead =
+            self.store_ahead(&recorded_backup(&built.view).unwrap_or_default(), &mut timelines);
+        let mut fetched =
+            Fetched { has_raised_index: true, rank: timelines.highest_rank, ..Fetched::default() };
+        if !point::is_latest(self.parsed) {
+            self.take_newest(ahead.as_deref().or(store), &mut built, &mut fetched)?;
+            built.follow(&timelines);
+        } else if let Some(ahead) = ahead {
+            match point::build(Some(&ahead), at, self.parsed, self.console) {
+                Ok(further) => {
+                    self.warn(&format!(
+                        "the store {ahead} has later writes, so it is used instead"
+                    ));
+                    built = further;
+                }
+                Err(error) => self.warn(&format!(
+                    "the store {ahead} has later writes, but cannot be used: {}",
+                    first_line(&error)
+                )),
+            }
+        }
+        Ok((built, fetched))
+    }
+
+    /// Returns the lost cluster's store that is furthest ahead of `timelines`, which become its own.
+    fn store_ahead(&mut self, lost: &Settings, timelines: &mut Timelines) -> Option<String> {
+        let (mut ahead, mut rank, mut others) = (None, timelines.highest_rank, Vec::new());
+        for store in readable_stores(self.successor?.settings, lost) {
+            let listed = stores::list_ends(Depth::Recent, Some(&store), self.parsed, self.console);
+            let other = listed.map_err(|it| first_line(&it)).and_then(|mut listed| {
+                let other = listed.pop().map(|(_, it)| it).filter(|it| !it.all.is_empty());
+                other.ok_or_else(|| "it is empty; is its volume mounted?".to_owned())
+            });
+            rank = other.iter().fold(rank, |rank, it| rank.max(it.highest_rank));
+            match other {
+                Ok(other) if other.is_ahead_of(timelines) => {
+                    (ahead, *timelines) = (Some(store), other)
+                }
+                Ok(other) => others.push((store, other)),
+                Err(why) if lost.stores.iter().any(|it| lost.url(it) == store) => {
+                    self.warn(&format!(
+                        "the lost cluster also saved to {store}, which may have later writes: {why}"
+                    ));
+                }
+                // The configuration names a new store.
+                Err(_) => {}
+            }
+        }
+        for (store, other) in others {
+            if let Some(end) = timelines.lacks(&other) {
+                self.warn(&format!(
+                    "the store {store} has writes that this rebuild lacks, in timeline {} up to index {}",
+                    ShownTimeline(end.timeline),
+                    end.index
+                ));
+            }
+        }
+        timelines.highest_rank = rank;
+        ahead
+    }
+
+    /// Gives the state at a point the newest authority, and says what has changed since.
+    fn take_newest(
+        &mut self,
+        store: Option<&str>,
+        built: &mut Built,
+        fetched: &mut Fetched,
+    ) -> Result<()> {
+        let (newest, cause) = point::build_furthest(store, built, self.parsed, self.console)?;
+        let keeps_deleted = restore::keeps_deleted_tokens(self.parsed);
+        match &cause {
+            Some(cause) if keeps_deleted => {
+                bail!("-keep-deleted-tokens needs the newest state of the store: {cause}")
+            }
+            Some(cause) => self.warn(&format!(
+                "the newest state can't be built, so tokens that were deleted after index {} are valid again, and so are \
+                 nodes and authorities that were retired since: {cause}",
+                newest.as_ref().unwrap_or(built).point.index
+            )),
+            None => {}
+        }
+        let newest = newest.map_or_else(|| built.view.clone(), |it| it.view);
+        let at_point = recorded_backup(&built.view);
+        if let Some((successor, mut settings)) =
+            self.successor.zip(recorded_backup(&newest).or(at_point.clone()))
+        {
+            if cause.is_some() {
+                settings.recipients = self.recorded_recipients(store)?;
+            }
+            let keys = source::identities(self.parsed, self.console)?.map(|it| it.recipients());
+            fetched.later = Some(Later {
+                at_point: at_point.unwrap_or_default(),
+                newest: settings,
+                matched: keys.iter().flatten().map(ToString::to_string).collect(),
+                keeps_added: successor.keeps_later_settings,
+            });
+        }
+        let (before, now) = (built.view.trust(), newest.trust());
+        let joined = now
+            .nodes()
+            .filter(|it| before.node(&it.node).is_none_or(|old| old.key_hash != it.key_hash));
+        let joined = Vec::from_iter(joined.map(|it| format!("{:?}", it.node)));
+        let dropped =
+            now.join_tokens().filter(|it| before.join_tokens().all(|old| old.id != it.id)).count();
+        if self.successor.is_some() && !joined.is_empty() {
+            self.warn(&format!(
+                "{} node(s) have joined after the point, and stay members; end those of an intruder with 'consul tls revoke': {}",
+                joined.len(),
+                joined[..joined.len().min(NODES_MAX)].join(", ")
+            ));
+        }
+        if self.successor.is_some() && dropped > 0 {
+            self.warn(&format!("{dropped} join token(s) from after the point are left out"));
+        }
+        built.view = built.view.with_authority_of(&newest);
+        let absent =
+            newest.absent_tokens(&mut built.view.tokens().map(|it| &**it), point::now_ms());
+        if keeps_deleted {
+            fetched.deleted_tokens = absent.secrets();
+        }
+        absent.warnings(keeps_deleted).iter().for_each(|it| self.warn(it));
+        Ok(())
+    }
+
+    /// Returns the recipients in a store's owner record, which needs no key.
+    fn recorded_recipients(&mut self, store: Option<&str>) -> Result<Vec<String>> {
+        let listed = stores::list_to(Depth::Recent, store, self.parsed, self.console)?;
+        let read = |settings: &StoreSettings| {
+            let store = stores::open(settings, self.console)?;
+            http::block_on(async { Ok(Survey::recipients(&*store).await?) })
+        };
+        let keys = listed.first().map(|it| read(&it.settings)).transpose()?;
+        Ok(keys.iter().flatten().map(ToString::to_string).collect())
+    }
+}
+
+fn first_line(error: &anyhow::Error) -> String {
+    let text = error.to_string();
+    text.lines().next().unwrap_or_default().trim_start_matches("Error: ").to_owned()
+}

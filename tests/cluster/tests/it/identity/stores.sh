@@ -1,0 +1,51 @@
+# shellcheck shell=bash
+# A rebuild from a stale store, the way back to the old server, and a server whose disk has gone back.
+generation() { consul info | awk '$1 == "generation" { print $3 }'; }
+echo "backup { stores = [\"$PWD/near\", \"$PWD/far\"] }" > stores.hcl
+init s1 1 -config-file=stores.hcl
+mv s1/recovery.key .
+start c1 4 -join-token="$(consul join-token create)"
+eventually at 4 consul kv put order 1
+eventually consul snapshot sync
+old=$(generation)
+cp -a far stale
+consul kv put order 2
+consul snapshot sync
+crash s1
+rm -r far
+mv stale far
+mv s1 old
+
+init s1 1 -config-file=stores.hcl -restore="$PWD/far" -identity=recovery.key
+grep -q 'near has later writes, so it is used instead' s1.log
+eventually prints 2 at 4 consul kv get order
+eventually consul snapshot sync
+# The client agent has learned that the old server's key was replaced.
+eventually grep -qa replaced c1/identity/state
+crash s1
+rm -r s1
+
+cp -a old s1
+start s1 1 -server -config-file=stores.hcl
+eventually consul operator keep-generation "$old"
+eventually at 4 consul kv put order 3
+eventually fails 'release -owner' consul snapshot status
+fails 'choose a timeline' consul snapshot verify -identity=recovery.key -at=latest near
+for store in near far; do consul snapshot release -owner="$old" $store; done
+eventually consul snapshot sync
+
+crash s1
+cp -a s1 image
+start s1 1 -server -config-file=stores.hcl
+eventually consul kv put order 4
+for order in {5..30}; do consul kv put order "$order"; done
+eventually consul snapshot sync
+lost=$(consul history status -format=json | jq -r .Timeline)
+crash s1
+rm -r s1
+mv image s1
+start s1 1 -server -config-file=stores.hcl
+eventually fails 'the store has later writes' consul snapshot status
+consul snapshot restore -identity=recovery.key -at=latest -timeline="$lost" near
+eventually consul snapshot sync
+prints 30 consul kv get order
