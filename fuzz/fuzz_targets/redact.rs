@@ -11,8 +11,8 @@ use wire::msgpack::RecordReader;
 libfuzzer_sys::fuzz_target!(|state: &[u8]| {
     let archive = archive(state);
     let mut out = Vec::new();
-    let redacted = backup::redact(&archive[..], &mut out);
-    let before = match (backup::digest(&archive[..]), redacted) {
+    let redacted = snapshots::redact(&archive[..], &mut out);
+    let before = match (snapshots::digest(&archive[..]), redacted) {
         (Ok(before), Ok(_)) => before,
         (Err(_), Err(error)) => {
             let _ = error.to_string();
@@ -20,9 +20,9 @@ libfuzzer_sys::fuzz_target!(|state: &[u8]| {
         }
         (before, redacted) => panic!("{before:?} but {redacted:?}"),
     };
-    let after = backup::digest(&out[..]).expect("the redacted archive is readable");
+    let after = snapshots::digest(&out[..]).expect("the redacted archive is readable");
     assert_eq!(before.digest.counts, after.digest.counts);
-    let difference = backup::diff(|| Ok(&archive[..]), || Ok(&archive[..]))
+    let difference = snapshots::diff(|| Ok(&archive[..]), || Ok(&archive[..]))
         .expect("the same bytes were read before");
     assert!(difference.is_empty());
     let mut after = Vec::new();

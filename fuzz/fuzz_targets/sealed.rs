@@ -3,7 +3,7 @@
 
 use std::io::{self, Read};
 
-use backup::seal::{Identities, SnapshotReader};
+use snapshots::seal::{Identities, SnapshotReader};
 
 /// A test key that is used only for `sealed.age`.
 const IDENTITY: &str = "AGE-SECRET-KEY-1RJ2JAYD44W0XMDYKVDGN6E24XLW70CL8QYWNYQM8FU9RZGTQJH5S8A9ESF";

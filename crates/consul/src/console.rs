@@ -24,7 +24,7 @@ pub struct Console<'a> {
     /// The command's client, once it has one. What that has seen may explain the outcome.
     pub client: Option<client::Client>,
     /// The keys of `-identity=-`, since standard input can be read only once.
-    pub input_keys: Option<backup::seal::Identities>,
+    pub input_keys: Option<snapshots::seal::Identities>,
 }
 
 impl Console<'_> {

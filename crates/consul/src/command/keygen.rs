@@ -1,8 +1,8 @@
 //! `consul keygen`.
 
-use backup::seal::{ExposeSecret, Identities};
 use jiff::Timestamp;
 use serde_json::json;
+use snapshots::seal::{ExposeSecret, Identities};
 
 use super::outcome::{Failure, OK, Status};
 use super::output;

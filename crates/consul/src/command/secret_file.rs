@@ -164,7 +164,8 @@ mod tests {
         let file = dir.path().join("backup.key");
         let printed =
             consul(&["keygen", "-snapshot", "-save-secret", file.to_str().unwrap()], b"", &[]);
-        let recipient = backup::seal::Identities::from_file(&file).unwrap().recipients().remove(0);
+        let recipient =
+            snapshots::seal::Identities::from_file(&file).unwrap().recipients().remove(0);
         assert!(printed.stdout.ends_with(&format!("\nPublic key: {recipient}\n")), "{printed:?}");
         assert!(!printed.stdout.contains("AGE-SECRET-KEY"), "{printed:?}");
     }

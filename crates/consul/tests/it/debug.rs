@@ -20,7 +20,7 @@ fn unpack(archive: &mut dyn Read) -> BTreeMap<String, String> {
         entry.read_to_end(&mut content).unwrap();
         let name = entry.path().unwrap().display().to_string().replace("consul-debug/", "");
         if name == "state.snap" {
-            backup::verify_restore(&content[..]).unwrap();
+            snapshots::verify_restore(&content[..]).unwrap();
             files.extend(unpack(&mut &content[..]));
         }
         files.insert(name, String::from_utf8_lossy(&content).into_owned());

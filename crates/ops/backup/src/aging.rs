@@ -27,11 +27,7 @@ fn elapsed(snapshot: &Listed) -> Option<Duration> {
 }
 
 /// Returns the elapsed time for the note of a snapshot that follows one of another process.
-pub(crate) fn elapsed_after(
-    older: &Listed,
-    newer: &StoredSnapshot,
-    interval: Duration,
-) -> Duration {
+pub fn elapsed_after(older: &Listed, newer: &StoredSnapshot, interval: Duration) -> Duration {
     let theirs = older.note.present().and_then(|note| note.rules).map(|rules| rules.interval);
     let step =
         between(&older.stored, newer).min(step_max(interval.max(theirs.unwrap_or(interval))));
@@ -62,7 +58,7 @@ pub(crate) fn ages(listed: &[Listed]) -> Vec<Duration> {
 }
 
 /// Returns the lowest id of a snapshot that is at most this old.
-pub(crate) fn cutoff(listed: &[Listed], age_max: Duration) -> u64 {
+pub fn cutoff(listed: &[Listed], age_max: Duration) -> u64 {
     let first = listed.iter().zip(ages(listed)).find(|(_, age)| *age <= age_max);
     first.map_or(0, |(snapshot, _)| snapshot.stored.name.id)
 }
@@ -70,7 +66,7 @@ pub(crate) fn cutoff(listed: &[Listed], age_max: Duration) -> u64 {
 /// Returns the snapshots that the rules for hours, days, weeks and months keep by the store's clock, if ids are ahead of it.
 ///
 /// After a clock was ahead, ids continue from there in small steps, and would all fall into one period.
-pub(crate) fn kept_by_the_stores_clock(listed: &[Listed], retention: Retention) -> BTreeSet<Name> {
+pub fn kept_by_the_stores_clock(listed: &[Listed], retention: Retention) -> BTreeSet<Name> {
     let corrected = |stored: &StoredSnapshot| {
         let time = stored.modified_at.duration_since(UNIX_EPOCH).unwrap_or_default();
         let is_ahead = Duration::from_nanos(stored.name.id) > time.saturating_add(HOUR);

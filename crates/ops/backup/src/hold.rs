@@ -17,7 +17,8 @@ use uuid::Uuid;
 
 pub use self::losses::Loss;
 use self::losses::Losses;
-use crate::{ItemKind, Listed, Name, Note, NoteState, Summary};
+use crate::{Listed, Name, Note, NoteState, Summary};
+use snapshots::ItemKind;
 
 /// Why a snapshot is held.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -52,7 +53,7 @@ pub enum Hold {
 
 impl Hold {
     /// Returns why the snapshot is held; `None` after a release.
-    pub(crate) fn reason(self) -> Option<HoldReason> {
+    pub fn reason(self) -> Option<HoldReason> {
         match self {
             Self::Held(reason) => Some(reason),
             Self::BeforeLoss(_) => Some(HoldReason::StateLoss),
@@ -97,7 +98,7 @@ pub fn find_holds(listed: &[Listed]) -> BTreeMap<Name, HoldReason> {
 }
 
 /// Returns the held snapshots, each with what its note should record.
-pub(crate) fn holds_to_record(listed: &[Listed]) -> BTreeMap<Name, Hold> {
+pub fn holds_to_record(listed: &[Listed]) -> BTreeMap<Name, Hold> {
     let mut holds = BTreeMap::new();
     let Some((newest, older)) = listed.split_last() else {
         return holds;
@@ -187,7 +188,7 @@ pub fn much_larger<'a>(listed: &'a [Listed], state: &View) -> Option<&'a Listed>
 /// lost more than a fifth since.
 ///
 /// Rotation keeps it. Otherwise a cluster that shrinks in steps would lose each snapshot before it has half of that one's state.
-pub(crate) fn baseline(listed: &[Listed], holds: &BTreeMap<Name, HoldReason>) -> Option<Name> {
+pub fn baseline(listed: &[Listed], holds: &BTreeMap<Name, HoldReason>) -> Option<Name> {
     let (newest, older) = listed.split_last()?;
     let now = newest.summary()?;
     // What precedes a known loss would stand in for the state that the cluster can still lose.

@@ -77,16 +77,17 @@ impl Listed {
     }
 
     /// Returns whether the file has another size than when it was saved.
-    pub(crate) fn has_changed(&self) -> bool {
+    pub fn has_changed(&self) -> bool {
         self.note.present().is_some_and(|note| note.size != self.stored.size)
     }
 
     /// Returns its place in history, if its note has one.
-    pub(crate) fn place(&self) -> Option<HistoryPlace> {
+    pub fn place(&self) -> Option<HistoryPlace> {
         self.note.present()?.history
     }
 
-    pub(crate) fn timeline(&self) -> Option<Uuid> {
+    /// Returns its timeline, if its note has one.
+    pub fn timeline(&self) -> Option<Uuid> {
         Some(self.place()?.timeline)
     }
 

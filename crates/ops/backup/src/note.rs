@@ -13,7 +13,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use uuid::Uuid;
 
 use crate::stores::StoredSnapshot;
-use crate::{Branch, Hold, HoldReason, Loss, Retention, SnapshotDigest};
+use crate::{Branch, Hold, HoldReason, Loss, Retention};
+use snapshots::SnapshotDigest;
 
 /// The metadata of a stored snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -115,7 +116,7 @@ pub struct Summary {
     pub term: u64,
     /// The size of the state, in bytes.
     pub state_size: u64,
-    /// The [digest](crate::Digest) of the state, as 32 hexadecimal digits.
+    /// The [digest](snapshots::Digest) of the state, as 32 hexadecimal digits.
     pub digest: String,
     /// The number of objects of each kind.
     pub counts: BTreeMap<String, u64>,
@@ -225,7 +226,7 @@ impl TryFrom<RulesJson> for Rules {
 }
 
 /// The format version. Later versions may add fields; existing ones keep their meaning.
-pub(crate) const VERSION: u32 = 1;
+pub const VERSION: u32 = 1;
 
 impl Summary {
     /// Summarizes a received snapshot.

@@ -20,8 +20,8 @@ use model::Index;
 use model::history::{Origin, TimelineEnd};
 use uuid::Uuid;
 
-pub(crate) use self::permit::Permit;
-pub(crate) use self::record::OwnerRecord;
+pub use self::permit::Permit;
+pub use self::record::OwnerRecord;
 pub use self::record::{Branch, ParseBranchError, RecordName};
 use self::record::{Choice, End, Entry};
 use crate::history::ShownTimeline;
@@ -85,7 +85,7 @@ fn join(branches: &[Branch]) -> String {
 
 /// The cluster that looks at a store, and thereby shows that it runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Writer {
+pub enum Writer {
     /// It has just saved this snapshot.
     Saved(Name),
     /// It uploads the changes of this timeline.
@@ -94,7 +94,7 @@ pub(crate) enum Writer {
 
 /// The branches of a store.
 #[derive(Debug, Clone)]
-pub(crate) struct Ownership {
+pub struct Ownership {
     record: OwnerRecord,
     /// The branch of each known timeline.
     timelines: BTreeMap<Uuid, Branch>,
@@ -112,9 +112,9 @@ pub(crate) struct Ownership {
 #[derive(Clone, Copy)]
 pub(crate) struct Stored<'a> {
     /// The snapshots, oldest first.
-    pub(crate) snapshots: &'a [Listed],
+    pub snapshots: &'a [Listed],
     /// The change objects; at least the last ones of each timeline.
-    pub(crate) changes: &'a [StoredChanges],
+    pub changes: &'a [StoredChanges],
 }
 
 impl Stored<'_> {
@@ -193,7 +193,7 @@ impl Ownership {
     }
 
     /// Returns the branch of a snapshot; `None` if its note has neither a generation nor a timeline.
-    pub(crate) fn branch_of(&self, snapshot: &Listed) -> Option<Branch> {
+    pub fn branch_of(&self, snapshot: &Listed) -> Option<Branch> {
         match snapshot.timeline() {
             Some(timeline) => self.branch_of_timeline(timeline),
             None => snapshot.note.present()?.generation,
@@ -225,7 +225,8 @@ impl Ownership {
         self.running().next()
     }
 
-    pub(crate) fn writer(&self) -> Option<Branch> {
+    /// Returns the branch of the cluster that looks at the store.
+    pub fn writer(&self) -> Option<Branch> {
         self.writer.map(|(branch, _)| branch)
     }
 
@@ -242,7 +243,8 @@ impl Ownership {
         self.record.choice.as_ref()?.timeline
     }
 
-    pub(crate) fn conflict(&self) -> Option<Conflict> {
+    /// Returns why the latest point is in doubt.
+    pub fn conflict(&self) -> Option<Conflict> {
         let rivals: Vec<Branch> = self.running().skip(1).collect();
         match &self.later_writes {
             // That says more than the list of the rivals.
@@ -397,13 +399,14 @@ impl Ownership {
     }
 
     /// Finds a timeline of the owner that goes on after another one has begun, both by ids and by the servers' clocks.
+    /// Only notes without ends need that.
     fn find_twins(&self, stored: Stored<'_>) -> Option<(Branch, Uuid, Uuid)> {
         let (owner, since) =
             (self.owner()?, self.record.choice.as_ref().map(|choice| choice.snapshot));
         let snapshots =
             self.snapshots_of(owner, stored).filter(|it| Some(it.stored.name.id) > since);
         let (mut times, mut previous) = (BTreeMap::new(), None::<(Uuid, u64)>);
-        for place in snapshots.filter_map(Listed::place) {
+        for place in snapshots.filter(|it| it.follows().is_none()).filter_map(Listed::place) {
             let (timeline, time) = (place.timeline, place.record.time_ms);
             if let Some((earlier, (other, between))) = times.insert(timeline, time).zip(previous)
                 && other != timeline
@@ -418,13 +421,13 @@ impl Ownership {
     }
 
     /// Returns the recorded rules of the writer, or else of the owner.
-    pub(crate) fn rules(&self) -> Option<Rules> {
+    pub fn rules(&self) -> Option<Rules> {
         let branches = self.writer().into_iter().chain(self.owner());
         branches.filter_map(|branch| self.entry(branch)).find_map(|entry| entry.rules)
     }
 
     /// Records the writer's settings.
-    pub(crate) fn set_settings(&mut self, rules: Rules, recipients: Vec<String>) {
+    pub fn set_settings(&mut self, rules: Rules, recipients: Vec<String>) {
         let writer = self.writer();
         if let Some(entry) =
             self.record.branches.iter_mut().find(|it| Some(it.generation) == writer)

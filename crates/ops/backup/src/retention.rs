@@ -94,7 +94,7 @@ impl Defaulted {
 
 impl Rules {
     /// Returns these rules, with a store's recorded ones in place of defaults and of what a single snapshot doesn't have.
-    pub(crate) fn over(self, recorded: Option<Self>, defaulted: Defaulted) -> Self {
+    pub fn over(self, recorded: Option<Self>, defaulted: Defaulted) -> Self {
         let Some(recorded) = recorded else { return self };
         let (own, mut theirs) = (self.retention, recorded.retention);
         // Single snapshots have no interval. One of them may be a one-off to free space, so their rules only lengthen a default.
@@ -123,7 +123,7 @@ impl Rules {
     }
 
     /// Returns what a single snapshot with these rules records: it shortens none of those that a daemon has recorded.
-    pub(crate) fn recorded_once(self, recorded: Option<Self>) -> Self {
+    pub fn recorded_once(self, recorded: Option<Self>) -> Self {
         let Some(theirs) = recorded.filter(|it| !it.interval.is_zero()) else { return self };
         let retention = match (self.retention, theirs.retention) {
             (one, other) if one.keeps_all() || other.keeps_all() => Retention::default(),

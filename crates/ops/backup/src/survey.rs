@@ -7,9 +7,9 @@ use bytes::Bytes;
 
 use crate::history::{Changes, PAGE, Timelines};
 use crate::ownership::{OwnerRecord, Ownership, Stored, Writer};
-use crate::seal::Recipient;
 use crate::stores::{Inventory, Store, StoreError};
 use crate::{Branch, Conflict, Listed, NoteState, RecordName};
+use snapshots::seal::Recipient;
 
 /// The number of snapshots that [`Depth::Recent`] reads.
 pub(crate) const RECENT: usize = 100;
@@ -103,7 +103,7 @@ impl Survey {
     }
 
     /// Lists the first `head` changes, and those that follow the last base of each timeline before the snapshot id `cutoff`.
-    pub(crate) async fn changes_since(
+    pub async fn changes_since(
         &self,
         store: &dyn Store,
         cutoff: u64,
@@ -158,20 +158,21 @@ impl Survey {
 
     /// Returns what a store with these contents would give.
     #[cfg(test)]
-    pub(crate) fn of(snapshots: Vec<Listed>, record: OwnerRecord) -> Self {
+    pub fn of(snapshots: Vec<Listed>, record: OwnerRecord) -> Self {
         let name = RecordName { number: 1, random: 0 };
         Self { snapshots, is_partial: false, record: Some((name, Ok(record))) }
     }
 
     /// Replaces the entry of a snapshot whose note may not be written yet.
-    pub(crate) fn insert(&mut self, saved: Listed) {
+    pub fn insert(&mut self, saved: Listed) {
         match self.snapshots.binary_search_by_key(&saved.stored.name, |it| it.stored.name) {
             Ok(at) => self.snapshots[at].note = saved.note,
             Err(at) => self.snapshots.insert(at, saved),
         }
     }
 
-    pub(crate) fn record(&self) -> Option<&OwnerRecord> {
+    /// Returns the newest owner record, if it was read.
+    pub fn record(&self) -> Option<&OwnerRecord> {
         self.record.as_ref()?.1.as_ref().ok()
     }
 
@@ -179,19 +180,20 @@ impl Survey {
         Stored { snapshots: &self.snapshots, changes: &changes.objects }
     }
 
-    pub(crate) fn ownership(&self, changes: &Changes, writer: Option<Writer>) -> Ownership {
+    /// Returns the branches, as a reader or this writer finds them.
+    pub fn ownership(&self, changes: &Changes, writer: Option<Writer>) -> Ownership {
         Ownership::new(self.record().cloned().unwrap_or_default(), self.stored(changes), writer)
     }
 
     /// Returns the conflict if the owner record can't be read.
-    pub(crate) fn unreadable_record(&self) -> Option<Conflict> {
+    pub fn unreadable_record(&self) -> Option<Conflict> {
         let (name, record) = self.record.as_ref()?;
         let reason = record.as_ref().err()?.to_string();
         Some(Conflict::Unreadable { name: name.to_string(), reason })
     }
 
     /// Returns the conflict if the owner record or the newest note can't be read. Older notes don't decide what is latest.
-    pub(crate) fn unreadable(&self) -> Option<Conflict> {
+    pub fn unreadable(&self) -> Option<Conflict> {
         self.unreadable_record().or_else(|| {
             let newest =
                 self.snapshots.iter().rfind(|it| !matches!(it.note, NoteState::Missing))?;
@@ -202,12 +204,12 @@ impl Survey {
     }
 
     /// Returns whether the store's record lacks something of `ownership`, or is due for renewal.
-    pub(crate) fn is_behind(&self, ownership: &Ownership, changes: &Changes) -> bool {
+    pub fn is_behind(&self, ownership: &Ownership, changes: &Changes) -> bool {
         ownership.next_record(self.record(), self.stored(changes)).is_some()
     }
 
     /// Appends an owner record, unless the newest is up to date.
-    pub(crate) async fn append(
+    pub async fn append(
         &self,
         store: &dyn Store,
         ownership: &Ownership,

@@ -330,6 +330,7 @@ fn component<'a>(metadata: &'a Metadata<'_>) -> &'a str {
     match target.split_once("::").map_or(target, |(name, _)| name) {
         "config" | "daemon" | "telemetry" => "consul",
         "discovery" => "agent",
+        "uploader" => "backup",
         "tls" if target.starts_with("tls::connections") => "rpc",
         "tls" => "x509",
         name => name,
@@ -386,7 +387,7 @@ mod tests {
         let lines = FormatLayer { log: log.clone(), prefix: Prefix::ThirdPartyOnly };
         let layer = lines.with_filter(targets(Severity::Info));
         tracing::subscriber::with_default(tracing_subscriber::registry().with(layer), || {
-            tracing::info!(target: "backup::agent", "Saved snapshot 7");
+            tracing::info!(target: "uploader::lane", "Saved snapshot 7");
             tracing::warn!(target: "object_store::retry", "again");
         });
         let pending = log.pending.lock();

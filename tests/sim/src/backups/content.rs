@@ -1,16 +1,17 @@
 //! Inspection of a stored snapshot, for the checker.
 
-use backup::{KeyDetails, Name, Options};
+use backup::Name;
+use snapshots::{KeyDetails, Options};
 
 use super::KEY_PREFIX;
 use crate::history::backups::{SnapshotContent, Store};
 
 /// Loads a snapshot as a restore would, and lists the workload's keys in it.
 pub(super) fn inspect(store: Store, name: Name, content: &[u8]) -> SnapshotContent {
-    let verified = backup::verify_restore(content);
+    let verified = snapshots::verify_restore(content);
     let keys = KeyDetails { depth: 2, filter: KEY_PREFIX.as_bytes().to_vec() };
     let options = Options { keys: Some(keys) };
-    let report = backup::inspect(content, &options);
+    let report = snapshots::inspect(content, &options);
     let fault = match (&verified, &report) {
         (Err(reason), _) => Some(reason.to_string()),
         (_, Err(reason)) => Some(reason.to_string()),

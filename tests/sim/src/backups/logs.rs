@@ -23,7 +23,7 @@ pub(super) fn with_process<T>(process: u32, work: impl FnOnce() -> T) -> T {
 pub(crate) fn listen(recorder: &Recorder) -> DefaultGuard {
     let recorder = recorder.clone();
     crate::logs::listen(
-        |event| event.target().starts_with("backup"),
+        |event| event.target().starts_with("uploader"),
         move |_, line| recorder.record_log_line(CURRENT_PROCESS.get(), &line.message),
     )
 }

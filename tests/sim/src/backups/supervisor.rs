@@ -4,9 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
-use backup::agent::{
-    AgentError, Clock, Continuous, Destination, Environment, Settings, VerifyMode,
-};
 use backup::{Defaulted, Retention};
 use client::{Client, Config};
 use rand::RngExt;
@@ -14,6 +11,7 @@ use rand_chacha::ChaCha8Rng;
 use tokio::sync::oneshot;
 use tokio::task::{JoinError, JoinHandle};
 use tokio::time::{Instant, sleep, timeout};
+use uploader::{AgentError, Clock, Continuous, Destination, Environment, Settings, VerifyMode};
 
 use super::LOCK_KEY;
 use super::machine::{Host, Loopback};
@@ -141,7 +139,7 @@ impl Supervisor {
             let _ = stopped.await;
         };
         self.recorder.record(&process, EventKind::Started);
-        let work = backup::agent::run(client, settings, environment, stopped);
+        let work = uploader::run(client, settings, environment, stopped);
         let task = tokio::spawn(process.run(work));
         Ok(Running { process, task, stop })
     }

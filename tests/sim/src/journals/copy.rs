@@ -3,13 +3,13 @@
 use std::io;
 use std::time::Duration;
 
-use backup::agent::{Clock, Destination, Environment, Settings, VerifyMode};
 use backup::{Defaulted, Retention};
 use bytes::Bytes;
 use client::{Client, Config, Pieces, Request, Response, Transport};
 use futures::future::BoxFuture;
 use model::Uuid;
 use model::history::{Cursor, Origin, RecordId};
+use uploader::{Clock, Destination, Environment, Settings, VerifyMode};
 
 use crate::backups::SimStore;
 use crate::check::Violation;
@@ -66,6 +66,6 @@ pub(super) async fn save(
     let environment =
         Environment { clock: Clock::new(move || now), seed, verify_mode: VerifyMode::Inline };
     let client = client.map_err(|error| failed(error.to_string()))?;
-    let saved = backup::agent::once(client, settings, environment, std::future::pending());
+    let saved = uploader::once(client, settings, environment, std::future::pending());
     Box::pin(saved).await.map(drop).map_err(|error| failed(error.to_string()))
 }

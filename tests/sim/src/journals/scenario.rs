@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
-use backup::agent::Continuous;
 use backup::history::{At, Changes};
 use backup::{Depth, Retention, Survey};
 use consensus::Disk;
@@ -15,6 +14,7 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
+use uploader::Continuous;
 
 use super::MASTER_TOKEN;
 use super::admin::TASKS;

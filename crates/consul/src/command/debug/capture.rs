@@ -188,10 +188,10 @@ async fn follow_log(client: &Client, plan: &Plan, log: &mut Vec<u8>) -> Result<(
 pub(super) async fn redacted_state(client: &Client) -> Result<File> {
     let options = QueryOptions { consistency: Consistency::Stale, ..QueryOptions::default() };
     let mut download = with_timeout(client.snapshot_save(&options)).await?;
-    let mut redaction = backup::StreamVerifier::start(|reader| -> Result<File> {
+    let mut redaction = snapshots::StreamVerifier::start(|reader| -> Result<File> {
         let mut file = tempfile::tempfile().map_err(temporary_file_error)?;
-        match backup::redact(reader, &mut file) {
-            Err(backup::RedactError::Write(error)) => return Err(temporary_file_error(error)),
+        match snapshots::redact(reader, &mut file) {
+            Err(snapshots::RedactError::Write(error)) => return Err(temporary_file_error(error)),
             result => result?,
         };
         file.rewind()?;

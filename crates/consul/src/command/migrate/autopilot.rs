@@ -3,10 +3,10 @@
 use std::fs::File;
 
 use anyhow::{Context as _, Result, bail};
-use backup::Release;
 use client::{AutopilotConfiguration, Client, QueryOptions, WriteOptions};
 use gocompat::GoDuration;
 use serde_json::Value;
+use snapshots::Release;
 
 use crate::command::snapshot::convert::convert_with;
 

@@ -225,7 +225,7 @@ fn parse_server(text: &str, may_lack_id: bool) -> Result<Server> {
 /// Returns the metadata of a snapshot, and refuses an empty state.
 pub(super) fn inspect(snapshot: &mut File) -> Result<Meta> {
     snapshot.rewind().context("Error reading the snapshot")?;
-    match backup::has_data(snapshot) {
+    match snapshots::has_data(snapshot) {
         Ok((meta, true)) => Ok(meta),
         Ok((_, false)) => Err(anyhow!(
             "Error: that state has no keys, sessions or services, and would empty the cluster"

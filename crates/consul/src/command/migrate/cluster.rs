@@ -1,8 +1,8 @@
 //! Checks the state of a running cluster with the code that verifies a restore.
 
 use anyhow::{Context as _, Result, anyhow};
-use backup::{Options, Report, StreamVerifier, Usage};
 use client::{Client, QueryOptions};
+use snapshots::{Options, Report, StreamVerifier, Usage};
 
 use super::Section;
 use crate::command::cause;
@@ -18,7 +18,8 @@ pub(super) async fn review(client: &Client, options: &QueryOptions) -> Result<Se
         }
         _ => anyhow!(error).context(READ_ERROR),
     })?;
-    let mut verifier = StreamVerifier::start(|input| backup::inspect(input, &Options::default()));
+    let mut verifier =
+        StreamVerifier::start(|input| snapshots::inspect(input, &Options::default()));
     while let Some(piece) = download.chunk().await.context(READ_ERROR)? {
         if !verifier.feed(&piece).await {
             break;

@@ -6,10 +6,10 @@ use std::fs::File;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
-use backup::Release;
 use futures::future::join_all;
 use jiff::Timestamp;
 use serde_json::Value;
+use snapshots::Release;
 use takeover::{
     Goal, Observations, Outcome, Phase, Plan, Run, Seen, Situation, Stage, Step, Wait, names,
 };

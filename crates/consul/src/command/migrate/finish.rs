@@ -4,8 +4,8 @@ use std::fs::File;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use backup::{Change, ItemKind};
 use client::Client;
+use snapshots::{Change, ItemKind};
 use takeover::{Plan, Server, names};
 use tokio::time::{Instant, sleep};
 
@@ -41,8 +41,9 @@ pub(super) async fn join(ours: &Client, addresses: &[String], is_wan: bool) -> R
 /// Reports what the old servers had and the new ones lack. These have added their own nodes.
 pub(super) fn compare(journal: &Journal, console: &mut Console<'_>) -> Result<Status> {
     let [last, first] = [LAST, FIRST].map(|name| journal.0.join(name));
-    let open = |path| File::open(path).map_err(|error| backup::ArchiveError::Source(error).into());
-    let difference = backup::diff(|| open(&last), || open(&first))
+    let open =
+        |path| File::open(path).map_err(|error| snapshots::ArchiveError::Source(error).into());
+    let difference = snapshots::diff(|| open(&last), || open(&first))
         .map_err(|error| anyhow!("Error comparing the states: {error}"))?;
     let lost = ItemKind::ALL.map(|kind| {
         (kind, difference.count(kind, Change::Removed) + difference.count(kind, Change::Changed))

@@ -9,9 +9,9 @@ mod tests;
 mod tokens;
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use backup::Release;
 use client::{AutopilotConfiguration, Client, Member, QueryOptions};
 use model::member_tags::MemberTags;
+use snapshots::Release;
 
 use self::side::{Side, contacts};
 use self::state::State;

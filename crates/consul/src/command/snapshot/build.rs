@@ -1,10 +1,11 @@
 //! `consul snapshot build`: writes the state at a point of a continuous backup as an ordinary snapshot.
 
 use anyhow::{Context as _, Result, bail};
+use backup::Location;
 use backup::history::At;
-use backup::seal::Recipient;
-use backup::{Location, Release};
 use serde_json::json;
+use snapshots::Release;
+use snapshots::seal::Recipient;
 
 use super::agent::{FILES, STORAGE_FLAGS, has_storage_settings};
 use super::download::read_chunks;

@@ -5,11 +5,11 @@ use std::fmt::Write as _;
 use std::fs::File;
 
 use anyhow::{Context as _, Result, anyhow};
-use backup::seal::Identities;
-use backup::{Change, Difference, ItemKind, SnapshotError, Verification};
 use client::{Client, QueryOptions};
 use model::RestorePart;
 use serde_json::json;
+use snapshots::seal::Identities;
+use snapshots::{Change, Difference, ItemKind, SnapshotError, Verification};
 
 use super::source::{self, SnapshotCopy, Source};
 use super::stores::{self, Found, Wanted};
@@ -117,7 +117,7 @@ pub(in crate::command) fn verify(
     }
     let Source { reader, .. } = Source::of(found, identities.as_ref(), console)?;
     let verification =
-        backup::verify(reader).map_err(|why| anyhow!("Error verifying snapshot: {why}"))?;
+        snapshots::verify(reader).map_err(|why| anyhow!("Error verifying snapshot: {why}"))?;
     console.println(if as_json { proof_json(&verification) } else { proof_text(&verification) });
     Ok(OK)
 }
@@ -192,7 +192,7 @@ pub(super) fn dry_run(
     };
     let would_fail = |reason: SnapshotError| anyhow!("This snapshot can't be restored: {reason}");
     // A snapshot that can't be restored would change nothing.
-    let verification = wanted.open(identities).and_then(backup::verify).map_err(would_fail)?;
+    let verification = wanted.open(identities).and_then(snapshots::verify).map_err(would_fail)?;
     omissions(&verification).for_each(|line| console.eprintln(line));
     // Compare with the leader's state, which the restore would replace.
     let (client, datacenter) = stores::connect(parsed, console)?;
@@ -204,7 +204,7 @@ pub(super) fn dry_run(
         None => compare(&present, &wanted, identities)?,
         Some(part) => present
             .open(identities)
-            .and_then(|present| backup::diff_part(present, || wanted.open(identities), part))
+            .and_then(|present| snapshots::diff_part(present, || wanted.open(identities), part))
             .map_err(would_fail)?,
     };
     if super::restore::keeps_deleted_tokens(parsed) {
@@ -257,7 +257,7 @@ fn compare(
     second: &SnapshotCopy,
     identities: Option<&Identities>,
 ) -> Result<Difference> {
-    backup::diff(|| first.open(identities), || second.open(identities))
+    snapshots::diff(|| first.open(identities), || second.open(identities))
         .map_err(|error| anyhow!("Error comparing snapshots: {error}"))
 }
 

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use backup::location::parse_store;
-use backup::seal::Recipient;
 use client::{BackupChange, BackupRules, BackupStatus, BackupTest, Client, QueryOptions};
 use daemon::run::normalize_store;
 use gocompat::GoDuration;
+use snapshots::seal::Recipient;
 
 use super::status;
 use crate::command::outcome::{Failure, Status};

@@ -4,9 +4,9 @@ use std::fs::File;
 use std::io::{self, BufWriter, Seek};
 
 use anyhow::{Result, anyhow};
-use backup::{Release, Report, TypeName};
 use client::Client;
 use config::reason;
+use snapshots::{Release, Report, TypeName};
 
 use crate::command::{cause, http};
 use crate::flags::{Flag, Parsed, flags};
@@ -68,11 +68,16 @@ pub(in crate::command) fn convert_with(
     let writing = |error: io::Error| anyhow!("Error writing snapshot file: {}", reason(&error));
     let mut converted = tempfile::tempfile().map_err(writing)?;
     snapshot.rewind().map_err(writing)?;
-    let losses =
-        backup::convert(snapshot, BufWriter::new(&mut converted), release, datacenter, autopilot)
-            .map_err(|error| anyhow!("Error converting snapshot: {error}"))?;
+    let losses = snapshots::convert(
+        snapshot,
+        BufWriter::new(&mut converted),
+        release,
+        datacenter,
+        autopilot,
+    )
+    .map_err(|error| anyhow!("Error converting snapshot: {error}"))?;
     converted.rewind().map_err(writing)?;
-    backup::digest(&converted)
+    snapshots::digest(&converted)
         .map_err(|error| anyhow!("Error verifying snapshot file: {error}"))?;
     converted.rewind().map_err(writing)?;
     let heading = (!losses.is_empty()).then(|| "The file can't hold:".to_owned());

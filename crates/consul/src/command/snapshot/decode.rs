@@ -3,8 +3,8 @@
 use std::io::{BufWriter, Write};
 
 use anyhow::anyhow;
-use backup::{DecodeError, Options};
 use serde_json::json;
+use snapshots::{DecodeError, Options};
 
 use super::source::{self, SnapshotCopy};
 use super::{describe_with_file, file_argument};
@@ -34,7 +34,7 @@ pub(in crate::command) fn decode(
     let refused = |why: &dyn std::fmt::Display| anyhow!("Error decoding snapshot: {why}");
     let open = || held.open(identities.as_ref()).map_err(|why| refused(&why));
     // Verify the whole snapshot before printing anything.
-    let report = backup::inspect(open()?, &Options::default()).map_err(|why| refused(&why))?;
+    let report = snapshots::inspect(open()?, &Options::default()).map_err(|why| refused(&why))?;
     let meta = &report.meta;
     let data = json!({
         "ID": meta.id,
@@ -45,7 +45,7 @@ pub(in crate::command) fn decode(
     });
     console.println(json!({"Data": data, "Type": "SnapshotHeader"}));
     let mut output = BufWriter::with_capacity(64 << 10, &mut *console.stdout);
-    match backup::decode(open()?, &mut output) {
+    match snapshots::decode(open()?, &mut output) {
         Ok(()) => Ok(OK),
         // A closed pipe is no error.
         Err(DecodeError::Write(why)) if why.kind() == std::io::ErrorKind::BrokenPipe => Ok(OK),

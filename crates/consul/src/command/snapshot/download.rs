@@ -5,11 +5,11 @@ use std::io::{self, Read, Write};
 
 use anyhow::{Result, anyhow};
 use backup::stores::Content;
-use backup::{Options, Report, StreamVerifier};
 use bytes::Bytes;
 use client::SnapshotDownload;
 use config::reason;
 use futures::{StreamExt, TryStreamExt, stream};
+use snapshots::{Options, Report, StreamVerifier};
 
 use crate::command::progress::ProgressMeter;
 
@@ -47,7 +47,7 @@ pub(super) fn verified_content(
     on_report: impl FnOnce(Report) + Send + 'static,
 ) -> Content {
     let verifier = StreamVerifier::start(|input| {
-        backup::inspect(input, &Options::default()).inspect(|it| on_report(it.clone()))
+        snapshots::inspect(input, &Options::default()).inspect(|it| on_report(it.clone()))
     });
     let state = (download, progress, verifier);
     let pieces = stream::try_unfold(state, async |(mut download, mut progress, mut verifier)| {

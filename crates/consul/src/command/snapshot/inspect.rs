@@ -3,8 +3,9 @@
 use std::fmt::Display;
 
 use anyhow::anyhow;
-use backup::{ArchiveError, KeyDetails, Location, Options, Report, Usage};
+use backup::Location;
 use serde_json::json;
+use snapshots::{ArchiveError, KeyDetails, Options, Report, Usage};
 use wire::archive::{GzipError, TarError};
 
 use super::source::{self, Source};
@@ -57,8 +58,8 @@ pub(in crate::command) fn inspect(
     let location = source::location(file, console)?;
     let Source { reader, .. } = Source::open(&location, identities.as_ref(), console)?;
     let refused = |why: &dyn Display| anyhow!("Error verifying snapshot: {why}");
-    let report =
-        backup::inspect(reader, &options).map_err(|error| refused(&explain(&error, &location)))?;
+    let report = snapshots::inspect(reader, &options)
+        .map_err(|error| refused(&explain(&error, &location)))?;
     // Print the counts even if the state can't be restored.
     console.println(render(&report, &options));
     report.fault.map_or(Ok(OK), |why| Err(refused(&why).into()))

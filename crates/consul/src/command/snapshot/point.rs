@@ -9,11 +9,11 @@ use backup::Depth;
 use backup::history::{
     self, At, BuildError, Built, Event, Obstacle, ShownPoint, ShownTimeline, Source, Timelines,
 };
-use backup::seal::DecryptionError;
 use backup::stores::StoreSettings;
 use config::reason;
 use daemon::snapshot_agent::store_arguments;
 use model::history::Point;
+use snapshots::seal::DecryptionError;
 
 use super::{printable, source, stores, timelines};
 use crate::command::http;

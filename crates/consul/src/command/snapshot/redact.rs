@@ -3,8 +3,8 @@
 use std::io::{self, BufWriter, Seek};
 
 use anyhow::{Result, anyhow};
-use backup::{Redacted, TypeName};
 use serde_json::json;
+use snapshots::{Redacted, TypeName};
 
 use super::download::read_chunks;
 use super::source::{self, Source};
@@ -56,7 +56,7 @@ fn write_redacted(
     let Source { reader, .. } = Source::open(&from, identities.as_ref(), console)?;
     let writing = |error: io::Error| anyhow!("Error writing snapshot file: {}", reason(&error));
     let mut scratch = tempfile::tempfile().map_err(writing)?;
-    let redacted = backup::redact(reader, BufWriter::new(&mut scratch))
+    let redacted = snapshots::redact(reader, BufWriter::new(&mut scratch))
         .map_err(|error| anyhow!("Error redacting snapshot: {error}"))?;
     if matches!(to, backup::Location::Object(_)) {
         let size = scratch.metadata().map_err(writing)?.len();

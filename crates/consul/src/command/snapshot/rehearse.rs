@@ -142,7 +142,7 @@ fn run(backup: Option<&str>, parsed: &Parsed, console: &mut Console<'_>) -> Resu
     let duration = started.elapsed();
     let (mut file, point, store) = used.context("Error: nothing was restored")?;
     file.rewind()?;
-    let contents = backup::digest(BufReader::new(file));
+    let contents = snapshots::digest(BufReader::new(file));
     let contents = contents.map_err(|error| anyhow!("Error counting the contents: {error}"))?;
     let (point, description) = point.unwrap_or_else(|| {
         // The id of a snapshot is its term, its index and its time.

@@ -120,8 +120,13 @@ pub(super) fn find(
     let (point, identities) = (found.point(), source::identities(parsed, console)?);
     let Source { reader, .. } = Source::of(found, identities.as_ref(), console)?;
     let mut selected = Vec::new();
-    backup::select(reader, &ObjectFlags::read(parsed).kv_key, &accessors(parsed)?, &mut selected)
-        .map_err(|why| anyhow!("Error: {why}; nothing was changed"))?;
+    snapshots::select(
+        reader,
+        &ObjectFlags::read(parsed).kv_key,
+        &accessors(parsed)?,
+        &mut selected,
+    )
+    .map_err(|why| anyhow!("Error: {why}; nothing was changed"))?;
     let file = point::to_file(|mut file| file.write_all(&selected).and_then(|()| file.flush()))?;
     Ok(Found::Built(file, point))
 }

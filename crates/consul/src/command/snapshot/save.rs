@@ -8,13 +8,14 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use backup::seal::{Recipient, encrypt};
 use backup::stores::{Content, StoreSettings, Upload};
-use backup::{Location, Release, Survey};
+use backup::{Location, Survey};
 use bytes::Bytes;
 use client::Client;
 use futures::TryStreamExt;
 use serde_json::json;
+use snapshots::Release;
+use snapshots::seal::{Recipient, encrypt};
 use tempfile::NamedTempFile;
 use tokio::sync::oneshot;
 

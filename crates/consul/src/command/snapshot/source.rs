@@ -7,8 +7,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Result, anyhow, bail};
-use backup::seal::{Identities, SnapshotReader};
-use backup::{ArchiveError, Location, SnapshotError};
+use backup::Location;
+use snapshots::seal::{Identities, SnapshotReader};
+use snapshots::{ArchiveError, SnapshotError};
 
 use super::stores::Found;
 use crate::command::progress::ProgressMeter;

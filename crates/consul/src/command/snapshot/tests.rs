@@ -701,7 +701,7 @@ fn reads_and_writes_cloud_storage() {
 fn kept_snapshots() -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     let begin = 1_704_067_200_000_000_000_u64;
-    let proof = backup::digest(&fs::read(fixture("empty.snap")).unwrap()[..]).unwrap();
+    let proof = snapshots::digest(&fs::read(fixture("empty.snap")).unwrap()[..]).unwrap();
     for hour in 0..4_u64 {
         let id = begin + hour * 3_600_000_000_000;
         let file = dir.path().join(format!("consul-{id}.snap"));

@@ -3,16 +3,13 @@
 use std::io::{self, Read};
 
 use store::View;
-use store::archive::{self, ItemVisitor, UnknownRecords};
-use wire::archive::{Contents, Meta};
+use wire::archive::Meta;
 
 use super::Base;
 use super::walk::download;
-use crate::SnapshotError;
-use crate::fingerprints::DigestBuilder;
-use crate::pipe::unpack;
-use crate::seal::{DecryptionError, Identities, SnapshotReader};
 use crate::stores::{Store, StoreError};
+use snapshots::SnapshotError;
+use snapshots::seal::{DecryptionError, Identities, SnapshotReader};
 
 /// Why a base can't be used.
 #[derive(Debug, thiserror::Error)]
@@ -44,14 +41,8 @@ pub(super) async fn load(
     };
     let copy = download(store.get(base.name).await?, &mut advance).await?;
     let input = SnapshotReader::new(Counted(copy, advance), identities)?;
-    let (contents, view) = unpack(input, |state| {
-        archive::load(state, UnknownRecords::Skip, None).map(archive::Loader::into_view)
-    });
-    let Contents { meta, .. } = contents.map_err(SnapshotError::from)?;
-    let view = view.map_err(SnapshotError::state)?;
-    let mut digest = DigestBuilder::default();
-    ItemVisitor::default().visit_view(&view, &mut |item| digest.add(item));
-    if meta.index != base.summary.index || digest.finish().to_string() != base.summary.digest {
+    let (view, meta, digest) = snapshots::load(input)?;
+    if meta.index != base.summary.index || digest.to_string() != base.summary.digest {
         return Err(BaseError::Another);
     }
     Ok((view, meta))

@@ -14,8 +14,8 @@ use super::base::{self, BaseError};
 use super::walk::Walk;
 use super::{At, Base, BuildError, ChangeName, Obstacle, StoredTimeline, Timelines, Unrestorable};
 use crate::Name;
-use crate::seal::{DecryptionError, Identities};
 use crate::stores::Store;
+use snapshots::seal::{DecryptionError, Identities};
 
 /// What a full restore adds to the highest index of the store, so that clients never see an index twice.
 pub const INDEX_MARGIN: Index = 1_000_000;

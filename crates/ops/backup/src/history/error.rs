@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use super::{Break, ShownTime};
 use crate::Conflict;
-use crate::seal::DecryptionError;
+use snapshots::seal::DecryptionError;
 
 /// Why no state is built.
 #[derive(Debug, thiserror::Error)]

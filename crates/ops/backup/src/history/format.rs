@@ -14,7 +14,7 @@ use sha2::{Digest, Sha256};
 use uuid::Uuid;
 
 use super::ChangeName;
-use crate::seal::{DecryptionError, Identities, Recipient, Sealer, SnapshotReader};
+use snapshots::seal::{DecryptionError, Identities, Recipient, Sealer, SnapshotReader};
 
 const MAGIC: &[u8; 14] = b"consul-changes";
 const VERSION: u8 = 1;

@@ -16,8 +16,8 @@ use super::walk::{Walk, batch_length, cover};
 use super::{
     At, Break, BuildError, Event, Fault, ObjectError, ShownTimeline, Source, StoredTimeline, base,
 };
-use crate::seal::DecryptionError;
 use crate::stores::StoredChanges;
+use snapshots::seal::DecryptionError;
 
 /// Objects can only be read forwards. Beyond this many bytes of matching records, the older ones are read again.
 const KEPT_MAX: usize = 128 << 20;

@@ -10,8 +10,8 @@ use model::history::RecordId;
 
 use super::walk::Walk;
 use super::{Base, BuildError, StoredTimeline, Timelines};
-use crate::seal::Identities;
 use crate::stores::Store;
+use snapshots::seal::Identities;
 
 /// A point of a stored history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -10,7 +10,7 @@ use crate::stores::{Store, StoreError, StoredChanges, check_changes_count};
 
 /// The number of names that S3 and Google Cloud Storage return for a request
 /// (<https://docs.aws.amazon.com/AmazonS3/latest/API/API_ListObjectsV2.html>).
-pub(crate) const PAGE: usize = 1_000;
+pub const PAGE: usize = 1_000;
 
 /// How many objects before an index are listed too. Names sort by their first index, so one of these reaches across it.
 const LOOK_BACK: usize = 16;
@@ -19,9 +19,9 @@ const LOOK_BACK: usize = 16;
 #[derive(Debug, Clone, Default)]
 pub struct Changes {
     /// The objects, by name.
-    pub(crate) objects: Vec<StoredChanges>,
+    pub objects: Vec<StoredChanges>,
     /// The timelines of which some were left out.
-    pub(crate) partial: BTreeSet<Uuid>,
+    pub partial: BTreeSet<Uuid>,
 }
 
 impl Changes {
@@ -34,7 +34,7 @@ impl Changes {
     }
 
     /// Lists the first `head` objects, and those of each timeline from its index in `needed` on.
-    pub(crate) async fn since(
+    pub async fn since(
         store: &dyn Store,
         needed: &BTreeMap<Uuid, Index>,
         head: usize,

@@ -237,7 +237,7 @@ impl Timelines {
     }
 
     /// Sorts the contents of a store into timelines, and these into the branches of their clusters.
-    pub(crate) fn of(survey: &Survey, changes: &Changes, ownership: &Ownership) -> Self {
+    pub fn of(survey: &Survey, changes: &Changes, ownership: &Ownership) -> Self {
         let mut found = Self::new(&survey.snapshots, &changes.objects);
         for timeline in &mut found.all {
             timeline.is_partial = changes.partial.contains(&timeline.id);
@@ -278,7 +278,7 @@ impl Timelines {
     }
 
     /// Returns whether the newest timeline is that of a new cluster beside older ones, and no operator has chosen it.
-    pub(crate) fn may_be_replacement(&self) -> bool {
+    pub fn may_be_replacement(&self) -> bool {
         self.all.split_last().is_some_and(|(newest, older)| {
             newest.origin == Some(Origin::Bootstrap)
                 && (!older.is_empty() || self.has_unlisted_branches)

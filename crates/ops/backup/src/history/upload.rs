@@ -7,8 +7,8 @@ use futures::TryStreamExt;
 use sha2::{Digest, Sha256};
 
 use super::{ChangeName, ChangeWriter};
-use crate::seal::Recipient;
 use crate::stores::{Store, StoreError, Upload};
+use snapshots::seal::Recipient;
 
 /// The upload of a change object. If it is dropped, no object becomes visible.
 #[derive(Debug)]

@@ -13,8 +13,8 @@ use tempfile::SpooledTempFile;
 
 use super::scan::{PAGE, seek};
 use super::{ChangeName, ChangeReader, ObjectError, StoredTimeline};
-use crate::seal::Identities;
 use crate::stores::{Content, Store, StoreError, StoredChanges};
+use snapshots::seal::Identities;
 
 /// The number of objects that are downloaded at once.
 const DOWNLOADS: usize = 16;

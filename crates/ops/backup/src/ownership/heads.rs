@@ -8,6 +8,7 @@ use model::history::{Origin, TimelineEnd};
 use uuid::Uuid;
 
 use super::{Branch, Conflict, Ownership, Stored};
+use crate::history::Timelines;
 use crate::survey::RECENT;
 
 /// A timeline whose notes record what it follows.
@@ -55,6 +56,17 @@ impl Ownership {
     pub(crate) fn is_given_up(&self, timeline: Uuid) -> bool {
         let given_up = self.record.choice.as_ref().and_then(|it| it.gives_up.get(&timeline));
         given_up.is_some() && given_up >= self.last_records.get(&timeline)
+    }
+
+    /// Returns whether the store's latest timeline has taken the place of this one.
+    ///
+    /// A cluster that is still in it must start another, since no new snapshot would make it the latest.
+    pub fn has_left(&self, timeline: Uuid, timelines: &Timelines) -> bool {
+        timelines.all.last().is_some_and(|it| {
+            it.id != timeline
+                && (self.is_given_up(timeline)
+                    || it.follows.iter().any(|it| it.timeline == timeline))
+        })
     }
 
     /// Returns the conflict if each timeline of the running clusters lacks writes that were not given up.

@@ -11,11 +11,11 @@ use crate::{Hold, Listed, Name, Rules};
 
 /// The objects that the rules of retention may remove.
 #[derive(Debug, Default)]
-pub(crate) struct Permit {
+pub struct Permit {
     /// The snapshots of rivals. They neither expire nor count, and their notes are left alone.
-    pub(crate) foreign: BTreeSet<Name>,
+    pub foreign: BTreeSet<Name>,
     /// The snapshots of predecessors, which stay for the retention.
-    pub(crate) spared: BTreeSet<Name>,
+    pub spared: BTreeSet<Name>,
     /// Whether the changes of each known timeline may expire.
     timelines: BTreeMap<Uuid, bool>,
     /// Whether the writer is the owner and has no rival, so that what names no cluster is its own.
@@ -24,7 +24,7 @@ pub(crate) struct Permit {
 
 impl Permit {
     /// Returns whether the changes of a timeline may expire.
-    pub(crate) fn covers(&self, timeline: Uuid) -> bool {
+    pub fn covers(&self, timeline: Uuid) -> bool {
         self.timelines.get(&timeline).copied().unwrap_or(self.is_alone)
     }
 }
@@ -40,7 +40,7 @@ fn period(rules: Rules) -> Option<Duration> {
 
 impl Ownership {
     /// Returns what the writer may remove by its `rules`.
-    pub(crate) fn permit(&self, snapshots: &[Listed], rules: Rules) -> Permit {
+    pub fn permit(&self, snapshots: &[Listed], rules: Rules) -> Permit {
         if self.conflict().is_some() || self.writer().is_none() || self.writer() != self.owner() {
             return self.permit_own(snapshots);
         }

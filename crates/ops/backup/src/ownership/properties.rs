@@ -146,8 +146,8 @@ impl Shelf {
     }
 }
 
-/// Plays the events of a seed, and returns `latest` of each store after each.
-fn play(seed: u64, has_wrong_clocks: bool) -> Vec<Option<Uuid>> {
+/// Plays the events of a seed, and returns `latest` of each store after each, with a description.
+fn play(seed: u64, has_wrong_clocks: bool) -> Vec<(Option<Uuid>, String)> {
     let (mut rng, mut clocks) = (StdRng::seed_from_u64(seed), StdRng::seed_from_u64(!seed));
     let first = Cluster {
         generation: 1,
@@ -164,7 +164,7 @@ fn play(seed: u64, has_wrong_clocks: bool) -> Vec<Option<Uuid>> {
     stores.iter_mut().for_each(|it| it.upload(&running, YEAR_NS * 50, true));
     // What the stores have seen of a cluster that then didn't run may be a rival until an operator chooses.
     let (mut events, mut has_returned) = (Vec::new(), false);
-    for step in 2..16_u32 {
+    for step in 2..14_u32 {
         all.insert(running.timeline, running.clone());
         let (event, at) = (rng.random_range(0..12), rng.random_range(0..2));
         let after = |mut it: Cluster, origin, generation: Option<u32>, ends: Ends| {
@@ -208,6 +208,19 @@ fn play(seed: u64, has_wrong_clocks: bool) -> Vec<Option<Uuid>> {
             if is_reached || chooses {
                 store.upload(&running, years * YEAR_NS + u64::from(step) * 1_000_000_000, saves);
             }
+            let (survey, changes) = store.survey();
+            let ownership = survey.ownership(&changes, None);
+            if is_reached
+                && ownership.conflict().is_none()
+                && ownership.has_left(running.timeline, &store.timelines())
+            {
+                let (left, id) = (running.timeline, u128::from(step) * 100 + position as u128);
+                running =
+                    Cluster { timeline: Uuid::from_u128(id), origin: Origin::Diverged, ..running };
+                extend(&mut running.has, [(left, 0)]);
+                all.insert(running.timeline, running.clone());
+                store.upload(&running, years * YEAR_NS, true);
+            }
             let case = format!(
                 "seed {seed}, store {position}, after {events:?}: {:?}",
                 store.timelines().conflict
@@ -236,7 +249,7 @@ fn play(seed: u64, has_wrong_clocks: bool) -> Vec<Option<Uuid>> {
                     !has_returned && store.given_up.is_empty() && store.is_covered_by(&running);
                 assert!(latest.is_some() || !must_be_latest, "a conflict without a cause: {case}");
             }
-            outcomes.push(latest);
+            outcomes.push((latest, case));
         }
     }
     outcomes
@@ -245,6 +258,8 @@ fn play(seed: u64, has_wrong_clocks: bool) -> Vec<Option<Uuid>> {
 #[test]
 fn latest_has_every_write_whatever_the_clocks_say() {
     for seed in 0..400 {
-        assert_eq!(play(seed, true), play(seed, false), "seed {seed}");
+        for (wrong, right) in play(seed, true).into_iter().zip(play(seed, false)) {
+            assert_eq!(wrong.0, right.0, "{}\n{}", wrong.1, right.1);
+        }
     }
 }

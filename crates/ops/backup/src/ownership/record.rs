@@ -96,7 +96,7 @@ impl TryFrom<String> for Branch {
 /// The contents of an owner record.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct OwnerRecord {
+pub struct OwnerRecord {
     version: u32,
     /// The id of the newest snapshot when it was written.
     #[serde(serialize_with = "write_id", deserialize_with = "read_id")]
@@ -167,7 +167,7 @@ impl OwnerRecord {
     }
 
     /// Returns the keys to which the owner encrypts.
-    pub(crate) fn recipients(&self) -> &[String] {
+    pub fn recipients(&self) -> &[String] {
         self.branches.iter().find(|it| it.end.is_none()).map_or(&[], |it| &it.recipients)
     }
 

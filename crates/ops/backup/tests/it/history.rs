@@ -10,11 +10,11 @@ use std::time::{Duration, UNIX_EPOCH};
 use backup::history::{
     self, At, BuildError, ChangeName, ChangeReader, ChangeWriter, ObjectError, Query,
 };
-use backup::seal::Identities;
 use model::history::{ChangeFilter, Gap, Image, Kind, Origin, RowChange, ShownImage, Slot};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
+use snapshots::seal::Identities;
 
 use world::{Backup, History};
 
@@ -135,7 +135,7 @@ async fn what_is_damaged_is_replaced_by_what_covers_it() {
     for (now_ms, index) in [(0, 1_000_082), (80_000, 1_000_082), (90_000, 2_000_082)] {
         let mut snapshot = Vec::new();
         built.write_for_restore(now_ms, &mut snapshot).unwrap();
-        assert_eq!(backup::verify_restore(&snapshot[..]).unwrap().meta.index, index);
+        assert_eq!(snapshots::verify_restore(&snapshot[..]).unwrap().meta.index, index);
     }
 }
 

@@ -14,9 +14,9 @@ use std::time::Duration;
 
 use agent::Agent;
 use anyhow::{Context as _, Result};
-use backup::agent::Heartbeat;
 use config::Settings;
 use tokio::sync::oneshot;
+use uploader::Heartbeat;
 
 pub use self::engine::backup_rules;
 pub use self::founding::{BackupPlan, Rebuild, plan_backup};

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow};
-use backup::agent::{self, AgentError, Destination, Environment};
 use backup::stores::{Layout, StoreSettings, Timeouts, process_env};
 use client::{Client, Tls};
 use config::reload::Reload;
@@ -14,6 +13,7 @@ use telemetry::logging::{self, Log, Syslog};
 use telemetry::metrics::{Registry, Telemetry};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
+use uploader::{AgentError, Destination, Environment};
 
 use super::banner::banner;
 use super::settings::lookup::store_arguments;
@@ -31,7 +31,7 @@ const STOP_MAX: Duration = Duration::from_secs(20);
 /// A snapshot agent that is ready to run: its HTTP client and its opened stores.
 struct PreparedAgent {
     client: Client,
-    agent: agent::Settings,
+    agent: uploader::Settings,
     /// Whether it saves one snapshot and exits.
     is_one_shot: bool,
 }
@@ -65,7 +65,7 @@ impl PreparedAgent {
                 arguments,
             ));
         }
-        let agent = agent::Settings {
+        let agent = uploader::Settings {
             interval: settings.interval.unwrap_or_default(),
             stale: settings.stale,
             datacenter: settings.datacenter.clone(),
@@ -201,7 +201,8 @@ impl Runner<'_> {
     async fn run_once(&mut self, prepared: PreparedAgent) -> u8 {
         let (stop, stopped) = oneshot::channel();
         // Boxed, since the future contains large buffers.
-        let saving = agent::once(prepared.client, prepared.agent, environment(), dropped(stopped));
+        let saving =
+            uploader::once(prepared.client, prepared.agent, environment(), dropped(stopped));
         let mut saving = Box::pin(saving);
         let saved = tokio::select! {
             biased;
@@ -233,7 +234,8 @@ impl Runner<'_> {
         prepared: PreparedAgent,
     ) -> Exit {
         let (stop, stopped) = oneshot::channel();
-        let running = agent::run(prepared.client, prepared.agent, environment(), dropped(stopped));
+        let running =
+            uploader::run(prepared.client, prepared.agent, environment(), dropped(stopped));
         let mut running = Box::pin(running);
         let end = loop {
             let event = tokio::select! {

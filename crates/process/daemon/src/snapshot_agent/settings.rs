@@ -13,8 +13,6 @@ use std::time::Duration;
 use std::{fmt, fs};
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use backup::agent::{Continuous, Heartbeat};
-use backup::seal::{InvalidRecipient, Recipient};
 use backup::stores::{StoreSettings, as_owner};
 use backup::{Defaulted, Retention};
 use client::Config;
@@ -22,7 +20,9 @@ use config::Document;
 use config::reload::Reload;
 use config::snapshot_agent::{self, DESTINATIONS, Files, KEYS, Source, StorageKind};
 use gocompat::GoDuration;
+use snapshots::seal::{InvalidRecipient, Recipient};
 use telemetry::logging::{Facility, LogLevel};
+use uploader::{Continuous, Heartbeat};
 
 use self::layers::Layers;
 use self::storage::check_duplicates;

@@ -5,13 +5,13 @@ use std::io;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use backup::Release;
 use client::{
     AutopilotConfiguration, Client, QueryOptions, RestoreOptions, TakeoverRelease, WriteOptions,
 };
 use futures::future::join_all;
 use platform::file::{Readers, replace};
 use serde_json::json;
+use snapshots::Release;
 use takeover::ticket::{Ticket, Voter};
 use takeover::{
     Observations, Phase, Plan, Seen, Server, Situation, Step, WayBack, names, raft_directory,

@@ -6,8 +6,8 @@ use std::io::Seek as _;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
-use backup::{Census, Release, Report};
 use client::{AutopilotConfiguration, Client, Member, QueryOptions, RaftServer, TakeoverPhase};
+use snapshots::{Census, Release, Report};
 
 use super::side::Side;
 use super::{NEW, is_client, some_of};
@@ -35,12 +35,12 @@ impl State {
         let saved = saved.map_err(|it| freeze::refusal(it, server, token_flag))?;
         freeze::receive(saved, &mut file).await?;
         let report =
-            backup::inspect(&file, &backup::Options::default()).map_err(cluster::failed)?;
+            snapshots::inspect(&file, &snapshots::Options::default()).map_err(cluster::failed)?;
         let transfer_time = began.elapsed();
         file.rewind().map_err(cluster::failed)?;
         let census = match report.fault {
             Some(_) => Census::default(),
-            None => backup::census(&file).map_err(cluster::failed)?,
+            None => snapshots::census(&file).map_err(cluster::failed)?,
         };
         Ok(Self { file, report, census, transfer_time })
     }

@@ -1,12 +1,12 @@
 //! `consul snapshot configure -dry-run`: what the rules would remove from each store.
 
 use anyhow::{Context as _, Result, anyhow};
-use backup::agent::{Preview, preview};
 use backup::location::parse_store;
 use client::{BackupChange, BackupRules, BackupSettings};
 use daemon::run::{backup_rules, normalize_store};
 use gocompat::GoDuration;
 use serde_json::json;
+use uploader::{Preview, preview};
 
 use crate::command::outcome::{Failure, Status};
 use crate::command::snapshot::{point, stores};

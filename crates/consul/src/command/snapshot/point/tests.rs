@@ -109,7 +109,7 @@ fn only_a_full_restore_raises_the_index() {
         let restored = snapshot(&[&["restore", &address, "-at=12"], flags, &[STORE]].concat());
         assert!(restored.stdout.starts_with(what), "{restored:?}");
         let sent = mock.requests().pop().unwrap().body;
-        assert!(index.contains(&backup::verify_restore(&sent[..]).unwrap().meta.index));
+        assert!(index.contains(&snapshots::verify_restore(&sent[..]).unwrap().meta.index));
     }
 }
 

@@ -6,11 +6,11 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use backup::history::{ChangeName, ChangeWriter};
-use backup::seal::Recipient;
 use backup::stores::StoredSnapshot;
 use backup::{HistoryPlace, Name, Note, Summary};
 use model::history::{Image, Kind, Record, RecordId, RowChange, Stamp};
 use model::{Index, KvEntry, KvParts};
+use snapshots::seal::Recipient;
 use uuid::Uuid;
 use wire::archive::{Compression, Meta, Writer};
 
@@ -62,7 +62,7 @@ pub(crate) fn write_base<'a>(
     let name = Name { id: taken.time_ms * 1_000_000, encrypted: false };
     let size = archive.len() as u64;
     let stored = StoredSnapshot { name, size, modified_at: SystemTime::UNIX_EPOCH, has_note: true };
-    let summary = Summary::from_digest(&backup::digest(&archive[..]).map_err(io::Error::other)?);
+    let summary = Summary::from_digest(&snapshots::digest(&archive[..]).map_err(io::Error::other)?);
     let blank = Note::unverified(&stored, jiff::Timestamp::UNIX_EPOCH);
     let note = Note { summary: Some(summary), failure: None, history: Some(place), ..blank };
     fs::create_dir_all(folder)?;

@@ -5,13 +5,13 @@ use std::ops::Range;
 use std::path::PathBuf;
 
 use backup::history::{self, At, BuildError, Built, ChangeName, Event, Source, Timelines};
-use backup::seal::Identities;
 use backup::stores::Layout;
 use backup::{HistoryPlace, Name};
 use model::history::{Origin, Record, RecordId};
 use model::{Index, KvEntry};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
+use snapshots::seal::Identities;
 use uuid::Uuid;
 
 use super::files;

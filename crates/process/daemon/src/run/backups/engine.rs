@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use agent::Agent;
 use anyhow::Result;
-use backup::agent::{self as engine, Continuous, Destination, Environment, Heartbeat, VerifyMode};
 use backup::stores::Layout;
 use backup::{Defaulted, Retention};
 use client::Client;
@@ -15,6 +14,7 @@ use model::backup::{Rules, Settings};
 use server::Backups;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
+use uploader::{self as engine, Continuous, Destination, Environment, Heartbeat, VerifyMode};
 
 use super::loopback::Loopback;
 use super::places::{PlaceError, Places};

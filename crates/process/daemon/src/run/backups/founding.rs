@@ -8,11 +8,11 @@ use std::{fs, io};
 use anyhow::{Context as _, Result, anyhow, ensure};
 use authority::directory::Directory;
 use backup::location::split_parameters;
-use backup::seal::{ExposeSecret as _, Identities, Recipient};
 use backup::stores::{StoreSettings, as_owner};
 use config::Settings;
 use platform::file::{Readers, create_parents, replace};
 use server::{BackupFounding, CheckSetting as _};
+use snapshots::seal::{ExposeSecret as _, Identities, Recipient};
 
 use super::Later;
 use super::places::{Places, normalize_store};

@@ -6,10 +6,10 @@
 use std::path::{Component, Path, PathBuf};
 
 use backup::location::{InvalidLocation, parse_store, split_parameters};
-use backup::seal::Recipient;
 use backup::stores::{Layout, StoreError, StoreSettings, Timeouts, process_env as env};
 use config::Settings;
 use server::{CheckSetting, InvalidSetting};
+use snapshots::seal::Recipient;
 
 /// The domains of Azure's own storage accounts; see "Endpoints" in Microsoft's guides to its national clouds.
 const AZURE_DOMAINS: [&str; 3] =

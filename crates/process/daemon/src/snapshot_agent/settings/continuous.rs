@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use backup::agent::Continuous;
 use backup::stores::StoreSettings;
 use gocompat::GoDuration;
+use uploader::Continuous;
 
 use super::Storage;
 use super::layers::Layers;

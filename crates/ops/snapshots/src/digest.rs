@@ -1,0 +1,241 @@
+//! Digests of snapshots, and the verification that a restore would load the same state.
+
+use std::collections::BTreeMap;
+use std::io::Read;
+
+use store::archive::{
+    Header, Item, ItemVisitor, Loader, Record, StateError, TypeName, UnknownRecords, Verified,
+    verify_each,
+};
+use store::diff::Fingerprints;
+use wire::archive::{Contents, Meta};
+
+use crate::fingerprints::{DigestBuilder, digest_of};
+use crate::items::{SnapshotError, read_with_header};
+use crate::pipe::{PipeReader, unpack};
+
+/// A digest of a snapshot's state. It is the same for any two archives of the same state, whatever the order of their records.
+///
+/// Indexes aren't included, since a restore assigns new ones to nodes, services and checks.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Digest {
+    /// The number of objects of each kind.
+    pub counts: BTreeMap<&'static str, u64>,
+    /// The sum of the hashes of all objects.
+    pub sum: [u8; 16],
+}
+
+impl std::fmt::Display for Digest {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.sum.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+    }
+}
+
+/// The metadata and the digest of a snapshot.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SnapshotDigest {
+    /// The archive's metadata.
+    pub meta: Meta,
+    /// The size of the state, in bytes.
+    pub state_size: u64,
+    /// The digest of the state.
+    pub digest: Digest,
+}
+
+/// Computes the digest of an archive without loading it.
+///
+/// # Errors
+/// If the archive is invalid or can't be read.
+pub fn digest(input: impl Read) -> Result<SnapshotDigest, SnapshotError> {
+    digest_with(input, |_| {}, |_| {}).map(|(digest, _)| digest)
+}
+
+/// Like [`digest()`], and calls `each` with every object and `each_record` with every record. Returns the header too.
+///
+/// # Errors
+/// As [`digest()`].
+pub fn digest_with(
+    input: impl Read,
+    mut each: impl FnMut(Item<'_>) + Send,
+    mut each_record: impl FnMut(Record<'_>) + Send,
+) -> Result<(SnapshotDigest, Header), SnapshotError> {
+    let (mut items, mut prints) = (ItemVisitor::default(), Fingerprints::default());
+    let (Contents { meta, state_size }, header) = read_with_header(input, |record| {
+        items.visit_record(&record, &mut |item| {
+            each(item);
+            prints.add(item);
+        });
+        each_record(record);
+    })?;
+    Ok((SnapshotDigest { meta, state_size, digest: digest_of(prints) }, header))
+}
+
+/// What a restore of a snapshot would load and leave out.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Verification {
+    /// The archive's metadata, and the digest of the loaded state.
+    pub loaded: SnapshotDigest,
+    /// The number of records that are left out, by type.
+    pub skipped: BTreeMap<TypeName, u64>,
+    /// The objects that are left out, or that behave differently afterwards.
+    pub warnings: Vec<String>,
+}
+
+/// Loads an archive into an empty store, as a restore does, and returns the digest of the result.
+///
+/// # Errors
+/// As [`verify`].
+pub fn verify_restore(input: impl Read) -> Result<SnapshotDigest, SnapshotError> {
+    verify(input).map(|verification| verification.loaded)
+}
+
+/// Verifies an archive with the code of a restore, and loads it into an empty store.
+///
+/// # Errors
+/// If the archive can't be read, or a restore would reject it.
+pub fn verify(input: impl Read) -> Result<Verification, SnapshotError> {
+    verify_with(input, |_| {})
+}
+
+/// Like [`verify`], and calls `each` with every object.
+///
+/// # Errors
+/// As [`verify`].
+pub fn verify_with(
+    input: impl Read,
+    each: impl FnMut(Item<'_>) + Send,
+) -> Result<Verification, SnapshotError> {
+    let (contents, loaded) = unpack(input, |state| load_verified(state, each));
+    let Contents { meta, state_size } = contents?;
+    meta.check_restorable(state_size).map_err(SnapshotError::state)?;
+    let (verified, digest) = loaded.map_err(SnapshotError::state)?;
+    let skipped = verified.skipped.into_iter().map(|(kind, stats)| (TypeName(kind), stats.count));
+    Ok(Verification {
+        loaded: SnapshotDigest { meta, state_size, digest },
+        skipped: skipped.collect(),
+        warnings: verified.warnings,
+    })
+}
+
+/// Loads an archive. Returns its state, its metadata and the digest of that state.
+///
+/// # Errors
+/// If the archive is invalid or can't be read.
+pub fn load(input: impl Read) -> Result<(store::View, Meta, Digest), SnapshotError> {
+    let (contents, view) = unpack(input, |state| {
+        store::archive::load(state, UnknownRecords::Skip, None).map(Loader::into_view)
+    });
+    let (meta, view) = (contents?.meta, view.map_err(SnapshotError::state)?);
+    let mut digest = DigestBuilder::default();
+    ItemVisitor::default().visit_view(&view, &mut |item| digest.add(item));
+    Ok((view, meta, digest.finish()))
+}
+
+/// Returns the result of the verification, and the digest of the store that loaded the records.
+fn load_verified(
+    state: &mut PipeReader,
+    mut each: impl FnMut(Item<'_>),
+) -> Result<(Verified, Digest), StateError> {
+    // The digest doesn't depend on the index that the catalog gets.
+    let mut loader = Loader::new(1);
+    let mut visitor = ItemVisitor::default();
+    let mut received = Fingerprints::default();
+    let mut verified = verify_each(state, UnknownRecords::Skip, None, |kind, object| {
+        loader.add_with(kind, object, |record| {
+            visitor.visit_record(record, &mut |item| {
+                each(item);
+                received.add(item);
+            });
+        })
+    })?;
+    let received = digest_of(received);
+    let mut sum = DigestBuilder::default();
+    visitor.visit_view(&loader.into_view(), &mut |item| sum.add(item));
+    let digest = sum.finish();
+    // A restore accepts such a snapshot: for example, a critical check ends a session that precedes it.
+    if digest != received {
+        verified.warnings.push(format!(
+            "a restore loads another state than the records describe (digest {digest} instead of {received})"
+        ));
+    }
+    Ok((verified, digest))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures::{archive_of_state, snapshot, sound};
+
+    /// Returns why a restore rejects an archive, after checking that `inspect` and `verify` agree.
+    fn fault(archive: &[u8]) -> Option<String> {
+        let inspected = match crate::inspect(archive, &crate::Options::default()) {
+            Ok(report) => report.fault.map(SnapshotError::State),
+            Err(error) => Some(error.into()),
+        };
+        let inspected = inspected.map(|error| error.to_string());
+        assert_eq!(verify(archive).err().map(|error| error.to_string()), inspected);
+        inspected
+    }
+
+    #[test]
+    fn verify_and_inspect_have_one_verdict() {
+        let observed: serde_json::Value =
+            serde_json::from_slice(&snapshot("edge/observed-0.7.1.json")).unwrap();
+        for name in observed.as_object().unwrap().keys() {
+            let fault = fault(&snapshot(&format!("edge/{name}.snap")));
+            assert!(fault.is_some() || !name.starts_with("crash-"), "{name}");
+        }
+        let key = b"\x02\x81\xa3Key\xa1a";
+        let with_key = |record: &[u8]| archive_of_state(&[record, key].concat());
+        let defaults = with_key(b"\x41\xab\x0a\x07default\x30\x0a\x45\xa9\x0a\x07default");
+        assert_eq!(fault(&defaults), None);
+        let Verification { loaded, skipped, .. } = verify(&defaults[..]).unwrap();
+        assert_eq!(skipped, [(TypeName(65), 1), (TypeName(69), 1)].into());
+        assert_eq!(loaded.digest.counts, [("keys", 1)].into());
+        for (record, cause) in [
+            (&b"\x41\xa6\x0a\x04team"[..], "Namespace \"team\" needs Consul Enterprise"),
+            (b"\x41\xaa\x0a\x08default2", "Namespace \"default2\""),
+            (b"\x41\xa4\x0a\x07de", "Namespace \"\""),
+            (b"\x45\xa4\x0a\x02eu", "Partition \"eu\""),
+            (b"\x02\x82\xa3Key\xa1b\xa9Namespace\xa4team", "Namespace \"team\""),
+            (b"\x40\x80", "Unrecognized msg type: [64]"),
+            (b"\x01\x80", "Unrecognized msg type: [1]"),
+        ] {
+            let fault = fault(&with_key(record)).unwrap();
+            assert!(fault.contains(cause), "{fault}");
+        }
+    }
+
+    #[test]
+    fn loaded_and_received_digests_match() {
+        for (name, bytes) in sound() {
+            let received = digest(&bytes[..]).unwrap();
+            let loaded = verify_restore(&bytes[..]).unwrap();
+            assert_eq!(received, loaded, "{name}");
+        }
+    }
+
+    #[test]
+    fn another_state_has_another_digest() {
+        let mut seen = std::collections::BTreeMap::new();
+        for (name, bytes) in sound() {
+            let computed = digest(&bytes[..]).unwrap();
+            if let Some(other) =
+                seen.insert(computed.digest.sum, (name.clone(), computed.digest.counts.clone()))
+            {
+                assert_eq!(other.1, computed.digest.counts, "{name} and {}", other.0);
+            }
+        }
+        assert!(seen.len() > 1);
+    }
+
+    #[test]
+    fn truncated_or_rejected_archives_fail_verification() {
+        for (name, bytes) in sound().into_iter().take(2) {
+            assert!(
+                matches!(verify_restore(&bytes[..bytes.len() - 1]), Err(SnapshotError::Archive(_))),
+                "{name}"
+            );
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! The alarms of continuous backup: for its health check, and for the reports to the servers.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use client::CheckStatus;
+use tokio::time::{Instant, timeout};
+
+use super::Backup;
+use super::board::{Lane, State};
+use crate::findings::ChangesFinding;
+use crate::metrics;
+use crate::service::{CheckKind, CheckReports};
+
+/// How long a due change may wait before the check is critical.
+const LAG_MAX: Duration = Duration::from_secs(30);
+
+/// How long a gap keeps the check critical. The next snapshot follows within seconds, and monitors would miss the alarm.
+const GAP_ALARM: Duration = Duration::from_secs(10 * 60);
+
+/// The interval at which the check is computed.
+const TICK: Duration = Duration::from_millis(500);
+
+/// Keeps the check up to date while this instance is the leader.
+pub(super) async fn run(backup: &Backup<'_>, reports: &CheckReports) -> Infallible {
+    let places = backup.settings.destinations.iter();
+    let places: Vec<String> = places.map(|place| place.store.describe()).collect();
+    let mut reported = None;
+    loop {
+        let now = Instant::now();
+        let (lag, report) = backup.board.get(|state| {
+            let lag = state.lanes.iter().map(|lane| lag(lane, now)).max();
+            (lag.unwrap_or_default(), state.is_leading.then(|| judge(state, &places, now)))
+        });
+        let changes = backup.board.get(|state| {
+            Vec::from_iter(state.lanes.iter().map(|lane| {
+                let own = alarms(lane, now).map(|alarm| format!("it {alarm}"));
+                ChangesFinding {
+                    alarms: lane.alarms.iter().cloned().chain(own).chain(disproof(state)).collect(),
+                    is_catching_up: lane.first.is_none(),
+                    needs_base: lane.wants_base,
+                    audit: lane.audit,
+                }
+            }))
+        });
+        let news = |state: &State| {
+            Vec::from_iter(state.lanes.iter().map(|it| (it.audit, it.alarms.clone())))
+        };
+        let known = backup.board.get(news);
+        reports.findings.set_changes(changes);
+        metrics::LAG.set(lag.as_secs_f64());
+        if report != reported {
+            match &report {
+                Some((status, text)) => reports.set(CheckKind::Continuous, *status, text),
+                None => reports.remove(&[CheckKind::Continuous]),
+            }
+            reported = report;
+        }
+        // A sync waits for the report of its audit, and that of a snapshot must not overtake the alarms of its store.
+        let has_news = |state: &mut State| (news(state) != known).then_some(());
+        let _ = timeout(TICK, backup.board.until(has_news)).await;
+    }
+}
+
+fn lag(lane: &Lane, now: Instant) -> Duration {
+    lane.due.map_or(Duration::ZERO, |due| now.saturating_duration_since(due))
+}
+
+fn disproof(state: &State) -> Option<String> {
+    let (from, to) = state.disproved?;
+    Some(format!(
+        "the changes after index {} don't lead to the snapshot of index {}",
+        from.index, to.index
+    ))
+}
+
+/// Returns what keeps changes from a destination, each as a sentence without its subject.
+fn alarms(lane: &Lane, now: Instant) -> impl Iterator<Item = String> {
+    let cause = match &lane.failure {
+        Some(failure) => failure,
+        None if lane.wants_base => "it has no snapshot to continue from",
+        None => "the upload is slow",
+    };
+    let behind =
+        (lag(lane, now) > LAG_MAX).then(|| format!("is more than {LAG_MAX:?} behind: {cause}"));
+    let gap = lane.gap.as_ref().filter(|(found, _)| now < *found + GAP_ALARM);
+    behind.into_iter().chain(gap.map(|(_, gap)| format!("has a gap: {gap}")))
+}
+
+/// The text has no position or age, since each new output would be a write to the cluster.
+fn judge(state: &State, places: &[String], now: Instant) -> (CheckStatus, String) {
+    let of_lanes = state.lanes.iter().zip(places).flat_map(|(lane, place)| {
+        let own = alarms(lane, now).map(move |alarm| format!("{place} {alarm}"));
+        own.chain(lane.alarms.iter().map(move |alarm| format!("{place}: {alarm}")))
+    });
+    let alarms = Vec::from_iter(disproof(state).into_iter().chain(of_lanes));
+    if !alarms.is_empty() {
+        return (CheckStatus::Critical, alarms.join("; "));
+    }
+    match state.lanes.iter().zip(places).find(|(lane, _)| lane.first.is_none()) {
+        Some((_, place)) => (CheckStatus::Warning, format!("uploads to {place} have not begun")),
+        None => (CheckStatus::Passing, "every destination has the changes".to_owned()),
+    }
+}

@@ -1,0 +1,233 @@
+//! Checks between snapshots that a destination still restores the last upload, and that no other cluster writes to it.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use client::Consistency;
+use model::backup::Audit;
+use model::history::{Cursor, RecordId};
+use tokio::time::{Instant, timeout};
+use uuid::Uuid;
+
+use super::Backup;
+use super::board::{Lane, NewBase, State};
+use crate::rng::backoff;
+use crate::standing::{Conclusions, Reach, latest_alarm, unlisted_alarm};
+use crate::take::{LONG_STORE_TIMEOUT, within};
+use crate::{Destination, metrics};
+use backup::Writer;
+use backup::history::{ChangeName, StoredTimeline};
+use backup::stores::{StoreError, StoredChanges};
+use backup::{Branch, Conflict, Depth, Survey};
+
+/// The time between audits while changes are uploaded.
+pub(super) const INTERVAL: Duration = Duration::from_secs(30);
+
+/// The time between audits of an idle cluster, whose requests would otherwise be nearly all audits.
+const IDLE_INTERVAL: Duration = Duration::from_secs(5 * 60);
+
+/// Audits a destination for each sync, beside the upload. One audit serves all syncs that began before it.
+pub(super) async fn serve_syncs(backup: &Backup<'_>, position: usize) -> Infallible {
+    let (mut auditor, mut failures) = (Auditor::new(backup, position), 0_u32);
+    loop {
+        let next = |state: &mut State| {
+            let (lane, sync) = (&state.lanes[position], state.wanted.number);
+            Some((sync, auditable(lane)?)).filter(|_| lane.audit.sync != sync)
+        };
+        let (sync, stored) = backup.board.until(next).await;
+        // After a repair it looks again.
+        match auditor.run(stored).await {
+            Some(false) if auditor.lane(|lane| lane.wants_base) => {}
+            Some(is_contested) => {
+                failures = 0;
+                backup.board.update(|state| {
+                    let audit = &mut state.lanes[position].audit;
+                    *audit = Audit { sync, is_contested, ..*audit };
+                });
+            }
+            None => {
+                failures = failures.saturating_add(1);
+                let next = backup.board.until(|state| (state.wanted.number != sync).then_some(()));
+                failures = timeout(backoff(failures), next).await.map_or(failures, |()| 0);
+            }
+        }
+    }
+}
+
+/// Returns the last upload, if a base should lead to it.
+fn auditable(lane: &Lane) -> Option<Cursor> {
+    lane.first.and(lane.stored).filter(|_| !lane.wants_base)
+}
+
+/// The audits of one destination.
+pub(super) struct Auditor<'a> {
+    backup: &'a Backup<'a>,
+    position: usize,
+    place: &'a Destination,
+    /// A new leader may be a copy, so it looks often at first.
+    began: Instant,
+    /// When the last audit without an alarm was, and the last upload before it.
+    last: Option<(Instant, Cursor)>,
+}
+
+impl<'a> Auditor<'a> {
+    pub(super) fn new(backup: &'a Backup<'a>, position: usize) -> Self {
+        let place = &backup.settings.destinations[position];
+        Self { backup, position, place, began: Instant::now(), last: None }
+    }
+
+    fn lane<T>(&self, read: impl FnOnce(&Lane) -> T) -> T {
+        self.backup.board.get(|state| read(&state.lanes[self.position]))
+    }
+
+    /// Audits the destination if that is due.
+    pub(super) async fn tick(&mut self) {
+        let Some(stored) = self.lane(auditable) else { return };
+        let is_idle = self.began.elapsed() > IDLE_INTERVAL
+            && self.last.is_some_and(|(at, last)| last == stored && at.elapsed() < IDLE_INTERVAL);
+        if !is_idle {
+            self.run(stored).await;
+        }
+    }
+
+    /// Audits the destination, and returns whether a restore of its latest point would fail; `None` if that is unknown.
+    async fn run(&mut self, stored: Cursor) -> Option<bool> {
+        let began = Instant::now();
+        let audited = within(LONG_STORE_TIMEOUT, Box::pin(self.audit(stored))).await;
+        let (alarms, is_contested) = audited.unwrap_or_else(|error| {
+            if matches!(error, StoreError::Vanished { .. }) {
+                self.want_base();
+            }
+            (
+                vec![unlisted_alarm(&error)],
+                matches!(error, StoreError::AccessDenied { .. }).then_some(true),
+            )
+        });
+        self.last = alarms.is_empty().then_some((began, stored));
+        self.backup.board.set_alarms(self.position, &*self.place.store, alarms);
+        is_contested
+    }
+
+    /// Returns the alarms, and whether the latest point is contested.
+    async fn audit(&self, stored: Cursor) -> Result<(Vec<String>, Option<bool>), StoreError> {
+        let (Self { backup, place, .. }, timeline) = (self, stored.timeline);
+        let own = self.lane(|lane| lane.base);
+        let survey = Survey::read(&*place.store, Depth::Recent).await?;
+        let writer = Writer::Following(timeline);
+        let standing =
+            Conclusions::read(backup.settings, place, &survey, writer, Reach::Latest).await?;
+        let (timelines, branch) = (standing.timelines(&survey), standing.ownership.writer());
+        let mut alarms =
+            Vec::from_iter(latest_alarm(place, &timelines, branch.map(|it| (it, Some(timeline)))));
+        if matches!(timelines.conflict, Some(Conflict::Unreadable { .. })) {
+            return Ok((alarms, None));
+        }
+        let is_left =
+            timelines.conflict.is_none() && standing.ownership.has_left(timeline, &timelines);
+        if let Some(end) = timelines.get(timeline).map(StoredTimeline::end)
+            && (is_left || end.index > stored.record.index)
+            && self.last_index(timeline).await.is_some_and(|own| is_left || own < end.index)
+        {
+            let at = Cursor::after(timeline, RecordId { index: end.index, time_ms: 0 });
+            // The next audit repeats it. The note of the new timeline's base then shows the conflict to every reader.
+            let _ = backup.leave_timeline(&*place.store, at).await;
+            alarms.push(
+                "it has changes that this cluster has never made, as from a copy of a server"
+                    .to_owned(),
+            );
+        }
+        let is_contested = !alarms.is_empty();
+        if survey.is_behind(&standing.ownership, &standing.changes) && self.runs(timeline).await {
+            alarms.extend(standing.record(place, &survey, backup.rng.instance_id()).await);
+        }
+        let newest = timelines.all.iter().rfind(|it| it.all_bases().next().is_some());
+        // Without a generation, the cluster's own first timeline can't be told from that of a new cluster.
+        let is_sole_writer =
+            timelines.conflict.is_none() && matches!(branch, Some(Branch::Generation(_)));
+        match timelines.get(timeline).filter(|it| it.all_bases().next().is_some()) {
+            // Its bases are older than the notes that were read, or their notes can't be read.
+            None if survey.is_partial || !timelines.unreadable.is_empty() => self.want_base(),
+            found
+                if !found.is_some_and(|it| restores(it, stored, own) && has_base(it, &survey)) =>
+            {
+                self.report_gap();
+            }
+            Some(found) if self.has_resized(found) => self.want_base(),
+            // `latest` would select the timeline of a copy, or an earlier one whose ids are from a clock that was ahead.
+            _ if (alarms.is_empty() || is_sole_writer)
+                && newest.is_some_and(|newest| newest.id != timeline)
+                && self.runs(timeline).await =>
+            {
+                self.want_base();
+            }
+            _ => {}
+        }
+        Ok((alarms, Some(is_contested)))
+    }
+
+    /// Returns whether the cluster has a leader and this timeline. An agent can outlive its cluster.
+    async fn runs(&self, timeline: Uuid) -> bool {
+        self.last_index(timeline).await.is_some()
+    }
+
+    /// Returns the index of the cluster's last record, if it [runs](Self::runs).
+    async fn last_index(&self, timeline: Uuid) -> Option<model::Index> {
+        let (current, status) = self.backup.source.status(Consistency::Consistent).await.ok()?;
+        (current.id == timeline).then_some(status.last.index)
+    }
+
+    fn want_base(&self) {
+        self.backup.board.want_base(self.position);
+    }
+
+    /// Returns whether an object since the newest base has another size than before.
+    ///
+    /// That is no alarm, since a second instance may have stored the same changes, whose encryption differs in length.
+    fn has_resized(&self, timeline: &StoredTimeline) -> bool {
+        let base = timeline.bases.last().map_or(0, |base| base.summary.index);
+        let is_needed = |name: &ChangeName| name.timeline == timeline.id && name.last > base;
+        let resized = self.backup.board.update(|state| {
+            let lane = &mut state.lanes[self.position];
+            lane.sizes.retain(|name, _| is_needed(name));
+            let mut needed = timeline.objects.iter().filter(|it| is_needed(&it.name));
+            needed.find(|it| lane.record_size(it.name, it.size).is_some_and(|size| size != it.size))
+        });
+        if let Some(StoredChanges { name, .. }) = resized {
+            let store = self.place.store.describe();
+            tracing::warn!("{name} in {store} has changed its size, and may be damaged");
+        }
+        resized.is_some()
+    }
+
+    fn report_gap(&self) {
+        let gap = "a snapshot or changes that were uploaded are missing from it. A new snapshot repairs the latest point, \
+            and this alarm ends after ten minutes; find out what has removed them".to_owned();
+        tracing::error!(
+            "The continuous backup in {} has a gap: {gap}",
+            self.place.store.describe()
+        );
+        metrics::GAPS.increment(1);
+        self.backup.board.update(|state| {
+            let lane = &mut state.lanes[self.position];
+            (lane.gap, lane.wants_base, lane.is_broken) = (Some((Instant::now(), gap)), true, true);
+        });
+    }
+}
+
+/// Returns whether a base leads to the last upload. This instance's own counts also if it could not be read back.
+fn restores(timeline: &StoredTimeline, stored: Cursor, own: Option<NewBase>) -> bool {
+    let unverified = timeline
+        .failed_bases
+        .iter()
+        .filter(|base| own.is_some_and(|own| own.id == base.name.id && !own.is_verified));
+    let ends = unverified.map(|base| timeline.complete_until(base.summary.index));
+    let verified = timeline.restorable().pop().map(|range| range.last);
+    ends.chain(verified).any(|last| last >= stored.record.index)
+}
+
+/// Returns whether the newest base still has the size with which it was verified.
+fn has_base(timeline: &StoredTimeline, survey: &Survey) -> bool {
+    let Some(base) = timeline.bases.last() else { return true };
+    let listed = survey.snapshots.iter().rfind(|it| it.stored.name == base.name);
+    listed.and_then(|it| it.note.present()).is_none_or(|note| note.size == base.size)
+}

@@ -1,0 +1,185 @@
+//! What the loops of continuous backup and the leader's schedule tell each other.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use model::Index;
+use model::backup::{Audit, Wanted};
+use model::history::{Cursor, RecordId};
+use store::history::RecordedDigest;
+use tokio::time::{Instant, sleep_until};
+
+use crate::standing::log_new;
+use crate::watched::Watched;
+use backup::HistoryPlace;
+use backup::history::ChangeName;
+use backup::stores::Store;
+
+/// The average time between two snapshots that are taken ahead of the schedule, and how many may follow each other at once.
+const EXTRA_DELAY: Duration = Duration::from_secs(60);
+const EXTRA_BURST: u32 = 4;
+
+/// The most objects whose sizes are remembered: those of five hours, at one upload in 2 s.
+const SIZES_MAX: usize = 9_000;
+
+/// A snapshot that this instance has stored at a destination, with its note.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct NewBase {
+    pub(crate) place: HistoryPlace,
+    /// The snapshot's index.
+    pub(crate) index: Index,
+    pub(crate) id: u64,
+    /// Whether it was read back.
+    pub(crate) is_verified: bool,
+}
+
+/// The state of one destination.
+#[derive(Debug, Default)]
+pub(super) struct Lane {
+    /// The newest base of this instance.
+    pub(super) base: Option<NewBase>,
+    /// Whether the leader has to take a snapshot before changes can be uploaded.
+    pub(super) wants_base: bool,
+    /// The base after which objects are yet to be merged and removed.
+    pub(super) upkeep: Option<NewBase>,
+    /// Whether that has begun.
+    pub(super) is_in_upkeep: bool,
+    /// The oldest point from which all later ones can be restored; `None` while there is no position.
+    pub(super) first: Option<Cursor>,
+    /// The newest record that the destination was seen or reported to have.
+    pub(super) stored: Option<Cursor>,
+    /// Since when changes should be in the store and are not, or may not be. It can lie ahead.
+    pub(super) due: Option<Instant>,
+    /// Why the last attempt has failed.
+    pub(super) failure: Option<String>,
+    /// When the last gap was found, and its description.
+    pub(super) gap: Option<(Instant, String)>,
+    /// What is wrong with the store, as sentences.
+    pub(super) alarms: Vec<String>,
+    /// Whether an audit has found a gap that the next upkeep has to take into account.
+    pub(super) is_broken: bool,
+    pub(super) audit: Audit,
+    /// The size of each object since the newest base, when it was uploaded or first listed.
+    pub(super) sizes: BTreeMap<ChangeName, u64>,
+    /// When the last snapshot ahead of the schedule began, and how many in a row have left it without a base.
+    extra: Option<(Instant, u32)>,
+    /// Until when the snapshots ahead of the schedule would last if each had taken [`EXTRA_DELAY`].
+    extras_until: Option<Instant>,
+}
+
+impl Lane {
+    /// Records the size of an object, and returns the one that it had before.
+    pub(super) fn record_size(&mut self, name: ChangeName, size: u64) -> Option<u64> {
+        let before = self.sizes.insert(name, size);
+        if self.sizes.len() > SIZES_MAX {
+            self.sizes.pop_first();
+        }
+        before
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct State {
+    pub(super) is_leading: bool,
+    /// What the syncs wait for.
+    pub(super) wanted: Wanted,
+    /// The destinations, in the order of the settings.
+    pub(super) lanes: Vec<Lane>,
+    /// The newest snapshot, until the proof begins with it.
+    pub(super) unproved: Option<(Cursor, RecordedDigest)>,
+    /// The records between which the last proof has failed.
+    pub(super) disproved: Option<(RecordId, RecordId)>,
+}
+
+pub(crate) type Board = Watched<State>;
+
+impl Board {
+    pub(super) fn of(destinations: usize) -> Self {
+        let lanes = std::iter::repeat_with(Lane::default).take(destinations).collect();
+        Self::new(State { lanes, ..State::default() })
+    }
+
+    /// Records whether this instance holds the lock.
+    pub(crate) fn set_leading(&self, is_leading: bool) {
+        self.update(|state| {
+            state.is_leading = is_leading;
+            for lane in &mut state.lanes {
+                (lane.wants_base, lane.upkeep, lane.due) = (false, None, None);
+            }
+        });
+    }
+
+    /// Makes the changes of a sync, and an audit, due at once.
+    pub(crate) fn set_wanted(&self, wanted: Wanted) {
+        self.update(|state| state.wanted = wanted);
+    }
+
+    /// Returns the number of the last sync that waits for a snapshot; 0 if none does.
+    pub(crate) fn wish(&self) -> u64 {
+        self.get(|state| state.wanted.snapshot)
+    }
+
+    /// Waits for another such sync than this.
+    pub(crate) async fn next_wish(&self, known: u64) {
+        self.until(|state| (![0, known].contains(&state.wanted.snapshot)).then_some(())).await;
+    }
+
+    /// Records that a destination has the snapshot for a sync, once its changes are rotated too.
+    pub(crate) async fn fulfill(&self, position: usize, wish: u64) {
+        let is_done = |lane: &Lane| lane.upkeep.is_none() && !lane.is_in_upkeep;
+        self.until(|state| is_done(&state.lanes[position]).then_some(())).await;
+        self.update(|state| state.lanes[position].audit.snapshot = wish);
+    }
+
+    /// Has a snapshot saved to a destination ahead of the schedule.
+    pub(crate) fn want_base(&self, position: usize) {
+        self.update(|state| state.lanes[position].wants_base = true);
+    }
+
+    /// Lets the changes at a destination begin at a snapshot.
+    pub(crate) fn add_base(&self, position: usize, base: NewBase) {
+        self.update(|state| {
+            let lane = &mut state.lanes[position];
+            (lane.base, lane.wants_base, lane.extra) = (Some(base), false, None);
+        });
+    }
+
+    /// Replaces the alarms of a destination, and logs the new ones.
+    pub(crate) fn set_alarms(&self, position: usize, store: &dyn Store, alarms: Vec<String>) {
+        let before = self
+            .update(|state| std::mem::replace(&mut state.lanes[position].alarms, alarms.clone()));
+        log_new(store, &before, &alarms);
+    }
+
+    /// Starts the work that follows the rotation after a snapshot.
+    pub(crate) fn start_upkeep(&self, position: usize, base: NewBase) {
+        self.update(|state| state.lanes[position].upkeep = Some(base));
+    }
+
+    /// Starts the proof of a snapshot.
+    pub(crate) fn start_proof(&self, cursor: Cursor, digest: RecordedDigest) {
+        self.update(|state| state.unproved = Some((cursor, digest)));
+    }
+
+    /// Waits until a destination is to get a snapshot ahead of the schedule.
+    pub(crate) async fn wanted_base(&self, position: usize) {
+        // Snapshots that don't help, or help only for a moment, must not rotate the useful ones away.
+        let (extra, until) =
+            self.get(|it| (it.lanes[position].extra, it.lanes[position].extras_until));
+        if let Some((began, failures @ 1..)) = extra {
+            sleep_until(began + EXTRA_DELAY * (1 << (failures - 1).min(10))).await;
+        }
+        if let Some(due) = until.and_then(|it| it.checked_sub(EXTRA_DELAY * (EXTRA_BURST - 1))) {
+            sleep_until(due).await;
+        }
+        self.until(|state| {
+            let (lane, now) =
+                (Some(&mut state.lanes[position]).filter(|it| it.wants_base)?, Instant::now());
+            lane.extras_until = Some(until.map_or(now, |it| it.max(now)) + EXTRA_DELAY);
+            lane.extra =
+                Some((now, lane.extra.map_or(0, |(_, failures)| failures).saturating_add(1)));
+            Some(())
+        })
+        .await
+    }
+}

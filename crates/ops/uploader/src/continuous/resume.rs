@@ -1,0 +1,284 @@
+//! Finds the position at which the changes of a destination continue, without a private key.
+
+use std::io::Read;
+use std::time::{Duration, UNIX_EPOCH};
+
+use client::Consistency;
+use model::Index;
+use model::history::{Cursor, RecordId, Status};
+use tokio::time::{Instant, sleep, timeout};
+use uuid::Uuid;
+
+use super::board::{NewBase, State};
+use super::follow::Follower;
+use super::object::CopyError;
+use super::source::{After, ReadError, Request, within};
+use crate::standing::{adopt_keys, latest_alarm, unlisted_alarm};
+use crate::take::{self, STORE_TIMEOUT};
+use crate::verify::read_content;
+use backup::history::{Base, ChangeName, ChangeReader, StoredTimeline, Timelines};
+use backup::stores::{StoreError, StoredChanges};
+
+/// How often a destination without a base is listed.
+const LIST_INTERVAL: Duration = Duration::from_secs(60);
+
+/// How long the leader of the servers may take for the status, before any server is asked.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How much later than the upload of an object its last record may seem to be, by the clocks of servers and store.
+const CLOCK_SKEW_MAX: Duration = Duration::from_secs(10);
+
+/// Where reading begins.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Start {
+    pub(super) cursor: Cursor,
+    /// The index up to which the destination has the records; not below the cursor.
+    pub(super) stored: Index,
+    /// No record lies above the cursor up to this index.
+    pub(super) base_index: Index,
+}
+
+impl Start {
+    fn at(cursor: Cursor, base_index: Index) -> Self {
+        Self { cursor, stored: cursor.record.index, base_index }
+    }
+}
+
+/// The end of what a store can restore of a timeline.
+struct End<'a> {
+    /// The oldest point from which all later ones can be restored.
+    first: RecordId,
+    /// The newest base.
+    base: &'a Base,
+    /// The last object, if it continues that base.
+    object: Option<&'a StoredChanges>,
+}
+
+impl<'a> End<'a> {
+    fn of(timeline: &'a StoredTimeline) -> Option<Self> {
+        let (range, base) = (timeline.restorable().pop()?, timeline.bases.last()?);
+        let is_last =
+            |it: &&StoredChanges| it.name.last == range.last && range.last > base.summary.index;
+        let object = timeline.objects.iter().filter(is_last).min_by_key(|object| object.size);
+        Some(Self { first: range.first, base, object })
+    }
+
+    fn index(&self) -> Index {
+        self.object.map_or(self.base.record.index, |object| object.name.last)
+    }
+}
+
+/// What a look at the servers and the store has found.
+enum Found {
+    /// The position in the current timeline, and the first point that can be restored.
+    Position(Start, RecordId),
+    /// No base of the current timeline. The servers may have the rest of the previous one.
+    Previous(Start),
+    /// No base from which the servers continue; the current timeline, and the first point that was reported for it.
+    Nothing(Uuid, Option<RecordId>),
+}
+
+impl Follower<'_, '_> {
+    /// Returns the position once there is one, and whether this instance was the leader when it looked.
+    pub(super) async fn search(&mut self) -> (Start, bool) {
+        let (board, position) = (&self.backup.board, self.position);
+        let news = |state: &State| (state.is_leading, state.lanes[position].base);
+        loop {
+            let seen @ (is_leading, base) = board.get(news);
+            self.update_lane(|lane| {
+                (lane.first, lane.stored) = (None, None);
+                lane.due = lane.due.or_else(|| Some(Instant::now()));
+            });
+            let found = self.look(base).await;
+            let wants_base = matches!(found, Ok(Found::Previous(_) | Found::Nothing(..)));
+            board.update(|state| {
+                state.lanes[position].wants_base = wants_base && is_leading && news(state) == seen;
+            });
+            let changed = board.until(|state| (news(state) != seen).then_some(()));
+            match found {
+                Ok(Found::Position(start, first)) => {
+                    let first = Cursor::after(start.cursor.timeline, first);
+                    self.update_lane(|lane| (lane.first, lane.due) = (Some(first), None));
+                    return (start, is_leading);
+                }
+                Ok(Found::Previous(start)) => return (start, is_leading),
+                Ok(Found::Nothing(timeline, first)) => {
+                    self.succeed();
+                    tokio::select! {
+                        biased;
+                        _ = timeout(LIST_INTERVAL, changed) => {}
+                        () = self.until_reported(timeline, first) => {}
+                    }
+                }
+                Err(error) => drop(timeout(self.fail(&error), changed).await),
+            }
+        }
+    }
+
+    /// Waits for another timeline, or until another instance reports that it has stored a base.
+    async fn until_reported(&self, timeline: Uuid, first: Option<RecordId>) {
+        loop {
+            sleep(self.interval().min(LEADER_TIMEOUT)).await;
+            if let Ok((current, status)) = self.backup.source.status(Consistency::Leader).await
+                && (current.id, self.reported(&status, timeline).map(|it| it.0))
+                    != (timeline, first)
+            {
+                return;
+            }
+        }
+    }
+
+    async fn look(&mut self, own: Option<NewBase>) -> Result<Found, CopyError> {
+        let source = self.backup.source;
+        let (current, status) =
+            match within(LEADER_TIMEOUT, source.status(Consistency::Leader)).await {
+                Err(error) if !error.is_final() => source.status(Consistency::Stale).await?,
+                status => status?,
+            };
+        let (timeline, reported) = (current.id, self.reported(&status, current.id));
+        let nothing = Found::Nothing(timeline, reported.map(|(first, _)| first));
+        let listed = self.list(timeline).await?;
+        let stored = listed.as_ref().and_then(|listed| listed.get(timeline));
+        let found = match stored.zip(stored.and_then(End::of)) {
+            Some((_, end)) if self.was_refused(timeline, end.index()) => None,
+            Some((stored, end)) => match self.continue_at(stored, &end, &status).await {
+                Ok(start) => Some((start, end.first)),
+                Err(error) if error.is_final() => {
+                    let last = RecordId { index: end.index(), time_ms: 0 };
+                    self.handle_refusal(Cursor::after(timeline, last), error).await;
+                    None
+                }
+                Err(error) => return Err(error.into()),
+            },
+            None => None,
+        };
+        let is_blind = listed.as_ref().is_none_or(|listed| !listed.unreadable.is_empty());
+        let found = found.or_else(|| self.unlisted(timeline, own, reported.filter(|_| is_blind)));
+        let previous = || self.previous(listed.as_ref().filter(|_| stored.is_none())?);
+        Ok(match found {
+            Some((start, first)) => Found::Position(start, first),
+            None => previous().map_or(nothing, Found::Previous),
+        })
+    }
+
+    /// Reads the end of the store, and reports its alarms. Returns `None` if the credentials permit only uploads.
+    async fn list(&self, timeline: Uuid) -> Result<Option<Timelines>, StoreError> {
+        let place = &self.backup.settings.destinations[self.position];
+        adopt_keys(self.backup.settings, place, false).await?;
+        let read = Box::pin(Timelines::read_recent(self.store));
+        let (listed, alarm) = match take::within(STORE_TIMEOUT, read).await {
+            Ok(listed) => {
+                // Until this cluster has a base, the store's latest point is another's.
+                let own = listed.get(timeline).and_then(|own| Some((own.branch?, Some(timeline))));
+                let is_concerned = own.is_some() || listed.conflict.is_some();
+                let alarm = latest_alarm(place, &listed, own).filter(|_| is_concerned);
+                (Some(listed), alarm)
+            }
+            Err(error @ StoreError::AccessDenied { .. }) => (None, Some(unlisted_alarm(&error))),
+            Err(error) => return Err(error),
+        };
+        self.backup.board.set_alarms(self.position, self.store, Vec::from_iter(alarm));
+        Ok(listed)
+    }
+
+    fn was_refused(&self, timeline: Uuid, index: Index) -> bool {
+        self.refused.get(&timeline).is_some_and(|refused| index <= *refused)
+    }
+
+    /// Returns the position that follows from this instance's base or from a report, where the store can't be read.
+    fn unlisted(
+        &self,
+        timeline: Uuid,
+        own: Option<NewBase>,
+        reported: Option<(RecordId, RecordId)>,
+    ) -> Option<(Start, RecordId)> {
+        let own = own.filter(|base| base.place.timeline == timeline);
+        let own = own.map(|base| (Start::at(base.place.cursor(), base.index), base.place.record));
+        let reported =
+            reported.map(|(first, last)| (Start::at(Cursor::after(timeline, last), 0), first));
+        let all = own.into_iter().chain(reported);
+        all.filter(|(start, _)| !self.was_refused(timeline, start.stored))
+            .max_by_key(|it| it.0.stored)
+    }
+
+    /// Returns the start for the rest of the store's newest timeline. Only a base has a cursor that the servers accept there.
+    fn previous(&self, listed: &Timelines) -> Option<Start> {
+        let timeline = listed.all.last()?;
+        let end = End::of(timeline).filter(|_| !self.was_refused(timeline.id, 0))?;
+        let start = Start::at(Cursor::after(timeline.id, end.base.record), end.base.summary.index);
+        Some(Start { stored: end.index(), ..start })
+    }
+
+    /// Returns the position at the end of a store, unless the store has records that the cluster has lost.
+    async fn continue_at(
+        &self,
+        timeline: &StoredTimeline,
+        end: &End<'_>,
+        status: &Status,
+    ) -> Result<Start, ReadError> {
+        let objects = timeline.objects.iter().map(|object| object.name.last);
+        let highest = objects.chain(timeline.all_bases().map(|base| base.record.index)).max();
+        if highest > Some(status.last.index) {
+            let (current, status) = self.backup.source.status(Consistency::Consistent).await?;
+            if current.id == timeline.id && highest > Some(status.last.index) {
+                return Err(ReadError::Diverged);
+            }
+        }
+        let record = match end.object {
+            None => end.base.record,
+            Some(object) => self.last_record(object, end.base, status).await?,
+        };
+        Ok(Start::at(Cursor::after(timeline.id, record), end.base.summary.index))
+    }
+
+    /// Returns the last record of an object, whose name has the index but not the time.
+    async fn last_record(
+        &self,
+        object: &StoredChanges,
+        base: &Base,
+        status: &Status,
+    ) -> Result<RecordId, ReadError> {
+        let ChangeName { timeline, last, .. } = object.name;
+        let own = self.stored.filter(|own| own.timeline == timeline).map(|own| own.record);
+        let reported = self.reported(status, timeline).map(|(_, last)| last);
+        if let Some(known) = own.into_iter().chain(reported).find(|record| record.index == last) {
+            return Ok(known);
+        }
+        if let Some(read) = self.read_last_record(object.name).await {
+            return Ok(read);
+        }
+        let record = if status.last.index == last {
+            status.last
+        } else {
+            let after = After::Index(timeline, last - 1);
+            let request = Request { after, upto: Some(last), wait: Duration::ZERO, stored: None };
+            let page = match self.backup.source.read(request.clone()).await? {
+                None => self.backup.source.read_with(&request, Consistency::Consistent).await?,
+                page => page,
+            };
+            page.ok_or(ReadError::Diverged)?.end.record
+        };
+        // A record that was made after the upload is another one. A store whose clock is before its base tells nothing.
+        let time = |record: RecordId| Duration::from_millis(record.time_ms);
+        let uploaded = object.modified_at.duration_since(UNIX_EPOCH).unwrap_or_default();
+        let is_later = (time(base.record)..time(record)).contains(&(uploaded + CLOCK_SKEW_MAX));
+        if is_later { Err(ReadError::Diverged) } else { Ok(record) }
+    }
+
+    /// Reads the last record of an object that isn't encrypted.
+    async fn read_last_record(&self, name: ChangeName) -> Option<RecordId> {
+        if name.encrypted {
+            return None;
+        }
+        let find = move |input: Box<dyn Read + Send>| {
+            let (mut reader, mut last) = (ChangeReader::new(name, input, None).ok()?, None);
+            while let Some(block) = reader.next_block().ok()? {
+                last = Some(block);
+            }
+            Some(store::history::decode(&last?).last()?.ok()?.id())
+        };
+        let content = take::within(STORE_TIMEOUT, self.store.get_changes(name)).await.ok()?;
+        let (record, _) = read_content(content, self.backup.checking, find).await.ok()?;
+        record.filter(|record| record.index == name.last)
+    }
+}

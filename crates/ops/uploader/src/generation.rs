@@ -1,0 +1,75 @@
+//! The cluster's generation, which an agent shows in its statistics; `docs/internals/generations.md` has the design.
+//!
+//! It is in no snapshot, so a copy or a rebuild has another one, while a restore into the same cluster keeps it.
+
+use std::fmt;
+use std::time::Duration;
+
+use client::Client;
+use tokio::time::{sleep, timeout};
+use uuid::Uuid;
+
+use super::Settings;
+use backup::Branch;
+
+/// How long a snapshot waits for the generation. The first leader of a cluster starts one within moments.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+const RETRY_DELAY: Duration = Duration::from_millis(250);
+
+/// What the server in which the engine runs knows of its cluster.
+pub trait OwnServer: fmt::Debug + Send + Sync {
+    /// Returns the id and the rank of its generation, once it has one.
+    fn generation(&self) -> Option<(u32, u64)>;
+
+    /// Returns the recent timelines; `None` until the upgrade is finished. From then on the backup uses no key.
+    fn timelines(&self) -> Option<Vec<Uuid>>;
+}
+
+/// Returns the generation; `None` if the agents are of a release without one, or the token may not read it.
+pub(super) async fn read(client: &Client, settings: &Settings) -> Option<Branch> {
+    Some(read_ranked(client, settings).await?.0)
+}
+
+/// Like [`read`], with the rank. Agents before 0.6.0 don't show that.
+pub(super) async fn read_ranked(
+    client: &Client,
+    settings: &Settings,
+) -> Option<(Branch, Option<u64>)> {
+    let attempts = async {
+        loop {
+            let found = match &settings.server {
+                Some(it) => it.generation().map(|(id, rank)| (Branch::Generation(id), Some(rank))),
+                None => match statistics(client, settings).await {
+                    Ok(None) | Err(client::Error::Unexpected { code: 400..500, .. }) => {
+                        return None;
+                    }
+                    // It is `-` while the servers have none yet.
+                    Ok(Some((id, rank))) => id.parse().ok().map(|branch| (branch, rank)),
+                    Err(_) => None,
+                },
+            };
+            if found.is_some() {
+                return found;
+            }
+            sleep(RETRY_DELAY).await;
+        }
+    };
+    timeout(TIMEOUT, attempts).await.ok().flatten()
+}
+
+async fn statistics(
+    client: &Client,
+    settings: &Settings,
+) -> Result<Option<(String, Option<u64>)>, client::Error> {
+    let wanted = &settings.datacenter;
+    // An agent knows only the generation of its own datacenter.
+    if !wanted.is_empty()
+        && !client.agent_node_and_datacenter().await?.1.eq_ignore_ascii_case(wanted)
+    {
+        return Ok(None);
+    }
+    let mut section = client.agent_stats().await?.remove("consul").unwrap_or_default();
+    let rank = section.get("generation_rank").and_then(|it| it.parse().ok());
+    Ok(section.remove("generation").map(|id| (id, rank)))
+}

@@ -1,0 +1,256 @@
+//! Removes old snapshots after a new one was saved, except for those that are [held](backup::find_holds).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Read;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::{FutureExt, TryFutureExt};
+use jiff::Timestamp;
+use tokio::time::Instant;
+
+use super::leader_lock::LeaderLock;
+use super::removal::remove_all;
+use super::retain::expired_snapshots;
+use super::standing::{Conclusions, Reach};
+use super::take::{DestinationError, LONG_STORE_TIMEOUT, STORE_TIMEOUT, with_timeout};
+use super::verify::read_stored;
+use super::{Destination, Settings, VerifyMode, identity};
+use backup::Writer;
+use backup::holds_to_record;
+use backup::stores::StoredSnapshot;
+use backup::{Depth, Hold, HoldReason, Listed, Name, Note, NoteState, Summary, Survey, find_holds};
+use snapshots::SnapshotError;
+use snapshots::seal::{DecryptionError, SnapshotReader};
+use snapshots::verify_with;
+
+/// The time after which a step of a rotation leaves the rest to the next one.
+const ROTATION_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+
+/// The rotation at one destination.
+pub(super) struct Rotation<'a> {
+    pub(super) settings: &'a Settings,
+    pub(super) place: &'a Destination,
+    pub(super) lock: &'a LeaderLock<'a>,
+    /// The key of the cluster's identity.
+    pub(super) identity_key: &'a str,
+    pub(super) checking: VerifyMode,
+    pub(super) now: Timestamp,
+}
+
+/// The result of a rotation.
+#[derive(Debug, Default)]
+pub(super) struct Rotated {
+    /// The id of the newest snapshot, which another instance may have saved.
+    pub(super) newest: Option<u64>,
+    /// The held snapshots; `None` if not all snapshots could be examined.
+    pub(super) holds: Option<BTreeMap<Name, HoldReason>>,
+    /// Why snapshots remain that may have expired.
+    pub(super) failures: Vec<DestinationError>,
+}
+
+/// The snapshots that were examined, oldest first.
+#[derive(Default)]
+struct Examined {
+    listed: Vec<Listed>,
+    /// The files without a note that are no valid archives, so that nothing can be restored from them.
+    damaged: Vec<Name>,
+    /// Why the older snapshots are missing here. They stay, since any snapshot can be the reason to hold older ones.
+    failure: Option<DestinationError>,
+}
+
+/// What a file without a note turns out to be.
+enum Content {
+    Snapshot(Box<Note>),
+    Damaged,
+    /// It is encrypted, or has records that this release can't restore.
+    Unknown,
+}
+
+impl Rotation<'_> {
+    /// Removes the snapshots that are neither held nor kept by the retention rules, as long as the lock is held.
+    ///
+    /// `saved` and all newer snapshots are kept in any case, and so are those of another cluster.
+    pub(super) async fn run(&self, saved: Listed) -> Rotated {
+        let (store, name) = (&self.place.store, saved.stored.name);
+        let read = async {
+            let mut survey = Survey::read(&**store, Depth::All).await?;
+            survey.insert(saved);
+            let (writer, reach) = (Writer::Saved(name), Reach::Retention(u64::MAX));
+            Ok((
+                Conclusions::read(self.settings, self.place, &survey, writer, reach).await?,
+                survey,
+            ))
+        };
+        let (standing, survey) = match with_timeout(LONG_STORE_TIMEOUT, store, read).await {
+            Ok(read) => read,
+            Err(error) => return Rotated { failures: vec![error], ..Rotated::default() },
+        };
+        let newest = survey.snapshots.last().map(|snapshot| snapshot.stored.name.id);
+        if let Some(conflict) = survey.unreadable_record() {
+            let failures = vec![DestinationError::Conflict(store.describe(), conflict)];
+            return Rotated { newest, holds: None, failures };
+        }
+        let (permit, retention) = (standing.permit(&survey), standing.rules.retention);
+        let mut own = survey.snapshots;
+        own.retain(|it| it.stored.name <= name && !permit.foreign.contains(&it.stored.name));
+        let Some(saved) = own.pop().filter(|_| !retention.keeps_all()) else {
+            return Rotated { newest, holds: Some(BTreeMap::new()), failures: Vec::new() };
+        };
+        let Examined { mut listed, damaged, failure } = self.examine(own).await;
+        listed.push(saved);
+        let holds = find_holds(&listed);
+        let (objects, uploads) = (&standing.changes.objects, self.settings.continuous.is_some());
+        let mut expired = expired_snapshots(&listed, damaged, standing.rules, objects, uploads);
+        expired.retain(|name| !permit.spared.contains(name));
+        let is_complete = failure.is_none();
+        let mut failures = Vec::from_iter(failure);
+        // Until the holds are recorded, the snapshots that show the loss must stay too.
+        match self.record(&listed).await {
+            Ok(()) => failures.extend(self.remove(expired).await),
+            Err(error) => failures.push(error),
+        }
+        Rotated { newest, holds: is_complete.then_some(holds), failures }
+    }
+
+    /// Reads the snapshots that have no note.
+    async fn examine(&self, listed: Vec<Listed>) -> Examined {
+        let store = &self.place.store;
+        let mut examined = Examined::default();
+        let begun = Instant::now();
+        let out_of_time = || DestinationError::ExaminationTimedOut(store.describe());
+        for Listed { stored, note } in listed.into_iter().rev() {
+            let content = match note {
+                NoteState::Present(_) => Ok(None),
+                NoteState::Unreadable(error) => {
+                    examined.failure = Some(DestinationError::Store(store.describe(), error));
+                    break;
+                }
+                NoteState::Missing | NoteState::Invalid(_)
+                    if begun.elapsed() > ROTATION_TIMEOUT =>
+                {
+                    Err(out_of_time())
+                }
+                NoteState::Missing | NoteState::Invalid(_) => self.read(stored).await.map(Some),
+            };
+            match content {
+                Ok(None | Some(Content::Unknown)) => examined.listed.push(Listed { stored, note }),
+                Ok(Some(Content::Snapshot(note))) => {
+                    // Without the note, the next rotation reads the snapshot again.
+                    if let Err(error) = self.write_note(stored.name, &note).await {
+                        tracing::debug!("cannot write the note of {}: {error}", stored.name);
+                    }
+                    examined.listed.push(Listed { stored, note: NoteState::Present(note) });
+                }
+                Ok(Some(Content::Damaged)) => examined.damaged.push(stored.name),
+                Err(error) => {
+                    examined.failure = Some(error);
+                    break;
+                }
+            }
+        }
+        examined.listed.reverse();
+        examined
+    }
+
+    /// Downloads and loads a snapshot.
+    async fn read(&self, stored: StoredSnapshot) -> Result<Content, DestinationError> {
+        if stored.name.encrypted {
+            return Ok(Content::Unknown);
+        }
+        let (key, blank) = (self.identity_key.to_owned(), Note::unverified(&stored, self.now));
+        let load = move |input: Box<dyn Read + Send>| {
+            let input = match SnapshotReader::new(input, None) {
+                Ok(input) => input,
+                Err(DecryptionError::Truncated) => return Content::Damaged,
+                Err(_) => return Content::Unknown,
+            };
+            let mut cluster = None;
+            match verify_with(input, identity::finder(&key, &mut cluster)) {
+                Ok(verification) => {
+                    let summary = Some(Summary::from_digest(&verification.loaded));
+                    Content::Snapshot(Box::new(Note { summary, cluster, failure: None, ..blank }))
+                }
+                Err(SnapshotError::Archive(_)) => Content::Damaged,
+                Err(SnapshotError::State(_) | SnapshotError::RestoreRejected(_)) => {
+                    Content::Unknown
+                }
+            }
+        };
+        let store = &self.place.store;
+        match read_stored(store, stored.name, self.checking, load).await {
+            Ok((content, size)) if size == stored.size => Ok(content),
+            Ok((_, received)) => Err(DestinationError::Size {
+                store: store.describe(),
+                name: stored.name,
+                listed: stored.size,
+                received,
+            }),
+            Err(error) => Err(DestinationError::Store(store.describe(), error)),
+        }
+    }
+
+    /// Records the holds that later snapshots wouldn't show any more, once the cluster has grown.
+    ///
+    /// The notes of a cluster with another identity stay as they are: its own agent may be rotating them.
+    /// The oldest come first, since a recorded loss says that the snapshots before it were measured.
+    async fn record(&self, listed: &[Listed]) -> Result<(), DestinationError> {
+        let holds = holds_to_record(listed);
+        for snapshot in listed {
+            let Some(&hold) = holds.get(&snapshot.stored.name) else { continue };
+            let is_evident = snapshot.note.present().is_some_and(|note| {
+                note.hold == Some(hold)
+                    || matches!(note.hold, Some(Hold::Held(_)))
+                    || (hold == Hold::Held(HoldReason::OtherCluster) && note.cluster.is_some())
+            });
+            if !is_evident
+                && self.lock.is_held()
+                && let Some(note) = snapshot.note_with(hold, self.now)
+            {
+                self.write_note(snapshot.stored.name, &note).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn write_note(&self, name: Name, note: &Note) -> Result<(), DestinationError> {
+        let store = &self.place.store;
+        with_timeout(STORE_TIMEOUT, store, store.write_note(name, Bytes::from(note.encode()))).await
+    }
+
+    /// Removes snapshots, and returns the errors.
+    async fn remove(&self, names: Vec<Name>) -> Vec<DestinationError> {
+        let store = &self.place.store;
+        let begun = Instant::now();
+        // After the lock is lost, the new leader decides what to remove.
+        let may_go_on = || self.lock.is_held() && begun.elapsed() <= ROTATION_TIMEOUT;
+        let remove = |at: usize| {
+            let name = names[at];
+            store
+                .remove(name)
+                .inspect_ok(move |()| tracing::debug!("Removed snapshot {}", name.id))
+                .boxed()
+        };
+        let errors = remove_all(names.len(), 1, &may_go_on, &remove).await;
+        errors.into_iter().map(|error| DestinationError::Store(store.describe(), error)).collect()
+    }
+}
+
+/// Describes the held snapshots of a destination and how to release them; `None` if there are none.
+pub(super) fn describe_holds(
+    place: &Destination,
+    holds: &BTreeMap<Name, HoldReason>,
+) -> Option<String> {
+    let ((oldest, _), (newest, _)) = (holds.first_key_value()?, holds.last_key_value()?);
+    let snapshots = match holds.len() {
+        1 => format!("the snapshot {newest} is"),
+        count => format!("{count} snapshots, {oldest} to {newest}, are"),
+    };
+    let reasons: BTreeSet<&HoldReason> = holds.values().collect();
+    let reasons: Vec<String> = reasons.into_iter().map(HoldReason::to_string).collect();
+    Some(format!(
+        "{snapshots} {}, and held from rotation; restore what you need, then run: consul snapshot release {}",
+        reasons.join(" or "),
+        place.arguments
+    ))
+}

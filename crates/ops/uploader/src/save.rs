@@ -1,0 +1,400 @@
+//! Saves a snapshot to one destination: uploads and verifies it, writes its note, and removes old snapshots.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use bytes::Bytes;
+use jiff::Timestamp;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::continuous::NewBase;
+use super::leader_lock::{LeaderLock, NotConfirmed};
+use super::rotate::{Rotated, Rotation, describe_holds};
+use super::standing::{self, Conclusions, Reach};
+use super::take::{
+    LONG_STORE_TIMEOUT, PATIENCE, STORE_TIMEOUT, Share, Taken, Taker, Ticket, with_timeout, within,
+};
+use super::term::{LeadershipEnd, Term};
+use super::verify::{Expected, verify};
+use super::{Destination, Outcome, VerifyMode, identity, metrics, status};
+use backup::Writer;
+use backup::elapsed_after;
+use backup::stores::{StoreError, StoredSnapshot, Upload};
+use backup::{Conflict, Depth, HoldReason, Listed, Name, NoteState, Rules, Survey};
+use backup::{Note, Summary};
+use snapshots::seal::{Identities, Recipient};
+
+/// How long the note of a snapshot waits for the store's owner and rules.
+const SURVEY_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How long to wait for a store to abort or publish an upload while the agent is stopping.
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Why a destination has no new snapshot.
+pub(super) enum SaveError {
+    Ended(LeadershipEnd),
+    /// It has held up another destination.
+    CutOff,
+    /// The servers have sent none, or don't confirm the lock.
+    Servers(String),
+    Store(StoreError),
+    /// An error during publication, so the store may have it.
+    MaybePublished(StoreError, Box<Fresh>),
+}
+
+impl From<LeadershipEnd> for SaveError {
+    fn from(end: LeadershipEnd) -> Self {
+        Self::Ended(end)
+    }
+}
+
+/// A snapshot that was just published.
+pub(super) struct Fresh {
+    pub(super) name: Name,
+    pub(super) began: Instant,
+    pub(super) taken: Arc<Taken>,
+    identities: Option<Identities>,
+    recipients: Vec<Recipient>,
+    /// The id and the elapsed time of the snapshot that this instance has noted before, advanced to this one's start.
+    previous: Option<(u64, Duration)>,
+    /// The result of the last verification.
+    pub(super) outcome: Option<Outcome>,
+    /// The alarm if another cluster writes there too.
+    pub(super) conflict: Option<String>,
+    /// Whether the store has a note with that result.
+    pub(super) is_noted: bool,
+}
+
+/// Saves to one destination.
+pub(super) struct Saver<'a> {
+    pub(super) taker: &'a Taker<'a>,
+    /// The position of the destination in the settings.
+    pub(super) position: usize,
+    pub(super) place: &'a Destination,
+    /// The description of the held snapshots.
+    pub(super) held: Option<String>,
+    /// The id of the last snapshot that this instance has published.
+    pub(super) published: Option<u64>,
+    /// The number of bytes that the last upload has sent.
+    pub(super) sent: u64,
+    /// The id, the elapsed time and the start of the last snapshot that this instance has noted.
+    noted: Option<(u64, Duration, Instant)>,
+    /// What was logged last.
+    alarms: Vec<String>,
+    rules: Option<Rules>,
+}
+
+impl<'a> Saver<'a> {
+    pub(super) fn new(taker: &'a Taker<'a>, position: usize) -> Self {
+        let place = &taker.settings.destinations[position];
+        Self {
+            taker,
+            position,
+            place,
+            held: None,
+            published: None,
+            sent: 0,
+            noted: None,
+            alarms: Vec::new(),
+            rules: None,
+        }
+    }
+
+    /// Takes a snapshot and publishes it.
+    ///
+    /// If leadership ends, the upload is aborted. Once the lock is confirmed, a stopping agent waits for a few seconds.
+    pub(super) async fn save(
+        &mut self,
+        ticket: Ticket<'_>,
+        term: &Term<'_>,
+    ) -> Result<Fresh, SaveError> {
+        self.sent = 0;
+        let recipients = self.place.recipients(self.taker.settings);
+        let mut share =
+            term.run(ticket.order(recipients.clone())).await?.map_err(SaveError::Servers)?;
+        let Share { name, began, .. } = share;
+        let begun = term.run(within(STORE_TIMEOUT, self.place.store.begin_upload(name))).await?;
+        let mut upload = begun.map_err(SaveError::Store)?;
+        let identities = share.identities.take();
+        let taken = match term.run(self.fill(&mut *upload, share, &term.lock)).await {
+            Ok(Ok(taken)) => taken,
+            Ok(Err(error)) => return Err(abort(upload, error).await),
+            Err(end) => return Err(abort(upload, end.into()).await),
+        };
+        let published = tokio::select! {
+            biased;
+            published = within(LONG_STORE_TIMEOUT, upload.publish()) => published,
+            () = async {
+                term.stop.clone().await;
+                sleep(STOP_TIMEOUT).await;
+            } => return Err(LeadershipEnd::Stopped.into()),
+        };
+        let previous = self
+            .noted
+            .map(|(id, elapsed, at)| (id, elapsed.saturating_add(began.duration_since(at))));
+        let fresh = Fresh {
+            name,
+            began,
+            taken,
+            identities,
+            recipients,
+            previous,
+            outcome: None,
+            conflict: None,
+            is_noted: false,
+        };
+        match published {
+            Ok(()) => {
+                metrics::record_since(&metrics::SAVE, began);
+                Ok(fresh)
+            }
+            Err(error) => Err(SaveError::MaybePublished(error, Box::new(fresh))),
+        }
+    }
+
+    /// Uploads the snapshot, and confirms the lock.
+    async fn fill(
+        &mut self,
+        upload: &mut dyn Upload,
+        mut share: Share,
+        lock: &LeaderLock<'_>,
+    ) -> Result<Arc<Taken>, SaveError> {
+        while let Some(piece) = share.pieces.recv().await {
+            self.sent += piece.len() as u64;
+            within(LONG_STORE_TIMEOUT, upload.write(piece)).await.map_err(SaveError::Store)?;
+        }
+        let taken = share.end.await.map_err(|_| SaveError::CutOff)?.map_err(SaveError::Servers)?;
+        match lock.confirm().await {
+            Ok(()) => Ok(taken),
+            Err(NotConfirmed::Lost(error)) => Err(LeadershipEnd::Lost(error).into()),
+            Err(NotConfirmed::Unknown(error)) => Err(SaveError::Servers(format!(
+                "the snapshot was not published, since the lock can't be confirmed: {error}"
+            ))),
+        }
+    }
+
+    /// Verifies a snapshot, and writes a note beside it unless the store has that already.
+    pub(super) async fn verify(&mut self, fresh: &mut Fresh) {
+        let (store, name, began) = (&self.place.store, fresh.name, Instant::now());
+        let Taken { size, ref received, .. } = *fresh.taken;
+        let expected = Expected { name, size, received, identities: fresh.identities.as_ref() };
+        let outcome = match self.taker.environment.verify_mode {
+            VerifyMode::Thread => match timeout(PATIENCE, self.taker.loading.lock()).await {
+                Ok(_turn) => verify(store, &expected, VerifyMode::Thread).await,
+                Err(_) => verify(store, &expected, VerifyMode::Streamed).await,
+            },
+            mode => verify(store, &expected, mode).await,
+        };
+        metrics::record_since(&metrics::VERIFY, began);
+        let is_known = fresh
+            .outcome
+            .as_ref()
+            .is_some_and(|it| std::mem::discriminant(it) == std::mem::discriminant(&outcome));
+        if is_known && fresh.is_noted {
+            return;
+        }
+        match &outcome {
+            Outcome::Unverified(error) if !is_known => {
+                tracing::warn!("Cannot read back snapshot {} to verify it: {error}", name.id)
+            }
+            Outcome::Invalid(error) if !is_known => {
+                tracing::error!("Snapshot {} is invalid: {error}", name.id)
+            }
+            _ => {}
+        }
+        let mut note = Note { failure: outcome.reason().map(status::truncate), ..self.note(fresh) };
+        fresh.conflict = Box::pin(self.enter(fresh, &mut note)).await;
+        let written =
+            with_timeout(STORE_TIMEOUT, store, store.write_note(name, Bytes::from(note.encode())))
+                .await;
+        fresh.is_noted = written.is_ok();
+        match (written, self.taker.backup.zip(base(&note))) {
+            (Err(error), _) if !is_known => {
+                tracing::warn!("Cannot write the note of snapshot {}: {error}", name.id)
+            }
+            (Ok(()), Some((backup, base))) if !matches!(outcome, Outcome::Invalid(_)) => {
+                backup.board.add_base(self.position, base)
+            }
+            _ => {}
+        }
+        fresh.outcome = Some(outcome);
+    }
+
+    /// Enters a snapshot into this cluster's branch of a store: completes its note, and brings the owner record up to date.
+    ///
+    /// Returns the alarm if another cluster writes there too.
+    async fn enter(&mut self, fresh: &Fresh, note: &mut Note) -> Option<String> {
+        let (taker, place, name, own) = (self.taker, self.place, fresh.name, fresh.previous);
+        let (settings, saved) = (taker.settings, self.listed(fresh, note.clone()));
+        note.elapsed = Some(own.map_or(Duration::ZERO, |(_, elapsed)| elapsed));
+        // Defaults in a note would pass for the store's rules.
+        let is_known = !place.defaulted.newest || place.store.has_static_name();
+        let configured = standing::configured_rules(settings, place);
+        note.rules = is_known.then_some(configured);
+        if place.store.has_static_name() {
+            return None;
+        }
+        let read = async {
+            let mut survey = Survey::read(&*place.store, Depth::Recent).await?;
+            // Ids decide what is latest. The takeover may have missed greater ones, and not every destination has a rotation.
+            taker.update_newest(survey.snapshots.last().map(|newest| newest.stored.name.id));
+            let unreadable = survey.unreadable();
+            survey.insert(saved);
+            let standing =
+                Conclusions::read(settings, place, &survey, Writer::Saved(name), Reach::Latest);
+            Ok((standing.await?, survey, unreadable))
+        };
+        let (mut alarms, mut conflict) = (Vec::new(), None);
+        match within(SURVEY_TIMEOUT, read).await {
+            Err(error) => alarms.push(standing::unlisted_alarm(&error)),
+            Ok((_, _, Some(unreadable))) => {
+                alarms.push(standing::conflict_alarm(place, &unreadable, None))
+            }
+            Ok((standing, survey, None)) => {
+                note.rules = Some(standing.rules);
+                let retention = standing.rules.retention;
+                if self.rules.replace(standing.rules) != note.rules
+                    && retention != configured.retention
+                {
+                    let store = place.store.describe();
+                    tracing::info!(
+                        "{store}: its recorded rules replace the defaults, and keep the {} newest snapshots",
+                        retention.newest
+                    );
+                }
+                if let Some((older, newer)) = previous(&survey, &standing, name)
+                    && own.is_none_or(|(id, _)| id != older.stored.name.id)
+                {
+                    note.elapsed = Some(elapsed_after(older, newer, settings.interval));
+                }
+                let (timelines, branch) =
+                    (standing.timelines(&survey), standing.ownership.writer());
+                let own = branch.map(|it| (it, note.history.map(|it| it.timeline)));
+                let alarm = standing::latest_alarm(place, &timelines, own);
+                let has_rival =
+                    timelines.conflict.is_some_and(|it| !matches!(it, Conflict::Unreadable { .. }));
+                conflict = alarm.clone().filter(|_| has_rival);
+                alarms.extend(alarm.filter(|_| has_rival || taker.backup.is_some()));
+                alarms.extend(standing.record(place, &survey, taker.rng.instance_id()).await);
+            }
+        }
+        self.noted = Some((name.id, note.elapsed.unwrap_or_default(), fresh.began));
+        match taker.backup {
+            Some(backup) => backup.board.set_alarms(self.position, &*place.store, alarms),
+            None => {
+                standing::log_new(&*place.store, &self.alarms, &alarms);
+                self.alarms = alarms;
+            }
+        }
+        conflict
+    }
+
+    /// Returns a new snapshot as a listing would have it.
+    fn listed(&self, fresh: &Fresh, note: Note) -> Listed {
+        let (size, modified_at) = (fresh.taken.size, SystemTime::from(self.now()));
+        let stored = StoredSnapshot { name: fresh.name, size, modified_at, has_note: true };
+        Listed { stored, note: NoteState::Present(Box::new(note)) }
+    }
+
+    /// Returns the note of a snapshot, without what depends on the destination.
+    fn note(&self, fresh: &Fresh) -> Note {
+        let Taken { size, received, origin } = &*fresh.taken;
+        Note {
+            id: fresh.name.id,
+            summary: Some(Summary::from_digest(received)),
+            cluster: origin.cluster.clone(),
+            history: origin.history,
+            exclude_prefixes: origin.exclude_prefixes.clone(),
+            size: *size,
+            checked_at: self.now(),
+            failure: None,
+            rules: None,
+            generation: origin.generation,
+            rank: origin.rank,
+            follows: origin.follows.clone(),
+            recipients: standing::texts(&fresh.recipients),
+            elapsed: None,
+            hold: None,
+        }
+    }
+
+    /// Removes old snapshots, unless the new one is invalid: then they may be the only valid ones.
+    pub(super) async fn rotate_after(&mut self, fresh: &Fresh, lock: &LeaderLock<'_>) {
+        if matches!(fresh.outcome, Some(Outcome::Verified | Outcome::Unverified(_))) {
+            let note =
+                Note { elapsed: self.noted.map(|(_, elapsed, _)| elapsed), ..self.note(fresh) };
+            let is_verified = fresh.outcome == Some(Outcome::Verified);
+            let base =
+                base(&note).filter(|_| fresh.is_noted).map(|it| NewBase { is_verified, ..it });
+            if let Some(error) = self.rotate(self.listed(fresh, note), base, lock).await {
+                tracing::warn!("Cannot remove old snapshots: {error}");
+            }
+        }
+    }
+
+    /// Removes what has expired before a snapshot, and returns why something stays.
+    pub(super) async fn rotate(
+        &mut self,
+        saved: Listed,
+        base: Option<NewBase>,
+        lock: &LeaderLock<'_>,
+    ) -> Option<String> {
+        let (taker, place, mut rotated) = (self.taker, self.place, Rotated::default());
+        if !place.retention.keeps_all() {
+            let (settings, checking, now) =
+                (taker.settings, taker.environment.verify_mode, self.now());
+            let identity_key = &identity::key(settings);
+            let rotation = Rotation { settings, place, lock, identity_key, checking, now };
+            rotated = Box::pin(rotation.run(saved)).await;
+        }
+        // Another instance may have saved a newer snapshot; the next id must be greater.
+        taker.update_newest(rotated.newest);
+        rotated.holds.iter().for_each(|holds| self.set_holds(holds));
+        if let Some((backup, base)) = taker.backup.zip(base) {
+            backup.board.start_upkeep(self.position, base);
+        }
+        rotated.failures.split_first().map(|(error, others)| match others.len() {
+            0 => error.to_string(),
+            count => format!("{error}; {count} more old snapshots could not be removed"),
+        })
+    }
+
+    pub(super) fn set_holds(&mut self, holds: &BTreeMap<Name, HoldReason>) {
+        self.held = describe_holds(self.place, holds);
+        self.held.iter().for_each(|text| tracing::warn!("{}: {text}", self.place.store.describe()));
+    }
+
+    fn now(&self) -> Timestamp {
+        timestamp(self.taker.environment.clock.now())
+    }
+}
+
+async fn abort(upload: Box<dyn Upload>, error: SaveError) -> SaveError {
+    let _ = timeout(STOP_TIMEOUT, upload.abort()).await;
+    error
+}
+
+/// Returns the snapshot of a note as a base for changes.
+pub(super) fn base(note: &Note) -> Option<NewBase> {
+    let (place, index) = (note.history?, note.summary.as_ref()?.index);
+    Some(NewBase { place, index, id: note.id, is_verified: note.failure.is_none() })
+}
+
+/// Returns the noted snapshot before a new one, of the same branch if there is any, and the new one.
+fn previous<'a>(
+    survey: &'a Survey,
+    standing: &Conclusions,
+    name: Name,
+) -> Option<(&'a Listed, &'a StoredSnapshot)> {
+    let at = survey.snapshots.iter().rposition(|snapshot| snapshot.stored.name == name)?;
+    let older = survey.snapshots[..at].iter().filter(|snapshot| snapshot.summary().is_some());
+    let ownership = &standing.ownership;
+    let older = older.max_by_key(|snapshot| ownership.branch_of(snapshot) == ownership.writer())?;
+    Some((older, &survey.snapshots[at].stored))
+}
+
+/// Converts nanoseconds since 1970 to a timestamp.
+pub(super) fn timestamp(ns: u64) -> Timestamp {
+    Timestamp::from_nanosecond(ns.into()).unwrap_or(Timestamp::MAX)
+}

@@ -1,0 +1,194 @@
+//! The history of the simulated cluster: keys of its own, their records, and the routes that read them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use model::history::{
+    Cursor, Image, Kind, Origin, Record, RecordId, RowChange, Slot, Stamp, Timeline,
+};
+use model::{Index, KvEntry, KvParts};
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+use snapshots::fixtures::archive_at;
+
+/// The number of parts in a response, each of which has one change.
+const PAGE: usize = 5;
+
+/// The response to an export: the status, the cursor, whether there is more, and the body.
+pub(super) type Exported = (u16, Cursor, bool, Vec<u8>);
+
+#[derive(Debug)]
+pub(super) struct Journal {
+    pub(super) origin: Origin,
+    timeline: Arc<Timeline>,
+    records: Vec<Record>,
+    keys: BTreeMap<String, KvEntry>,
+    /// The number of records and timelines that were ever made, which makes their times and ids unique.
+    made: u64,
+    /// The records up to this index have expired.
+    pub(super) expired: Index,
+    archives: BTreeMap<String, Value>,
+}
+
+impl Journal {
+    pub(super) fn new(id: u128) -> Self {
+        let (id, origin) = (Uuid::from_u128(id << 64), Origin::Bootstrap);
+        let mut journal = Self {
+            origin,
+            timeline: Arc::new(Timeline { id, origin, first_index: 0, exclude_prefixes: vec![] }),
+            records: Vec::new(),
+            keys: BTreeMap::new(),
+            made: 0,
+            expired: 0,
+            archives: BTreeMap::new(),
+        };
+        journal.start_timeline(origin);
+        journal
+    }
+
+    pub(super) fn end(&self) -> Cursor {
+        Cursor::after(self.timeline.id, self.records.last().map(Record::id).unwrap_or_default())
+    }
+
+    /// Every other log entry has no record.
+    fn next_index(&self) -> Index {
+        self.end().record.index + 2
+    }
+
+    fn append(&mut self, changes: Vec<RowChange>) -> Index {
+        self.made += 1;
+        let index = self.next_index();
+        self.records.push(Record {
+            index,
+            timeline: self.timeline.id,
+            previous: self.end().record,
+            at_ms: 0,
+            stamp: Stamp { time_ms: 1_000_000 + self.made, ..Stamp::default() },
+            operation: "test".into(),
+            offset: 0,
+            total: u32::try_from(changes.len()).unwrap(),
+            changes,
+        });
+        index
+    }
+
+    pub(super) fn start_timeline(&mut self, origin: Origin) {
+        let (id, first_index) =
+            (Uuid::from_u128(self.timeline.id.as_u128() + 1), self.next_index());
+        self.timeline = Arc::new(Timeline { id, origin, first_index, exclude_prefixes: vec![] });
+        self.origin = origin;
+        let after = Slot::Present(Image::Timeline(Arc::clone(&self.timeline)));
+        let (kind, before) = (Kind::History, Slot::Absent);
+        self.append(vec![RowChange { kind, name: "timeline".into(), before, after }]);
+    }
+
+    /// Writes keys in one record, and returns its index.
+    pub(super) fn write(&mut self, keys: &[&str]) -> Index {
+        let modify_index = self.next_index();
+        let value = modify_index.to_be_bytes();
+        let change = |key: &&str| {
+            let parts = KvParts { key: key.as_bytes(), value: &value, ..KvParts::default() };
+            let entry = KvEntry::new(&KvParts { create_index: 1, modify_index, ..parts });
+            let before = self.keys.insert((*key).to_owned(), entry.clone()).map(Image::Kv).into();
+            let after = Slot::Present(Image::Kv(entry));
+            RowChange { kind: Kind::Kv, name: (*key).into(), before, after }
+        };
+        let changes = keys.iter().map(change).collect();
+        self.append(changes)
+    }
+
+    /// Makes a record of a session, without images.
+    pub(super) fn write_session(&mut self) -> Index {
+        let (before, after) = (Slot::Absent, Slot::Absent);
+        self.append(vec![RowChange { kind: Kind::Session, name: "s".into(), before, after }])
+    }
+
+    /// Forgets the last record. Its keys stay, like changes that a bug has not recorded.
+    pub(super) fn lose_record(&mut self) {
+        self.records.pop();
+        self.archives.clear();
+    }
+
+    pub(super) fn purge_last_record(&mut self) {
+        self.records.last_mut().unwrap().changes[0].before = Slot::Purged;
+    }
+
+    pub(super) fn archive(&self) -> Vec<u8> {
+        let mut records = Vec::new();
+        for entry in self.keys.values() {
+            store::archive::Record::Kv(entry.parts()).encode(&mut records);
+        }
+        archive_at(self.end().record.index + 1, &records)
+    }
+
+    /// Returns the index that was reported for a destination.
+    pub(super) fn reported(&self, destination: &str) -> Option<Index> {
+        self.archives.get(destination)?["Index"].as_u64()
+    }
+
+    pub(super) fn report(&mut self, stored: &str) {
+        let fields: Vec<&str> = stored.splitn(6, ',').collect();
+        let number = |at: usize| fields[at].parse::<u64>().unwrap();
+        let archive = json!({
+            "Destination": fields[5], "Timeline": fields[0], "LagSeconds": 0,
+            "FirstIndex": number(1), "FirstTime": time(number(2)), "Index": number(3), "Time": time(number(4)),
+        });
+        self.archives.insert(fields[5].to_owned(), archive);
+    }
+
+    pub(super) fn status(journal: Option<&Self>) -> String {
+        let end = journal.map(|it| it.end().record).unwrap_or_default();
+        let status = json!({
+            "Enabled": journal.is_some(),
+            "Timeline": journal.map(|it| it.timeline.id.to_string()).unwrap_or_default(),
+            "Origin": journal.map_or("", |it| it.origin.name()),
+            "TimelineIndex": journal.map_or(0, |it| it.timeline.first_index),
+            "ExcludePrefixes": [], "FirstIndex": 0, "FirstTime": "", "Bytes": 0, "Gaps": [],
+            "LastIndex": end.index, "LastTime": time(end.time_ms),
+            "Archives": Vec::from_iter(journal.iter().flat_map(|it| it.archives.values())),
+        });
+        status.to_string()
+    }
+
+    pub(super) fn export(&self, after: &str, upto: Index) -> Exported {
+        let at_index = || {
+            let record = RecordId { index: after.parse().unwrap(), time_ms: 0 };
+            Cursor::after(self.timeline.id, record)
+        };
+        let mut cursor = after.parse().unwrap_or_else(|_| at_index());
+        let from = cursor;
+        let refuse = |reason: &str| {
+            let (from, end) = (from.record.index + 1, self.end());
+            let body = json!({"Reason": reason, "From": from, "To": self.expired, "Cursor": end.to_string()});
+            (410, end, false, body.to_string().into_bytes())
+        };
+        let is_anchor = |it: &Record| (it.timeline, it.id()) == (from.timeline, from.record);
+        if from.record.time_ms > 0 && !self.records.iter().any(is_anchor) {
+            return refuse("diverged");
+        }
+        if from.record.index < self.expired {
+            return refuse("expired");
+        }
+        let records =
+            self.records.iter().filter(|it| it.timeline == from.timeline && it.index <= upto);
+        let parts = records.flat_map(|record| {
+            (0..).zip(&record.changes).map(|(offset, it)| record.part(offset, vec![it.clone()]))
+        });
+        let mut parts =
+            parts.filter(|it| (it.index, it.offset) >= (from.record.index, from.position));
+        let mut body = Vec::new();
+        for part in parts.by_ref().take(PAGE) {
+            store::history::encode(&part, &mut body);
+            cursor = Cursor::after_part(&part);
+        }
+        if body.is_empty() && from.timeline != self.timeline.id {
+            return refuse("timeline");
+        }
+        (200, cursor, parts.next().is_some(), body)
+    }
+}
+
+fn time(ms: u64) -> String {
+    jiff::Timestamp::from_millisecond(ms.try_into().unwrap()).unwrap().to_string()
+}

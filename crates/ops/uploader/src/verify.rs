@@ -1,0 +1,185 @@
+//! Verifies a stored snapshot: reads it back, decrypts and loads it, and compares the result with what was received.
+
+use std::collections::BTreeSet;
+use std::io::{self, Read};
+use std::sync::Arc;
+
+use futures::StreamExt;
+use tokio::time::timeout;
+
+use super::take::{STORE_TIMEOUT, within};
+use super::{Outcome, VerifyMode};
+use backup::Name;
+use backup::stores::{Content, Store, StoreError};
+use snapshots::StreamVerifier;
+use snapshots::seal::{Identities, SnapshotReader};
+use snapshots::{SnapshotDigest, SnapshotError, verify_restore};
+
+/// The expected properties of a stored snapshot.
+#[derive(Debug)]
+pub(super) struct Expected<'a> {
+    pub(super) name: Name,
+    /// The size of the stored file, in bytes.
+    pub(super) size: u64,
+    /// The metadata and digest of what was received.
+    pub(super) received: &'a SnapshotDigest,
+    /// The identity that decrypts it, if it is encrypted.
+    pub(super) identities: Option<&'a Identities>,
+}
+
+/// Why verification failed.
+enum VerifyError {
+    /// The snapshot can't be read.
+    Unreadable(String),
+    /// The stored snapshot is invalid or a different one.
+    Mismatch(String),
+}
+
+/// Verifies a stored snapshot.
+pub(super) async fn verify(
+    store: &Arc<dyn Store>,
+    expected: &Expected<'_>,
+    checking: VerifyMode,
+) -> Outcome {
+    match check_stored(store, expected, checking).await {
+        Ok(()) => Outcome::Verified,
+        Err(VerifyError::Unreadable(reason)) => Outcome::Unverified(reason),
+        Err(VerifyError::Mismatch(reason)) => {
+            let place = store.describe();
+            Outcome::Invalid(format!("{place}: {} {reason}", expected.name))
+        }
+    }
+}
+
+async fn check_stored(
+    store: &Arc<dyn Store>,
+    expected: &Expected<'_>,
+    checking: VerifyMode,
+) -> Result<(), VerifyError> {
+    let identities = expected.identities.cloned();
+    let work = move |read: Box<dyn Read + Send>| load(read, identities.as_ref(), checking);
+    // If the download was interrupted, the snapshot may still be valid.
+    let (verdict, size) = read_stored(store, expected.name, checking, work)
+        .await
+        .map_err(|error| VerifyError::Unreadable(format!("{}: {error}", store.describe())))?;
+    let loaded =
+        verdict.map_err(|error| VerifyError::Mismatch(format!("can't be restored: {error}")))?;
+    if let Some(text) = difference(expected.received, &loaded) {
+        return Err(VerifyError::Mismatch(text));
+    }
+    if size != expected.size {
+        let sent = expected.size;
+        let text = format!("has {size} bytes, but {sent} were sent");
+        return Err(VerifyError::Mismatch(text));
+    }
+    Ok(())
+}
+
+/// Downloads a snapshot into `work`. Returns its result and the number of bytes.
+pub(super) async fn read_stored<T: Send + 'static>(
+    store: &Arc<dyn Store>,
+    name: Name,
+    checking: VerifyMode,
+    work: impl FnOnce(Box<dyn Read + Send>) -> T + Send + 'static,
+) -> Result<(T, u64), StoreError> {
+    let stored = within(STORE_TIMEOUT, store.get(name)).await?;
+    read_content(stored, checking, work).await.map_err(|error| StoreError::Failed {
+        what: format!("cannot download {name}"),
+        why: error.to_string(),
+    })
+}
+
+/// Passes a download into `work`. Returns its result and the number of bytes.
+pub(super) async fn read_content<T: Send + 'static>(
+    stored: Content,
+    checking: VerifyMode,
+    work: impl FnOnce(Box<dyn Read + Send>) -> T + Send + 'static,
+) -> io::Result<(T, u64)> {
+    let (verifier, mut content) = StreamVerifier::tee(checking, work, stored);
+    let arrived = drain(&mut content).await;
+    drop(content);
+    let verdict = verifier.await;
+    Ok((verdict, arrived?))
+}
+
+/// Reads the whole stream and returns its length.
+async fn drain(content: &mut Content) -> io::Result<u64> {
+    let mut size = 0;
+    loop {
+        let piece = timeout(STORE_TIMEOUT, content.next()).await;
+        match piece.map_err(|_| io::Error::other("the download stalled"))?.transpose()? {
+            Some(piece) => size += piece.len() as u64,
+            None => return Ok(size),
+        }
+    }
+}
+
+fn load(
+    mut input: impl Read,
+    identities: Option<&Identities>,
+    checking: VerifyMode,
+) -> Result<SnapshotDigest, SnapshotError> {
+    let check = |input: &mut dyn Read| match checking {
+        VerifyMode::Streamed => snapshots::digest(input),
+        VerifyMode::Thread | VerifyMode::Inline => verify_restore(input),
+    };
+    match identities {
+        None => check(&mut input),
+        Some(_) => {
+            check(&mut SnapshotReader::new(input, identities).map_err(SnapshotError::state)?)
+        }
+    }
+}
+
+/// Describes how the loaded state differs from what was received.
+fn difference(received: &SnapshotDigest, loaded: &SnapshotDigest) -> Option<String> {
+    if received.meta != loaded.meta || received.state_size != loaded.state_size {
+        let (index, found) = (received.meta.index, loaded.meta.index);
+        let text =
+            format!("is a different snapshot: it has index {found}, but index {index} was sent");
+        return Some(text);
+    }
+    if received.digest == loaded.digest {
+        return None;
+    }
+    let kinds: BTreeSet<&str> =
+        (received.digest.counts.keys()).chain(loaded.digest.counts.keys()).copied().collect();
+    let count = |snapshot_digest: &SnapshotDigest, kind: &str| {
+        let count = snapshot_digest.digest.counts.get(kind);
+        count.copied().unwrap_or_default()
+    };
+    let differing: Vec<String> = (kinds.into_iter())
+        .filter(|kind| count(received, kind) != count(loaded, kind))
+        .map(|kind| format!("{} {kind} of {}", count(loaded, kind), count(received, kind)))
+        .collect();
+    Some(if differing.is_empty() {
+        "has a different state than was received".to_owned()
+    } else {
+        format!("has a different state: {}", differing.join(", "))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use snapshots::digest;
+    use snapshots::fixtures::sound;
+
+    #[test]
+    fn describes_digest_differences() {
+        let mut digests = sound();
+        let one = digest(&digests.remove(0).1[..]).unwrap();
+        assert_eq!(difference(&one, &one), None);
+        let mut other = one.clone();
+        other.digest.sum[0] ^= 1;
+        let text = "has a different state than was received";
+        assert_eq!(difference(&one, &other).as_deref(), Some(text));
+        let (&kind, &count) = one.digest.counts.iter().next().unwrap();
+        other.digest.counts.insert(kind, count + 1);
+        other.digest.counts.insert("zebras", 1);
+        let text = format!("has a different state: {} {kind} of {count}, 1 zebras of 0", count + 1);
+        assert_eq!(difference(&one, &other), Some(text));
+        other.meta.index += 1;
+        assert!(difference(&one, &other).unwrap().contains("a different snapshot"));
+    }
+}
