@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use backup::stores::{Content, StoreSettings, Upload};
+use backup::stores::{Content, StoreError, StoreSettings, Upload};
 use backup::{Location, Survey};
 use bytes::Bytes;
 use client::Client;
@@ -198,15 +198,20 @@ fn append_parts(name: &str, parts: &[&str]) -> String {
     format!("{stem}{more}{extension}")
 }
 
-/// Returns the keys of the backup in whose store a location is. Most are in none, and may not even be listed.
-async fn recorded_keys(location: &Location, console: &Console<'_>) -> Option<Vec<Recipient>> {
+/// Returns the keys of the backup in whose store a location is. Most are in none.
+async fn recorded_keys(location: &Location, console: &Console<'_>) -> Result<Vec<Recipient>> {
     let folder = match location {
-        Location::Standard => return None,
+        Location::Standard => return Ok(Vec::new()),
         Location::File(path) => StoreSettings::Local(parent_directory(path).to_owned()),
         Location::Object(object) => object.folder(),
     };
-    let store = super::stores::open(&folder, console).ok()?;
-    tokio::time::timeout(Duration::from_secs(10), Survey::recipients(&*store)).await.ok()?.ok()
+    // The upload reports wrong settings and a missing folder.
+    let Ok(store) = super::stores::open(&folder, console) else { return Ok(Vec::new()) };
+    match tokio::time::timeout(Duration::from_secs(10), Survey::recipients(&*store)).await {
+        Ok(Err(StoreError::NotFound(_))) => Ok(Vec::new()),
+        Ok(keys) => Ok(keys?),
+        Err(_) => bail!("its folder wasn't listed within 10s"),
+    }
 }
 
 async fn save_to(
@@ -280,7 +285,13 @@ pub(super) async fn store(
     let recipients = match recipients {
         Some(given) => given,
         None => {
-            let recorded = recorded_keys(location, console).await.unwrap_or_default();
+            let recorded = recorded_keys(location, console).await.unwrap_or_else(|error| {
+                console.eprintln(format_args!(
+                    "Warning: Not encrypting, since it is unknown whether the store records keys: {error}. \
+                     Add -encrypt-to or -unencrypted"
+                ));
+                Vec::new()
+            });
             for key in &recorded {
                 console.eprintln(format_args!(
                     "Encrypting to {key}, which the store records; -unencrypted prevents that"

@@ -481,6 +481,29 @@ fn encrypted_snapshots_require_their_identity() {
 }
 
 #[test]
+fn a_save_into_a_store_uses_its_keys_or_warns() {
+    let mock = saving(MockResponse::ok(fs::read(fixture("empty.snap")).unwrap()));
+    let dir = tempfile::tempdir().unwrap();
+    let (file, record) =
+        (dir.path().join("a.snap"), dir.path().join("owner-0000000001-0000000000000001.json"));
+    let save = |flags: &[&str]| {
+        let printed = run(&mock, &[&["save"], flags, &[file.to_str().unwrap()]].concat(), b"");
+        assert_eq!(printed.status, 0, "{}", printed.stderr);
+        (fs::read(&file).unwrap().starts_with(b"age-encryption.org/v1\n"), printed.stderr)
+    };
+    let owner = json!({"Generation": "5d41402a", "Recipients": [RECIPIENT]});
+    let text = json!({"Version": 1, "Snapshot": "1", "HighestIndex": 1, "Branches": [owner]});
+    fs::write(&record, text.to_string()).unwrap();
+    let (is_encrypted, said) = save(&[]);
+    assert!(is_encrypted && said.contains(RECIPIENT), "{said}");
+
+    fs::write(&record, "{").unwrap();
+    let (is_encrypted, said) = save(&[]);
+    assert!(!is_encrypted && said.contains("Not encrypting") && said.contains("owner-"), "{said}");
+    assert_eq!(save(&["-unencrypted"]), (false, String::new()));
+}
+
+#[test]
 fn decodes_to_json_lines() {
     let plain = fixture("full-0.7.1.snap");
     let printed = consul(&["snapshot", "decode", plain.to_str().unwrap()], b"", &[]);
