@@ -1,7 +1,7 @@
 //! The backup scenario: three machines, each with a Consul agent and a snapshot agent, share the
 //! same stores.
 //!
-//! Only sockets, disks and stores are simulated. The snapshot agent (`backup::agent`) uses the real
+//! Only sockets, disks and stores are simulated. The snapshot agent (`uploader`) uses the real
 //! client and lock against the real `/v1` API of its local agent, which reaches real servers over
 //! the simulated network.
 //!

@@ -1,6 +1,6 @@
 //! The snapshot agent as a process: its settings, banner, log, signals and reloads.
 //!
-//! The agent itself is in `backup::agent`. Its keys are declared in `config::snapshot_agent`.
+//! The agent itself is in `uploader`. Its keys are declared in `config::snapshot_agent`.
 
 mod banner;
 mod runner;
