@@ -171,8 +171,8 @@ const COMMANDS: &[Command] = &[
     #[cfg(target_os = "linux")]
     Command {
         name: "drill",
-        operands: "[--disasters N | --stores] [--seed S] [--binary PATH]",
-        about: "set up a production cluster with the manual's commands, and under constant writes lose all its servers and rebuild them from an S3 server (default 20 times), or let each of three stores fail; requires rclone and curl, and for --stores FUSE and SeaweedFS",
+        operands: "[--disasters N | --stores | --way-back] [--seed S] [--binary PATH]",
+        about: "set up a production cluster with the manual's commands, and under constant writes lose all its servers and rebuild them from an S3 server (default 20 times), or let each of three stores fail, or rebuild one of two datacenters from a stale store and go back; requires rclone and curl, and for --stores FUSE and SeaweedFS",
         run: in_drills,
     },
 ];

@@ -88,6 +88,36 @@ pub struct BackupDestination {
     pub index: u64,
     /// The age of the oldest change that it lacks.
     pub lag_seconds: u64,
+    /// What its newest snapshot has, if the servers have saved that.
+    pub contents: Option<BackupContents>,
+    /// The last failure of one of the servers' stores.
+    pub last_failure: Option<BackupFailure>,
+}
+
+/// What a snapshot has.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+#[non_exhaustive]
+pub struct BackupContents {
+    /// The size of its file, in bytes.
+    pub size: u64,
+    /// Its index.
+    pub index: u64,
+    /// The number of objects of each kind.
+    pub counts: std::collections::BTreeMap<String, u64>,
+}
+
+/// A failure of a store.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+#[non_exhaustive]
+pub struct BackupFailure {
+    /// When it began.
+    pub since: String,
+    /// When it ended; empty while it lasts.
+    pub until: String,
+    /// What was wrong.
+    pub text: String,
 }
 
 /// The settings of the servers' own backup. A rule that no operator has given is `None`.
@@ -193,7 +223,7 @@ fn destination(part: &DestinationReport) -> Value {
         Newest::Snapshot { id, age } => (Some(id.to_string()), Some(duration(age))),
     };
     let DestinationReport { name, store, alarms, needs_base, audit, .. } = part;
-    json!({
+    let mut json = json!({
         "Name": name,
         "Store": store,
         "Snapshot": snapshot,
@@ -203,7 +233,11 @@ fn destination(part: &DestinationReport) -> Value {
         "AuditedSync": audit.sync,
         "SavedSync": audit.snapshot,
         "Contested": audit.is_contested,
-    })
+    });
+    if let Some(it) = &part.contents {
+        json["Contents"] = json!({"Size": it.size, "Index": it.index, "Counts": it.counts});
+    }
+    json
 }
 
 impl Client {

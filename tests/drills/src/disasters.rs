@@ -6,6 +6,7 @@ mod servers;
 mod site;
 mod steps;
 mod stores;
+mod way_back;
 mod writes;
 
 use std::thread::sleep;
@@ -70,6 +71,7 @@ pub(crate) fn drill(mut arguments: Arguments) -> Result<()> {
     let disasters = usize::try_from(arguments.number("--disasters")?.unwrap_or(20))?;
     let rng = Rng::new(arguments.number("--seed")?.unwrap_or(1));
     let of_stores = arguments.switch("--stores");
+    let of_way_back = arguments.switch("--way-back");
     let binary = arguments.path("--binary")?;
     arguments.expect_no_operands()?;
     ensure!((1..=250).contains(&disasters), "--disasters must be from 1 to 250");
@@ -81,6 +83,8 @@ pub(crate) fn drill(mut arguments: Arguments) -> Result<()> {
     let site = Site::start(&program, if of_stores { stores::RCLONE } else { site::S3 })?;
     let outcome = if of_stores {
         stores::run(&site)
+    } else if of_way_back {
+        way_back::run(&site)
     } else {
         Servers::set_up(&site).and_then(|(servers, web)| {
             let (lost, ledger, times) = Default::default();

@@ -1,8 +1,8 @@
 //! Backups, as the servers see them: the settings, the memory of destinations, and the verdict. No store is touched here.
 //!
-//! The settings are in the replicated state. What is known about each destination changes with every upload, and is known of
-//! snapshot agents that no operator has announced, so it is not in the log: each server has it in a file, which earlier releases
-//! ignore. Start with `memory.rs` and `verdict.rs`; `exchange.rs` spreads the memory, and `duty.rs` shows the verdict as a check.
+//! The settings are in the replicated state, and once the upgrade is finished so are the destinations, their rehearsals and their
+//! problems. Positions change with every upload, so they are only in memory, and `exchange.rs` spreads them with the servers' tests.
+//! Start with `memory.rs` and `verdict.rs`; `duty.rs` shows the verdict as a check.
 
 mod carrier;
 pub(crate) mod duty;
@@ -63,7 +63,7 @@ pub(crate) async fn execute(
         Request::Configure(change) => {
             let accessor = core.resolver.accessor(&core.local.state.view(), &options.token);
             settings::configure(core, change, &Author::current(accessor)).await?;
-            spread(core).await;
+            spread(core).await?;
         }
         Request::Rehearsal(rehearsal) => {
             let (store, time_ms) = (memory::name(&rehearsal.store), core.local.clock.now_ms());
@@ -74,7 +74,7 @@ pub(crate) async fn execute(
                 stores.iter().for_each(|it| memory.follow(it, time_ms));
                 memory.rehearse(rehearsal)
             })?;
-            spread(core).await;
+            spread(core).await?;
         }
         Request::Report(report) => return record_report(core, report).map(Response::Receipt),
         Request::Sync(time) | Request::SyncWithSnapshot(time) => {
@@ -107,9 +107,21 @@ fn tests(core: &Core, stores: &[String]) -> Vec<StoreTest> {
     })
 }
 
-/// Makes an operator's change outlast this server, as far as the others answer.
-async fn spread(core: &Core) {
-    tokio::join!(biased; core.backups.save(), exchange::with_all(core));
+/// Makes an operator's change outlast this server. Until the upgrade is finished, that holds as far as the others answer.
+async fn spread(core: &Core) -> Result<(), Error> {
+    tokio::join!(biased; record(core), core.backups.save(), exchange::with_all(core)).0
+}
+
+/// Writes the leader's news to the log, once the upgrade is finished.
+async fn record(core: &Core) -> Result<(), Error> {
+    let _only = core.backups.recording.lock().await;
+    let rows = {
+        let view = core.local.state.view();
+        let new_rows = |it: &memory::Memory| it.new_rows(view.backup_rows().map(|it| &**it));
+        view.finished_level().and_then(|_| core.backups.read(new_rows))
+    };
+    let Some(rows) = rows else { return Ok(()) };
+    core.proposer.propose(model::Command::BackupRows(Box::new(rows))).await.map(drop)
 }
 
 fn record_report(core: &Core, report: &Report) -> Result<Receipt, Error> {

@@ -184,6 +184,7 @@ pub(crate) fn write_timer(command: &Command) -> Option<&'static Histogram> {
         | Command::Takeover(_)
         | Command::FinishUpgrade(_)
         | Command::BackupSet(_)
+        | Command::BackupRows(_)
         | Command::History(_)
         | Command::RestoreBegin(_)
         | Command::RestoreChunk(_)
@@ -218,6 +219,7 @@ pub(crate) fn apply_timer(command: &Command) -> &'static Histogram {
         Command::LimitsSet(_) => &FSM_LIMITS,
         Command::History(_)
         | Command::BackupSet(_)
+        | Command::BackupRows(_)
         | Command::Takeover(_)
         | Command::FinishUpgrade(_) => &FSM_HISTORY,
         Command::KvReplication(_) => &FSM_KV_REPLICATION,

@@ -111,8 +111,8 @@ pub(crate) async fn prepare(local: &LocalServer, command: &mut Command) -> Resul
         Command::KeepUnchanged(_) => {
             Err(Error::invalid("only the leader decides to keep unchanged rows"))
         }
-        Command::BackupSet(_) => {
-            Err(Error::invalid("only the leader writes the settings of backups"))
+        Command::BackupSet(_) | Command::BackupRows(_) => {
+            Err(Error::invalid("only the leader writes the settings and rows of backups"))
         }
         Command::Trust(_) => {
             Err(Error::invalid("changes of the authority are internal to the leader"))

@@ -176,7 +176,7 @@ impl Server {
         let levels = Levels::load(consensus::SideFile::new(Arc::clone(&disk), levels::FILE));
         let too_old = TooOld::new(levels.too_old());
         let addresses = Addresses::default();
-        let backups = crate::backups::Ledger::load(&disk);
+        let backups = crate::backups::Ledger::load(&disk, state.clone());
         let transport = Arc::new(ResolvingTransport {
             transport,
             addresses: addresses.clone(),

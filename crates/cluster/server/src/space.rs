@@ -49,7 +49,7 @@ pub(crate) fn needed_by(command: &Command) -> Space {
         // A revocation must work, and a new server may replace a full one.
         | Command::Trust(_)
         // A backup matters most when the disks are about to fail.
-        | Command::BackupSet(_)
+        | Command::BackupSet(_) | Command::BackupRows(_)
         // The way back to the former servers must stay open.
         | Command::Takeover(_)
         | Command::FinishUpgrade(_)

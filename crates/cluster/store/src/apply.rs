@@ -105,6 +105,10 @@ impl Applier<'_> {
             Command::AutopilotSet(set) => Ok(CommandResponse::Applied(self.set_autopilot(&set))),
             Command::LimitsSet(limits) => Ok(self.set_limits(&limits)),
             Command::FinishUpgrade(finish) => Ok(self.finish_upgrade(&finish)),
+            Command::BackupRows(rows) => {
+                self.state.backup_rows = Some(rows.into());
+                Ok(CommandResponse::Nothing)
+            }
             Command::BackupSet(settings) => {
                 self.state.backup = Some(settings.into());
                 Ok(CommandResponse::Nothing)

@@ -67,6 +67,7 @@ mod kind {
     pub(super) const FINISHED_UPGRADE: u8 = 30;
     pub(super) const ACL_BOOTSTRAPPED: u8 = 31;
     pub(super) const FOLLOWS: u8 = 32;
+    pub(super) const BACKUP_ROWS: u8 = 33;
     pub(super) const END: u8 = 255;
 }
 
@@ -213,6 +214,9 @@ fn write_state(state: &State, out: &mut dyn Write) -> io::Result<()> {
     }
     if let Some(level) = &state.finished {
         out.record(kind::FINISHED_UPGRADE, level)?;
+    }
+    if let Some(rows) = &state.backup_rows {
+        out.record(kind::BACKUP_ROWS, rows)?;
     }
     if !state.follows.is_empty() {
         out.record(kind::FOLLOWS, &state.follows)?;
@@ -446,6 +450,7 @@ fn insert(
         kind::BACKUP => state.backup = Some(row(record)?),
         kind::TAKEOVER => state.takeover = Some(row(record)?),
         kind::FINISHED_UPGRADE => state.finished = Some(row(record)?),
+        kind::BACKUP_ROWS => state.backup_rows = Some(row(record)?),
         kind::FOLLOWS => state.follows = row(record)?,
         kind::ACL_BOOTSTRAPPED => state.acls.was_bootstrapped = row(record)?,
         kind::HISTORY => state.history = Some(row(record)?),

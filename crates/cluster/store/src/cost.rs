@@ -77,6 +77,7 @@ pub(crate) fn charge(state: &State, command: &Command, budget: &RowBudget) {
         | Command::Takeover(_)
         | Command::FinishUpgrade(_)
         | Command::BackupSet(_)
+        | Command::BackupRows(_)
         | Command::AclDelete(_)
         | Command::QuerySet(_)
         | Command::QueryDelete(_) => estimate.add(INDEXED_ROW),

@@ -226,6 +226,9 @@ fn settings(state: &State) -> RowSum {
     if let Some(settings) = &state.backup {
         sum.add(hash_row(settings));
     }
+    if let Some(rows) = &state.backup_rows {
+        sum.add(hash_row(rows));
+    }
     if let Some(entry) = &state.takeover {
         sum.add(hash_row(entry));
     }

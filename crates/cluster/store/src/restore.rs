@@ -126,6 +126,7 @@ impl OpenRestore {
         state.acls.was_bootstrapped |= live.acls.was_bootstrapped || live.proves_bootstrap();
         state.lane_limits = live.lane_limits;
         state.backup.clone_from(&live.backup);
+        state.backup_rows.clone_from(&live.backup_rows);
         state.history.clone_from(&live.history);
         state.finished = live.finished;
         state.follows.clone_from(&live.follows);

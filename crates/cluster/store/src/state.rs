@@ -59,6 +59,8 @@ pub(crate) struct State {
     pub(crate) autopilot: Option<Arc<AutopilotConfig>>,
     pub(crate) lane_limits: [u64; Lane::ALL.len()],
     pub(crate) backup: Option<Arc<model::backup::Settings>>,
+    /// What is recorded of the backups' destinations.
+    pub(crate) backup_rows: Option<Arc<model::backup::Rows>>,
     pub(crate) takeover: Option<Arc<model::takeover::Entry>>,
     /// `None` while history is disabled.
     pub(crate) history: Option<HistoryState>,

@@ -1,10 +1,13 @@
 //! Backups: the settings with which the servers back themselves up, what they are told about each destination, and their verdict.
 
+mod rows;
+
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::rows::{Contents, Destination, Failure, Rows};
 use crate::Index;
 
 /// The id and the name of the service under which the leader shows the verdict, and the id of its check.
@@ -150,6 +153,9 @@ pub struct DestinationReport {
     pub needs_base: bool,
     /// The last look at it that a sync has caused.
     pub audit: Audit,
+    /// What that snapshot has. It counts only in the leader's own reports.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub contents: Option<Contents>,
 }
 
 /// A look at a destination, which shows whether it still has what was uploaded.
@@ -314,6 +320,12 @@ pub struct DestinationStatus {
     pub index: Index,
     /// The age of the oldest change that it lacks.
     pub lag: Duration,
+    /// What its newest snapshot has, if the servers have saved that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub contents: Option<Contents>,
+    /// The last alarm of one of the servers' stores.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_failure: Option<Failure>,
 }
 
 impl DestinationStatus {

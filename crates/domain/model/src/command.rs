@@ -119,6 +119,8 @@ commands! {
     Takeover(change: Box<crate::takeover::Change>), token Management, lane Consensus;
     /// Finishes the upgrade to this release. Returns [`CommandResponse::Nothing`].
     FinishUpgrade(finish: crate::upgrade::Finish), token Exists, lane Consensus;
+    /// Replaces what is recorded of the backups' destinations. Only the leader proposes it. Returns [`CommandResponse::Nothing`].
+    BackupRows(rows: Box<crate::backup::Rows>), token Management, lane Consensus;
 }
 
 /// Before version 8 of the ACL rules, everyone may register nodes and checks, even with an unknown token.

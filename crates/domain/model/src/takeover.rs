@@ -51,7 +51,7 @@ impl Phase {
             // These belong to the servers, and are not part of the state that moves.
             Command::Takeover(_)
             | Command::Trust(_)
-            | Command::BackupSet(_)
+            | Command::BackupSet(_) | Command::BackupRows(_)
             | Command::LimitsSet(_)
             | Command::FinishUpgrade(_)
             | Command::Coordinates(_)

@@ -16,7 +16,7 @@ pub trait Leveled {
 impl Leveled for Command {
     fn level(&self) -> FeatureLevel {
         match self {
-            Self::FinishUpgrade(_) => FeatureLevel::Seven,
+            Self::FinishUpgrade(_) | Self::BackupRows(_) => FeatureLevel::Seven,
             Self::History(op) if matches!(**op, model::history::HistoryOp::Recover(_)) => {
                 FeatureLevel::Seven
             }

@@ -908,8 +908,8 @@ fn messages_match_their_recordings() {
             QuerySet, QueryDelete, Coordinates, SessionExpire, LockDelaysBegin, TombstoneReap,
             RestoreBegin, RestoreChunk, RestoreCommit, KvReplication, CatalogTxn,
             AclReplicate, Acl, AutopilotSet, LimitsSet, KeepUnchanged, History, Trust, BackupSet,
-            Takeover, FinishUpgrade,
-        } of commands().into_iter().chain([identity::command(), backup::command(), takeover::command(), upgrade::command()]))),
+            Takeover, FinishUpgrade, BackupRows,
+        } of commands().into_iter().chain([identity::command(), backup::command(), takeover::command(), upgrade::command(), backup::rows()]))),
         encoded(each_variant!(ReadRequest {
             KvGet, KvList, KvKeys, KvListPage, TxnRead, CatalogNodes, CatalogServices, CatalogService,
             CatalogNode, HealthNode, HealthChecks, HealthState, HealthService, SessionInfo,

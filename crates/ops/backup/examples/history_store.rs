@@ -42,7 +42,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         records.push(files::record(timeline, last, id, vec![change]));
         last = id;
         if records.len() >= per_object || left == 0 {
-            files::write_object(folder, &std::mem::take(&mut records), 1 << 20, &[])?;
+            files::write_object(folder, &std::mem::take(&mut records), 1 << 20, &[], true)?;
         }
     }
     Ok(())

@@ -66,7 +66,7 @@ pub fn cutoff(listed: &[Listed], age_max: Duration) -> u64 {
 /// Returns the snapshots that the rules for hours, days, weeks and months keep by the store's clock, if ids are ahead of it.
 ///
 /// After a clock was ahead, ids continue from there in small steps, and would all fall into one period.
-pub fn kept_by_the_stores_clock(listed: &[Listed], retention: Retention) -> BTreeSet<Name> {
+pub(crate) fn kept_by_the_stores_clock(listed: &[Listed], retention: Retention) -> BTreeSet<Name> {
     let corrected = |stored: &StoredSnapshot| {
         let time = stored.modified_at.duration_since(UNIX_EPOCH).unwrap_or_default();
         let is_ahead = Duration::from_nanos(stored.name.id) > time.saturating_add(HOUR);

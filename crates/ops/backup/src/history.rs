@@ -10,6 +10,7 @@ mod error;
 mod format;
 mod list;
 mod name;
+mod plan;
 mod point;
 mod scan;
 mod timelines;

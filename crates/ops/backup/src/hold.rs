@@ -188,7 +188,7 @@ pub fn much_larger<'a>(listed: &'a [Listed], state: &View) -> Option<&'a Listed>
 /// lost more than a fifth since.
 ///
 /// Rotation keeps it. Otherwise a cluster that shrinks in steps would lose each snapshot before it has half of that one's state.
-pub fn baseline(listed: &[Listed], holds: &BTreeMap<Name, HoldReason>) -> Option<Name> {
+pub(crate) fn baseline(listed: &[Listed], holds: &BTreeMap<Name, HoldReason>) -> Option<Name> {
     let (newest, older) = listed.split_last()?;
     let now = newest.summary()?;
     // What precedes a known loss would stand in for the state that the cluster can still lose.

@@ -49,6 +49,8 @@ pub struct Note {
     pub follows: Option<Vec<TimelineEnd>>,
     /// The rank of the generation, which a rebuild must exceed.
     pub rank: Option<u64>,
+    /// Whether the names of the changes after it may have marks.
+    pub has_marks: bool,
 }
 
 /// The place of a snapshot in the history of its cluster.
@@ -171,6 +173,8 @@ struct NoteJson {
     follows: Option<Vec<String>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     rank: Option<u64>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    marks: bool,
 }
 
 /// The rules, named like the agent's settings.
@@ -261,15 +265,21 @@ impl Note {
             elapsed: None,
             follows: None,
             rank: None,
+            has_marks: false,
         }
     }
 
     /// Encodes the note as JSON.
     pub fn encode(&self) -> Vec<u8> {
+        let mut summary = self.summary.clone().unwrap_or_default();
+        // 0.5.0 skips names with marks. It compares digests as texts, so capitals keep it from building an older state from here.
+        if self.has_marks {
+            summary.digest.make_ascii_uppercase();
+        }
         let written = NoteJson {
             version: VERSION,
             id: self.id.to_string(),
-            summary: self.summary.clone().unwrap_or_default(),
+            summary,
             cluster: self.cluster.clone(),
             size: self.size,
             checked_at: self.checked_at.to_string(),
@@ -293,6 +303,7 @@ impl Note {
                 .map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
             follows: (self.follows.as_ref()).map(|it| it.iter().map(ToString::to_string).collect()),
             rank: self.rank,
+            marks: self.has_marks,
         };
         let mut text = serde_json::to_vec_pretty(&written)
             .expect("numbers, texts, and a map whose keys are texts are always JSON");
@@ -305,8 +316,9 @@ impl Note {
     /// # Errors
     /// If it is invalid.
     pub fn decode(text: &[u8]) -> Result<Self, ParseNoteError> {
-        let read: NoteJson =
+        let mut read: NoteJson =
             serde_json::from_slice(text).map_err(|error| ParseNoteError(error.to_string()))?;
+        read.summary.digest.make_ascii_lowercase();
         let no_number = |_| ParseNoteError(format!("invalid id {:?}", read.id));
         let no_time = |_| ParseNoteError(format!("invalid time {:?}", read.checked_at));
         Ok(Self {
@@ -332,6 +344,7 @@ impl Note {
             follows: (read.follows)
                 .map(|it| it.iter().filter_map(|it| TimelineEnd::parse(it)).collect()),
             rank: read.rank,
+            has_marks: read.marks,
         })
     }
 }
@@ -365,6 +378,7 @@ mod tests {
             elapsed: Some(Duration::from_millis(1500)),
             follows: None,
             rank: None,
+            has_marks: false,
             exclude_prefixes: vec!["vault/".to_owned()],
             history: Some(HistoryPlace {
                 timeline: Uuid::from_u128(7),

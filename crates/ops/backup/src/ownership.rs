@@ -150,11 +150,12 @@ fn inherited_index(first: &Listed) -> Index {
 
 impl Ownership {
     /// Brings a record up to date with what the store has.
-    pub(crate) fn new(record: OwnerRecord, stored: Stored<'_>, writer: Option<Writer>) -> Self {
+    pub(crate) fn new(mut record: OwnerRecord, stored: Stored<'_>, writer: Option<Writer>) -> Self {
         let mut timelines: BTreeMap<Uuid, Branch> =
             record.branches.iter().filter_map(|it| Some((it.timeline?, it.generation))).collect();
         // A timeline belongs to one cluster. Its newest note is right, since gossip may have shown an earlier generation.
         for note in stored.snapshots.iter().filter_map(|snapshot| snapshot.note.present()) {
+            record.has_marks |= note.has_marks;
             if let Some(place) = note.history {
                 let branch = timelines.entry(place.timeline).or_insert(Branch::Unnamed);
                 *branch = note.generation.unwrap_or(*branch);

@@ -134,7 +134,7 @@ pub trait Store: Send + Sync + fmt::Debug + 'static {
         })
     }
 
-    /// Starts to upload a change object. It replaces one with the same name, since two agents may store the same records.
+    /// Starts to upload a change object. It replaces one with the same name, whose marks say that it has the same records.
     fn begin_changes(&self, name: ChangeName)
     -> BoxFuture<'_, Result<Box<dyn Upload>, StoreError>>;
 

@@ -49,8 +49,17 @@ pub fn archive_of_state(records: &[u8]) -> Vec<u8> {
 
 /// Creates an archive with these encoded records, at this index.
 pub fn archive_at(index: u64, records: &[u8]) -> Vec<u8> {
+    archive_following(index, None, records)
+}
+
+/// Like [`archive_at`]. With the ends that it follows, it is of a cluster whose upgrade is finished.
+pub fn archive_following(index: u64, ends: Option<String>, records: &[u8]) -> Vec<u8> {
     let mut state = Vec::new();
-    Encoder::new(&mut state).map_len(1).raw(b"LastIndex").uint(index);
+    let mut header = Encoder::new(&mut state);
+    header.map_len(if ends.is_some() { 3 } else { 1 }).raw(b"LastIndex").uint(index);
+    if let Some(ends) = ends {
+        header.raw(b"FinishedLevel").uint(7).raw(b"Follows").raw(ends.as_bytes());
+    }
     state.extend(records);
     let size = i64::try_from(state.len()).unwrap();
     let meta = Meta { version: 1, index, size, ..Meta::default() };

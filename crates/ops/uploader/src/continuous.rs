@@ -5,7 +5,7 @@
 //! standby when no instance has reported it as stored three intervals later. Only the leader merges and removes objects.
 //!
 //! `source` reads the journal and proves that no record is missing, `batch` decides when to upload, and `object` does it.
-//! `resume` finds the position in a store. After a snapshot, `upkeep` merges objects and removes those that `retain` names, and
+//! `resume` finds the position in a store. After a snapshot, `upkeep` merges objects and removes those that have expired, and
 //! `proof` compares the snapshot with the one before it. The loops and the leader's schedule share the `board`, from which
 //! `alarm` makes the health check.
 
@@ -17,7 +17,6 @@ mod follow;
 mod object;
 mod proof;
 mod resume;
-mod retain;
 mod source;
 mod upkeep;
 
@@ -32,7 +31,6 @@ use tokio::time::sleep;
 
 pub(super) use self::board::{Board, NewBase};
 use self::follow::Follower;
-pub(super) use self::retain::{expired_changes, kept_bases};
 use self::source::ReadError;
 pub(super) use self::source::Source;
 use super::leader_lock::LeaderLock;

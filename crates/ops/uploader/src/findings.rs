@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use locks::Mutex;
-use model::backup::{Audit, Newest, Role};
+use model::backup::{Audit, Contents, Newest, Role};
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 
@@ -18,6 +18,11 @@ pub(super) struct SnapshotFinding {
     pub(super) id: Option<Option<u64>>,
     /// Why it can't be relied on, or the last attempt has failed.
     pub(super) alarm: Option<String>,
+    pub(super) contents: Option<Contents>,
+}
+
+pub(super) fn contents(size: u64, summary: &backup::Summary) -> Contents {
+    Contents { size, index: summary.index, counts: summary.counts.clone() }
 }
 
 /// The state of continuous backup at a destination.
@@ -53,6 +58,10 @@ impl Known {
                 Newest::Snapshot { id, age: Duration::from_nanos(now.saturating_sub(id)) }
             }
         }
+    }
+
+    pub(super) fn contents(&self, position: usize) -> Option<Contents> {
+        self.snapshots.get(&position)?.contents.clone()
     }
 
     pub(super) fn alarms(&self, position: usize) -> Vec<String> {

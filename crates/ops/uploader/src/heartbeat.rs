@@ -109,14 +109,17 @@ mod tests {
         let steps = async {
             assert_eq!(calls_within(100).await, 0, "a standby");
             findings.begin(model::backup::Role::Starting, 1);
-            findings.found(0, SnapshotFinding { id: Some(Some(1)), alarm: None });
+            findings.found(0, SnapshotFinding { id: Some(Some(1)), alarm: None, contents: None });
             assert_eq!(calls_within(150).await, 3);
             let alarms = vec!["it is behind".to_owned()];
             findings.set_changes(vec![ChangesFinding { alarms, ..ChangesFinding::default() }]);
             assert_eq!(calls_within(600).await, 0);
             findings.set_changes(vec![ChangesFinding::default()]);
             assert_eq!(calls_within(1).await, 1);
-            findings.found(0, SnapshotFinding { id: None, alarm: Some("it is full".to_owned()) });
+            findings.found(
+                0,
+                SnapshotFinding { id: None, alarm: Some("it is full".to_owned()), contents: None },
+            );
             assert_eq!(calls_within(600).await, 0);
         };
         tokio::select! {

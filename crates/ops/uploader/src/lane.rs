@@ -167,7 +167,9 @@ impl<'a, 't, 's> Lane<'a, 't, 's> {
             term.set_check(position, CheckKind::Saving, Some((CheckStatus::Warning, text)));
             sleep(SILENT_TAKEOVER - SLOW_TAKEOVER).await;
             let alarm = Some(format!("it has not responded within {SILENT_TAKEOVER:?}"));
-            term.reports.findings.found(position, SnapshotFinding { id: None, alarm });
+            term.reports
+                .findings
+                .found(position, SnapshotFinding { id: None, alarm, contents: None });
             std::future::pending().await
         };
         tokio::select! {
@@ -371,7 +373,12 @@ impl<'a, 't, 's> Lane<'a, 't, 's> {
             Outcome::Unverified(why) => (Some(Some(id)), Some(findings::unverified(why))),
             Outcome::Invalid(why) | Outcome::Failed(why) => (None, Some(findings::failed(why))),
         };
-        self.term.reports.findings.found(self.saver.position, SnapshotFinding { id, alarm });
+        let summary = backup::Summary::from_digest(&fresh.taken.received);
+        let contents = Some(findings::contents(fresh.taken.size, &summary));
+        self.term
+            .reports
+            .findings
+            .found(self.saver.position, SnapshotFinding { id, alarm, contents });
         match outcome {
             Outcome::Invalid(why) | Outcome::Failed(why) if is_new => {
                 _ = self.count_failure(fresh.began, why)
@@ -413,10 +420,10 @@ impl<'a, 't, 's> Lane<'a, 't, 's> {
         let delay = schedule::retry_delay(self.saver.sent, self.saver.taker.settings.interval);
         (self.must_look, self.retry_at) =
             (true, Some((began + delay).max(Instant::now() + schedule::PAUSE_MIN)));
-        self.term
-            .reports
-            .findings
-            .found(self.saver.position, SnapshotFinding { id: None, alarm: Some(alarm) });
+        self.term.reports.findings.found(
+            self.saver.position,
+            SnapshotFinding { id: None, alarm: Some(alarm), contents: None },
+        );
         let outcome = self.outcome(Outcome::Failed(reason.to_owned()), None);
         self.update(|lane| lane.outcome = outcome);
         if self.count_failure(began, reason) {

@@ -62,7 +62,6 @@ mod metrics;
 mod observe;
 mod removal;
 mod report;
-mod retain;
 mod rng;
 mod rotate;
 mod save;
@@ -98,7 +97,6 @@ use term::LeadershipEnd;
 
 pub use generation::OwnServer;
 pub use heartbeat::{Heartbeat, InvalidHeartbeat};
-pub use retain::{Preview, PreviewError, preview};
 pub use settings::{Clock, Continuous, Destination, Environment, Host, Settings};
 
 use backup::Name;

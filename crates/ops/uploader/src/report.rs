@@ -96,6 +96,7 @@ impl Reporter<'_> {
             name: place.store.describe(),
             store: self.host.and_then(|it| it.stores.get(position)).cloned().unwrap_or_default(),
             newest: known.newest(position, now),
+            contents: self.host.and(known.contents(position)),
             alarms: known.alarms(position),
             needs_base: known.changes.get(position).is_some_and(|it| it.needs_base),
             audit: known.changes.get(position).map(|it| it.audit).unwrap_or_default(),

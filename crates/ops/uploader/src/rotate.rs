@@ -11,15 +11,14 @@ use tokio::time::Instant;
 
 use super::leader_lock::LeaderLock;
 use super::removal::remove_all;
-use super::retain::expired_snapshots;
 use super::standing::{Conclusions, Reach};
 use super::take::{DestinationError, LONG_STORE_TIMEOUT, STORE_TIMEOUT, with_timeout};
 use super::verify::read_stored;
 use super::{Destination, Settings, VerifyMode, identity};
 use backup::Writer;
-use backup::holds_to_record;
 use backup::stores::StoredSnapshot;
 use backup::{Depth, Hold, HoldReason, Listed, Name, Note, NoteState, Summary, Survey, find_holds};
+use backup::{Stock, holds_to_record, retain};
 use snapshots::SnapshotError;
 use snapshots::seal::{DecryptionError, SnapshotReader};
 use snapshots::verify_with;
@@ -101,8 +100,8 @@ impl Rotation<'_> {
         listed.push(saved);
         let holds = find_holds(&listed);
         let (objects, uploads) = (&standing.changes.objects, self.settings.continuous.is_some());
-        let mut expired = expired_snapshots(&listed, damaged, standing.rules, objects, uploads);
-        expired.retain(|name| !permit.spared.contains(name));
+        let stock = Stock { listed: &listed, damaged: &damaged, objects, uploads };
+        let expired = retain(stock, standing.rules, &permit).snapshots;
         let is_complete = failure.is_none();
         let mut failures = Vec::from_iter(failure);
         // Until the holds are recorded, the snapshots that show the loss must stay too.

@@ -313,6 +313,7 @@ impl<'a> Saver<'a> {
             generation: origin.generation,
             rank: origin.rank,
             follows: origin.follows.clone(),
+            has_marks: origin.is_finished && origin.history.and(self.taker.backup).is_some(),
             recipients: standing::texts(&fresh.recipients),
             elapsed: None,
             hold: None,
@@ -378,7 +379,8 @@ async fn abort(upload: Box<dyn Upload>, error: SaveError) -> SaveError {
 /// Returns the snapshot of a note as a base for changes.
 pub(super) fn base(note: &Note) -> Option<NewBase> {
     let (place, index) = (note.history?, note.summary.as_ref()?.index);
-    Some(NewBase { place, index, id: note.id, is_verified: note.failure.is_none() })
+    let (is_verified, has_marks) = (note.failure.is_none(), note.has_marks);
+    Some(NewBase { place, index, id: note.id, is_verified, has_marks })
 }
 
 /// Returns the noted snapshot before a new one, of the same branch if there is any, and the new one.

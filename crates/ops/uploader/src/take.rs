@@ -75,6 +75,8 @@ pub(super) struct SnapshotOrigin {
     pub(super) history: Option<HistoryPlace>,
     /// The ends that its timeline follows, if the snapshot names them.
     pub(super) follows: Option<Vec<model::history::TimelineEnd>>,
+    /// Whether the cluster's upgrade to 0.6.0 is finished.
+    pub(super) is_finished: bool,
     /// The prefixes of the keys that its timeline doesn't record, as far as they are known.
     pub(super) exclude_prefixes: Vec<String>,
 }
@@ -271,8 +273,16 @@ impl<'a> Taker<'a> {
             ends.into_iter().filter(|end| end.timeline != own.timeline).collect()
         });
         let (cluster, rank) = (cluster.filter(|_| self.settings.uses_keys()), rank.flatten());
-        let origin =
-            SnapshotOrigin { cluster, generation, rank, history, follows, exclude_prefixes };
+        let is_finished = header.finished.is_some();
+        let origin = SnapshotOrigin {
+            cluster,
+            generation,
+            rank,
+            history,
+            follows,
+            is_finished,
+            exclude_prefixes,
+        };
         Ok(Taken { size, received, origin })
     }
 

@@ -86,11 +86,18 @@ fn finding(observation: &Observation) -> SnapshotFinding {
                 Some(note) => note.failure.as_deref(),
                 None => Some("it has no record of a verification"),
             };
-            SnapshotFinding { id: Some(Some(*id)), alarm: failure.map(findings::unverified) }
+            let contents = note
+                .as_ref()
+                .and_then(|it| Some(findings::contents(it.size, it.summary.as_ref()?)));
+            SnapshotFinding {
+                id: Some(Some(*id)),
+                alarm: failure.map(findings::unverified),
+                contents,
+            }
         }
-        Observation::Empty => SnapshotFinding { id: Some(None), alarm: None },
+        Observation::Empty => SnapshotFinding { id: Some(None), alarm: None, contents: None },
         Observation::Unknown { error, is_fault } => {
-            SnapshotFinding { id: None, alarm: is_fault.then(|| error.clone()) }
+            SnapshotFinding { id: None, alarm: is_fault.then(|| error.clone()), contents: None }
         }
     }
 }

@@ -35,6 +35,23 @@ impl<'site> Servers<'site> {
         Ok((servers, web.context("the manual's last machine is not web1")?))
     }
 
+    /// Follows "Add a datacenter", and returns its server.
+    pub(super) fn add_datacenter(&mut self) -> Result<Machine> {
+        steps::second_datacenter().try_for_each(|step| self.follow(step))?;
+        self.machines
+            .pop_if(|it| it.spec.name == "dc2-s1")
+            .context("the manual's last machine is not dc2-s1")
+    }
+
+    /// Gives killed servers their names back, and boots them.
+    pub(super) fn boot(&mut self) -> Result<()> {
+        for machine in &mut self.machines {
+            self.site.point_name(&machine.spec.name, machine.spec.address)?;
+            machine.boot()?;
+        }
+        self.wait_until_complete()
+    }
+
     /// Brings the key to a new machine, rebuilds the first server there from a store, and waits until that serves.
     pub(super) fn rebuild_first(&self, disasters: usize, store: &str) -> Result<Self> {
         let first = self.site.machine("s1", disasters)?;

@@ -100,7 +100,7 @@ impl Site {
 
     /// Returns an empty machine for the cluster after this many disasters. Only `s1` has the address of its predecessor.
     pub(super) fn machine(&self, name: &str, disasters: usize) -> Result<Machine> {
-        let number = ["s1", "s2", "s3", "web1"].iter().position(|it| *it == name);
+        let number = ["s1", "s2", "s3", "web1", "dc2-s1"].iter().position(|it| *it == name);
         let number = number.with_context(|| format!("the manual has a new machine, {name}"))?;
         let network = if number == 0 { 1 } else { disasters + 1 };
         let address = Ipv4Addr::new(10, 99, network.try_into()?, (number + 1).try_into()?);
@@ -124,7 +124,7 @@ impl Site {
     }
 
     /// Lets a name resolve to this address on all machines. The file is changed in place, since they have mounted it.
-    fn point_name(&self, name: &str, address: Ipv4Addr) -> Result<()> {
+    pub(super) fn point_name(&self, name: &str, address: impl std::fmt::Display) -> Result<()> {
         let (path, ending) = (self.scratch.path().join("hosts"), format!(" {name}\n"));
         let hosts = std::fs::read_to_string(&path)?;
         let others =

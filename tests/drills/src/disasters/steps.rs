@@ -4,6 +4,7 @@ use manual::Item;
 
 const PRODUCTION: &str = include_str!("../../../../docs/guides/production.md");
 const RECOVER: &str = include_str!("../../../../docs/guides/recover.md");
+const DATACENTERS: &str = include_str!("../../../../docs/guides/datacenters.md");
 
 /// The headings at which the rebuild begins, goes on with the other servers, and has ended.
 const REBUILD: &str = "\n## Rebuild after the loss of all servers\n";
@@ -36,6 +37,11 @@ pub(super) struct Step<'a> {
 /// Returns the steps that make the cluster.
 pub(super) fn production() -> impl Iterator<Item = Step<'static>> {
     parse(PRODUCTION)
+}
+
+/// Returns the steps that add the datacenter `dc2`.
+pub(super) fn second_datacenter() -> impl Iterator<Item = Step<'static>> {
+    parse(DATACENTERS.split_once("\n## Use another").map_or(DATACENTERS, |(steps, _)| steps))
 }
 
 /// Returns the steps of the rebuild after which `s1` serves.

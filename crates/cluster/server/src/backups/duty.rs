@@ -46,6 +46,7 @@ pub(crate) async fn run(core: &Core) {
 
 async fn step(core: &Core, status: Option<&Status>) -> Result<(), Error> {
     carrier::update(core).await?;
+    super::record(core).await?;
     let config = &core.local.config;
     let commands = {
         let view = core.local.state.view();

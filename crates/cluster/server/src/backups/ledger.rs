@@ -1,4 +1,6 @@
-//! One server's memory of backups, its file, and what only the running process knows.
+//! One server's memory of backups, and what only the running process knows.
+//!
+//! The memory outlasts a restart in the rows of the log, and until the upgrade is finished in a file.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -7,9 +9,10 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use consensus::{Disk, SideFile};
-use locks::Mutex;
-use model::backup::{Report, Role, Settings, Status, Wanted};
+use locks::{Mutex, MutexGuard};
+use model::backup::{Report, Role, Rows, Settings, Status, Wanted};
 use model::history::{HistoryState, RecordId};
+use store::StoreReader;
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 use tokio::time::Instant;
@@ -27,7 +30,9 @@ const SAMPLES_MAX: usize = 256;
 const HOLDER_TTL: Duration = Duration::from_secs(30);
 
 pub(crate) struct Ledger {
-    memory: Mutex<Memory>,
+    /// The memory, and the rows that it has last taken from the state.
+    memory: Mutex<(Memory, Option<Arc<Rows>>)>,
+    state: StoreReader,
     file: SideFile,
     /// What the file has. The lock orders its writes.
     saved: tokio::sync::Mutex<Memory>,
@@ -42,12 +47,14 @@ pub(crate) struct Ledger {
     pub(super) has_founded: AtomicBool,
     /// Orders the changes of the settings.
     pub(super) configuring: tokio::sync::Mutex<()>,
+    /// Orders the writes of rows.
+    pub(super) recording: tokio::sync::Mutex<()>,
     changed: Notify,
 }
 
 impl Ledger {
     /// Reads the file. Without a readable one, the other servers and the next reports fill the memory.
-    pub(crate) fn load(disk: &Arc<dyn Disk>) -> Self {
+    pub(crate) fn load(disk: &Arc<dyn Disk>, state: StoreReader) -> Self {
         let file = SideFile::new(Arc::clone(disk), FILE);
         let decode =
             |bytes: Vec<u8>| wire::compact::from_slice_skipping(&bytes).map_err(io::Error::other);
@@ -58,7 +65,8 @@ impl Ledger {
         let memory: Memory = memory.ok().flatten().unwrap_or_default();
         Self {
             saved: tokio::sync::Mutex::new(memory.clone()),
-            memory: Mutex::new(memory),
+            memory: Mutex::new((memory, None)),
+            state,
             file,
             samples: Mutex::default(),
             holders: Mutex::default(),
@@ -66,6 +74,7 @@ impl Ledger {
             wanted: Mutex::default(),
             has_founded: AtomicBool::new(false),
             configuring: tokio::sync::Mutex::default(),
+            recording: tokio::sync::Mutex::default(),
             changed: Notify::new(),
         }
     }
@@ -78,7 +87,11 @@ impl Ledger {
         for entry in memory.servers.values_mut() {
             (entry.version, entry.failures, entry.tested) = Default::default();
         }
-        if memory == *saved || memory.is_empty() {
+        let is_unused = memory.is_empty();
+        if self.state.view().backup_rows().is_some() {
+            memory = memory.without_rows();
+        }
+        if memory == *saved || is_unused {
             return;
         }
         let mut bytes = Vec::new();
@@ -89,13 +102,26 @@ impl Ledger {
         }
     }
 
+    /// Locks the memory, which then has the newest rows.
+    fn lock(&self) -> MutexGuard<'_, (Memory, Option<Arc<Rows>>)> {
+        let rows = self.state.view().backup_rows().cloned();
+        let mut guard = self.memory.lock();
+        if let Some(rows) =
+            rows.filter(|it| guard.1.as_ref().is_none_or(|own| !Arc::ptr_eq(own, it)))
+        {
+            guard.0.merge(Rows::clone(&rows).into());
+            guard.1 = Some(rows);
+        }
+        guard
+    }
+
     pub(super) fn read<T>(&self, read: impl FnOnce(&Memory) -> T) -> T {
-        read(&self.memory.lock())
+        read(&self.lock().0)
     }
 
     /// Changes the memory, and wakes those that wait for a change.
     pub(super) fn update<T>(&self, change: impl FnOnce(&mut Memory) -> T) -> T {
-        let result = change(&mut self.memory.lock());
+        let result = change(&mut self.lock().0);
         self.notify();
         result
     }

@@ -7,7 +7,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use consensus::NodeId;
-use model::backup::{Audit, DestinationReport, Newest, Rehearsal, Report, Role};
+use model::backup::{
+    Audit, Destination, DestinationReport, Failure, Newest, Rehearsal, Report, Role, Rows,
+};
 use model::history::ArchivePosition;
 use model::{Error, Index, Uuid};
 use serde::{Deserialize, Serialize};
@@ -35,39 +37,6 @@ pub(super) struct Memory {
     rehearsal_version: u64,
     /// The number of the last request that every server test the stores.
     pub(super) test: u64,
-}
-
-/// Times are those of the leader's wall clock, in milliseconds since 1970.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub(super) struct Destination {
-    version: u64,
-    /// A removed entry stays, so that an older copy doesn't bring it back.
-    pub(super) is_removed: bool,
-    /// The description that the leader's engine gives its store; `None` for the destination of a snapshot agent.
-    pub(super) own_name: Option<String>,
-    /// Zero until a daemon has reported it. Agents before 0.5.0 report only positions.
-    pub(super) interval_ms: u64,
-    pub(super) flush_ms: u64,
-    /// Since when its first snapshot is expected.
-    pub(super) since_ms: u64,
-    pub(super) heard_ms: u64,
-    pub(super) snapshot: u64,
-    pub(super) snapshot_ms: u64,
-    /// The time between its last two snapshots.
-    pub(super) gap_ms: u64,
-    /// The timeline and the index of the newest change that it has.
-    pub(super) position: Option<(Uuid, Index)>,
-    pub(super) alarms: Vec<String>,
-    /// Whether its engine is about to save a snapshot, without which its latest point can't be restored.
-    pub(super) needs_base: bool,
-    pub(super) audit: Audit,
-    /// Whether this cluster, or the lost one that it continues, has saved there since it was added.
-    pub(super) is_used: bool,
-    /// When its last rehearsal has found it damaged, and why.
-    damage: Option<(u64, String)>,
-    /// Whether a rehearsal's keys haven't opened it, and none has succeeded since.
-    pub(super) has_wrong_key: bool,
 }
 
 /// What a server has found out by itself.
@@ -108,54 +77,51 @@ fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-impl Destination {
-    /// Returns the entry of a store that was just configured.
-    pub(super) fn configured(store: &str, now_ms: u64) -> Self {
-        let own_name = Some(store.to_owned());
-        Self { own_name, since_ms: now_ms, heard_ms: now_ms, ..Self::default() }
+fn take_report(entry: &mut Destination, report: &Report, part: &DestinationReport, now_ms: u64) {
+    let is_single = report.interval.is_zero();
+    // A single snapshot says nothing about the daemon that uses the same destination.
+    if is_single && (entry.interval_ms > 0 || entry.is_continuous()) {
+        return;
     }
-
-    /// Returns the description of the destination with this key.
-    pub(super) fn name<'a>(&'a self, key: &'a str) -> &'a str {
-        self.own_name.as_deref().unwrap_or(key)
+    (entry.interval_ms, entry.flush_ms) = (millis(report.interval), millis(report.flush_interval));
+    entry.position.take_if(|_| report.flush_interval.is_zero());
+    (entry.heard_ms, entry.needs_base, entry.audit) = (now_ms, part.needs_base, part.audit);
+    entry.since_ms = entry.since_ms.min(now_ms);
+    if report.role == Role::Saving || !part.alarms.is_empty() {
+        entry.alarms = part.alarms.iter().take(ALARMS_MAX).map(|it| sentence(it)).collect();
     }
-
-    pub(super) fn is_continuous(&self) -> bool {
-        self.own_name.is_some() || self.flush_ms > 0 || self.position.is_some()
-    }
-
-    /// Returns whether only agents that save one snapshot and end have used it.
-    pub(super) fn is_single(&self) -> bool {
-        self.interval_ms == 0 && !self.is_continuous()
-    }
-
-    fn take_report(&mut self, report: &Report, part: &DestinationReport, now_ms: u64) {
-        let is_single = report.interval.is_zero();
-        // A single snapshot says nothing about the daemon that uses the same destination.
-        if is_single && (self.interval_ms > 0 || self.is_continuous()) {
-            return;
-        }
-        (self.interval_ms, self.flush_ms) =
-            (millis(report.interval), millis(report.flush_interval));
-        self.position.take_if(|_| report.flush_interval.is_zero());
-        (self.heard_ms, self.needs_base, self.audit) = (now_ms, part.needs_base, part.audit);
-        self.since_ms = self.since_ms.min(now_ms);
-        if report.role == Role::Saving || !part.alarms.is_empty() {
-            self.alarms = part.alarms.iter().take(ALARMS_MAX).map(|it| sentence(it)).collect();
-        }
-        self.is_used |= self.snapshot > 0;
-        match part.newest {
-            Newest::Absent if self.snapshot > 0 => {
-                (self.snapshot, self.snapshot_ms, self.since_ms) = (0, 0, now_ms);
+    if entry.own_name.is_some() {
+        let lasting = entry.last_failure.as_mut().filter(|it| it.until_ms == 0);
+        match (lasting, entry.alarms.first().cloned()) {
+            (Some(failure), None) => failure.until_ms = now_ms,
+            (None, Some(text)) => {
+                entry.last_failure = Some(Failure { since_ms: now_ms, until_ms: 0, text })
             }
-            Newest::Snapshot { id, age } if id != self.snapshot || self.snapshot_ms > now_ms => {
-                let time_ms = now_ms.saturating_sub(millis(age));
-                let previous_ms = if self.snapshot > 0 { self.snapshot_ms } else { time_ms };
-                self.gap_ms = time_ms.saturating_sub(previous_ms);
-                (self.snapshot, self.snapshot_ms) = (id, time_ms);
-            }
-            Newest::Unknown | Newest::Absent | Newest::Snapshot { .. } => {}
+            _ => {}
         }
+        if part.newest != Newest::Unknown {
+            entry.contents.clone_from(&part.contents);
+        }
+    }
+    entry.is_used |= entry.snapshot > 0;
+    match part.newest {
+        Newest::Absent if entry.snapshot > 0 => {
+            (entry.snapshot, entry.snapshot_ms, entry.since_ms) = (0, 0, now_ms);
+        }
+        Newest::Snapshot { id, age } if id != entry.snapshot || entry.snapshot_ms > now_ms => {
+            let time_ms = now_ms.saturating_sub(millis(age));
+            let previous_ms = if entry.snapshot > 0 { entry.snapshot_ms } else { time_ms };
+            entry.gap_ms = time_ms.saturating_sub(previous_ms);
+            (entry.snapshot, entry.snapshot_ms) = (id, time_ms);
+        }
+        Newest::Unknown | Newest::Absent | Newest::Snapshot { .. } => {}
+    }
+}
+
+impl From<Rows> for Memory {
+    fn from(Rows { destinations, rehearsal }: Rows) -> Self {
+        let (rehearsal, version) = rehearsal.unzip();
+        Self { destinations, rehearsal, rehearsal_version: version.unwrap_or(0), ..Self::default() }
     }
 }
 
@@ -190,6 +156,24 @@ impl Memory {
             it.position = it.position.map(|(timeline, _)| (timeline, 0));
         }
         outline
+    }
+
+    /// Returns the rows for the log, unless they differ from those that it has only in what changes with each report.
+    pub(super) fn new_rows(&self, recorded: Option<&Rows>) -> Option<Rows> {
+        let mut rows = Rows {
+            destinations: self.destinations.clone(),
+            rehearsal: self.rehearsal.clone().map(|it| (it, self.rehearsal_version)),
+        };
+        for it in rows.destinations.values_mut() {
+            (it.needs_base, it.audit) = (false, Audit::default());
+        }
+        let outline = |rows: &Rows| Self::from(rows.clone()).outline();
+        (outline(&rows) != recorded.map(outline).unwrap_or_default()).then_some(rows)
+    }
+
+    /// Returns it without what the log has.
+    pub(super) fn without_rows(self) -> Self {
+        Self { servers: self.servers, test: self.test, ..Self::default() }
     }
 
     /// Returns the other destinations of single snapshots whose names differ from this key only in numbers, such as a date.
@@ -299,7 +283,7 @@ impl Memory {
             }
             let key = if is_own { &part.store } else { &name };
             let mut entry = self.draft(key, now_ms);
-            entry.take_report(report, part, now_ms);
+            take_report(&mut entry, report, part, now_ms);
             if is_own {
                 entry.own_name = Some(name.clone());
                 // The servers have taken the place of a snapshot agent.
@@ -436,6 +420,23 @@ mod tests {
         position.last.index += 1;
         memory.advance(&position, Uuid::nil(), false, 4);
         assert_eq!(memory.live().count(), 1);
+    }
+
+    #[test]
+    fn only_news_is_written_to_the_log() {
+        let mut memory = Memory::default();
+        assert_eq!(memory.new_rows(None), None);
+        memory.follow(&["/a".to_owned()], 1);
+        let (mut rows, mut written) = (None, Vec::new());
+        for (now_ms, alarms) in (2..).zip([&[][..], &[], &["full"], &["full"], &[], &[]]) {
+            let mut report = report("a", alarms);
+            report.destinations[0].store = "/a".to_owned();
+            memory.report(&report, true, now_ms).unwrap();
+            rows = memory.new_rows(rows.as_ref()).inspect(|_| written.push(now_ms)).or(rows);
+        }
+        let failure = Failure { since_ms: 4, until_ms: 6, text: "full".to_owned() };
+        assert_eq!(written, [2, 4, 6]);
+        assert_eq!(rows.unwrap().destinations["/a"].last_failure, Some(failure));
     }
 
     #[test]

@@ -4,10 +4,10 @@
 
 use std::time::Duration;
 
-use model::backup::{DestinationStatus, Settings, State, Status};
+use model::backup::{Destination, DestinationStatus, Settings, State, Status};
 use model::history::{HistoryState, RecordId};
 
-use super::memory::{self, Destination, Memory};
+use super::memory::{self, Memory};
 
 const SECOND: u64 = 1000;
 const MINUTE: u64 = 60 * SECOND;
@@ -150,6 +150,8 @@ impl Facts<'_> {
             due_ms,
             index: entry.position.map_or(0, |(_, index)| index),
             lag: Duration::from_millis(lag_ms),
+            contents: entry.contents.clone(),
+            last_failure: entry.last_failure.clone(),
         }
     }
 

@@ -154,7 +154,8 @@ pub(crate) fn operation(command: &Command) -> &'static str {
         | Command::LockDelaysBegin(_)
         | Command::TombstoneReap(_)
         | Command::Takeover(_)
-        | Command::BackupSet(_) => "",
+        | Command::BackupSet(_)
+        | Command::BackupRows(_) => "",
     }
 }
 

@@ -409,6 +409,7 @@ fn may_concern(command: &Command, request: &ReadRequest, before: &Naive, after: 
         | Command::FinishUpgrade(_)
         | Command::Takeover(_)
         | Command::BackupSet(_)
+        | Command::BackupRows(_)
         | Command::History(_)
         | Command::KeepUnchanged(_)
         | Command::CatalogTxn(_)

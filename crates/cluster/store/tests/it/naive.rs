@@ -160,6 +160,7 @@ impl Naive {
             | Command::FinishUpgrade(_)
             | Command::Takeover(_)
             | Command::BackupSet(_)
+            | Command::BackupRows(_)
             | Command::History(_)
             | Command::KeepUnchanged(_)
             | Command::RestoreChunk(_)

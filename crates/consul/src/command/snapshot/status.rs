@@ -92,6 +92,21 @@ fn print(status: &BackupStatus, console: &mut Console<'_>) {
     console.println("");
     table.print(console);
     console.println("");
+    let newest = status.destinations.iter().filter_map(|it| it.contents.as_ref());
+    if let Some(it) = newest.max_by_key(|it| it.index) {
+        let counts =
+            String::from_iter(it.counts.iter().map(|(kind, count)| format!(", {kind} {count}")));
+        say(console, &format!("Last snapshot:  index {}, {} bytes{counts}", it.index, it.size));
+    }
+    for it in &status.destinations {
+        if let Some(past) = it.last_failure.as_ref().filter(|it| !it.until.is_empty()) {
+            let (since, until) = (time(&past.since), time(&past.until));
+            say(
+                console,
+                &format!("Last failure:   {since} to {until}, {}: {}", it.store, past.text),
+            );
+        }
+    }
     if !status.settings.stores.is_empty() {
         print_settings(&status.settings, console);
     }

@@ -730,6 +730,7 @@ fn kept_snapshots() -> tempfile::TempDir {
         let file = dir.path().join(format!("consul-{id}.snap"));
         fs::write(&file, vec![0; 2048]).unwrap();
         let note = backup::Note {
+            has_marks: false,
             id,
             summary: Some(backup::Summary::from_digest(&proof)),
             cluster: None,

@@ -99,6 +99,7 @@ impl Command {
             | Self::History(_)
             | Self::Trust(_)
             | Self::BackupSet(_)
+            | Self::BackupRows(_)
             | Self::Takeover(_)
             | Self::RestoreBegin(_)
             | Self::RestoreChunk(_)

@@ -18,6 +18,14 @@ pub(super) fn command() -> Command {
     Command::BackupSet(Box::new(Settings { stores, recipients, rules, ..Settings::default() }))
 }
 
+pub(super) fn rows() -> Command {
+    let (contents, last_failure) = (Some(Default::default()), Some(Default::default()));
+    let destination = model::backup::Destination { contents, last_failure, ..Default::default() };
+    let (destinations, rehearsal) =
+        ([("/b".to_owned(), destination)].into(), Some(Default::default()));
+    Command::BackupRows(Box::new(model::backup::Rows { destinations, rehearsal }))
+}
+
 pub(super) fn operation() -> Operation {
     Operation::Backup(Box::new(Request::Status))
 }

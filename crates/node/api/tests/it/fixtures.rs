@@ -820,6 +820,16 @@ fn backup(kind: &str) -> OperationResponse {
         due_ms: 0,
         index: 7,
         lag: std::time::Duration::from_secs(100),
+        contents: Some(model::backup::Contents {
+            size: 9,
+            index: 6,
+            counts: [("keys".to_owned(), 2)].into(),
+        }),
+        last_failure: Some(model::backup::Failure {
+            since_ms: 1000,
+            until_ms: 0,
+            text: "full".to_owned(),
+        }),
     };
     let rehearsal =
         Some(Rehearsal { store: "S3".to_owned(), time_ms: 2000, ..Rehearsal::default() });

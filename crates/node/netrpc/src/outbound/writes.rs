@@ -93,6 +93,7 @@ pub(super) async fn write(
         | Command::RestoreCommit(_)
         | Command::KeepUnchanged(_)
         | Command::BackupSet(_)
+        | Command::BackupRows(_)
         | Command::Trust(_) => Err(server.unsupported("the commands of a leader")),
         Command::FinishUpgrade(_) => Err(server.unsupported("steps of an upgrade")),
         Command::Takeover(_) => Err(server.unsupported("takeovers")),

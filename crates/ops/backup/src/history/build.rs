@@ -234,8 +234,7 @@ impl<F: FnMut(Event)> Builder<'_, F> {
 
     /// Replays again without the objects that lead away from the point. Returns `None` if that doesn't reach it either.
     ///
-    /// A recovery with `peers.json` commits the end of one server's log, where the lost servers may have committed other
-    /// entries. Both have records in the old timeline, and two uploaders can store both.
+    /// Marks show a fork to the plan. Stores of 0.5.0 have forks too, which only the records show.
     async fn replay_around_fork(&mut self, base: &Base) -> Result<Option<Built>, BuildError> {
         let mut forks = Vec::new();
         while let Some(fork) = self.fork.take().filter(|_| forks.len() < FORKS_MAX) {

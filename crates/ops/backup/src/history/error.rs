@@ -106,7 +106,9 @@ impl fmt::Display for Unrestorable {
             (Some(only), None) | (None, Some(only)) => {
                 write!(f, ". The nearest restorable point is index {only}")
             }
-            (None, None) => f.write_str(". No other point of it is known to be restorable"),
+            (None, None) => f.write_str(
+                ". No other point of it is known to be restorable; -timeline=ID chooses another",
+            ),
         }
     }
 }

@@ -203,7 +203,8 @@ impl<R: Read> ChangeReader<R> {
         let timeline = Uuid::from_bytes(reader.array()?);
         let after = u64::from_be_bytes(reader.array()?);
         let last = u64::from_be_bytes(reader.array()?);
-        let inside = ChangeName { timeline, after, last, encrypted };
+        // The records prove the marks.
+        let inside = ChangeName { timeline, after, last, encrypted, ..name };
         if inside != name {
             // Only the first checksum tells another name from a damaged one.
             reader.next_block()?;

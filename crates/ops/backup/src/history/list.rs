@@ -12,7 +12,8 @@ use model::{AclLink, AclToken, Index, Text, Token, TokenKind};
 use store::View;
 use uuid::Uuid;
 
-use super::walk::{Walk, batch_length, cover};
+use super::plan::plan;
+use super::walk::{Walk, batch_length};
 use super::{
     At, Break, BuildError, Event, Fault, ObjectError, ShownTimeline, Source, StoredTimeline, base,
 };
@@ -105,7 +106,8 @@ fn windows(timeline: &StoredTimeline, since: Option<At>) -> Vec<(Index, Index)> 
     for (at, object) in timeline.objects.iter().enumerate() {
         let index = chosen.last().map_or(first, |last| last.name.last);
         if object.name.last > index {
-            chosen.extend(cover(&timeline.objects[at..], index.max(object.name.after), Index::MAX));
+            let start = (None, index.max(object.name.after));
+            chosen.extend(plan(&timeline.objects[at..], start, Index::MAX));
         }
     }
     let mut ends = vec![timeline.last_index()];

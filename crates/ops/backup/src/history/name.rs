@@ -1,9 +1,13 @@
-//! Names of change objects: `changes/<timeline>/<after>-<last>.chg`, followed by `.age` for encrypted ones.
+//! Names of change objects: `changes/<timeline>/<after>-<last>[_<time>-<time>].chg`, followed by `.age` for encrypted ones.
+//!
+//! The index and the time of a record are its *mark*. The time only identifies it: two histories that share a timeline and
+//! indexes, as after a copy of a disk, still have different names.
 
 use std::fmt;
 use std::str::FromStr;
 
 use model::Index;
+use model::history::RecordId;
 use uuid::Uuid;
 
 /// The folder of change objects.
@@ -18,11 +22,28 @@ pub struct ChangeName {
     pub after: Index,
     /// The index of its last record; above `after`.
     pub last: Index,
+    /// The times of the records `after` and `last`; `None` in the names that 0.5.0 reads.
+    pub times: Option<(u64, u64)>,
     /// Whether it is encrypted.
     pub encrypted: bool,
 }
 
 impl ChangeName {
+    /// Returns a name without marks or encryption.
+    pub fn new(timeline: Uuid, after: Index, last: Index) -> Self {
+        Self { timeline, after, last, times: None, encrypted: false }
+    }
+
+    /// Returns the mark of the record before its first.
+    pub fn start(&self) -> Option<RecordId> {
+        Some(RecordId { index: self.after, time_ms: self.times?.0 })
+    }
+
+    /// Returns the mark of its last record.
+    pub fn end(&self) -> Option<RecordId> {
+        Some(RecordId { index: self.last, time_ms: self.times?.1 })
+    }
+
     /// Returns whether it continues a history that is complete up to this index.
     pub fn continues(&self, index: Index) -> bool {
         self.after <= index && index < self.last
@@ -30,11 +51,14 @@ impl ChangeName {
 }
 
 impl fmt::Display for ChangeName {
-    /// Writes the path within the store. Indexes have 20 digits, so that names sort like them.
+    /// Writes the path within the store. Numbers have a fixed width, so that names sort like them.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { timeline, after, last, encrypted } = self;
-        write!(f, "{FOLDER}/{timeline}/{after:020}-{last:020}.chg")?;
-        f.write_str(if *encrypted { ".age" } else { "" })
+        let Self { timeline, after, last, times, encrypted } = self;
+        write!(f, "{FOLDER}/{timeline}/{after:020}-{last:020}")?;
+        if let Some((start, end)) = times {
+            write!(f, "_{start:020}-{end:020}")?;
+        }
+        f.write_str(if *encrypted { ".chg.age" } else { ".chg" })
     }
 }
 
@@ -49,14 +73,14 @@ impl FromStr for ChangeName {
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let parse = || {
             let (timeline, file) = text.strip_prefix(FOLDER)?.strip_prefix('/')?.split_once('/')?;
-            let (range, suffix) = file.split_once(".chg")?;
-            let (after, last) = range.split_once('-')?;
-            Some(Self {
-                timeline: Uuid::try_parse(timeline).ok()?,
-                after: after.parse().ok()?,
-                last: last.parse().ok()?,
-                encrypted: !suffix.is_empty(),
-            })
+            let (ends, suffix) = file.split_once(".chg")?;
+            let mut pairs = ends.split('_').map(|pair| {
+                let (first, second) = pair.split_once('-')?;
+                Some((first.parse().ok()?, second.parse().ok()?))
+            });
+            let ((after, last), times) = (pairs.next()??, pairs.next().flatten());
+            let (timeline, encrypted) = (Uuid::try_parse(timeline).ok()?, !suffix.is_empty());
+            Some(Self { timeline, after, last, times, encrypted })
         };
         // Each object has exactly one name.
         let name = parse().filter(|name| name.after < name.last && name.to_string() == text);
@@ -70,8 +94,7 @@ mod tests {
 
     #[test]
     fn one_object_has_one_name() {
-        let name =
-            ChangeName { timeline: Uuid::from_u128(0xab), after: 7, last: 12, encrypted: true };
+        let name = ChangeName { encrypted: true, ..ChangeName::new(Uuid::from_u128(0xab), 7, 12) };
         let text = name.to_string();
         assert_eq!(
             text,
@@ -79,7 +102,11 @@ mod tests {
         );
         assert_eq!(text.parse(), Ok(name));
         assert_eq!(text.replace(".age", "").parse(), Ok(ChangeName { encrypted: false, ..name }));
+        let marked = ChangeName { times: Some((5, 3)), encrypted: false, ..name };
+        assert_eq!(marked.to_string().parse(), Ok(marked));
+        assert!(name < marked && text < marked.to_string());
         for (from, to) in [
+            (".chg", "_5-3.chg"),
             ("ab/", "AB/"),
             ("07-", "7-"),
             ("07-", "12-"),

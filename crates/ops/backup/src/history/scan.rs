@@ -71,7 +71,7 @@ impl Changes {
 
 /// Returns a name that sorts before those of the objects that begin at this index.
 fn position(timeline: Uuid, after: Index) -> ChangeName {
-    ChangeName { timeline, after, last: 0, encrypted: false }
+    ChangeName::new(timeline, after, 0)
 }
 
 /// Returns the page of objects that begins shortly before `index`, but not below `low`, and the index at which it begins.

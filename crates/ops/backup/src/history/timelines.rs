@@ -1,7 +1,6 @@
 //! What a store can restore, computed from the names of its objects and the notes of its snapshots.
 
-use std::collections::BTreeMap;
-use std::time::{Duration, SystemTime};
+use std::collections::{BTreeMap, BTreeSet};
 
 use model::Index;
 use model::history::{Gap, Origin, RecordId, TimelineEnd};
@@ -23,6 +22,8 @@ pub struct Base {
     pub summary: Summary,
     /// The newest record that it contains.
     pub record: RecordId,
+    /// Whether the objects after it may have marks.
+    pub has_marks: bool,
 }
 
 /// A range of indexes, with both ends, each of which can be restored.
@@ -58,30 +59,14 @@ pub struct StoredTimeline {
 }
 
 impl StoredTimeline {
-    /// Returns the index up to which the objects continue, without a gap, a history that is complete up to `index`.
-    pub fn complete_until(&self, mut index: Index) -> Index {
-        for object in &self.objects {
-            if object.name.after > index {
-                break;
-            }
-            index = index.max(object.name.last);
-        }
-        index
-    }
-
     /// Returns the ranges that can be restored, oldest first. New changes continue the last one.
     pub fn restorable(&self) -> Vec<Restorable> {
         let mut ranges: Vec<Restorable> = Vec::new();
         for base in &self.bases {
             match ranges.last_mut() {
                 Some(range) if base.summary.index <= range.last => {}
-                Some(range) if base.record.index <= range.last => {
-                    range.last = self.complete_until(base.summary.index);
-                }
-                _ => {
-                    let last = self.complete_until(base.summary.index);
-                    ranges.push(Restorable { first: base.record, last });
-                }
+                Some(range) if base.record.index <= range.last => range.last = self.reach(base),
+                _ => ranges.push(Restorable { first: base.record, last: self.reach(base) }),
             }
         }
         ranges
@@ -128,31 +113,6 @@ impl StoredTimeline {
     pub fn all_bases(&self) -> impl Iterator<Item = &Base> {
         self.bases.iter().chain(&self.failed_bases)
     }
-
-    /// Returns its place among the timelines: at its newest base, or else behind the last base before its first object.
-    fn rank(&self, snapshots: &[Listed]) -> (Option<Name>, Option<SystemTime>) {
-        match (self.all_bases().map(|base| base.name).max(), self.objects.first()) {
-            (None, Some(first)) => {
-                let earlier =
-                    snapshots.iter().filter(|it| it.place().is_some() && !follows(it, first));
-                (earlier.map(|it| it.stored.name).max(), Some(first.modified_at))
-            }
-            (newest, _) => (newest, None),
-        }
-    }
-}
-
-/// Returns whether a snapshot is later than an object of another timeline by two of three signs.
-///
-/// Each can mislead: ids come from the uploader's clock, a copy of a store has new times, and a new cluster has low indexes.
-fn follows(snapshot: &Listed, object: &StoredChanges) -> bool {
-    let taken_at = SystemTime::UNIX_EPOCH + Duration::from_nanos(snapshot.stored.name.id);
-    let signs = [
-        taken_at > object.modified_at,
-        snapshot.stored.modified_at > object.modified_at,
-        snapshot.summary().is_some_and(|summary| summary.index > object.name.last),
-    ];
-    signs.into_iter().filter(|is_later| *is_later).count() >= 2
 }
 
 /// The timelines of a store.
@@ -203,7 +163,8 @@ impl Timelines {
             if timeline.exclude_prefixes.is_empty() {
                 timeline.exclude_prefixes.clone_from(&note.exclude_prefixes);
             }
-            let base = Base { name: stored.name, size: stored.size, summary, record: place.record };
+            let (record, has_marks) = (place.record, note.has_marks);
+            let base = Base { name: stored.name, size: stored.size, summary, record, has_marks };
             match note.failure {
                 None => timeline.bases.push(base),
                 Some(_) => timeline.failed_bases.push(base),
@@ -222,7 +183,8 @@ impl Timelines {
             found.all.push(timeline);
         }
         // A timeline comes after all that it follows, whatever the clocks have said.
-        let ranks = BTreeMap::from_iter(found.all.iter().map(|it| (it.id, it.rank(snapshots))));
+        let newest = |it: &StoredTimeline| (it.id, it.all_bases().map(|base| base.name).max());
+        let ranks = BTreeMap::from_iter(found.all.iter().map(newest));
         found.all.sort_by_cached_key(|timeline| {
             let (own, followed) = (ranks[&timeline.id], timeline.follows.iter());
             let later = followed.filter_map(|it| ranks.get(&it.timeline)).filter(|it| **it > own);
@@ -243,10 +205,22 @@ impl Timelines {
             timeline.is_partial = changes.partial.contains(&timeline.id);
             timeline.branch = ownership.branch_of_timeline(timeline.id);
         }
-        found
-            .all
-            .sort_by_key(|it| (!ownership.has_ended(it.branch), !ownership.is_given_up(it.id)));
         let recorded = survey.record().map_or(0, |record| record.highest_index);
+        let noted = found.all.iter().flat_map(|it| it.all_bases()).map(|base| base.summary.index);
+        let noted = noted.fold(recorded, Index::max);
+        let followed = found.all.iter().flat_map(|it| &it.follows).map(|it| it.timeline);
+        let followed = BTreeSet::from_iter(followed);
+        // A timeline that has lost its bases hides the others, unless something records that it is earlier.
+        let hides = |it: &StoredTimeline| {
+            it.all_bases().next().is_none()
+                && !followed.contains(&it.id)
+                && survey
+                    .record()
+                    .is_none_or(|record| record.runs(it.id) || it.last_index() > noted)
+        };
+        found.all.sort_by_cached_key(|it| {
+            (!ownership.has_ended(it.branch), !ownership.is_given_up(it.id), hides(it))
+        });
         let latest =
             survey.snapshots.iter().rfind(|it| !ownership.has_ended(ownership.branch_of(it)));
         Self {

@@ -11,6 +11,7 @@ use model::Index;
 use model::history::{Gap, Record, RecordId};
 use tempfile::SpooledTempFile;
 
+use super::plan::plan;
 use super::scan::{PAGE, seek};
 use super::{ChangeName, ChangeReader, ObjectError, StoredTimeline};
 use crate::stores::{Content, Store, StoreError, StoredChanges};
@@ -71,27 +72,6 @@ pub(super) async fn download(
     }
     copy.rewind()?;
     Ok(copy)
-}
-
-/// Returns the fewest objects that continue a history from `index` on, until `upto` or a gap.
-pub(super) fn cover(
-    objects: &[StoredChanges],
-    mut index: Index,
-    upto: Index,
-) -> Vec<StoredChanges> {
-    let mut objects = objects.iter().peekable();
-    let mut chosen = Vec::new();
-    while index < upto {
-        let begun = std::iter::from_fn(|| objects.next_if(|object| object.name.after <= index));
-        match begun.max_by_key(|object| object.name.last) {
-            Some(furthest) if furthest.name.last > index => {
-                chosen.push(*furthest);
-                index = furthest.name.last;
-            }
-            _ => break,
-        }
-    }
-    chosen
 }
 
 /// Returns how many of these objects, at least one, make a batch.
@@ -191,7 +171,7 @@ impl<'a> Walk<'a> {
             if self.complete >= upto {
                 return Ok(());
             }
-            let plan = cover(&self.objects, self.complete, upto);
+            let plan = plan(&self.objects, (self.last, self.complete), upto);
             if plan.is_empty() && !self.list_again().await {
                 return Err(Box::new(self.find_break()));
             }
@@ -224,8 +204,9 @@ impl<'a> Walk<'a> {
             let names: Vec<ChangeName> = batch.iter().map(|object| object.name).collect();
             let copies = stream::iter(names).map(move |name| fetch(store, name));
             let copies: Vec<_> = copies.buffered(DOWNLOADS).collect().await;
-            for (&StoredChanges { name, .. }, copy) in batch.iter().zip(copies) {
-                match copy.and_then(|copy| self.read(name, copy, upto, each)) {
+            for (at, copy) in copies.into_iter().enumerate() {
+                let (name, next) = (plan[at].name, plan.get(at + 1).map(|it| it.name.after));
+                match copy.and_then(|copy| self.read((name, next), copy, upto, each)) {
                     Ok(flow) => flow?,
                     Err(fault) => {
                         self.objects.retain(|object| object.name != name);
@@ -239,9 +220,10 @@ impl<'a> Walk<'a> {
         ControlFlow::Continue(())
     }
 
+    /// Reads an object up to the index at which the next one begins. The rest may be of another history.
     fn read(
         &mut self,
-        name: ChangeName,
+        (name, next): (ChangeName, Option<Index>),
         copy: SpooledTempFile,
         upto: Index,
         each: &mut impl FnMut(Record) -> ControlFlow<()>,
@@ -261,6 +243,9 @@ impl<'a> Walk<'a> {
                     && self.pass_on(name, record, upto, each)?.is_break()
                 {
                     return Ok(ControlFlow::Break(()));
+                }
+                if next.is_some_and(|next| (next..name.last).contains(&self.complete)) {
+                    return Ok(ControlFlow::Continue(()));
                 }
             }
         }
@@ -314,7 +299,7 @@ impl<'a> Walk<'a> {
         let mut objects = match seek(self.store, timeline, 0, after).await {
             Ok((_, page)) => page,
             Err(error) => {
-                let next = ChangeName { timeline, after, last: after + 1, encrypted: false };
+                let next = ChangeName::new(timeline, after, after + 1);
                 self.faults.push((next, error.into()));
                 return false;
             }
@@ -336,7 +321,11 @@ impl<'a> Walk<'a> {
         let next = objects.chain(bases).filter(|index| *index > complete).min();
         let to = next.unwrap_or(self.timeline.last_index()).max(complete + 1);
         let cause = self.faults.iter().position(|(name, _)| name.continues(complete));
-        Break { gap: Gap { from: complete + 1, to }, cause: cause.map(|at| self.faults.remove(at)) }
+        // What is left that continues here has the mark of another history.
+        let other = self.objects.iter().find(|it| it.name.continues(complete));
+        let other = other.map(|it| (it.name, Fault::Diverged(it.name.last)));
+        let cause = cause.map(|at| self.faults.remove(at)).or(other);
+        Break { gap: Gap { from: complete + 1, to }, cause }
     }
 }
 

@@ -23,6 +23,11 @@ pub struct Permit {
 }
 
 impl Permit {
+    /// Returns the permit of a store's only cluster.
+    pub fn all() -> Self {
+        Self { is_alone: true, ..Self::default() }
+    }
+
     /// Returns whether the changes of a timeline may expire.
     pub fn covers(&self, timeline: Uuid) -> bool {
         self.timelines.get(&timeline).copied().unwrap_or(self.is_alone)

@@ -108,7 +108,7 @@ impl Shelf {
         let (stored, modified_at) =
             (self.ends().get(&timeline).copied(), UNIX_EPOCH + Duration::from_nanos(now_ns));
         if let Some(after) = stored.filter(|it| *it < index) {
-            let name = ChangeName { timeline, after, last: index, encrypted: false };
+            let name = ChangeName::new(timeline, after, index);
             self.changes.push(StoredChanges { name, size: 1, modified_at });
             self.changes.sort_by_key(|it| it.name);
         }

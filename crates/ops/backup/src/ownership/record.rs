@@ -9,6 +9,7 @@ use std::str::FromStr;
 
 use model::Index;
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 use uuid::Uuid;
 
 use crate::Rules;
@@ -107,7 +108,13 @@ pub struct OwnerRecord {
     pub(super) branches: Vec<Entry>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) choice: Option<Choice>,
+    /// Whether the store may have names with marks. It is written as a last entry with [`FENCE`].
+    #[serde(skip)]
+    pub(super) has_marks: bool,
 }
+
+/// An interval that 0.5.0 can't parse, and shows in its error. It then refuses `latest`, and removes nothing.
+const FENCE: &str = "this store needs release 0.6.0 or later";
 
 /// What is recorded of one cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -150,20 +157,37 @@ pub(super) struct Choice {
 
 impl Default for OwnerRecord {
     fn default() -> Self {
-        Self { version: VERSION, snapshot: 0, highest_index: 0, branches: Vec::new(), choice: None }
+        let (branches, choice) = (Vec::new(), None);
+        Self { version: VERSION, snapshot: 0, highest_index: 0, branches, choice, has_marks: false }
     }
 }
 
 impl OwnerRecord {
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let mut text =
-            serde_json::to_vec_pretty(self).expect("numbers, texts and lists are always JSON");
+        let mut text = if self.has_marks {
+            let mut json = json!(self);
+            let end = End { snapshot: 0, index: 0 };
+            let fence = json!({"Generation": UNNAMED, "Rules": {"Interval": FENCE}, "End": end});
+            json["Branches"].as_array_mut().into_iter().for_each(|it| it.push(fence.clone()));
+            serde_json::to_vec_pretty(&json)
+        } else {
+            serde_json::to_vec_pretty(self)
+        }
+        .expect("numbers, texts and lists are always JSON");
         text.push(b'\n');
         text
     }
 
     pub(crate) fn decode(text: &[u8]) -> Result<Self, serde_json::Error> {
-        serde_json::from_slice(text)
+        let mut json: Value = serde_json::from_slice(text)?;
+        let branches = json.get_mut("Branches").and_then(Value::as_array_mut);
+        let fence = branches.and_then(|all| all.pop_if(|it| it["Rules"]["Interval"] == FENCE));
+        Ok(Self { has_marks: fence.is_some(), ..serde_json::from_value(json)? })
+    }
+
+    /// Returns whether this was the newest timeline of a cluster that had not ended.
+    pub(crate) fn runs(&self, timeline: Uuid) -> bool {
+        self.branches.iter().any(|it| it.end.is_none() && it.timeline == Some(timeline))
     }
 
     /// Returns the keys to which the owner encrypts.
@@ -188,6 +212,11 @@ mod tests {
         let shown = format!("{}\n", manual::example(MANUAL, "json owner"));
         let record = OwnerRecord::decode(shown.as_bytes()).unwrap();
         assert_eq!(String::from_utf8(record.encode()).unwrap(), shown);
+        let fenced = OwnerRecord { has_marks: true, ..record };
+        assert_eq!(OwnerRecord::decode(&fenced.encode()).unwrap(), fenced);
+        // As 0.5.0 reads it.
+        let error = serde_json::from_slice::<OwnerRecord>(&fenced.encode()).unwrap_err();
+        assert!(error.to_string().contains(FENCE), "{error}");
     }
 
     #[test]

@@ -25,8 +25,7 @@ fn play(text: &str) -> String {
             (Name { id, encrypted: false }, UNIX_EPOCH + Duration::from_secs(id));
         let action = &word[2..];
         if action == "c" {
-            let name =
-                ChangeName { timeline: timeline.unwrap(), after: 0, last: id, encrypted: false };
+            let name = ChangeName::new(timeline.unwrap(), 0, id);
             changes.push(StoredChanges { name, size: 1, modified_at });
         } else if action != "=" {
             let stored = StoredSnapshot { name, size: 1, modified_at, has_note: true };

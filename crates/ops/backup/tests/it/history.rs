@@ -5,7 +5,6 @@ mod world;
 
 use std::fs;
 use std::ops::ControlFlow;
-use std::time::{Duration, UNIX_EPOCH};
 
 use backup::history::{
     self, At, BuildError, ChangeName, ChangeReader, ChangeWriter, ObjectError, Query,
@@ -38,7 +37,7 @@ fn an_object_is_read_back_and_any_damage_is_noticed() {
     let identities = Identities::generate();
     for recipients in [Vec::new(), identities.recipients()] {
         let encrypted = !recipients.is_empty();
-        let name = ChangeName { timeline: uuid::Uuid::from_u128(1), after: 1, last: 2, encrypted };
+        let name = ChangeName { encrypted, ..ChangeName::new(uuid::Uuid::from_u128(1), 1, 2) };
         let write = |pieces: &[&[u8]]| {
             let mut writer = ChangeWriter::new(name, &recipients).unwrap();
             let mut bytes: Vec<u8> =
@@ -144,24 +143,30 @@ async fn a_point_behind_a_fork_is_built_from_the_history_that_has_it() {
     // The histories share four records. The fifth has another time in each, and only one has a sixth.
     let lost = History::new(1, 11, 6);
     let recovered = History::with_times(1, 11, [10_000, 20_000, 30_000, 40_000, 45_000]);
-    let backup = Backup::new();
-    backup.base(&lost, 0);
-    for records in [1..4, 4..6] {
-        backup.object(&lost, records);
-    }
-    let fork = backup.object(&recovered, 1..5);
-    for at in [At::Index(60), At::Time(60_000), At::Latest] {
-        let (built, warnings) = backup.build_in(None, at).await;
-        let built = built.unwrap();
-        lost.assert_has(&built);
-        assert_eq!((built.point.index, warnings.len()), (60, 1), "{warnings:?}");
-        assert!(warnings[0].contains(&fork.to_string()), "{warnings:?}");
-    }
-    assert_eq!(backup.build(&recovered, At::Index(50)).await, Ok(50));
+    // Without marks, the second case shows only in the records, and costs another replay.
+    for (has_marks, shared, replays) in [(true, 4, 0), (true, 5, 0), (false, 4, 0), (false, 5, 1)] {
+        let mut backup = Backup::new();
+        backup.has_marks = has_marks;
+        backup.base(&lost, 0);
+        for records in [1..3, 3..shared, shared..6] {
+            backup.object(&lost, records);
+        }
+        backup.object(&recovered, 1..5);
+        for at in [At::Index(60), At::Time(60_000), At::Latest] {
+            let (built, warnings) = backup.build_in(None, at).await;
+            let built = built.unwrap();
+            lost.assert_has(&built);
+            assert_eq!((built.point.index, warnings.len()), (60, replays), "{warnings:?}");
+        }
+        assert_eq!(backup.build(&recovered, At::Index(50)).await, Ok(50));
 
-    // Without the shared records of its own history, the first refusal stands.
-    fs::remove_file(backup.path(backup.object(&lost, 1..4))).unwrap();
-    assert_refused(backup.build(&lost, At::Latest).await, &["another history", "index 50 ("]);
+        // The other history has only the shared records.
+        fs::remove_file(backup.path(backup.object(&lost, 3..shared))).unwrap();
+        match backup.build(&lost, At::Latest).await {
+            built if shared == 4 => assert_eq!(built, Ok(60)),
+            built => assert_refused(built, &["another history", "index 50 ("]),
+        }
+    }
 }
 
 #[tokio::test]
@@ -250,27 +255,28 @@ async fn the_user_chooses_where_timelines_compete() {
 }
 
 #[tokio::test]
-async fn a_timeline_without_a_base_hides_only_earlier_ones() {
-    // The base has the index 52, and its id says 52 s. The store's times of base and object, and the object's record.
-    for (case, base_s, object_s, at, is_base_later) in [
-        ("the clocks agree", 52, 40, 1, true),
-        ("the clocks agree", 52, 60, 7, false),
-        ("the uploader is behind", 900, 800, 1, true),
-        ("the uploader is behind", 800, 900, 7, false),
-        ("the uploader is ahead", 10, 20, 7, false),
-        ("indexes were used again", 52, 40, 7, true),
-        ("indexes were used again", 52, 60, 1, false),
-        ("the store is a copy", 900, 800, 7, false),
-    ] {
+async fn a_timeline_without_a_base_hides_the_others_unless_it_is_known_to_be_earlier() {
+    // The base has the index 52. The timeline that the owner record names, and the record in the other's object.
+    for (named, at, is_base_later) in
+        [(None, 1, false), (Some(1), 1, true), (Some(1), 7, false), (Some(2), 1, false)]
+    {
         let (based, bare, backup) = (History::new(1, 6, 9), History::new(2, 7, 9), Backup::new());
-        let base = backup.path(backup.base(&based, 4));
-        let object = backup.path(backup.object(&bare, at..at + 1));
-        for (path, seconds) in [(base, base_s), (object, object_s)] {
-            let file = fs::File::options().write(true).open(path).unwrap();
-            file.set_modified(UNIX_EPOCH + Duration::from_secs(seconds)).unwrap();
+        backup.base(&based, 4);
+        backup.object(&bare, at..at + 1);
+        if let Some(named) = named {
+            let timeline = uuid::Uuid::from_u128(named << 96);
+            let branch = format!(
+                r#"{{"Generation": "unnamed", "Timeline": "{timeline}", "Recipients": []}}"#
+            );
+            let record = format!(
+                r#"{{"Version": 1, "Snapshot": "1", "HighestIndex": 52, "Branches": [{branch}]}}"#
+            );
+            fs::write(backup.path(backup::RecordName { number: 1, random: 0 }), record).unwrap();
         }
-        let built = backup.build(&based, At::Latest).await;
-        assert_eq!(built.is_ok(), is_base_later, "{case}: {built:?}");
+        match backup.build(&based, At::Latest).await {
+            built if is_base_later => assert_eq!(built, Ok(52)),
+            built => assert_refused(built, &["no usable snapshot", "-timeline=ID"]),
+        }
     }
 }
 
@@ -432,7 +438,8 @@ async fn a_spoiled_store_gives_the_right_state_or_names_the_gap() {
         // The other cluster has the same timeline and indexes, as after a lost end of the log.
         let history = History::new(1, seed, 20);
         let other = History::with_times(1, !seed, (1..=20).map(|n| n * 10_000 + 1));
-        let (backup, foreign) = (Backup::new(), Backup::new());
+        let (mut backup, foreign) = (Backup::new(), Backup::new());
+        backup.has_marks = seed % 2 == 0;
         let mut files = Vec::new();
         for at in [0, rng.random_range(1..20)] {
             let name = backup.base(&history, at);
@@ -443,8 +450,10 @@ async fn a_spoiled_store_gives_the_right_state_or_names_the_gap() {
         while end < 20 {
             let records = rng.random_range(end.max(4) - 3..=end).min(end)
                 ..20.min(end + rng.random_range(1..5));
-            foreign.object(&other, records.clone());
-            files.push(backup.object(&history, records.clone()).to_string());
+            let name = backup.object(&history, records.clone());
+            fs::rename(foreign.path(foreign.object(&other, records.clone())), foreign.path(name))
+                .unwrap();
+            files.push(name.to_string());
             end = records.end;
         }
         for _ in 0..rng.random_range(1..4) {

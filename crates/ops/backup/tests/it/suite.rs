@@ -224,7 +224,7 @@ pub(crate) async fn a_thousand_and_more_are_listed_and_rotated(store: &dyn Store
 
 pub(crate) fn changes(timeline: u128, after: u64) -> ChangeName {
     let timeline = uuid::Uuid::from_u128(timeline);
-    ChangeName { timeline, after, last: after + 1, encrypted: false }
+    ChangeName::new(timeline, after, after + 1)
 }
 
 async fn change_names(store: &dyn Store) -> Vec<ChangeName> {

@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use client::Consistency;
 use model::backup::Audit;
-use model::history::{Cursor, RecordId};
+use model::history::{Cursor, MissingReason, RecordId};
 use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 
 use super::Backup;
 use super::board::{Lane, NewBase, State};
+use super::source::{After, ReadError, Request};
 use crate::rng::backoff;
 use crate::standing::{Conclusions, Reach, latest_alarm, unlisted_alarm};
 use crate::take::{LONG_STORE_TIMEOUT, within};
@@ -25,6 +26,38 @@ pub(super) const INTERVAL: Duration = Duration::from_secs(30);
 
 /// The time between audits of an idle cluster, whose requests would otherwise be nearly all audits.
 const IDLE_INTERVAL: Duration = Duration::from_secs(5 * 60);
+
+/// How many loose ends of a timeline are compared with the journal. Each merge leaves one, and a copy of a server the newest.
+const ENDS_MAX: usize = 32;
+
+impl Backup<'_> {
+    /// Returns a record of the current timeline that a store has, and that the cluster has lost or never made.
+    pub(super) async fn foreign_end(
+        &self,
+        position: usize,
+        timeline: &StoredTimeline,
+    ) -> Result<Option<Cursor>, ReadError> {
+        let ends = timeline.loose_ends().into_iter().rev().take(ENDS_MAX);
+        let ends = Vec::from_iter(ends.map(|it| Cursor::after(timeline.id, it)));
+        let known = self.board.get(|state| state.lanes[position].own_ends.clone());
+        for &end in ends.iter().filter(|it| !known.contains(it)) {
+            let (after, upto) = (After::Cursor(end), Some(end.record.index));
+            match self
+                .source
+                .read(Request { after, upto, wait: Duration::ZERO, stored: None })
+                .await
+            {
+                Err(ReadError::Missing(it)) if it.reason == MissingReason::Diverged => {
+                    return Ok(Some(end));
+                }
+                Err(error) if !error.is_final() => return Err(error),
+                Ok(_) | Err(_) => {}
+            }
+        }
+        self.board.update(|state| state.lanes[position].own_ends = ends);
+        Ok(None)
+    }
+}
 
 /// Audits a destination for each sync, beside the upload. One audit serves all syncs that began before it.
 pub(super) async fn serve_syncs(backup: &Backup<'_>, position: usize) -> Infallible {
@@ -124,11 +157,17 @@ impl<'a> Auditor<'a> {
         }
         let is_left =
             timelines.conflict.is_none() && standing.ownership.has_left(timeline, &timelines);
-        if let Some(end) = timelines.get(timeline).map(StoredTimeline::end)
-            && (is_left || end.index > stored.record.index)
-            && self.last_index(timeline).await.is_some_and(|own| is_left || own < end.index)
-        {
-            let at = Cursor::after(timeline, RecordId { index: end.index, time_ms: 0 });
+        let mut foreign = Ok(None);
+        if let Some(found) = timelines.get(timeline) {
+            let index = found.end().index;
+            let is_beyond = (is_left || index > stored.record.index)
+                && self.last_index(timeline).await.is_some_and(|own| is_left || own < index);
+            foreign = match is_beyond {
+                true => Ok(Some(Cursor::after(timeline, RecordId { index, time_ms: 0 }))),
+                false => backup.foreign_end(self.position, found).await,
+            };
+        }
+        if let Ok(Some(at)) = foreign {
             // The next audit repeats it. The note of the new timeline's base then shows the conflict to every reader.
             let _ = backup.leave_timeline(&*place.store, at).await;
             alarms.push(
@@ -162,7 +201,7 @@ impl<'a> Auditor<'a> {
             }
             _ => {}
         }
-        Ok((alarms, Some(is_contested)))
+        Ok((alarms, foreign.ok().map(|_| is_contested)))
     }
 
     /// Returns whether the cluster has a leader and this timeline. An agent can outlive its cluster.
@@ -220,7 +259,7 @@ fn restores(timeline: &StoredTimeline, stored: Cursor, own: Option<NewBase>) -> 
         .failed_bases
         .iter()
         .filter(|base| own.is_some_and(|own| own.id == base.name.id && !own.is_verified));
-    let ends = unverified.map(|base| timeline.complete_until(base.summary.index));
+    let ends = unverified.map(|base| timeline.reach(base));
     let verified = timeline.restorable().pop().map(|range| range.last);
     ends.chain(verified).any(|last| last >= stored.record.index)
 }

@@ -31,6 +31,8 @@ pub(crate) struct NewBase {
     pub(crate) id: u64,
     /// Whether it was read back.
     pub(crate) is_verified: bool,
+    /// Whether the objects after it get marks.
+    pub(crate) has_marks: bool,
 }
 
 /// The state of one destination.
@@ -40,6 +42,8 @@ pub(super) struct Lane {
     pub(super) base: Option<NewBase>,
     /// Whether the leader has to take a snapshot before changes can be uploaded.
     pub(super) wants_base: bool,
+    /// Whether the store's last record was taken on trust since that base.
+    pub(super) is_unproved: bool,
     /// The base after which objects are yet to be merged and removed.
     pub(super) upkeep: Option<NewBase>,
     /// Whether that has begun.
@@ -59,6 +63,8 @@ pub(super) struct Lane {
     /// Whether an audit has found a gap that the next upkeep has to take into account.
     pub(super) is_broken: bool,
     pub(super) audit: Audit,
+    /// The loose ends in the store that the journal doesn't contradict.
+    pub(super) own_ends: Vec<Cursor>,
     /// The size of each object since the newest base, when it was uploaded or first listed.
     pub(super) sizes: BTreeMap<ChangeName, u64>,
     /// When the last snapshot ahead of the schedule began, and how many in a row have left it without a base.
@@ -140,7 +146,8 @@ impl Board {
     pub(crate) fn add_base(&self, position: usize, base: NewBase) {
         self.update(|state| {
             let lane = &mut state.lanes[position];
-            (lane.base, lane.wants_base, lane.extra) = (Some(base), false, None);
+            (lane.base, lane.extra) = (Some(base), None);
+            (lane.wants_base, lane.is_unproved) = (false, false);
         });
     }
 

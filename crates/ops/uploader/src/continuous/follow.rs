@@ -34,12 +34,6 @@ const DELAY_MAX: Duration = Duration::from_secs(1);
 /// The maximum delay after failed uploads.
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(8);
 
-/// How many objects are looked up before their upload, after any sign that the servers may have been recovered.
-///
-/// A recovery commits the end of one server's log, so a name can then stand for other records than those that another
-/// instance has stored under it. They may come a few uploads later. A lookup for every object would double the requests.
-const LOOKUPS: u32 = 8;
-
 /// Follows the journal for one destination.
 pub(super) struct Follower<'a, 's> {
     pub(super) backup: &'a Backup<'a>,
@@ -56,8 +50,6 @@ pub(super) struct Follower<'a, 's> {
     is_uploader: bool,
     /// The number of consecutive failures.
     failures: u32,
-    /// How many of [`LOOKUPS`] are left.
-    lookups: u32,
     /// The name that a lookup has last found unused. A retry replaces what a failed upload has left under it.
     unused: Option<ChangeName>,
 }
@@ -84,7 +76,6 @@ impl<'a, 's> Follower<'a, 's> {
             uploaded_at: None,
             is_uploader: false,
             failures: 0,
-            lookups: 0,
             unused: None,
         }
     }
@@ -120,10 +111,6 @@ impl<'a, 's> Follower<'a, 's> {
             }
             // Without servers, the batch may be the last copy of its changes.
             let is_cut_off = read.is_err() || run.refusal.is_some();
-            // A backlog hides whether its timeline has ended.
-            if is_cut_off || run.has_more {
-                self.lookups = LOOKUPS;
-            }
             let is_due = |this: &Self, run: &Run| {
                 is_cut_off || is_last || this.due(run).is_some_and(|due| due <= Instant::now())
             };
@@ -236,7 +223,10 @@ impl<'a, 's> Follower<'a, 's> {
                 return Ok(());
             };
             let end = Cursor::after(last.end.timeline, last.end.record);
-            let name = self.backup.name(self.position, run.batch.start().record.index, end);
+            let own = self.lane(|lane| lane.base).filter(|it| it.place.timeline == end.timeline);
+            let has_marks = run.start.has_marks || own.is_some_and(|base| base.has_marks);
+            let RecordId { index, time_ms } = run.batch.start().record;
+            let name = self.backup.name(self.position, (index, has_marks.then_some(time_ms)), end);
             if self.is_taken(name).await {
                 tracing::debug!("Keeping {name}, which {} has already", self.store.describe());
                 run.batch.confirm(end);
@@ -249,7 +239,6 @@ impl<'a, 's> Follower<'a, 's> {
                     metrics::record_since(&metrics::UPLOAD, began);
                     tracing::debug!("Uploaded {name} to {}", self.store.describe());
                     self.is_uploader = true;
-                    self.lookups = self.lookups.saturating_sub(1);
                     run.batch.confirm(end);
                 }
                 Err(CopyError::Read(error)) if error.is_final() => {
@@ -261,9 +250,10 @@ impl<'a, 's> Follower<'a, 's> {
         }
     }
 
-    /// Returns whether a lookup is due and shows this object. A store that can't be read still gets its uploads.
+    /// Returns whether the store has a name without marks, which may stand for other records. One that can't be read still
+    /// gets its uploads.
     async fn is_taken(&mut self, name: ChangeName) -> bool {
-        if self.lookups == 0 || self.unused == Some(name) {
+        if name.times.is_some() || self.unused == Some(name) {
             return false;
         }
         let found = timeout(step_timeout(0), self.store.get_changes(name)).await;
@@ -410,9 +400,15 @@ impl Backup<'_> {
         Ok(())
     }
 
-    /// Returns the name of the object with the records above `after`, up to `end`.
-    pub(super) fn name(&self, position: usize, after: Index, end: Cursor) -> ChangeName {
+    /// Returns the name of the object with the records above an index, up to `end`. With that record's time it has marks.
+    pub(super) fn name(
+        &self,
+        position: usize,
+        (after, time_ms): (Index, Option<u64>),
+        end: Cursor,
+    ) -> ChangeName {
         let encrypted = !self.settings.destinations[position].recipients(self.settings).is_empty();
-        ChangeName { timeline: end.timeline, after, last: end.record.index, encrypted }
+        let times = time_ms.map(|start| (start, end.record.time_ms));
+        ChangeName { timeline: end.timeline, after, last: end.record.index, times, encrypted }
     }
 }

@@ -1,7 +1,7 @@
 //! Finds the position at which the changes of a destination continue, without a private key.
 
 use std::io::Read;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use client::Consistency;
 use model::Index;
@@ -25,9 +25,6 @@ const LIST_INTERVAL: Duration = Duration::from_secs(60);
 /// How long the leader of the servers may take for the status, before any server is asked.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How much later than the upload of an object its last record may seem to be, by the clocks of servers and store.
-const CLOCK_SKEW_MAX: Duration = Duration::from_secs(10);
-
 /// Where reading begins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Start {
@@ -36,11 +33,17 @@ pub(super) struct Start {
     pub(super) stored: Index,
     /// No record lies above the cursor up to this index.
     pub(super) base_index: Index,
+    /// Whether that base lets the objects have marks.
+    pub(super) has_marks: bool,
 }
 
 impl Start {
     fn at(cursor: Cursor, base_index: Index) -> Self {
-        Self { cursor, stored: cursor.record.index, base_index }
+        Self { cursor, stored: cursor.record.index, base_index, has_marks: false }
+    }
+
+    fn after(base: &Base, cursor: Cursor) -> Self {
+        Self { has_marks: base.has_marks, ..Self::at(cursor, base.summary.index) }
     }
 }
 
@@ -92,6 +95,7 @@ impl Follower<'_, '_> {
             let found = self.look(base).await;
             let wants_base = matches!(found, Ok(Found::Previous(_) | Found::Nothing(..)));
             board.update(|state| {
+                let wants_base = wants_base || state.lanes[position].is_unproved;
                 state.lanes[position].wants_base = wants_base && is_leading && news(state) == seen;
             });
             let changed = board.until(|state| (news(state) != seen).then_some(()));
@@ -205,7 +209,7 @@ impl Follower<'_, '_> {
     fn previous(&self, listed: &Timelines) -> Option<Start> {
         let timeline = listed.all.last()?;
         let end = End::of(timeline).filter(|_| !self.was_refused(timeline.id, 0))?;
-        let start = Start::at(Cursor::after(timeline.id, end.base.record), end.base.summary.index);
+        let start = Start::after(end.base, Cursor::after(timeline.id, end.base.record));
         Some(Start { stored: end.index(), ..start })
     }
 
@@ -226,25 +230,21 @@ impl Follower<'_, '_> {
         }
         let record = match end.object {
             None => end.base.record,
-            Some(object) => self.last_record(object, end.base, status).await?,
+            Some(object) => self.last_record(object.name, status).await?,
         };
-        Ok(Start::at(Cursor::after(timeline.id, record), end.base.summary.index))
+        Ok(Start::after(end.base, Cursor::after(timeline.id, record)))
     }
 
-    /// Returns the last record of an object, whose name has the index but not the time.
-    async fn last_record(
-        &self,
-        object: &StoredChanges,
-        base: &Base,
-        status: &Status,
-    ) -> Result<RecordId, ReadError> {
-        let ChangeName { timeline, last, .. } = object.name;
+    /// Returns the last record of an object. The first read then proves that the cluster has it.
+    async fn last_record(&self, name: ChangeName, status: &Status) -> Result<RecordId, ReadError> {
+        let ChangeName { timeline, last, .. } = name;
         let own = self.stored.filter(|own| own.timeline == timeline).map(|own| own.record);
         let reported = self.reported(status, timeline).map(|(_, last)| last);
-        if let Some(known) = own.into_iter().chain(reported).find(|record| record.index == last) {
+        let mut known = name.end().into_iter().chain(own).chain(reported);
+        if let Some(known) = known.find(|record| record.index == last) {
             return Ok(known);
         }
-        if let Some(read) = self.read_last_record(object.name).await {
+        if let Some(read) = self.read_last_record(name).await {
             return Ok(read);
         }
         let record = if status.last.index == last {
@@ -258,11 +258,9 @@ impl Follower<'_, '_> {
             };
             page.ok_or(ReadError::Diverged)?.end.record
         };
-        // A record that was made after the upload is another one. A store whose clock is before its base tells nothing.
-        let time = |record: RecordId| Duration::from_millis(record.time_ms);
-        let uploaded = object.modified_at.duration_since(UNIX_EPOCH).unwrap_or_default();
-        let is_later = (time(base.record)..time(record)).contains(&(uploaded + CLOCK_SKEW_MAX));
-        if is_later { Err(ReadError::Diverged) } else { Ok(record) }
+        // Nothing proves that the object has this record and not another, but a new base makes the latest point safe.
+        self.update_lane(|lane| lane.is_unproved = true);
+        Ok(record)
     }
 
     /// Reads the last record of an object that isn't encrypted.

@@ -4,12 +4,11 @@
 use std::convert::Infallible;
 
 use model::Index;
-use model::history::Cursor;
+use model::history::{Cursor, RecordId};
 use tokio::time::{Instant, timeout_at};
 
 use super::audit::{self, Auditor};
 use super::object::{Contents, CopyError, copy, step_timeout};
-use super::retain::expired_changes;
 use super::{Backup, NewBase};
 use crate::leader_lock::LeaderLock;
 use crate::removal::remove_all;
@@ -19,7 +18,7 @@ use crate::{Destination, metrics};
 use backup::Writer;
 use backup::history::{ChangeName, StoredTimeline, Timelines};
 use backup::stores::{StoreError, StoredChanges};
-use backup::{Depth, NoteState, Survey};
+use backup::{Depth, NoteState, Stock, Survey, retain};
 
 /// The number of objects that are removed at once.
 const REMOVALS: usize = 8;
@@ -50,7 +49,7 @@ pub(super) async fn run(backup: &Backup<'_>, position: usize, lock: &LeaderLock<
             continue;
         };
         let from = previous.replace(base.place.cursor());
-        let from = from.filter(|it| it.timeline == base.place.timeline).map(|it| it.record.index);
+        let from = from.filter(|it| it.timeline == base.place.timeline).map(|it| it.record);
         let first = Box::pin(upkeep.after(base, from)).await;
         let is_broken = backup.board.update(|it| std::mem::take(&mut it.lanes[position].is_broken));
         let restart = is_broken.then(|| base.place.cursor());
@@ -79,7 +78,7 @@ impl Upkeep<'_> {
     async fn after(
         &self,
         base: NewBase,
-        from: Option<Index>,
+        from: Option<RecordId>,
     ) -> Result<Option<Cursor>, StoreError> {
         let store = &*self.place.store;
         let read = async {
@@ -93,8 +92,13 @@ impl Upkeep<'_> {
             ))
         };
         let (standing, survey) = within(LONG_STORE_TIMEOUT, read).await?;
-        // The audit reports it.
+        // The audit reports these.
         if survey.unreadable().is_some() || standing.ownership.conflict().is_some() {
+            return Ok(None);
+        }
+        if let Some(own) = standing.timelines(&survey).get(base.place.timeline)
+            && !matches!(self.backup.foreign_end(self.position, own).await, Ok(None))
+        {
             return Ok(None);
         }
         let (permit, rules) = (standing.permit(&survey), standing.rules);
@@ -103,12 +107,12 @@ impl Upkeep<'_> {
                 && standing.changes.partial.contains(&base.place.timeline);
         let (mut listed, mut objects) = (survey.snapshots, standing.changes.objects);
         // A note that can't be read may be of any cluster.
-        listed.retain(|it| {
-            matches!(it.note, NoteState::Unreadable(_)) || !permit.foreign.contains(&it.stored.name)
-        });
-        let retain = rules.continuous_retain.unwrap_or(self.backup.rules.retain);
-        let mut expired = expired_changes(&listed, &objects, base, rules.retention, retain);
-        expired.retain(|name| permit.covers(name.timeline) && !is_partial);
+        let is_unknown = listed.iter().any(|it| matches!(it.note, NoteState::Unreadable(_)));
+        listed
+            .retain(|it| it.stored.name.id <= base.id && !permit.foreign.contains(&it.stored.name));
+        let stock = Stock { listed: &listed, damaged: &[], objects: &objects, uploads: true };
+        let mut expired = retain(stock, rules, &permit).changes;
+        expired.retain(|_| !is_partial && !is_unknown);
         objects.retain(|object| expired.binary_search(&object.name).is_err());
         let timelines = Timelines::new(&listed, &objects);
         let timeline = timelines.get(base.place.timeline);
@@ -143,16 +147,18 @@ impl Upkeep<'_> {
         &self,
         timeline: &StoredTimeline,
         base: NewBase,
-        from: Option<Index>,
+        from: Option<RecordId>,
     ) -> Result<(), StoreError> {
         let (store, end) = (&*self.place.store, base.place.cursor());
         let older = timeline.all_bases().filter(|older| older.name.id < base.id);
-        let from = from.or_else(|| older.map(|older| older.record.index).max());
-        let plan = from.and_then(|from| plan(&timeline.objects, from, end.record.index));
+        let from = from.or_else(|| older.map(|older| older.record).max_by_key(|it| it.index));
+        let plan = from.and_then(|from| plan(&timeline.objects, from.index, end.record.index));
         let Some((after, replaced)) = plan else {
             return Ok(());
         };
-        let name = self.backup.name(self.position, after, end);
+        let mut starts = from.into_iter().chain(replaced.iter().filter_map(ChangeName::start));
+        let start = starts.find(|it| it.index == after).filter(|_| base.has_marks);
+        let name = self.backup.name(self.position, (after, start.map(|it| it.time_ms)), end);
         let contents = Contents { name, pages: &[], end, is_replacement: true };
         let stored = async {
             let written = Box::pin(copy(self.backup, self.position, contents)).await?;
@@ -219,7 +225,7 @@ mod tests {
         ];
         for (ranges, expected) in cases {
             let object = |&(after, last): &(Index, Index)| StoredChanges {
-                name: ChangeName { timeline: Uuid::nil(), after, last, encrypted: false },
+                name: ChangeName::new(Uuid::nil(), after, last),
                 size: 1,
                 modified_at: UNIX_EPOCH,
             };

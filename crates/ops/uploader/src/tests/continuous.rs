@@ -27,8 +27,12 @@ fn encrypted(store: &Memory) -> Settings {
 impl Fixture {
     /// Starts an agent in a cluster with history, and waits for its first snapshot.
     async fn with_backup(settings: Settings) -> (Self, Instance) {
+        Self::with_journal(settings, Journal::finished(1)).await
+    }
+
+    async fn with_journal(settings: Settings, journal: Journal) -> (Self, Instance) {
         let fixture = Self::new();
-        fixture.cluster.set_history(Some(Journal::new(1)));
+        fixture.cluster.set_history(Some(journal));
         let agent = fixture.start(fixture.cluster.client("a"), 1, settings);
         sleep(TAKES).await;
         (fixture, agent)
@@ -195,22 +199,45 @@ async fn uploads_need_no_leader_and_survive_the_local_agent() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_restarted_agent_continues_without_a_key_or_a_snapshot() {
-    let store = Memory::new("shelf");
-    let settings = encrypted(&store);
-    let (fixture, agent) = Fixture::with_backup(settings.clone()).await;
-    let before = fixture.write_slowly(2).await;
-    agent.stop().await;
-    // The servers forget the reports.
-    fixture.write();
-    fixture.cluster.journal(Journal::lose_record);
-    let last = fixture.write_slowly(2).await;
-    let _agent = fixture.start(fixture.cluster.client("a"), 2, settings);
-    sleep(2 * SECOND).await;
-    assert_eq!(
-        (store.ranges(), store.names().len()),
-        (vec![(2, 4), (4, before), (before, last)], 1)
-    );
+async fn a_restarted_agent_continues_without_a_key_and_with_marks_without_a_snapshot() {
+    for (journal, snapshots) in [(Journal::finished(1), 1), (Journal::new(1), 2)] {
+        let store = Memory::new("shelf");
+        let settings = encrypted(&store);
+        let (fixture, agent) = Fixture::with_journal(settings.clone(), journal).await;
+        let before = fixture.write_slowly(2).await;
+        agent.stop().await;
+        // The servers forget the reports.
+        fixture.write();
+        fixture.cluster.journal(Journal::lose_record);
+        let last = fixture.write_slowly(2).await;
+        store.fail(Fault::Remove);
+        let _agent = fixture.start(fixture.cluster.client("a"), 2, settings);
+        sleep(2 * TAKES).await;
+        assert_eq!((store.ranges().pop(), store.names().len()), (Some((before, last)), snapshots));
+        assert!(store.changes().iter().all(|it| it.times.is_some() == (snapshots == 1)));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn writes_of_a_disk_that_went_back_are_a_conflict_however_far_the_cluster_has_come() {
+    for saves_first in [false, true] {
+        let store = Memory::new("shelf");
+        let settings = Settings { interval: INTERVAL, ..encrypted(&store) };
+        let (fixture, agent) = Fixture::with_backup(settings.clone()).await;
+        fixture.write_slowly(3).await;
+        agent.stop().await;
+        let stored = store.changes();
+        fixture.cluster.journal(Journal::lose_record);
+        (0..3).for_each(|_| _ = fixture.write());
+        if saves_first {
+            fixture.once(Settings { continuous: None, ..settings.clone() }).await.unwrap();
+        }
+        let _agent = fixture.start(fixture.cluster.client("a"), 2, settings);
+        sleep(3 * INTERVAL).await;
+        let (status, text) = fixture.alarm();
+        assert!(status == "critical" && text.contains("has later writes"), "{saves_first}: {text}");
+        assert!(store.changes().starts_with(&stored), "{saves_first}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -387,15 +414,11 @@ async fn a_divergence_starts_one_timeline() {
 
 #[tokio::test(start_paused = true)]
 async fn the_end_of_a_recovered_log_replaces_no_object() {
-    // The agent notices either the outage or the end of the timeline.
-    for is_outage in [true, false] {
-        let store = Memory::new("shelf");
-        let (fixture, _agent) = Fixture::with_backup(continuous(&[&store])).await;
-        if is_outage {
-            fixture.cluster.agent_away("a", true);
-            sleep(6 * SECOND).await;
-            fixture.cluster.restart_agent("a");
-        }
+    for (journal, counts) in
+        [(Journal::new(1), &[1, 1, 2][..]), (Journal::finished(1), &[1, 1, 2, 1])]
+    {
+        let (store, has_marks) = (Memory::new("shelf"), journal.follows.is_some());
+        let (fixture, _agent) = Fixture::with_journal(continuous(&[&store]), journal).await;
         let after = fixture.write_slowly(2).await;
 
         // Another instance has stored a record that only the lost servers had.
@@ -403,16 +426,14 @@ async fn the_end_of_a_recovered_log_replaces_no_object() {
         let (_, end, _, lost) = fixture.cluster.journal(|it| it.export(&after.to_string(), 99));
         fixture.cluster.journal(Journal::lose_record);
         let (timeline, last) = (end.timeline, end.record.index);
-        let name = ChangeName { timeline, after, last, encrypted: false };
+        let times = has_marks.then_some((fixture.end().record.time_ms, end.record.time_ms));
+        let name = ChangeName { times, ..ChangeName::new(timeline, after, last) };
         ChangeUpload::put(&store, name, &lost, &[]).await.unwrap();
 
         assert_eq!(fixture.cluster.journal(Journal::write_session), last);
-        if is_outage {
-            sleep(2 * MINUTE).await;
-        }
         fixture.cluster.journal(|journal| journal.start_timeline(Origin::Diverged));
         sleep(2 * MINUTE).await;
-        assert_eq!(store.counts(), [1, 1, 2], "{is_outage}");
+        assert_eq!(store.counts(), counts);
         assert_eq!(fixture.write_slowly(1).await, store.last());
     }
 }
@@ -421,7 +442,7 @@ async fn the_end_of_a_recovered_log_replaces_no_object() {
 async fn a_store_that_cannot_be_read_gets_the_last_changes_of_lost_servers() {
     for fault in [Fault::Read, Fault::ReadDenied] {
         let store = Memory::new("shelf");
-        let (fixture, _agent) = Fixture::with_backup(continuous(&[&store])).await;
+        let (fixture, _agent) = Fixture::with_journal(continuous(&[&store]), Journal::new(1)).await;
         store.fail(fault);
         let last = fixture.cluster.journal(Journal::write_session);
         sleep(SECOND).await;
@@ -434,7 +455,7 @@ async fn a_store_that_cannot_be_read_gets_the_last_changes_of_lost_servers() {
 #[tokio::test(start_paused = true)]
 async fn a_retry_replaces_what_its_failed_upload_has_left() {
     let store = Memory::new("shelf");
-    let (fixture, _agent) = Fixture::with_backup(continuous(&[&store])).await;
+    let (fixture, _agent) = Fixture::with_journal(continuous(&[&store]), Journal::new(1)).await;
     store.fail(Fault::LostAnswer);
     fixture.cluster.journal(Journal::write_session);
     sleep(SECOND).await;

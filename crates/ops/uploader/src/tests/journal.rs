@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use model::history::{
-    Cursor, Image, Kind, Origin, Record, RecordId, RowChange, Slot, Stamp, Timeline,
+    Cursor, Image, Kind, Origin, Record, RecordId, RowChange, Slot, Stamp, Timeline, TimelineEnd,
 };
 use model::{Index, KvEntry, KvParts};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use snapshots::fixtures::archive_at;
+use snapshots::fixtures::archive_following;
 
 /// The number of parts in a response, each of which has one change.
 const PAGE: usize = 5;
@@ -28,6 +28,8 @@ pub(super) struct Journal {
     made: u64,
     /// The records up to this index have expired.
     pub(super) expired: Index,
+    /// The ends of the earlier timelines, once the upgrade is finished.
+    pub(super) follows: Option<Vec<TimelineEnd>>,
     archives: BTreeMap<String, Value>,
 }
 
@@ -41,10 +43,16 @@ impl Journal {
             keys: BTreeMap::new(),
             made: 0,
             expired: 0,
+            follows: None,
             archives: BTreeMap::new(),
         };
         journal.start_timeline(origin);
         journal
+    }
+
+    /// Returns the journal of a cluster whose upgrade is finished.
+    pub(super) fn finished(id: u128) -> Self {
+        Self { follows: Some(Vec::new()), ..Self::new(id) }
     }
 
     pub(super) fn end(&self) -> Cursor {
@@ -74,6 +82,9 @@ impl Journal {
     }
 
     pub(super) fn start_timeline(&mut self, origin: Origin) {
+        let index = if origin == Origin::Diverged { 0 } else { self.end().record.index };
+        let end = TimelineEnd { timeline: self.timeline.id, index };
+        self.follows.iter_mut().for_each(|it| it.push(end));
         let (id, first_index) =
             (Uuid::from_u128(self.timeline.id.as_u128() + 1), self.next_index());
         self.timeline = Arc::new(Timeline { id, origin, first_index, exclude_prefixes: vec![] });
@@ -119,7 +130,11 @@ impl Journal {
         for entry in self.keys.values() {
             store::archive::Record::Kv(entry.parts()).encode(&mut records);
         }
-        archive_at(self.end().record.index + 1, &records)
+        let ends = self
+            .follows
+            .as_ref()
+            .map(|all| Vec::from_iter(all.iter().map(ToString::to_string)).join(" "));
+        archive_following(self.end().record.index + 1, ends, &records)
     }
 
     /// Returns the index that was reported for a destination.

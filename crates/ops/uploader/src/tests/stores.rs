@@ -280,6 +280,7 @@ async fn without_keys_of_its_own_an_agent_takes_those_of_each_store() {
 #[tokio::test(start_paused = true)]
 async fn an_idle_cluster_makes_few_requests() {
     let (fixture, cluster, bucket) = (Fixture::new(), cluster(1), Arc::new(Counted::default()));
+    cluster.set_history(Some(Journal::finished(1)));
     let store =
         storage::Bucket::new(bucket.clone(), "prefix", "bucket".to_owned(), Timeouts::default());
     let store = Layout::new(Arc::new(store.unwrap()));
@@ -309,7 +310,7 @@ async fn the_changes_since_a_base_are_found_behind_any_number_of_older_ones() {
         [(50_000, 1, 1), (50_000, 5_000, 7), (50_000, 1, 900_000_000), (10, 1, 1)]
     {
         let store = Memory::new("shelf");
-        let name = |after, last| ChangeName { timeline, after, last, encrypted: false };
+        let name = |after, last| ChangeName::new(timeline, after, last);
         (0..count).for_each(|at| store.put_changes(name(at * width, (at + 1) * width)));
         let base = count * width + across;
         let needed = [name(count * width, base + 1), name(base + 1, base + 2)];

@@ -2,11 +2,11 @@
 
 use anyhow::{Context as _, Result, anyhow};
 use backup::location::parse_store;
+use backup::{Expired, preview};
 use client::{BackupChange, BackupRules, BackupSettings};
 use daemon::run::{backup_rules, normalize_store};
 use gocompat::GoDuration;
 use serde_json::json;
-use uploader::{Preview, preview};
 
 use crate::command::outcome::{Failure, Status};
 use crate::command::snapshot::{point, stores};
@@ -60,13 +60,13 @@ pub(super) fn print(
                     .map_err(|it| failed(&it))?,
             ));
         }
-        let entry = |(url, it): &(&String, Preview)| {
+        let entry = |(url, it): &(&String, Expired)| {
             let names = Vec::from_iter(it.snapshots.iter().map(ToString::to_string));
             json!({"Store": url, "Snapshots": names, "Changes": it.changes.len()})
         };
         let json = json!({"Removes": Vec::from_iter(previews.iter().map(entry))});
         output::print(parsed, console, &json, |console| {
-            for (url, Preview { snapshots, changes }) in &previews {
+            for (url, Expired { snapshots, changes }) in &previews {
                 let (count, objects) = (snapshots.len(), changes.len());
                 console.println(format_args!(
                     "{url} would lose {count} snapshot(s) and {objects} object(s) of changes at the next snapshot"

@@ -152,7 +152,27 @@ impl Encode for DestinationStatus {
                 .field("SnapshotTime", &known_time(self.snapshot_ms))
                 .field("DueTime", &known_time(self.due_ms))
                 .field("Index", &self.index)
-                .field("LagSeconds", &self.lag.as_secs());
+                .field("LagSeconds", &self.lag.as_secs())
+                .field("Contents", &self.contents)
+                .field("LastFailure", &self.last_failure);
+        });
+    }
+}
+
+impl Encode for backup::Contents {
+    fn encode(&self, out: &mut Vec<u8>) {
+        object(out, |o| {
+            o.field("Size", &self.size).field("Index", &self.index).field("Counts", &self.counts);
+        });
+    }
+}
+
+impl Encode for backup::Failure {
+    fn encode(&self, out: &mut Vec<u8>) {
+        object(out, |o| {
+            o.field("Since", &known_time(self.since_ms))
+                .field("Until", &known_time(self.until_ms))
+                .field("Text", &self.text);
         });
     }
 }

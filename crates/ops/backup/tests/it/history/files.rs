@@ -77,10 +77,13 @@ pub(crate) fn write_object(
     records: &[Record],
     part_size: usize,
     recipients: &[Recipient],
+    has_marks: bool,
 ) -> io::Result<ChangeName> {
     let (first, last) = records.first().zip(records.last()).ok_or(io::ErrorKind::InvalidInput)?;
     let (timeline, encrypted) = (first.timeline, !recipients.is_empty());
-    let name = ChangeName { timeline, after: first.previous.index, last: last.index, encrypted };
+    let times = has_marks.then_some((first.previous.time_ms, last.stamp.time_ms));
+    let name =
+        ChangeName { timeline, after: first.previous.index, last: last.index, times, encrypted };
     fs::create_dir_all(folder.join(format!("changes/{timeline}")))?;
     let mut file = fs::File::create(folder.join(name.to_string()))?;
     let mut writer = ChangeWriter::new(name, recipients)?;

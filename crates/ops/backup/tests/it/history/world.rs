@@ -77,11 +77,12 @@ pub(super) struct Backup {
     folder: tempfile::TempDir,
     /// The key of its change objects.
     pub(super) identities: Option<Identities>,
+    pub(super) has_marks: bool,
 }
 
 impl Backup {
     pub(super) fn new() -> Self {
-        Self { folder: tempfile::tempdir().unwrap(), identities: None }
+        Self { folder: tempfile::tempdir().unwrap(), identities: None, has_marks: true }
     }
 
     pub(super) fn path(&self, name: impl ToString) -> PathBuf {
@@ -99,7 +100,14 @@ impl Backup {
     /// Stores these records, each change as a part of its own.
     pub(super) fn object(&self, history: &History, records: Range<usize>) -> ChangeName {
         let recipients = self.identities.as_ref().map(Identities::recipients).unwrap_or_default();
-        files::write_object(self.folder.path(), &history.records[records], 1, &recipients).unwrap()
+        files::write_object(
+            self.folder.path(),
+            &history.records[records],
+            1,
+            &recipients,
+            self.has_marks,
+        )
+        .unwrap()
     }
 
     pub(super) fn store(&self) -> Layout {

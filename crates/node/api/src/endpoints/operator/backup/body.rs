@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
-use model::backup::{Change, DestinationReport, Newest, Rehearsal, Report, Request, Role};
+use model::backup::{
+    Change, Contents, DestinationReport, Newest, Rehearsal, Report, Request, Role,
+};
 
 use crate::json::{DecodeError, Reader};
 
@@ -95,6 +97,7 @@ fn destination(reader: &mut Reader<'_>) -> Result<DestinationReport, DecodeError
             b"auditedsync" => part.audit.sync = reader.u64()?.unwrap_or_default(),
             b"savedsync" => part.audit.snapshot = reader.u64()?.unwrap_or_default(),
             b"contested" => part.audit.is_contested = reader.bool()?.unwrap_or_default(),
+            b"contents" => part.contents = Some(contents(reader)?),
             b"alarms" => part.alarms = list(reader, string)?.unwrap_or_default(),
             _ => reader.skip()?,
         }
@@ -109,6 +112,32 @@ fn destination(reader: &mut Reader<'_>) -> Result<DestinationReport, DecodeError
         },
     };
     Ok(part)
+}
+
+fn contents(reader: &mut Reader<'_>) -> Result<Contents, DecodeError> {
+    let mut contents = Contents::default();
+    reader.object(|reader, name| {
+        match name {
+            b"size" => contents.size = reader.u64()?.unwrap_or_default(),
+            b"index" => contents.index = reader.u64()?.unwrap_or_default(),
+            b"counts" => {
+                reader.object(|reader, kind| {
+                    contents.counts.insert(
+                        String::from_utf8_lossy(kind).into_owned(),
+                        reader.u64()?.unwrap_or_default(),
+                    );
+                    if contents.counts.len() > LIST_MAX {
+                        Err(invalid("fewer counts"))
+                    } else {
+                        Ok(())
+                    }
+                })?;
+            }
+            _ => reader.skip()?,
+        }
+        Ok(())
+    })?;
+    Ok(contents)
 }
 
 pub(super) fn rehearsal(reader: &mut Reader<'_>) -> Result<Request, DecodeError> {

@@ -1,0 +1,335 @@
+//! Decides what expires, for a rotation and for its preview.
+//!
+//! The rules and the holds choose snapshots, and the continuous retention a period. Of that period every point that a plan
+//! reaches stays within reach. What is unknown is not old.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use model::Index;
+use model::history::Origin;
+use uuid::Uuid;
+
+use crate::aging::{cutoff, kept_by_the_stores_clock};
+use crate::history::{ChangeName, StoredTimeline, Timelines};
+use crate::hold::baseline;
+use crate::stores::StoredChanges;
+use crate::{Hold, HoldReason, Listed, Name, NoteState, Permit, Rules, find_holds};
+
+const DAY_NS: u64 = 24 * 60 * 60 * 1_000_000_000;
+
+/// A cluster's part of a store.
+#[derive(Debug, Clone, Copy)]
+pub struct Stock<'a> {
+    /// The snapshots, up to the one that it has just saved.
+    pub listed: &'a [Listed],
+    /// Further files that are named like snapshots, and from which nothing can be restored.
+    pub damaged: &'a [Name],
+    /// The change objects.
+    pub objects: &'a [StoredChanges],
+    /// Whether the caller is the one that uploads the changes.
+    pub uploads: bool,
+}
+
+/// What no kept point needs.
+#[derive(Debug, Default)]
+pub struct Expired {
+    /// The snapshots, oldest first.
+    pub snapshots: Vec<Name>,
+    /// The change objects, by name.
+    pub changes: Vec<ChangeName>,
+}
+
+/// Returns what expires by these rules, as far as the permit goes.
+pub fn retain(stock: Stock<'_>, rules: Rules, permit: &Permit) -> Expired {
+    if stock.listed.is_empty() || rules.retention.keeps_all() {
+        return Expired::default();
+    }
+    let decision = Decision::new(stock, rules);
+    let mut snapshots = decision.expired_snapshots();
+    snapshots.retain(|name| !permit.spared.contains(name));
+    let mut changes = decision.expired_changes(&snapshots);
+    changes.retain(|name| permit.covers(name.timeline));
+    Expired { snapshots, changes }
+}
+
+struct Decision<'a> {
+    stock: Stock<'a>,
+    rules: Rules,
+    holds: BTreeMap<Name, HoldReason>,
+    timelines: Timelines,
+    /// The lowest id of a snapshot within the period.
+    cutoff: u64,
+    /// The newest verified base before the period, from which its first point is restored.
+    first_base: Option<Name>,
+    /// The timeline of a cluster that may be the empty replacement of a lost one. It removes nothing of other timelines.
+    replacement: Option<Uuid>,
+}
+
+impl<'a> Decision<'a> {
+    fn new(stock: Stock<'a>, rules: Rules) -> Self {
+        let Stock { listed, objects, .. } = stock;
+        let (holds, timelines) = (find_holds(listed), Timelines::new(listed, objects));
+        // The notes of earlier releases don't say for how long points are kept.
+        let cutoff = cutoff(listed, rules.continuous_retain.unwrap_or(Duration::MAX));
+        // Held ones may be of another cluster.
+        let bases = timelines.all.iter().flat_map(|it| &it.bases).map(|base| base.name);
+        let first_base = bases.filter(|it| it.id < cutoff && !holds.contains_key(it)).max();
+        let current = listed.last().and_then(Listed::place);
+        let replacement = current.filter(|it| it.origin == Origin::Bootstrap).map(|it| it.timeline);
+        Self { stock, rules, holds, timelines, cutoff, first_base, replacement }
+    }
+
+    fn expired_snapshots(&self) -> Vec<Name> {
+        let (Stock { listed, damaged, .. }, holds) = (self.stock, &self.holds);
+        let retention = self.rules.retention;
+        let names = listed.iter().map(|it| it.stored.name).chain(damaged.iter().copied());
+        let names: Vec<Name> = names.filter(|name| !holds.contains_key(name)).collect();
+        let mut expired = retention.expired(&names);
+        // A damaged file expires like the others, but takes no place from one that can be restored.
+        let changed = listed.iter().filter(|it| it.has_changed()).map(|it| it.stored.name);
+        let damaged = BTreeSet::from_iter(changed.chain(damaged.iter().copied()));
+        let intact = Vec::from_iter(names.into_iter().filter(|name| !damaged.contains(name)));
+        let superfluous = BTreeSet::from_iter(retention.expired(&intact));
+        let mut kept = self.needed_bases();
+        kept.extend(kept_by_the_stores_clock(listed, retention));
+        kept.extend(baseline(listed, holds));
+        expired
+            .retain(|it| !kept.contains(it) && (superfluous.contains(it) || damaged.contains(it)));
+        expired
+    }
+
+    fn is_replaced(&self, timeline: Uuid) -> bool {
+        self.replacement.is_some_and(|own| own != timeline)
+    }
+
+    /// Returns the snapshots that the points of the period need.
+    fn needed_bases(&self) -> BTreeSet<Name> {
+        let (mut kept, mut has_unreached) = (BTreeSet::new(), false);
+        for timeline in &self.timelines.all {
+            let (ranges, mut seen) = (timeline.restorable(), BTreeSet::new());
+            let range_of = |index: Index| {
+                let at = ranges.partition_point(|range| range.last < index);
+                (at, ranges.get(at).is_some_and(|range| range.first.index <= index))
+            };
+            let is_reached = |last: Index| range_of(last) == range_of(last - 1) && range_of(last).1;
+            has_unreached |= !timeline.objects.iter().all(|it| is_reached(it.name.last));
+            // The first base of a range leads to all its points, and the first of a day shortens the way. Outside the ranges,
+            // one that could not be read back may be sound.
+            for base in timeline.all_bases() {
+                let is_first = seen.insert((range_of(base.summary.index), base.name.id / DAY_NS));
+                let is_needed =
+                    (is_first && base.name.id >= self.cutoff) || Some(base.name) == self.first_base;
+                if is_needed
+                    && (self.stock.uploads || has_changes_after(timeline, base.record.index))
+                {
+                    kept.insert(base.name);
+                }
+            }
+        }
+        let others = self.stock.listed.iter().filter(|it| match it.note.present() {
+            Some(note) if let Some(place) = note.history => {
+                self.is_replaced(place.timeline) && note.hold != Some(Hold::Released)
+            }
+            // Without its uploader's note it may be the base of changes that no other reaches. Rotation's notes have no rules.
+            note => {
+                has_unreached
+                    && note.is_none_or(|it| it.rules.is_none())
+                    && Some(it.stored.name) > self.first_base
+            }
+        });
+        kept.extend(others.map(|it| it.stored.name));
+        kept
+    }
+
+    /// Returns the objects that are known to be old, and precede every base whose later points stay.
+    ///
+    /// Snapshots that only a rule for hours, days, weeks or months keeps need none, or a monthly one would keep a year of changes.
+    fn expired_changes(&self, removed: &[Name]) -> Vec<ChangeName> {
+        let Stock { listed, uploads, .. } = self.stock;
+        let left = || listed.iter().filter(|it| removed.binary_search(&it.stored.name).is_err());
+        // Any note may be that of the oldest base.
+        let is_unknown = left().any(|it| matches!(it.note, NoteState::Unreadable(_)));
+        let first = left().find(|it| Some(it.stored.name) == self.first_base);
+        let Some(first) = first.filter(|_| uploads && !is_unknown).map(|it| it.stored) else {
+            return Vec::new();
+        };
+        let counted =
+            left().rev().map(|it| it.stored.name).filter(|it| !self.holds.contains_key(it));
+        let oldest = counted.take(self.rules.retention.newest.max(1)).fold(first.name, Name::min);
+        // For each timeline with a base: up to which index no changes are needed, and whether a base precedes the period.
+        let mut needless = BTreeMap::<Uuid, (Index, bool)>::new();
+        for (place, name) in left().filter_map(|it| Some((it.place()?, it.stored.name))) {
+            let (index, is_old) = needless.entry(place.timeline).or_insert((Index::MAX, false));
+            *is_old |= name <= first.name;
+            if name >= oldest || self.holds.contains_key(&name) {
+                *index = place.record.index.min(*index);
+            }
+        }
+        let timelines = self.timelines.all.iter().filter(|it| !self.is_replaced(it.id));
+        let mut expired = Vec::new();
+        for timeline in timelines {
+            let (index, is_old) =
+                needless.get(&timeline.id).copied().unwrap_or((Index::MAX, false));
+            // A base may be missing only for a while, so its changes have their own age, by the store's clock alone.
+            let old =
+                timeline.objects.iter().filter(|it| is_old || it.modified_at < first.modified_at);
+            expired.extend(old.map(|it| it.name).filter(|name| name.last <= index));
+        }
+        expired.sort_unstable();
+        expired
+    }
+}
+
+fn has_changes_after(timeline: &StoredTimeline, index: Index) -> bool {
+    timeline.objects.last().is_some_and(|it| it.name.last > index)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::UNIX_EPOCH;
+
+    use jiff::Timestamp;
+    use model::history::RecordId;
+    use rand::rngs::StdRng;
+    use rand::seq::IndexedRandom as _;
+    use rand::{RngExt as _, SeedableRng as _};
+
+    use super::*;
+    use crate::stores::StoredSnapshot;
+    use crate::{HistoryPlace, Note, Retention, Summary};
+
+    const HALF_DAY: Duration = Duration::from_nanos(DAY_NS / 2);
+
+    /// Each letter is a snapshot of that timeline, two a day, followed by an object. `b` began at a bootstrap. After the letter,
+    /// `/` leaves the object out, `!` holds the snapshot, `+` releases it, `~` leaves it unverified, and `?` removes its note.
+    fn store(text: &str) -> (Vec<Listed>, Vec<StoredChanges>) {
+        let (mut listed, mut objects) = (Vec::new(), Vec::new());
+        for (at, word) in (0..).zip(text.split(' ')) {
+            let (timeline, index) = (Uuid::from_u128(word.as_bytes()[0].into()), 10 * at + 10);
+            let modified_at = UNIX_EPOCH + Duration::from_nanos(at * DAY_NS / 2);
+            let name = Name { id: at * DAY_NS / 2, encrypted: false };
+            let stored = StoredSnapshot { name, size: 1, modified_at, has_note: true };
+            let origin = if word.starts_with('b') { Origin::Bootstrap } else { Origin::Restore };
+            let note = Note {
+                summary: Some(Summary { index, ..Summary::default() }),
+                history: Some(HistoryPlace {
+                    timeline,
+                    origin,
+                    record: RecordId { index, time_ms: 0 },
+                }),
+                hold: (word.ends_with('!').then_some(Hold::Held(HoldReason::OtherCluster)))
+                    .or(word.ends_with('+').then_some(Hold::Released)),
+                failure: word.ends_with('~').then(String::new),
+                ..Note::unverified(&stored, Timestamp::UNIX_EPOCH)
+            };
+            let note = match word.ends_with('?') {
+                true => NoteState::Missing,
+                false => NoteState::Present(Box::new(note)),
+            };
+            listed.push(Listed { stored, note });
+            let name = ChangeName::new(timeline, index, index + 10);
+            objects.extend((!word.ends_with('/')).then_some(StoredChanges {
+                name,
+                size: 1,
+                modified_at,
+            }));
+        }
+        (listed, objects)
+    }
+
+    /// Returns the rules that keep some snapshots, and every point of two days.
+    fn rules(newest: usize) -> Rules {
+        let retention = Retention { newest, ..Retention::default() };
+        Rules { retention, interval: HALF_DAY, continuous_retain: Some(4 * HALF_DAY) }
+    }
+
+    /// `k` is a kept base, and `x` an expired object.
+    #[test]
+    fn what_stays_for_two_days() {
+        for (text, count, plain, continuous, changes) in [
+            ("a a a", 1, "...", "k.k", "..."),
+            ("a a a a a a a a a", 1, ".........", "...kk.k.k", "xxx......"),
+            ("a a a a a a a a a", 8, ".........", "...kk.k.k", "x........"),
+            ("a a a a a a a a a", 0, ".........", "...kk.k.k", "........."),
+            // A gap and a timeline each need their first base.
+            ("a a a/ a a", 1, ".....", "k.kkk", "....."),
+            ("a c c c", 1, "....", "kkk.", "...."),
+            ("a a c c c c c c", 1, "........", "..k.k.k.", "xx......"),
+            ("a! a c c c c c c", 1, "........", "..k.k.k.", "........"),
+            ("a? c c c c d? c c", 1, "........", "..k.kkk.", "xx......"),
+            // An unverified base stays where no other leads, and takes the place of none.
+            ("a c~ d d", 1, "....", "kkk.", "...."),
+            ("a~ a a", 1, "...", "kkk", "..."),
+            ("a~ a~ a", 1, "...", "k.k", "..."),
+            ("a a a~ a", 1, "....", "k..k", "...."),
+            // A base whose note is missing stays for its time, and so do its changes.
+            ("a? a", 1, "..", "kk", ".."),
+            ("a a? a", 1, "...", "k.k", "..."),
+            ("a a a a a a c? c", 1, "........", "..k.k.kk", "xx......"),
+            ("a? a a a a a a", 1, ".......", ".kk.k.k", "x......"),
+            // A rebuilt cluster.
+            ("a a+ b b b b b b b", 1, "k........", "k..kk.k.k", "..x......"),
+        ] {
+            let (listed, objects) = store(text);
+            let show = |kept: BTreeSet<Name>| -> String {
+                listed
+                    .iter()
+                    .map(|it| if kept.contains(&it.stored.name) { 'k' } else { '.' })
+                    .collect()
+            };
+            let stock = Stock { listed: &listed, damaged: &[], objects: &objects, uploads: true };
+            let without = Stock { objects: &[], uploads: false, ..stock };
+            assert_eq!(show(Decision::new(without, rules(count)).needed_bases()), plain, "{text}");
+            assert_eq!(
+                show(Decision::new(stock, rules(count)).needed_bases()),
+                continuous,
+                "{text}"
+            );
+            let expired = retain(stock, rules(count), &Permit::all()).changes;
+            let letter =
+                |at| if expired.iter().any(|it| it.after == 10 * at + 10) { 'x' } else { '.' };
+            assert_eq!((0..listed.len() as u64).map(letter).collect::<String>(), changes, "{text}");
+        }
+    }
+
+    #[test]
+    fn every_point_of_the_period_stays_within_reach() {
+        for seed in 0..2000 {
+            let (mut rng, mut timeline) = (StdRng::seed_from_u64(seed), b'c');
+            let words = Vec::from_iter((0..rng.random_range(2..14)).map(|_| {
+                timeline += u8::from(rng.random_bool(0.2));
+                let mark = ["", "", "", "", "/", "!", "~", "?"].choose(&mut rng).unwrap();
+                format!("{}{mark}", char::from(timeline))
+            }));
+            // The newest one has its note. A missing note may come back.
+            let text = format!("{} {}", words.join(" "), char::from(timeline));
+            let (listed, objects) = store(&text);
+            let stock = Stock { listed: &listed, damaged: &[], objects: &objects, uploads: true };
+            let expired = retain(stock, rules(rng.random_range(1..4)), &Permit::all());
+            let points = |expired: &Expired| {
+                let (mut listed, mut objects) = store(&text);
+                listed.retain(|it| !expired.snapshots.contains(&it.stored.name));
+                objects.retain(|it| !expired.changes.contains(&it.name));
+                let verified = listed
+                    .iter()
+                    .filter(|it| it.note.present().is_some_and(|it| it.failure.is_none()));
+                let mut points = BTreeSet::new();
+                for HistoryPlace { timeline, record, .. } in verified.filter_map(Listed::place) {
+                    let next = |index: &Index| {
+                        objects
+                            .iter()
+                            .find(|it| (it.name.timeline, it.name.after) == (timeline, *index))
+                            .map(|it| it.name.last)
+                    };
+                    points.extend(
+                        std::iter::successors(Some(record.index), next).map(|it| (it, timeline)),
+                    );
+                }
+                // The period has the last five snapshots. A point before its first one needs the changes up to there.
+                points.split_off(&(10 * (words.len() as Index).saturating_sub(3) + 1, Uuid::nil()))
+            };
+            assert_eq!(points(&expired), points(&Expired::default()), "{seed}: {text}");
+        }
+    }
+}
