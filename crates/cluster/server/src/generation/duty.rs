@@ -269,7 +269,8 @@ impl Duty<'_> {
         let tagged = super::alive_with_tags(self.gossip, &self.local.config.datacenter);
         let servers = tagged.iter().filter(|(_, tag)| tag.id == to);
         let own = Statement { yields_to: Some(to), ..self.statement() };
-        self.ask(servers.filter_map(|(server, _)| server.peer()).collect(), &own).await;
+        let peers = servers.filter_map(|(server, _)| server.peer()).chain(self.local.peers());
+        self.ask(peers.collect(), &own).await;
     }
 
     async fn fence(&self, cause: FenceCause) {

@@ -160,13 +160,17 @@ pub(super) fn evidence<'a>(
                 && !theirs.voters.is_empty()
                 && theirs.generation_id().is_none_or(|id| Some(id) == me.generation_id())
         });
+        // It has seen a majority down, and has stopped, so no more exact word will come.
+        let has_yielded = statements.clone().any(|it| {
+            it.statement.yields_to.is_some_and(|id| Some(id) == newer.statement.generation_id())
+        });
         let best = statements
             .filter(|it| it.at_ms >= began)
             .max_by_key(|it| it.at_ms.saturating_add(u64::from(it.is_response) * RESPONSE_LEAD_MS));
         let own_word = best.and_then(|it| it.testimony(began, newer.delay_ms));
         // A server is stopped for its recovery.
         let is_listed = generation.as_ref().is_some_and(|it| it.listed().contains(&voter));
-        own_word.or(is_listed.then_some(Presence::Down))
+        own_word.or((is_listed || has_yielded).then_some(Presence::Down))
     };
     let ago = me.now_ms.saturating_sub(began);
     let possible = me.presences(ago..=ago.saturating_add(newer.delay_ms));
