@@ -9,6 +9,6 @@ libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     }
     if let Ok(roots) = wire::compact::from_slice::<model::trust::Roots>(bytes) {
         let known = Vec::from_iter(roots.all.first().map(|it| authority::hash(&it.certificate)));
-        let _ = authority::roots::verify_server(&[bytes.into()], &roots, &known, "a", 0);
+        let _ = authority::roots::verify_server(&[bytes.into()], &roots, &known, "a", (0, false));
     }
 });

@@ -51,6 +51,20 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} knows no server"
           description: Run consul doctor on this agent.
+      - alert: ConsulAgentsUnserved
+        expr: max by (job) (consul_members_unserved) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} client agents of {{ $labels.job }} run, but reach no server"
+          description: Run consul doctor on a server, which names them.
+      - alert: ConsulClockWrong
+        expr: abs(consul_agent_clock - timestamp(consul_agent_clock)) > 300
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The clock of {{ $labels.instance }} is more than five minutes from that of Prometheus"
+          description: Synchronize both with NTP. Tokens and HTTPS certificates expire by these clocks.
       - alert: ConsulStateMismatch
         expr: consul_state_mismatches > 0 or consul_state_quarantined > 0
         for: 1m

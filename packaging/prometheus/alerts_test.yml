@@ -53,6 +53,10 @@ tests:
       - {series: 'consul_kv_replication_lag{job="consul-faulty"}', values: 2000x30}
       - {series: 'consul_kv_replication_held_deletions{job="consul-healthy"}', values: 0x30}
       - {series: 'consul_kv_replication_held_deletions{job="consul-faulty"}', values: 9x30}
+      - {series: 'consul_members_unserved{job="consul-healthy"}', values: 0x30}
+      - {series: 'consul_members_unserved{job="consul-faulty"}', values: 2x30}
+      - {series: 'consul_agent_clock{job="consul-healthy"}', values: 0+60x30}
+      - {series: 'consul_agent_clock{job="consul-faulty"}', values: 7200+60x30}
       - {series: 'consul_raft_generations{job="consul-healthy"}', values: 1x30}
       - {series: 'consul_raft_generations{job="consul-faulty"}', values: 2x30}
       - {series: 'consul_backup_healthy{job="consul-healthy"}', values: 1x30}
@@ -80,6 +84,8 @@ tests:
           - {labels: '{alertname="ConsulLeaderSilent",job="consul-faulty"}', value: 1}
           - {labels: '{alertname="ConsulLeaderUnreachable",job="consul-faulty"}', value: 1}
           - {labels: '{alertname="ConsulNoServers",job="consul-faulty"}', value: 1}
+          - {labels: '{alertname="ConsulAgentsUnserved",job="consul-faulty"}', value: 1}
+          - {labels: '{alertname="ConsulClockWrong",job="consul-faulty"}', value: 1}
           - {labels: '{alertname="ConsulStateMismatch",job="consul-faulty"}', value: 1}
           - {labels: '{alertname="ConsulStateRebuilt",job="consul-faulty"}', value: 1}
           - {labels: '{alertname="ConsulTwoGenerations",job="consul-faulty"}', value: 1}

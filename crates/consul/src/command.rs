@@ -57,6 +57,7 @@ mod remote_session;
 mod rtt;
 mod secret_file;
 mod services;
+mod setup;
 mod snapshot;
 mod status;
 mod supervisor;
@@ -228,6 +229,9 @@ impl Command {
         Self::new(&rtt::SYNTAX, rtt::run),
         Self::new(&services::DEREGISTER, services::deregister),
         Self::new(&services::REGISTER, services::register),
+        Self::new(&setup::INIT, setup::init),
+        Self::new(&setup::JOIN, setup::join),
+        Self::new(&setup::RESTORE, setup::restore),
         Self::new(&snapshot::agent::SYNTAX, snapshot::agent::run),
         Self::new(&snapshot::BUILD, snapshot::build),
         Self::new(&snapshot::CONFIGURE, snapshot::configure),
@@ -394,6 +398,11 @@ const GROUPS: &[Group] = &[
         name: "operator usage",
         summary: "Show the size of the catalog",
         about: "Show the size of the catalog in one datacenter or in all.",
+    },
+    Group {
+        name: "setup",
+        summary: "Make, join or rebuild a cluster on this machine",
+        about: "Set this machine up with one command. Run it with sudo. It is safe to repeat, also after an interruption.",
     },
     Group {
         name: "snapshot",

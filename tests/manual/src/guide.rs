@@ -98,28 +98,21 @@ pub fn script(path: &str, read: &dyn Fn(&str) -> String) -> Result<String, Strin
     Ok(calls.join("\n") + "\n")
 }
 
-/// Returns the calls that make the cluster: the servers' steps of [`PRODUCTION`], and then its client's steps for each client.
+/// Returns the calls that make the cluster: the steps of [`PRODUCTION`], and that of its client for each client.
 fn set_up(read: &dyn Fn(&str) -> String, clients: &[&str]) -> Result<Vec<String>, String> {
     let Page { mut steps, ready, .. } = parse(PRODUCTION, &read(PRODUCTION))?;
     steps.truncate(ready.ok_or(format!("{PRODUCTION} lacks <!-- test ready: … -->"))?);
-    let (mut calls, mut of_client) = (vec![call(&["begin_page", PRODUCTION])], Vec::new());
+    let mut calls = vec![call(&["begin_page", PRODUCTION])];
     for mut step in steps {
         if let Action::Run { output, .. } = &mut step.action {
             *output = None;
         }
-        if step.machines.iter().any(|it| it == FIRST_CLIENT) {
-            of_client.push(step.clone());
+        let names = if step.body.contains(FIRST_CLIENT) { clients } else { &[FIRST_CLIENT] };
+        for name in names {
+            calls.extend(
+                Step { body: step.body.replace(FIRST_CLIENT, name), ..step.clone() }.calls(),
+            );
         }
-        let is_of_runner = step.machines.is_empty();
-        step.machines.retain(|it| !CLIENTS.contains(&it.as_str()));
-        if is_of_runner || !step.machines.is_empty() {
-            calls.extend(step.calls());
-        }
-    }
-    let others = clients.iter().filter(|name| **name != FIRST_CLIENT);
-    calls.extend(others.map(|name| call(&["copy_disk", FIRST_CLIENT, name])));
-    for name in clients {
-        calls.extend(of_client.iter().map(|step| step.call_on(name)));
     }
     calls.push(format!("await_cluster {}", clients.join(" ")));
     Ok(calls)
@@ -277,7 +270,7 @@ mod tests {
     use super::*;
 
     const SET_UP: &str = "<!-- test start: empty -->\n```sh on=s1\nfirst\n```\n```text output\nx\n```\n\
-        ```sh on=s2,web1\njoin\n```\n<!-- test ready: the cluster -->\n```sh on=s1\nlater\n```\n";
+        ```sh on=s1\nssh web1 join\n```\n<!-- test ready: the cluster -->\n```sh on=s1\nlater\n```\n";
 
     /// Returns the calls of a page's script, without quotes and paths.
     fn calls(page: &str) -> Result<Vec<String>, String> {
@@ -311,9 +304,7 @@ mod tests {
             "declare_machines edge web2",
             "begin_page P",
             "block P:2 s1 0 first",
-            "block P:8 s2 0 join",
-            "copy_disk web1 edge",
-            "block P:8 edge 0 join",
+            "block P:8 s1 0 ssh edge join",
             "await_cluster edge",
             "begin_page p",
             "block p:1 edge 0 x",

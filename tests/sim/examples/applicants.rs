@@ -19,6 +19,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let sign = |number| {
         let key = PrivateKey::generate();
         let application = Application {
+            gossip_keys: String::new(),
             node: format!("client-{number}"),
             is_server: false,
             public_key: key.public_key().into(),
@@ -39,7 +40,7 @@ fn main() -> Result<(), Box<dyn Error>> {
 /// Tries the servers as an agent does: in order, and again after growing pauses.
 async fn join(token: &Invitation, signed: &SignedApplication, now_ms: u64) -> Result<(), Failure> {
     let hashes = std::slice::from_ref(&token.root_hash);
-    let expected = Expected::Roots { hashes, name: &token.server_name, now_ms };
+    let expected = Expected::Roots { hashes, name: &token.server_name, now_ms, is_foreign: false };
     for pause_ms in [250, 500, 1_000, 2_000, 4_000].into_iter().chain([8_000; 20]) {
         for address in &token.servers {
             match async { Connection::open(address, expected).await?.apply(signed).await }.await {

@@ -43,13 +43,19 @@ pub fn default_interface() -> Option<(String, bool)> {
 
 /// Returns the ID of the user with this name.
 pub fn user_id(name: &str) -> Option<u32> {
+    account(name).map(|it| it.0)
+}
+
+/// Returns the ids of a local user and of its group.
+pub fn account(name: &str) -> Option<(u32, u32)> {
     // Bounds the read; real passwd files are far smaller.
     const SIZE_MAX: u64 = 16 << 20;
     let mut accounts = Vec::new();
     File::open("/etc/passwd").ok()?.take(SIZE_MAX).read_to_end(&mut accounts).ok()?;
     String::from_utf8_lossy(&accounts).lines().find_map(|line| {
         let mut fields = line.split(':');
-        (fields.next() == Some(name)).then(|| fields.nth(1)?.parse().ok())?
+        (fields.next() == Some(name))
+            .then(|| fields.nth(1)?.parse().ok().zip(fields.next()?.parse().ok()))?
     })
 }
 

@@ -52,7 +52,12 @@ pub fn default_interface() -> Option<(String, bool)> {
 
 /// Returns the ID of the user with this name. `/etc/passwd` has only the system's own accounts.
 pub fn user_id(name: &str) -> Option<u32> {
-    Some(User::from_name(name).ok()??.uid.as_raw())
+    account(name).map(|it| it.0)
+}
+
+/// Returns the ids of a user and of its group.
+pub fn account(name: &str) -> Option<(u32, u32)> {
+    User::from_name(name).ok()?.map(|it| (it.uid.as_raw(), it.gid.as_raw()))
 }
 
 /// Returns the highest limit on open files that this process can set.

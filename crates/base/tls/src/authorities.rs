@@ -19,6 +19,8 @@ pub struct Authorities {
     fingerprints: Vec<[u8; 32]>,
     /// Where they come from, for error messages.
     pub(crate) source: String,
+    /// The names in whose certificates the dates don't count, each with whether that includes the end.
+    undated: Vec<(String, bool)>,
 }
 
 /// The system has no usable certificate authority.
@@ -31,7 +33,38 @@ pub struct NoSystemAuthorities;
 impl Authorities {
     /// Creates an empty set. `source` is used in error messages, for example `the authorities of /etc/consul/ca.pem`.
     pub fn new(source: impl Into<String>) -> Self {
-        Self { roots: RootCertStore::empty(), fingerprints: Vec::new(), source: source.into() }
+        let (fingerprints, undated) = Default::default();
+        Self { roots: RootCertStore::empty(), fingerprints, source: source.into(), undated }
+    }
+
+    /// Accepts certificates for this name before their start, and with `even_expired` after their end.
+    ///
+    /// That is for an authority that renews and bars by key, so that the dates would only let one wrong clock cut agents off.
+    #[must_use]
+    pub fn ignoring_dates_of(mut self, name: String, even_expired: bool) -> Self {
+        self.undated.push((name, even_expired));
+        self
+    }
+
+    /// Returns the time at which a chain is verified.
+    pub(crate) fn time_for(
+        &self,
+        end: &CertificateDer<'_>,
+        between: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> UnixTime {
+        let read =
+            Some(end).filter(|_| !self.undated.is_empty()).and_then(|it| Certificate::read(it));
+        let Some(read) = read else { return now };
+        let is_undated = |(name, even_expired): &(String, bool)| {
+            read.names.contains(name) && (*even_expired || now.as_secs() <= read.not_after)
+        };
+        if !self.undated.iter().any(is_undated) {
+            return now;
+        }
+        let starts = between.iter().filter_map(|it| Certificate::read(it)).map(|it| it.not_before);
+        let time = starts.fold(read.not_before.max(now.as_secs()), u64::max).min(read.not_after);
+        UnixTime::since_unix_epoch(std::time::Duration::from_secs(time))
     }
 
     /// Loads the certificate authorities of the system, or those in `SSL_CERT_FILE` and `SSL_CERT_DIR`.
@@ -83,6 +116,7 @@ impl Authorities {
         now: UnixTime,
     ) -> Result<(), Error> {
         let algorithms = provider().signature_verification_algorithms;
+        let now = self.time_for(certificate, intermediates, now);
         let verified = ParsedCertificate::try_from(certificate).and_then(|parsed| {
             verify_server_cert_signed_by_trust_anchor(
                 &parsed,

@@ -294,6 +294,13 @@ impl TlsConfigs {
         }
         warnings.into_iter().for_each(warn);
         let https_material = https_material.as_ref().unwrap_or(&material);
+        let undated = |roots: Authorities| {
+            config
+                .undated
+                .iter()
+                .fold(roots, |roots, (name, all)| roots.ignoring_dates_of(name.clone(), *all))
+        };
+        let members = Material { roots: material.roots.clone().map(undated), ..material.clone() };
         let https_versions = versions(https.min_version);
         let versions = versions(config.min_version);
         Ok(Self {
@@ -308,7 +315,7 @@ impl TlsConfigs {
             certificate: material.identity.as_ref().map(|own| Arc::clone(&own.client_resolver)),
             certificate_fields: material.certificate().or_else(|| https_material.certificate()),
             rpc_server: (config.server)
-                .then(|| server_config(&material, ClientAuth::rpc(config), &provider, versions))
+                .then(|| server_config(&members, ClientAuth::rpc(config), &provider, versions))
                 .transpose()?
                 .flatten(),
             https_server: (config.https)
@@ -324,7 +331,7 @@ impl TlsConfigs {
                 .flatten()
                 .map(with_http_protocols),
             client: (config.verifies_outgoing())
-                .then(|| client_config(&material, config, &provider, versions))
+                .then(|| client_config(&members, config, &provider, versions))
                 .transpose()?
                 .flatten(),
         })

@@ -179,6 +179,7 @@ impl ClientCertVerifier for ClientVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
+        let now = self.authorities.time_for(end_entity, intermediates, now);
         let verified = self.chains.verify_client_cert(end_entity, intermediates, now);
         verified.or_else(|error| {
             let refused = RejectedCertificate {

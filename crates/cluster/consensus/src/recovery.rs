@@ -234,7 +234,11 @@ async fn open(config: &Config, disk: &Arc<dyn Disk>) -> Result<Directory, StartE
     let gap = find_gap(&**disk, &log)?;
     let Some((written, mut membership)) = membership else {
         let loss = gap.as_ref().map(describe_gap).or(marker(&**disk, LOST_TAIL_FILE)?);
-        return Err(loss.map_or_else(nothing, |loss| unusable(&loss)));
+        return Err(match loss {
+            Some(loss) => unusable(&loss),
+            None if last.is_none() && fenced.is_none() => StartError::Unused,
+            None => nothing(),
+        });
     };
     // After an earlier recovery the log still has the old membership until a leader has written the new one.
     if let Some(recovered) = RecoveredMembership::read(&**disk)?

@@ -1,14 +1,14 @@
 //! Opens TCP connections to servers, with TLS if it is configured.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use tls::{Stream, Tls};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadBuf};
-use tokio::net::TcpStream;
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
 
 use crate::preface::TLS;
@@ -22,6 +22,8 @@ pub struct Dialer {
     pub datacenter: String,
     /// The timeout of connecting, TLS handshake included.
     pub timeout: Duration,
+    /// The address from which to connect, if the server can be reached from there.
+    pub source: Option<IpAddr>,
 }
 
 /// A stream between members, with or without TLS.
@@ -96,11 +98,25 @@ impl Dialer {
             format!("failed to get conn: dial tcp {address}: {reason}")
         };
         let connected = timeout(self.timeout, async {
-            let stream =
-                TcpStream::connect(address).await.map_err(|error| failed(&describe(&error)))?;
+            let stream = self.connect(address).await.map_err(|error| failed(&describe(&error)))?;
             self.secure(stream, datacenter).await.map_err(|error| failed(&error))
         });
         connected.await.unwrap_or_else(|_| Err(failed(&"i/o timeout")))
+    }
+
+    async fn connect(&self, address: SocketAddr) -> io::Result<TcpStream> {
+        let Some(source) = self.source.filter(|it| it.is_ipv4() == address.is_ipv4()) else {
+            return TcpStream::connect(address).await;
+        };
+        let bound = async {
+            let socket = if source.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+            socket.bind((source, 0).into())?;
+            socket.connect(address).await
+        };
+        match timeout(self.timeout / 2, bound).await {
+            Ok(Ok(stream)) => Ok(stream),
+            Ok(Err(_)) | Err(_) => TcpStream::connect(address).await,
+        }
     }
 
     /// Begins TLS on a new connection to a server, if it is configured. The caller sets a timeout.

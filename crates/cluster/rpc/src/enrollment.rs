@@ -121,6 +121,8 @@ pub enum Expected<'a> {
         name: &'a str,
         /// The time, in milliseconds since 1970.
         now_ms: u64,
+        /// Whether the server is of another datacenter, so that the dates of its certificate count.
+        is_foreign: bool,
     },
 }
 
@@ -145,11 +147,11 @@ impl Connection {
     ) -> Result<Self, Failure> {
         let roots: Roots =
             within(STEP_TIMEOUT, receive(&mut stream, RESPONSE_MAX)).await.map_err(unavailable)?;
-        if let Expected::Roots { hashes, name, now_ms } = expected {
+        if let Expected::Roots { hashes, name, now_ms, is_foreign } = expected {
             if roots.all.is_empty() {
                 return Err(unavailable("the server has no certificate authority yet"));
             }
-            authority::roots::verify_server(chain, &roots, hashes, name, now_ms)
+            authority::roots::verify_server(chain, &roots, hashes, name, (now_ms, is_foreign))
                 .map_err(|error| Failure::Untrusted(error.to_string()))?;
         }
         Ok(Self(stream))

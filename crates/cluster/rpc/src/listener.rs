@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use locks::Mutex;
 use platform::sockets::{self, Families, canonical};
-use tls::{Accepted, PeerIdentity, Tls};
+use tls::{Accepted, HandshakeError, PeerIdentity, Tls};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
@@ -254,6 +254,11 @@ fn is_connection_error(error: &io::Error) -> bool {
     )
 }
 
+fn has_hung_up(error: &io::Error) -> bool {
+    is_connection_error(error)
+        || matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::BrokenPipe)
+}
+
 fn log_panic(ended: Result<(), JoinError>) {
     if let Err(error) = ended
         && error.is_panic()
@@ -338,7 +343,13 @@ impl ConnectionHandler {
                 return Ok("too many agents wait for a certificate".to_owned());
             };
             tokio::time::sleep_until(turn).await;
-            let (stream, _) = acceptor.accept(stream).await?;
+            let stream = match acceptor.accept(stream).await {
+                // An applicant calls several servers at once, and hangs up when one has answered.
+                Err(HandshakeError::Failed(error)) if has_hung_up(&error) => {
+                    return Ok(error.to_string());
+                }
+                accepted => accepted?.0,
+            };
             if first != ENROLLMENT {
                 let stream = MaybeTlsStream::Tls(Box::new(stream));
                 return self

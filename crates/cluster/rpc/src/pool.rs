@@ -39,6 +39,8 @@ pub struct PoolConfig {
     pub retry_delay_min: Duration,
     /// See [`Self::retry_delay_min`]; default 500 ms.
     pub retry_delay_max: Duration,
+    /// The address from which to connect, if the server can be reached from there; by default the system chooses.
+    pub source: Option<std::net::IpAddr>,
     /// The level at which it calls. Only a simulation of an older release has another than the newest.
     pub level: FeatureLevel,
 }
@@ -51,6 +53,7 @@ impl Default for PoolConfig {
             idle_timeout: Duration::from_secs(120),
             retry_delay_min: Duration::from_millis(50),
             retry_delay_max: Duration::from_millis(500),
+            source: None,
             level: FeatureLevel::NEWEST,
         }
     }
@@ -136,8 +139,12 @@ impl Pool {
         tls: Option<Tls>,
         datacenter: &str,
     ) -> Self {
-        let dialer =
-            Dialer { tls, datacenter: datacenter.to_owned(), timeout: config.connect_timeout };
+        let dialer = Dialer {
+            tls,
+            datacenter: datacenter.to_owned(),
+            timeout: config.connect_timeout,
+            source: config.source,
+        };
         Self::with_connector(runtime, config, Arc::new(dialer))
     }
 

@@ -44,6 +44,7 @@ mod node_locks;
 mod operate;
 mod pages;
 mod prepare;
+mod presence;
 mod proposer;
 mod read;
 mod read_executor;
@@ -85,6 +86,7 @@ pub use journal::{HistoryConfig, Journal, Limits as JournalLimits};
 pub use leader::acl_replication::ReplicationToken;
 pub use machine::Observer;
 pub use no_peers::NoPeers;
+pub use presence::Unserved;
 pub use readiness::NotReady;
 pub use rebuild::{RebuildOptions, Rebuilt};
 pub use recovery::{

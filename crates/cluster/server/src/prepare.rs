@@ -106,7 +106,9 @@ pub(crate) async fn prepare(local: &LocalServer, command: &mut Command) -> Resul
             Ok(())
         }
         Command::Takeover(change) => change.validate(),
-        Command::Coordinates(batch) => check_coordinates(batch),
+        Command::Coordinates(batch) => {
+            check_coordinates(batch).inspect(|()| crate::presence::hear(local, batch))
+        }
         Command::History(op) => history::settings::prepare(local, op),
         Command::KeepUnchanged(_) => {
             Err(Error::invalid("only the leader decides to keep unchanged rows"))

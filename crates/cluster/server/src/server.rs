@@ -226,6 +226,7 @@ impl Server {
             started: Instant::now(),
             relayed_index: 0.into(),
             hold,
+            presence: crate::presence::Presence::default(),
             key_replacement: crate::trust::gossip_keys::ReplacementProgress::default(),
             revocation: std::sync::OnceLock::new(),
         };
@@ -243,6 +244,11 @@ impl Server {
     /// Returns the handle for in-process requests to this server.
     pub fn cluster(&self) -> Cluster {
         Cluster::new(LocalBackend(Arc::clone(&self.core)))
+    }
+
+    /// Returns the handle that names the client agents without a server.
+    pub fn unserved(&self) -> crate::Unserved {
+        crate::Unserved::of(&self.core)
     }
 
     /// Returns the handle for the work on backups that the process does for this server.

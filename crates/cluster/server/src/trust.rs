@@ -11,7 +11,6 @@ mod tokens;
 
 use std::time::Duration;
 
-use authority::certificates::role_name;
 use authority::join_token::{self, Invitation};
 use gossip::Status;
 use model::member_tags::MemberTags;
@@ -304,22 +303,9 @@ fn new_join_token(
     if let Some(refusal) = refusal {
         return Err(Error::Invalid(refusal));
     }
-    let with_port = |address: String| match address.parse::<std::net::IpAddr>() {
-        Ok(ip) => std::net::SocketAddr::new(ip, local.config.server_port).to_string(),
-        Err(_) if address.contains(':') => address,
-        Err(_) => format!("{address}:{}", local.config.server_port),
-    };
-    let invitation = Invitation {
-        secret: join_token::new_secret(),
-        root_hash: roots
-            .trusted()
-            .first()
-            .map(|root| authority::hash(&root.certificate))
-            .unwrap_or_default(),
-        server_name: role_name("server", &cluster.datacenter, &cluster.domain),
-        servers: addresses.into_iter().map(with_port).chain(cluster.servers).collect(),
-        role: role.clone(),
-    };
+    let addresses = if addresses.is_empty() { cluster.addresses.clone() } else { addresses };
+    let invitation =
+        Invitation::new(&cluster, roots, role.clone(), &addresses, local.config.server_port);
     let uses_left = if matches!(role, JoinRole::Datacenter(_)) { Some(1) } else { uses };
     let expires_ms = now_ms.saturating_add(u64::try_from(ttl.as_millis()).unwrap_or(0));
     let token =

@@ -9,6 +9,7 @@ use crate::console::Console;
 use crate::flags::fields::{self, Each};
 use crate::flags::{Flag, Ordered, Parsed, Syntax, flags};
 use config::{Arguments, Document, Host, Settings, keys};
+use daemon::run::StoreUse;
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "agent",
@@ -43,6 +44,8 @@ flags! {
         dev: bool,
         // Deprecated name of -datacenter.
         dc: String,
+        // For `consul setup`: end after this step of the start.
+        setup_step: String,
     }
 
     /// Flags that start a cluster from a snapshot.
@@ -241,7 +244,8 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, 
     let (settings, arguments) = loaded.map_err(|problem| load_failure(&problem, parsed))?;
     telemetry::logging::queue_streams();
     let status = start(settings, &arguments, parsed, console);
-    Ok(Status(status.context("==> Error starting agent")?))
+    let is_step = !ModeFlags::read(parsed).setup_step.is_empty();
+    Ok(Status(status.context(if is_step { "Error" } else { "==> Error starting agent" })?))
 }
 
 /// Returns the failure for invalid settings. Without files the mistake is in the command line.
@@ -293,7 +297,11 @@ fn start(
     parsed: &Parsed,
     console: &mut Console<'_>,
 ) -> Result<u8> {
-    let flags = RestoreFlags::read(parsed);
+    let (flags, step) = (RestoreFlags::read(parsed), ModeFlags::read(parsed).setup_step);
+    let checks = [("check-new", StoreUse::Found), ("check-writes", StoreUse::Write)];
+    if let Some((_, wanted)) = checks.into_iter().find(|it| it.0 == step) {
+        return super::http::block_on(daemon::run::check_stores(&settings, wanted)).map(|()| 0);
+    }
     let (restore, selector) = (&flags.restore, flags.selector()?);
     if !restore.is_empty() {
         daemon::run::intend_rebuild(&settings)?;
@@ -316,6 +324,9 @@ fn start(
     let source = (!restore.is_empty()).then_some(source);
     if daemon::run::prepare(&settings, source, backup)? {
         settings = config::load(arguments.clone(), &Host::detect())?;
+    }
+    if !step.is_empty() {
+        return Ok(0);
     }
     // The server must not keep the key of its backup.
     console.input_keys = None;
@@ -356,7 +367,7 @@ pub(super) fn file_arguments(parsed: &Parsed) -> Result<Arguments> {
 
 /// Converts the flags into the input of [`config::load`].
 pub(super) fn arguments(parsed: &Parsed) -> Result<Arguments> {
-    let ModeFlags { dev, dc } = ModeFlags::read(parsed);
+    let ModeFlags { dev, dc, .. } = ModeFlags::read(parsed);
     let mut arguments = Arguments { dev, ..file_arguments(parsed)? };
     let mut flags = Document::new();
     let mut set =

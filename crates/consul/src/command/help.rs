@@ -23,6 +23,7 @@ const TASKS: &[(&str, &[&str])] = &[
     (
         "Run agents and the cluster",
         &[
+            "setup",
             "agent",
             "validate",
             "configtest",

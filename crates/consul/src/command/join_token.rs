@@ -23,7 +23,8 @@ flags! {
         uses: Option<u64> as "number",
         /// Admit only the node with this name.
         node: String as "name",
-        /// Name or address of a server, which agents try before the current addresses, and remember.
+        /// Name or address of a server, which agents try before the current addresses, and remember. [default: those of
+        /// consul setup init]
         address: Vec<String> as "host[:port]",
         /// Admit the first server of a new datacenter with this name.
         new_datacenter: String as "name",

@@ -147,6 +147,9 @@ mod tests {
             "lock",
             "login",
             "logout",
+            "setup init",
+            "setup join",
+            "setup restore",
             "snapshot agent",
         ];
         for syntax in Command::ALL.iter().map(|command| command.syntax()) {

@@ -118,6 +118,16 @@ async fn collect(client: &Client) -> Result<Report> {
         leader => leader,
     };
     let mut report = Report::default();
+    if let Some(finding) = leader.as_ref().err().and_then(no_server) {
+        // Without a server no token can be resolved, so nothing else is known.
+        let _ = client.acl_notices().take();
+        report.problems.push(finding);
+        if let Some(members) = members.ok().filter(|it| !it.is_empty()) {
+            report.add_members(&members);
+        }
+        report.problems.extend(findings.into_iter().flatten().filter(|it| it.severity <= Warning));
+        return Ok(report);
+    }
     report.leader = report.known("leader", leader);
     if let Some(state) = report.known("servers", servers) {
         report.add_servers(&state);
@@ -143,6 +153,15 @@ async fn collect(client: &Client) -> Result<Report> {
     report.problems.sort_by_key(|it| it.severity);
     report.is_complete = report.problems.iter().all(|it| it.severity != Unchecked);
     Ok(report)
+}
+
+/// Returns the finding for an agent that can't tell who leads. That request needs no token, and any server answers it.
+pub(super) fn no_server(error: &anyhow::Error) -> Option<Finding> {
+    let client::Error::Unexpected { code: 500.., .. } = cause::client_error(error)? else {
+        return None;
+    };
+    let finding = Critical.finding("servers", format!("this agent reaches no server: {error:#}"));
+    Some(finding.remedy("Check that the servers run, and that their RPC port is open. The agent's log has a diagnosis"))
 }
 
 async fn ask<T>(request: impl Future<Output = Result<T, client::Error>>) -> Result<T> {

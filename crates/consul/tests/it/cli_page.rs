@@ -13,7 +13,7 @@ const SHARED: usize = 10;
 
 /// The name of each page, its subject, and the first words of its commands.
 const PAGES: &[(&str, &str, &[&str])] = &[
-    ("agent", "agents", &["agent", "validate", "configtest", "reload"]),
+    ("agent", "agents", &["setup", "agent", "validate", "configtest", "reload"]),
     (
         "members",
         "the members of a cluster",

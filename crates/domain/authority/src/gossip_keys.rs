@@ -9,7 +9,8 @@
 //! | use | new, old | encrypt with it |
 //! | done | new | ignore what the revoked node sends |
 //!
-//! Members get the keys with a renewal, over TLS. Gossip carries only [tags](tag), which say who has to renew.
+//! Members get the keys with a renewal, over TLS. Gossip carries only [tags](tag), which say who has to renew. Client agents
+//! say in another renewal that they have them, since a tag of each would flood the pool.
 
 use model::trust::{BarredGossipKey, GossipKeys, TrustChange, TrustRow};
 use model::{Secret, Text};
@@ -21,6 +22,9 @@ pub const TAG: &str = "_keys";
 
 /// The gossip tag in which a leader announces the [`tag`] of the keys that all members need.
 pub const WANTED_TAG: &str = "_keys_wanted";
+
+/// The gossip tag by which a leader names its term during a replacement, so that client agents report to each new one.
+pub const ASKER_TAG: &str = "_keys_asker";
 
 /// The most old keys that a replacement keeps, so that a keyring has room for the new one.
 const OLD_KEYS_MAX: usize = 63;

@@ -1,12 +1,14 @@
 //! The text of a join token.
 
+use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
 
 use base64_simd::URL_SAFE_NO_PAD;
-use model::trust::JoinRole;
+use model::trust::{ClusterSettings, JoinRole, Roots};
 use model::{Secret, Text, Uuid};
 use serde::{Deserialize, Serialize};
 
+use crate::certificates::role_name;
 use crate::{Error, hash};
 
 /// The start of the text, by which scanners for secrets recognize it.
@@ -44,6 +46,32 @@ pub fn id(secret: &Secret) -> Uuid {
 }
 
 impl Invitation {
+    /// Makes one with a new secret. `addresses` precede the current ones, and get the `port` if they have none.
+    pub fn new(
+        cluster: &ClusterSettings,
+        roots: &Roots,
+        role: JoinRole,
+        addresses: &[String],
+        port: u16,
+    ) -> Self {
+        let with_port = |address: &String| match address.parse::<IpAddr>() {
+            Ok(ip) => SocketAddr::new(ip, port).to_string(),
+            Err(_) if address.contains(':') => address.clone(),
+            Err(_) => format!("{address}:{port}"),
+        };
+        Self {
+            secret: new_secret(),
+            root_hash: roots
+                .trusted()
+                .first()
+                .map(|root| hash(&root.certificate))
+                .unwrap_or_default(),
+            server_name: role_name("server", &cluster.datacenter, &cluster.domain),
+            servers: addresses.iter().map(with_port).chain(cluster.servers.clone()).collect(),
+            role,
+        }
+    }
+
     /// Returns the text, which has the secret.
     pub fn encode(&self) -> String {
         let mut bytes = wire::compact::to_vec(self).expect("texts can be encoded");

@@ -134,6 +134,7 @@ pub fn holds_rotation(roots: &Roots, announced: Option<RootsVersion>) -> bool {
 /// Checks that a server has a certificate for `name` from a root in `known`, or from a successor of one.
 ///
 /// `known` has hashes of roots. `claimed` comes from that server, and is believed only as far as each root has signed the next.
+/// The dates count only for a server of another datacenter.
 ///
 /// # Errors
 /// The reason why the server is not trusted.
@@ -142,7 +143,7 @@ pub fn verify_server(
     claimed: &Roots,
     known: &[Text],
     name: &str,
-    now_ms: u64,
+    (now_ms, is_foreign): (u64, bool),
 ) -> Result<(), Error> {
     let first = claimed.all.iter().position(|root| known.contains(&hash(&root.certificate)));
     let first = first.ok_or_else(|| {
@@ -151,6 +152,9 @@ pub fn verify_server(
     let successors =
         claimed.all[first..].windows(2).take_while(|pair| is_successor(&pair[0], &pair[1]));
     let mut authorities = tls::Authorities::new("the cluster's authority");
+    if !is_foreign {
+        authorities = authorities.ignoring_dates_of(name.to_owned(), true);
+    }
     let failed = |error: rustls::Error| Error(tls::reason(&error));
     for root in &claimed.all[first..=first + successors.count()] {
         authorities.add(root.certificate.as_bytes().into()).map_err(failed)?;

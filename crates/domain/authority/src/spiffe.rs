@@ -57,6 +57,7 @@ pub fn parse_request(pem: &[u8], token: &Text) -> Result<Application, Error> {
         }
         let node = ids.first().filter(|_| ids.len() == 1).and_then(|id| node_of(id));
         Ok(Application {
+            gossip_keys: String::new(),
             node: node.ok_or_else(|| {
                 invalid("expected the SPIFFE id of a client agent; there is no service mesh")
             })?,

@@ -4,8 +4,105 @@ use std::path::Path;
 
 use model::trust::ClusterSettings;
 
-use crate::directory::Identity;
+use crate::directory::{Directory, Identity};
 use crate::{Error, hash};
+
+/// What a data directory holds.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Found<'a> {
+    /// The agent's identity, which records how the directory was filled.
+    pub identity: Option<&'a Identity>,
+    /// Whether it has a log with an entry, or one that can't be read.
+    pub has_log: bool,
+    /// Whether that log is of a cluster that `-init` has made.
+    pub is_secured: bool,
+    /// Whether a rebuild has begun, and not ended.
+    pub is_rebuilding: bool,
+}
+
+/// What the settings ask for.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Asked {
+    /// Whether the agent is a server.
+    pub is_server: bool,
+    /// `-init`.
+    pub init: bool,
+    /// With `-restore`, whether `-clone` is set too.
+    pub restore: Option<bool>,
+    /// Whether a join token or its file is named.
+    pub has_join_token: bool,
+    /// `auto_encrypt.tls`.
+    pub auto_encrypt: bool,
+}
+
+/// What an agent does before it runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Start {
+    /// Nothing.
+    Run,
+    /// It asks for a certificate with its ACL token.
+    AutoEncrypt,
+    /// It uses its join token.
+    Join,
+    /// It makes a cluster.
+    Found,
+    /// It makes a cluster from a backup.
+    Rebuild,
+}
+
+/// Decides how an agent starts in `dir`.
+///
+/// # Errors
+/// If that would lose data, serve it unprotected, or make a second cluster.
+pub fn decide(dir: &Path, found: Found<'_>, asked: Asked) -> Result<Start, Error> {
+    let Asked { is_server, init, restore, has_join_token, auto_encrypt } = asked;
+    if restore.is_some() && (!init || has_join_token) {
+        return Err(Error("-restore needs -server -init, and no join token".to_owned()));
+    }
+    if let Some(identity) = found.identity.filter(|it| it.membership.is_some() || auto_encrypt) {
+        return check_flags(identity, dir, init, restore).map(|()| Start::Run);
+    }
+    let start = match restore {
+        _ if auto_encrypt => Start::AutoEncrypt,
+        Some(_) => Start::Rebuild,
+        None if has_join_token => Start::Join,
+        None if init => Start::Found,
+        None => Start::Run,
+    };
+    let (shown, is_empty) = (dir.display(), init || start == Start::Run);
+    Err(match found {
+        // An empty cluster would take the place of the lost one, also in its store.
+        Found { is_rebuilding: true, has_log: false, .. }
+            if is_server && is_empty && restore.is_none() =>
+        {
+            Error(format!(
+                "{shown} has an unfinished rebuild; repeat it with -init -restore, or empty the directory to give it up"
+            ))
+        }
+        Found { is_secured: true, .. } if is_server => lacks_identity(dir),
+        Found { has_log: true, .. } if !matches!(start, Start::Run | Start::AutoEncrypt) => {
+            Error(format!(
+                "{shown} has the data of another cluster; -init and a join token need an empty data directory. {}",
+                if start == Start::Rebuild {
+                    "Move its contents away, and repeat this command"
+                } else {
+                    "To keep that data, save a snapshot and restore it in the new cluster"
+                }
+            ))
+        }
+        _ => return Ok(start),
+    })
+}
+
+/// Returns the refusal of a secured cluster's data without an identity.
+pub fn lacks_identity(dir: &Path) -> Error {
+    Error(format!(
+        "{} has the data of a cluster that -init has made, but no identity, so this server would serve it without ACLs and \
+         TLS. Put {} back, or move the whole data directory away and join with a new token",
+        dir.display(),
+        Directory::of(dir).path().display()
+    ))
+}
 
 /// Checks `-init` and `-restore` against the identity in `dir`. With `-restore`, `clone` says whether `-clone` is set too.
 ///
@@ -87,6 +184,60 @@ mod tests {
                 error.map(|it| it.0.contains(refusal)),
                 (!refusal.is_empty()).then_some(true)
             );
+        }
+    }
+
+    /// The refusals of 0.5.0 for a server, in the order in which it met them.
+    fn refusal_of_0_5(found: Found<'_>, asked: Asked) -> &'static str {
+        let Asked { init, restore, has_join_token, .. } = asked;
+        let (enrolls, is_unfinished) =
+            (init || has_join_token, found.is_rebuilding && !found.has_log);
+        let refusals = match found.identity {
+            Some(it) => vec![
+                (init && !it.is_founder, "omit -init"),
+                (restore.is_some() && !it.is_restored, "that -init has made"),
+                (restore.is_some_and(|clone| clone != it.is_clone), "was restored with"),
+            ],
+            None => vec![
+                (is_unfinished && (!enrolls || (init && restore.is_none())), "unfinished rebuild"),
+                (found.is_secured, "but no identity"),
+                (enrolls && found.has_log, "data of another cluster"),
+            ],
+        };
+        let first = [(restore.is_some() && (!init || has_join_token), "needs -server -init")];
+        first.into_iter().chain(refusals).find(|it| it.0).map_or("", |it| it.1)
+    }
+
+    #[test]
+    fn every_combination_of_files_and_flags_is_decided_as_in_0_5() {
+        for bits in 0..1 << 11 {
+            let bit = |at: u32| bits >> at & 1 == 1;
+            let (is_founder, is_restored, is_clone, membership) =
+                (bit(0), bit(1), bit(2), Some(Default::default()));
+            let identity =
+                Identity { is_founder, is_restored, is_clone, membership, ..Identity::default() };
+            let found = Found {
+                identity: bit(3).then_some(&identity),
+                has_log: bit(4),
+                is_secured: bit(5),
+                is_rebuilding: bit(6),
+            };
+            let asked = Asked {
+                is_server: true,
+                init: bit(7),
+                restore: bit(8).then_some(bit(9)),
+                has_join_token: bit(10),
+                auto_encrypt: false,
+            };
+            match (decide(Path::new("d"), found, asked), refusal_of_0_5(found, asked)) {
+                (Ok(start), "") => {
+                    assert_eq!(start == Start::Run, bit(3) || !(bit(7) || bit(10)), "{bits:b}")
+                }
+                (Err(error), text) if !text.is_empty() => {
+                    assert!(error.0.contains(text), "{bits:b}: {error}")
+                }
+                other => panic!("{bits:b}: {other:?}"),
+            }
         }
     }
 

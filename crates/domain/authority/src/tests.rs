@@ -37,8 +37,14 @@ fn verify(
     now_ms: u64,
 ) -> Result<(), String> {
     let known = [hash(&known.roots.all.last().unwrap().certificate)];
-    roots::verify_server(&[certificate.into()], &claimed.roots, &known, "server.dc1.consul", now_ms)
-        .map_err(|it| it.to_string())
+    roots::verify_server(
+        &[certificate.into()],
+        &claimed.roots,
+        &known,
+        "server.dc1.consul",
+        (now_ms, true),
+    )
+    .map_err(|it| it.to_string())
 }
 
 #[test]
@@ -59,6 +65,15 @@ fn a_server_is_recognized_across_any_number_of_rotations() {
     let server = certificate(&last, &key, true, &[]);
     assert_eq!(verify(&server, &last, &first, NOW), Ok(()));
     assert!(verify(&server, &last, &first, NOW + 3_601_000).unwrap_err().contains("expired"));
+    let (known, chain) = ([hash(&first.roots.all[0].certificate)], [server.to_vec().into()]);
+    roots::verify_server(
+        &chain,
+        &last.roots,
+        &known,
+        "server.dc1.consul",
+        (NOW + 3_601_000, false),
+    )
+    .unwrap();
     // An agent that knows the new root doesn't go back to an old one.
     assert!(verify(&certificate(&first, &key, true, &[]), &last, &last, NOW).is_err());
     let other = roots::rotate(None, NOW).unwrap();
@@ -90,6 +105,7 @@ fn a_client_cannot_pose_as_a_server_or_as_the_next_root() {
 fn applicant(node: &str, is_server: bool, key: &PrivateKey) -> Application {
     let credential = Credential::JoinToken(Secret::default());
     Application {
+        gossip_keys: String::new(),
         node: node.to_owned(),
         is_server,
         public_key: key.public_key().into(),
@@ -365,6 +381,7 @@ fn after_a_finished_upgrade_older_releases_cannot_read_the_identity() {
 fn a_request_to_hashicorps_servers_names_the_agent() {
     let key = PrivateKey::generate();
     let application = Application {
+        gossip_keys: String::new(),
         node: "a b/c".to_owned(),
         is_server: false,
         public_key: key.public_key().into(),

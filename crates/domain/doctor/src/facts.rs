@@ -274,6 +274,12 @@ pub struct Clients {
     pub alive: usize,
     /// The probes.
     pub probes: Vec<Probe>,
+    /// The first of those that the leader finds without a server.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unserved: Vec<String>,
+    /// The number of all such agents.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub unserved_count: usize,
 }
 
 /// A server of another datacenter.
@@ -595,4 +601,8 @@ impl Report {
         let mut probes = self.probes.iter().chain(&self.pings).chain(self.client_probes());
         probes.any(|it| it.to == node && it.port == port && it.error.is_none())
     }
+}
+
+fn is_zero(count: &usize) -> bool {
+    *count == 0
 }

@@ -126,9 +126,12 @@ pub struct ClusterSettings {
     /// WAN gossip. Only servers get it.
     #[serde(default, skip_serializing_if = "crate::is_default")]
     pub datacenters: BTreeMap<String, Vec<String>>,
-    /// A copy of the settings of the servers' backup, from which a rebuild learns them. No agent gets it.
+    /// A copy of the settings of the servers' backup, from which a rebuild learns them. Only servers get it.
     #[serde(default, skip_serializing_if = "crate::is_default")]
     pub backup: Option<Box<crate::backup::Settings>>,
+    /// The hosts in the founder's `retry_join`, which join tokens have unless they name others.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub addresses: Vec<String>,
 }
 
 /// What a join token admits.

@@ -42,6 +42,8 @@ pub struct Config {
     pub diagnose: Option<Diagnose>,
     /// Acts on `/v1/agent/takeover/trial`. Default: none, as on a client agent.
     pub try_connection: Option<TryConnection>,
+    /// The part of the agent that makes all calls. The doctor then reports none of them as a watch. Default: none.
+    pub own_caller: Option<&'static str>,
     /// The source of `/v1/agent/ready`. Default: none, so the agent is never ready.
     pub readiness: Option<Readiness>,
     /// Acts on `/v1/operator/generation/keep`. Default: none, as on a client agent.
@@ -133,6 +135,7 @@ impl Default for Config {
             handover: None,
             diagnose: None,
             try_connection: None,
+            own_caller: None,
             readiness: None,
             keep_generation: None,
             value_bytes_max: model::VALUE_MAX,

@@ -3,6 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
+use authority::certificates::role_name;
 use authority::directory::{Directory, Identity};
 use model::trust::Membership;
 use serde_json::{Value, json};
@@ -137,6 +138,12 @@ pub(super) fn enforce(
                 directory.to_discard(member.is_server).display()
             )));
         }
+    }
+    // Keys renew and bar the certificates of this datacenter. Those of `auto_encrypt` are barred by their end.
+    if settings.tls.ca_file == Some(directory.ca_file()) {
+        let name = |role| role_name(role, &member.cluster.datacenter, &member.cluster.domain);
+        settings.tls.undated =
+            vec![(name("server"), true), (name("client"), !settings.identity.allows_auto_encrypt)];
     }
     // A second bootstrap would make a second cluster with the same authority.
     if settings.server.bootstrap || settings.server.bootstrap_expect.is_some() {

@@ -35,6 +35,7 @@ use rpc::{Cluster, RemoteBackend};
 use tokio::sync::Semaphore;
 
 pub use consensus::disk::RESERVE_FILE;
+pub(crate) use data_dir::has_unused_log;
 pub use data_dir::read_log;
 pub(crate) use load::Limits;
 pub use message::diagnose_report;

@@ -31,7 +31,8 @@ mod tokens;
 mod watches;
 
 pub use backups::{
-    BackupPlan, Later, Rebuild, backup_rules, normalize_store, plan_backup, readable_stores,
+    BackupPlan, Later, Rebuild, StoreUse, backup_rules, check_stores, cluster_stores,
+    normalize_store, plan_backup, readable_stores,
 };
 use components::Components;
 use data_dir::{datacenter_file, node_id};

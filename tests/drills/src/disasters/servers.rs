@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use harness::{Signal, TIMEOUT, retry};
 
 use super::site::{Machine, Site, request};
-use super::steps::{self, Action, Step};
+use super::steps::{self, Step};
 use crate::writer::PREFIX;
 
 pub(super) struct Servers<'site> {
@@ -25,7 +25,7 @@ pub(super) struct Servers<'site> {
 impl<'site> Servers<'site> {
     /// Follows "Run in production". Also returns the machine of the client agent.
     pub(super) fn set_up(site: &'site Site) -> Result<(Self, Machine)> {
-        let (machines, token, recovery_key) = Default::default();
+        let (machines, (token, recovery_key)) = (vec![site.machine("s1", 0)?], Default::default());
         let mut servers = Self { site, disasters: 0, machines, token, recovery_key };
         steps::production().try_for_each(|step| servers.follow(step))?;
         servers.token = servers.first().run(r#"printf %s "$CONSUL_HTTP_TOKEN""#)?;
@@ -60,7 +60,7 @@ impl<'site> Servers<'site> {
         let mut servers =
             Self { site: self.site, disasters, machines: vec![first], token, recovery_key };
         for step in steps::first_server() {
-            let code = &step.code.replace("-restore=/mnt/backups", &format!("-restore='{store}'"));
+            let code = &step.code.replace("/mnt/backups", &format!("'{store}'"));
             servers.follow(Step { code, ..step })?;
         }
         servers.first().wait_until_writable(&self.token)?;
@@ -73,25 +73,25 @@ impl<'site> Servers<'site> {
         self.wait_until_complete()
     }
 
-    fn follow(&mut self, Step { machine: name, action, code }: Step<'_>) -> Result<()> {
-        if self.machines.iter().all(|machine| machine.spec.name != name) {
-            self.machines.push(self.site.machine(name, self.disasters)?);
+    fn follow(&mut self, step: Step<'_>) -> Result<()> {
+        let Some(name) = step.target() else {
+            let first = self.first();
+            return if step.repeats {
+                first.run_until_it_succeeds(step.code)
+            } else {
+                first.run(step.code).map(drop)
+            };
+        };
+        self.first().run(step.code)?;
+        if name != "s1" {
+            let machine = self.site.machine(name, self.disasters)?;
+            machine.run(". ../ssh-command < ../ssh-input")?;
+            self.machines.push(machine);
         }
-        let machine = self.machines.iter_mut().find(|it| it.spec.name == name);
-        let machine = machine.context("a machine")?;
-        match action {
-            Action::Write(path) => machine.write(path, code),
-            Action::Run => match code.split_once(steps::START_SERVICE) {
-                Some((before, after)) => {
-                    machine.run(before)?;
-                    machine.boot()?;
-                    machine.run(after).map(drop)
-                }
-                None => machine.run(code).map(drop),
-            },
-            Action::Repeat => machine.run_until_it_succeeds(code),
-            Action::RunAgent => machine.run_agent_once(code),
-        }
+        let machine = self.machines.last_mut().context("a machine")?;
+        machine.boot()?;
+        retry(TIMEOUT, "a ready agent", || request(&machine.spec, "", "GET", "/v1/agent/ready"))
+            .map(drop)
     }
 
     /// Waits until all servers vote, and each agent takes a write.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use harness::http::Response;
 use harness::namespace::{Router, command_in};
-use harness::{AgentSpec, Ports, Process, Signal, TIMEOUT, output, retry};
+use harness::{AgentSpec, Ports, Process, TIMEOUT, output, retry};
 use tempfile::TempDir;
 use xtask::cargo::root;
 
@@ -25,19 +25,21 @@ pub(super) const KEYS: [&str; 2] = ["drill", "renewed"];
 const UNIT: &str = include_str!("../../../../packaging/systemd/consul.service");
 
 /// What the manual says, and what the drill has in its place: a bucket, paths below the machine's home, and one user.
-const REPLACEMENTS: [(&str, &str); 8] = [
+const REPLACEMENTS: [(&str, &str); 4] = [
     ("/mnt/backups", STORE),
     ("/var/lib/consul", "./data"),
     ("/etc/consul.d", "./config"),
-    ("/run/", "./run-"),
-    ("sudo -u consul ", ""),
     ("sudo ", ""),
-    (" -g consul ", " "),
-    (" -o consul ", " "),
 ];
 
-/// Stand-ins for commands of the manual. The homes of one cluster's machines are in one directory.
-const FUNCTIONS: &str = r#"chown() { :; }; scp() { mkdir -p "../${2%:}"; cp "$1" "../${2%:}"; }"#;
+/// Stand-ins: `ssh` leaves its command for the other machine, and `setup` starts no service. The homes of one cluster's machines
+/// are in one directory.
+const FUNCTIONS: &str = r#"
+ssh() { cat > ../ssh-input; echo "${*:2}" > ../ssh-command; }
+consul() {
+  [ "$1" != setup ] || set -- setup "$2" -config-dir=config -data-dir=data -no-start "${@:3}"
+  command consul "$@"
+}"#;
 
 pub(super) struct Site {
     router: Router,
@@ -188,23 +190,6 @@ impl Machine {
         // Each try starts processes, which compete with the servers.
         let pause = |_: &anyhow::Error| std::thread::sleep(Duration::from_millis(100));
         retry(TIMEOUT, code, || self.run(code).inspect_err(pause)).map(drop)
-    }
-
-    pub(super) fn write(&self, path: &str, text: &str) -> Result<()> {
-        Ok(std::fs::write(self.home.join(adapt(path)), adapt(text) + "\n")?)
-    }
-
-    /// Runs an agent in the terminal until it says that the cluster is ready, and then presses Ctrl-C.
-    pub(super) fn run_agent_once(&self, command: &str) -> Result<()> {
-        let mut shell = self.shell(&format!("exec {command}"))?;
-        let mut agent = Process::try_start(&mut shell, self.home.join("terminal.log"))?;
-        retry(TIMEOUT, command, || {
-            let log = agent.log();
-            ensure!(log.contains("the cluster is ready"), "{log}");
-            Ok(())
-        })?;
-        agent.signal(Signal::INT)?;
-        agent.wait(TIMEOUT).map(drop)
     }
 
     /// Starts the agent as its unit does.

@@ -8,30 +8,23 @@ const DATACENTERS: &str = include_str!("../../../../docs/guides/datacenters.md")
 
 /// The headings at which the rebuild begins, goes on with the other servers, and has ended.
 const REBUILD: &str = "\n## Rebuild after the loss of all servers\n";
-const OTHER_SERVERS: &str = "\n### 4. Add the other servers\n";
+const OTHER_SERVERS: &str = "\n### 3. Add the other servers\n";
 const REHEARSAL: &str = "\n## Rehearse it\n";
 
-/// The command with which the manual starts an agent.
-pub(super) const START_SERVICE: &str = "sudo systemctl enable --now consul";
-
-/// What to do with the text of a block.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Action {
-    /// Write it to this path.
-    Write(&'static str),
-    Run,
-    /// Run it until it succeeds.
-    Repeat,
-    /// Run it until the agent that it starts has made its cluster ready.
-    RunAgent,
-}
-
-/// A block of the manual, on one of its machines.
+/// A command of the manual, all of which run on `s1`.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Step<'a> {
-    pub(super) machine: &'static str,
-    pub(super) action: Action,
+    /// Whether to run it until it succeeds.
+    pub(super) repeats: bool,
     pub(super) code: &'a str,
+}
+
+impl Step<'_> {
+    /// Returns the machine that it sets up.
+    pub(super) fn target(&self) -> Option<&str> {
+        let (before, _) = self.code.split_once("sudo consul setup ")?;
+        Some(before.split_once("ssh ").map_or("s1", |(_, host)| host.trim()))
+    }
 }
 
 /// Returns the steps that make the cluster.
@@ -46,13 +39,12 @@ pub(super) fn second_datacenter() -> impl Iterator<Item = Step<'static>> {
 
 /// Returns the steps of the rebuild after which `s1` serves.
 pub(super) fn first_server() -> impl Iterator<Item = Step<'static>> {
-    parse(section(REBUILD, OTHER_SERVERS)).filter(|step| step.machine == "s1")
+    parse(section(REBUILD, OTHER_SERVERS))
 }
 
 /// Returns the remaining steps of the rebuild.
 pub(super) fn other_servers() -> impl Iterator<Item = Step<'static>> {
-    let preparation = parse(section(REBUILD, OTHER_SERVERS)).filter(|step| step.machine != "s1");
-    preparation.chain(parse(section(OTHER_SERVERS, REHEARSAL)))
+    parse(section(OTHER_SERVERS, REHEARSAL))
 }
 
 fn section(from: &str, to: &str) -> &'static str {
@@ -66,17 +58,12 @@ fn parse(text: &'static str) -> impl Iterator<Item = Step<'static>> {
         Item::Block { info, code } => Some((info.split_once(" on=")?, code)),
         Item::Line(_) => None,
     });
-    let blocks = blocks.filter(|((language, _), _)| *language != "text output");
-    blocks.flat_map(|((_, options), code)| {
-        let (machines, option) = options.split_once(' ').unwrap_or((options, ""));
-        let action = match (option, option.strip_prefix("file=")) {
-            (_, Some(path)) => Action::Write(path),
-            ("", None) => Action::Run,
-            ("until", None) => Action::Repeat,
-            ("background", None) => Action::RunAgent,
-            (_, None) => panic!("the drill doesn't know the option {option:?} of the manual"),
-        };
-        machines.split(',').map(move |machine| Step { machine, action, code })
+    blocks.flat_map(|((language, options), code)| {
+        assert!(
+            language == "sh" && ["s1", "s1 until"].contains(&options),
+            "the drill can't follow {code}"
+        );
+        code.lines().map(move |code| Step { repeats: options.ends_with("until"), code })
     })
 }
 
@@ -84,16 +71,16 @@ fn parse(text: &'static str) -> impl Iterator<Item = Step<'static>> {
 mod tests {
     use super::*;
 
-    fn started(steps: impl Iterator<Item = Step<'static>>) -> Vec<&'static str> {
-        steps.filter(|it| it.code.contains(START_SERVICE)).map(|it| it.machine).collect()
+    fn set_up(steps: &[Step<'static>]) -> String {
+        Vec::from_iter(steps.iter().filter_map(Step::target)).join(" ")
     }
 
     #[test]
-    fn the_manual_has_the_machines_and_steps_that_the_drill_expects() {
-        assert_eq!(started(production()), ["s1", "s2", "s3", "web1"]);
-        assert_eq!(started(first_server()), ["s1"]);
-        assert_eq!(started(other_servers()), ["s2", "s3"]);
-        let restore = first_server().find(|step| step.action == Action::RunAgent);
-        assert!(restore.is_some_and(|step| step.code.contains("-restore=/mnt/backups")));
+    fn four_machines_take_eight_commands_and_their_rebuild_six_without_a_file() {
+        let (first, again) =
+            (Vec::from_iter(production()), Vec::from_iter(first_server().chain(other_servers())));
+        assert_eq!((&*set_up(&first), &*set_up(&again)), ("s1 s2 s3 web1", "s1 s2 s3"));
+        assert!(first.len() <= 8 && again.len() <= 6, "{first:?} {again:?}");
+        assert_eq!(set_up(&Vec::from_iter(second_datacenter())), "dc2-s1");
     }
 }

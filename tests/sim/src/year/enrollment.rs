@@ -44,6 +44,7 @@ pub(super) async fn apply(
     credential: Credential,
 ) -> Result<Grant, Denial> {
     let application = Application {
+        gossip_keys: String::new(),
         node: host.name.clone(),
         is_server: host.is_server,
         public_key: host.key.public_key().into(),
@@ -61,7 +62,9 @@ pub(super) async fn apply(
         let asked = ask(&server, TrustRequest::Roots, Text::default()).await;
         let Ok(TrustResponse::Roots(claimed)) = asked else { continue };
         let (chain, now_ms) = (server.tls.chain(), fleet.now_ms());
-        if let Err(cause) = roots::verify_server(&chain, &claimed, contacts.roots, &name, now_ms) {
+        if let Err(cause) =
+            roots::verify_server(&chain, &claimed, contacts.roots, &name, (now_ms, false))
+        {
             denial = Denial::Untrusted(cause.to_string());
             continue;
         }

@@ -14,6 +14,8 @@ pub struct Config {
     pub ca_path: Option<PathBuf>,
     /// The PEM file with the roots of the cluster's own authority, which are trusted too once it exists.
     pub issuer_file: Option<PathBuf>,
+    /// Names of members in whose certificates the dates don't count, as for [`crate::Authorities::ignoring_dates_of`].
+    pub undated: Vec<(String, bool)>,
     /// Whether this server accepts connections of agents that ask for a certificate.
     pub admits_applicants: bool,
     /// The PEM file with this agent's certificate, followed by the intermediate ones.

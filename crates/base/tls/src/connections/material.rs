@@ -102,6 +102,7 @@ impl TlsError {
 pub(super) type Contents = BTreeMap<PathBuf, Arc<[u8]>>;
 
 /// The contents of the configured files.
+#[derive(Clone)]
 pub(super) struct Material {
     pub(super) roots: Option<Authorities>,
     pub(super) identity: Option<Identity>,
@@ -109,6 +110,7 @@ pub(super) struct Material {
 }
 
 /// This agent's certificate with its key.
+#[derive(Clone)]
 pub(super) struct Identity {
     pub(super) resolver: Arc<dyn ResolvesServerCert>,
     pub(super) client_resolver: Arc<dyn ResolvesClientCert>,

@@ -412,6 +412,28 @@ async fn expired_certificates_are_refused() {
 }
 
 #[tokio::test]
+async fn only_the_dates_of_the_named_members_are_ignored() {
+    let (authority, own) = (Authority::new(), "server.dc1.consul");
+    for (validity, name, even_expired, is_accepted) in [
+        (Validity::Expired, own, true, true),
+        (Validity::Expired, own, false, false),
+        (Validity::NotYetValid, own, false, true),
+        (Validity::Expired, "server.dc2.consul", true, false),
+        (Validity::NotYetValid, "server.dc2.consul", true, false),
+    ] {
+        let undated = vec![(name.to_owned(), even_expired)];
+        let good =
+            Tls::load(Config { undated, ..server(&authority, &authority.sign("n1", SERVER)) })
+                .unwrap();
+        let odd =
+            Tls::load(server(&authority, &authority.sign_with_validity("n2", SERVER, validity)))
+                .unwrap();
+        assert_eq!(run_handshake(&good, &odd).await.0.is_ok(), is_accepted);
+        assert_eq!(run_handshake(&odd, &good).await.1.is_ok(), is_accepted);
+    }
+}
+
+#[tokio::test]
 async fn names_are_checked_as_configured() {
     let authority = Authority::new();
     let named = authority.sign("named", &["server.dc1.consul", "n1"]);

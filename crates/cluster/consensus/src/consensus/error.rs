@@ -144,6 +144,9 @@ pub enum StartError {
     /// The list of recovered members is invalid, or the directory can't take one.
     #[error("members cannot be recovered: {0}")]
     Members(String),
+    /// A server has made this log, and has never had an entry in it.
+    #[error("this server has never been a member")]
+    Unused,
     /// The state machine rejected its checkpoint.
     #[error("the state cannot be restored: {0}")]
     Machine(String),

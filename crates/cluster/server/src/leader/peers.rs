@@ -174,8 +174,13 @@ impl PeerReconciler<'_> {
             pause = pause.min(result.as_ref().map_or_else(StepError::pause, |()| SOON));
             if let Err(error) = result {
                 let warning = format!("{step}: {error}");
-                if !self.warnings.contains(&warning) {
-                    tracing::warn!("{warning}");
+                match error {
+                    _ if self.warnings.contains(&warning) => {}
+                    // Every new server waits for that.
+                    StepError::Promotion(PromotionError::Unstable(_)) => {
+                        tracing::info!("{warning}")
+                    }
+                    _ => tracing::warn!("{warning}"),
                 }
                 warnings.insert(warning);
             }

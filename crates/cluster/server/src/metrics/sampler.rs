@@ -30,6 +30,7 @@ pub(crate) async fn run(core: &Core) {
         record_history(&core.local);
         if let Some(gossip) = &core.local.gossip {
             record_members(gossip, &core.local.config.datacenter);
+            gauge!("consul.members.unserved").set(to_f64(crate::presence::unserved(core).len()));
         }
         if core.local.config.is_acl_secondary() {
             record_replication(&acl_replication::status(&core.local, &core.duties.acl_replication));

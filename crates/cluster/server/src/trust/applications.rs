@@ -38,6 +38,7 @@ pub(super) async fn answer(core: &Core, signed: &SignedApplication) -> Result<Is
             let node =
                 admission::renew(&|name| table.get(name).cloned(), &applicant).map_err(refused)?;
             verify(signed, &applicant).await?;
+            local.key_replacement.hear(&applicant);
             (Some(node), None)
         }
         Credential::AutoEncrypt(token) => {
@@ -53,7 +54,9 @@ pub(super) async fn answer(core: &Core, signed: &SignedApplication) -> Result<Is
     };
     let table = local.state.view().trust().clone();
     let signer = authority(local, &table)?.clone();
-    let settings = table.cluster().map(|it| duty::current_settings(local, it));
+    let backup = local.state.view().backup().map(|it| Box::new((**it).clone()));
+    let settings =
+        table.cluster().map(|it| ClusterSettings { backup, ..duty::current_settings(local, it) });
     let membership = node
         .zip(settings)
         .map(|(node, settings)| membership(&applicant, node, settings, new_datacenter));
@@ -265,7 +268,7 @@ fn membership(
     new_datacenter: Option<String>,
 ) -> Membership {
     let mut token = node.token;
-    cluster.backup = None;
+    cluster.backup.take_if(|_| !node.is_server || new_datacenter.is_some());
     cluster.datacenters.retain(|_, _| node.is_server && new_datacenter.is_none());
     if let Some(datacenter) = new_datacenter {
         // The token that was made for it replicates. It makes its own node's token itself.
@@ -275,6 +278,7 @@ fn membership(
             management_token,
             servers: Vec::new(),
             lan: Vec::new(),
+            addresses: Vec::new(),
             ..cluster
         };
     } else if !node.is_server || cluster.datacenter == cluster.primary_datacenter {

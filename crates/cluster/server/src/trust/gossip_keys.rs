@@ -46,9 +46,21 @@ struct Known {
     shown: KeyReplacement,
     /// The last report of each other datacenter, and when it came.
     reports: BTreeMap<String, (Instant, GossipKeysReport)>,
+    /// The tags that client agents have reported with their renewals.
+    held: BTreeMap<String, String>,
 }
 
 impl ReplacementProgress {
+    /// Notes which keys a verified applicant has.
+    pub(super) fn hear(&self, Application { node, gossip_keys, .. }: &Application) {
+        let held = &mut self.known.lock().held;
+        if gossip_keys.is_empty() {
+            held.remove(node);
+        } else {
+            held.insert(node.clone(), gossip_keys.clone());
+        }
+    }
+
     /// Returns who is known to lack these keys.
     fn waits_for(&self, keys: &GossipKeys) -> Vec<KeyLaggards> {
         let known = self.known.lock();

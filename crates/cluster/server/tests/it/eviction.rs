@@ -65,6 +65,7 @@ impl Founded {
         let TrustResponse::JoinToken(_, text) = created else { panic!("{created:?}") };
         let invitation: Invitation = text.0.to_string().parse().unwrap();
         let applicant = Application {
+            gossip_keys: String::new(),
             node: name.to_owned(),
             is_server: false,
             public_key: key.public_key().into(),

@@ -157,7 +157,7 @@ fn a_chain_leads_to_each_trusted_root() {
     let chain = wire::pem::certificates(chain.as_bytes()).unwrap();
     let known = [hash(&first.roots.all[0].certificate)];
     assert_eq!(
-        roots::verify_server(&chain, &first.roots, &known, "server.dc1.consul", NOW),
+        roots::verify_server(&chain, &first.roots, &known, "server.dc1.consul", (NOW, true)),
         Ok(())
     );
 }

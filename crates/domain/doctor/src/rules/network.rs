@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::list;
 use crate::Finding;
-use crate::Severity::{Info, Warning};
+use crate::Severity::{Critical, Info, Warning};
 use crate::facts::{Agent, Port, Probe, Report, Server};
 
 /// The smallest clock offset that is reported.
@@ -72,6 +72,19 @@ pub(super) fn closed_ports(facts: &Agent, probes: Vec<(&str, &Probe)>) -> Vec<Fi
         }
     });
     findings.collect()
+}
+
+pub(super) fn unserved(facts: &Agent) -> Option<Finding> {
+    let clients =
+        facts.reports().filter_map(|it| it.clients.as_ref()).find(|it| it.unserved_count > 0)?;
+    let (count, alive, names) = (clients.unserved_count, clients.alive, list(&clients.unserved));
+    let severity = if count >= alive { Critical } else { Warning };
+    let message = format!(
+        "{count} of {alive} client agents are alive in gossip, but no server hears from them: {names}"
+    );
+    Some(severity.finding("clients", message).remedy(
+        "Run `consul doctor` there. They need the servers' RPC port, a valid certificate, and a token for their node",
+    ))
 }
 
 fn client_coverage(facts: &Agent) -> Option<Finding> {

@@ -414,7 +414,8 @@ fn an_agent_without_an_open_port_may_be_stopped() {
                 error: error.map(str::to_owned),
             });
         let mut facts = healthy();
-        report(&mut facts, 0).clients = Some(Clients { alive: 1, probes: probes.to_vec() });
+        report(&mut facts, 0).clients =
+            Some(Clients { alive: 1, probes: probes.to_vec(), ..Clients::default() });
         let findings = network::ports(&facts);
         assert!(findings[0].remedy.starts_with(remedy), "{findings:#?}");
     }
@@ -424,8 +425,23 @@ fn an_agent_without_an_open_port_may_be_stopped() {
 fn a_sample_of_client_agents_is_named_as_one() {
     let mut facts = healthy();
     let own = report(&mut facts, 0);
-    own.clients = Some(Clients { alive: 9, probes: own.probes.clone() });
+    own.clients = Some(Clients { alive: 9, probes: own.probes.clone(), ..Clients::default() });
     assert_eq!(network::ports(&facts)[0].message, "the servers probed 2 of 9 client agents");
+}
+
+#[test]
+fn client_agents_without_a_server_are_named_and_critical_if_they_are_all() {
+    for (alive, severity) in [(2, crate::Severity::Warning), (1, crate::Severity::Critical)] {
+        let mut facts = healthy();
+        let unserved = vec!["web1".to_owned()];
+        report(&mut facts, 1).clients =
+            Some(Clients { alive, unserved, unserved_count: 1, ..Clients::default() });
+        let first = &diagnose_agent(&facts)[0];
+        assert!(
+            first.severity == severity && first.message.ends_with("hears from them: web1"),
+            "{first:?}"
+        );
+    }
 }
 
 #[test]

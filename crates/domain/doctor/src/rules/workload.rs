@@ -29,7 +29,7 @@ pub(super) fn catalog(observed: &Observed<Catalog>) -> Vec<Finding> {
     }
     if catalog.failed_omitted > 0 {
         findings.push(
-            Unchecked
+            Warning
                 .finding("services", format!("{} more failed nodes", catalog.failed_omitted))
                 .remedy("List them with `consul members -status=failed`"),
         );

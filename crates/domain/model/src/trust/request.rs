@@ -124,6 +124,9 @@ pub struct Application {
     pub names: Vec<String>,
     /// The credential.
     pub credential: Credential,
+    /// The fingerprint of a client agent's gossip keys while they are being replaced, and else empty.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub gossip_keys: String,
 }
 
 /// An encoded [`Application`], signed with the key that it names.

@@ -30,10 +30,16 @@ pub fn hide_trust_fields(row: &mut Arc<TrustRow>) {
         TrustRow::Revoked(it) if it.is_replaced => {
             *row = Arc::new(TrustRow::Revoked(Enrollment { is_replaced: false, ..it.clone() }));
         }
-        TrustRow::Cluster(it) if it.backup.is_some() || !it.datacenters.is_empty() => {
-            let (backup, datacenters) = Default::default();
-            *row =
-                Arc::new(TrustRow::Cluster(ClusterSettings { backup, datacenters, ..it.clone() }));
+        TrustRow::Cluster(it)
+            if it.backup.is_some() || !it.datacenters.is_empty() || !it.addresses.is_empty() =>
+        {
+            let (backup, datacenters, addresses) = Default::default();
+            *row = Arc::new(TrustRow::Cluster(ClusterSettings {
+                backup,
+                datacenters,
+                addresses,
+                ..it.clone()
+            }));
         }
         _ => {}
     }

@@ -127,6 +127,7 @@ pub(super) fn parts() -> Messages {
         Credential::AutoEncrypt(TokenId::default()),
     ];
     let application = Application {
+        gossip_keys: String::new(),
         node: "n".to_owned(),
         is_server: true,
         public_key: "k".into(),

@@ -78,6 +78,7 @@ impl Scripted {
         task.spawn(listener.serve(Arc::new(FakeServer(unused)), None, std::future::pending()));
         let config = ClientConfig {
             dialer: Dialer {
+                source: None,
                 tls: None,
                 datacenter: "dc1".into(),
                 timeout: Duration::from_secs(30),

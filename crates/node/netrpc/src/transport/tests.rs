@@ -107,7 +107,8 @@ impl Port {
 }
 
 fn pool(tls: Option<Tls>) -> Pool {
-    let dialer = Dialer { tls, datacenter: "dc1".into(), timeout: Duration::from_secs(30) };
+    let dialer =
+        Dialer { source: None, tls, datacenter: "dc1".into(), timeout: Duration::from_secs(30) };
     Pool::new(dialer, Handle::current())
 }
 
@@ -350,7 +351,12 @@ async fn a_ping_tells_which_kinds_of_connection_a_server_serves() {
         let port = Port::start(ListenerConfig::default(), tls.clone()).await;
         let ping = async |tls: &Option<Tls>, transport| {
             let timeout = Duration::from_secs(20);
-            let dialer = rpc::Dialer { tls: tls.clone(), datacenter: "dc1".to_owned(), timeout };
+            let dialer = rpc::Dialer {
+                source: None,
+                tls: tls.clone(),
+                datacenter: "dc1".to_owned(),
+                timeout,
+            };
             crate::ping(&dialer, port.server.address, transport).await
         };
         ping(&tls, Transport::Configured).await.unwrap();
@@ -384,8 +390,12 @@ async fn the_rules_of_tls_apply() {
     let tls = tls.ok();
     let port = Port::start(ListenerConfig::default(), tls.clone()).await;
     let address = port.server.address;
-    let dialer =
-        |tls| rpc::Dialer { tls, datacenter: "dc1".to_owned(), timeout: Duration::from_secs(3) };
+    let dialer = |tls| rpc::Dialer {
+        source: None,
+        tls,
+        datacenter: "dc1".to_owned(),
+        timeout: Duration::from_secs(3),
+    };
     assert_eq!(crate::peers(&dialer(tls.clone()), address).await.unwrap(), ["10.0.0.1:8300"]);
     let without_tls = crate::peers(&dialer(None), address).await;
     assert!(matches!(without_tls, Err(crate::PeersError::Unanswered(_))), "{without_tls:?}");

@@ -98,6 +98,21 @@ pub fn read_log(dir: &Path) -> anyhow::Result<DataDir> {
     Ok(stopped(&raft, info, repairs))
 }
 
+/// The most bytes of a log that has never had an entry.
+const UNUSED_BYTES_MAX: u64 = 256 << 20;
+
+/// Returns whether a server has made its log, and has never been a member. Without members it can't have voted to any effect.
+pub(crate) fn has_unused_log(dir: &Path) -> bool {
+    let inspect = || {
+        let disk = copy(fs::read_dir(dir.join("raft")).ok()?, UNUSED_BYTES_MAX).ok()?;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().ok()?;
+        let inspect = || runtime.block_on(Consensus::inspect(&Config::default(), disk));
+        let (info, repairs) = capture(LevelFilter::ERROR, inspect);
+        info.err().filter(|_| repairs.is_empty())
+    };
+    matches!(original_data::check(dir), Ok(None)) && matches!(inspect(), Some(StartError::Unused))
+}
+
 fn stopped(raft: &Path, info: DirectoryInfo, repairs: Vec<String>) -> DataDir {
     DataDir {
         is_in_use: false,
@@ -147,7 +162,7 @@ async fn trial_start(disk: &Arc<dyn Disk>) -> Result<DirectoryInfo, StartError> 
     let config = Config::default();
     // This comes first, because a sole voter extends its log when it starts.
     let info = match Consensus::inspect(&config, Arc::clone(disk)).await {
-        Err(StartError::Members(_)) => DirectoryInfo::default(),
+        Err(StartError::Members(_) | StartError::Unused) => DirectoryInfo::default(),
         result => result?,
     };
     let start =

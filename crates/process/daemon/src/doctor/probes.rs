@@ -70,7 +70,11 @@ pub(super) async fn gossip_port(gossip: &Gossip, member: &Member) -> Vec<Probe> 
 }
 
 /// Probes the client agent that has asked, and a random sample of the others. Returns `None` if there are none.
-pub(super) async fn clients(gossip: &Gossip, requester: &str) -> Option<Clients> {
+pub(super) async fn clients(
+    gossip: &Gossip,
+    unserved: server::Unserved,
+    requester: &str,
+) -> Option<Clients> {
     let (snapshot, requester) = (gossip.snapshot(), requester.to_owned());
     let choose = move || {
         let mut members = snapshot.into_members();
@@ -79,12 +83,14 @@ pub(super) async fn clients(gossip: &Gossip, requester: &str) -> Option<Clients>
         members.shuffle(&mut rand::rng());
         members.sort_by_key(|it| it.name != requester);
         members.truncate(CLIENTS_MAX);
-        Ok((alive, members))
+        Ok((alive, members, unserved.names()))
     };
-    let (alive, members) = on_thread(choose).await.ok()?;
+    let (alive, members, mut unserved) = on_thread(choose).await.ok()?;
     let probes: Vec<_> = members.iter().map(|it| gossip_port(gossip, it).boxed()).collect();
     let probes = join_all(probes).await.concat();
-    (alive > 0).then_some(Clients { alive, probes })
+    let unserved_count = unserved.len();
+    unserved.truncate(CLIENTS_MAX);
+    (alive > 0).then_some(Clients { alive, probes, unserved, unserved_count })
 }
 
 /// Probes the servers of other datacenters that have not left the WAN pool.

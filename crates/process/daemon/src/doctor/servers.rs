@@ -41,6 +41,7 @@ pub(crate) struct Reporter {
     pool_settings: PoolSettings,
     consensus: Option<Consensus>,
     journal: Option<server::Journal>,
+    unserved: Option<server::Unserved>,
     /// A server's default policy, as in its report.
     default_policy: Option<String>,
     tls: Tls,
@@ -90,6 +91,7 @@ impl Reporter {
             pool_settings: PoolSettings::new(settings),
             consensus: server.map(|it| it.consensus().clone()),
             journal: server.map(|it| it.journal().clone()),
+            unserved: server.map(server::Server::unserved),
             default_policy: server.map(|_| policy.to_owned()),
             tls: tls.clone(),
             tls_config: Mutex::new(settings.tls.clone()),
@@ -249,7 +251,7 @@ impl Reporter {
             .collect();
         let tls = self.tls_config.lock().clone();
         let clients =
-            self.consensus.is_some().then(|| probes::clients(&self.gossip, requester).boxed());
+            self.unserved.clone().map(|it| probes::clients(&self.gossip, it, requester).boxed());
         let remote = self
             .wan
             .as_ref()

@@ -19,7 +19,9 @@ use tokio::sync::oneshot;
 use uploader::Heartbeat;
 
 pub use self::engine::backup_rules;
-pub use self::founding::{BackupPlan, Rebuild, plan_backup};
+pub use self::founding::{
+    BackupPlan, Rebuild, StoreUse, check_stores, cluster_stores, plan_backup,
+};
 pub use self::later::Later;
 use self::places::Places;
 pub use self::places::{normalize_store, readable_stores};

@@ -63,6 +63,7 @@ pub(super) fn client(
     };
     let config = netrpc::ClientConfig {
         dialer: Dialer {
+            source: super::node::source_address(settings),
             tls: Some(tls.clone()),
             datacenter: settings.node.datacenter.clone(),
             timeout: PoolConfig::default().connect_timeout,

@@ -5,13 +5,13 @@ mod apply;
 mod contacts;
 mod first;
 mod gossip_keys;
-mod intent;
 pub(super) mod keeper;
 mod rehearsal;
 mod rejoin;
 mod restore;
 pub(super) mod revocations;
 pub(super) mod secured;
+mod staging;
 
 use std::io;
 use std::path::Path;
@@ -25,9 +25,9 @@ use config::{Listener, Settings};
 use platform::file::{Readers, create_parents, replace};
 
 pub use self::first::prepare;
-pub use self::intent::intend_rebuild;
 pub use self::rehearsal::{Rehearsed, rehearse};
 pub use self::restore::{Fetched, Restore, SnapshotSource};
+pub use self::staging::intend_rebuild;
 use super::pools::LAN_KEYRING_FILE;
 
 /// Returns the time in milliseconds since 1970.
@@ -37,10 +37,12 @@ fn now_ms() -> u64 {
         .map_or(0, |it| u64::try_from(it.as_millis()).unwrap_or(u64::MAX))
 }
 
-/// Returns whether a data directory without an identity has a log for which `-init` refuses it.
-pub(super) fn has_foreign_log(dir: &Path) -> bool {
+/// Returns whether a data directory without an identity has a log with an entry, or one that can't be read.
+pub(super) fn has_log(dir: &Path) -> bool {
     let log = std::fs::read_dir(dir.join(super::node::LOG_DIR));
-    log.is_ok_and(|mut files| files.next().is_some()) && !restore::marker(dir).exists()
+    log.is_ok_and(|mut files| files.next().is_some())
+        && !staging::has_partial_log(dir)
+        && !crate::doctor::has_unused_log(dir)
 }
 
 /// Returns the names under which others may reach this agent.
@@ -98,10 +100,6 @@ pub(super) fn open(settings: &Settings) -> anyhow::Result<Option<Identity>> {
     let Some(data_dir) = &settings.node.data_dir else { return Ok(None) };
     let directory = Directory::of(data_dir);
     let identity = directory.load().context("reading the agent's identity")?;
-    if settings.server.enabled && !settings.identity.is_enrolled {
-        intent::check(data_dir)?;
-        secured::check_file(data_dir)?;
-    }
     let Some(mut identity) = identity else { return Ok(None) };
     let Some(member) = &identity.membership else {
         return Ok(Some(identity).filter(|_| settings.identity.auto_encrypt));

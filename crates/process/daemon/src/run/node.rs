@@ -136,7 +136,7 @@ impl Node {
 
         let pool = Pool::with_requests_on(
             workers.clone(),
-            PoolConfig::default(),
+            PoolConfig { source: source_address(settings), ..PoolConfig::default() },
             Some(tls.clone()),
             &settings.node.datacenter,
         );
@@ -317,6 +317,11 @@ impl Node {
         }
         self.gossip.shutdown().await;
     }
+}
+
+/// Returns the address from which a client agent calls its servers, as HashiCorp's does: a `bind_addr` that is no wildcard.
+pub(super) fn source_address(settings: &Settings) -> Option<std::net::IpAddr> {
+    Some(settings.network.bind_addr).filter(|it| !it.is_unspecified() && !settings.server.enabled)
 }
 
 /// Binds the RPC port on a server; clients have none.

@@ -57,6 +57,8 @@ pub(super) async fn sample(mut sources: Sources) {
     let event_loop = Handle::current().metrics();
     let (mut cpu, started) = (ThreadCpu::default(), SystemTime::now());
     loop {
+        let clock = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+        metrics::gauge!("consul.agent.clock").set(clock.as_secs_f64().floor());
         metrics::gauge!("runtime.num_goroutines").set(to_f64(task_count::total()));
         if let Some(bytes) = memory("VmRSS:") {
             metrics::gauge!("runtime.sys_bytes").set(to_f64(bytes));

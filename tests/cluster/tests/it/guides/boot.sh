@@ -34,7 +34,7 @@ attach "$repository" run/repository ro
 attach "$work/mnt" mnt
 attach "$work/shared" run/shared
 attach "$work/logs/$name" run/logs
-mkdir run/disks run/units
+mkdir -p run/disks run/units run/systemd/system
 mount --bind "$work/disks" run/disks
 
 guides=/run/repository/tests/cluster/tests/it/guides

@@ -53,9 +53,6 @@ install_disk() (
   print_behavior_file > ".$BEHAVIOR_FILE"
 )
 
-# copy_disk FROM TO: gives a machine the files that were copied to another one.
-copy_disk() { cp -a "$WORK/disks/$1/." "$WORK/disks/$2"; }
-
 connect() {
   ip netns add "$1"
   ip link add "to-$1" up master switch type veth peer name eth0 netns "$1"
@@ -81,8 +78,10 @@ boot() {
 
 # send MACHINE MODE COMMANDS: runs them in the machine's shell, and sets `status` and `output`.
 send() {
-  [ -n "${processes[$1]-}" ] || boot "$1"
-  local file end=$((SECONDS + 2 * DEADLINE))
+  local name file end=$((SECONDS + 2 * DEADLINE))
+  for name in "$1" $(grep -oP '\bssh \K[\w-]+' <<< "$3" || true); do
+    [ -n "${processes[$name]-}" ] || boot "$name"
+  done
   # Each step has its own file, since a process that it leaves behind may still write there.
   file=$(mktemp "$WORK/shared/step.XXXXXX")
   printf '%s\n' "$3" > "$file"

@@ -63,8 +63,8 @@ done
 rm -r s1
 fails 'needs -server -init' "${service[@]}" -restore=store
 fails 'unfinished rebuild' "${service[@]}"
-# What an interrupted rebuild leaves doesn't become an empty cluster.
-(umask 077 && mkdir s1/raft && touch s1/identity/restoring && echo secured > s1/raft/security)
+# What an interrupted rebuild of 0.5.0 leaves doesn't become an empty cluster.
+(umask 077 && rmdir s1/rebuilding && mkdir -p s1/{raft,identity} && touch s1/identity/restoring && echo secured > s1/raft/security)
 fails 'unfinished rebuild' "${service[@]}"
 fails 'unfinished rebuild' "${service[@]}" -init -backup="$PWD/store"
 [ ! -e s1/recovery.key ]

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use authority::gossip_keys::{self as rules, TAG, WANTED_TAG};
+use authority::gossip_keys::{self as rules, ASKER_TAG, TAG, WANTED_TAG};
 use authority::tokens::{DATACENTER_PREFIX, datacenter_of};
 use gossip::{Gossip, Member, Status};
 use model::member_tags::MemberTags;
@@ -154,6 +154,8 @@ impl Duty<'_> {
             for pool in local.gossip.iter().chain(&local.wan) {
                 pool.pin_tag(WANTED_TAG, tag.as_deref());
             }
+            let asker = tag.as_ref().map(|_| self.core.leadership.term().to_string());
+            local.gossip.iter().for_each(|pool| pool.pin_tag(ASKER_TAG, asker.as_deref()));
             self.announced = tag;
         }
     }
@@ -252,7 +254,7 @@ async fn ask_primary(core: &Core, report: GossipKeysReport) -> Result<GossipKeys
     Err(Error::Internal("unexpected response type from the primary datacenter".to_owned()))
 }
 
-/// Returns the other voters and live members that don't announce these keys. Revoked ones never get them.
+/// Returns the other voters and live members that have neither announced nor reported these keys. Revoked ones never get them.
 ///
 /// After the last stage a voter that is away no longer counts: it has the new key, and drops the old one on its return.
 async fn lacking_members(
@@ -264,11 +266,12 @@ async fn lacking_members(
     let voters = local.consensus.status().voters.into_iter().filter(|_| keys.is_replacing());
     let mut lacking = BTreeSet::from_iter(voters.map(|it| it.name));
     let (table, tag, own) = (table.clone(), rules::tag(keys), local.config.node_name.clone());
+    let held = local.key_replacement.known.lock().held.clone();
     let find = move || {
         let barred = table.revoked().filter(|it| table.node(&it.node).is_none());
         let barred = BTreeSet::from_iter(barred.map(|it| it.node.to_lowercase()));
         for member in members.into_members() {
-            if member.tags.get(TAG) == tag.as_ref() {
+            if member.tags.get(TAG).or(held.get(&member.name)) == tag.as_ref() {
                 lacking.remove(&member.name);
             } else if member.status == Status::Alive {
                 lacking.insert(member.name);

@@ -85,6 +85,7 @@ async fn token_of(root: &Caller, name: &str) -> Option<Token> {
 
 async fn renew(root: &Caller, name: &str, key: &PrivateKey) -> TokenId {
     let application = Application {
+        gossip_keys: String::new(),
         node: name.to_owned(),
         is_server: false,
         public_key: key.public_key().into(),

@@ -53,9 +53,11 @@ pub(crate) fn call_labeled(
     handler: Handler,
 ) -> Result<ResponseFuture, Response> {
     let peer = call.request.peer().map(|it| it.ip().to_canonical().to_string());
+    let own = call.api.config.own_caller;
     let origin = Origin {
-        client: peer.unwrap_or_else(|| "unix socket".to_owned()),
-        watch: is_blocking(call.request).then(|| (path, call.path_param.to_vec())),
+        client: peer.unwrap_or_else(|| own.unwrap_or("unix socket").to_owned()),
+        watch: (is_blocking(call.request) && own.is_none())
+            .then(|| (path, call.path_param.to_vec())),
     };
     let label = RequestLabel::new(format!("{method} {path}"), origin);
     let _scope = label.enter();

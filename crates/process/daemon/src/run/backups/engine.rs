@@ -127,7 +127,8 @@ async fn save(
     opened: Vec<(String, Destination)>,
     stop: BoxFuture<'_, ()>,
 ) -> Result<()> {
-    let api = api::service(host.backups.cluster(), host.agent.clone(), api::Config::default());
+    let config = api::Config { own_caller: Some("the servers' backup"), ..api::Config::default() };
+    let api = api::service(host.backups.cluster(), host.agent.clone(), config);
     let client = Client::with_transport(Loopback(api), client::Config::default())?;
     let (stores, destinations): (Vec<_>, _) = opened.into_iter().unzip();
     let (defaults, continuous) = (engine::Settings::default(), Continuous::default());

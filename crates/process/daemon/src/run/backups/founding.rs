@@ -8,7 +8,7 @@ use std::{fs, io};
 use anyhow::{Context as _, Result, anyhow, ensure};
 use authority::directory::Directory;
 use backup::location::split_parameters;
-use backup::stores::{StoreSettings, as_owner};
+use backup::stores::{Store as _, StoreSettings, as_owner};
 use config::Settings;
 use platform::file::{Readers, create_parents, replace};
 use server::{BackupFounding, CheckSetting as _};
@@ -17,6 +17,9 @@ use snapshots::seal::{ExposeSecret as _, Identities, Recipient};
 use super::Later;
 use super::places::{Places, normalize_store};
 use crate::run::{data_dir, identity, say};
+
+/// How long a store has to answer a check.
+const STORE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
 
 /// The lost cluster that `-init -restore` brings back.
 #[derive(Debug, Clone, Copy)]
@@ -60,7 +63,7 @@ pub fn plan_backup(
     let Some(dir) = dir.filter(|dir| matches!(Directory::of(dir).load(), Ok(None))) else {
         return Ok(None);
     };
-    if identity::has_foreign_log(dir) {
+    if identity::has_log(dir) {
         return Ok(None);
     }
     let (given, path) = (&settings.backup, plan_file(dir));
@@ -112,6 +115,56 @@ pub fn plan_backup(
     })))
 }
 
+/// What a server is about to do with the stores of its configuration.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum StoreUse {
+    /// Begin a new cluster's backup.
+    Found,
+    /// Write to them.
+    Write,
+}
+
+/// Checks the stores of `backup.stores`.
+///
+/// # Errors
+/// If one can't be used in that way.
+pub async fn check_stores(settings: &Settings, wanted: StoreUse) -> Result<()> {
+    let places = Places::new(settings);
+    for store in settings.backup.stores.iter().map(|it| normalize_store(it)) {
+        let opened = places.open(&store)?;
+        let check = async {
+            if wanted == StoreUse::Write {
+                return opened
+                    .test_write()
+                    .await
+                    .with_context(|| format!("{store} can't be written"));
+            }
+            let found =
+                opened.inventory().await.with_context(|| format!("{store} can't be read"))?;
+            ensure!(found.snapshots.is_empty(), "{store} has the backup of a cluster");
+            Ok(())
+        };
+        let checked = tokio::time::timeout(STORE_TIMEOUT, check).await;
+        checked.map_err(|_| anyhow!("{store} doesn't respond within {STORE_TIMEOUT:?}"))??;
+    }
+    Ok(())
+}
+
+/// Returns the stores that a server is going to use: those that its cluster had when it joined, founded or rebuilt it.
+///
+/// # Errors
+/// If its plan can't be read.
+pub fn cluster_stores(
+    settings: &Settings,
+    cluster: &model::trust::ClusterSettings,
+) -> Result<Vec<String>> {
+    let plan = read(settings)?.unwrap_or_default();
+    let recorded = plan.inherited.as_ref().or(cluster.backup.as_deref());
+    let recorded = recorded.iter().flat_map(|all| all.stores.iter().map(|it| all.url(it)));
+    let stores = plan.stores.iter().chain(&plan.restored_from).cloned().chain(recorded);
+    Ok(Vec::from_iter(std::collections::BTreeSet::from_iter(stores)))
+}
+
 /// A checked plan, of which nothing is in the data directory yet.
 #[derive(Debug)]
 pub struct BackupPlan(BackupFounding);
@@ -127,17 +180,18 @@ impl BackupPlan {
         Ok(())
     }
 
-    /// Writes the plan, and makes a key if it has none.
+    /// Writes the plan into `dir`, and makes a key if it has none.
     ///
     /// Call it when nothing can refuse the start any more: a key that decrypts nothing could be taken for the real one.
-    pub(in crate::run) fn record(self, dir: &Path) -> Result<()> {
+    pub(in crate::run) fn record(self, dir: &Path, settings: &Settings) -> Result<()> {
         let Self(mut plan) = self;
         if !plan.stores.is_empty()
             && plan.recipients.is_empty()
             && plan.default_recipients.is_empty()
         {
             // The operator is told to keep this key, so it takes precedence over inherited ones.
-            plan.recipients = texts(&make_key(&recovery_key(dir))?);
+            plan.recipients =
+                texts(&make_key(&recovery_key(settings.node.data_dir.as_deref().unwrap_or(dir)))?);
         }
         let (path, bytes) = (plan_file(dir), serde_json::to_vec(&plan)?);
         let written = create_parents(&path).and_then(|()| replace(&path, &bytes, Readers::Owner));

@@ -68,6 +68,7 @@ impl Guards {
             datacenter: settings.node.datacenter.clone(),
             own: SocketAddr::new(settings.gossip.lan.advertise.ip(), settings.network.ports.server),
             dialer: Dialer {
+                source: None,
                 tls: Some(tls.clone()),
                 datacenter: settings.node.datacenter.clone(),
                 timeout: ANSWER_TIMEOUT,

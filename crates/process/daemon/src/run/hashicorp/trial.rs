@@ -39,6 +39,7 @@ pub(crate) fn endpoint(settings: &Settings, tls: &Tls, node: &Node) -> Option<ap
         lan: node.gossip.clone(),
         wan: node.wan.clone(),
         dialer: Dialer {
+            source: None,
             tls: Some(tls.clone()),
             datacenter: settings.node.datacenter.clone(),
             timeout: ANSWER_TIMEOUT,

@@ -23,7 +23,7 @@ const CONNECTING_MAX: usize = 2;
 pub(super) async fn apply(
     addresses: &[String],
     (expected, revoked): (Expected<'_>, &[Text]),
-    credential: Credential,
+    (credential, gossip_keys): (Credential, String),
     key: &PrivateKey,
     settings: &Settings,
 ) -> Result<Grant, Failure> {
@@ -33,6 +33,7 @@ pub(super) async fn apply(
         public_key: key.public_key().into(),
         names: wanted_names(settings),
         credential,
+        gossip_keys,
     };
     let signed = authority::application::sign(&application, key)
         .map_err(|it| Failure::Refused(it.to_string()))?;
@@ -111,7 +112,7 @@ pub(super) async fn auto_encrypt(
     apply(
         contacts.servers(),
         (expected, revoked),
-        Credential::AutoEncrypt(TokenId(token)),
+        (Credential::AutoEncrypt(TokenId(token)), String::new()),
         key,
         settings,
     )
@@ -121,7 +122,7 @@ pub(super) async fn auto_encrypt(
 /// Asks the cluster that this node has joined for a new certificate. Only the roots that it trusts vouch for a server.
 pub(super) async fn renew(
     identity: &Identity,
-    credential: Credential,
+    (credential, gossip_keys): (Credential, String),
     key: &PrivateKey,
     settings: &Settings,
 ) -> Result<Grant, Failure> {
@@ -134,10 +135,16 @@ pub(super) async fn renew(
         &role_name("server", &member.cluster.datacenter, &member.cluster.domain),
     );
     let contacts = Contacts::of(identity, settings).await;
-    let expected = Expected::Roots { hashes, name, now_ms: now_ms() };
+    let expected = Expected::Roots { hashes, name, now_ms: now_ms(), is_foreign: false };
     let ask = async |servers: &[String]| {
-        apply(servers, (expected, &identity.revoked_servers), credential.clone(), key, settings)
-            .await
+        apply(
+            servers,
+            (expected, &identity.revoked_servers),
+            (credential.clone(), gossip_keys.clone()),
+            key,
+            settings,
+        )
+        .await
     };
     let answer = ask(contacts.servers()).await;
     if !member.is_server || !matches!(answer, Err(Failure::Unavailable(_))) {

@@ -1,15 +1,18 @@
 //! Gives an agent its first certificate, before it starts.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, Read as _};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
 use agent::TokenKind;
+use agent::join::JoinHost;
 use anyhow::{Context as _, Result, bail, ensure};
 use authority::directory::{Directory, Identity};
 use authority::join_token::{self, Invitation};
+use authority::start::{Asked, Found, Start};
+use authority::tokens::datacenter_of;
 use authority::{PrivateKey, admission, revocation, start};
 use config::Settings;
 use model::Secret;
@@ -20,15 +23,18 @@ use server::Rebuilt;
 use super::apply::{self, Grant};
 use super::contacts::Contacts;
 use super::restore::{self, Purpose, Restore, Snapshot};
-use super::{intent, issue_own, now_ms, secured, wanted_names};
-use crate::run::node::GENERATION_FILE;
+use super::{has_log, issue_own, now_ms, secured, staging, wanted_names};
+use crate::run::node::{GENERATION_FILE, HISTORY_DIR, LOG_DIR};
 use crate::run::pools::{LAN_KEYRING_FILE, WAN_KEYRING_FILE};
 use crate::run::process::notify::Notifier;
 use crate::run::tokens::TokenStore;
-use crate::run::{BackupPlan, data_dir, say};
+use crate::run::{BackupPlan, StoreUse, data_dir, say};
 
 /// The longest pause between attempts.
 const PAUSE_MAX: Duration = Duration::from_secs(8);
+
+/// The most addresses that a cluster records.
+const ADDRESSES_MAX: usize = 16;
 
 /// How long a machine at a join address has to accept a connection. It covers two lost packets.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
@@ -44,47 +50,33 @@ pub fn prepare(
     snapshot: Option<Restore<'_>>,
     mut backup: Option<BackupPlan>,
 ) -> Result<bool> {
-    let wanted = &settings.identity;
-    ensure!(
-        snapshot.is_none() || (wanted.init && !wanted.has_join_token()),
-        "-restore needs -server -init, and no join token"
-    );
-    let Some(dir) =
-        settings.node.data_dir.as_deref().filter(|_| wanted.enrolls() || wanted.auto_encrypt)
-    else {
+    let Some(dir) = settings.node.data_dir.as_deref() else {
+        ensure!(snapshot.is_none(), "-restore needs -server -init, and a data directory");
         return Ok(false);
     };
-    let (_lock, directory) = (data_dir::open(settings)?, Directory::of(dir));
-    match directory.load()? {
-        Some(identity) if identity.membership.is_some() || wanted.auto_encrypt => {
-            refuse_contradictions(settings, dir, &identity, snapshot.as_ref())?;
-            restore::finish(dir)?;
-            return Ok(false);
-        }
-        _ => {}
+    let (wanted, is_committed) = (&settings.identity, staging::is_committed(dir));
+    let writes = wanted.enrolls() || wanted.auto_encrypt || is_committed;
+    let _lock = if writes { data_dir::open(settings)? } else { None };
+    if is_committed {
+        staging::complete(dir)?;
     }
-    if wanted.enrolls() {
+    let identity = Directory::of(dir).load().context("reading the agent's identity")?;
+    let start = decide(settings, dir, identity.as_ref(), snapshot.as_ref())?;
+    if start == Start::Run {
+        if let Some(identity) = identity.filter(|_| writes) {
+            warn_of_ignored(settings, dir, &identity, snapshot.is_some())?;
+            staging::forget(dir)?;
+        }
+        return Ok(is_committed);
+    }
+    if start != Start::AutoEncrypt {
         admission::check_name(&settings.node.name)?;
-    }
-    // An empty cluster would take the place of the lost one, also in its store.
-    if wanted.init && snapshot.is_none() {
-        intent::check(dir)?;
-    }
-    restore::discard_unfinished(dir)?;
-    if settings.server.enabled {
-        secured::check_file(dir)?;
-    }
-    let has_log = fs::read_dir(dir.join("raft")).is_ok_and(|mut files| files.next().is_some());
-    ensure!(
-        !has_log || wanted.auto_encrypt,
-        "{} has the data of another cluster; -init and a join token need an empty data directory. {}",
-        dir.display(),
-        if snapshot.is_some() {
-            "Move its contents away, and repeat this command"
-        } else {
-            "To keep that data, save a snapshot and restore it in the new cluster"
+        // What a server without a cluster has written, and the keys and the generation that would keep this agent out.
+        for part in [LOG_DIR, HISTORY_DIR, LAN_KEYRING_FILE, WAN_KEYRING_FILE, GENERATION_FILE] {
+            staging::remove(&dir.join(part))?;
         }
-    );
+    }
+    let target = if start == Start::Rebuild { staging::begin(dir)? } else { dir.to_owned() };
     let snapshot = snapshot.map(|Restore { source, clone }| {
         say("==> Restoring the snapshot...");
         // A server may have no other place to write to, or only one in memory.
@@ -97,25 +89,52 @@ pub fn prepare(
     let later = snapshot.as_ref().and_then(|it| it.fetched.later.as_ref());
     backup.as_mut().zip(later).map_or(Ok(()), |(plan, later)| plan.settle(settings, later))?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let enrolling = Enrolling::new(settings, dir, &directory)?;
+    let directory = Directory::of(&target);
+    let enrolling = Enrolling::new(settings, &target, &directory)?;
     let done = runtime.block_on(async {
         Notifier::from_environment().starting(Box::pin(enrolling.run(snapshot, backup))).await
     });
     runtime.shutdown_background();
-    done?;
-    intent::forget(dir);
-    Ok(true)
+    match done {
+        Ok(()) if start == Start::Rebuild => staging::commit(dir)?,
+        // It has the cluster's secrets.
+        Err(error) if start == Start::Rebuild => return staging::begin(dir).and(Err(error)),
+        done => done?,
+    }
+    staging::forget(dir).map(|()| true)
 }
 
-/// Fails if the settings ask for another cluster than that of the data directory.
-fn refuse_contradictions(
+fn decide(
+    settings: &Settings,
+    dir: &Path,
+    identity: Option<&Identity>,
+    restore: Option<&Restore<'_>>,
+) -> Result<Start> {
+    let wanted = &settings.identity;
+    let asked = Asked {
+        is_server: settings.server.enabled,
+        init: wanted.init,
+        restore: restore.map(|it| it.clone),
+        has_join_token: wanted.has_join_token(),
+        auto_encrypt: wanted.auto_encrypt,
+    };
+    let is_rebuilding = staging::is_begun(dir);
+    // Reading a log takes time.
+    let is_decisive =
+        identity.is_none_or(|it| it.membership.is_none()) && (wanted.enrolls() || is_rebuilding);
+    let is_secured = secured::is_secured(dir) && !staging::has_partial_log(dir);
+    let found = Found { identity, has_log: is_decisive && has_log(dir), is_secured, is_rebuilding };
+    Ok(start::decide(dir, found, asked)?)
+}
+
+/// Says which settings have no effect, since the data directory has a cluster. Fails if they name another one.
+fn warn_of_ignored(
     settings: &Settings,
     dir: &Path,
     identity: &Identity,
-    restore: Option<&Restore<'_>>,
+    restores: bool,
 ) -> Result<()> {
-    start::check_flags(identity, dir, settings.identity.init, restore.map(|it| it.clone))?;
-    if restore.is_some() {
+    if restores {
         say("==> WARNING: -restore is ignored, because the data directory was already restored");
     }
     if let Some(token) = token_text(settings).ok().and_then(|it| it.parse::<Invitation>().ok())
@@ -124,6 +143,29 @@ fn refuse_contradictions(
         say(&format!("==> WARNING: {warning}"));
     }
     Ok(())
+}
+
+/// Returns the hosts in `retry_join`.
+fn join_hosts(settings: &Settings) -> Vec<String> {
+    let hosts = settings.gossip.lan.retry_join.iter().map(|it| match &it.host {
+        JoinHost::Ip(ip) => ip.to_string(),
+        JoinHost::Name(name) => name.clone(),
+    });
+    hosts.collect()
+}
+
+/// Fails if the other servers in `retry_join` may have a cluster that is only switched off.
+async fn refuse_stored_cluster(settings: &Settings) -> Result<()> {
+    let own = [settings.node.name.clone(), settings.gossip.lan.advertise.ip().to_string()];
+    if join_hosts(settings).iter().all(|it| own.contains(it)) {
+        return Ok(());
+    }
+    crate::run::check_stores(settings, StoreUse::Found).await.map_err(|error| {
+        anyhow::anyhow!(
+            "no cluster is founded, because {error:#}. To replace a server of that cluster, omit -init and use a token from \
+             'consul join-token create -server'; to rebuild it, add -restore; for a second cluster, choose another store"
+        )
+    })
 }
 
 pub(super) struct Enrolling<'a> {
@@ -152,16 +194,13 @@ impl<'a> Enrolling<'a> {
             .await?;
             return self.save(issued, Vec::new());
         }
-        // The keys and the generation of an earlier cluster would keep this agent out.
-        for file in [LAN_KEYRING_FILE, WAN_KEYRING_FILE, GENERATION_FILE] {
-            let _ = fs::remove_file(dir.join(file));
-        }
-        let record_backup = || backup.map_or(Ok(()), |plan| plan.record(dir));
+        let record_backup = || backup.map_or(Ok(()), |plan| plan.record(dir, settings));
         if settings.identity.has_join_token() {
             return self.join(record_backup).await;
         }
         refuse_running_peers(settings).await?;
         let Some(snapshot) = snapshot else {
+            refuse_stored_cluster(settings).await?;
             record_backup()?;
             return self.found(
                 authority::roots::rotate(None, now_ms())?,
@@ -183,13 +222,12 @@ impl<'a> Enrolling<'a> {
             record_backup()?;
             warnings.extend(self.succeed(authority, cluster, &rebuilt)?);
         } else {
-            restore::discard_unfinished(dir)?;
             bail!(
                 "the snapshot has no authority: it is redacted, or not from a cluster that -init has made; empty the data directory, start without -restore, and use 'consul snapshot restore', or add -clone for a new authority"
             );
         }
         warnings.iter().for_each(|it| say(&format!("==> WARNING: {it}")));
-        restore::finish(dir)
+        Ok(())
     }
 
     /// Makes this server the first of a rebuilt cluster. Returns a warning if that needs a new management token.
@@ -212,8 +250,15 @@ impl<'a> Enrolling<'a> {
         if needs_token {
             admission::replace_first_token(&mut cluster, &mut founding, now_ms());
         }
+        // `consul setup restore` goes on with the names of the lost servers.
+        let names =
+            table.nodes_with_prefix("").filter(|it| it.is_server && datacenter_of(it).is_none());
+        let contacts = Vec::from_iter(
+            names.map(|it| format!("{}:{}", it.node, self.settings.network.ports.server)),
+        );
         let cluster = ClusterSettings { servers: Vec::new(), lan: Vec::new(), ..cluster };
-        let identity = Identity { is_restored: true, ..Identity::default() };
+        let contacts = if cluster.addresses.is_empty() { contacts } else { Vec::new() };
+        let identity = Identity { is_restored: true, contacts, ..Identity::default() };
         let keys = cluster.gossip_keys.clone();
         let keys = authority::gossip_keys::judge(&|name| table.get(name).cloned(), keys);
         self.save_founder(authority.clone(), (cluster, keys.revoked), &node, founding, identity)?;
@@ -241,6 +286,7 @@ impl<'a> Enrolling<'a> {
             domain: self.settings.dns.domain.clone(),
             gossip_keys: vec![Secret(key.into())],
             management_token: admission::new_secret(),
+            addresses: join_hosts(self.settings).into_iter().take(ADDRESSES_MAX).collect(),
             ..ClusterSettings::default()
         }
     }
@@ -323,11 +369,12 @@ impl<'a> Enrolling<'a> {
                 hashes: std::slice::from_ref(&token.root_hash),
                 name: &token.server_name,
                 now_ms: now_ms(),
+                is_foreign: founds,
             };
             apply::apply(
                 contacts.servers(),
                 (expected, &[]),
-                Credential::JoinToken(token.secret.clone()),
+                (Credential::JoinToken(token.secret.clone()), String::new()),
                 key,
                 settings,
             )

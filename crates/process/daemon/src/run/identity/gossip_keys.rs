@@ -3,9 +3,10 @@
 use std::path::Path;
 
 use anyhow::{Context as _, Result};
-use authority::gossip_keys::{self, TAG, WANTED_TAG};
+use authority::gossip_keys::{self, ASKER_TAG, TAG, WANTED_TAG};
 use gossip::{Gossip, Keyring, Member};
 use model::trust::Membership;
+use rpc::FeatureLevel;
 use server::{keys_of, replace_keys};
 
 /// Writes the keyring file of an agent that has none.
@@ -48,14 +49,29 @@ pub(super) async fn install(
         keyrings.iter().filter(takes).try_for_each(|it| replace_keys(it, &issued))
     };
     tokio::task::spawn_blocking(work).await?.context("installing the gossip keys")?;
-    announce(lan);
     Ok(())
 }
 
+/// The keys that a client agent reports with a renewal, and the term of the leader that asks for them.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Stage {
+    pub(super) keys: String,
+    asker: Option<String>,
+}
+
 /// Tells the leader which stage of a replacement this agent has. Call it in each round.
-pub(super) fn announce(lan: &Gossip) {
-    let tag = tag(lan);
-    if lan.local().tags.get(TAG) != tag.as_ref() {
-        lan.pin_tag(TAG, tag.as_deref());
+///
+/// Servers use a tag, and so do client agents while a server of 0.5.0 may lead. The others get what to report.
+pub(super) fn announce(lan: &Gossip, is_server: bool, servers: &[Member]) -> Stage {
+    let takes_reports = |it: &Member| {
+        FeatureLevel::from_tag(it.tags.get(FeatureLevel::TAG).map(String::as_str))
+            >= FeatureLevel::Seven
+    };
+    let (own, reports) = (tag(lan), !is_server && servers.iter().all(takes_reports));
+    let shown = own.as_ref().filter(|_| !reports);
+    if lan.local().tags.get(TAG) != shown {
+        lan.pin_tag(TAG, shown.map(String::as_str));
     }
+    let asker = || servers.iter().filter_map(|it| it.tags.get(ASKER_TAG)).max().cloned();
+    own.filter(|_| reports).map(|keys| Stage { keys, asker: asker() }).unwrap_or_default()
 }

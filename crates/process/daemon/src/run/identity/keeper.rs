@@ -25,6 +25,7 @@ use tls::Tls;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use super::gossip_keys::Stage;
 use super::rejoin::Rejoin;
 use super::{apply, first, gossip_keys, now_ms, revocations, wanted_names, write_admin_file};
 use crate::doctor::Reporter;
@@ -81,6 +82,10 @@ pub(in crate::run) struct Keeper {
     /// The keys of the servers that TLS refuses, apart from those in the table.
     barred: Vec<model::Text>,
     is_installing_keys: bool,
+    /// The stage of its gossip keys: the present one, that in the last application, and that which the leader has.
+    stage: Stage,
+    sent: Stage,
+    confirmed: Stage,
     troubles: Troubles,
 }
 
@@ -146,6 +151,9 @@ impl Keeper {
             replaced_tokens: node.replaced_tokens.clone(),
             table: Default::default(),
             is_installing_keys: false,
+            stage: Stage::default(),
+            sent: Stage::default(),
+            confirmed: Stage::default(),
             troubles: Troubles::default(),
         }))
     }
@@ -159,6 +167,9 @@ impl Keeper {
             let servers = self.other_servers();
             self.bar(&servers);
             self.rejoin.join(self.renewal.identity(), &servers);
+            if self.renewal.identity().membership.is_some() {
+                self.stage = gossip_keys::announce(&self.lan, self.server.is_some(), &servers);
+            }
             for step in self.decide(&servers) {
                 self.start(step, &servers);
             }
@@ -223,7 +234,9 @@ impl Keeper {
             servers: &Vec::from_iter(servers.iter().filter_map(peer)),
             state,
             is_unanswered,
-            lacks_gossip_keys: is_member && gossip_keys::is_behind(&self.lan, servers),
+            lacks_gossip_keys: is_member
+                && !self.is_installing_keys
+                && (gossip_keys::is_behind(&self.lan, servers) || self.stage != self.confirmed),
             has_refused_token: self.context.cluster.take_token_refusal(),
         })
     }
@@ -247,8 +260,10 @@ impl Keeper {
                 let revoked_servers = self.barred.clone();
                 let identity = Identity { revoked_servers, ..self.renewal.identity().clone() };
                 let known = servers.iter().filter_map(peer).map(|it| it.rpc_address).collect();
+                self.sent = self.stage.clone();
+                let keys = self.sent.keys.clone();
                 self.tasks.spawn(async move {
-                    let answer = Box::pin(context.apply(proof, &identity, known)).await;
+                    let answer = Box::pin(context.apply((proof, keys), &identity, known)).await;
                     Done::Step(Event::Answered(answer.map(Box::new)))
                 });
             }
@@ -293,6 +308,7 @@ impl Keeper {
         self.renewal.handle(event, self.started.elapsed());
         if is_granted {
             tracing::debug!("renewed this agent's certificate");
+            self.confirmed = self.sent.clone();
             self.install_keys();
         }
     }
@@ -338,9 +354,6 @@ impl Keeper {
     fn announce(&self) {
         let version = self.renewal.announced_roots();
         let is_member = self.renewal.identity().membership.is_some();
-        if is_member {
-            gossip_keys::announce(&self.lan);
-        }
         if let Some(server) = &self.server {
             if is_member {
                 server.announce_revoked_servers(self.table.1);
@@ -409,7 +422,7 @@ impl Context {
     /// Sends an application. `known` are the addresses of the servers in gossip.
     async fn apply(
         &self,
-        proof: Proof,
+        (proof, gossip_keys): (Proof, String),
         identity: &Identity,
         known: Vec<String>,
     ) -> Result<Grant, Denial> {
@@ -424,7 +437,9 @@ impl Context {
             }
         };
         let joins = matches!(credential, Credential::JoinToken(_));
-        let grant = apply::renew(identity, credential, key, settings).await.map_err(denial)?;
+        let grant = apply::renew(identity, (credential, gossip_keys), key, settings)
+            .await
+            .map_err(denial)?;
         if joins {
             tracing::info!(
                 "the cluster didn't know this node, which has used its join token again"

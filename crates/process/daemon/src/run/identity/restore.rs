@@ -1,15 +1,15 @@
 //! `-init -restore`: fills an empty data directory from a snapshot, before any other agent can see this server.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{ErrorKind, Read as _, Seek as _};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use authority::certificates::role_name;
-use authority::directory::{Directory, Identity};
+use authority::directory::Identity;
 use config::Settings;
 use consensus::{Disk as _, RealDisk};
 use model::TokenId;
@@ -20,9 +20,9 @@ use server::{
 };
 use tokio::time::{Instant, sleep};
 
-use super::{now_ms, secured, write_private};
+use super::{now_ms, secured};
 use crate::run::data_dir;
-use crate::run::node::{HISTORY_DIR, LOG_DIR, open_history, raft_config, server_config};
+use crate::run::node::{LOG_DIR, open_history, raft_config, server_config};
 
 /// How long a server that is alone may take to read its log.
 const START_TIMEOUT: Duration = Duration::from_secs(600);
@@ -93,47 +93,19 @@ impl Snapshot {
     }
 }
 
-/// The file that says that the log and the journal belong to a restore that has not ended.
-pub(super) fn marker(dir: &Path) -> PathBuf {
-    Directory::of(dir).path().join("restoring")
-}
-
-/// Removes what an interrupted or refused restore has written.
-pub(super) fn discard_unfinished(dir: &Path) -> Result<()> {
-    if !marker(dir).exists() {
-        return Ok(());
-    }
-    for part in [LOG_DIR, HISTORY_DIR].map(|it| dir.join(it)).iter().filter(|it| it.exists()) {
-        fs::remove_dir_all(part).with_context(|| format!("removing {}", part.display()))?;
-    }
-    finish(dir)
-}
-
-/// Makes the restored data the server's own.
-pub(super) fn finish(dir: &Path) -> Result<()> {
-    match fs::remove_file(marker(dir)) {
-        Err(error) if error.kind() != ErrorKind::NotFound => Err(error.into()),
-        _ => Ok(()),
-    }
-}
-
-/// Restores the snapshot. The caller ends with [`finish`] or [`discard_unfinished`].
+/// Restores the snapshot into an empty folder.
 pub(super) async fn restore(
     settings: &Settings,
     dir: &Path,
     snapshot: Snapshot,
 ) -> Result<Rebuilt> {
-    write_private(&marker(dir), b"")?;
-    let restored = async {
-        secured::record(dir, true)?;
-        let purpose = snapshot.purpose;
-        let rebuilt = load(settings, dir, snapshot).await?;
-        if purpose == Purpose::Rebuild {
-            refuse_running(&rebuilt.trust).await?;
-        }
-        anyhow::Ok(rebuilt)
-    };
-    restored.await.or_else(|error| discard_unfinished(dir).and(Err(error)))
+    secured::record(dir, true)?;
+    let purpose = snapshot.purpose;
+    let rebuilt = load(settings, dir, snapshot).await?;
+    if purpose == Purpose::Rebuild {
+        refuse_running(&rebuilt.trust).await?;
+    }
+    Ok(rebuilt)
 }
 
 /// Returns what the restore has left out.
@@ -232,10 +204,13 @@ async fn refuse_running(table: &TrustTable) -> Result<()> {
         &Vec::from_iter(authority.roots.all.iter().map(|root| authority::hash(&root.certificate)));
     let name = &role_name("server", &cluster.datacenter, &cluster.domain);
     let probes = cluster.servers.iter().map(async |address| {
-        Connection::open(address, Expected::Roots { hashes, name, now_ms: now_ms() })
-            .await
-            .ok()
-            .map(|_| address)
+        Connection::open(
+            address,
+            Expected::Roots { hashes, name, now_ms: now_ms(), is_foreign: false },
+        )
+        .await
+        .ok()
+        .map(|_| address)
     });
     if let Some(address) = futures::future::join_all(probes).await.into_iter().flatten().next() {
         bail!(

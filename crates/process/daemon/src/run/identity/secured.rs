@@ -8,7 +8,7 @@ use std::io::Read as _;
 use std::path::Path;
 
 use anyhow::{Result, bail};
-use authority::directory::Directory;
+use authority::start::lacks_identity;
 use consensus::Peer;
 use gossip::Gossip;
 use server::{Server, TrustTable};
@@ -38,21 +38,9 @@ pub(super) fn record(data_dir: &Path, is_secured: bool) -> std::io::Result<()> {
     write_private(&data_dir.join(FILE), format!("{word}\n").as_bytes())
 }
 
-fn refusal(data_dir: &Path) -> String {
-    format!(
-        "{} has the data of a cluster that -init has made, but no identity, so this server would serve it without ACLs and \
-         TLS. Put {} back, or move the whole data directory away and join with a new token",
-        data_dir.display(),
-        Directory::of(data_dir).path().display()
-    )
-}
-
-/// Fails if the file demands an identity. For a server without one, before it opens its log.
-pub(super) fn check_file(data_dir: &Path) -> Result<()> {
-    if read(data_dir) == Some(true) {
-        bail!(refusal(data_dir));
-    }
-    Ok(())
+/// Returns whether the file demands an identity.
+pub(super) fn is_secured(data_dir: &Path) -> bool {
+    read(data_dir) == Some(true)
 }
 
 /// Writes the file, before a server serves anything. Fails if the file was missing and the state demands an identity.
@@ -65,14 +53,14 @@ pub(in crate::run) async fn check_state(
     if !is_enrolled && read(data_dir).is_none() {
         let (table, consensus) = (server.trust(), server.consensus());
         if table.cluster().is_some() && !server.was_restored() {
-            bail!(refusal(data_dir));
+            bail!(lacks_identity(data_dir));
         }
         let (voters, _) = consensus.members().await?;
         let keys = gossip.keyring().map(|it| it.list()).unwrap_or_default();
         if is_own_table(&table, &voters, &keys) {
             bail!(
                 "{}. If this cluster has only restored a snapshot of such a cluster, write \"{OPEN}\" into {}",
-                refusal(data_dir),
+                lacks_identity(data_dir),
                 data_dir.join(FILE).display()
             );
         }

@@ -22,7 +22,7 @@ lose_servers() {
 }
 
 check_rebuild() {
-  on s1 'eventually voters 3; prints "^1042$" consul kv get orders/last'
+  on s1 'eventually voters 3; eventually consul snapshot status; consul snapshot sync; prints "^1042$" consul kv get orders/last'
   on web1 'consul services register -token-file=/mnt/safe/web.token -name=web -id=web-2'
   on s1 'eventually prints web-2 curl -s -H "X-Consul-Token: $CONSUL_HTTP_TOKEN" localhost:8500/v1/catalog/service/web'
 }

@@ -1,0 +1,346 @@
+//! `consul setup`: one command for each machine.
+//!
+//! The agent's own code gives the data directory its cluster, in a child that runs as the service's user. The configuration file
+//! comes after that, and has nothing that could make a second cluster. So a repetition goes on where an interruption has left off.
+
+mod machine;
+mod secrets;
+
+use std::io::Read as _;
+use std::net::ToSocketAddrs as _;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use authority::directory::Identity;
+use authority::join_token::{self, Invitation};
+use authority::start;
+use model::trust::JoinRole;
+use snapshots::seal::{ExposeSecret as _, Identities};
+use wire::shell::quote;
+
+use self::machine::{Machine, MachineFlags, Role};
+use super::outcome::{Failure, OK, Status};
+use crate::console::Console;
+use crate::flags::{Parsed, Syntax, flags};
+
+flags! {
+    /// Flags of `setup init`.
+    struct InitFlags {
+        /// Store for the backup: a URL, or a directory that all servers have mounted.
+        backup: Vec<String> as "store",
+    }
+
+    /// The flag that names the servers.
+    struct AddressFlag {
+        /// Name or IP address of a server, this one included. Agents find their servers by these, also after a rebuild.
+        address: Vec<String> as "host",
+    }
+
+    /// Flags of `setup restore`.
+    struct RestoreFlags {
+        /// Identity file to decrypt the backup with.
+        identity: Vec<String> as "file",
+        /// Restore this point: an index, a time with its zone, an age such as -1d, or latest.
+        at: Option<String> as "point",
+        /// Restore this timeline of the store; the first characters of its id suffice.
+        timeline: Option<String> as "id",
+        /// With -at, leave out the tokens that were deleted after the point.
+        keep_deleted_tokens: bool,
+        /// With -at, keep the stores and recipients that were added to the backup after the point.
+        keep_later_settings: bool,
+    }
+}
+
+pub(super) const INIT: Syntax = Syntax {
+    name: "setup init",
+    arguments: "",
+    summary: "Make a cluster, with this machine as its first server",
+    about: "Check this machine, make a secure cluster with a backup, write setup.hcl, start the service, and wait until it \
+            is ready.\n\n\
+            The working directory gets admin.env with the administrator's token, recovery.key without which the backup \
+            can't be read, and server.token, which admits one server for each further -address for an hour.",
+    example: "consul setup init -backup=/mnt/backups -address=s1 -address=s2 -address=s3",
+    flags: &[InitFlags::TABLE, AddressFlag::TABLE, MachineFlags::TABLE],
+};
+
+pub(super) const JOIN: Syntax = Syntax {
+    name: "setup join",
+    arguments: "FILE | -",
+    summary: "Add this machine to a cluster",
+    about: "Check this machine, join with the token in a file or on standard input, write setup.hcl, start the service, and \
+            wait until it is ready. The token says whether the agent is a server, and where the servers are.",
+    example: "consul setup join server.token",
+    flags: &[MachineFlags::TABLE],
+};
+
+pub(super) const RESTORE: Syntax = Syntax {
+    name: "setup restore",
+    arguments: "STORE",
+    summary: "Rebuild a lost cluster, with this machine as its first server",
+    about: "Check this machine, rebuild the cluster from its backup, write setup.hcl, start the service, and wait until it \
+            is ready. The addresses and the stores come from the backup.\n\n\
+            The working directory gets admin.env, and server.token for the other servers.",
+    example: "consul setup restore -identity=recovery.key /mnt/backups",
+    flags: &[RestoreFlags::TABLE, AddressFlag::TABLE, MachineFlags::TABLE],
+};
+
+/// How long the servers have to admit a machine.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The most bytes of a key's file.
+const KEY_BYTES_MAX: u64 = 1 << 20;
+
+pub(super) fn init(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
+    super::http::refuse_arguments(parsed)?;
+    let stores = Vec::from_iter(
+        InitFlags::read(parsed).backup.iter().map(|it| daemon::run::normalize_store(it)),
+    );
+    let mut role = Role { is_server: true, addresses: addresses(parsed)?, stores: stores.clone() };
+    let machine = Machine::new(parsed, &role, console)?;
+    if let Some(identity) = machine.identity()? {
+        start::check_flags(&identity, &machine.data_dir, true, None)
+            .map_err(anyhow::Error::from)?;
+    } else {
+        role.addresses.iter().try_for_each(|it| resolve(it))?;
+        machine.check(&role, console)?;
+        let mut flags = Vec::from_iter(stores.iter().map(|it| format!("-backup={it}")));
+        flags.push("-init".to_owned());
+        machine.agent(&role, "check-new", &flags).run().map_err(|_| {
+            anyhow!("Nothing was changed. To rebuild a lost cluster, use 'consul setup restore'; a new one needs an empty store")
+        })?;
+        if machine.is_dry_run {
+            return Ok(machine.show(&role, console));
+        }
+        machine.prepare_stores(&stores)?;
+        machine
+            .agent(&role, "check-writes", &flags)
+            .run()
+            .with_context(|| machine.about_stores())?;
+        if stores.is_empty() {
+            console.eprintln("Warning: without -backup, nothing survives the loss of the servers");
+        } else {
+            let key = Identities::generate();
+            let text = key.to_file(jiff::Timestamp::now());
+            secrets::leave(secrets::RECOVERY_KEY, text.expose_secret(), console)?;
+            flags.extend(key.recipients().iter().map(|it| format!("-backup-encrypt-to={it}")));
+        }
+        machine.create_data_dir()?;
+        machine.agent(&role, "prepare", &flags).run()?;
+    }
+    finish(&machine, &mut role, console)?;
+    if !role.stores.is_empty() {
+        console.println("Move recovery.key to a safe place away from the servers: the backup can't be read without it.");
+    }
+    Ok(OK)
+}
+
+pub(super) fn join(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
+    let [file] = &parsed.arguments[..] else {
+        return Err(Failure::usage(
+            "Expected the file with the join token, or - for standard input",
+        ));
+    };
+    // The argument isn't shown, since it may be the token itself.
+    let text = read(file, 4 * join_token::LENGTH_MAX as u64, console)
+        .context("Error reading the join token's file")?;
+    let token: Invitation = text.parse().map_err(|error| anyhow!("Error: {error}"))?;
+    let addresses = if token.role == JoinRole::Server { hosts(&token.servers) } else { Vec::new() };
+    let mut role =
+        Role { is_server: token.role != JoinRole::Client, addresses, stores: Vec::new() };
+    let machine = Machine::new(parsed, &role, console)?;
+    if let Some(identity) = machine.identity()? {
+        let mismatch = start::check_token(&identity, &machine.data_dir, &token.root_hash);
+        if let Some(text) = mismatch.unwrap_or_else(|error| Some(error.to_string())) {
+            return Err(anyhow!("Error: {text}").into());
+        }
+    } else {
+        machine.check(&role, console)?;
+        reach(&token.servers)?;
+        if machine.is_dry_run {
+            return Ok(machine.show(&role, console));
+        }
+        machine.create_data_dir()?;
+        machine.agent(&role, "prepare", &[]).with_token(text.trim(), JOIN_TIMEOUT).run()?;
+    }
+    finish(&machine, &mut role, console)?;
+    Ok(OK)
+}
+
+pub(super) fn restore(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
+    let [store] = &parsed.arguments[..] else {
+        return Err(Failure::usage("Expected the store of the backup"));
+    };
+    let RestoreFlags { identity, at, timeline, keep_deleted_tokens, keep_later_settings } =
+        RestoreFlags::read(parsed);
+    let store = daemon::run::normalize_store(store);
+    let mut role = Role { is_server: true, addresses: addresses(parsed)?, stores: Vec::new() };
+    let machine = Machine::new(parsed, &role, console)?;
+    if let Some(identity) = machine.identity()? {
+        start::check_flags(&identity, &machine.data_dir, true, Some(false))
+            .map_err(anyhow::Error::from)?;
+        console.eprintln("Warning: the data directory was already restored; to restore another point, stop the service and empty it");
+    } else {
+        // The service's user may not be able to read the files, and must not keep them.
+        let keys = identity.iter().map(|file| {
+            read(file, KEY_BYTES_MAX, console).with_context(|| {
+                format!(
+                    "Error reading identity file {}",
+                    wire::secrets::shown_path(Path::new(file))
+                )
+            })
+        });
+        let keys = keys.collect::<Result<Vec<_>>>()?.join("\n");
+        let mut flags = Vec::from_iter((!keys.is_empty()).then(|| "-identity=-".to_owned()));
+        flags.extend(
+            at.map(|it| format!("-at={it}"))
+                .into_iter()
+                .chain(timeline.map(|it| format!("-timeline={it}"))),
+        );
+        machine.check(&role, console)?;
+        if machine.is_dry_run {
+            let rehearse = ["snapshot", "verify", "-at=latest"].map(str::to_owned);
+            machine.child(&[&rehearse[..], &flags, &[store]].concat()).with_input(keys).run()?;
+            return Ok(machine.show(&role, console));
+        }
+        if Path::new(&store).is_dir() {
+            machine
+                .agent(&role, "check-writes", &[format!("-backup={store}")])
+                .run()
+                .with_context(|| machine.about_stores())?;
+        }
+        flags.extend(["-init".to_owned(), format!("-restore={store}")]);
+        flags.extend(keep_deleted_tokens.then(|| "-keep-deleted-tokens".to_owned()));
+        flags.extend(keep_later_settings.then(|| "-keep-later-settings".to_owned()));
+        machine.create_data_dir()?;
+        machine.agent(&role, "prepare", &flags).with_input(keys).run()?;
+    }
+    finish(&machine, &mut role, console)?;
+    Ok(OK)
+}
+
+/// Does all that follows once the data directory has its cluster. Each step may be repeated.
+fn finish(machine: &Machine, role: &mut Role, console: &mut Console<'_>) -> Result<()> {
+    let identity = machine.identity()?.context("Error: the data directory has no identity")?;
+    let settings = machine.settings(role)?;
+    let member =
+        identity.membership.as_ref().context("Error: the agent has not joined a cluster")?;
+    if role.is_server {
+        role.stores = daemon::run::cluster_stores(&settings, &member.cluster)?;
+        if role.addresses.is_empty() {
+            role.addresses = recorded_addresses(&identity);
+        }
+    }
+    if machine.is_dry_run {
+        machine.show(role, console);
+        return Ok(());
+    }
+    machine.write_file(role, console)?;
+    for error in role.addresses.iter().filter_map(|it| resolve(it).err()) {
+        console
+            .eprintln(format_args!("Warning: {}", error.to_string().trim_start_matches("Error: ")));
+    }
+    let token = secrets::leave_admin_file(&identity, &settings, console)?;
+    let admitted = secrets::invite_servers(machine, &role.addresses, &settings, console)?;
+    if machine.start(console)? {
+        machine.wait_until_ready(&settings, token.filter(|_| !role.stores.is_empty()), console)?;
+    }
+    if !role.is_server || !identity.is_founder {
+        return Ok(());
+    }
+    if admitted > 0 {
+        console.println("\nAdd each other server within an hour:");
+        let other = role
+            .addresses
+            .iter()
+            .find(|it| **it != member.node)
+            .map_or("HOST".into(), |it| quote(it));
+        console.println(format_args!(
+            "  ssh {other} sudo consul setup join - < {}",
+            secrets::SERVER_TOKEN
+        ));
+    }
+    if member.cluster.datacenter == member.cluster.primary_datacenter && !identity.is_restored {
+        console.println("Add a client agent:");
+        console.println(
+            "  . ./admin.env; consul join-token create | ssh HOST sudo consul setup join -",
+        );
+    }
+    Ok(())
+}
+
+fn addresses(parsed: &Parsed) -> Result<Vec<String>> {
+    let mut all = AddressFlag::read(parsed).address;
+    for host in &all {
+        let is_name = !host.is_empty()
+            && host.bytes().all(|it| it.is_ascii_alphanumeric() || b"-._".contains(&it));
+        ensure!(
+            is_name || host.parse::<std::net::IpAddr>().is_ok(),
+            "Error: -address={host:?} is no name and no IP address"
+        );
+    }
+    let mut seen = std::collections::BTreeSet::new();
+    all.retain(|it| seen.insert(it.clone()));
+    Ok(all)
+}
+
+/// Returns the addresses of the cluster's founding, or else the names of a rebuilt cluster's lost servers.
+fn recorded_addresses(identity: &Identity) -> Vec<String> {
+    let recorded = identity.membership.as_ref().map(|it| it.cluster.addresses.clone());
+    recorded.filter(|it| !it.is_empty()).unwrap_or_else(|| hosts(&identity.contacts))
+}
+
+/// Returns the names among texts of the form `host:port`, or without any the IP addresses.
+fn hosts(servers: &[String]) -> Vec<String> {
+    let hosts = servers
+        .iter()
+        .filter_map(|it| Some(it.rsplit_once(':')?.0.trim_matches(['[', ']']).to_owned()));
+    let (ips, names): (Vec<_>, Vec<_>) =
+        hosts.partition(|it| it.parse::<std::net::IpAddr>().is_ok());
+    let mut seen = std::collections::BTreeSet::new();
+    (if names.is_empty() { ips } else { names })
+        .into_iter()
+        .filter(|it| seen.insert(it.clone()))
+        .collect()
+}
+
+fn resolve(host: &str) -> Result<()> {
+    let resolved = (host, 0).to_socket_addrs().map(drop);
+    resolved.map_err(|_| anyhow!("Error: the name {host} doesn't resolve; every machine must find the servers by their names"))
+}
+
+/// Fails unless one of the servers accepts a connection.
+fn reach(servers: &[String]) -> Result<()> {
+    const TIMEOUT: Duration = Duration::from_secs(4);
+    let connect = async |server: &String| match tokio::time::timeout(
+        TIMEOUT,
+        tokio::net::TcpStream::connect(server),
+    )
+    .await
+    {
+        Ok(Ok(_)) => Ok(()),
+        Ok(Err(error)) => Err(format!("{server}: {}", config::reason(&error))),
+        Err(_) => Err(format!("{server}: no response")),
+    };
+    super::http::block_on(async {
+        let mut attempts =
+            futures::stream::FuturesUnordered::from_iter(servers.iter().map(connect));
+        let mut causes = Vec::new();
+        while let Some(attempt) = futures::StreamExt::next(&mut attempts).await {
+            let Err(cause) = attempt else { return Ok(()) };
+            causes.push(cause);
+        }
+        bail!(
+            "Error: no server can be reached; start the first one, and open its port. {}",
+            causes.join("; ")
+        )
+    })
+}
+
+/// Reads a text from a file, or from standard input for `-`.
+fn read(file: &str, bytes_max: u64, console: &mut Console<'_>) -> std::io::Result<String> {
+    match file {
+        "-" => wire::text::read((&mut *console.stdin).take(bytes_max)),
+        _ => wire::text::read(std::fs::File::open(file)?.take(bytes_max)),
+    }
+}

@@ -1,0 +1,449 @@
+//! The directories, the user and the service of the machine that is set up.
+
+use std::fs::{self, DirBuilder};
+use std::io::{ErrorKind, Read as _, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use authority::directory::{Directory, Identity};
+use client::{Client, Config, QueryOptions};
+use config::{Arguments, Host, Settings};
+use doctor::Severity::{Critical, Warning};
+use platform::file::{Readers, replace};
+use tokio::time::{Instant, sleep, timeout};
+use wire::shell::quote;
+
+use super::secrets;
+use crate::command::http::block_on;
+use crate::command::outcome::{OK, Status};
+use crate::console::Console;
+use crate::flags::{Parsed, flags};
+
+flags! {
+    /// Flags of all commands of `setup`.
+    pub(super) struct MachineFlags {
+        /// Directory for the file setup.hcl. [default: /etc/consul.d]
+        config_dir: Option<String> as "path",
+        /// Directory for the agent's state. [default: /var/lib/consul]
+        data_dir: Option<String> as "path",
+        /// Name of this node. Defaults to the host name.
+        node: Option<String> as "name",
+        /// Address for traffic between agents, on a machine with several.
+        bind: Option<String> as "address",
+        /// Check, and print the file, but change nothing.
+        dry_run: bool,
+        /// Print the agent's command line instead of starting the service.
+        no_start: bool,
+    }
+}
+
+/// The directories and the user of the packages' service.
+const CONFIG_DIR: &str = "/etc/consul.d";
+const DATA_DIR: &str = "/var/lib/consul";
+const USER: &str = "consul";
+
+const FILE: &str = "setup.hcl";
+
+/// The first line of the file, by which it is known as this command's.
+const HEADER: &str =
+    "# Written by 'consul setup'. Put your own settings into other files of this directory.\n";
+
+/// How long a started agent may take to be ready, and to have a backup.
+const READY_TIMEOUT: Duration = Duration::from_secs(120);
+const POLL: Duration = Duration::from_millis(200);
+
+/// What the file says about the agent.
+pub(super) struct Role {
+    pub(super) is_server: bool,
+    /// The hosts of the servers.
+    pub(super) addresses: Vec<String>,
+    /// The stores of the cluster.
+    pub(super) stores: Vec<String>,
+}
+
+pub(super) struct Machine {
+    config_dir: PathBuf,
+    pub(super) data_dir: PathBuf,
+    node: Option<String>,
+    bind: Option<String>,
+    pub(super) is_dry_run: bool,
+    /// Whether the packages' service runs the agent.
+    has_service: bool,
+    /// The ids of the service's user and group, if this process may act for them.
+    user: Option<(u32, u32)>,
+}
+
+/// A command of this program that runs as the service would.
+pub(super) struct Child {
+    command: tokio::process::Command,
+    input: String,
+    limit: Option<Duration>,
+}
+
+impl Machine {
+    /// Fails if the settings are invalid, or the file is another's.
+    pub(super) fn new(parsed: &Parsed, role: &Role, console: &Console<'_>) -> Result<Self> {
+        let MachineFlags { config_dir, data_dir, node, bind, dry_run, no_start } =
+            MachineFlags::read(parsed);
+        let absolute = |given: Option<String>, default: &str| {
+            std::path::absolute(given.as_deref().unwrap_or(default))
+                .context("Error: a directory needs a name")
+        };
+        let (config_dir, data_dir) =
+            (absolute(config_dir, CONFIG_DIR)?, absolute(data_dir, DATA_DIR)?);
+        let is_root = rustix::process::geteuid().is_root();
+        let is_default = (&*config_dir, &*data_dir) == (Path::new(CONFIG_DIR), Path::new(DATA_DIR));
+        // See sd_booted(3).
+        let has_service = is_default && !no_start && Path::new("/run/systemd/system").is_dir();
+        ensure!(is_root || !has_service, "Error: run this command with sudo");
+        let user = platform::account(USER).filter(|_| is_root);
+        let user = user.or_else(|| secrets::caller(console));
+        let this =
+            Self { config_dir, data_dir, node, bind, is_dry_run: dry_run, has_service, user };
+        let path = this.config_dir.join(FILE);
+        match fs::read(&path) {
+            Ok(text) if !text.starts_with(HEADER.as_bytes()) => {
+                bail!("Error: {} is not from 'consul setup'; give it another name", path.display())
+            }
+            Err(error) if error.kind() != ErrorKind::NotFound => {
+                bail!("Error reading {}: {}", path.display(), config::reason(&error))
+            }
+            _ => this.settings(role).map(|_| this),
+        }
+    }
+
+    pub(super) fn identity(&self) -> Result<Option<Identity>> {
+        Directory::of(&self.data_dir).load().context("Error reading the agent's identity")
+    }
+
+    /// Returns the text of the file.
+    fn text(&self, Role { is_server, addresses, stores }: &Role) -> String {
+        // JSON is HCL too, apart from the templates in its texts.
+        let value = |it: serde_json::Value| {
+            it.to_string().replace("\",\"", "\", \"").replace("${", "\\u0024{")
+        };
+        let mut text = format!("{HEADER}\nserver = {is_server}\n");
+        for (key, given) in [("node_name", &self.node), ("bind_addr", &self.bind)] {
+            text.extend(given.as_deref().map(|it| format!("{key} = {}\n", value(it.into()))));
+        }
+        if !addresses.is_empty() {
+            text += &format!(
+                "\n# Where the servers find each other.\nretry_join = {}\n",
+                value(addresses[..].into())
+            );
+        }
+        if !stores.is_empty() {
+            text += &format!(
+                "\n# The stores that this server may use.\nbackup {{\n  allow = {}\n}}\n",
+                value(stores[..].into())
+            );
+        }
+        if *is_server {
+            text += "\n# Other machines reach the API over HTTPS. Plain HTTP and DNS stay local.\naddresses {\n  https = \"0.0.0.0\"\n}\n";
+        }
+        text
+    }
+
+    /// Returns the configuration files, apart from this command's.
+    fn other_files(&self) -> Vec<PathBuf> {
+        let entries = fs::read_dir(&self.config_dir).into_iter().flatten().flatten();
+        let is_read = |it: &PathBuf| {
+            it.extension().is_some_and(|it| it == "hcl" || it == "json") && it.is_file()
+        };
+        let mut files = Vec::from_iter(entries.map(|it| it.path()).filter(is_read));
+        files.retain(|it| !it.ends_with(FILE));
+        files.sort();
+        files
+    }
+
+    /// Returns the settings that the agent will have.
+    pub(super) fn settings(&self, role: &Role) -> Result<Settings> {
+        let mut arguments = Arguments {
+            sources: self.other_files(),
+            hcl: vec![self.text(role)],
+            ..Arguments::default()
+        };
+        arguments
+            .flags
+            .set_text("data_dir", &self.data_dir.to_string_lossy())
+            .map_err(|error| anyhow!("Error: {error}"))?;
+        config::load(arguments, &Host::detect()).map_err(|error| anyhow!("Error: {error}"))
+    }
+
+    /// Runs the doctor on a machine without a cluster, and fails at a critical finding.
+    pub(super) fn check(&self, role: &Role, console: &mut Console<'_>) -> Result<()> {
+        let mut settings = self.settings(role)?;
+        let wanted = &settings.identity;
+        ensure!(
+            !wanted.enrolls() && !wanted.auto_encrypt,
+            "Error: a file in {} has init, a join token or auto_encrypt; remove that setting",
+            self.config_dir.display()
+        );
+        ensure!(
+            !fs::File::open(&self.data_dir)
+                .is_ok_and(|it| matches!(it.try_lock_shared(), Err(fs::TryLockError::WouldBlock))),
+            "Error: an agent is using {}; stop it with 'systemctl stop consul', and repeat this command",
+            self.data_dir.display()
+        );
+        // An agent has this listener as soon as it has a certificate.
+        if settings.network.https.is_empty() {
+            let own = settings.network.dns.first().map(std::net::SocketAddr::ip);
+            settings.network.https.extend(own.map(|ip| config::Listener::Tcp((ip, 8501).into())));
+        }
+        let findings = block_on(async {
+            Ok(Box::pin(daemon::doctor::examine_files(None, Some(&settings))).await)
+        })?;
+        for finding in findings.iter().filter(|it| it.severity <= Warning) {
+            console.eprintln(telemetry::escape::line(&finding.to_string()));
+        }
+        ensure!(findings.iter().all(|it| it.severity != Critical), "Nothing was changed");
+        Ok(())
+    }
+
+    /// Prints what a real run would write.
+    pub(super) fn show(&self, role: &Role, console: &mut Console<'_>) -> Status {
+        let path = self.config_dir.join(FILE);
+        console.println(format_args!(
+            "The checks have passed. {} would be:\n\n{}",
+            path.display(),
+            self.text(role)
+        ));
+        OK
+    }
+
+    /// Gives the service's user a directory that is missing or empty.
+    fn hand_over(&self, dir: &Path) -> Result<()> {
+        let work = || {
+            if let Some(parent) = dir.parent() {
+                DirBuilder::new().recursive(true).mode(0o755).create(parent)?;
+            }
+            DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+            let is_empty = fs::read_dir(dir)?.flatten().all(|it| it.file_name() == "lost+found");
+            match self.user {
+                Some((user, group)) if is_empty && fs::metadata(dir)?.uid() != user => {
+                    std::os::unix::fs::chown(dir, Some(user), Some(group))
+                }
+                _ => Ok(()),
+            }
+        };
+        work().map_err(|error| {
+            anyhow!("Error preparing {}: {}", dir.display(), config::reason(&error))
+        })
+    }
+
+    pub(super) fn create_data_dir(&self) -> Result<()> {
+        self.hand_over(&self.data_dir)
+    }
+
+    pub(super) fn prepare_stores(&self, stores: &[String]) -> Result<()> {
+        for store in stores.iter().map(Path::new).filter(|it| it.is_absolute()) {
+            ensure!(
+                !store.starts_with(&self.data_dir),
+                "Error: {} is inside the data directory, and would be lost with it",
+                store.display()
+            );
+            // A share may refuse root. The test of a write tells whether that matters.
+            let _ = self.hand_over(store);
+        }
+        Ok(())
+    }
+
+    /// Returns what a failed test of a store needs.
+    pub(super) fn about_stores(&self) -> String {
+        format!(
+            "The user {USER} must own a directory, as after 'chown -R {USER}: DIRECTORY'. A bucket needs its credentials in {}",
+            self.config_dir.join("consul.env").display()
+        )
+    }
+
+    /// Returns a command with the user and the variables of the service.
+    pub(super) fn child(&self, arguments: &[String]) -> Child {
+        let mut command =
+            std::process::Command::new(std::env::current_exe().unwrap_or_else(|_| USER.into()));
+        let variables = fs::File::open(self.config_dir.join("consul.env"))
+            .and_then(|it| wire::text::read(it.take(1 << 20)))
+            .unwrap_or_default();
+        // The plain lines of systemd.exec(5), "EnvironmentFile".
+        for (name, value) in variables
+            .lines()
+            .map(str::trim)
+            .filter(|it| !it.starts_with(['#', ';']))
+            .filter_map(|it| it.split_once('='))
+        {
+            let unquoted = ['"', '\'']
+                .into_iter()
+                .find_map(|it| value.trim().strip_prefix(it)?.strip_suffix(it));
+            command.env(name.trim(), unquoted.unwrap_or(value.trim()));
+        }
+        command.args(arguments).env_remove("CONSUL_JOIN_TOKEN").env_remove("NOTIFY_SOCKET");
+        if let Some((user, group)) =
+            self.user.filter(|it| it.0 != rustix::process::geteuid().as_raw())
+        {
+            command.uid(user).gid(group).current_dir("/").env("HOME", &self.data_dir);
+        }
+        Child { command: command.into(), input: String::new(), limit: None }
+    }
+
+    /// Returns an agent that ends after this step of its start.
+    pub(super) fn agent(&self, role: &Role, step: &str, flags: &[String]) -> Child {
+        let mut words = vec![
+            "agent".to_owned(),
+            format!("-setup-step={step}"),
+            format!("-data-dir={}", self.data_dir.display()),
+            format!("-hcl={}", self.text(role)),
+        ];
+        words.extend(self.other_files().iter().map(|it| format!("-config-file={}", it.display())));
+        self.child(&[&words, flags].concat())
+    }
+
+    /// Writes the file. One with another text, which an operator may have edited, gets a numbered name.
+    pub(super) fn write_file(&self, role: &Role, console: &mut Console<'_>) -> Result<()> {
+        let (path, text) = (self.config_dir.join(FILE), self.text(role));
+        if fs::read(&path).is_ok_and(|it| it == text.as_bytes()) {
+            return Ok(());
+        }
+        let work = || {
+            DirBuilder::new().recursive(true).mode(0o755).create(&self.config_dir)?;
+            secrets::keep_numbered(&path)?;
+            replace(&path, text.as_bytes(), Readers::Owner)?;
+            fs::set_permissions(&path, std::os::unix::fs::PermissionsExt::from_mode(0o644))
+        };
+        work().map_err(|error| {
+            anyhow!("Error writing {}: {}", path.display(), config::reason(&error))
+        })?;
+        console.println(format_args!("Wrote {}", path.display()));
+        if !role.stores.is_empty() {
+            console
+                .println(format_args!("It allows this server to use {}", role.stores.join(", ")));
+        }
+        for store in role.stores.iter().filter(|it| it.starts_with('/') && !Path::new(it).is_dir())
+        {
+            console.eprintln(format_args!(
+                "Warning: {store} is missing; mount it, or the backup fails"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Starts the service, or says how to start the agent. Returns whether it runs.
+    pub(super) fn start(&self, console: &mut Console<'_>) -> Result<bool> {
+        if !self.has_service {
+            let [config, data] = [&self.config_dir, &self.data_dir]
+                .map(|it| quote(&it.to_string_lossy()).into_owned());
+            let user = if self.user.is_some() && self.user == platform::account(USER) {
+                format!(" as the user {USER}")
+            } else {
+                String::new()
+            };
+            console.println(format_args!(
+                "Start the agent{user} with:\n  consul agent -config-dir={config} -data-dir={data}"
+            ));
+            return Ok(false);
+        }
+        let started = std::process::Command::new("systemctl")
+            .args(["enable", "--quiet", "--now", "consul"])
+            .stdin(Stdio::null())
+            .status();
+        let is_started = started.context("Error running systemctl")?.success();
+        ensure!(
+            is_started,
+            "Error: the service doesn't start. See 'journalctl -u consul', and then repeat this command"
+        );
+        Ok(true)
+    }
+
+    /// Waits until the agent serves requests, and with a token until the cluster has a backup.
+    pub(super) fn wait_until_ready(
+        &self,
+        settings: &Settings,
+        token: Option<String>,
+        console: &mut Console<'_>,
+    ) -> Result<()> {
+        let Some(address) = secrets::http_address(settings) else { return Ok(()) };
+        let is_protected = token.is_some();
+        let config = Config {
+            address: address.parse()?,
+            token: token.unwrap_or_default(),
+            ..Config::default()
+        };
+        let (client, deadline) = (Client::new(config)?, std::time::Instant::now() + READY_TIMEOUT);
+        let look = async || {
+            client
+                .send_json(client::Method::GET, ("/v1/agent/ready", ""), None, &Default::default())
+                .await?;
+            if is_protected {
+                let status = client.backup_status(&QueryOptions::default()).await?;
+                let problems =
+                    status.destinations.iter().flat_map(|it| &it.problems).chain(&status.problems);
+                ensure!(
+                    status.is_ok(),
+                    "the backup is {}. {}",
+                    status.state,
+                    Vec::from_iter(problems.cloned()).join("; ")
+                );
+            }
+            Ok(())
+        };
+        block_on(async {
+            loop {
+                match timeout(READY_TIMEOUT, look())
+                    .await
+                    .unwrap_or_else(|_| Err(anyhow!("it doesn't respond")))
+                {
+                    Ok(()) => return Ok(()),
+                    Err(_) if Instant::now() < deadline.into() => sleep(POLL).await,
+                    Err(error) => bail!(
+                        "Error: the agent runs, but is not ready after {READY_TIMEOUT:?}: {error:#}\nSee 'consul doctor', and then repeat this command"
+                    ),
+                }
+            }
+        })?;
+        let what = if is_protected { "is ready, and the cluster is backed up" } else { "is ready" };
+        console.println(format_args!("{} {what}.", settings.node.name));
+        Ok(())
+    }
+}
+
+impl Child {
+    pub(super) fn with_input(self, input: String) -> Self {
+        Self { input, ..self }
+    }
+
+    /// Passes a join token, which a command line would show to every user.
+    pub(super) fn with_token(mut self, token: &str, limit: Duration) -> Self {
+        self.command.env("CONSUL_JOIN_TOKEN", token);
+        Self { limit: Some(limit), ..self }
+    }
+
+    /// Runs it. It prints its own messages.
+    pub(super) fn run(mut self) -> Result<()> {
+        let (reader, mut writer) = std::io::pipe()?;
+        block_on(async {
+            let mut child = self
+                .command
+                .stdin(reader)
+                .kill_on_drop(true)
+                .spawn()
+                .context("Error starting this program again")?;
+            drop(self.command);
+            // A child that has failed doesn't read.
+            let _ = writer.write_all(self.input.as_bytes());
+            drop(writer);
+            let ended = timeout(self.limit.unwrap_or(Duration::MAX), child.wait()).await;
+            let status = ended.map_err(|_| {
+                anyhow!(
+                    "Error: no server has admitted this machine; mend that, and repeat this command"
+                )
+            })??;
+            ensure!(
+                status.success(),
+                "The service was not started. Mend that, and repeat this command"
+            );
+            Ok(())
+        })
+    }
+}

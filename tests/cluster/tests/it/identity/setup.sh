@@ -1,0 +1,89 @@
+# shellcheck shell=bash
+# `consul setup`: refusals that change nothing, and each command killed at each step and repeated.
+servers=(-address=127.0.0.1 -address=127.0.0.2 -address=127.0.0.3)
+
+# place NAME NUMBER: sets `flags` for a machine, whose own file gives it an address.
+place() {
+  mkdir -p "$1.d"
+  echo "client_addr = \"127.0.0.$2\" ports { https = 851$2 }" > "$1.d/own.hcl"
+  flags=(-node="$1" -bind="127.0.0.$2" -config-dir="$1.d" -data-dir="$1")
+}
+
+# boot NAME
+boot() {
+  "$CONSUL" agent -config-dir="$1.d" -data-dir="$1" >> "$1.log" 2>&1 &
+  pids[$1]=$!
+}
+
+# interrupted 'PATH...' COMMAND ARGUMENT...: kills it as soon as each path exists, and then lets it end, twice.
+interrupted() {
+  local path pid
+  for path in $1; do
+    setsid "$CONSUL" setup "$2" "${flags[@]}" "${@:3}" >> setup.log 2>&1 &
+    pid=$!
+    until [ -e "$path" ] || ! kill -0 "$pid" 2> /dev/null; do :; done
+    kill -9 -- "-$pid" 2> /dev/null || true
+    wait "$pid" 2> /dev/null || true
+    # Its child may outlast it for a moment.
+    [ ! -d "${flags[3]#*=}" ] || flock "${flags[3]#*=}" true
+  done
+  prints '^  consul agent -config-dir=' consul setup "$2" "${flags[@]}" "${@:3}"
+  local before=(./*.~*)
+  consul setup "$2" "${flags[@]}" "${@:3}"
+  local after=(./*.~*)
+  [ "${before[*]}" = "${after[*]}" ]
+}
+
+place s1 1
+fails "doesn't resolve" consul setup init "${flags[@]}" -address=s1.invalid
+prints '^retry_join = ' consul setup init "${flags[@]}" -dry-run -backup="$PWD/store" "${servers[@]}"
+echo '# mine' > s1.d/setup.hcl
+fails 'give it another name' consul setup init "${flags[@]}"
+rm s1.d/setup.hcl
+[ "$(echo ./*)" = ./s1.d ]
+
+echo mine > admin.env
+interrupted 'store recovery.key s1 s1/identity s1.d/setup.hcl server.token' init -backup="$PWD/store" "${servers[@]}"
+prints '^mine$' cat admin.env.~1~
+[ "$(stat -c %a admin.env recovery.key server.token | sort -u)" = 600 ]
+fails '' grep -q init s1.d/setup.hcl
+# shellcheck disable=SC1091
+. ./admin.env
+place s2 2
+fails 'no server can be reached' consul setup join "${flags[@]}" server.token
+boot s1
+eventually consul snapshot status
+
+interrupted 's2 s2/identity s2.d/setup.hcl' join server.token
+prints "allow = .\"$PWD/store\"" cat s2.d/setup.hcl
+boot s2
+place s3 3
+consul setup join "${flags[@]}" - < server.token
+boot s3
+place s4 4
+fails 'used up' consul setup join "${flags[@]}" server.token
+place c1 1
+fails 'in use' consul setup join "${flags[@]}" <(consul join-token create)
+place c1 5
+consul join-token create | consul setup join "${flags[@]}" -
+boot c1
+eventually voters 3
+eventually resolves 5 c1.node.consul
+consul kv put kept yes
+eventually consul snapshot sync
+
+crash s1 s2 s3
+rm -r s[123] s[123].d
+place s1 1
+fails 'has the backup of a cluster' consul setup init "${flags[@]}" -backup="$PWD/store" "${servers[@]}"
+fails 'encrypted' consul setup restore "${flags[@]}" store
+interrupted 's1/scratch s1/rebuilding/raft s1/rebuilt s1.d/setup.hcl' restore -identity=recovery.key store
+boot s1
+eventually prints '^yes$' at 5 consul kv get kept
+for number in 2 3; do
+  place "s$number" "$number"
+  consul setup join "${flags[@]}" server.token
+  boot "s$number"
+done
+eventually voters 3
+eventually consul snapshot status
