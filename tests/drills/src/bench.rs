@@ -36,6 +36,7 @@ mod page;
 mod probe;
 pub(crate) mod process;
 pub(crate) mod random;
+mod recovery;
 pub(crate) mod relay;
 mod release;
 mod s3;
@@ -139,6 +140,11 @@ const BENCHMARKS: &[Benchmark] = &[
         name: "restore",
         about: "snapshot restore of a million keys",
         measure: million::restore,
+    },
+    Benchmark {
+        name: "recovery",
+        about: "restart, rehearsal, rebuild and two joins, with 200,000 keys and 100,000 later changes",
+        measure: recovery::run,
     },
     Benchmark {
         name: "snapshots",

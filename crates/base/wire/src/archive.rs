@@ -6,6 +6,7 @@
 
 mod gzip;
 mod meta;
+pub mod pipe;
 mod reader;
 mod sums;
 mod tar;

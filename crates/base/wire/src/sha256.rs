@@ -4,10 +4,12 @@
 //! many servers lack them; ring also has code for their vector instructions.
 
 use std::fmt;
+use std::io::{self, Read};
 
 use ring::digest::{Context, SHA256};
 
 /// An incremental SHA-256 hash.
+#[derive(Clone)]
 pub struct Hasher(Context);
 
 impl Default for Hasher {
@@ -33,5 +35,30 @@ impl Hasher {
         let mut hash = [0; 32];
         hash.copy_from_slice(self.0.finish().as_ref());
         hash
+    }
+}
+
+/// A reader that hashes what passes.
+#[derive(Debug)]
+pub struct Reader<R>(R, Hasher);
+
+impl<R: Read> Reader<R> {
+    /// Starts at the current position.
+    pub fn new(input: R) -> Self {
+        Self(input, Hasher::default())
+    }
+
+    /// Reads the rest, and returns the hash of all.
+    ///
+    /// # Errors
+    /// Those of the input.
+    pub fn finish(mut self) -> io::Result<[u8; 32]> {
+        io::copy(&mut self, &mut io::sink()).map(|_| self.1.finish())
+    }
+}
+
+impl<R: Read> Read for Reader<R> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        self.0.read(into).inspect(|read| self.1.update(&into[..*read]))
     }
 }

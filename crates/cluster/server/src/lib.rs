@@ -88,13 +88,13 @@ pub use machine::Observer;
 pub use no_peers::NoPeers;
 pub use presence::Unserved;
 pub use readiness::NotReady;
-pub use rebuild::{RebuildOptions, Rebuilt};
+pub use rebuild::{RebuildOptions, RebuildSource, Rebuilt};
 pub use recovery::{
     GossipContext, PeersError, RecoveryError, read_peers_file, recover, recover_with_gossip,
 };
 pub use server::{BootstrapMode, Dependencies, Server, ServerStatus, StartError};
 pub use specs::{Acl, KvReplication};
-pub use store::{Digest as StateDigest, TrustTable};
+pub use store::{Digest as StateDigest, TrustTable, View};
 pub use transport::PoolTransport;
 pub use trust::TrustConfig;
 pub use trust::gossip_keys::{keys_of, replace_keys};

@@ -47,6 +47,7 @@ pub(crate) struct LocalServer {
     pub(crate) ids: IdGenerator,
     /// The highest index of the stale reads that the leader has answered in this server's place.
     pub(crate) relayed_index: AtomicU64,
+    pub(crate) built: crate::rebuild::BuiltState,
     pub(crate) presence: crate::presence::Presence,
     pub(crate) hold: Arc<crate::hold::Hold>,
     pub(crate) key_replacement: crate::trust::gossip_keys::ReplacementProgress,

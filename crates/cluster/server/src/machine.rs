@@ -58,6 +58,7 @@ pub(crate) struct Machine {
     digests: Arc<History>,
     hold: Arc<Hold>,
     journal: Journal,
+    pub(crate) built: crate::rebuild::BuiltState,
     pub(crate) observer: Option<Box<dyn Observer>>,
     pub(crate) marker: Option<crate::upgrade::Marker>,
 }
@@ -95,6 +96,7 @@ impl Machine {
             digests,
             hold,
             journal,
+            built: Arc::default(),
             observer: None,
             marker: None,
         }
@@ -140,6 +142,11 @@ impl Machine {
     }
 
     async fn apply_entry(&mut self, index: u64, term: u64, entry: LogEntry) -> ApplyResult {
+        if matches!(entry.command, Command::RestoreCommit(_))
+            && let Some(built) = self.built.lock().take()
+        {
+            self.store.fill_restore(&built);
+        }
         let budget = RowBudget::new(self.rows_max);
         self.store.charge(&entry.command, &budget);
         if self.step_rows + budget.spent() > self.rows_max {

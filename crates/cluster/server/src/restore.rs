@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::join;
+use futures::stream::{FuturesOrdered, StreamExt as _};
 use model::takeover::Phase;
 use model::{
     Command, Error, Index, RestoreBegin, RestoreChunk, RestoreCommit, RestorePart, TokenCheck,
@@ -20,7 +20,7 @@ use store::archive::{
     Verified, resolve_source, resolve_target, verify_each, verify_part,
 };
 use uuid::Uuid;
-use wire::archive;
+use wire::archive::pipe::unpack_and_copy;
 
 use crate::access;
 use crate::config::SnapshotExecution;
@@ -36,6 +36,12 @@ use crate::snapshots::Snapshots;
 
 /// How much of the state is read from its file at a time.
 pub(crate) const READ_SIZE: usize = 256 * 1024;
+
+/// How many chunks may wait for the disks and the network. Other writes queue behind them.
+const CHUNKS_IN_FLIGHT: usize = 4;
+
+/// How often a long restore logs how far it is.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Restores all or part of the state from `archive`, forwarding to the leader if necessary.
 ///
@@ -259,12 +265,27 @@ async fn send(
     let state = BufReader::with_capacity(READ_SIZE, state);
     let chunks = DropInBackground::new(Chunks::of_part(state, part).map_err(unreadable)?);
     let (mut next, mut sequence) = (next_chunk(chunks).await?, 0);
+    let (mut sent, mut reported) = (FuturesOrdered::new(), tokio::time::Instant::now());
     while let Some((records, rest)) = next {
         let chunk = Command::RestoreChunk(RestoreChunk { id, sequence, records });
-        // The next chunk is read while this one waits for the disks.
-        let (proposed, read) = join(proposer.propose_for(author, chunk), next_chunk(rest)).await;
+        sent.push_back(proposer.propose_for(author, chunk));
+        // Each proposal has begun before the next chunk is read, so they enter the log in order.
+        let mut read = std::pin::pin!(next_chunk(rest));
+        next = loop {
+            tokio::select! {
+                biased;
+                Some(proposed) = sent.next() => drop(proposed.map_err(interrupted)?),
+                read = &mut read, if sent.len() < CHUNKS_IN_FLIGHT => break read?,
+            }
+        };
+        sequence += 1;
+        if reported.elapsed() >= PROGRESS_INTERVAL {
+            reported = tokio::time::Instant::now();
+            tracing::info!("restore: replicating chunk {sequence} of {}", verified.chunks);
+        }
+    }
+    while let Some(proposed) = sent.next().await {
         proposed.map_err(interrupted)?;
-        (next, sequence) = (read?, sequence + 1);
     }
     let warnings = match review {
         Some(review) => review.conclude(credentials).await?,
@@ -343,8 +364,17 @@ fn verify(
     let mut state = tempfile::tempfile_in(scratch).map_err(failed)?;
     let mut out =
         BufWriter::with_capacity(READ_SIZE, SpaceCheckedFile { file: &mut state, unchecked: 0 });
-    let contents =
-        archive::unpack(archive, &mut out).map_err(|error| Error::Invalid(error.to_string()))?;
+    let mut credentials = Credentials::default();
+    let mut check = |state: &mut dyn Read, part: Option<&RestorePart>| {
+        verify_each(state, UnknownRecords::Skip, part, |kind, object| {
+            credentials.note(kind, object);
+            Ok(())
+        })
+    };
+    // The names in a part depend on the whole state, so its records are checked afterwards.
+    let (contents, whole) =
+        unpack_and_copy(archive, &mut out, |state| part.is_none().then(|| check(state, None)));
+    let contents = contents.map_err(|error| Error::Invalid(error.to_string()))?;
     out.flush().map_err(failed)?;
     drop(out);
     let meta = contents.meta;
@@ -354,14 +384,8 @@ fn verify(
     let reader = BufReader::with_capacity(READ_SIZE, &mut state);
     let part = part.map(|part| resolve_source(reader, &part)).transpose().map_err(refusal)?;
     state.rewind().map_err(failed)?;
-    let reader = BufReader::with_capacity(READ_SIZE, &mut state);
-    let mut credentials = Credentials::default();
-    let note = |kind, object: &[u8]| {
-        credentials.note(kind, object);
-        Ok(())
-    };
-    let mut verified =
-        verify_each(reader, UnknownRecords::Skip, part.as_ref(), note).map_err(refusal)?;
+    let of_part = || check(&mut BufReader::with_capacity(READ_SIZE, &mut state), part.as_ref());
+    let mut verified = whole.unwrap_or_else(of_part).map_err(refusal)?;
     state.rewind().map_err(failed)?;
     let revision = reviser.revise(&credentials);
     if revision != Revision::default() {

@@ -171,7 +171,7 @@ impl Server {
             Marker::new(consensus::SideFile::new(Arc::clone(&disk), upgrade::FILE));
         machine.marker = Some(marker);
         let repair = Repair::new(machine.digests());
-        let machine = Box::new(machine);
+        let (built, machine) = (Arc::clone(&machine.built), Box::new(machine));
         let peer_config = log.clone();
         let levels = Levels::load(consensus::SideFile::new(Arc::clone(&disk), levels::FILE));
         let too_old = TooOld::new(levels.too_old());
@@ -226,6 +226,7 @@ impl Server {
             started: Instant::now(),
             relayed_index: 0.into(),
             hold,
+            built,
             presence: crate::presence::Presence::default(),
             key_replacement: crate::trust::gossip_keys::ReplacementProgress::default(),
             revocation: std::sync::OnceLock::new(),
@@ -359,9 +360,9 @@ impl Server {
     pub fn rebuild(
         &self,
         options: crate::RebuildOptions,
-        archive: rpc::ByteStream,
+        source: crate::RebuildSource,
     ) -> BoxFuture<'_, Result<crate::Rebuilt, Error>> {
-        Box::pin(crate::rebuild::rebuild(&self.core, options, archive))
+        Box::pin(crate::rebuild::rebuild(&self.core, options, source))
     }
 
     /// Records that this server's state is the beginning of a rebuilt cluster. Its generation begins at the next start.

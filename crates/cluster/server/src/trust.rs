@@ -370,7 +370,10 @@ fn laggards(local: &LocalServer, authority: &Authority) -> Vec<String> {
         .iter()
         .filter(|_| since < local.config.trust.certificate_ttl)
         .flat_map(gossip::Gossip::members);
-    let lan = lan.filter(|it| it.status == Status::Alive && can_renew(&it.name));
+    let has_renewed =
+        |name: &str| local.key_replacement.roots_of(name) == authority.roots.all.len();
+    let lan = lan
+        .filter(|it| it.status == Status::Alive && can_renew(&it.name) && !has_renewed(&it.name));
     // HashiCorp's clients don't announce their roots.
     let lan =
         lan.filter(|it| is_behind(it) || (it.is_hashicorp && local.config.trust.auto_encrypt));

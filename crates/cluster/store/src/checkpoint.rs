@@ -26,6 +26,7 @@ use crate::changes::ChangeKey;
 use crate::state::State;
 use crate::tables::Table;
 use crate::tables::catalog::CatalogRows;
+use crate::tables::kv::SortedKeys;
 use crate::tables::lock_delay::Delay;
 use crate::view::View;
 
@@ -316,7 +317,7 @@ pub(crate) fn read(source: &mut dyn Read) -> Result<State, LoadError> {
     };
     let mut state = State::default();
     let mut catalog = CatalogRows::default();
-    let mut echoed = Vec::new();
+    let (mut keys, mut echoed) = (SortedKeys::default(), Vec::new());
     let mut number = 0;
     let mut ended = false;
     while let Some(record) = records.next_record()? {
@@ -332,11 +333,15 @@ pub(crate) fn read(source: &mut dyn Read) -> Result<State, LoadError> {
             continue;
         }
         number = record.number;
-        insert(&mut state, &mut catalog, &mut echoed, &record)?;
+        match record.kind {
+            kind::KV => keys.push(&mut state.kv, row::<KvEntry>(&record)?),
+            _ => insert(&mut state, &mut catalog, &mut echoed, &record)?,
+        }
     }
     if !ended {
         return Err(LoadError::Incomplete(number));
     }
+    keys.flush(&mut state.kv);
     state.catalog = catalog.build();
     // Later changes may remove the proof.
     state.acls.was_bootstrapped |= state.proves_bootstrap();
@@ -399,9 +404,6 @@ fn insert(
             catalog.insert_service(&node, service);
         }
         kind::CHECK => catalog.insert_check(row::<Check>(record)?),
-        kind::KV => {
-            state.kv.insert(row::<KvEntry>(record)?);
-        }
         kind::TOMBSTONE => {
             let (key, index) = row(record)?;
             state.tombstones.insert(key, index);

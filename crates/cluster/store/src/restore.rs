@@ -76,6 +76,10 @@ impl OpenRestore {
         self.id == id
     }
 
+    pub(crate) fn adopt(&mut self, state: State) {
+        self.loader.adopt(state);
+    }
+
     /// Loads the next chunk. After an error the restore can't be continued.
     pub(crate) fn add_chunk(&mut self, chunk: &RestoreChunk) -> Result<(), Error> {
         if chunk.sequence != self.chunks {

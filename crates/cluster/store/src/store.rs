@@ -222,6 +222,15 @@ impl Store {
             .ok_or_else(|| Error::Invalid(format!("restore {id} is not in progress")))
     }
 
+    /// Gives the open restore a whole state in place of chunks.
+    ///
+    /// The log then doesn't lead to the state. So this is for a server that is alone, and replaces its log by a checkpoint.
+    pub fn fill_restore(&mut self, built: &View) {
+        if let Some(restore) = &mut self.restore {
+            restore.adopt(built.state().clone());
+        }
+    }
+
     /// Makes all applied entries visible to readers, and returns the blocking queries that they concern.
     ///
     /// Call it once per batch: publishing a version for each entry would be expensive.

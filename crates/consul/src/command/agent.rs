@@ -245,7 +245,10 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, 
     telemetry::logging::queue_streams();
     let status = start(settings, &arguments, parsed, console);
     let is_step = !ModeFlags::read(parsed).setup_step.is_empty();
-    Ok(Status(status.context(if is_step { "Error" } else { "==> Error starting agent" })?))
+    Ok(Status(match status {
+        Err(error) if is_step && error.to_string().starts_with("Error") => Err(error),
+        status => status.context(if is_step { "Error" } else { "==> Error starting agent" }),
+    }?))
 }
 
 /// Returns the failure for invalid settings. Without files the mistake is in the command line.

@@ -1,8 +1,9 @@
 //! The progress bar for long transfers of snapshots and of keys.
 
+use std::io::Write as _;
 use std::time::{Duration, Instant};
 
-use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use indicatif::{HumanBytes, ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use crate::console::Console;
 
@@ -11,9 +12,13 @@ use crate::console::Console;
 enum Unit {
     Bytes,
     Keys,
+    Plain,
 }
 
-/// A progress bar on standard error, shown after a second if that is a terminal.
+/// The time between two lines of progress.
+const LINE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Progress on standard error: a bar after a second if that is a terminal, and else a line now and then.
 pub(super) struct ProgressMeter {
     started: Instant,
     label: &'static str,
@@ -44,6 +49,18 @@ impl ProgressMeter {
         progress
     }
 
+    /// Creates one for numbers without a unit.
+    pub(super) fn plain(what: &'static str, total: u64, console: &Console<'_>) -> Self {
+        let mut progress = Self::new(what, Some(total), console);
+        progress.unit = Unit::Plain;
+        progress
+    }
+
+    /// Returns whether it shows this phase.
+    pub(super) fn is_of(&self, what: &str) -> bool {
+        self.label == what
+    }
+
     /// Prints a line to standard output. On a terminal, the bar makes way for it.
     pub(super) fn println(&self, console: &mut Console<'_>, line: &str) {
         match &self.bar {
@@ -58,7 +75,15 @@ impl ProgressMeter {
     }
 
     pub(super) fn advance(&mut self, more: usize) {
-        self.done += more as u64;
+        self.reach(self.done + more as u64);
+    }
+
+    pub(super) fn reach(&mut self, done: u64) {
+        self.done = done;
+        if !self.enabled && self.started.elapsed() >= LINE_INTERVAL {
+            self.started = Instant::now();
+            let _ = writeln!(std::io::stderr(), "{}", self.line());
+        }
         if self.enabled && self.bar.is_none() && self.started.elapsed() > Duration::from_secs(1) {
             self.bar = Some(self.start_bar());
         }
@@ -67,11 +92,22 @@ impl ProgressMeter {
         }
     }
 
+    fn line(&self) -> String {
+        let amount = |it| match self.unit {
+            Unit::Bytes => HumanBytes(it).to_string(),
+            Unit::Keys => format!("{it} keys"),
+            Unit::Plain => it.to_string(),
+        };
+        let total = self.total.map(|it| format!(" of {}", amount(it))).unwrap_or_default();
+        format!("{}: {}{total}", self.label, amount(self.done))
+    }
+
     fn start_bar(&self) -> ProgressBar {
         let bar = ProgressBar::with_draw_target(self.total, ProgressDrawTarget::stderr());
         let template = match (self.unit, self.total) {
             (Unit::Bytes, Some(_)) => "{msg} [{bar:40}] {bytes}/{total_bytes} {bytes_per_sec}",
             (Unit::Bytes, None) => "{msg} {bytes} {bytes_per_sec}",
+            (Unit::Plain, _) => "{msg} [{bar:30}] {pos}/{len}",
             (Unit::Keys, _) => "{msg} [{bar:30}] {pos}/{len} keys, {eta} left",
         };
         if let Ok(style) = ProgressStyle::with_template(template) {
@@ -110,6 +146,7 @@ mod tests {
             let mut progress =
                 ProgressMeter { started, label, unit, total, done: 0, enabled, bar: None };
             progress.advance(64);
+            assert_eq!(progress.line(), "Importing: 64 keys of 100 keys");
             assert_eq!(progress.bar.as_ref().map(|bar| (bar.position(), bar.length())), expected);
         }
     }

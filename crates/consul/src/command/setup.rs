@@ -15,7 +15,9 @@ use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use authority::directory::Identity;
 use authority::join_token::{self, Invitation};
 use authority::start;
+use backup::stores::as_owner;
 use model::trust::JoinRole;
+use platform::file::{Readers, replace};
 use snapshots::seal::{ExposeSecret as _, Identities};
 use wire::shell::quote;
 
@@ -88,6 +90,9 @@ pub(super) const RESTORE: Syntax = Syntax {
 /// How long the servers have to admit a machine.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// The file in the data directory that records the store and the point of `restore`.
+const WISH_FILE: &str = "setup-restore";
+
 /// The most bytes of a key's file.
 const KEY_BYTES_MAX: u64 = 1 << 20;
 
@@ -99,8 +104,17 @@ pub(super) fn init(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status,
     let mut role = Role { is_server: true, addresses: addresses(parsed)?, stores: stores.clone() };
     let machine = Machine::new(parsed, &role, console)?;
     if let Some(identity) = machine.identity()? {
-        start::check_flags(&identity, &machine.data_dir, true, None)
-            .map_err(anyhow::Error::from)?;
+        let (dir, settings) = (machine.data_dir.display(), machine.settings(&role)?);
+        let member = identity.membership.as_ref().filter(|_| identity.is_founder);
+        let member = member
+            .with_context(|| format!("Error: {dir} has joined a cluster; to make one, empty it"))?;
+        let used = daemon::run::cluster_stores(&settings, &member.cluster)?;
+        if let Some(store) = stores.iter().find(|it| !used.contains(it)) {
+            return Err(anyhow!(
+                "Error: {dir} has a cluster that was made without the store {store}; add that with 'consul snapshot configure'"
+            )
+            .into());
+        }
     } else {
         role.addresses.iter().try_for_each(|it| resolve(it))?;
         machine.check(&role, console)?;
@@ -112,7 +126,7 @@ pub(super) fn init(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status,
         if machine.is_dry_run {
             return Ok(machine.show(&role, console));
         }
-        machine.prepare_stores(&stores)?;
+        machine.prepare_stores(&stores, console)?;
         machine
             .agent(&role, "check-writes", &flags)
             .run()
@@ -130,7 +144,10 @@ pub(super) fn init(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status,
     }
     finish(&machine, &mut role, console)?;
     if !role.stores.is_empty() {
-        console.println("Move recovery.key to a safe place away from the servers: the backup can't be read without it.");
+        console.println(match Path::new(secrets::RECOVERY_KEY).exists() {
+            true => "Move recovery.key to a safe place away from the servers: the backup can't be read without it.",
+            false => "An earlier run has written recovery.key, and no server has a copy. The backup can't be read without it.",
+        });
     }
     Ok(OK)
 }
@@ -150,6 +167,10 @@ pub(super) fn join(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status,
         Role { is_server: token.role != JoinRole::Client, addresses, stores: Vec::new() };
     let machine = Machine::new(parsed, &role, console)?;
     if let Some(identity) = machine.identity()? {
+        if identity.is_revoked {
+            let dir = machine.data_dir.display();
+            return Err(anyhow!("Error: this node was revoked; stop the service, empty {dir}, and repeat this command").into());
+        }
         let mismatch = start::check_token(&identity, &machine.data_dir, &token.root_hash);
         if let Some(text) = mismatch.unwrap_or_else(|error| Some(error.to_string())) {
             return Err(anyhow!("Error: {text}").into());
@@ -176,10 +197,22 @@ pub(super) fn restore(parsed: &Parsed, console: &mut Console<'_>) -> Result<Stat
     let store = daemon::run::normalize_store(store);
     let mut role = Role { is_server: true, addresses: addresses(parsed)?, stores: Vec::new() };
     let machine = Machine::new(parsed, &role, console)?;
-    if let Some(identity) = machine.identity()? {
-        start::check_flags(&identity, &machine.data_dir, true, Some(false))
-            .map_err(anyhow::Error::from)?;
-        console.eprintln("Warning: the data directory was already restored; to restore another point, stop the service and empty it");
+    let (wish, wish_file) =
+        (format!("{:?}\n", (&store, &at, &timeline)), machine.data_dir.join(WISH_FILE));
+    if machine.identity()?.is_some() {
+        let is_same = std::fs::read(&wish_file).is_ok_and(|it| it == wish.as_bytes());
+        // The backup may have gone on elsewhere since this server has stopped.
+        let has_stopped =
+            machine.data_dir.join(secrets::ADMIN_FILE).exists() && !machine.is_running();
+        if !is_same || has_stopped {
+            return Err(anyhow!(
+                "Error: {} has a cluster {}. To restore the backup, stop the service, move the directory's contents away, and \
+                 repeat this command. To go on with that cluster, start the service",
+                machine.data_dir.display(),
+                if is_same { "that has run since its restore" } else { "that this command has not restored" }
+            )
+            .into());
+        }
     } else {
         // The service's user may not be able to read the files, and must not keep them.
         let keys = identity.iter().map(|file| {
@@ -213,6 +246,8 @@ pub(super) fn restore(parsed: &Parsed, console: &mut Console<'_>) -> Result<Stat
         flags.extend(keep_deleted_tokens.then(|| "-keep-deleted-tokens".to_owned()));
         flags.extend(keep_later_settings.then(|| "-keep-later-settings".to_owned()));
         machine.create_data_dir()?;
+        as_owner(&machine.data_dir, || replace(&wish_file, wish.as_bytes(), Readers::Owner))
+            .with_context(|| format!("Error writing {}", wish_file.display()))?;
         machine.agent(&role, "prepare", &flags).with_input(keys).run()?;
     }
     finish(&machine, &mut role, console)?;
@@ -240,6 +275,10 @@ fn finish(machine: &Machine, role: &mut Role, console: &mut Console<'_>) -> Resu
         console
             .eprintln(format_args!("Warning: {}", error.to_string().trim_start_matches("Error: ")));
     }
+    for store in role.stores.iter().filter(|it| it.starts_with('/') && !Path::new(it).is_dir()) {
+        console
+            .eprintln(format_args!("Warning: {store} is missing; mount it, or the backup fails"));
+    }
     let token = secrets::leave_admin_file(&identity, &settings, console)?;
     let admitted = secrets::invite_servers(machine, &role.addresses, &settings, console)?;
     if machine.start(console)? {
@@ -253,7 +292,9 @@ fn finish(machine: &Machine, role: &mut Role, console: &mut Console<'_>) -> Resu
         let other = role
             .addresses
             .iter()
-            .find(|it| **it != member.node)
+            .find(|it| {
+                ![&member.node, &settings.network.rpc_advertise.ip().to_string()].contains(it)
+            })
             .map_or("HOST".into(), |it| quote(it));
         console.println(format_args!(
             "  ssh {other} sudo consul setup join - < {}",
@@ -323,8 +364,9 @@ fn reach(servers: &[String]) -> Result<()> {
         Err(_) => Err(format!("{server}: no response")),
     };
     super::http::block_on(async {
-        let mut attempts =
-            futures::stream::FuturesUnordered::from_iter(servers.iter().map(connect));
+        let mut attempts = futures::stream::FuturesUnordered::from_iter(
+            std::collections::BTreeSet::from_iter(servers).into_iter().map(connect),
+        );
         let mut causes = Vec::new();
         while let Some(attempt) = futures::StreamExt::next(&mut attempts).await {
             let Err(cause) = attempt else { return Ok(()) };

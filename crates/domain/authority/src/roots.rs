@@ -131,6 +131,9 @@ pub fn holds_rotation(roots: &Roots, announced: Option<RootsVersion>) -> bool {
     announced.is_none_or(|it| it.generation < roots.all.len())
 }
 
+/// The gossip tag by which a leader names its term during a rotation, so that client agents renew at each new one.
+pub const ASKER_TAG: &str = "_roots_asker";
+
 /// Checks that a server has a certificate for `name` from a root in `known`, or from a successor of one.
 ///
 /// `known` has hashes of roots. `claimed` comes from that server, and is believed only as far as each root has signed the next.

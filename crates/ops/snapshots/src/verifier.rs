@@ -18,7 +18,7 @@ use storage::Content;
 pub enum VerifyMode {
     /// On separate threads, while the archives are streamed.
     Thread,
-    /// Like `Thread`, but a stored snapshot is checked record by record instead of being loaded: for a server, which has no
+    /// Like `Thread`, but a stored snapshot is compared with the checked one instead of being loaded: for a server, which has no
     /// memory for a second state.
     Streamed,
     /// In the agent's task, after an archive was received completely: for simulations with small archives.

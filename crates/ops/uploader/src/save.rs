@@ -177,8 +177,9 @@ impl<'a> Saver<'a> {
     /// Verifies a snapshot, and writes a note beside it unless the store has that already.
     pub(super) async fn verify(&mut self, fresh: &mut Fresh) {
         let (store, name, began) = (&self.place.store, fresh.name, Instant::now());
-        let Taken { size, ref received, .. } = *fresh.taken;
-        let expected = Expected { name, size, received, identities: fresh.identities.as_ref() };
+        let Taken { size, ref received, hash, .. } = *fresh.taken;
+        let expected =
+            Expected { name, size, received, hash, identities: fresh.identities.as_ref() };
         let outcome = match self.taker.environment.verify_mode {
             VerifyMode::Thread => match timeout(PATIENCE, self.taker.loading.lock()).await {
                 Ok(_turn) => verify(store, &expected, VerifyMode::Thread).await,
@@ -299,7 +300,7 @@ impl<'a> Saver<'a> {
 
     /// Returns the note of a snapshot, without what depends on the destination.
     fn note(&self, fresh: &Fresh) -> Note {
-        let Taken { size, received, origin } = &*fresh.taken;
+        let Taken { size, received, origin, .. } = &*fresh.taken;
         Note {
             id: fresh.name.id,
             summary: Some(Summary::from_digest(received)),

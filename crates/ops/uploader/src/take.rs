@@ -59,6 +59,8 @@ pub(super) struct Taken {
     pub(super) size: u64,
     /// The metadata and digest of what the servers sent.
     pub(super) received: SnapshotDigest,
+    /// The SHA-256 of that archive.
+    pub(super) hash: Option<[u8; 32]>,
     pub(super) origin: SnapshotOrigin,
 }
 
@@ -244,20 +246,22 @@ impl<'a> Taker<'a> {
         let proved = timeline.filter(|_| self.backup.is_some());
         let key = identity::key(self.settings);
         let digest = move |input: Box<dyn Read + Send>| {
-            let mut cluster = None;
+            let (mut input, mut cluster) = (wire::sha256::Reader::new(input), None);
             let mut recorded = RecordedDigest::default();
-            let received = digest_with(input, identity::finder(&key, &mut cluster), |record| {
-                if let Some(timeline) = &proved {
-                    recorded.add_validated(record, &timeline.exclude_prefixes);
-                }
-            });
-            (received, cluster, proved.map(|_| recorded))
+            let received =
+                digest_with(&mut input, identity::finder(&key, &mut cluster), |record| {
+                    if let Some(timeline) = &proved {
+                        recorded.add_validated(record, &timeline.exclude_prefixes);
+                    }
+                });
+            let hash = received.is_ok().then(|| input.finish().ok()).flatten();
+            (received, hash, cluster, proved.map(|_| recorded))
         };
         let (verifier, archive) =
             StreamVerifier::tee(self.environment.verify_mode, digest, download_stream(download));
         let content = if recipients.is_empty() { archive } else { encrypt(archive, recipients) };
         let sent = spread(content, outlets).await;
-        let (received, cluster, recorded) = verifier.await;
+        let (received, hash, cluster, recorded) = verifier.await;
         // A transfer error also makes the archive invalid, so it is reported first.
         let size =
             sent.map_err(|error| format!("the download of the snapshot was interrupted: {error}"))?;
@@ -283,7 +287,7 @@ impl<'a> Taker<'a> {
             is_finished,
             exclude_prefixes,
         };
-        Ok(Taken { size, received, origin })
+        Ok(Taken { size, received, hash, origin })
     }
 
     /// Gives the cluster an identity unless it has one, so that the next snapshot contains it.

@@ -13,7 +13,7 @@ use backup::Name;
 use backup::stores::{Content, Store, StoreError};
 use snapshots::StreamVerifier;
 use snapshots::seal::{Identities, SnapshotReader};
-use snapshots::{SnapshotDigest, SnapshotError, verify_restore};
+use snapshots::{ArchiveError, SnapshotDigest, SnapshotError, verify_restore};
 
 /// The expected properties of a stored snapshot.
 #[derive(Debug)]
@@ -23,6 +23,8 @@ pub(super) struct Expected<'a> {
     pub(super) size: u64,
     /// The metadata and digest of what was received.
     pub(super) received: &'a SnapshotDigest,
+    /// The SHA-256 of the archive that was received.
+    pub(super) hash: Option<[u8; 32]>,
     /// The identity that decrypts it, if it is encrypted.
     pub(super) identities: Option<&'a Identities>,
 }
@@ -56,8 +58,11 @@ async fn check_stored(
     expected: &Expected<'_>,
     checking: VerifyMode,
 ) -> Result<(), VerifyError> {
-    let identities = expected.identities.cloned();
-    let work = move |read: Box<dyn Read + Send>| load(read, identities.as_ref(), checking);
+    let (identities, hash, received) =
+        (expected.identities.cloned(), expected.hash, expected.received.clone());
+    let work = move |read: Box<dyn Read + Send>| {
+        load(read, identities.as_ref(), (hash, &received), checking)
+    };
     // If the download was interrupted, the snapshot may still be valid.
     let (verdict, size) = read_stored(store, expected.name, checking, work)
         .await
@@ -117,10 +122,18 @@ async fn drain(content: &mut Content) -> io::Result<u64> {
 fn load(
     mut input: impl Read,
     identities: Option<&Identities>,
+    (hash, received): (Option<[u8; 32]>, &SnapshotDigest),
     checking: VerifyMode,
 ) -> Result<SnapshotDigest, SnapshotError> {
     let check = |input: &mut dyn Read| match checking {
-        VerifyMode::Streamed => snapshots::digest(input),
+        // Each record of these bytes was checked when they arrived.
+        VerifyMode::Streamed => match wire::sha256::Reader::new(input).finish() {
+            Ok(found) if Some(found) == hash => Ok(received.clone()),
+            Ok(_) => {
+                Err(ArchiveError::Source(io::Error::other("it differs from what was sent")).into())
+            }
+            Err(error) => Err(ArchiveError::Source(error).into()),
+        },
         VerifyMode::Thread | VerifyMode::Inline => verify_restore(input),
     };
     match identities {

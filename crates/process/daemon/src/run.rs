@@ -38,7 +38,7 @@ use components::Components;
 use data_dir::{datacenter_file, node_id};
 use hashicorp::in_place;
 pub use identity::{
-    Fetched, Rehearsed, Restore, SnapshotSource, intend_rebuild, prepare, rehearse,
+    Fetched, Rehearsed, Restore, SnapshotSource, has_log, intend_rebuild, prepare, rehearse,
 };
 use listeners::Listeners;
 use main_loop::Running;

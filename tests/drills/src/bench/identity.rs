@@ -29,18 +29,23 @@ fn eventually<T>(attempt: impl FnMut() -> Result<T>) -> Result<T> {
 }
 
 /// The first server of a cluster.
-struct Founder {
-    agent: Agent,
-    token: String,
+pub(super) struct Founder {
+    pub(super) agent: Agent,
+    pub(super) token: String,
 }
 
 impl Founder {
     fn start(setup: &Setup) -> Result<Self> {
-        let agent = Agent::launch(
+        Self::start_with(setup, Vec::new())
+    }
+
+    pub(super) fn start_with(setup: &Setup, flags: Vec<String>) -> Result<Self> {
+        let agent = Agent::launch_with(
             setup,
             "s1",
             free_ports(),
             &json!({"server": true, "init": true, "ports": {"https": -1}}),
+            flags,
         )?;
         Ok(Self { token: eventually(|| agent.inner.initial_token())?, agent })
     }
@@ -51,12 +56,12 @@ impl Founder {
         Ok(serde_json::from_slice(response.body())?)
     }
 
-    fn join_token(&self, is_server: bool) -> Result<Value> {
+    pub(super) fn join_token(&self, is_server: bool) -> Result<Value> {
         Ok(self.call("PUT", "operator/join-token", &json!({"Server": is_server}))?["Token"].take())
     }
 
     /// Lets requests without a token read and write keys.
-    fn open_keys(&self) -> Result<()> {
+    pub(super) fn open_keys(&self) -> Result<()> {
         let policy = json!({"Name": "keys", "Rules": r#"key_prefix "" { policy = "write" }"#});
         self.call("PUT", "acl/policy", &policy)?;
         let anonymous = "acl/token/00000000-0000-0000-0000-000000000002";

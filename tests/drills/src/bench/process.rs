@@ -64,6 +64,17 @@ impl Agent {
         ports: Ports,
         settings: &Value,
     ) -> Result<Self> {
+        Self::launch_with(setup, name, ports, settings, Vec::new())
+    }
+
+    /// Like [`Self::launch`], with further flags.
+    pub(super) fn launch_with(
+        setup: &Setup,
+        name: &str,
+        ports: Ports,
+        settings: &Value,
+        flags: Vec<String>,
+    ) -> Result<Self> {
         let folder = TempDir::with_prefix_in("agent-", &setup.scratch)
             .context("creating a data directory")?;
         // Only the original opens the port for commands.
@@ -72,6 +83,7 @@ impl Agent {
         let mut spec = AgentSpec::new(&setup.program, name, Ipv4Addr::LOCALHOST, ports)
             .with(&own)
             .with(settings);
+        spec.flags.extend(flags);
         let mut all = Value::Object(std::mem::take(&mut spec.settings));
         setup.release.adapt(&mut all);
         let mut inner = harness::Agent::in_dir(folder.path(), spec.with(&all));

@@ -31,7 +31,8 @@ impl Drop for Wish<'_> {
 /// snapshot if it `saves`.
 pub(super) async fn sync(core: &Core, time: Duration, saves: bool) -> Result<Synced, Error> {
     ensure_consistency(core, Consistency::Consistent).await?;
-    // A rebuild must find the stores of now.
+    // A rebuild must find the gossip keys and the stores of now.
+    crate::trust::duty::record_settings(core).await?;
     super::carrier::update(core).await?;
     let history = core.local.state.view().history().cloned();
     let Some(index) = history.map(|it| it.last.index) else {

@@ -38,7 +38,7 @@ pub(super) async fn answer(core: &Core, signed: &SignedApplication) -> Result<Is
             let node =
                 admission::renew(&|name| table.get(name).cloned(), &applicant).map_err(refused)?;
             verify(signed, &applicant).await?;
-            local.key_replacement.hear(&applicant);
+            local.key_replacement.hear(&applicant, local.state.view().trust());
             (Some(node), None)
         }
         Credential::AutoEncrypt(token) => {

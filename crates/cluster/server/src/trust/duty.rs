@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use authority::roots::ASKER_TAG;
 use authority::tokens::{DATACENTER_PREFIX, datacenter_of};
 use gossip::Status;
 use model::trust::{
@@ -50,13 +51,35 @@ pub(crate) async fn run(core: &Core) {
         return std::future::pending().await;
     }
     let (started, mut last_error) = (tokio::time::Instant::now(), None);
+    let mut asker = Asker(&core.local, false);
     loop {
         let error = Box::pin(step(core, started.elapsed() >= ROTATION_MIN)).await.err();
         if let Some(error) = error.as_ref().filter(|_| error != last_error) {
             tracing::warn!("cannot update the certificate authority: {error}");
         }
         last_error = error;
+        let is_rotating =
+            core.local.state.view().trust().authority().is_some_and(|it| it.roots.is_rotating());
+        asker.show(is_rotating.then(|| core.leadership.term()));
         scheduler::grid::sleep(INTERVAL).await;
+    }
+}
+
+/// Owns the [tag](ASKER_TAG) of a rotation, and knows whether it is set.
+struct Asker<'a>(&'a LocalServer, bool);
+
+impl Asker<'_> {
+    fn show(&mut self, term: Option<u64>) {
+        if std::mem::replace(&mut self.1, term.is_some()) != term.is_some() {
+            let tag = term.map(|it| it.to_string());
+            self.0.gossip.iter().for_each(|pool| pool.pin_tag(ASKER_TAG, tag.as_deref()));
+        }
+    }
+}
+
+impl Drop for Asker<'_> {
+    fn drop(&mut self) {
+        self.show(None);
     }
 }
 
@@ -81,12 +104,7 @@ async fn step(core: &Core, knows_members: bool) -> Result<(), Error> {
     if wanted != *stored {
         change.put(Some(TrustRow::Authority(stored.clone())), TrustRow::Authority(wanted));
     }
-    if let Some(stored) = table.cluster().filter(|_| local.config.trust.is_enrolled) {
-        let current = current_settings(local, stored);
-        if current != *stored {
-            change.put(Some(TrustRow::Cluster(stored.clone())), TrustRow::Cluster(current));
-        }
-    }
+    update_settings(local, &table, &mut change);
     for token in
         table.join_tokens().filter(|it| it.expires_ms + EXPIRED_KEPT_MS < now_ms).take(EXPIRED_MAX)
     {
@@ -95,6 +113,25 @@ async fn step(core: &Core, knows_members: bool) -> Result<(), Error> {
     // If another change comes first, the next step starts from that.
     if !change.rows.is_empty() {
         core.proposer.propose_for(&Author::Leader, Command::Trust(Box::new(change))).await?;
+    }
+    Ok(())
+}
+
+fn update_settings(local: &LocalServer, table: &TrustTable, change: &mut TrustChange) {
+    if let Some(stored) = table.cluster().filter(|_| local.config.trust.is_enrolled) {
+        let current = current_settings(local, stored);
+        if current != *stored {
+            change.put(Some(TrustRow::Cluster(stored.clone())), TrustRow::Cluster(current));
+        }
+    }
+}
+
+/// Writes the gossip keys and the servers of this moment into the log, without waiting for the next step.
+pub(crate) async fn record_settings(core: &Core) -> Result<(), Error> {
+    let (table, mut change) = (core.local.state.view().trust().clone(), TrustChange::default());
+    update_settings(&core.local, &table, &mut change);
+    if !change.rows.is_empty() && !is_founding(&core.local, &table) {
+        core.proposer.propose(Command::Trust(Box::new(change))).await?;
     }
     Ok(())
 }

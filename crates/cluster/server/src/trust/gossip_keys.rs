@@ -48,12 +48,25 @@ struct Known {
     reports: BTreeMap<String, (Instant, GossipKeysReport)>,
     /// The tags that client agents have reported with their renewals.
     held: BTreeMap<String, String>,
+    /// The number of roots that each has got during a rotation.
+    roots: BTreeMap<String, usize>,
 }
 
 impl ReplacementProgress {
-    /// Notes which keys a verified applicant has.
-    pub(super) fn hear(&self, Application { node, gossip_keys, .. }: &Application) {
-        let held = &mut self.known.lock().held;
+    /// Returns the number of roots that this leader has given a node during a rotation.
+    pub(super) fn roots_of(&self, node: &str) -> usize {
+        self.known.lock().roots.get(node).copied().unwrap_or(0)
+    }
+
+    /// Notes which keys a verified applicant has, and which roots it gets.
+    pub(super) fn hear(
+        &self,
+        Application { node, gossip_keys, .. }: &Application,
+        table: &TrustTable,
+    ) {
+        let Known { held, roots, .. } = &mut *self.known.lock();
+        let rotating = table.authority().filter(|it| it.roots.is_rotating());
+        roots.extend(rotating.map(|it| (node.clone(), it.roots.all.len())));
         if gossip_keys.is_empty() {
             held.remove(node);
         } else {

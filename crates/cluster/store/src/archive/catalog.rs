@@ -1,6 +1,9 @@
 //! Records of nodes, services and checks (type 0). The original writes one record for each, which also contains the node.
 
+use std::sync::LazyLock;
+
 use hashicorp::{Encode, Form, Reader, Writer, non_empty};
+use memchr::memmem::Finder;
 use model::{CRITICAL, Check, Locality, Node, Registration, SESSION_NAME, Service};
 
 use super::invalid_record::{InvalidRecord, RowError};
@@ -69,10 +72,14 @@ pub(super) fn strip_unmarked(object: &[u8]) -> Option<Vec<u8>> {
 
 /// Spares most records a second decoding.
 fn names_marked_field(object: &[u8]) -> bool {
-    // A node's `Locality` has the same key as a service's.
-    let mut names =
-        <Service as hashicorp::table::Row>::table().marked_keys().chain(MARKED_DEFINITION_FIELDS);
-    names.any(|name| memchr::memmem::find(object, name.as_bytes()).is_some())
+    static NAMES: LazyLock<Vec<Finder<'static>>> = LazyLock::new(|| {
+        // A node's `Locality` has the same key as a service's.
+        let names = <Service as hashicorp::table::Row>::table()
+            .marked_keys()
+            .chain(MARKED_DEFINITION_FIELDS);
+        names.map(|name| Finder::new(name).into_owned()).collect()
+    });
+    NAMES.iter().any(|name| name.find(object).is_some())
 }
 
 /// Like [`encode`], with the name of the node's datacenter.

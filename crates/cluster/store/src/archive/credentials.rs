@@ -27,6 +27,14 @@ pub struct Credentials {
 }
 
 impl Credentials {
+    /// Returns those of a state.
+    pub fn of(view: &View) -> Self {
+        Self {
+            tokens: view.tokens().map(|it| AclToken::clone(it)).collect(),
+            trust: view.trust().clone(),
+        }
+    }
+
     /// Takes a record as [`verify_each`](super::verify_each) passes it.
     pub fn note(&mut self, kind: u8, object: &[u8]) {
         self.tokens.extend(token(kind, object));
@@ -137,6 +145,24 @@ impl Revision {
         }
         out.write_all(&added)?;
         Ok(out.flush()?)
+    }
+
+    /// Returns a state with these changes.
+    pub fn apply(&self, view: &View) -> View {
+        let mut state = view.state().clone();
+        for secret in &self.omitted_tokens {
+            state.acls.remove(&secret.0);
+        }
+        if self.omits_authority {
+            state.trust = TrustTable::default();
+        }
+        if let Some(prefix) = &self.omitted_keys {
+            state.kv.remove_prefix(prefix, |_| {});
+        }
+        if let Some(token) = &self.added_token {
+            state.acls.insert(token.clone());
+        }
+        View::new(0, state)
     }
 
     fn omits(&self, kind: u8, object: &[u8]) -> bool {

@@ -19,6 +19,13 @@ pub struct Header {
     pub follows: Option<Vec<TimelineEnd>>,
 }
 
+impl crate::View {
+    /// Returns the header that a snapshot of this state has.
+    pub fn header(&self) -> Header {
+        Header::of(self.state())
+    }
+}
+
 impl Header {
     pub(super) fn of(state: &State) -> Self {
         let last_index = state.indexes.max(&Table::ALL);

@@ -103,6 +103,32 @@ impl<'a> Item<'a> {
     }
 }
 
+impl View {
+    /// Returns the number of items of each kind that it has.
+    pub fn item_counts(&self) -> std::collections::BTreeMap<&'static str, u64> {
+        let (state, definitions) = (self.state(), &self.state().acl_definitions);
+        let count = |kind| match kind {
+            ItemKind::Node => state.catalog.nodes().count(),
+            ItemKind::Service => state.catalog.services().count(),
+            ItemKind::Check => state.catalog.checks().count(),
+            ItemKind::Key => state.kv.len(),
+            ItemKind::Session => state.sessions.iter().count(),
+            ItemKind::Token => state.acls.iter().count(),
+            ItemKind::Policy => definitions.policies.stored().count(),
+            ItemKind::Role => definitions.roles.stored().count(),
+            ItemKind::AuthMethod => definitions.auth_methods.stored().count(),
+            ItemKind::BindingRule => definitions.binding_rules.stored().count(),
+            ItemKind::Query => state.queries.iter().count(),
+            ItemKind::Coordinate => state.coordinates.iter().count(),
+        };
+        ItemKind::ALL
+            .into_iter()
+            .map(|it| (it.plural(), count(it) as u64))
+            .filter(|it| it.1 > 0)
+            .collect()
+    }
+}
+
 /// Reads the items of records, which it validates like a restore.
 #[derive(Debug, Default)]
 pub struct ItemReader {

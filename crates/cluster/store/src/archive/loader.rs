@@ -12,6 +12,7 @@ use crate::changes::Changes;
 use crate::state::State;
 use crate::tables::Table;
 use crate::tables::catalog::CatalogRows;
+use crate::tables::kv::SortedKeys;
 use crate::tables::lock_delay::LockDelays;
 use crate::view::View;
 use crate::watch::ChangeSet;
@@ -26,6 +27,9 @@ pub struct Loader {
     state: State,
     /// The rows of the catalog, which are added to the state at the end.
     catalog: CatalogRows,
+    /// Whether the state has come whole, with its catalog.
+    is_adopted: bool,
+    keys: SortedKeys,
     rules: RecordValidator,
     /// The number of records and bytes so far, for error messages.
     number: u64,
@@ -39,6 +43,8 @@ impl Loader {
             last_index,
             state: State::default(),
             catalog: CatalogRows::default(),
+            is_adopted: false,
+            keys: SortedKeys::default(),
             rules: RecordValidator::default(),
             number: 0,
             offset: 0,
@@ -51,6 +57,11 @@ impl Loader {
         loader.state.finished = header.finished;
         loader.state.follow(&header.follows.unwrap_or_default());
         loader
+    }
+
+    /// Takes a whole state in place of its records.
+    pub(crate) fn adopt(&mut self, state: State) {
+        (self.state, self.is_adopted) = (state, true);
     }
 
     /// Loads one record.
@@ -109,12 +120,15 @@ impl Loader {
     }
 
     fn insert(&mut self, record: Record<'_>) {
-        let Self { state, last_index, .. } = self;
+        let Self { state, last_index, keys, .. } = self;
+        if !matches!(record, Record::Kv(_)) {
+            keys.flush(&mut state.kv);
+        }
         match record {
             Record::Register(registration) => self.register(registration),
             Record::Kv(entry) => {
                 state.indexes.raise(Table::Kvs, entry.modify_index);
-                state.kv.insert(KvEntry::new(&entry));
+                keys.push(&mut state.kv, KvEntry::new(&entry));
             }
             Record::ReplicatedKey(key) => state.kv_replicas.insert_key(key),
             Record::Session(session) => {
@@ -215,9 +229,12 @@ impl Loader {
     }
 
     /// Returns the loaded state, without a log position.
-    pub(crate) fn finish(self) -> State {
+    pub(crate) fn finish(mut self) -> State {
         let mut state = self.state;
-        state.catalog = self.catalog.build();
+        self.keys.flush(&mut state.kv);
+        if !self.is_adopted {
+            state.catalog = self.catalog.build();
+        }
         // Critical checks may have destroyed sessions while loading. There is no clock here, so this causes no lock-delay.
         state.lock_delays = LockDelays::default();
         // The restore's index wakes all blocking queries, so changes during loading are not needed.

@@ -1,8 +1,10 @@
 //! Fingerprints of the objects in an archive: compact enough to hold those of two archives with a million objects each in memory.
+//!
+//! They are cryptographic: notes store their sum, and a client could otherwise hide one key behind another.
 
 use std::cmp::Reverse;
 
-use sha2::{Digest as _, Sha256};
+use wire::sha256::Hasher;
 
 use crate::archive::{Item, ItemKind};
 
@@ -51,16 +53,21 @@ pub fn content_hash(item: Item<'_>) -> u128 {
     truncated(hash_of_content(hash_of_key(item), item))
 }
 
-fn hash_of_key(item: Item<'_>) -> Sha256 {
-    Sha256::new().chain_update(item.kind.plural()).chain_update([0]).chain_update(item.identity)
+fn hash_of_key(item: Item<'_>) -> Hasher {
+    extended(Hasher::default(), &[item.kind.plural().as_bytes(), &[0], item.identity])
 }
 
-fn hash_of_content(of_key: Sha256, item: Item<'_>) -> Sha256 {
-    of_key.chain_update((item.identity.len() as u64).to_be_bytes()).chain_update(item.content)
+fn hash_of_content(of_key: Hasher, item: Item<'_>) -> Hasher {
+    extended(of_key, &[&(item.identity.len() as u64).to_be_bytes(), item.content])
 }
 
-fn truncated(hash: Sha256) -> u128 {
-    let whole: [u8; 32] = hash.finalize().into();
+fn extended(mut hash: Hasher, parts: &[&[u8]]) -> Hasher {
+    parts.iter().for_each(|it| hash.update(it));
+    hash
+}
+
+fn truncated(hash: Hasher) -> u128 {
+    let whole = hash.finish();
     let mut first = [0; 16];
     first.copy_from_slice(&whole[..16]);
     u128::from_be_bytes(first)

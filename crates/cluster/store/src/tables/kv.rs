@@ -12,7 +12,7 @@ use crate::digest::{RowSum, hash_entry};
 use crate::state::State;
 use crate::tables::Table;
 use crate::tables::op_error::KeyError;
-use crate::tables::rows::Rows;
+use crate::tables::rows::{LEAF_MAX, Rows};
 
 use reads::read_in_txn;
 pub(crate) use reads::read_only_txn;
@@ -61,7 +61,7 @@ impl Kv {
     }
 
     /// Removes the entries with a key prefix, and passes each of them to `removed`.
-    fn remove_prefix(&mut self, prefix: &[u8], mut removed: impl FnMut(&KvEntry)) {
+    pub(crate) fn remove_prefix(&mut self, prefix: &[u8], mut removed: impl FnMut(&KvEntry)) {
         self.rows.remove_prefix(prefix, |entry| {
             self.sum.subtract(hash_entry(entry));
             if let Some(session) = entry.session() {
@@ -102,6 +102,34 @@ impl Kv {
             .range((session, Text::default())..)
             .take_while(move |(id, _)| *id == session)
             .map(|(_, key)| key)
+    }
+}
+
+/// Loads the keys of a snapshot or a checkpoint, a leaf at a time where they are in order.
+#[derive(Debug, Default)]
+pub(crate) struct SortedKeys(Vec<KvEntry>);
+
+impl SortedKeys {
+    /// Takes an entry, which is in the table after [`Self::flush`] at the latest.
+    pub(crate) fn push(&mut self, kv: &mut Kv, entry: KvEntry) {
+        self.0.reserve_exact(LEAF_MAX - self.0.len());
+        self.0.push(entry);
+        if self.0.len() == LEAF_MAX {
+            self.flush(kv);
+        }
+    }
+
+    pub(crate) fn flush(&mut self, kv: &mut Kv) {
+        let entries = std::mem::take(&mut self.0);
+        if entries.len() == LEAF_MAX
+            && entries.iter().all(|it| it.session().is_none())
+            && kv.rows.can_append(&entries)
+        {
+            entries.iter().for_each(|it| kv.sum.add(hash_entry(it)));
+            kv.rows.append(entries);
+        } else {
+            entries.into_iter().for_each(|it| drop(kv.insert(it)));
+        }
     }
 }
 
@@ -370,5 +398,29 @@ fn condition_error(op: &KvOp) -> KeyError {
         | KvVerb::CheckSession(_)
         | KvVerb::GetOrEmpty
         | KvVerb::CheckNotExists => KeyError::NotWritten(key),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn keys_that_are_loaded_in_bulk_give_the_same_table(steps in proptest::collection::vec(-1i32..60, 0..200)) {
+            let (mut bulk, mut single, mut keys, mut number) = (Kv::default(), Kv::default(), SortedKeys::default(), 9999);
+            for (modify_index, step) in (1..).zip(steps) {
+                number += if step < 0 { -300 } else { step };
+                let (key, session) = (number.to_string(), (step == 7).then(Uuid::max));
+                let entry = KvEntry::new(&KvParts { key: key.as_bytes(), session, modify_index, ..KvParts::default() });
+                keys.push(&mut bulk, entry.clone());
+                single.insert(entry);
+            }
+            keys.flush(&mut bulk);
+            prop_assert!(bulk.iter().eq(single.iter()) && single.iter().all(|it| bulk.get(it.key()) == Some(it)));
+            prop_assert_eq!((bulk.len(), bulk.sum, bulk.locked), (single.len(), single.sum, single.locked));
+        }
     }
 }

@@ -12,7 +12,7 @@ use imbl::OrdMap;
 use model::{KvEntry, Text};
 
 /// The maximum length of a leaf. Longer leaves cost more to copy on write, shorter ones need more separators.
-const LEAF_MAX: usize = 16;
+pub(super) const LEAF_MAX: usize = 16;
 
 /// The length below which a leaf is merged with the next one, if both fit into one leaf.
 const LEAF_MIN: usize = LEAF_MAX / 4;
@@ -85,6 +85,19 @@ impl<E: Keyed> Rows<E> {
                 None
             }
         }
+    }
+
+    /// Returns whether entries can become a last leaf: they are in order, and follow all others.
+    pub(super) fn can_append(&self, entries: &[E]) -> bool {
+        let last = self.leaves.get_max().and_then(|(_, leaf)| leaf.last());
+        last.into_iter().chain(entries).is_sorted_by(|one, next| one.key() < next.key())
+    }
+
+    /// Adds a leaf for which [`Self::can_append`] holds, without a search for each entry.
+    pub(super) fn append(&mut self, entries: Vec<E>) {
+        let last = self.leaves.get_max().map_or(&[][..], |(_, leaf)| &leaf[..]);
+        self.len += entries.len();
+        self.leaves.insert(separator_between(last, &entries), Arc::new(entries));
     }
 
     /// Removes an entry.

@@ -120,6 +120,12 @@ impl Machine {
         Directory::of(&self.data_dir).load().context("Error reading the agent's identity")
     }
 
+    /// Returns whether an agent uses the data directory.
+    pub(super) fn is_running(&self) -> bool {
+        fs::File::open(&self.data_dir)
+            .is_ok_and(|it| matches!(it.try_lock_shared(), Err(fs::TryLockError::WouldBlock)))
+    }
+
     /// Returns the text of the file.
     fn text(&self, Role { is_server, addresses, stores }: &Role) -> String {
         // JSON is HCL too, apart from the templates in its texts.
@@ -129,6 +135,12 @@ impl Machine {
         let mut text = format!("{HEADER}\nserver = {is_server}\n");
         for (key, given) in [("node_name", &self.node), ("bind_addr", &self.bind)] {
             text.extend(given.as_deref().map(|it| format!("{key} = {}\n", value(it.into()))));
+        }
+        let is_chosen = |file: &PathBuf| {
+            fs::read(file).is_ok_and(|it| String::from_utf8_lossy(&it).contains("dual_stack"))
+        };
+        if !self.other_files().iter().any(is_chosen) {
+            text += "\n# Open ports listen on IPv4 and IPv6.\ndual_stack = true\n";
         }
         if !addresses.is_empty() {
             text += &format!(
@@ -184,9 +196,13 @@ impl Machine {
             self.config_dir.display()
         );
         ensure!(
-            !fs::File::open(&self.data_dir)
-                .is_ok_and(|it| matches!(it.try_lock_shared(), Err(fs::TryLockError::WouldBlock))),
+            !self.is_running(),
             "Error: an agent is using {}; stop it with 'systemctl stop consul', and repeat this command",
+            self.data_dir.display()
+        );
+        ensure!(
+            !daemon::run::has_log(&self.data_dir),
+            "Error: {} has the data of another cluster; move its contents away, and repeat this command",
             self.data_dir.display()
         );
         // An agent has this listener as soon as it has a certificate.
@@ -208,7 +224,7 @@ impl Machine {
     pub(super) fn show(&self, role: &Role, console: &mut Console<'_>) -> Status {
         let path = self.config_dir.join(FILE);
         console.println(format_args!(
-            "The checks have passed. {} would be:\n\n{}",
+            "The checks of this machine have passed. {} would be:\n\n{}",
             path.display(),
             self.text(role)
         ));
@@ -239,13 +255,27 @@ impl Machine {
         self.hand_over(&self.data_dir)
     }
 
-    pub(super) fn prepare_stores(&self, stores: &[String]) -> Result<()> {
+    pub(super) fn prepare_stores(
+        &self,
+        stores: &[String],
+        console: &mut Console<'_>,
+    ) -> Result<()> {
         for store in stores.iter().map(Path::new).filter(|it| it.is_absolute()) {
             ensure!(
                 !store.starts_with(&self.data_dir),
                 "Error: {} is inside the data directory, and would be lost with it",
                 store.display()
             );
+            if !store.exists() {
+                let shown = store.display();
+                ensure!(
+                    store.parent().is_some_and(Path::is_dir),
+                    "Error: the directory above {shown} is missing; is it mounted?"
+                );
+                console.eprintln(format_args!(
+                    "Warning: creating {shown}; all servers must share it, and it must outlive them"
+                ));
+            }
             // A share may refuse root. The test of a write tells whether that matters.
             let _ = self.hand_over(store);
         }
@@ -306,9 +336,9 @@ impl Machine {
         if fs::read(&path).is_ok_and(|it| it == text.as_bytes()) {
             return Ok(());
         }
-        let work = || {
+        let mut work = || {
             DirBuilder::new().recursive(true).mode(0o755).create(&self.config_dir)?;
-            secrets::keep_numbered(&path)?;
+            secrets::keep_numbered(&path, console)?;
             replace(&path, text.as_bytes(), Readers::Owner)?;
             fs::set_permissions(&path, std::os::unix::fs::PermissionsExt::from_mode(0o644))
         };
@@ -319,12 +349,6 @@ impl Machine {
         if !role.stores.is_empty() {
             console
                 .println(format_args!("It allows this server to use {}", role.stores.join(", ")));
-        }
-        for store in role.stores.iter().filter(|it| it.starts_with('/') && !Path::new(it).is_dir())
-        {
-            console.eprintln(format_args!(
-                "Warning: {store} is missing; mount it, or the backup fails"
-            ));
         }
         Ok(())
     }
@@ -439,10 +463,7 @@ impl Child {
                     "Error: no server has admitted this machine; mend that, and repeat this command"
                 )
             })??;
-            ensure!(
-                status.success(),
-                "The service was not started. Mend that, and repeat this command"
-            );
+            ensure!(status.success(), "Mend that, and repeat this command");
             Ok(())
         })
     }

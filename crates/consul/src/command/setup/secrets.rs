@@ -17,7 +17,7 @@ use crate::console::Console;
 
 pub(super) const RECOVERY_KEY: &str = "recovery.key";
 pub(super) const SERVER_TOKEN: &str = "server.token";
-const ADMIN_FILE: &str = "admin.env";
+pub(super) const ADMIN_FILE: &str = "admin.env";
 
 /// How long the token for the other servers lasts.
 const TOKEN_TTL_MS: u64 = 3_600_000;
@@ -29,13 +29,15 @@ pub(super) fn caller(console: &Console<'_>) -> Option<(u32, u32)> {
 }
 
 /// Gives an existing file a name such as `admin.env.~1~`.
-pub(super) fn keep_numbered(path: &Path) -> io::Result<()> {
+pub(super) fn keep_numbered(path: &Path, console: &mut Console<'_>) -> io::Result<()> {
     if path.symlink_metadata().is_err_and(|it| it.kind() == ErrorKind::NotFound) {
         return Ok(());
     }
     let mut names = (1..u32::MAX).map(|number| path.with_added_extension(format!("~{number}~")));
     let free = names.find(|it| it.symlink_metadata().is_err()).ok_or(ErrorKind::AlreadyExists)?;
-    fs::rename(path, free)
+    fs::rename(path, &free)?;
+    console.println(format_args!("Renamed the existing {} to {}", path.display(), free.display()));
+    Ok(())
 }
 
 /// Writes a file that only the caller can read, and syncs it. It overwrites nothing.
@@ -43,13 +45,13 @@ pub(super) fn leave(name: &str, text: &str, console: &mut Console<'_>) -> Result
     if fs::read(name).is_ok_and(|it| it == text.as_bytes()) {
         return Ok(());
     }
-    let write = || {
+    let mut write = || {
         let mut file = tempfile::NamedTempFile::new_in(".")?;
         if let Some((user, group)) = caller(console) {
             std::os::unix::fs::fchown(file.as_file(), Some(user), Some(group))?;
         }
         file.write_all(text.as_bytes()).and_then(|()| file.as_file().sync_all())?;
-        keep_numbered(Path::new(name))?;
+        keep_numbered(Path::new(name), console)?;
         file.persist_noclobber(name)?;
         File::open(".")?.sync_all()
     };

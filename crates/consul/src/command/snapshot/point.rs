@@ -2,7 +2,6 @@
 
 use std::fs::File;
 use std::io::{self, BufWriter, Seek};
-use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow};
 use backup::Depth;
@@ -17,6 +16,7 @@ use snapshots::seal::DecryptionError;
 
 use super::{printable, source, stores, timelines};
 use crate::command::http;
+use crate::command::progress::ProgressMeter;
 use crate::console::Console;
 use crate::flags::{Flag, Parsed, flags};
 
@@ -266,7 +266,7 @@ fn read_listed<T>(
         timeline: timeline.as_deref(),
         identities: identities.as_ref(),
     };
-    let mut reporter = Reporter::new(console);
+    let mut reporter = Reporter { console, progress: None };
     let done = http::block_on(async { Ok(work(source, &mut |it| reporter.report(it)).await) })?;
     done.map_err(|error| {
         let message = format!("Error: {}", printable(&error.to_string()));
@@ -308,29 +308,26 @@ fn most_recent_store(
     Ok(chosen)
 }
 
-/// Prints warnings at once, and a line of progress now and then.
+/// Prints warnings at once, and the progress of the current phase.
 struct Reporter<'a, 'c> {
     console: &'a mut Console<'c>,
-    due: Instant,
+    progress: Option<ProgressMeter>,
 }
 
-impl<'a, 'c> Reporter<'a, 'c> {
-    fn new(console: &'a mut Console<'c>) -> Self {
-        Self { console, due: Instant::now() + Duration::from_secs(2) }
-    }
-
+impl Reporter<'_, '_> {
     fn report(&mut self, event: Event) {
-        let line = match event {
+        let (phase, done, total) = match event {
             Event::Warning(text) => {
+                self.progress = None;
                 return self.console.eprintln(format_args!("Warning: {}", printable(&text)));
             }
-            _ if Instant::now() < self.due => return,
-            Event::Loading(name, percent) => format!("Loading {name}: {percent}%"),
-            Event::Reading(index, last) => format!("Reading changes: index {index} of {last}"),
+            Event::Loading(_, percent) => ("Loading the snapshot, in percent", percent, 100),
+            Event::Reading(index, last) => ("Reading changes, by index", index, last),
         };
-        self.console.eprintln(line);
-        let pause = if self.console.stderr_is_terminal { 2 } else { 10 };
-        self.due = Instant::now() + Duration::from_secs(pause);
+        self.progress.take_if(|it| !it.is_of(phase));
+        self.progress
+            .get_or_insert_with(|| ProgressMeter::plain(phase, total, self.console))
+            .reach(done);
     }
 }
 

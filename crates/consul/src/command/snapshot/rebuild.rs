@@ -3,14 +3,13 @@
 mod state;
 
 use std::fs::File;
-use std::io::{self, BufWriter};
+use std::io;
 use std::path::Path;
 
 use anyhow::{Result, anyhow, bail};
 use backup::history::At;
 use backup::much_larger;
 use backup::stores::StoreSettings;
-use config::reason;
 use daemon::run::Fetched;
 use model::history::RecordId;
 
@@ -29,6 +28,8 @@ pub(super) struct Chosen {
     pub(super) point: Option<(RecordId, String)>,
     /// The store that it is from.
     pub(super) store: Option<StoreSettings>,
+    /// Whether a warning has said that later writes may exist.
+    has_doubts: bool,
 }
 
 /// The server that is to take the place of a lost cluster.
@@ -49,9 +50,11 @@ pub(in crate::command) fn fetch_for_agent(
 ) -> Result<Fetched> {
     flags.extend(["--".to_owned(), backup.to_owned()]);
     let parsed = RESTORE.parse(&flags).map_err(|_| anyhow!("invalid -restore {backup:?}"))?;
-    let Chosen { fetched, point, .. } = fetch(Some(backup), successor, &parsed, to, console)?;
+    let Chosen { fetched, point, has_doubts, .. } =
+        fetch(Some(backup), successor, &parsed, to, console)?;
     if let Some((_, description)) = point {
         let why = match point::is_latest(&parsed) {
+            _ if has_doubts => "The backup may have a later state, as the warnings above say",
             true => "That is the newest state of the backup",
             false => "That is the chosen point; the authority is the newest one",
         };
@@ -61,7 +64,7 @@ pub(in crate::command) fn fetch_for_agent(
     Ok(fetched)
 }
 
-/// Writes a decrypted snapshot into a file: the one that `backup` names, or the state of that store at `-at` or else its
+/// Decrypts the snapshot that `backup` names into a file, or builds the state of that store at `-at` or else its
 /// newest. Without `backup`, the flags name the stores.
 pub(super) fn fetch(
     backup: Option<&str>,
@@ -83,7 +86,8 @@ pub(super) fn fetch(
     let timelines = store.map(|it| it.timelines(console)).transpose()?.unwrap_or_default();
     let (store, at) = (store.map(|it| it.settings.clone()), at.unwrap_or(At::Latest));
     if !timelines.all.is_empty() || (at != At::Latest && !is_file) {
-        let (mut rebuild, snapshots) = (Rebuild { parsed, console, successor }, listings.iter());
+        let (mut rebuild, snapshots) =
+            (Rebuild { parsed, console, successor, has_doubts: false }, listings.iter());
         let (built, fetched) = rebuild.build(backup, at, timelines)?;
         let larger = snapshots.filter_map(|it| much_larger(&it.survey.snapshots, &built.view));
         for index in larger.filter_map(|it| Some(it.summary()?.index)).filter(|_| at == At::Latest)
@@ -93,9 +97,9 @@ pub(super) fn fetch(
                  rebuild with -at={index}"
             ));
         }
-        let written = built.write_for_restore(point::now_ms(), BufWriter::new(to));
-        written.map_err(|error| anyhow!("Error writing snapshot file: {}", reason(&error)))?;
-        return Ok(Chosen { fetched, point: Some((built.point, point::describe(&built))), store });
+        let fetched = Fetched { built: Some(built.for_restore(point::now_ms())), ..fetched };
+        let point = Some((built.point, point::describe(&built)));
+        return Ok(Chosen { fetched, point, store, has_doubts: rebuild.has_doubts });
     }
     if at != At::Latest {
         bail!("Error: -at needs a store, but {} is one snapshot", backup.unwrap_or_default());
@@ -122,7 +126,7 @@ pub(super) fn fetch(
         });
     }
     let fetched = Fetched { rank: timelines.highest_rank, ..Fetched::default() };
-    Ok(Chosen { fetched, point: None, store })
+    Ok(Chosen { fetched, point: None, store, has_doubts: false })
 }
 
 fn copy_snapshot(

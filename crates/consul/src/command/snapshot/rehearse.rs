@@ -135,25 +135,31 @@ fn record(
 fn run(backup: Option<&str>, parsed: &Parsed, console: &mut Console<'_>) -> Result<Report> {
     let (started, mut used) = (Instant::now(), None);
     let rehearsed = daemon::run::rehearse(&mut |file: &mut File| {
-        let Chosen { fetched, point, store } = rebuild::fetch(backup, None, parsed, file, console)?;
-        used = Some((file.try_clone()?, point, store));
+        let Chosen { fetched, point, store, .. } =
+            rebuild::fetch(backup, None, parsed, file, console)?;
+        let counts = fetched.built.as_ref().map(|(view, _)| view.item_counts());
+        used = Some((file.try_clone()?, point.zip(counts), store));
         Ok(fetched)
     })?;
     let duration = started.elapsed();
-    let (mut file, point, store) = used.context("Error: nothing was restored")?;
-    file.rewind()?;
-    let contents = snapshots::digest(BufReader::new(file));
-    let contents = contents.map_err(|error| anyhow!("Error counting the contents: {error}"))?;
-    let (point, description) = point.unwrap_or_else(|| {
-        // The id of a snapshot is its term, its index and its time.
-        let time_ms = contents.meta.id.rsplit('-').next().and_then(|it| it.parse().ok());
-        let point = RecordId { index: contents.meta.index, time_ms: time_ms.unwrap_or(0) };
-        (point, format!("the snapshot of index {}", point.index))
-    });
+    let (mut file, built, store) = used.context("Error: nothing was restored")?;
+    let ((point, description), counts) = match built {
+        Some(built) => built,
+        None => {
+            file.rewind()?;
+            let contents = snapshots::digest(BufReader::new(file));
+            let contents =
+                contents.map_err(|error| anyhow!("Error counting the contents: {error}"))?;
+            // The id of a snapshot is its term, its index and its time.
+            let time_ms = contents.meta.id.rsplit('-').next().and_then(|it| it.parse().ok());
+            let point = RecordId { index: contents.meta.index, time_ms: time_ms.unwrap_or(0) };
+            ((point, format!("the snapshot of index {}", point.index)), contents.digest.counts)
+        }
+    };
     let store = store
         .map(|it| stores::open(&it, console).map(|store| (it, store.describe())))
         .transpose()?;
-    Ok(Report { store, point, description, counts: contents.digest.counts, duration, rehearsed })
+    Ok(Report { store, point, description, counts, duration, rehearsed })
 }
 
 impl Report {

@@ -114,7 +114,10 @@ fn print(status: &BackupStatus, console: &mut Console<'_>) {
         let (at, point) = (time(&it.time), time(&it.point_time));
         let (index, store) = (it.point_index, &it.store);
         match &it.failure {
-            None => format!("{at}, index {index} of {point} from {store}, in {}", it.duration),
+            None => format!(
+                "{at}, index {index} of {point} from {store}; a rebuild would need {}",
+                it.duration
+            ),
             Some(why) => format!("{at}, FAILED from {store}: {why}"),
         }
     });

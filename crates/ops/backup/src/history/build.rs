@@ -89,22 +89,27 @@ impl Built {
     pub fn write(&self, output: impl Write) -> io::Result<()> {
         let end = TimelineEnd { timeline: self.timeline, index: self.point.index };
         let end = self.view.timeline_ends().map(|_| end);
-        self.write_at(self.point.index, end.as_slice(), output)
+        self.write_as((self.view.following(end.as_slice()), self.point.index), output)
     }
 
-    /// Writes a snapshot whose restore raises the cluster's index far above all that the store has seen, and above
-    /// those of an earlier restore from it. `now_ms` is the time in milliseconds since 1970.
+    /// Returns the state for a restore, and an index far above all that the store has seen, and above those of an earlier
+    /// restore from it. `now_ms` is the time in milliseconds since 1970.
+    pub fn for_restore(&self, now_ms: u64) -> (View, Index) {
+        let outage_ms = now_ms.saturating_sub(self.saved_ms).min(OUTAGE_MAX_MS);
+        let margin = INDEX_MARGIN + outage_ms * INDEXES_PER_MS;
+        (self.view.following(&self.ends), self.highest_index.saturating_add(margin))
+    }
+
+    /// Writes the result of [`Self::for_restore`] as a snapshot.
     ///
     /// # Errors
     /// The errors of `output`.
     pub fn write_for_restore(&self, now_ms: u64, output: impl Write) -> io::Result<()> {
-        let outage_ms = now_ms.saturating_sub(self.saved_ms).min(OUTAGE_MAX_MS);
-        let margin = INDEX_MARGIN + outage_ms * INDEXES_PER_MS;
-        self.write_at(self.highest_index.saturating_add(margin), &self.ends, output)
+        self.write_as(self.for_restore(now_ms), output)
     }
 
-    fn write_at(&self, index: Index, ends: &[TimelineEnd], output: impl Write) -> io::Result<()> {
-        let (view, time_ms) = (self.view.following(ends), self.point.time_ms);
+    fn write_as(&self, (view, index): (View, Index), output: impl Write) -> io::Result<()> {
+        let time_ms = self.point.time_ms;
         let size = i64::try_from(store::archive::size(&view)).map_err(io::Error::other)?;
         let id = format!("{}-{index}-{time_ms}", self.meta.term);
         let meta = Meta { id, index, size, ..self.meta.clone() };

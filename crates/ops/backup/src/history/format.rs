@@ -10,8 +10,8 @@ use bytes::Bytes;
 use flate2::Compression;
 use flate2::read::DeflateDecoder;
 use flate2::write::DeflateEncoder;
-use sha2::{Digest, Sha256};
 use uuid::Uuid;
+use wire::sha256::Hasher;
 
 use super::ChangeName;
 use snapshots::seal::{DecryptionError, Identities, Recipient, Sealer, SnapshotReader};
@@ -81,7 +81,7 @@ pub struct ChangeWriter {
     block: Vec<u8>,
     /// Finished bytes that were not returned yet.
     output: Vec<u8>,
-    hash: Sha256,
+    hash: Hasher,
     sealer: Option<Sealer>,
 }
 
@@ -97,7 +97,7 @@ impl ChangeWriter {
         }
         let sealer = name.encrypted.then(|| Sealer::new(recipients)).transpose()?;
         let mut writer =
-            Self { block: Vec::new(), output: Vec::new(), hash: Sha256::new(), sealer };
+            Self { block: Vec::new(), output: Vec::new(), hash: Hasher::default(), sealer };
         writer.put(MAGIC);
         writer.put(&[VERSION, DEFLATE]);
         writer.put(name.timeline.as_bytes());
@@ -150,7 +150,7 @@ impl ChangeWriter {
     fn put_block(&mut self, compressed: &[u8]) -> io::Result<()> {
         self.put(&block_size(compressed)?.to_be_bytes());
         self.put(compressed);
-        let sum = self.hash.clone().finalize();
+        let sum = self.hash.clone().finish();
         self.put(&sum);
         Ok(())
     }
@@ -176,7 +176,7 @@ fn block_size(block: &[u8]) -> io::Result<u32> {
 /// Reads a change object block by block, and decrypts it if it is encrypted.
 pub struct ChangeReader<R: Read> {
     input: SnapshotReader<R>,
-    hash: Sha256,
+    hash: Hasher,
     has_ended: bool,
 }
 
@@ -192,7 +192,7 @@ impl<R: Read> ChangeReader<R> {
     ) -> Result<Self, ObjectError> {
         let input = SnapshotReader::new(input, identities)?;
         let encrypted = input.is_encrypted();
-        let mut reader = Self { input, hash: Sha256::new(), has_ended: false };
+        let mut reader = Self { input, hash: Hasher::default(), has_ended: false };
         if reader.array()? != *MAGIC {
             return Err(ObjectError::Foreign);
         }
@@ -228,7 +228,7 @@ impl<R: Read> ChangeReader<R> {
         let mut compressed = Vec::new();
         self.input.by_ref().take(size.into()).read_to_end(&mut compressed)?;
         self.hash.update(&compressed);
-        let expected: [u8; 32] = self.hash.clone().finalize().into();
+        let expected: [u8; 32] = self.hash.clone().finish();
         if self.array()? != expected {
             return Err(ObjectError::Damaged);
         }
@@ -245,7 +245,7 @@ impl<R: Read> ChangeReader<R> {
     fn array<const N: usize>(&mut self) -> Result<[u8; N], ObjectError> {
         let mut bytes = [0; N];
         self.input.read_exact(&mut bytes)?;
-        self.hash.update(bytes);
+        self.hash.update(&bytes);
         Ok(bytes)
     }
 }

@@ -272,11 +272,16 @@ impl Timelines {
         known.any(|it| it.index > end.index || (it.index == end.index && own.id != end.timeline))
     }
 
-    /// Returns the end of another store, if this one neither has nor follows it.
+    /// Returns the newest end in another store that this one neither has nor follows. Of the timelines that this one lacks,
+    /// only the last counts, since rotation may have removed the others here.
     pub fn lacks(&self, other: &Self) -> Option<TimelineEnd> {
-        let end = other.all.last()?.end();
-        let known = self.all.iter().flat_map(|it| it.follows.iter().copied().chain([it.end()]));
-        known.filter(|it| it.timeline == end.timeline).all(|it| it.index < end.index).then_some(end)
+        let is_lacking = |end: &TimelineEnd| {
+            let known = self.all.iter().flat_map(|it| it.follows.iter().copied().chain([it.end()]));
+            known.filter(|it| it.timeline == end.timeline).all(|it| it.index < end.index)
+        };
+        let has_begun = |it: &&StoredTimeline| self.get(it.id).is_some();
+        let ends = other.all.last().into_iter().chain(other.all.iter().rev().filter(has_begun));
+        ends.map(StoredTimeline::end).find(is_lacking)
     }
 
     /// Returns the timeline with this id.

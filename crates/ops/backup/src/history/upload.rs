@@ -4,7 +4,7 @@ use std::io;
 
 use bytes::Bytes;
 use futures::TryStreamExt;
-use sha2::{Digest, Sha256};
+use wire::sha256::Hasher;
 
 use super::{ChangeName, ChangeWriter};
 use crate::stores::{Store, StoreError, Upload};
@@ -23,7 +23,7 @@ struct Sink {
     name: ChangeName,
     upload: Box<dyn Upload>,
     size: u64,
-    hash: Sha256,
+    hash: Hasher,
 }
 
 impl Sink {
@@ -51,7 +51,7 @@ impl ChangeUpload {
         let writer =
             ChangeWriter::new(name, recipients).map_err(|error| failed("write", name, error))?;
         let upload = store.begin_changes(name).await?;
-        Ok(Self { writer, sink: Sink { name, upload, size: 0, hash: Sha256::new() } })
+        Ok(Self { writer, sink: Sink { name, upload, size: 0, hash: Hasher::default() } })
     }
 
     /// Stores an object whose records are at hand.
@@ -92,7 +92,7 @@ impl ChangeUpload {
         }
         let Sink { name, upload, size, hash } = sink;
         upload.publish().await?;
-        Ok(Written { name, size, sha256: hash.finalize().into() })
+        Ok(Written { name, size, sha256: hash.finish() })
     }
 
     /// Cancels the upload and removes what was written, if possible.
@@ -119,11 +119,11 @@ impl Written {
     pub async fn read_back(&self, store: &dyn Store) -> Result<(), StoreError> {
         let failed = |error| failed("verify", self.name, error);
         let mut content = store.get_changes(self.name).await?;
-        let mut hash = Sha256::new();
+        let mut hash = Hasher::default();
         while let Some(piece) = content.try_next().await.map_err(failed)? {
             hash.update(&piece);
         }
-        if <[u8; 32]>::from(hash.finalize()) == self.sha256 {
+        if hash.finish() == self.sha256 {
             Ok(())
         } else {
             Err(failed(io::Error::other("the store returns other bytes than were sent")))

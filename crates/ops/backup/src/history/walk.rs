@@ -17,8 +17,10 @@ use super::{ChangeName, ChangeReader, ObjectError, StoredTimeline};
 use crate::stores::{Content, Store, StoreError, StoredChanges};
 use snapshots::seal::Identities;
 
-/// The number of objects that are downloaded at once.
-const DOWNLOADS: usize = 16;
+/// The number of objects that are downloaded at once. Half an hour of them then waits for 29 round trips.
+const DOWNLOADS: usize = 64;
+/// The size from which an object is decrypted and inflated on a second thread.
+const READ_AHEAD_MIN: u64 = 256 << 10;
 /// The objects of a batch are downloaded before any is read, so that no connection waits for the CPU.
 const BATCH_OBJECTS: usize = 256;
 const BATCH_BYTES: u64 = 32 << 20;
@@ -206,7 +208,7 @@ impl<'a> Walk<'a> {
             let copies: Vec<_> = copies.buffered(DOWNLOADS).collect().await;
             for (at, copy) in copies.into_iter().enumerate() {
                 let (name, next) = (plan[at].name, plan.get(at + 1).map(|it| it.name.after));
-                match copy.and_then(|copy| self.read((name, next), copy, upto, each)) {
+                match copy.and_then(|copy| self.read((plan[at], next), copy, upto, each)) {
                     Ok(flow) => flow?,
                     Err(fault) => {
                         self.objects.retain(|object| object.name != name);
@@ -223,15 +225,33 @@ impl<'a> Walk<'a> {
     /// Reads an object up to the index at which the next one begins. The rest may be of another history.
     fn read(
         &mut self,
-        (name, next): (ChangeName, Option<Index>),
+        (StoredChanges { name, size, .. }, next): (StoredChanges, Option<Index>),
         copy: SpooledTempFile,
         upto: Index,
         each: &mut impl FnMut(Record) -> ControlFlow<()>,
     ) -> Result<ControlFlow<()>, Fault> {
         let mut reader = ChangeReader::new(name, copy, self.identities)?;
+        let mut blocks = std::iter::from_fn(move || reader.next_block().transpose());
+        if size < READ_AHEAD_MIN {
+            return self.read_blocks((name, next), &mut blocks, upto, each);
+        }
+        std::thread::scope(|scope| {
+            let (sender, ahead) = std::sync::mpsc::sync_channel(2);
+            scope.spawn(move || blocks.any(|it| it.is_err() | sender.send(it).is_err()));
+            self.read_blocks((name, next), &mut ahead.into_iter(), upto, each)
+        })
+    }
+
+    fn read_blocks(
+        &mut self,
+        (name, next): (ChangeName, Option<Index>),
+        blocks: &mut dyn Iterator<Item = Result<Vec<u8>, ObjectError>>,
+        upto: Index,
+        each: &mut impl FnMut(Record) -> ControlFlow<()>,
+    ) -> Result<ControlFlow<()>, Fault> {
         let mut open = None;
-        while let Some(block) = reader.next_block()? {
-            for part in store::history::decode(&block) {
+        for block in blocks {
+            for part in store::history::decode(&block?) {
                 let part = part.map_err(|_| Fault::Malformed)?;
                 if part.timeline != name.timeline
                     || part.index <= name.after

@@ -38,7 +38,7 @@ fn now_ms() -> u64 {
 }
 
 /// Returns whether a data directory without an identity has a log with an entry, or one that can't be read.
-pub(super) fn has_log(dir: &Path) -> bool {
+pub fn has_log(dir: &Path) -> bool {
     let log = std::fs::read_dir(dir.join(super::node::LOG_DIR));
     log.is_ok_and(|mut files| files.next().is_some())
         && !staging::has_partial_log(dir)

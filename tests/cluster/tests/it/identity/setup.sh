@@ -46,6 +46,7 @@ echo mine > admin.env
 interrupted 'store recovery.key s1 s1/identity s1.d/setup.hcl server.token' init -backup="$PWD/store" "${servers[@]}"
 prints '^mine$' cat admin.env.~1~
 [ "$(stat -c %a admin.env recovery.key server.token | sort -u)" = 600 ]
+fails 'without the store' consul setup init "${flags[@]}" -backup="$PWD/other"
 fails '' grep -q init s1.d/setup.hcl
 # shellcheck disable=SC1091
 . ./admin.env
@@ -78,6 +79,7 @@ place s1 1
 fails 'has the backup of a cluster' consul setup init "${flags[@]}" -backup="$PWD/store" "${servers[@]}"
 fails 'encrypted' consul setup restore "${flags[@]}" store
 interrupted 's1/scratch s1/rebuilding/raft s1/rebuilt s1.d/setup.hcl' restore -identity=recovery.key store
+fails 'has not restored' consul setup restore "${flags[@]}" -identity=recovery.key -at=9 store
 boot s1
 eventually prints '^yes$' at 5 consul kv get kept
 for number in 2 3; do
@@ -87,3 +89,6 @@ for number in 2 3; do
 done
 eventually voters 3
 eventually consul snapshot status
+crash s1
+place s1 1
+fails 'has run since' consul setup restore "${flags[@]}" -identity=recovery.key store

@@ -97,15 +97,15 @@ async fn a_rebuild_knows_a_dead_first_token_and_a_clone_has_no_secret_of_the_aut
     delete(&second, tokens.iter().find(|it| it.secret.0 == admin.1).unwrap()).await;
     for (archive, has_first_token) in [(sound.clone(), true), (save(&second).await, false)] {
         let new = SingleServer::start(config("two")).await;
-        let options = RebuildOptions { index_margin: 1_000_000, ..RebuildOptions::default() };
-        let rebuilt = new.server.rebuild(options, stream(archive)).await.unwrap();
+        let source = server::RebuildSource::Archive(stream(archive), 1_000_000);
+        let rebuilt = new.server.rebuild(RebuildOptions::default(), source).await.unwrap();
         assert_eq!(rebuilt.has_first_token, has_first_token);
         assert!(new.server.status().index > 1_000_000 && new.server.trust().cluster().is_some());
     }
 
     let clone = SingleServer::start(server::Config { acl: settings(), ..config("two") }).await;
     let options = RebuildOptions { is_clone: true, ..RebuildOptions::default() };
-    clone.server.rebuild(options, stream(sound)).await.unwrap();
+    clone.server.rebuild(options, server::RebuildSource::Archive(stream(sound), 0)).await.unwrap();
     let table = clone.server.trust();
     assert!(table.authority().is_none() && table.cluster().is_none() && table.nodes().count() == 0);
     let left = Caller(clone.cluster.clone(), second.1.clone()).read(TokenList).await.unwrap();

@@ -21,11 +21,18 @@ pub(super) struct Rebuild<'a, 'c> {
     pub(super) parsed: &'a Parsed,
     pub(super) console: &'a mut Console<'c>,
     pub(super) successor: Option<Successor<'a>>,
+    /// Whether later writes may exist that can't be used.
+    pub(super) has_doubts: bool,
 }
 
 impl Rebuild<'_, '_> {
     pub(super) fn warn(&mut self, text: &str) {
         self.console.eprintln(format_args!("Warning: {}", printable(text)));
+    }
+
+    fn doubt(&mut self, text: &str) {
+        self.has_doubts = true;
+        self.warn(text);
     }
 
     /// Builds a point of a store, whose ends are `timelines`.
@@ -39,16 +46,20 @@ impl Rebuild<'_, '_> {
             Ok(built) => built,
             // The point may be in a further store of the configuration.
             Err(error) => {
-                let ahead =
-                    self.store_ahead(&Settings::default(), &mut timelines.clone()).ok_or(error)?;
+                let Some(ahead) = self.store_ahead(&Settings::default(), &mut timelines.clone())
+                else {
+                    if self.successor.is_some() && error.is::<point::Unrestorable>() {
+                        self.warn("if the cluster had another store, that one may have this point; name it instead");
+                    }
+                    return Err(error);
+                };
                 self.warn(&format!("the store {ahead} has later writes, so it is used instead"));
                 point::build(Some(&ahead), at, self.parsed, self.console)?
             }
         };
         let ahead =
             self.store_ahead(&recorded_backup(&built.view).unwrap_or_default(), &mut timelines);
-        let mut fetched =
-            Fetched { has_raised_index: true, rank: timelines.highest_rank, ..Fetched::default() };
+        let mut fetched = Fetched { rank: timelines.highest_rank, ..Fetched::default() };
         if !point::is_latest(self.parsed) {
             self.take_newest(ahead.as_deref().or(store), &mut built, &mut fetched)?;
             built.follow(&timelines);
@@ -60,7 +71,7 @@ impl Rebuild<'_, '_> {
                     ));
                     built = further;
                 }
-                Err(error) => self.warn(&format!(
+                Err(error) => self.doubt(&format!(
                     "the store {ahead} has later writes, but cannot be used: {}",
                     first_line(&error)
                 )),
@@ -85,7 +96,7 @@ impl Rebuild<'_, '_> {
                 }
                 Ok(other) => others.push((store, other)),
                 Err(why) if lost.stores.iter().any(|it| lost.url(it) == store) => {
-                    self.warn(&format!(
+                    self.doubt(&format!(
                         "the lost cluster also saved to {store}, which may have later writes: {why}"
                     ));
                 }
@@ -95,7 +106,7 @@ impl Rebuild<'_, '_> {
         }
         for (store, other) in others {
             if let Some(end) = timelines.lacks(&other) {
-                self.warn(&format!(
+                self.doubt(&format!(
                     "the store {store} has writes that this rebuild lacks, in timeline {} up to index {}",
                     ShownTimeline(end.timeline),
                     end.index
@@ -119,7 +130,7 @@ impl Rebuild<'_, '_> {
             Some(cause) if keeps_deleted => {
                 bail!("-keep-deleted-tokens needs the newest state of the store: {cause}")
             }
-            Some(cause) => self.warn(&format!(
+            Some(cause) => self.doubt(&format!(
                 "the newest state can't be built, so tokens that were deleted after index {} are valid again, and so are \
                  nodes and authorities that were retired since: {cause}",
                 newest.as_ref().unwrap_or(built).point.index

@@ -52,17 +52,17 @@ pub(super) async fn install(
     Ok(())
 }
 
-/// The keys that a client agent reports with a renewal, and the term of the leader that asks for them.
+/// The keys that a client agent reports with a renewal, and the terms of the leaders that ask for one.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Stage {
     pub(super) keys: String,
-    asker: Option<String>,
+    pub(super) askers: [Option<String>; 2],
 }
 
 /// Tells the leader which stage of a replacement this agent has. Call it in each round.
 ///
-/// Servers use a tag, and so do client agents while a server of 0.5.0 may lead. The others get what to report.
-pub(super) fn announce(lan: &Gossip, is_server: bool, servers: &[Member]) -> Stage {
+/// Servers use tags, and so do client agents while a server of 0.5.0 may lead. The others get what to report.
+pub(super) fn announce(lan: &Gossip, is_server: bool, servers: &[Member]) -> Option<Stage> {
     let takes_reports = |it: &Member| {
         FeatureLevel::from_tag(it.tags.get(FeatureLevel::TAG).map(String::as_str))
             >= FeatureLevel::Seven
@@ -72,6 +72,7 @@ pub(super) fn announce(lan: &Gossip, is_server: bool, servers: &[Member]) -> Sta
     if lan.local().tags.get(TAG) != shown {
         lan.pin_tag(TAG, shown.map(String::as_str));
     }
-    let asker = || servers.iter().filter_map(|it| it.tags.get(ASKER_TAG)).max().cloned();
-    own.filter(|_| reports).map(|keys| Stage { keys, asker: asker() }).unwrap_or_default()
+    let asker = |name| servers.iter().filter_map(|it| it.tags.get(name)).max().cloned();
+    let askers = [own.as_ref().and(asker(ASKER_TAG)), asker(authority::roots::ASKER_TAG)];
+    reports.then(|| Stage { keys: own.unwrap_or_default(), askers })
 }

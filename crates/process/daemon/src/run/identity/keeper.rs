@@ -82,8 +82,9 @@ pub(in crate::run) struct Keeper {
     /// The keys of the servers that TLS refuses, apart from those in the table.
     barred: Vec<model::Text>,
     is_installing_keys: bool,
-    /// The stage of its gossip keys: the present one, that in the last application, and that which the leader has.
-    stage: Stage,
+    /// The stage of its gossip keys: the present one unless tags show it, that in the last application, and that which
+    /// the leader has.
+    stage: Option<Stage>,
     sent: Stage,
     confirmed: Stage,
     troubles: Troubles,
@@ -151,7 +152,7 @@ impl Keeper {
             replaced_tokens: node.replaced_tokens.clone(),
             table: Default::default(),
             is_installing_keys: false,
-            stage: Stage::default(),
+            stage: None,
             sent: Stage::default(),
             confirmed: Stage::default(),
             troubles: Troubles::default(),
@@ -226,17 +227,20 @@ impl Keeper {
         let is_unanswered = self.outage.borrow().is_some()
             || self.remote.as_ref().is_some_and(rpc::RemoteBackend::has_lost_contact);
         let is_member = self.renewal.identity().membership.is_some();
+        let unreported = self.stage.as_ref().filter(|it| **it != self.confirmed);
+        // The renewals that have brought the new keys were spread already.
+        let follows_renewal = unreported.is_some_and(|it| it.keys != self.confirmed.keys);
         self.renewal.tick(&Observed {
             now_ms: now_ms(),
             uptime: self.started.elapsed(),
             random: rand::random(),
-            members: self.lan.members_count(),
+            members: if follows_renewal { 0 } else { self.lan.members_count() },
             servers: &Vec::from_iter(servers.iter().filter_map(peer)),
             state,
             is_unanswered,
             lacks_gossip_keys: is_member
                 && !self.is_installing_keys
-                && (gossip_keys::is_behind(&self.lan, servers) || self.stage != self.confirmed),
+                && (gossip_keys::is_behind(&self.lan, servers) || unreported.is_some()),
             has_refused_token: self.context.cluster.take_token_refusal(),
         })
     }
@@ -260,7 +264,7 @@ impl Keeper {
                 let revoked_servers = self.barred.clone();
                 let identity = Identity { revoked_servers, ..self.renewal.identity().clone() };
                 let known = servers.iter().filter_map(peer).map(|it| it.rpc_address).collect();
-                self.sent = self.stage.clone();
+                self.sent = self.stage.clone().unwrap_or_default();
                 let keys = self.sent.keys.clone();
                 self.tasks.spawn(async move {
                     let answer = Box::pin(context.apply((proof, keys), &identity, known)).await;
@@ -359,6 +363,10 @@ impl Keeper {
                 server.announce_revoked_servers(self.table.1);
             }
             return server.announce_roots(version);
+        }
+        // The leader knows what it has issued, and a new tag of each agent would flood the pool.
+        if self.stage.is_some() && self.lan.local().tags.contains_key(RootsVersion::TAG) {
+            return;
         }
         if let Err(error) = self.lan.update_tags(&[(RootsVersion::TAG, Some(version.to_tag()))]) {
             tracing::debug!("cannot announce the roots: {error}");

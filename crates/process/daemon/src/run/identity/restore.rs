@@ -12,11 +12,12 @@ use authority::certificates::role_name;
 use authority::directory::Identity;
 use config::Settings;
 use consensus::{Disk as _, RealDisk};
-use model::TokenId;
+use model::{Index, TokenId};
 use rpc::enrollment::{Connection, Expected};
 use rpc::{DisconnectedClient, StreamError};
 use server::{
-    BootstrapMode, Dependencies, NoPeers, RebuildOptions, Rebuilt, Server, SystemClock, TrustTable,
+    BootstrapMode, Dependencies, NoPeers, RebuildOptions, RebuildSource, Rebuilt, Server,
+    SystemClock, TrustTable, View,
 };
 use tokio::time::{Instant, sleep};
 
@@ -35,14 +36,14 @@ const RELEASE_POLL: Duration = Duration::from_millis(5);
 /// The keys in which the snapshot agent has its lock, its status, and the id by which a store knows the cluster.
 const SNAPSHOT_AGENT_KEYS: &str = "consul-snapshot/";
 
-/// Writes a decrypted snapshot into a file.
+/// Builds a state, or else writes a decrypted snapshot into the file.
 pub type SnapshotSource<'a> = &'a mut dyn FnMut(&mut File) -> Result<Fetched>;
 
 /// What a source knows about its snapshot.
 #[derive(Debug, Clone, Default)]
 pub struct Fetched {
-    /// Whether its index is already far above all that the lost cluster is known to have had.
-    pub has_raised_index: bool,
+    /// The state of a continuous backup, and an index far above all that the lost cluster is known to have had.
+    pub built: Option<(View, Index)>,
     /// The secrets of its tokens that have to stay deleted.
     pub deleted_tokens: BTreeSet<TokenId>,
     /// The highest rank of a generation that the backup has recorded.
@@ -166,16 +167,25 @@ async fn wait_for_release(log_dir: &Path) -> std::io::Result<()> {
 }
 
 async fn load(settings: &Settings, dir: &Path, snapshot: Snapshot) -> Result<Rebuilt> {
-    let Snapshot { mut file, fetched, purpose } = snapshot;
+    let Snapshot { file, fetched, purpose } = snapshot;
     let is_clone = purpose == Purpose::Clone;
     let options = RebuildOptions {
-        index_margin: if fetched.has_raised_index { 0 } else { backup::history::INDEX_MARGIN },
         deleted_tokens: fetched.deleted_tokens,
         is_clone,
         rank_min: fetched.rank.saturating_add(1),
         omitted_keys: is_clone.then(|| SNAPSHOT_AGENT_KEYS.into()),
     };
     let server = start(settings, dir, None).await?;
+    let source = match fetched.built {
+        Some((view, index)) => RebuildSource::Built(view, index),
+        None => RebuildSource::Archive(stream(file), backup::history::INDEX_MARGIN),
+    };
+    let restored = server.rebuild(options, source).await;
+    let stopped = stop(server, dir).await;
+    restored.context("restoring the snapshot").and_then(|rebuilt| stopped.map(|()| rebuilt))
+}
+
+fn stream(mut file: File) -> rpc::ByteStream {
     let (sender, archive) = rpc::byte_stream();
     tokio::task::spawn_blocking(move || {
         let mut buffer = vec![0; 64 << 10];
@@ -191,9 +201,7 @@ async fn load(settings: &Settings, dir: &Path, snapshot: Snapshot) -> Result<Reb
             }
         }
     });
-    let restored = server.rebuild(options, archive).await;
-    let stopped = stop(server, dir).await;
-    restored.context("restoring the snapshot").and_then(|rebuilt| stopped.map(|()| rebuilt))
+    archive
 }
 
 /// Fails if a server of the snapshot's cluster answers at one of the addresses that it has.
