@@ -5,7 +5,9 @@ use crate::flags::{self, Parsed, Syntax};
 
 /// Describes an unknown first word of a command line.
 pub(super) fn unknown_first(word: &str) -> String {
+    // Most restores are into a running cluster.
     let names = Command::ALL.iter().map(|command| command.syntax().name);
+    let names = names.filter(|name| *name != super::setup::RESTORE.name);
     unknown_command("", word, names.chain(GROUPS.iter().map(|group| group.name)))
 }
 

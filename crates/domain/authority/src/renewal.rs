@@ -32,6 +32,9 @@ const LOG_DELAY: Duration = Duration::from_secs(3);
 /// The members of a pool for each second over which their requests are spread.
 const MEMBERS_PER_SECOND: u32 = 200;
 
+/// The largest difference from the leader's clock that is not reported.
+const CLOCK_GAP_MAX: Duration = Duration::from_secs(300);
+
 /// The shortest time between two checks of the tokens.
 const CHECK_GAP: Duration = Duration::from_secs(2);
 
@@ -433,6 +436,15 @@ impl Renewal {
             (not_before + BACKDATING.as_secs()).midpoint(not_after) < now_ms / 1000
         })
     }
+}
+
+/// Says that this machine's clock is far from that of a certificate's issuer. `own_ms` is what it showed at the issuance.
+pub fn clock_problem(chain: &str, own_ms: u64) -> Option<String> {
+    let (issued, own) = (validity(chain)?.0 + BACKDATING.as_secs(), own_ms / 1000);
+    let side = if own > issued { "ahead of" } else { "behind" };
+    (own.abs_diff(issued) > CLOCK_GAP_MAX.as_secs()).then(|| {
+        format!("this machine's clock is more than {CLOCK_GAP_MAX:?} {side} that of the leader; synchronize both with NTP")
+    })
 }
 
 /// Returns the start and the end of the validity of a chain's first certificate.

@@ -83,6 +83,18 @@ fn a_server_is_recognized_across_any_number_of_rotations() {
 }
 
 #[test]
+fn a_clock_is_compared_with_that_of_the_issuer() {
+    let issuer = roots::rotate(None, NOW).unwrap();
+    let chain =
+        roots::chain_pem(&certificate(&issuer, &PrivateKey::generate(), false, &[]), &issuer.roots);
+    let problem = |own_ms| crate::renewal::clock_problem(&chain, own_ms).unwrap_or_default();
+    assert_eq!(problem(NOW - 290_000) + &problem(NOW + 290_000), "");
+    assert!(
+        problem(NOW + 310_000).contains("ahead of") && problem(NOW - 310_000).contains("behind")
+    );
+}
+
+#[test]
 fn a_client_cannot_pose_as_a_server_or_as_the_next_root() {
     let real = roots::rotate(None, NOW).unwrap();
     let names = ["server.dc1.consul", "SERVER.dc1.consul.", "*.dc1.consul", "web"];

@@ -4,7 +4,6 @@
 //! | --- | --- |
 //! | `{NAME}` | a fact about the run |
 //! | `{ROW: COLUMNS}` | the cells of a row; the rows `heading` and `rule` begin a table |
-//! | `{ROW: N a second}` | the percentage of a core that this program needs if it spends the row's microseconds so often |
 //!
 //! The columns are `ours`, `peers` (ours and the peers), `all` (also with the threads of eight cores) or `writes` (ours with
 //! and without history, and the relay). The templates are read at run time. After a change to one, run the test below with
@@ -14,7 +13,7 @@ use anyhow::{Context, Result, bail, ensure};
 use xtask::cargo::root;
 
 use super::chart;
-use super::figures::{EIGHT_CORES, Figure, Figures, NO_HISTORY, OURS, RELAY};
+use super::figures::{EIGHT_CORES, Figures, NO_HISTORY, OURS, RELAY};
 
 const TEMPLATES: &str = "tests/drills/src/bench/page";
 
@@ -60,13 +59,6 @@ fn expand(name: &str, figures: &Figures) -> Result<String> {
     };
     let is_known = ["heading", "rule"].contains(&row) || figures.rows().any(|it| it.0 == row);
     ensure!(is_known, "the run has no such row");
-    if let Some(rate) = columns.strip_suffix(" a second") {
-        let rate: f64 = rate.parse()?;
-        return Ok(match figures.get(row, OURS) {
-            Figure::Measured(cost) => format!("{:.0}", cost * rate / 1e6 * 100.0),
-            other => other.to_string(),
-        });
-    }
     let columns: Vec<&str> = match columns {
         "ours" => vec![OURS],
         "peers" => [OURS].into_iter().chain(figures.peers()).collect(),
@@ -101,12 +93,11 @@ mod tests {
     }
 
     #[test]
-    fn a_template_gets_facts_medians_and_shares_of_a_core() {
+    fn a_template_gets_facts_and_medians() {
         for (template, expected) in [
             ("{release} in {rounds} rounds", "0.5.0 in 3 rounds"),
             ("| {get: peers} |", "| 12 | 12,300 | failed | – |"),
             ("{heading: writes}\n{rule: ours}", "this program | without history | relay\n---:"),
-            ("{get: 5000 a second} %", "6 %"),
         ] {
             assert_eq!(fill(template, &figures()).unwrap(), expected);
         }
@@ -115,8 +106,7 @@ mod tests {
 
     #[test]
     fn a_mistake_in_a_template_is_an_error() {
-        for template in ["{relaese}", "{got: all}", "{get: some}", "{get: x a second}", "{release"]
-        {
+        for template in ["{relaese}", "{got: all}", "{get: some}", "{release"] {
             assert!(fill(template, &figures()).is_err(), "{template}");
         }
     }

@@ -381,6 +381,9 @@ impl<'a> Enrolling<'a> {
             .await
         };
         let issued = persist(attempt).await?;
+        if let Some(problem) = authority::renewal::clock_problem(&issued.chain, now_ms()) {
+            say(&format!("==> WARNING: {problem}"));
+        }
         match issued {
             Grant { authority: Some(authority), membership: Some(mut member), .. } if founds => {
                 record_backup()?;

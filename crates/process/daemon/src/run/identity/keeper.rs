@@ -11,6 +11,7 @@ use authority::directory::{Credentials, Directory, Identity};
 use authority::join_token::Invitation;
 use authority::renewal::{
     Agent, Denial, Event, Grant, Observed, Peer, Problem, Proof, Renewal, ServerState, Step,
+    clock_problem,
 };
 use config::Settings;
 use gossip::{Gossip, Member, Status};
@@ -99,6 +100,8 @@ struct Troubles {
     found: Option<String>,
     load: Option<String>,
     keys: Option<String>,
+    /// When the last certificate came, if the clock was wrong then.
+    skewed_at: Option<Instant>,
     reported: Vec<String>,
     /// When the gauge was last set, and to what.
     exported: Option<(Instant, bool)>,
@@ -312,6 +315,8 @@ impl Keeper {
         self.renewal.handle(event, self.started.elapsed());
         if is_granted {
             tracing::debug!("renewed this agent's certificate");
+            let skew = clock_problem(&self.renewal.credentials().chain, now_ms());
+            self.troubles.skewed_at = skew.map(|_| Instant::now());
             self.confirmed = self.sent.clone();
             self.install_keys();
         }
@@ -400,6 +405,13 @@ impl Keeper {
     fn report(&mut self) {
         let renewal = self.renewal.problem().and_then(|it| self.describe(it));
         let troubles = &mut self.troubles;
+        // It ends as soon as the clock is set right. A server has signed another certificate since, and the doctor compares those.
+        let then_ms = |at: Instant| {
+            now_ms().saturating_sub(u64::try_from(at.elapsed().as_millis()).unwrap_or(0))
+        };
+        let skewed_at = troubles.skewed_at.filter(|_| self.server.is_none());
+        let clock =
+            skewed_at.and_then(|at| clock_problem(&self.renewal.credentials().chain, then_ms(at)));
         let is_stalled = troubles.saving_since.is_some_and(|it| it.elapsed() >= STALL);
         let stall = is_stalled.then_some("the disk doesn't respond");
         let unsaved = stall.or(troubles.save.as_deref()).map(|cause| {
@@ -415,7 +427,7 @@ impl Keeper {
             troubles.exported = Some((Instant::now(), is_unsaved));
         }
         let others = [&troubles.found, &troubles.load, &troubles.keys].map(Option::clone);
-        let all = Vec::from_iter([renewal, unsaved].into_iter().chain(others).flatten());
+        let all = Vec::from_iter([renewal, unsaved, clock].into_iter().chain(others).flatten());
         if all != troubles.reported {
             for text in all.iter().filter(|it| !troubles.reported.contains(it)) {
                 tracing::error!("{text}");
