@@ -27,6 +27,8 @@ impl<'site> Servers<'site> {
     pub(super) fn set_up(site: &'site Site) -> Result<(Self, Machine)> {
         let (machines, (token, recovery_key)) = (vec![site.machine("s1", 0)?], Default::default());
         let mut servers = Self { site, disasters: 0, machines, token, recovery_key };
+        // Their names must resolve from the start.
+        ["s2", "s3"].iter().try_for_each(|name| site.machine(name, 0).map(drop))?;
         steps::production().try_for_each(|step| servers.follow(step))?;
         servers.token = servers.first().run(r#"printf %s "$CONSUL_HTTP_TOKEN""#)?;
         servers.recovery_key = std::fs::read(servers.first().home.join("recovery.key"))?;
