@@ -10,6 +10,8 @@ eventually consul snapshot sync
 old=$(generation)
 cp -a far stale
 consul kv put order 2
+key=$(consul keygen)
+consul keyring -install="$key"
 consul snapshot sync
 crash s1
 rm -r far
@@ -18,6 +20,7 @@ mv s1 old
 
 init s1 1 -config-file=stores.hcl -restore="$PWD/far" -identity=recovery.key
 grep -q 'near has later writes, so it is used instead' s1.log
+eventually prints "${key//+/.}" consul keyring -list
 eventually prints 2 at 4 consul kv get order
 eventually consul snapshot sync
 # The client agent has learned that the old server's key was replaced.
