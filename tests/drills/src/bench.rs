@@ -143,7 +143,7 @@ const BENCHMARKS: &[Benchmark] = &[
     },
     Benchmark {
         name: "recovery",
-        about: "restart, rehearsal, rebuild and two joins, with 200,000 keys and 100,000 later changes",
+        about: "restart, rehearsal, rebuild and two joins, with 200,000 keys and 96,000 later changes",
         measure: recovery::run,
     },
     Benchmark {

@@ -15,7 +15,7 @@ use super::table::Measure;
 
 /// The keys in the last snapshot, and those that are written after it.
 const KEYS: u64 = 200_000;
-const CHANGES: u64 = 100_000;
+const CHANGES: u64 = 96_000;
 
 fn measures(job: &str, took: Duration, agents: &[&Agent]) -> Result<[Measure; 2]> {
     agents.iter().try_for_each(|it| it.settle())?;
