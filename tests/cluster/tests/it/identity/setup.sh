@@ -10,6 +10,7 @@ place() {
 }
 
 # boot NAME
+# shellcheck disable=SC2034 # prelude.sh reads it.
 boot() {
   "$CONSUL" agent -config-dir="$1.d" -data-dir="$1" >> "$1.log" 2>&1 &
   pids[$1]=$!
