@@ -321,7 +321,7 @@ impl Reporter<'_, '_> {
                 self.progress = None;
                 return self.console.eprintln(format_args!("Warning: {}", printable(&text)));
             }
-            Event::Loading(_, percent) => ("Loading the snapshot, in percent", percent, 100),
+            Event::Loading(percent) => ("Loading the snapshot, in percent", percent, 100),
             Event::Reading(index, last) => ("Reading changes, by index", index, last),
         };
         self.progress.take_if(|it| !it.is_of(phase));

@@ -35,7 +35,7 @@ const FORKS_MAX: usize = 4;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
     /// This share of a base is loaded, in percent.
-    Loading(Name, u64),
+    Loading(u64),
     /// Changes are read: the index that is reached, and the last one to read.
     Reading(Index, Index),
     /// Something is wrong or missing that doesn't make the result wrong.
@@ -223,7 +223,7 @@ struct Builder<'a, F> {
 impl<F: FnMut(Event)> Builder<'_, F> {
     /// Returns `None`, after a warning, if another base has to serve.
     async fn load(&mut self, base: &Base) -> Result<Option<(View, Meta)>, BuildError> {
-        let progress = |percent| (self.report)(Event::Loading(base.name, percent));
+        let progress = |percent| (self.report)(Event::Loading(percent));
         match base::load(self.source.store, base, self.source.identities, progress).await {
             Ok(loaded) => Ok(Some(loaded)),
             Err(BaseError::Decryption(

@@ -201,7 +201,7 @@ impl Search<'_> {
             return;
         };
         self.has_base = true;
-        let progress = |percent| report(Event::Loading(base.name, percent));
+        let progress = |percent| report(Event::Loading(percent));
         match base::load(self.source.store, base, self.source.identities, progress).await {
             Ok((view, _)) => self.names.view = view,
             Err(reason) => report(Event::Warning(format!("cannot use {}: {reason}", base.name))),
