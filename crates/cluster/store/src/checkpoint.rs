@@ -334,7 +334,10 @@ pub(crate) fn read(source: &mut dyn Read) -> Result<State, LoadError> {
         }
         number = record.number;
         match record.kind {
-            kind::KV => keys.push(&mut state.kv, row::<KvEntry>(&record)?),
+            kind::KV => {
+                catalog.build_ahead();
+                keys.push(&mut state.kv, row::<KvEntry>(&record)?);
+            }
             _ => insert(&mut state, &mut catalog, &mut echoed, &record)?,
         }
     }

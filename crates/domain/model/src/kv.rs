@@ -81,14 +81,17 @@ impl KvEntry {
         Self(ThinArc::from_header_and_slice(head, &tail))
     }
 
+    #[inline]
     fn header(&self) -> &Header {
         &self.0.header.header
     }
 
+    #[inline]
     fn key_start(&self) -> usize {
         if self.header().has_extra { EXTRA_LEN } else { 0 }
     }
 
+    #[inline]
     fn key_end(&self) -> usize {
         self.key_start() + self.header().key_len as usize
     }
@@ -102,11 +105,13 @@ impl KvEntry {
     }
 
     /// Returns the key.
+    #[inline]
     pub fn key(&self) -> &[u8] {
         &self.0.slice[self.key_start()..self.key_end()]
     }
 
     /// Returns the value. An empty one is `null` in JSON.
+    #[inline]
     pub fn value(&self) -> &[u8] {
         &self.0.slice[self.key_end()..]
     }

@@ -126,9 +126,20 @@ pub fn load(input: impl Read) -> Result<(store::View, Meta, Digest), SnapshotErr
         store::archive::load(state, UnknownRecords::Skip, None).map(Loader::into_view)
     });
     let (meta, view) = (contents?.meta, view.map_err(SnapshotError::state)?);
-    let mut digest = DigestBuilder::default();
-    ItemVisitor::default().visit_view(&view, &mut |item| digest.add(item));
-    Ok((view, meta, digest.finish()))
+    let digest = digest_of_view(&view);
+    Ok((view, meta, digest))
+}
+
+fn digest_of_view(view: &store::View) -> Digest {
+    let share = |is_first| {
+        let mut sum = DigestBuilder::default();
+        ItemVisitor::default().visit_share(view, is_first, &mut |item| sum.add(item));
+        sum
+    };
+    std::thread::scope(|scope| {
+        let second = scope.spawn(|| share(false));
+        share(true).join(&wire::archive::pipe::join_thread(second)).finish()
+    })
 }
 
 /// Returns the result of the verification, and the digest of the store that loaded the records.
@@ -148,10 +159,7 @@ fn load_verified(
             });
         })
     })?;
-    let received = digest_of(received);
-    let mut sum = DigestBuilder::default();
-    visitor.visit_view(&loader.into_view(), &mut |item| sum.add(item));
-    let digest = sum.finish();
+    let (received, digest) = (digest_of(received), digest_of_view(&loader.into_view()));
     // A restore accepts such a snapshot: for example, a critical check ends a session that precedes it.
     if digest != received {
         verified.warnings.push(format!(

@@ -70,6 +70,11 @@ impl DigestBuilder {
         self.sum = self.sum.wrapping_add(content);
     }
 
+    pub(crate) fn join(mut self, other: &Self) -> Self {
+        self.counts.iter_mut().zip(other.counts).for_each(|(count, more)| *count += more);
+        Self { sum: self.sum.wrapping_add(other.sum), ..self }
+    }
+
     pub(crate) fn finish(self) -> Digest {
         let counts = ItemKind::ALL
             .into_iter()

@@ -193,6 +193,20 @@ impl ItemVisitor {
 
     /// Calls `each` with the items of a state, each once.
     pub fn visit_view(&mut self, view: &View, each: &mut impl FnMut(Item<'_>)) {
+        self.visit_with_keys(view, view.state().kv.len(), each);
+    }
+
+    /// Like [`Self::visit_view`] for one of two shares of the objects, so that two threads can visit all.
+    pub fn visit_share(&mut self, view: &View, is_first: bool, each: &mut impl FnMut(Item<'_>)) {
+        let keys = &view.state().kv;
+        if is_first {
+            self.visit_with_keys(view, keys.len() / 3, each);
+        } else {
+            keys.iter().skip(keys.len() / 3).for_each(|row| self.key(&row.parts(), each));
+        }
+    }
+
+    fn visit_with_keys(&mut self, view: &View, keys: usize, each: &mut impl FnMut(Item<'_>)) {
         let state = view.state();
         for node in state.catalog.nodes() {
             let lower = node.name.to_lowercase();
@@ -217,7 +231,7 @@ impl ItemVisitor {
         state.acl_definitions.roles.stored().for_each(|row| self.role(row, each));
         state.acl_definitions.auth_methods.stored().for_each(|row| self.auth_method(row, each));
         state.acl_definitions.binding_rules.stored().for_each(|row| self.binding_rule(row, each));
-        for row in state.kv.iter() {
+        for row in state.kv.iter().take(keys) {
             self.key(&row.parts(), each);
         }
         for row in state.queries.iter() {

@@ -127,6 +127,7 @@ impl Loader {
         match record {
             Record::Register(registration) => self.register(registration),
             Record::Kv(entry) => {
+                self.catalog.build_ahead();
                 state.indexes.raise(Table::Kvs, entry.modify_index);
                 keys.push(&mut state.kv, KvEntry::new(&entry));
             }

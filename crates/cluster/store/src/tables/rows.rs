@@ -26,6 +26,7 @@ pub(super) trait Keyed: Clone {
 }
 
 impl Keyed for KvEntry {
+    #[inline]
     fn key(&self) -> &[u8] {
         Self::key(self)
     }
@@ -162,7 +163,7 @@ impl<E: Keyed> Rows<E> {
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &E> {
-        self.leaves.values().flat_map(|leaf| leaf.iter())
+        self.leaves.values().flat_map(|leaf| prefetched(leaf))
     }
 
     /// Returns the entries whose key is at least `key`.
@@ -179,7 +180,13 @@ impl<E: Keyed> Rows<E> {
 
 /// Returns the position of a key in a leaf, or the position at which to insert it as an error.
 fn search<E: Keyed>(leaf: &[E], key: &[u8]) -> Result<usize, usize> {
-    leaf.binary_search_by(|entry| entry.key().cmp(key))
+    prefetched(leaf).binary_search_by(|entry| entry.key().cmp(key))
+}
+
+/// Reads the end of each key, so that the processor waits for the memory of all entries at once, and not in turn.
+fn prefetched<E: Keyed>(leaf: &[E]) -> &[E] {
+    std::hint::black_box(leaf.iter().fold(0, |sum, it| sum ^ it.key().last().unwrap_or(&0)));
+    leaf
 }
 
 /// Splits a full leaf before an entry is inserted at position `at`.

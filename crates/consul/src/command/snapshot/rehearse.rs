@@ -32,7 +32,7 @@ pub(in crate::command) const REHEARSE: Syntax = Syntax {
             and print the age and the contents of its state and how long all that took. It opens no port and writes \
             nothing to the store. Afterwards it reports the rehearsal to the agent at -http-addr, for \
             'consul snapshot status'. That needs a management token; if it fails, it is only a warning.\n\n\
-            The data directory is a temporary one in TMPDIR, which needs room for about three times the uncompressed \
+            The data directory is a temporary one in TMPDIR, which needs room for up to three times the uncompressed \
             state. It has the cluster's secrets, and is removed at the end.\n\n\
             STORE is as for 'consul snapshot list'. Without -at, its newest state is used.",
     example: "consul snapshot rehearse -identity=recovery.key s3://backups/prod\n\

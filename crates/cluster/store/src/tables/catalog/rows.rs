@@ -4,11 +4,15 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::thread::{Builder, JoinHandle};
 
 use model::{Check, Node, Service, Text};
 
 use super::instances::{EAGER_SERVICES_MAX, InstanceRow};
 use super::{Catalog, Key};
+
+/// The number of services from which a thread of its own builds the catalog sooner.
+const AHEAD_SERVICES_MIN: usize = 1000;
 
 /// The rows of the catalog before its indexes and instances are built.
 #[derive(Debug, Default)]
@@ -16,23 +20,29 @@ pub(crate) struct CatalogRows {
     nodes: BTreeMap<Text, Arc<Node>>,
     services: BTreeMap<Key, Arc<Service>>,
     checks: BTreeMap<Key, Arc<Check>>,
+    /// The thread of [`Self::build_ahead`], until a row changes.
+    ahead: Option<JoinHandle<Catalog>>,
+    was_ahead: bool,
 }
 
 impl CatalogRows {
     /// Inserts or replaces a node.
     pub(crate) fn insert_node(&mut self, node: Node) {
+        self.ahead = None;
         self.nodes.insert(node.name.to_lowercase(), Arc::new(node));
     }
 
     /// Inserts or replaces a service on a node.
     pub(crate) fn insert_service(&mut self, node: &Text, service: Service) {
         let key = (node.to_lowercase(), service.id.to_lowercase());
+        self.ahead = None;
         self.services.insert(key, Arc::new(service));
     }
 
     /// Inserts or replaces a check.
     pub(crate) fn insert_check(&mut self, check: Check) {
         let key = (check.node.to_lowercase(), check.check_id.to_lowercase());
+        self.ahead = None;
         self.checks.insert(key, Arc::new(check));
     }
 
@@ -43,11 +53,27 @@ impl CatalogRows {
 
     /// Returns the check with this node name and id.
     pub(crate) fn check_mut(&mut self, node: &Text, id: &Text) -> Option<&mut Check> {
+        self.ahead = None;
         self.checks.get_mut(&(node.to_lowercase(), id.to_lowercase())).map(Arc::make_mut)
     }
 
+    /// Starts to build the catalog, once. Call it at the keys, which follow the catalog in snapshots and checkpoints.
+    pub(crate) fn build_ahead(&mut self) {
+        if self.services.len() >= AHEAD_SERVICES_MIN
+            && !std::mem::replace(&mut self.was_ahead, true)
+        {
+            let (nodes, services, checks) =
+                (self.nodes.clone(), self.services.clone(), self.checks.clone());
+            let rows = Self { nodes, services, checks, ..Self::default() };
+            self.ahead = Builder::new().name("catalog".to_owned()).spawn(|| rows.build()).ok();
+        }
+    }
+
     /// Builds the catalog. The result is the same as if the rows were inserted one by one.
-    pub(crate) fn build(self) -> Catalog {
+    pub(crate) fn build(mut self) -> Catalog {
+        if let Some(thread) = self.ahead.take() {
+            return thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        }
         let mut catalog = Catalog::default();
         // The checks of each node itself, and those of each service, sorted by id.
         let mut of_nodes: BTreeMap<&Text, Vec<(&Text, &Arc<Check>)>> = BTreeMap::new();
@@ -92,5 +118,26 @@ impl CatalogRows {
         catalog.checks = self.checks.into_iter().collect();
         catalog.sums = catalog.sum_rows();
         catalog
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_row_that_arrives_after_the_keys_is_in_the_catalog() {
+        let node = Text::from("n");
+        let service = |id: usize| Service { id: id.to_string().into(), ..Service::default() };
+        for late in [0, 1] {
+            let mut rows = CatalogRows::default();
+            rows.insert_node(Node { name: node.clone(), ..Node::default() });
+            (0..AHEAD_SERVICES_MIN).for_each(|id| rows.insert_service(&node, service(id)));
+            rows.build_ahead();
+            assert!(rows.ahead.is_some());
+            (0..late).for_each(|_| rows.insert_service(&node, service(AHEAD_SERVICES_MIN)));
+            rows.build_ahead();
+            assert_eq!(rows.build().services().count(), AHEAD_SERVICES_MIN + late);
+        }
     }
 }
