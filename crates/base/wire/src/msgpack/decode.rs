@@ -329,7 +329,7 @@ impl<'a> Decoder<'a> {
     }
 
     /// Parses the head of the next value without taking it. Returns its offset and the head.
-    #[inline]
+    #[inline(always)]
     fn head(&self, expected: &'static str) -> Result<(usize, Head), DecodeError> {
         let start = self.at;
         match Head::read(&self.bytes[start..]) {

@@ -115,7 +115,9 @@ impl Replay {
         };
         match (before, replaced) {
             (Slot::Absent, replaced) => replaced.is_none() && !was_unknown,
-            (Slot::Present(expected), Some(found)) => hash_image(expected) == hash_image(&found),
+            (Slot::Present(expected), Some(found)) => {
+                *expected == found || hash_image(expected) == hash_image(&found)
+            }
             (Slot::Purged, Some(_)) => true,
             (Slot::Present(_) | Slot::Purged, None) => was_unknown,
         }

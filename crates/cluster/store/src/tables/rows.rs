@@ -23,12 +23,22 @@ type Separator = Text;
 /// An entry that contains its key.
 pub(super) trait Keyed: Clone {
     fn key(&self) -> &[u8];
+
+    /// Returns the other bytes that a visit of all entries reads.
+    fn value(&self) -> &[u8] {
+        &[]
+    }
 }
 
 impl Keyed for KvEntry {
     #[inline]
     fn key(&self) -> &[u8] {
         Self::key(self)
+    }
+
+    #[inline]
+    fn value(&self) -> &[u8] {
+        Self::value(self)
     }
 }
 
@@ -163,7 +173,13 @@ impl<E: Keyed> Rows<E> {
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &E> {
-        self.leaves.values().flat_map(|leaf| prefetched(leaf))
+        self.leaves.values().flat_map(|leaf| {
+            // The processor finds the rest of a longer value by itself.
+            let lines =
+                prefetched(leaf).iter().flat_map(|it| it.value().iter().step_by(64).take(8));
+            std::hint::black_box(lines.fold(0, |sum, byte| sum ^ byte));
+            leaf.iter()
+        })
     }
 
     /// Returns the entries whose key is at least `key`.

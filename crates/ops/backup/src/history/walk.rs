@@ -19,7 +19,7 @@ use snapshots::seal::Identities;
 
 /// The number of objects that are downloaded at once. Half an hour of them then waits for 29 round trips.
 const DOWNLOADS: usize = 64;
-/// The size from which an object is decrypted and inflated on a second thread.
+/// The size from which an object is decrypted, inflated and decoded on a second thread.
 const READ_AHEAD_MIN: u64 = 256 << 10;
 /// The objects of a batch are downloaded before any is read, so that no connection waits for the CPU.
 const BATCH_OBJECTS: usize = 256;
@@ -231,13 +231,16 @@ impl<'a> Walk<'a> {
         each: &mut impl FnMut(Record) -> ControlFlow<()>,
     ) -> Result<ControlFlow<()>, Fault> {
         let mut reader = ChangeReader::new(name, copy, self.identities)?;
-        let mut blocks = std::iter::from_fn(move || reader.next_block().transpose());
+        let mut blocks = std::iter::from_fn(move || reader.next_block().transpose())
+            .map(|block| Ok(store::history::decode(&block?).map(Result::ok).collect()));
         if size < READ_AHEAD_MIN {
             return self.read_blocks((name, next), &mut blocks, upto, each);
         }
         std::thread::scope(|scope| {
             let (sender, ahead) = std::sync::mpsc::sync_channel(2);
-            scope.spawn(move || blocks.any(|it| it.is_err() | sender.send(it).is_err()));
+            scope.spawn(move || {
+                blocks.any(|it: Result<_, _>| it.is_err() | sender.send(it).is_err())
+            });
             self.read_blocks((name, next), &mut ahead.into_iter(), upto, each)
         })
     }
@@ -245,14 +248,14 @@ impl<'a> Walk<'a> {
     fn read_blocks(
         &mut self,
         (name, next): (ChangeName, Option<Index>),
-        blocks: &mut dyn Iterator<Item = Result<Vec<u8>, ObjectError>>,
+        blocks: &mut dyn Iterator<Item = Result<Vec<Option<Record>>, ObjectError>>,
         upto: Index,
         each: &mut impl FnMut(Record) -> ControlFlow<()>,
     ) -> Result<ControlFlow<()>, Fault> {
         let mut open = None;
         for block in blocks {
-            for part in store::history::decode(&block?) {
-                let part = part.map_err(|_| Fault::Malformed)?;
+            for part in block? {
+                let part = part.ok_or(Fault::Malformed)?;
                 if part.timeline != name.timeline
                     || part.index <= name.after
                     || part.index > name.last
