@@ -247,6 +247,9 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, 
     let is_step = !ModeFlags::read(parsed).setup_step.is_empty();
     Ok(Status(match status {
         Err(error) if is_step && error.to_string().starts_with("Error") => Err(error),
+        Err(error) if error.to_string().starts_with("Error: ") => {
+            Err(anyhow!(format!("{error:#}").replacen("Error", "==> Error starting agent", 1)))
+        }
         status => status.context(if is_step { "Error" } else { "==> Error starting agent" }),
     }?))
 }

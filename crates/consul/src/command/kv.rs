@@ -434,7 +434,7 @@ pub(super) fn import(parsed: &Parsed, console: &mut Console<'_>) -> Result<Statu
         let mut rest = &puts[..];
         let mut count = 0;
         let is_json = output::json_is_chosen(parsed);
-        let mut progress = ProgressMeter::of_keys("Importing", puts.len(), console);
+        let progress = ProgressMeter::of_keys("Importing", puts.len(), console);
         while !rest.is_empty() {
             let (batch, after) = rest.split_at(batch_len(rest));
             rest = after;

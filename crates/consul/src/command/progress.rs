@@ -1,7 +1,9 @@
-//! The progress bar for long transfers of snapshots and of keys.
+//! The progress of long jobs.
 
 use std::io::Write as _;
-use std::time::{Duration, Instant};
+use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
 
 use indicatif::{HumanBytes, ProgressBar, ProgressDrawTarget, ProgressStyle};
 
@@ -12,119 +14,90 @@ use crate::console::Console;
 enum Unit {
     Bytes,
     Keys,
-    Plain,
+    Percent,
 }
 
 /// The time between two lines of progress.
 const LINE_INTERVAL: Duration = Duration::from_secs(5);
+const BAR_DELAY: Duration = Duration::from_secs(1);
+const BAR_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Progress on standard error: a bar after a second if that is a terminal, and else a line now and then.
+///
+/// A thread shows it, so a phase without amounts is shown too.
 pub(super) struct ProgressMeter {
-    started: Instant,
-    label: &'static str,
-    unit: Unit,
-    total: Option<u64>,
-    done: u64,
-    enabled: bool,
-    bar: Option<ProgressBar>,
+    bar: ProgressBar,
+    /// The thread ends when the sender is dropped.
+    shower: Option<(Sender<()>, JoinHandle<()>)>,
 }
 
 impl ProgressMeter {
+    /// Creates one that counts bytes.
     pub(super) fn new(what: &'static str, total: Option<u64>, console: &Console<'_>) -> Self {
-        Self {
-            started: Instant::now(),
-            label: what,
-            unit: Unit::Bytes,
-            total,
-            done: 0,
-            enabled: console.stderr_is_terminal,
-            bar: None,
-        }
+        Self::start(what, Unit::Bytes, total, console)
     }
 
-    /// Creates a bar that counts keys in place of bytes.
     pub(super) fn of_keys(what: &'static str, total: usize, console: &Console<'_>) -> Self {
-        let mut progress = Self::new(what, Some(total as u64), console);
-        progress.unit = Unit::Keys;
-        progress
+        Self::start(what, Unit::Keys, Some(total as u64), console)
     }
 
-    /// Creates one for numbers without a unit.
-    pub(super) fn plain(what: &'static str, total: u64, console: &Console<'_>) -> Self {
-        let mut progress = Self::new(what, Some(total), console);
-        progress.unit = Unit::Plain;
-        progress
+    pub(super) fn in_percent(what: &'static str, console: &Console<'_>) -> Self {
+        Self::start(what, Unit::Percent, Some(100), console)
     }
 
-    /// Returns whether it shows this phase.
-    pub(super) fn is_of(&self, what: &str) -> bool {
-        self.label == what
+    fn start(what: &'static str, unit: Unit, total: Option<u64>, console: &Console<'_>) -> Self {
+        let bar = ProgressBar::with_draw_target(total, ProgressDrawTarget::hidden());
+        bar.set_message(what);
+        let (shown, is_terminal, (stop, stopped)) =
+            (bar.clone(), console.stderr_is_terminal, channel());
+        let show = move || {
+            let lasts = |time| stopped.recv_timeout(time) == Err(RecvTimeoutError::Timeout);
+            while !is_terminal && lasts(LINE_INTERVAL) {
+                let _ = writeln!(std::io::stderr(), "{}", line(&shown, unit));
+            }
+            if lasts(BAR_DELAY) {
+                shown.set_style(style(&shown, unit));
+                shown.set_draw_target(ProgressDrawTarget::stderr());
+                while lasts(BAR_INTERVAL) {
+                    shown.set_style(style(&shown, unit));
+                    shown.tick();
+                }
+            }
+        };
+        let thread = thread::Builder::new().name("progress".to_owned()).spawn(show);
+        Self { bar, shower: thread.ok().map(|thread| (stop, thread)) }
+    }
+
+    /// Goes on with another phase, or with the same one.
+    pub(super) fn reach(&self, what: &'static str, done: u64) {
+        if self.bar.message() != what {
+            self.bar.set_message(what);
+        }
+        self.bar.set_position(done);
+    }
+
+    /// Goes on with a phase that has no amounts.
+    pub(super) fn wait(&self, what: &'static str) {
+        self.bar.unset_length();
+        self.reach(what, 0);
     }
 
     /// Prints a line to standard output. On a terminal, the bar makes way for it.
     pub(super) fn println(&self, console: &mut Console<'_>, line: &str) {
-        match &self.bar {
-            Some(bar) if console.stdout_is_terminal => bar.suspend(|| console.println(line)),
-            _ => console.println(line),
-        }
+        self.bar.suspend(|| console.println(line));
     }
 
-    /// Sets the total number of bytes, if it is known.
-    pub(super) fn set_total(&mut self, total: Option<u64>) {
-        self.total = total;
-    }
-
-    pub(super) fn advance(&mut self, more: usize) {
-        self.reach(self.done + more as u64);
-    }
-
-    pub(super) fn reach(&mut self, done: u64) {
-        self.done = done;
-        if !self.enabled && self.started.elapsed() >= LINE_INTERVAL {
-            self.started = Instant::now();
-            let _ = writeln!(std::io::stderr(), "{}", self.line());
-        }
-        if self.enabled && self.bar.is_none() && self.started.elapsed() > Duration::from_secs(1) {
-            self.bar = Some(self.start_bar());
-        }
-        if let Some(bar) = &self.bar {
-            bar.set_position(self.done);
-        }
-    }
-
-    fn line(&self) -> String {
-        let amount = |it| match self.unit {
-            Unit::Bytes => HumanBytes(it).to_string(),
-            Unit::Keys => format!("{it} keys"),
-            Unit::Plain => it.to_string(),
-        };
-        let total = self.total.map(|it| format!(" of {}", amount(it))).unwrap_or_default();
-        format!("{}: {}{total}", self.label, amount(self.done))
-    }
-
-    fn start_bar(&self) -> ProgressBar {
-        let bar = ProgressBar::with_draw_target(self.total, ProgressDrawTarget::stderr());
-        let template = match (self.unit, self.total) {
-            (Unit::Bytes, Some(_)) => "{msg} [{bar:40}] {bytes}/{total_bytes} {bytes_per_sec}",
-            (Unit::Bytes, None) => "{msg} {bytes} {bytes_per_sec}",
-            (Unit::Plain, _) => "{msg} [{bar:30}] {pos}/{len}",
-            (Unit::Keys, _) => "{msg} [{bar:30}] {pos}/{len} keys, {eta} left",
-        };
-        if let Ok(style) = ProgressStyle::with_template(template) {
-            bar.set_style(style.progress_chars("=> "));
-        }
-        bar.set_message(self.label);
-        // Otherwise the bytes before this moment would distort the rate.
-        bar.set_position(self.done);
-        bar.reset_eta();
-        bar
+    pub(super) fn advance(&self, more: usize) {
+        self.bar.inc(more as u64);
     }
 
     /// Removes the bar, to keep it out of the result.
-    pub(super) fn finish(&self) {
-        if let Some(bar) = &self.bar {
-            bar.finish_and_clear();
+    pub(super) fn finish(&mut self) {
+        if let Some((stop, thread)) = self.shower.take() {
+            drop(stop);
+            let _ = thread.join();
         }
+        self.bar.finish_and_clear();
     }
 }
 
@@ -134,20 +107,45 @@ impl Drop for ProgressMeter {
     }
 }
 
+fn line(bar: &ProgressBar, unit: Unit) -> String {
+    let amount = match (unit, bar.position(), bar.length()) {
+        (_, 0, None) => format!("{}s since the start", bar.elapsed().as_secs()),
+        (Unit::Percent, done, _) => format!("{done}%"),
+        (Unit::Keys, done, total) => format!("{done} of {} keys", total.unwrap_or(done)),
+        (Unit::Bytes, done, None) => HumanBytes(done).to_string(),
+        (Unit::Bytes, done, Some(all)) => format!("{} of {}", HumanBytes(done), HumanBytes(all)),
+    };
+    format!("{}: {amount}", bar.message())
+}
+
+fn style(bar: &ProgressBar, unit: Unit) -> ProgressStyle {
+    let template = match (unit, bar.position(), bar.length()) {
+        (_, 0, None) => "{msg} {elapsed}",
+        (Unit::Percent, ..) => "{msg} [{wide_bar}] {pos}%",
+        (Unit::Keys, ..) => "{msg} [{wide_bar}] {pos}/{len} keys, {eta} left",
+        (Unit::Bytes, _, None) => "{msg} {bytes} {bytes_per_sec}",
+        (Unit::Bytes, _, Some(_)) => "{msg} [{wide_bar}] {bytes}/{total_bytes} {bytes_per_sec}",
+    };
+    ProgressStyle::with_template(template).expect("the templates are valid").progress_chars("=> ")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn long_work_gets_a_bar_only_on_a_terminal() {
-        for (enabled, expected) in [(true, Some((64, Some(100)))), (false, None)] {
-            let started = Instant::now().checked_sub(Duration::from_secs(2)).unwrap();
-            let (label, unit, total) = ("Importing", Unit::Keys, Some(100));
-            let mut progress =
-                ProgressMeter { started, label, unit, total, done: 0, enabled, bar: None };
-            progress.advance(64);
-            assert_eq!(progress.line(), "Importing: 64 keys of 100 keys");
-            assert_eq!(progress.bar.as_ref().map(|bar| (bar.position(), bar.length())), expected);
+    fn a_line_has_the_phase_and_the_amounts_that_are_known() {
+        for (unit, done, total, expected) in [
+            (Unit::Keys, 64, Some(100), "Job: 64 of 100 keys"),
+            (Unit::Percent, 64, Some(100), "Job: 64%"),
+            (Unit::Bytes, 1024, Some(2048), "Job: 1.00 KiB of 2.00 KiB"),
+            (Unit::Bytes, 1024, None, "Job: 1.00 KiB"),
+            (Unit::Percent, 0, None, "s since the start"),
+        ] {
+            let bar = ProgressBar::with_draw_target(total, ProgressDrawTarget::hidden());
+            let bar = bar.with_message("Job").with_position(done);
+            bar.set_style(style(&bar, unit));
+            assert!(line(&bar, unit).ends_with(expected), "{}", line(&bar, unit));
         }
     }
 }

@@ -83,7 +83,7 @@ pub(in crate::command) fn sync(
             return Ok(if plan.changes.is_empty() { OK } else { WOULD_CHANGE });
         }
         let mut search = UndoSearch::begin(&client, parsed).await;
-        let mut progress = ProgressMeter::of_keys("Writing", plan.changes.len(), console);
+        let progress = ProgressMeter::of_keys("Writing", plan.changes.len(), console);
         let (options, mut count) = (http::write_options(parsed), Count::default());
         let written = http::interruptible(async {
             while count.done < plan.changes.len() {

@@ -238,7 +238,7 @@ fn live_snapshot(
     options: &QueryOptions,
     console: &Console<'_>,
 ) -> Result<SnapshotCopy> {
-    let progress = ProgressMeter::new("Saving", None, console);
+    let progress = ProgressMeter::new("Reading the current state", None, console);
     let saved = http::block_on(download(client, options, progress))?;
     Ok(SnapshotCopy::from_file(saved))
 }

@@ -15,11 +15,10 @@ use crate::command::progress::ProgressMeter;
 
 /// Downloads a snapshot into an unnamed temporary file.
 pub(super) async fn to_file(download: SnapshotDownload, progress: ProgressMeter) -> Result<File> {
-    let writing = |error| anyhow!("Error saving snapshot: {}", reason(&error));
-    let mut scratch = tempfile::tempfile().map_err(writing)?;
+    let mut scratch = tempfile::tempfile().map_err(super::point::scratch_error)?;
     let mut pieces = verified_content(download, progress, drop);
     while let Some(piece) = pieces.try_next().await.map_err(|error| anyhow!("{error}"))? {
-        scratch.write_all(&piece).map_err(writing)?;
+        scratch.write_all(&piece).map_err(super::point::scratch_error)?;
     }
     Ok(scratch)
 }

@@ -223,14 +223,15 @@ pub(super) fn to_file(write: impl FnOnce(BufWriter<&mut File>) -> io::Result<()>
         write(BufWriter::new(&mut file))?;
         file.rewind().map(|()| file)
     });
-    written.map_err(|error| {
-        let folder = tempfile::env::temp_dir();
-        anyhow!(
-            "Error writing snapshot file: write {}: {}; TMPDIR names another directory",
-            folder.display(),
-            reason(&error)
-        )
-    })
+    written.map_err(scratch_error)
+}
+
+pub(super) fn scratch_error(error: io::Error) -> anyhow::Error {
+    anyhow!(
+        "Error writing snapshot file: write {}: {}; TMPDIR names another directory",
+        tempfile::env::temp_dir().display(),
+        reason(&error)
+    )
 }
 
 /// Runs `work` on all of the history of a store.
@@ -266,7 +267,7 @@ fn read_listed<T>(
         timeline: timeline.as_deref(),
         identities: identities.as_ref(),
     };
-    let mut reporter = Reporter { console, progress: None };
+    let mut reporter = Reporter { console, progress: None, first: None };
     let done = http::block_on(async { Ok(work(source, &mut |it| reporter.report(it)).await) })?;
     done.map_err(|error| {
         let message = format!("Error: {}", printable(&error.to_string()));
@@ -312,22 +313,26 @@ fn most_recent_store(
 struct Reporter<'a, 'c> {
     console: &'a mut Console<'c>,
     progress: Option<ProgressMeter>,
+    /// The index at which the reading of changes has begun.
+    first: Option<u64>,
 }
 
 impl Reporter<'_, '_> {
     fn report(&mut self, event: Event) {
-        let (phase, done, total) = match event {
+        let (phase, percent) = match event {
             Event::Warning(text) => {
                 self.progress = None;
                 return self.console.eprintln(format_args!("Warning: {}", printable(&text)));
             }
-            Event::Loading(percent) => ("Loading the snapshot, in percent", percent, 100),
-            Event::Reading(index, last) => ("Reading changes, by index", index, last),
+            Event::Loading(percent) => ("Loading the snapshot", percent),
+            Event::Reading(index, last) => {
+                let first = index.min(*self.first.get_or_insert(index));
+                let all = last.saturating_sub(first).max(1);
+                ("Reading changes", ((index - first).saturating_mul(100) / all).min(100))
+            }
         };
-        self.progress.take_if(|it| !it.is_of(phase));
-        self.progress
-            .get_or_insert_with(|| ProgressMeter::plain(phase, total, self.console))
-            .reach(done);
+        let start = || ProgressMeter::in_percent(phase, self.console);
+        self.progress.get_or_insert_with(start).reach(phase, percent);
     }
 }
 

@@ -19,6 +19,7 @@ use super::rebuild::{self, Chosen};
 use super::{FORMAT, agent, point, printable, source, stores, wants_json};
 use crate::command::kv::pretty_json;
 use crate::command::outcome::{Failure, OK, Status};
+use crate::command::progress::ProgressMeter;
 use crate::command::table::Table;
 use crate::command::{http, long_running};
 use crate::console::Console;
@@ -33,7 +34,7 @@ pub(in crate::command) const REHEARSE: Syntax = Syntax {
             nothing to the store. Afterwards it reports the rehearsal to the agent at -http-addr, for \
             'consul snapshot status'. That needs a management token; if it fails, it is only a warning.\n\n\
             The data directory is a temporary one in TMPDIR, which needs room for up to three times the uncompressed \
-            state. It has the cluster's secrets, and is removed at the end.\n\n\
+            state. It has the cluster's secrets, and is removed at the end; only SIGKILL leaves a consul-rehearsal-* behind.\n\n\
             STORE is as for 'consul snapshot list'. Without -at, its newest state is used.",
     example: "consul snapshot rehearse -identity=recovery.key s3://backups/prod\n\
               consul snapshot rehearse -at=-1d -format=json /var/backups/consul",
@@ -133,14 +134,17 @@ fn record(
 }
 
 fn run(backup: Option<&str>, parsed: &Parsed, console: &mut Console<'_>) -> Result<Report> {
-    let (started, mut used) = (Instant::now(), None);
+    let (started, mut used, mut progress) = (Instant::now(), None, None);
     let rehearsed = daemon::run::rehearse(&mut |file: &mut File| {
         let Chosen { fetched, point, store, .. } =
             rebuild::fetch(backup, None, parsed, file, console)?;
         let counts = fetched.built.as_ref().map(|(view, _)| view.item_counts());
         used = Some((file.try_clone()?, point.zip(counts), store));
+        progress =
+            Some(ProgressMeter::new("Writing the state and starting from it", None, console));
         Ok(fetched)
     })?;
+    drop(progress);
     let duration = started.elapsed();
     let (mut file, built, store) = used.context("Error: nothing was restored")?;
     let ((point, description), counts) = match built {

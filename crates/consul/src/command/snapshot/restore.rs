@@ -221,9 +221,8 @@ pub(in crate::command) fn restore(
         skip_unknown: RestoreFlags::read(parsed).skip_unknown,
         part,
     };
-    let mut progress = ProgressMeter::new("Sending", None, console);
     let Source { reader, size } = Source::of(found, identities.as_ref(), console)?;
-    progress.set_total(size);
+    let progress = ProgressMeter::new("Sending", size, console);
     let restored = restore_from(reader, &client, &options, keeps_deleted_tokens(parsed), progress);
     stores::disconnect(&client, console);
     let RestoreReport { skipped, warnings } = restored?;
@@ -272,8 +271,10 @@ fn restore_from(
     let (end_reading, reading_ended) = oneshot::channel();
     // Reading may block, and the reader of an object has a runtime of its own, so it needs a thread.
     let (read, restored) = thread::scope(|scope| {
+        let progress = &progress;
         let reading = scope.spawn(move || {
             let read = send(source, &sender, progress);
+            progress.wait("Restoring on the servers");
             let _ = end_reading.send(sender);
             read
         });
@@ -318,7 +319,7 @@ async fn late_signal(
 fn send(
     mut source: impl Read,
     sender: &mpsc::Sender<io::Result<Bytes>>,
-    mut progress: ProgressMeter,
+    progress: &ProgressMeter,
 ) -> io::Result<()> {
     const PIECE_SIZE: usize = 64 << 10;
     let mut piece = BytesMut::zeroed(PIECE_SIZE);

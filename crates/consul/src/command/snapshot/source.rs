@@ -157,13 +157,13 @@ impl SnapshotCopy {
                 return Ok(Self::from_file(file));
             }
         }
-        let mut progress = ProgressMeter::new("Reading", None, console);
+        let progress = ProgressMeter::new("Reading", None, console);
         let (mut reader, _) = open_raw(location, console)?;
         let failed = |cause: io::Error| {
             anyhow!("Error reading snapshot file: {location}: {}", reason(&cause))
         };
         let mut scratch = tempfile::tempfile().map_err(failed)?;
-        let mut counted = ProgressReader { inner: &mut reader, progress: &mut progress };
+        let mut counted = ProgressReader { inner: &mut reader, progress: &progress };
         io::copy(&mut counted, &mut scratch).map_err(failed)?;
         Ok(Self::from_file(scratch))
     }
@@ -201,7 +201,7 @@ impl Read for FileReader {
 /// A reader that updates the progress bar.
 struct ProgressReader<'a, R> {
     inner: R,
-    progress: &'a mut ProgressMeter,
+    progress: &'a ProgressMeter,
 }
 
 impl<R: Read> Read for ProgressReader<'_, R> {

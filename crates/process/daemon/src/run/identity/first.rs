@@ -84,6 +84,7 @@ pub fn prepare(
         data_dir::create_private(&scratch)?;
         let _ = tempfile::env::override_temp_dir(&scratch);
         Snapshot::fetch(dir, source, if clone { Purpose::Clone } else { Purpose::Rebuild })
+            .inspect(|_| say("==> Writing the state..."))
     });
     let snapshot = snapshot.transpose()?;
     let later = snapshot.as_ref().and_then(|it| it.fetched.later.as_ref());

@@ -40,7 +40,9 @@ pub fn rehearse(source: SnapshotSource<'_>) -> Result<Rehearsed> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let rehearsed = runtime.block_on(Box::pin(rebuild(&settings, dir, snapshot)));
     drop(runtime);
-    let rehearsed = rehearsed.context("Error rebuilding the cluster")?;
+    let rehearsed = rehearsed.with_context(|| {
+        format!("Error rebuilding the cluster in {} (TMPDIR names another place)", dir.display())
+    })?;
     temporary
         .close()
         .context("Error removing the rebuilt data, which has the cluster's secrets")?;
