@@ -58,7 +58,7 @@ macro_rules! changes {
         }
 
         impl BehaviorChange {
-            /// All changes. Each has a section in `docs/coming-from-consul/behavior.md`.
+            /// All changes. Each has a section in `docs/coming-from-consul/differences.md`.
             pub const ALL: &[Self] = &[$(Self::$name),*];
 
             /// Returns the heading of its section, which begins with a capital there.
@@ -128,7 +128,7 @@ mod tests {
 
     #[test]
     fn the_manual_lists_exactly_these_changes() {
-        let page = include_str!("../../../../docs/coming-from-consul/behavior.md");
+        let page = include_str!("../../../../docs/coming-from-consul/differences.md");
         let subjects = page.lines().filter_map(|it| it.strip_prefix("### ")).map(str::to_lowercase);
         let declared = BehaviorChange::ALL.iter().map(|change| change.subject().to_lowercase());
         assert_eq!(BTreeSet::from_iter(subjects), BTreeSet::from_iter(declared));
