@@ -94,9 +94,9 @@ pages! {
     recover: "guides/recover.md",
     troubleshooting: "guides/troubleshooting.md",
     repair: "guides/repair.md",
-    snapshots: "reference/snapshots.md",
+    snapshots: "reference/backup.md",
     snapshot_agent: "reference/snapshot-agent.md",
-    rebuild: "reference/rebuild.md",
+    rebuild: "../tests/cluster/tests/it/guides/rebuild.md",
 
     upgrades: "guides/upgrades.md",
     migrate: "coming-from-consul/migrate.md",
