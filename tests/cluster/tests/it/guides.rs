@@ -68,9 +68,7 @@ pages! {
 
     deploy: "guides/deploy.md" with ["haproxy", "dnsmasq", "prometheus"],
     checks: "guides/checks.md",
-    external_services: "guides/external-services.md",
     resolver: "guides/resolver.md" with ["dnsmasq", "unbound"],
-    load_balancer: "guides/load-balancer.md" with ["haproxy"],
     keys: "guides/keys.md",
     locks: "guides/locks.md",
     watches: "guides/watches.md",

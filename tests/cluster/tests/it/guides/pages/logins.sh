@@ -18,3 +18,9 @@ signed_jwt() {
 }
 
 base64url() { openssl base64 -A | tr '+/' '-_' | tr -d '='; }
+
+other_repository_is_refused() {
+  issue_jwt acme/blog
+  on web1 'fails "403 .Permission denied: no binding rule of auth method .ci. grants anything to this login" \
+    consul login -method=ci -bearer-token-file=jwt -token-sink-file=consul.token'
+}

@@ -12,3 +12,8 @@ stop_server() {
   on s3 'systemctl stop consul'
   on s1 'eventually consul kv put probe; eventually prints "^s3 .*(failed|left)" consul members'
 }
+
+check_health() {
+  fails '^web1 +web +10.0.0.11:8080 +critical .*Z +service:web: dial tcp 127.0.0.1:8080: connection refused' consul health web
+  fails '^Too few healthy instances \(1 needed\): web has 0' consul health web
+}

@@ -1,11 +1,13 @@
 # shellcheck shell=bash
 
-# Takes further servers through the steps that the page shows for s2.
+restart_agent() { on "$1" 'sudo systemctl restart consul && eventually curl --silent --fail localhost:8500/v1/agent/ready'; }
+
+# Takes these servers through the steps of "Restart a server".
 restart_servers() {
   local server
   for server; do
     on s1 "consul operator can-stop $server -wait=5m"
-    on "$server" 'sudo systemctl restart consul && eventually curl --silent --fail localhost:8500/v1/agent/ready'
+    restart_agent "$server"
   done
 }
 
