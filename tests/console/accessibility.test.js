@@ -2,11 +2,9 @@
 
 import assert from "node:assert/strict";
 import { generateKeyPairSync } from "node:crypto";
-import { join } from "node:path";
 import { test } from "node:test";
-import axe from "axe-core";
-import { ACL_SETTINGS, Agent, MASTER_TOKEN, TARGET, until } from "./support/agent.js";
-import { DESKTOP, PHONE } from "./support/browser.js";
+import { ACL_SETTINGS, Agent, MASTER_TOKEN, until } from "./support/agent.js";
+import { inspect } from "./support/inspect.js";
 import { CONFIG, CONFIG_KEY, register, seedShop } from "./support/seed.js";
 import { visit } from "./support/user.js";
 
@@ -72,11 +70,15 @@ const VIEWS = [
   ["log", "[INFO]", (user) => user.click("Log")],
   ["metrics", "agent.checks", (user) => user.click("Metrics")],
   ["events", "v214", (user) => user.click("Events")],
-  ["snapshots", "Restorable from", (user) => user.click("Snapshots")],
+  ["backup", "Copy command", (user) => user.click("Backup", user.page.getByText("Earliest"))],
   ["restore", "+ app/web/theme", (user) => user.upload("Restore from file…", "monday.snap", snapshot)],
   ["tokens", "Anonymous Token", (user) => user.click("Tokens")],
   ["token", "Copy rules", (user) => user.click("Deploy")],
   ["token-editor", "Expires after", (user) => user.click("Tokens", "New token")],
+  ["query-editor", "Save query", (user) => user.click("Prepared queries", "New query")],
+  ["policy-editor", "Save policy", (user) => user.click("Policies", "New policy")],
+  ["auth-method-editor", "Save auth method", (user) => user.click("Auth methods", "New auth method")],
+  ["shortcuts", "Keyboard shortcuts", (user) => user.click("Shortcuts")],
   ["role", "Linked by", (user) => user.click("Roles", "auditors")],
   ["policy", "Linked by 1 role", (user) => user.click("builtin/global-read-only")],
   ["role-history", "+ Name: auditors", (user) => user.click("auditors", user.tab("History"))],
@@ -100,41 +102,8 @@ const VIEWS = [
   ],
 ];
 
-/** Runs in the page. The dark scheme changes only colours, so only their rules are repeated. @param {boolean} isDark */
-async function findViolations(isDark) {
-  /** @type {axe.AxeResults} */
-  const { violations } = await Reflect.get(window, "axe").run({
-    preload: false,
-    resultTypes: ["violations"],
-    ...(isDark && { runOnly: ["color-contrast", "link-in-text-block"] }),
-  });
-  const findings = violations.flatMap(({ id, nodes }) => nodes.map(({ html }) => `${id}: ${html}`));
-  return document.documentElement.scrollWidth > innerWidth ? [...findings, "the page scrolls sideways"] : findings;
-}
-
-/** @param {import("playwright-core").Page} page @param {string} name */
-async function inspect(page, name) {
-  const findings = [];
-  await page.mouse.move(0, 0);
-  for (const viewport of [PHONE, DESKTOP]) {
-    await page.setViewportSize(viewport);
-    for (const colorScheme of /** @type {const} */ (["light", "dark"])) {
-      const variant = `${name}-${viewport.width}-${colorScheme}`;
-      await page.emulateMedia({ colorScheme });
-      if (viewport === DESKTOP || colorScheme === "light")
-        await page.screenshot({ path: join(TARGET, "console", `${variant}.png`), caret: "initial" });
-      findings.push(
-        ...(await page.evaluate(findViolations, colorScheme === "dark")).map((text) => `${variant}: ${text}`),
-      );
-    }
-  }
-  if (await page.locator("dialog[open]").count()) await page.keyboard.press("Escape");
-  return findings;
-}
-
 test("accessibility", async (t) => {
   const user = await visit(t, agent);
-  await user.page.evaluate(axe.source);
   for (const [name, text, reach] of VIEWS) {
     await t.test(name, async () => {
       await reach(user);

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Agent, until } from "./support/agent.js";
-import { seedShop } from "./support/seed.js";
+import { register, seedShop } from "./support/seed.js";
 import { visit } from "./support/user.js";
 
 const RUNBOOK = "https://wiki.example/run_(book)?a=1#b";
@@ -62,5 +62,52 @@ test("every search finds addresses", async (t) => {
   ]) {
     await user.go(`dc1/${section}?filter=198.51.100.7:443`);
     await until(async () => String(await user.page.locator("tbody [data-row]").allInnerTexts()) === name);
+  }
+});
+
+test("maintenance isn't red, even if its checks fail, and hides no other failure", async (t) => {
+  const own = await Agent.start();
+  await own.put("agent/service/register", { Name: "mail", Check: { TTL: "1h", Status: "passing" } });
+  await own.put("agent/service/maintenance/mail?enable=true");
+  await own.put("agent/check/fail/service:mail");
+  await until(async () => (await own.get("health/state/critical")).length === 2);
+  const user = await visit(t, own);
+  const staysCalm = async () => {
+    for (const path of ["overview", "services", "services/mail", "nodes", "nodes/s1"]) {
+      await user.open(`dc1/${path}`);
+      await user.sees(path === "overview" ? "entered maintenance" : /^Maintenance: /);
+      assert.equal(await user.page.locator("main .critical:not(.zero *), main .outage").count(), 0, path);
+    }
+    await user.click("Overview");
+    await user.sees(/No (problems|failing checks)/, "1 in maintenance");
+  };
+  await staysCalm();
+  await own.put("agent/maintenance?enable=true");
+  await own.put("agent/service/maintenance/mail?enable=false");
+  await until(
+    async () =>
+      String((await own.get("health/state/critical")).map((/** @type {any} */ it) => it.CheckID)) ===
+      "_node_maintenance,service:mail",
+  );
+  await staysCalm();
+
+  await register(own, { Service: "mail", Node: "z", Status: "critical", Output: "no spool" });
+  await user.click("Services");
+  await user.sees("no spool", /^down$/);
+});
+
+test("versions are releases of this program", async (t) => {
+  const own = await Agent.start({ behavior_version: "1.22" });
+  const { Build, Version } = (await own.get("agent/self")).Config;
+  const user = await visit(t, own);
+  for (const [path, text] of [
+    ["servers/members", Build],
+    ["nodes/s1", "Serf Health Status"],
+    ["servers/metrics?filter=version", Build],
+    ["services/consul", "1 instance"],
+  ]) {
+    await user.open(`dc1/${path}`);
+    await user.sees(text);
+    assert.ok(!(await user.text("main")).includes(Version), path);
   }
 });

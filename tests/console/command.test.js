@@ -49,7 +49,7 @@ test("the link admits one browser, which works with the command's token", async 
   await until(async () => (await agent.value("app/web/theme")) === "summer");
   await agent.put("kv/app/web/theme", "autumn");
   await user.sees("autumn");
-  await user.click("Snapshots");
+  await user.click("Backup");
   assert.ok((await user.download("Save snapshot")).bytes.length > 1000);
   assert.ok(!JSON.stringify([user.requests, await user.page.context().storageState()]).includes(MASTER_TOKEN));
 

@@ -120,3 +120,9 @@ test("the servers page shows the ends of gossip keys, fired events and new log l
   await agent.put("agent/maintenance?enable=true");
   await user.sees(/\[INFO\].*maintenance/);
 });
+
+test("the menu is grouped by task", async (t) => {
+  const user = await visit(t, agent, "dc1/nodes");
+  await user.click(user.page.getByRole("group", { name: "Recover" }).getByRole("link", { name: "Backup" }));
+  await user.sees("Save snapshot");
+});

@@ -16,7 +16,7 @@ test("older agents and servers are named as the cause, and the other pages work"
     { status: 500, body: "this needs all servers on release 0.4.0; s2 is older" },
   ]) {
     await user.page.route(/v1\/history\//, (route) => route.fulfill(answer));
-    for (const path of [...VIEWS, "snapshots", "overview"]) {
+    for (const path of [...VIEWS, "backup", "overview"]) {
       await user.open(`dc1/${path}`);
       await user.sees("History needs a newer release", /^Live$/);
     }
@@ -90,7 +90,7 @@ test("each datacenter has its own history, and a disabled one names its command"
   await until(() => agent.put("kv/app/a?dc=dc2", "remote"));
   const user = await visit(t, agent, "dc2/overview");
   await user.sees("History is disabled");
-  for (const path of ["snapshots", ...VIEWS.toReversed()]) {
+  for (const path of VIEWS.toReversed()) {
     await user.open(`dc2/${path}`);
     await user.sees("consul history enable -datacenter=dc2");
   }

@@ -262,6 +262,24 @@ test("the overview shows what changed just before a service broke", async (t) =>
   await user.sees("+ 0", "Undo…");
 });
 
+test("the overview never ends with the recovery of a service that is down", async (t) => {
+  const user = await open(t, "overview");
+  for (const Status of ["critical", "passing"]) await register(agent, { Service: "till", Status });
+  await user.sees("till passed for the first time");
+  await agent.setKeys({ "till/database": "wrong" });
+  await register(agent, { Service: "till", Status: "critical" });
+  await until(async () => /till became critical .* key till\/database/.test(await user.text(".event")));
+  await register(agent, { Service: "till" });
+  await user.sees("till recovered");
+  await agent.put("catalog/register", {
+    Node: "external",
+    Address: "10.0.0.1",
+    Check: { Name: "power", Status: "critical" },
+  });
+  await user.sees("till is down now");
+  assert.doesNotMatch(await user.text(".timeline"), /till recovered/);
+});
+
 test("a reader sees changes, but neither authors nor replaced values", async (t) => {
   const { SecretID } = await agent.createToken("reader", 'key_prefix "db/" { policy = "read" }');
   for (const value of ["replaced", "current"]) await agent.setKeys({ "db/password": value });
@@ -275,8 +293,8 @@ test("a reader sees changes, but neither authors nor replaced values", async (t)
   await user.sees("Permission denied");
   await user.go(`dc1/history?accessor=${deployer.AccessorID}`);
   await user.sees("Permission denied", "Clear filters");
-  await user.click("Snapshots");
-  await user.sees(/Permission denied.*operator/);
+  await user.click("Backup");
+  await user.sees(/backup is unknown. Permission denied.*operator/);
 });
 
 test("thousands of changes in one record are one row, and older pages have each record once", async (t) => {
@@ -299,31 +317,4 @@ test("thousands of changes in one record are one row, and older pages have each 
   await user.go("dc1/kv?key=flat/&deleted=1");
   await user.sees("zone/", "key-0");
   assert.ok((await user.page.locator("tr").count()) < 60);
-});
-
-test("the page of snapshots shows the restorable range and the lag", async (t) => {
-  const user = await open(t, "snapshots");
-  await user.sees("consul snapshot agent -continuous");
-  const uploader = agent.spawn("snapshot", "agent", "-continuous", "-flush-interval=100ms", "-local-path=backups");
-  await user.sees(/Restorable from .*index \d+\) to .*index \d+\)/);
-  // A key takes along the changes of the agent's own checks, which would wait for a minute.
-  await until(async () => {
-    if ((await agent.get("history/status")).Archives[0].LagSeconds) await agent.setKeys({ flush: "1" });
-    return (await user.text(".continuous")).includes("Up to date");
-  });
-  uploader.kill("SIGKILL");
-  await agent.setKeys({ unsaved: "1" });
-  await user.sees(/\d+ seconds? behind/);
-});
-
-test("the page of snapshots and the overview show the servers' verdict on a failing backup", async (t) => {
-  const user = await open(t, "snapshots");
-  const Destinations = [{ Name: "shelf", Alarms: ["the disk is <b>full</b>"] }];
-  await agent.put("operator/backup/report", { Role: "saving", Interval: "1h", Destinations });
-  await user.sees("Don't count on the backup", "The disk is <b>full</b>.", "consul snapshot configure -remove=");
-  // The snapshot agent of the test before has left a status that promises its next snapshot.
-  await until(async () => /^Failing Last snapshot [^,]* s1, every/.test(await user.text("article.card header")));
-  await user.go("dc1/overview");
-  await until(async () => /Backup\s*Failing/.test(await user.text(".summaries")));
-  await agent.put("operator/backup", { Remove: ["shelf"] });
 });

@@ -40,7 +40,7 @@ test("markup stays text on pages, in file names and in commands", async (t) => {
   await user.click("Cancel", "History", user.record("created key"), user.record("created node"));
   await user.sees(`+ Tags: ${MARKUP}`);
   await staysText();
-  await user.click("Snapshots");
+  await user.click("Backup");
   await user.upload("Restore from file…", "empty.snap", empty);
   await staysText();
 

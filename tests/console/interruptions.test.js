@@ -12,7 +12,7 @@ async function preview(t, folder) {
   await agent.setKeys({ [`${folder}/a`]: "old", [`${folder}/b`]: "old" });
   const bytes = await agent.snapshot();
   await agent.setKeys({ [`${folder}/a`]: "new" });
-  const user = await visit(t, agent, "dc1/snapshots");
+  const user = await visit(t, agent, "dc1/backup");
   await user.upload("Restore from file…", "first.snap", bytes);
   await user.sees(`~ ${folder}/a`);
   const confirm = async () => {
@@ -55,7 +55,7 @@ test("a refused restore keeps the earlier backup, and an abandoned one says so",
   await confirm();
   await user.click("Nodes");
   await user.sees("second.snap in dc1 didn't finish");
-  await user.click("Snapshots");
+  await user.click("Backup");
   await user.sees("Restored first.snap");
 });
 

@@ -4,9 +4,9 @@ import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { test } from "node:test";
 import { diff, merge } from "../../crates/node/ui/web/lib/diff.js";
-import { duration, fileName, plural, shellQuote, size } from "../../crates/node/ui/web/lib/format.js";
+import { duration, fileName, plural, shellQuote, size, withLocations } from "../../crates/node/ui/web/lib/format.js";
 import { authorName, imageText, parsePoint, summarize } from "../../crates/node/ui/web/lib/history.js";
-import { describeQuorum } from "../../crates/node/ui/web/lib/problems.js";
+import { describeQuorum, findEvents } from "../../crates/node/ui/web/lib/problems.js";
 import { decodeText, encodeText, jsonError } from "../../crates/node/ui/web/lib/value.js";
 
 /** @param {string} letters */
@@ -89,6 +89,52 @@ test("failure tolerance counts voters that are alive", () => {
     describeQuorum(peers, (peer) => peer.Node > "b"),
     "3 of 5 servers, can lose none",
   );
+});
+
+test("a store is called by its path or URL", () => {
+  for (const [text, expected] of [
+    [String.raw`in Local -> Path: "/a \"b\"\\\n\u{202e}$&": full`, 'in /a "b"\\\n\u202e$&: full'],
+    ['Amazon S3 -> Region: "eu" Bucket: "b" Key Prefix: "p/q"', "s3://b/p/q"],
+    ['Google Cloud Storage -> Bucket: "b" Prefix: "p" Endpoint: "x://h"', "gs://b/p?endpoint=x%3A%2F%2Fh"],
+    ['Google Cloud Storage -> Bucket: "b" Prefix: "p?"', "gs://b/p??"],
+    ['Azure Blob -> Account: "a" Container: "c" Prefix: "p"', "az://c/p?account=a"],
+    ["shelf", "shelf"],
+  ])
+    assert.equal(withLocations(text), expected);
+});
+
+test("changes in health follow the whole instance, in their order", () => {
+  // A step is a node, a check of the service, and its new status; `-` removes it.
+  for (const [steps, expected] of [
+    ["a up critical, a up passing, a up critical", "became critical a, passed for the first time a"],
+    ["a up passing, a up critical, a up passing, a up critical", "became critical a, recovered a, became critical a"],
+    ["a up passing, b up passing, a up critical, b up critical", "became critical a,b"],
+    ["a up critical", "became critical a"],
+    ["a up warning, a up passing", "passed for the first time a"],
+    ["a up passing, a db critical, a up critical, a up passing", "is still critical a, became critical a"],
+    ["a up passing, a _service_maintenance critical, a up critical, a up passing", "entered maintenance a"],
+    [
+      "a up passing, a _service_maintenance critical, a up critical, a _service_maintenance -",
+      "left maintenance a critical, entered maintenance a",
+    ],
+  ]) {
+    const checks = new Map();
+    const records = steps.split(", ").map((step, Index) => {
+      const [Node, CheckID, Status] = step.split(" ");
+      const Name = `${Node}/${CheckID}`;
+      const Before = checks.get(Name);
+      const After = Status === "-" ? null : { Node, CheckID, Status, ServiceID: "shop", ServiceName: "shop" };
+      checks.set(Name, After);
+      const Action = Before ? (After ? "update" : "delete") : "create";
+      return { changes: [{ Kind: "check", Time: "2027-01-12T09:00:00Z", Index, Name, Action, Before, After }] };
+    });
+    const failing = [...checks.values()].filter((check) => check && check.Status !== "passing");
+    const events = findEvents(/** @type {any} */ (records.reverse()), failing);
+    const texts = events.map(
+      ({ text, nodes, status }) => `${text} ${nodes}${text.startsWith("left") ? ` ${status}` : ""}`,
+    );
+    assert.equal(texts.join(", "), expected, steps);
+  }
 });
 
 test("a record is summarized by its cause, and keys by their deepest folder", () => {

@@ -19,7 +19,7 @@ async function confirmRestore(user) {
 test("one prefix is restored, and the restore is undone", async (t) => {
   const state = () => Promise.all(["app/changed", "app/deleted", "app/new", "other"].map((key) => agent.value(key)));
   await agent.setKeys({ "app/changed": "old", "app/deleted": "old", other: "old" });
-  const user = await visit(t, agent, "dc1/snapshots");
+  const user = await visit(t, agent, "dc1/backup");
   const { bytes } = await user.download("Save snapshot");
   await agent.setKeys({ "app/changed": "new", "app/new": "new", other: "new" });
   await agent.request("DELETE", "kv/app/deleted");
@@ -37,7 +37,7 @@ test("one prefix is restored, and the restore is undone", async (t) => {
   assert.deepEqual(await state(), ["old", "old", "new", "new"]);
 
   await agent.setKeys({ other: "later" });
-  await user.click("Key/Value", "Snapshots");
+  await user.click("Key/Value", "Backup");
   assert.match((await user.download("Download previous state")).name, /^dc1-.*\.snap$/);
   await user.click("Undo restore…", "Undo restore");
   await user.sees("Restore undone");
@@ -47,7 +47,7 @@ test("one prefix is restored, and the restore is undone", async (t) => {
 test("nothing is restored without an intact, current backup and a current preview", async (t) => {
   const outdated = await agent.snapshot();
   await agent.setKeys({ precious: "kept" });
-  const user = await visit(t, agent, "dc1/snapshots");
+  const user = await visit(t, agent, "dc1/backup");
   await user.upload(CHOOSE, "old.snap", outdated);
   for (const body of [(await agent.snapshot()).subarray(0, -20), outdated]) {
     await user.page.route(/v1\/snapshot\?/, (route) =>
@@ -64,7 +64,7 @@ test("nothing is restored without an intact, current backup and a current previe
 });
 
 test("damaged, encrypted and oversized files are refused", async (t) => {
-  const user = await visit(t, agent, "dc1/snapshots");
+  const user = await visit(t, agent, "dc1/backup");
   await user.upload(CHOOSE, "notes.txt", Buffer.from("no snapshot"));
   await user.page.getByRole("alert").waitFor();
   assert.equal(await user.control("Back up and restore").count(), 0);

@@ -117,7 +117,7 @@ const TASKS = [
     async (user) => {
       const snapshot = await agent.snapshot();
       await agent.request("DELETE", "kv/app/web/?recurse");
-      await user.click("Snapshots");
+      await user.click("Backup");
       await user.upload("Restore from file…", "monday.snap", snapshot);
       await user.sees("+ app/web/theme");
       await user.type("dc1");

@@ -118,13 +118,24 @@ export class Agent {
 
   /** Like `spawn`, with more variables. @param {Record<string, string>} variables @param {...string} words */
   spawnWith(variables, ...words) {
+    return this.#start(BINARY, words, variables);
+  }
+
+  /** Runs a line in a shell whose `consul` is the program, and fails unless it succeeds. @param {string} line */
+  async shell(line) {
+    const [status] = await once(this.#start("bash", ["-c", `consul() { "$0" "$@"; }; ${line}`, BINARY]), "close");
+    if (status) throw new Error(`${line} failed:\n${this.log.slice(-2000)}`);
+  }
+
+  /** @param {string} program @param {string[]} words @param {Record<string, string>} [variables] */
+  #start(program, words, variables) {
     const env = {
       ...variables,
       PATH: process.env.PATH,
       CONSUL_HTTP_ADDR: `${this.host}:${this.ports.http}`,
       CONSUL_HTTP_TOKEN: MASTER_TOKEN,
     };
-    const child = spawn(BINARY, words, { cwd: this.folder, env });
+    const child = spawn(program, words, { cwd: this.folder, env });
     for (const stream of [child.stdout, child.stderr]) stream.on("data", (text) => (this.log += text));
     children.push(child);
     return child;

@@ -65,7 +65,7 @@ async function loadPage(load) {
 /** On a phone, the sections are a strip that scrolls. */
 function revealSection() {
   const link = find("#sections [aria-current]");
-  if (phone.matches) link?.parentElement?.scrollTo(link.offsetLeft - 100, 0);
+  if (phone.matches) link?.closest("nav")?.scrollTo(link.offsetLeft - 100, 0);
 }
 
 /** @param {View} message */

@@ -157,7 +157,11 @@ export const command = (line) =>
   h(
     "div",
     "command",
-    h("code", null, line),
+    h(
+      "code",
+      null,
+      line.split(/(?<= )/).map((word) => h("span", null, word)),
+    ),
     button("Copy command", () => copy(line, "the command")),
   );
 

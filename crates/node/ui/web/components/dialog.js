@@ -55,13 +55,17 @@ export function openForm({ title, body, submit, action, isDestructive, isReady =
       { class: "stack", onsubmit },
       h("h2", null, title),
       body(close),
-      error && notice("critical", error),
-      actions(
-        button("Cancel", close),
-        h(
-          "button",
-          { class: isDestructive ? "danger" : "primary", disabled: isBusy || !isReady() },
-          typeof submit === "string" ? submit : submit(),
+      h(
+        "footer",
+        "stack",
+        error && notice("critical", error),
+        actions(
+          button("Cancel", close),
+          h(
+            "button",
+            { class: isDestructive ? "danger" : "primary", disabled: isBusy || !isReady() },
+            typeof submit === "string" ? submit : submit(),
+          ),
         ),
       ),
     ),

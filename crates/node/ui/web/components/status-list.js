@@ -11,7 +11,7 @@ import { StableList } from "./stable-list.js";
 import { badge, rowBadge } from "./status.js";
 
 /** @type {import("./table.js").Column<Pick<StatusRow, "status" | "isOutage">>} */
-export const STATUS_COLUMN = { title: "Status", width: "104px", slot: "icon", cell: rowBadge };
+export const STATUS_COLUMN = { title: "Status", width: "136px", slot: "icon", cell: rowBadge };
 
 /**
  * @template {StatusRow} T
@@ -29,11 +29,14 @@ export function statusList(page, { things, placeholder }, draw) {
     const toggles = STATUSES.map((status) => {
       const count = groups.get(status)?.length ?? 0;
       const onclick = () => page.setQuery({ status: chosen === status ? "" : status });
-      return h(
-        "button",
-        { key: status, class: count ? null : "zero", "aria-pressed": String(chosen === status), onclick },
-        badge(status),
-        number(count),
+      return (
+        (count > 0 || status !== "maintenance" || chosen === status) &&
+        h(
+          "button",
+          { key: status, class: count ? null : "zero", "aria-pressed": String(chosen === status), onclick },
+          badge(status),
+          number(count),
+        )
       );
     });
     return [

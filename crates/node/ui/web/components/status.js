@@ -8,13 +8,14 @@
  */
 
 import { h } from "../lib/dom.js";
-import { clock, duration, pairs, splitAtUrls } from "../lib/format.js";
-import { endpoint, outputOf, reasonOf, splitAtServices, statusOf } from "../lib/health.js";
+import { clock, duration, splitAtUrls } from "../lib/format.js";
+import { endpoint, isMaintenance, metaOf, outputOf, reasonOf, splitAtServices, statusOf } from "../lib/health.js";
 import { codeBlock } from "./controls.js";
 
 const SHAPES = {
   critical: ["M5 1h6l4 4v6l-4 4H5l-4-4V5z", "M5.5 5.5l5 5m0-5l-5 5"],
   warning: ["M8 1.5 15 14.5H1z", "M8 6.5v3.2m0 2.2v.2"],
+  maintenance: ["M8 1a7 7 0 1 1 0 14A7 7 0 0 1 8 1", "M6.5 5.5v5m3-5v5"],
   passing: ["M8 1a7 7 0 1 1 0 14A7 7 0 0 1 8 1", "M5 8.2l2.2 2.2L11 6"],
 };
 
@@ -65,12 +66,12 @@ export function factLine(lists) {
 }
 
 /** The metadata, weights and further addresses of an instance. @param {import("../lib/health.js").CatalogNode} node @param {import("../lib/health.js").Instance} instance */
-export const instanceFacts = (node, { Meta, Weights, TaggedAddresses = {} }) =>
+export const instanceFacts = (node, { Service, Meta, Weights, TaggedAddresses = {} }) =>
   factLine({
-    Meta: pairs(Meta),
+    Meta: metaOf({ Service, Meta }),
     Weights: Weights ? [`passing ${Weights.Passing}`, `warning ${Weights.Warning}`] : [],
     Addresses: Object.entries(TaggedAddresses).map(([tag, address]) => `${tag}=${endpoint(node, address)}`),
-    "Node meta": pairs(node.Meta),
+    "Node meta": metaOf(node),
   });
 
 /** Makes links of the web addresses in notes. Outputs get none, since other programs write them. @param {string} notes */
@@ -110,7 +111,7 @@ export function checkOutput(page, check, lookup) {
     return codeBlock("No output. A new check is critical until it passes.");
   }
   const text = outputOf(check);
-  if (text !== check.Output) return codeBlock(withLinks(text));
+  if (isMaintenance(check) || !check.Output) return codeBlock(withLinks(text));
   const output = splitAtServices(text).map((part, at) => {
     if (at % 2 === 0) return part;
     const status = lookup?.(part);

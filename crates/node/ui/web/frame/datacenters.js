@@ -71,8 +71,9 @@ async function probe(dc, signal) {
       timeout: PROBE_TIMEOUT_MS,
     });
     if (!hasLeader) return { status: "critical", label: "No leader" };
-    if (data.Checks.length)
-      return { status: statusOf(worstFirst(data.Checks)[0]), label: plural(data.Checks.length, "failing check") };
+    const status = statusOf(worstFirst(data.Checks)[0]);
+    if (status === "maintenance") return { status, label: "Maintenance" };
+    if (data.Checks.length) return { status, label: plural(data.Checks.length, "failing check") };
     return isFiltered ? { label: "No visible problems" } : { status: "passing", label: "No problems" };
   } catch (error) {
     if (messageOf(error).includes("needs all servers on")) return { label: "Older release" };

@@ -11,7 +11,7 @@ import { isPaused, togglePause } from "../lib/live.js";
 import { openDatacenters } from "./datacenters.js";
 import { openShortcuts } from "./keyboard.js";
 import { openPalette } from "./palette.js";
-import { SECTIONS } from "./sections.js";
+import { MENU, SECTIONS } from "./sections.js";
 
 /** @param {unknown} error */
 const isRefusal = (error) => hasStatus(error, 401) || hasStatus(error, 403);
@@ -63,11 +63,22 @@ export function topBar(page) {
 
 /** @param {Page} page */
 export const navigation = (page) => [
-  SECTIONS.map(({ id, title, shortcut }) =>
+  Object.entries(MENU).map(([task, sections]) =>
     h(
-      "a",
-      { href: page.href(id), "aria-current": page.route.section === id && "page", title: `Shortcut: g ${shortcut}` },
-      title,
+      "div",
+      { role: "group", "aria-label": task },
+      h("small", { "aria-hidden": "true" }, task),
+      sections.map(({ id, title, shortcut }) =>
+        h(
+          "a",
+          {
+            href: page.href(id),
+            "aria-current": page.route.section === id && "page",
+            title: `Shortcut: g ${shortcut}`,
+          },
+          title,
+        ),
+      ),
     ),
   ),
   button("Shortcuts", openShortcuts, { hint: "?" }),

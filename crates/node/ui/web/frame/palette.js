@@ -30,8 +30,7 @@ function fixedItems(page) {
   const actions = {
     [isPaused ? "Resume updates" : "Pause updates"]: togglePause,
     "Switch datacenter": () => openDatacenters(page),
-    "Save a snapshot": async () => (await import("../pages/snapshots/archive.js")).saveSnapshot(page),
-    "Set the snapshot status key": async () => (await import("../pages/snapshots.js")).openStatusKey(),
+    "Save a snapshot": async () => (await import("../pages/backup/archive.js")).saveSnapshot(page),
     "Light mode": () => applyTheme("light"),
     "Dark mode": () => applyTheme("dark"),
     "System mode": () => applyTheme(""),

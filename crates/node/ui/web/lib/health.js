@@ -1,10 +1,10 @@
 /**
  * The catalog as the API returns it, and the health that follows from it.
  *
- * @typedef {"critical" | "warning" | "passing"} Status
+ * @typedef {"critical" | "warning" | "maintenance" | "passing"} Status
  * @typedef {{ Time: string, Exact: boolean }} ChangeTime
  * @typedef {{ Node: string, CheckID: string, Name: string, Status: string, Notes: string, Output: string,
- *   ServiceID: string, ServiceName: string, StatusSince?: ChangeTime | null }} Check
+ *   ServiceID: string, ServiceName: string, StatusSince?: ChangeTime | null, isPlanned?: boolean }} Check
  * @typedef {{ ID: string, Service: string, Tags: string[] | null, Address: string, Port: number,
  *   Meta?: Record<string, string>, Weights?: { Passing: number, Warning: number },
  *   TaggedAddresses?: Record<string, { Address: string, Port: number }> }} Instance
@@ -14,12 +14,18 @@
  *   InstancesHealthy: number, InstancesCritical: number, FailingCheck?: Check, FailingNodes?: string[] }} ServiceSummary
  */
 
+import { pairs, withLocations } from "./format.js";
+
 /** Worst first. @type {Status[]} */
-export const STATUSES = ["critical", "warning", "passing"];
+export const STATUSES = ["critical", "warning", "maintenance", "passing"];
+
+/** @param {Check} check */
+export const isMaintenance = (check) => /^_(node|service)_maintenance/.test(check.CheckID);
 
 /** An unknown status counts as critical, and no check as passing. @param {Check} [check] @returns {Status} */
 export function statusOf(check) {
   const status = check?.Status ?? "passing";
+  if (check && status !== "passing" && (check.isPlanned || isMaintenance(check))) return "maintenance";
   return status === "passing" || status === "warning" ? status : "critical";
 }
 
@@ -29,15 +35,49 @@ export const rank = (status) => STATUSES.indexOf(status);
 /** Returns whether a check says that gossip has lost its node. @param {Check} check */
 export const isUnreachable = (check) => check.CheckID === "serfHealth" && check.Status === "critical";
 
-/** Returns whether a check takes all services of its node out of use. @param {Check} check */
-export const failsNode = (check) => !check.ServiceID && statusOf(check) === "critical";
+/** Returns whether a check, even that of maintenance, takes its node or instance out of use. @param {Check} check */
+export const isOut = ({ Status }) => Status !== "passing" && Status !== "warning";
 
-/** Returns whether a service has no healthy instance. @param {ServiceSummary} [service] */
-export const isDown = (service) => !!service && !service.InstancesHealthy;
+/** Returns whether a check takes all services of its node out of use. @param {Check} check */
+export const failsNode = (check) => !check.ServiceID && isOut(check);
+
+/** Returns whether a service has no healthy instance, and not just by maintenance. @param {ServiceSummary} [service] */
+export const isDown = (service) =>
+  !!service && !service.InstancesHealthy && statusOf(service.FailingCheck) !== "maintenance";
+
+/** Marks the checks of nodes and instances in maintenance, which are expected to fail. @param {Check[]} checks @returns {Check[]} */
+export function withPlanned(checks) {
+  const owner = (/** @type {Check} */ check, id = check.ServiceID) => JSON.stringify([check.Node, id]);
+  const planned = new Set(checks.filter((check) => isMaintenance(check) && isOut(check)).map((check) => owner(check)));
+  if (!planned.size) return checks;
+  return checks.map((check) => ({ ...check, isPlanned: planned.has(owner(check)) || planned.has(owner(check, "")) }));
+}
 
 /** @param {Check[]} checks */
 export const worstFirst = (checks) =>
-  checks.toSorted((a, b) => rank(statusOf(a)) - rank(statusOf(b)) || +isUnreachable(b) - +isUnreachable(a));
+  withPlanned(checks).toSorted(
+    (a, b) =>
+      rank(statusOf(a)) - rank(statusOf(b)) ||
+      +isMaintenance(b) - +isMaintenance(a) ||
+      +isUnreachable(b) - +isUnreachable(a),
+  );
+
+/**
+ * The servers count maintenance as critical. Chooses each service's `FailingCheck` anew, so that maintenance neither
+ * looks like a failure nor hides one.
+ * @param {ServiceSummary[]} services @param {Check[]} checks all that fail @returns {ServiceSummary[]}
+ */
+export function withMaintenance(services, checks) {
+  if (!checks.some(isMaintenance)) return services;
+  const byNode = Map.groupBy(checks, (check) => check.Node);
+  return services.map((service) => {
+    const all = service.Nodes.flatMap((node) => byNode.get(node) ?? []);
+    const own = worstFirst(all.filter((check) => !check.ServiceID || check.ServiceName === service.Name));
+    if (!own.some(isMaintenance)) return service;
+    const worst = own.filter((check) => statusOf(check) === statusOf(own[0]));
+    return { ...service, FailingCheck: own[0], FailingNodes: [...new Set(worst.map((check) => check.Node))] };
+  });
+}
 
 /** Returns the node's own checks and those of one instance, worst first. @param {CatalogNode} node */
 export const checksOf = (node, serviceId = "") =>
@@ -45,6 +85,10 @@ export const checksOf = (node, serviceId = "") =>
 
 /** Counts instances that DNS returns, which includes those with warnings. @param {ServiceSummary} service */
 export const healthyShare = (service) => `${service.InstancesHealthy} of ${service.InstanceCount}`;
+
+/** Leaves out the version of Consul that agents announce, which isn't their release. @param {{ Service?: string, Meta?: Record<string, string> }} owner */
+export const metaOf = ({ Service, Meta }) =>
+  pairs(Meta).filter((pair) => !pair.startsWith(Service === "consul" ? "version=" : "consul-version="));
 
 /** @param {CatalogNode} node */
 export const isServer = (node) => node.Services.some((instance) => instance.Service === "consul");
@@ -58,7 +102,8 @@ export function endpoint(node, { Address, Port }) {
 
 /** @param {Check} check */
 export function outputOf(check) {
-  if (/^_(node|service)_maintenance/.test(check.CheckID)) return `Maintenance: ${check.Notes}`;
+  if (isMaintenance(check)) return `Maintenance: ${check.Notes}`;
+  if (check.ServiceName === "consul-backup" && check.Output) return withLocations(check.Output);
   return check.Output || check.Notes || "No output";
 }
 

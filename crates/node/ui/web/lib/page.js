@@ -94,6 +94,22 @@ export class Page {
     return this.repeat(() => load().then(() => interval));
   }
 
+  /** Polls data whose errors don't affect the page. It is null while it is unknown. @param {string} path @param {Query} [query] */
+  pollOptional(path, query) {
+    /** @type {{ data: any, error: unknown }} */
+    const known = { data: null, error: null };
+    this.poll(async () => {
+      // Servers log denials, so they aren't repeated.
+      if (hasStatus(known.error, 403)) return;
+      try {
+        [known.data, known.error] = [await this.get(path, query), null];
+      } catch (error) {
+        [known.data, known.error] = [null, error];
+      }
+    });
+    return known;
+  }
+
   /**
    * Calls `receive` with the data of a blocking query, and again whenever it changes.
    * @param {string} path @param {(data: any, signal: AbortSignal) => unknown} receive @param {() => Query} [query]

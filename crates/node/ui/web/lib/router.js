@@ -20,7 +20,7 @@ export function currentRoute() {
   if (/^(acls|aclsdisabled|unauthorized|settings)$/.test(section))
     return { dc, section: "tokens", name: "", query: {} };
   if (dc === "settings" && !section) return { dc: "", section: "tokens", name: "", query: {} };
-  return { dc, section: section || "overview", name, query };
+  return { dc, section: section === "snapshots" ? "backup" : section || "overview", name, query };
 }
 
 /** Returns the address of a route. @param {Pick<Route, "dc" | "section"> & Partial<Route>} route */

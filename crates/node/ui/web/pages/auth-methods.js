@@ -23,11 +23,20 @@ const METHOD = {
     const { Name = "", Type = "jwt", Description = "", MaxTokenTTL = "", TokenLocality = "local" } = method;
     const form = { Name, Type, Description, MaxTokenTTL, TokenLocality, Config: configText(method.Config) };
     const body = () => [
-      !method.Name && field("Name", form, "Name", { required: true }),
-      !method.Name && field("Type", form, "Type", { options: ["jwt", "kubernetes"] }),
+      !method.Name &&
+        h(
+          "div",
+          "pair",
+          field("Name", form, "Name", { required: true }),
+          field("Type", form, "Type", { options: ["jwt", "kubernetes"] }),
+        ),
       field("Description", form, "Description"),
-      field("Lifetime of tokens", form, "MaxTokenTTL", { placeholder: "unlimited, or 1m to 24h" }),
-      field("Locality of tokens", form, "TokenLocality", { options: ["local", "global"] }),
+      h(
+        "div",
+        "pair",
+        field("Lifetime of tokens", form, "MaxTokenTTL", { placeholder: "unlimited, or 1m to 24h" }),
+        field("Locality of tokens", form, "TokenLocality", { options: ["local", "global"] }),
+      ),
       field("Configuration in JSON", form, "Config", { rows: 12 }),
     ];
     openEditor(page, METHOD, method, body, (put) =>

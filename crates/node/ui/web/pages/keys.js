@@ -14,7 +14,9 @@ import {
   checkbox,
   command,
   crumb,
+  download,
   emptyState,
+  field,
   heading,
   loading,
   noMatches,
@@ -22,23 +24,25 @@ import {
   searchBox,
   writeButton,
 } from "../components/controls.js";
+import { openForm } from "../components/dialog.js";
 import { signInActions } from "../components/sign-in.js";
 import { icon, tags } from "../components/status.js";
 import { table } from "../components/table.js";
+import { clearUndo, offerUndo, toast } from "../components/toast.js";
 import { h } from "../lib/dom.js";
 import { number, plural, shellQuote, size } from "../lib/format.js";
 import { describePoint, parsePoint } from "../lib/history.js";
-import { folderOf } from "../lib/kv.js";
+import { baseName, ConflictError, deleteKey, deleteTree, exportTree, folderOf, writeKey } from "../lib/kv.js";
 import { requires } from "../lib/permissions.js";
 import { href, navigate } from "../lib/router.js";
+import { encodeText, toBase64 } from "../lib/value.js";
 import { openPoint } from "./history/point.js";
 import { openRevertFolder, openRevertKey } from "./history/revert.js";
 import { HistoryTab } from "./history/tab.js";
-import { DeletedKeys } from "./keys/deleted.js";
-import { openDeleteFolder, openNewKey } from "./keys/dialogs.js";
 import { draftKeys } from "./keys/drafts.js";
+import { ValueInput } from "./keys/input.js";
 import { KeyPanel, modifiedAt } from "./keys/panel.js";
-import { PastFolder } from "./keys/past.js";
+import { DeletedKeys, PastFolder } from "./keys/past.js";
 
 const PAGE_SIZE = 500;
 const LIMIT_MAX = 100_000;
@@ -270,4 +274,75 @@ class KeyBrowser {
       key.slice(folder.length) || "(value of this folder)",
     );
   }
+}
+
+/** @param {Page} page @param {string} folder */
+function openNewKey(page, folder) {
+  const form = { key: folder, text: "" };
+  const input = new ValueInput(page);
+  clearUndo();
+  openForm({
+    title: "New key",
+    submit: "Create key",
+    isReady: () => form.key !== "" && form.key !== folder,
+    body: () => [
+      field("Key", form, "key"),
+      h("small", null, "Slashes in the name create folders."),
+      h(
+        "div",
+        "field",
+        h("span", null, "Value"),
+        input.view(form.text, { rows: 8, oninput: ({ target }) => (form.text = target.value) }),
+      ),
+      form.text && input.warning(form.key, form.text),
+    ],
+    async action() {
+      const { key, text } = form;
+      const entry = await writeKey(page, {
+        Key: key,
+        Value: toBase64(encodeText(text)),
+        Flags: "0",
+        ModifyIndex: 0,
+      }).catch((error) => {
+        throw error instanceof ConflictError ? new Error("This key already exists. Choose another name.") : error;
+      });
+      navigate(page.href("kv", "", { key }));
+      offerUndo(`Created ${baseName(key)}`, () => deleteKey(page, entry));
+    },
+  });
+}
+
+/** @param {Page} page @param {string} folder */
+async function openDeleteFolder(page, folder) {
+  /** @type {number} */
+  let count = (await page.get("internal/ui/keys", { prefix: folder, limit: 0 })).Total;
+  const form = { typed: "" };
+  openForm({
+    title: `Delete ${folder}?`,
+    submit: () => `Delete ${plural(count, "key")}`,
+    isDestructive: true,
+    isReady: () => form.typed.trim() === String(count),
+    body: () => [
+      h(
+        "p",
+        null,
+        "The keys are downloaded first. To bring them back, undo the deletion in History, or run ",
+        h("code", null, "consul kv import @FILE"),
+        ".",
+      ),
+      field(`Type ${count} to delete ${plural(count, "key")}`, form, "typed", { inputmode: "numeric" }),
+    ],
+    async action() {
+      const exported = await exportTree(page, folder);
+      if (exported.count !== count) {
+        count = exported.count;
+        throw new Error(`The folder now has ${plural(count, "key")}. Nothing was deleted.`);
+      }
+      download(`${page.dc}-${folder}keys.json`, exported.json);
+      await deleteTree(page, folder);
+      clearUndo();
+      navigate(page.href("kv", "", { key: folderOf(folder.slice(0, -1)) }));
+      toast(`Deleted ${plural(count, "key")}`);
+    },
+  });
 }

@@ -16,7 +16,7 @@ import { toast } from "../components/toast.js";
 import { segment } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { pairs, plural, shellQuote } from "../lib/format.js";
-import { checksOf, endpoint, isServer, isUnreachable, rank, statusOf } from "../lib/health.js";
+import { checksOf, endpoint, isServer, isUnreachable, metaOf, rank, statusOf } from "../lib/health.js";
 import { identity, listDatacenters } from "../lib/identity.js";
 import { requires } from "../lib/permissions.js";
 import { readHolders, sessionTable } from "./locks.js";
@@ -66,7 +66,7 @@ export function open(page) {
         { key: "checks", class: `card ${status}` },
         h("header", null, badge(status), addressButton(node.Address), isServer(node) && tags(["server"])),
         factLine({
-          Meta: pairs(node.Meta),
+          Meta: metaOf(node),
           Addresses: pairs(node.TaggedAddresses ?? {}).filter((pair) => !pair.endsWith(`=${node?.Address}`)),
         }),
         checks.map((check) => checkDetails(page, check)),
@@ -101,7 +101,7 @@ function serviceTable(page, node) {
     STATUS_COLUMN,
     { title: "Service", width: "18%", slot: "name", cell: (row) => page.rowLink("services", row.Service) },
     { title: "Address", width: "19%", slot: "aside", cell: (row) => addressButton(endpoint(node, row)) },
-    { title: "Tags and meta", width: "22%", cell: (row) => [tags(row.Tags), tags(pairs(row.Meta))] },
+    { title: "Tags and meta", width: "22%", cell: (row) => [tags(row.Tags), tags(metaOf(row))] },
     { title: "Reason", slot: "detail", cell: (row) => reason(row.worst) },
   ];
   return table({ label: "Services", rows, columns, key: (row) => row.ID });

@@ -13,7 +13,7 @@ import { table } from "../components/table.js";
 import { addressesOf } from "../lib/addresses.js";
 import { h } from "../lib/dom.js";
 import { pairs, plural } from "../lib/format.js";
-import { checksOf, isServer, rank, statusOf, worstFirst } from "../lib/health.js";
+import { checksOf, isOut, isServer, rank, statusOf, worstFirst } from "../lib/health.js";
 
 /** @param {import("../lib/page.js").Page} page */
 export function open(page) {
@@ -45,24 +45,25 @@ export function open(page) {
 
 /** @param {CatalogNode} node */
 function toRow(node) {
-  const status = statusOf(checksOf(node)[0]);
-  const failed = new Set(node.Checks.filter((check) => statusOf(check) === "critical").map((check) => check.ServiceID));
+  const checks = worstFirst(node.Checks);
+  /** Counts the instances that some checks take out of use. @param {import("../lib/health.js").Check[]} failing */
+  const count = (failing) =>
+    failing.some((check) => !check.ServiceID) ? node.Services.length : new Set(failing.map((it) => it.ServiceID)).size;
   return {
     key: node.Node,
-    status,
+    status: statusOf(checksOf(node)[0]),
     node,
     searchText: [node.Node, addressesOf(node).map((it) => [it.address, it.service]), pairs(node.Meta)]
       .join(" ")
       .toLowerCase(),
-    worst: worstFirst(node.Checks).at(0),
-    critical: status === "critical" ? node.Services.length : failed.size,
+    worst: checks.at(0),
+    out: count(checks.filter(isOut)),
+    critical: count(checks.filter((check) => statusOf(check) === "critical")),
   };
 }
 
 /** @param {Row} row */
-function serviceCounts({ node, critical }) {
+function serviceCounts({ node, out, critical }) {
   const total = node.Services.length;
-  return total
-    ? [`${total - critical} of ${total} `, critical > 0 && h("small", "critical", `${critical} critical`)]
-    : "–";
+  return total ? [`${total - out} of ${total} `, critical > 0 && h("small", "critical", `${critical} critical`)] : "–";
 }

@@ -2,30 +2,48 @@
  * The overview: what is broken, why, and whether the cluster can still write.
  *
  * @import { Check, ServiceSummary, Status } from "../lib/health.js"
+ * @import { HistoryRecord } from "../lib/history.js"
  * @import { Page } from "../lib/page.js"
- * @import { Peer, Problem } from "../lib/problems.js"
- * @import { SnapshotStatus } from "../lib/snapshot-status.js"
+ * @import { HealthEvent, Peer, Problem } from "../lib/problems.js"
  * @typedef {[value: string, detail: string, status?: Status]} Summary
+ * @typedef {{ Severity: string, Check: string, Message: string, Remedy: string }} Finding
  */
 
 import { button, command, emptyState, heading } from "../components/controls.js";
 import { tokenNeeded } from "../components/sign-in.js";
 import { StableList } from "../components/stable-list.js";
-import { checkOutput, rowBadge, since, statusCard } from "../components/status.js";
-import { currentToken, hasStatus } from "../lib/api.js";
-import { describeState, pollVerdict } from "../lib/backup.js";
+import { badge, checkOutput, rowBadge, since, statusCard } from "../components/status.js";
+import { currentToken, hasStatus, messageOf, request, UNREACHABLE } from "../lib/api.js";
+import { describeState } from "../lib/backup.js";
 import { h } from "../lib/dom.js";
-import { abridge, ago, number, plural } from "../lib/format.js";
-import { failsNode, healthyShare, isDown, isUnreachable, statusOf } from "../lib/health.js";
-import { describeQuorum, groupProblems, isPeerAlive } from "../lib/problems.js";
-import { assess, parseStatus, statusPath } from "../lib/snapshot-status.js";
-import { Doctor } from "./overview/doctor.js";
-import { Timeline } from "./overview/timeline.js";
+import { Feed } from "../lib/feed.js";
+import { abridge, ago, number, plural, withLocations } from "../lib/format.js";
+import {
+  failsNode,
+  healthyShare,
+  isDown,
+  isUnreachable,
+  STATUSES,
+  statusOf,
+  withMaintenance,
+  withPlanned,
+} from "../lib/health.js";
+import { DELIBERATE_KINDS } from "../lib/history.js";
+import { identity } from "../lib/identity.js";
+import { describeQuorum, findEvents, groupProblems, isPeerAlive } from "../lib/problems.js";
+import { author, deed, moment } from "./history/line.js";
+import { explain } from "./history/refusal.js";
 
+/** Each diagnosis probes the servers and their disks, so a calm cluster is asked rarely. */
+const CALM_MS = 60_000;
+const URGENT_MS = 10_000;
+const EVENTS_MAX = 5;
+const CAUSES_MAX = 3;
+const CHANGES_MAX = 200;
+/** Older changes don't count as just before an event. */
+const CAUSE_AGE_MAX_MS = 30 * 60_000;
 const PAGE_SIZE = 30;
 const AFFECTED_MAX = 12;
-/** @type {Summary} */
-const LOADING = ["…", "Loading…"];
 
 /** @param {Page} page */
 export function open(page) {
@@ -38,19 +56,17 @@ export function open(page) {
   /** @type {StableList<Problem>} */
   const list = new StableList();
   let limit = PAGE_SIZE;
-  const timeline = new Timeline(page);
+  const timeline = new Timeline(page, () => health.Checks);
 
   page.watch("health/services?nodes", async (/** @type {ServiceSummary[]} */ data) => {
     health = (await page.readList("internal/ui/problems")).data;
-    services = new Map(data.map((service) => [service.Name, service]));
-    problems = groupProblems(health.Checks, data);
+    const all = withMaintenance(data, health.Checks);
+    services = new Map(all.map((service) => [service.Name, service]));
+    problems = groupProblems(health.Checks, all);
     timeline.feed.check();
   });
-  const leader = pollSummary(page, "operator/raft/configuration", "operator:read", (data) =>
-    leaderSummary(data.Servers, health.Checks),
-  );
-  const snapshot = pollSummary(page, statusPath(), "key:read", (data) => snapshotSummary(page, parseStatus(data)));
-  const backup = pollVerdict(page);
+  const leader = pollSummary(page, "operator/raft/configuration", (data) => leaderSummary(data.Servers, health.Checks));
+  const backup = pollSummary(page, "operator/backup", backupSummary);
   const doctor = new Doctor(page);
   const diagnosis = () => doctor.view(health.Checks.filter(isUnreachable).length);
   page.advice = diagnosis;
@@ -61,7 +77,8 @@ export function open(page) {
     if (needsToken && !problems.length) return [heading("Overview"), tokenNeeded()];
     const isComplete = services.has("consul") && !page.isFiltered;
     const calmTitle = doctor.findings.length ? "No failing checks" : isComplete ? "No problems" : "No visible problems";
-    const isCalm = !problems.length && page.hasLeader && !page.failure && !doctor.isUrgent;
+    const isCalm =
+      problems.every((it) => it.status === "maintenance") && page.hasLeader && !page.failure && !doctor.isUrgent;
     return [
       heading(
         isCalm ? calmTitle : "Problems",
@@ -76,9 +93,7 @@ export function open(page) {
         summaryCard("Leader", page.href("servers"), page.hasLeader ? leader() : ["None", "Writes fail", "critical"]),
         summaryCard("Nodes", page.href("nodes"), nodeSummary(page, health)),
         summaryCard("Services", page.href("services"), serviceSummary(page, [...services.values()])),
-        backup.verdict?.Destinations.length
-          ? summaryCard("Backup", page.href("snapshots"), backupSummary(backup.verdict))
-          : summaryCard("Last snapshot", page.href("snapshots"), snapshot()),
+        summaryCard("Backup", page.href("backup"), backup()),
       ),
       doctor.isUrgent && diagnosis(),
       h(
@@ -93,12 +108,13 @@ export function open(page) {
           !doctor.isUrgent && diagnosis(),
           needsToken && tokenNeeded(),
           isCalm &&
+            !problems.length &&
             isComplete &&
             (isEmpty
               ? firstSteps()
               : emptyState("All checks are passing", "A check that fails appears here, with its output.")),
         ),
-        timeline.view(),
+        timeline.view(services),
       ),
     ];
   };
@@ -111,31 +127,24 @@ const firstSteps = () =>
     command("consul services register -name=web -port=80"),
   );
 
-/**
- * Polls the data of one card; its errors don't affect the page.
- * @param {Page} page @param {string} path @param {string} permission @param {(data: any) => Summary} summarize
- */
-function pollSummary(page, path, permission, summarize) {
-  let summary = () => LOADING;
-  let isDenied = false;
-  page.poll(async () => {
-    // Servers log denials, so they aren't repeated.
-    if (isDenied) return;
-    try {
-      const data = await page.get(path);
-      summary = () => summarize(data);
-    } catch (error) {
-      isDenied = hasStatus(error, 403);
-      summary = () => (isDenied ? ["Not visible", `Requires ${permission}`] : ["Unknown", "The request failed"]);
-    }
-  });
-  return () => summary();
+/** Polls the data of one card. @param {Page} page @param {string} path @param {(data: any) => Summary} summarize @returns {() => Summary} */
+function pollSummary(page, path, summarize) {
+  const known = page.pollOptional(path);
+  return () => {
+    if (known.data) return summarize(known.data);
+    if (hasStatus(known.error, 403)) return ["Not visible", "Requires operator:read"];
+    return known.error ? ["Unknown", "The request failed"] : ["…", "Loading…"];
+  };
 }
 
 /** @param {Status[]} statuses @param {string} warnings the plural */
 function countFailing(statuses, warnings) {
-  const { critical, warning } = Object.groupBy(statuses, (status) => status);
-  return [critical && `${number(critical.length)} critical`, warning && plural(warning.length, "warning", warnings)]
+  const { critical, warning, maintenance } = Object.groupBy(statuses, (status) => status);
+  return [
+    critical && `${number(critical.length)} critical`,
+    warning && plural(warning.length, "warning", warnings),
+    maintenance && `${number(maintenance.length)} in maintenance`,
+  ]
     .filter(Boolean)
     .join(", ");
 }
@@ -152,10 +161,14 @@ function leaderSummary(peers, checks) {
 
 /** @param {Page} page @param {{ NodeCount: number, Checks: Check[] }} health @returns {Summary} */
 function nodeSummary(page, { NodeCount, Checks }) {
-  const failed = new Set(Checks.filter(failsNode).map((check) => check.Node)).size;
+  const out = withPlanned(Checks).filter(failsNode);
+  const count = (/** @type {Status} */ status) =>
+    new Set(out.filter((check) => statusOf(check) === status).map((check) => check.Node)).size;
+  const [failed, planned] = [count("critical"), count("maintenance")];
   // Only a leader records failures in the catalog.
   if (!page.hasLeader) return [number(NodeCount), "Status unknown"];
-  return failed ? [number(NodeCount), `${number(failed)} failed`, "critical"] : [number(NodeCount), "All alive"];
+  if (failed) return [number(NodeCount), `${number(failed)} failed`, "critical"];
+  return [number(NodeCount), planned ? `${number(planned)} in maintenance` : "All alive"];
 }
 
 /** @param {Page} page @param {ServiceSummary[]} services @returns {Summary} */
@@ -163,19 +176,11 @@ function serviceSummary(page, services) {
   if (!page.hasLeader) return [number(services.length), "Status unknown"];
   const down = services.filter(isDown).length;
   const failing = services.filter((it) => it.FailingCheck && !isDown(it)).map((it) => statusOf(it.FailingCheck));
-  const counts = [down && `${number(down)} down`, countFailing(failing, "warning")].filter(Boolean).join(", ");
-  return [
-    number(services.length),
-    counts || (page.isFiltered ? "Others may be hidden" : "All passing"),
-    down || failing.includes("critical") ? "critical" : failing[0],
-  ];
-}
-
-/** @param {Page} page @param {SnapshotStatus | null} snapshot @returns {Summary} */
-function snapshotSummary(page, snapshot) {
-  if (!snapshot) return page.isFiltered ? ["Not visible", "Missing or hidden"] : ["None", "No backup"];
-  const [status, label] = assess(snapshot);
-  return [snapshot.savedAt ? ago(snapshot.savedAt) : "None", label, status];
+  const status = down ? "critical" : STATUSES.find((it) => failing.includes(it));
+  // The line has one colour, so it names maintenance only while nothing fails.
+  const shown = failing.filter((it) => it !== "maintenance" || it === status);
+  const counts = [down && `${number(down)} down`, countFailing(shown, "warning")].filter(Boolean).join(", ");
+  return [number(services.length), counts || (page.isFiltered ? "Others may be hidden" : "All passing"), status];
 }
 
 /** @param {import("../lib/backup.js").Verdict} verdict @returns {Summary} */
@@ -183,7 +188,7 @@ function backupSummary({ State, Problems, Destinations }) {
   const [status, label] = describeState(State);
   const count = Problems.length + Destinations.flatMap((it) => it.Problems).length;
   const oldest = Destinations.map((it) => it.SnapshotTime).sort()[0];
-  const detail = oldest ? `Last snapshot ${ago(oldest)}` : "No snapshot yet";
+  const detail = oldest ? `Last snapshot ${ago(oldest)}` : State === "none" ? "No backup" : "No snapshot yet";
   return [label, count ? plural(count, "problem") : detail, status];
 }
 
@@ -240,3 +245,175 @@ function affectedLine(page, names, services) {
   const more = names.length - entries.length;
   return names.length > 0 && h("div", "line", entries.map(entry), more > 0 && `and ${number(more)} more`);
 }
+
+/** The last changes in health, each above the other changes that preceded it. */
+class Timeline {
+  /** @type {HealthEvent[]} */
+  events = [];
+  /** The records before each event's index. @type {Map<number, HistoryRecord[]>} */
+  #causes = new Map();
+
+  /** @param {Page} page @param {() => Check[]} failing returns the checks that fail now */
+  constructor(page, failing) {
+    this.page = page;
+    this.failing = failing;
+    this.feed = new Feed(page, { isWhole: true, loaded: (signal) => this.#update(signal) });
+    this.feed.select({ kind: "check", values: undefined, limit: CHANGES_MAX });
+  }
+
+  /** @param {AbortSignal} signal */
+  async #update(signal) {
+    const events = findEvents(this.feed.list?.records ?? [], this.failing()).slice(0, EVENTS_MAX);
+    const causes = new Map();
+    for (const index of new Set(events.map((event) => event.first.Index))) {
+      const query = { kind: DELIBERATE_KINDS, values: "false", before: index + 1 };
+      causes.set(index, this.#causes.get(index) ?? (await this.feed.readOnce(query, signal)));
+    }
+    [this.events, this.#causes] = [events, causes];
+  }
+
+  get isShown() {
+    return Boolean(this.feed.list) && this.events.length > 0;
+  }
+
+  /** @param {Map<string, ServiceSummary>} services */
+  view(services) {
+    const { page, events } = this;
+    const { error } = this.feed;
+    if (!this.isShown) {
+      const link = h("a", { href: page.href("history") }, explain(error)[0]);
+      return Boolean(error) && !page.failure && h("p", "timeline quiet", "No timeline of health: ", link);
+    }
+    return h(
+      "section",
+      { class: "card timeline", "aria-label": "Changes in health" },
+      h(
+        "header",
+        null,
+        h("h2", null, "Changes in health"),
+        h("a", { class: "trailing quiet", href: page.href("history", "", { all: "1" }) }, "All changes"),
+      ),
+      this.feed.list?.gaps.length ? h("small", "line warning", "History has gaps, so changes may be missing.") : null,
+      events.map((event, at) => this.#event(event, events[at + 1]?.first.Index ?? 0, services.get(event.service))),
+    );
+  }
+
+  /** @param {HealthEvent} event @param {number} previous the index of the event below it @param {ServiceSummary} [present] */
+  #event(event, previous, present) {
+    const { page } = this;
+    const { status, text, service, nodes, first } = event;
+    // A service also dies without a change of its checks: with its node, or when an instance is removed.
+    const isLast = service && this.events.find((it) => it.service === service) === event;
+    const isOutdated = isLast && status === "passing" && !present?.InstancesHealthy;
+    const fate = present ? (isDown(present) ? "down" : "in maintenance") : "gone";
+    const causes = (this.#causes.get(first.Index) ?? []).filter(
+      ({ Index, Time }) => Index > previous && Date.parse(first.Time) - Date.parse(Time) < CAUSE_AGE_MAX_MS,
+    );
+    const cause = (/** @type {HistoryRecord} */ record) =>
+      h(
+        "a",
+        { class: "entry", href: page.href("history", String(record.Index)) },
+        moment(record.Time),
+        h("span", null, deed(record, this.feed.names), record.Author && [" by ", author(record)]),
+      );
+    const earlier = page.href("history", "", { before: String(first.Index + 1) });
+    return h(
+      "div",
+      "event",
+      h(
+        "div",
+        "entry",
+        moment(first.Time),
+        h(
+          "span",
+          null,
+          status && !isOutdated && badge(status, ""),
+          h("b", null, service ? page.link("services", service) : page.link("nodes", nodes[0])),
+          isOutdated ? ` is ${fate} now, but passed` : ` ${text}`,
+          service && h("span", "quiet", ` on ${abridge(nodes, 2)}`),
+        ),
+      ),
+      causes.length > 0 &&
+        h(
+          "div",
+          "causes",
+          h("small", null, "Just before"),
+          causes.slice(0, CAUSES_MAX).map(cause),
+          causes.length > CAUSES_MAX && h("a", { class: "quiet", href: earlier }, "Earlier changes…"),
+        ),
+    );
+  }
+}
+
+/** The findings of `consul doctor`. They need no leader, unlike the catalog, which misses the failure that ends a quorum. */
+class Doctor {
+  /** @type {Finding[]} */
+  findings = [];
+  /** @type {unknown} */
+  #error = null;
+  #situation = "";
+
+  /** @param {import("../lib/page.js").Page} page */
+  constructor(page) {
+    this.page = page;
+    this.loop = page.repeat(async (signal) => {
+      try {
+        // The agent examines its own datacenter, for tokens that may also read its name.
+        /** @type {Finding[]} */
+        const all = identity.dc === page.dc ? (await request("agent/doctor", { signal })).data : [];
+        this.findings = all.filter(({ Severity }) => Severity === "critical" || Severity === "warning");
+        this.#error = null;
+      } catch (error) {
+        signal.throwIfAborted();
+        [this.findings, this.#error] = [[], error];
+      }
+      return this.isUrgent ? URGENT_MS : CALM_MS;
+    });
+  }
+
+  get #isDown() {
+    const error = this.page.failure?.error;
+    return error ? hasStatus(error, 500) : !this.page.hasLeader;
+  }
+
+  get isUrgent() {
+    return this.#isDown || this.findings[0]?.Severity === "critical";
+  }
+
+  /** Examines again at once if the leader or the number of failed nodes has changed. @param {number} failedNodes */
+  view(failedNodes) {
+    const situation = [identity.dc, this.#isDown, failedNodes].join();
+    if (this.#situation && situation !== this.#situation) this.loop.refresh();
+    this.#situation = situation;
+    const content = this.findings.length ? this.findings.map(findingLine) : this.#isDown && this.#withoutFindings();
+    return (
+      content &&
+      h(
+        "section",
+        { key: "doctor", class: "card doctor current" },
+        h("header", null, h("h2", null, "What the doctor finds")),
+        content,
+      )
+    );
+  }
+
+  #withoutFindings() {
+    const { dc } = this.page;
+    if (hasStatus(this.#error, UNREACHABLE)) return h("p", "line quiet", messageOf(this.#error));
+    if (identity.dc === dc && !this.#error) return h("p", "line quiet", "Examining the servers…");
+    const advice =
+      identity.dc && identity.dc !== dc
+        ? `Run this on an agent in ${dc}:`
+        : "The findings require agent:read. While no server can resolve tokens, use the agent's recovery token:";
+    return h("div", "line", advice, command("consul doctor"));
+  }
+}
+
+/** @param {Finding} finding */
+const findingLine = ({ Severity, Message, Remedy }) =>
+  h(
+    "div",
+    "line",
+    badge(Severity === "critical" ? "critical" : "warning"),
+    h("div", null, h("b", null, withLocations(Message)), h("p", null, Remedy)),
+  );

@@ -16,8 +16,7 @@ import { h } from "../lib/dom.js";
 import { identity } from "../lib/identity.js";
 import { requires } from "../lib/permissions.js";
 import { describeQuorum, isPeerAlive } from "../lib/problems.js";
-import { openEvents, openMembers, openMetrics, pollTab } from "./servers/agent.js";
-import { openLog } from "./servers/log.js";
+import { openEvents, openLog, openMembers, openMetrics, pollTab } from "./servers/agent.js";
 
 const TABS = [
   { name: "", title: "Consensus", open: openConsensus },

@@ -2,20 +2,25 @@
  * One service: its instances with their checks.
  *
  * @import { CatalogNode, Instance, Status } from "../lib/health.js"
+ * @import { Change } from "../lib/history.js"
  * @import { Page } from "../lib/page.js"
  * @typedef {ReturnType<typeof toRow> & { isGone?: boolean }} Row
  */
 
-import { addressButton, button, crumb, emptyState, heading, notice } from "../components/controls.js";
+import { addressButton, button, crumb, emptyState, heading, notice, writeButton } from "../components/controls.js";
+import { openForm } from "../components/dialog.js";
 import { maintenanceButton } from "../components/maintenance.js";
 import { checkDetails, instanceFacts, statusCard, tags } from "../components/status.js";
 import { statusList } from "../components/status-list.js";
+import { toast } from "../components/toast.js";
 import { addressesOf } from "../lib/addresses.js";
+import { segment } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { number, pairs, plural } from "../lib/format.js";
-import { checksOf, endpoint, splitAtServices, statusOf, worstFirst } from "../lib/health.js";
+import { checksOf, endpoint, isOut, splitAtServices, statusOf, worstFirst } from "../lib/health.js";
+import { requires } from "../lib/permissions.js";
+import { difference } from "./history/difference.js";
 import { HistoryTab } from "./history/tab.js";
-import { revertControl } from "./service/revert.js";
 
 const PAGE_SIZE = 50;
 const MENTIONED_MAX = 4;
@@ -43,7 +48,9 @@ export function open(page) {
   const list = statusList(page, { things: "instances", placeholder: "Search by node, address, tag or meta" }, draw);
   return () => [
     heading([crumb("Services", page.href("services")), name], plural(all.length, "instance")),
-    all.length > 0 && all.every((row) => row.status === "critical") && notice("critical", "No instance is healthy."),
+    all.length > 0 &&
+      all.every((row) => row.checks.some(isOut)) &&
+      notice(all.some((row) => row.status === "critical") ? "critical" : "info", "No instance is healthy."),
     history.links("Instances"),
     history.view({ service: name }) ??
       (all.length
@@ -94,4 +101,55 @@ function instanceCard(page, { key, status, node, instance, checks, isGone }, men
     ],
     [instanceFacts(node, instance), checks.map((check) => checkDetails(page, check, (name) => mentioned.get(name)))],
   );
+}
+
+/**
+ * Returns the button that reverts an instance to an earlier definition, or says why a record has none.
+ * Servers don't undo the rows of agents, so the console registers the instance again.
+ * @param {Page} page @param {Change[]} changes @param {{ node: CatalogNode, instance: Instance }[]} registered */
+function revertControl(page, changes, registered) {
+  const instances = changes.filter(({ Kind }) => Kind === "service");
+  const why = (/** @type {string} */ text) => h("small", null, `No revert: ${text}`);
+  if (!instances.length) return changes.length > 0 && why("checks report their own status.");
+  if (instances.length > 1) return why("this changed several instances.");
+  const [{ Name, Action, Before }] = instances;
+  const row = registered.find(({ node, instance }) => `${node.Node}/${instance.ID}`.toLowerCase() === Name);
+  if (Action === "create") return why("deregister a new instance at its agent.");
+  if (!row) return why("the instance would return without its checks. Register it at its agent.");
+  if (!Before) return why("the earlier definition is withheld.");
+  const open = () => openRevert(page, row.node, Before);
+  return writeButton(page, "Revert…", open, requires(page, "service", Before.Service));
+}
+
+/** @param {Page} page @param {CatalogNode} node @param {Instance} earlier */
+async function openRevert(page, { Node, Address, Checks }, earlier) {
+  const read = async () =>
+    (await page.get(`catalog/node/${segment(Node)}`, { stale: undefined }))?.Services[earlier.ID];
+  const current = await read();
+  if (!current) throw new Error("The instance has been deregistered.");
+  const changes = difference({ Kind: "service", Name: earlier.ID, Before: current, After: earlier });
+  const hasAgent = Checks.some(({ CheckID }) => CheckID === "serfHealth");
+  openForm({
+    title: `Revert ${earlier.ID} on ${Node}?`,
+    submit: "Revert",
+    isDestructive: true,
+    body: () => [
+      h("p", null, "This writes the earlier definition to the catalog. The instance's checks stay as they are."),
+      changes(),
+      notice(
+        "warning",
+        hasAgent
+          ? `The agent on ${Node} will overwrite it at its next sync. For a lasting change, register the definition there.`
+          : "The agent or program that registers this instance may overwrite it.",
+      ),
+    ],
+    async action() {
+      // The catalog has no check-and-set. This catches all but simultaneous changes.
+      if ((await read())?.ModifyIndex !== current.ModifyIndex)
+        throw new Error("The instance has changed since this preview. Nothing was written.");
+      const body = JSON.stringify({ Node, Address, SkipNodeUpdate: true, Service: earlier });
+      await page.write("catalog/register", { body });
+      toast(`Reverted ${earlier.ID} in the catalog`);
+    },
+  });
 }

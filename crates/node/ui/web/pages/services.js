@@ -12,7 +12,7 @@ import { STATUS_COLUMN, statusList } from "../components/status-list.js";
 import { table } from "../components/table.js";
 import { mayBeAddress, readAddresses } from "../lib/addresses.js";
 import { abridge, plural } from "../lib/format.js";
-import { healthyShare, isDown, statusOf } from "../lib/health.js";
+import { healthyShare, isDown, statusOf, withMaintenance } from "../lib/health.js";
 
 const ADDRESSES_INTERVAL_MS = 30_000;
 
@@ -37,8 +37,9 @@ export function open(page) {
       }))
       .sort((a, b) => +b.isOutage - +a.isOutage);
   };
-  page.watch("health/services?nodes", (data) => {
-    services = data;
+  page.watch("health/services?nodes", async (/** @type {ServiceSummary[]} */ data) => {
+    const isFailing = data.some((service) => service.InstancesCritical);
+    services = withMaintenance(data, isFailing ? (await page.get("internal/ui/problems")).Checks : []);
     update();
   });
   let wantsAddresses = false;

@@ -3,12 +3,26 @@
  *
  * @import { AclObject } from "../lib/acl.js"
  * @import { Page } from "../lib/page.js"
+ * @typedef {{ Rule: string, Source: string }[]} Rules
+ * @typedef {{ Allowed: boolean, Reason: string, WouldDeny: Rules, Overridden: Rules, OtherDatacenters: Rules,
+ *   Conflicts: Rules, ProposedPolicy: string | null }} Verdict
  */
 
-import { actions, button, checkbox, copy, field, heading, notice, properties } from "../components/controls.js";
+import {
+  actions,
+  button,
+  checkbox,
+  codeBlock,
+  copy,
+  field,
+  heading,
+  notice,
+  properties,
+} from "../components/controls.js";
 import { openForm } from "../components/dialog.js";
+import { badge } from "../components/status.js";
 import { readSelf, tokenName } from "../lib/acl.js";
-import { currentToken } from "../lib/api.js";
+import { currentToken, messageOf } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { abridge, duration } from "../lib/format.js";
 import { loadTokenName, setToken } from "../lib/identity.js";
@@ -25,8 +39,9 @@ import {
   rulesView,
 } from "./acl/objects.js";
 import { privilegeEditor, privilegeNames, privilegeProperties } from "./acl/privileges.js";
-import { openWhy } from "./acl/why.js";
 
+const NAMED = ["key", "service", "node", "session", "agent", "event", "query"];
+const RESOURCES = [...NAMED, "keyring", "operator", "acl"];
 const EXAMPLE_RULES = 'key "app/" { policy = "write" }\nservice "" { policy = "read" }';
 const STANDARD = "standard";
 const TYPES = [STANDARD, "legacy client", "legacy management"];
@@ -114,8 +129,12 @@ async function edit(page, token) {
   const isNew = !idOf(token);
   const privileges = await privilegeEditor(page, token, true);
   const body = () => [
-    field("Name", form, "Description"),
-    (isNew || token.Type) && field("Type", form, "Type", { options: TYPES }),
+    h(
+      "div",
+      "pair",
+      field("Name", form, "Description"),
+      (isNew || token.Type) && field("Type", form, "Type", { options: TYPES }),
+    ),
     form.Type === "legacy client" && field("Rules", form, "Rules", { rows: 10, placeholder: EXAMPLE_RULES }),
     form.Type === STANDARD && [
       !isNew && Rules && notice("warning", "These privileges replace the token's legacy rules for good."),
@@ -142,4 +161,49 @@ async function saveLegacy(page, secret, { Description, Type, Rules }) {
   const { ID } = await page.write(secret ? "acl/update" : "acl/create", { body });
   // The token exists now, so a failed lookup must not make the user create it again.
   return readSelf(ID).catch(() => ({}));
+}
+
+/** Answers whether a token may do something, as `consul acl why` does. @param {Page} page @returns {(version: unknown) => import("../lib/dom.js").Child} */
+function openWhy(page) {
+  const form = { access: "read", resource: "key", name: "" };
+  /** The answer or the error, and what it was for. @type {{ question: string, verdict: Verdict | string } | undefined} */
+  let last;
+  return (version) => {
+    const accesses = ["read", "write", ...(form.resource === "key" ? ["list", "write-prefix"] : [])];
+    if (!accesses.includes(form.access)) form.access = "read";
+    const question = JSON.stringify([form, version]);
+    /** @type {import("../lib/dom.js").Handler} */
+    const onsubmit = async (event) => {
+      event.preventDefault();
+      last = { question, verdict: await page.get(`internal/acl/why/${page.route.name}`, form).catch(messageOf) };
+    };
+    return [
+      h("h2", null, "May it…?"),
+      h(
+        "form",
+        { class: "toolbar", onsubmit },
+        field("Access", form, "access", { options: accesses }),
+        field("Resource", form, "resource", { options: RESOURCES }),
+        NAMED.includes(form.resource) && field("Named", form, "name"),
+        h("button", null, "Explain"),
+      ),
+      h("div", { role: "status" }, last?.question === question && answer(last.verdict)),
+    ];
+  };
+}
+
+/** @param {Verdict | string} verdict */
+function answer(verdict) {
+  if (typeof verdict === "string") return notice("warning", verdict);
+  const list = (/** @type {Rules} */ rules) =>
+    rules.length > 0 && rules.map(({ Rule, Source }) => h("div", null, h("code", null, Rule), ` in ${Source}`));
+  return properties({
+    Answer: verdict.Allowed ? badge("passing", "Allowed") : badge("critical", "Denied"),
+    Reason: verdict.Reason,
+    "Would deny if enforced": list(verdict.WouldDeny),
+    Overridden: list(verdict.Overridden),
+    "Only in other datacenters": list(verdict.OtherDatacenters),
+    "Remove first, since deny wins": list(verdict.Conflicts),
+    "A policy that allows it": verdict.ProposedPolicy && codeBlock(verdict.ProposedPolicy),
+  });
 }

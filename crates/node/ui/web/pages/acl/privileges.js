@@ -65,7 +65,7 @@ function linkPicker(title, all, linked = []) {
     const offered = all.filter((it) => matches(it.Name.toLowerCase())).slice(0, CHOICES_MAX);
     return h(
       "fieldset",
-      { key: title },
+      { key: title, class: "options" },
       h("legend", null, title),
       all.length > CHOICES_MAX && field(`Search all ${number(all.length)}`, form, "search"),
       all.filter((it) => chosen.has(it.ID) || offered.includes(it)).map(option),
@@ -85,8 +85,12 @@ export async function privilegeEditor(page, privileges, hasRoles) {
     view: () => [
       policies.view(),
       roles.view(),
-      field("Service identities", form, "services", { placeholder: "web cart:dc1,dc2" }),
-      field("Node identities", form, "nodes", { placeholder: `web-1:${page.dc}` }),
+      h(
+        "div",
+        "pair",
+        field("Service identities", form, "services", { placeholder: "web cart:dc1,dc2" }),
+        field("Node identities", form, "nodes", { placeholder: `web-1:${page.dc}` }),
+      ),
       field("Templated policies", form, "templates", { placeholder: "builtin/dns builtin/service=web" }),
     ],
     /** @returns {Privileges} */

@@ -1,5 +1,5 @@
 /**
- * The members, metrics and events that the agent knows.
+ * The members, log, metrics and events that the agent knows.
  *
  * @import { View } from "../../lib/dom.js"
  * @import { Page } from "../../lib/page.js"
@@ -11,6 +11,7 @@
 import {
   button,
   checkbox,
+  codeBlock,
   emptyState,
   field,
   loading,
@@ -23,13 +24,17 @@ import { signInActions } from "../../components/sign-in.js";
 import { badge } from "../../components/status.js";
 import { table } from "../../components/table.js";
 import { toast } from "../../components/toast.js";
-import { hasStatus, messageOf, segment } from "../../lib/api.js";
-import { h } from "../../lib/dom.js";
+import { hasStatus, messageOf, segment, send } from "../../lib/api.js";
+import { h, redraw } from "../../lib/dom.js";
 import { matcher } from "../../lib/format.js";
 import { endpoint } from "../../lib/health.js";
 import { identity } from "../../lib/identity.js";
+import { mayBlock, POLL_MS } from "../../lib/live.js";
 import { decodeText, fromBase64 } from "../../lib/value.js";
 
+const LINES_MAX = 1000;
+const STREAM_MS = 3_600_000;
+const DRAW_INTERVAL_MS = 100;
 /** Indexed by a member's `Status`. @type {[import("../../lib/health.js").Status, string][]} */
 const MEMBER_STATES = [
   ["warning", "none"],
@@ -64,7 +69,8 @@ export function openMembers(page) {
       cell: ({ Addr, Port }) => h("code", null, endpoint({ Address: Addr }, { Address: "", Port })),
     },
     { title: "Role", slot: "aside", cell: (row) => (row.Tags.role === "consul" ? "Server" : "Client") },
-    { title: "Version", cell: (row) => row.Tags.build?.split(":")[0] },
+    // The tag `build` has the version of Consul that a member announces.
+    { title: "Release", cell: ({ Tags }) => Tags.release ?? "Unknown" },
   ];
   const choosePool = (/** @type {boolean} */ isWan) => {
     page.setQuery({ wan: isWan ? "1" : "" });
@@ -99,11 +105,12 @@ export function openMetrics(page) {
     { title: "Value", slot: "detail", cell: ([, value]) => h("span", { title: value }, value) },
   ];
   return pollTab(page, async () => {
-    /** @type {[{ Stats: Record<string, Record<string, string>> }, Record<string, Metric[]>]} */
-    const [{ Stats }, { Gauges, Counters, Samples }] = await Promise.all([
+    /** @type {[{ Config: { Build: string }, Stats: Record<string, Record<string, string>> }, Record<string, Metric[]>]} */
+    const [{ Config, Stats }, { Gauges, Counters, Samples }] = await Promise.all([
       page.get("agent/self"),
       page.get("agent/metrics"),
     ]);
+    Stats.build = { ...Stats.build, version: Config.Build };
     const all = [
       ...Object.entries(Stats).flatMap(([group, values]) =>
         Object.entries(values).map(([name, value]) => [`${group}.${name}`, value]),
@@ -177,4 +184,73 @@ function fireEvent(page) {
       toast(`Fired ${form.name}`);
     },
   });
+}
+
+/** @param {Page} page */
+export function openLog(page) {
+  const form = { level: "info" };
+  /** @type {{ id: number, text: string }[]} */
+  let lines = [];
+  let nextId = 0;
+  const loop = page.repeat(async (signal, isFresh) => {
+    // A short first round fetches the recent lines even while updates are paused, and clears an earlier error.
+    const isBrief = isFresh || !mayBlock();
+    const { body } = await send("agent/monitor", { query: { loglevel: form.level }, signal, timeout: STREAM_MS });
+    let isFirst = true;
+    if (isFresh) lines = [];
+    for await (const texts of readLines(/** @type {ReadableStream} */ (body), isBrief ? 500 : STREAM_MS)) {
+      // The agent begins every stream with its recent lines.
+      lines = [...(isFirst ? [] : lines), ...texts.map((text) => ({ id: nextId++, text }))].slice(-LINES_MAX);
+      isFirst = false;
+      redraw();
+    }
+    return mayBlock() ? DRAW_INTERVAL_MS : POLL_MS;
+  });
+  return () => {
+    const matches = matcher(page.route.query.filter);
+    const shown = lines.filter(({ text }) => matches(text.toLowerCase()));
+    return [
+      h(
+        "div",
+        "toolbar",
+        searchBox(page, "Search the log"),
+        field("Level", form, "level", {
+          options: ["trace", "debug", "info", "warn", "err"],
+          oninput: () => loop.refresh(),
+        }),
+      ),
+      codeBlock(
+        h(
+          "code",
+          null,
+          shown.length
+            ? shown.map(({ id, text }) =>
+                h("span", { key: id, "data-level": /\[(\w+)\]/.exec(text)?.[1] }, `${text}\n`),
+              )
+            : "No log lines",
+        ),
+        "log",
+      ),
+    ];
+  };
+}
+
+/** Yields batches of lines until the stream ends or breaks, or the time is up. @param {ReadableStream} body @param {number} time */
+async function* readLines(body, time) {
+  const reader = body.getReader();
+  const decoder = new TextDecoder();
+  const timer = setTimeout(() => reader.cancel().catch(() => null), time);
+  const next = () =>
+    reader.read().then(
+      ({ value }) => value,
+      () => null,
+    );
+  let partial = "";
+  for (let chunk = await next(); chunk; chunk = await next()) {
+    const texts = (partial + decoder.decode(chunk, { stream: true })).split("\n");
+    partial = texts.pop() ?? "";
+    yield texts;
+    await new Promise((resolve) => setTimeout(resolve, DRAW_INTERVAL_MS));
+  }
+  clearTimeout(timer);
 }
