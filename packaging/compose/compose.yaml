@@ -1,4 +1,4 @@
-# Three servers and a client agent, in a cluster with its own authority, which backs itself up (docs/reference/containers.md).
+# Three servers and a client agent, in a cluster with its own authority, which backs itself up (docs/reference/packages.md).
 # Make a key, keep it on another machine, and put its public half into the file .env as RECIPIENT=age1...:
 #
 #   (umask 077; set -o noclobber; docker run --rm consul-rs:0.6.0 keygen -snapshot > recovery.key)

@@ -1,4 +1,4 @@
-# Three servers in a cluster with its own authority, which back themselves up (docs/reference/containers.md).
+# Three servers in a cluster with its own authority, which back themselves up (docs/reference/packages.md).
 # Name your copy of the image below. Make a key, keep it outside of Kubernetes, and name the store:
 #
 #   consul keygen -snapshot -save-secret=recovery.key

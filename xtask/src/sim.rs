@@ -11,7 +11,7 @@ use crate::arguments::{Arguments, UsageError, parse_number};
 use crate::cargo::{cargo, output, root, run};
 use crate::steps::Steps;
 
-/// A scenario of the simulation. `docs/internals/simulation.md` describes each.
+/// A scenario of the simulation. `docs/internals/testing.md` describes each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Kind {
     /// The flags of the simulation. The first is also that of this command.

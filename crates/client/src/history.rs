@@ -37,11 +37,11 @@ use crate::kv::key_path_below;
 use crate::request::ApiRequest;
 use crate::{Client, Error, KvPair, QueryOptions, Response, WriteOptions};
 
-pub use json::{Author, Change, Changes, KeyCount, LeftObject, Reverted, RevertedObject};
+pub use json::{Author, Change, Changes, KeyCount, LeftObject, Reverted, RevertedObject, Status};
 pub use model::history::{
     Archive, ArchivePosition, ChangeFilter, Configure, Cursor, Export, Gap, HistoryChanges,
     HistoryExport, HistoryKv, Kind, Missing, MissingReason, Origin, Point, Position, RecordId,
-    Refusal, RevertRequest, RevertTarget, Status, Timeline, UndoRequest, UndoScope,
+    Refusal, RevertRequest, RevertTarget, Timeline, UndoRequest, UndoScope,
 };
 
 /// The servers' answer to a valid and permitted request: its result, or why history can't serve it (409 and 410).

@@ -497,7 +497,7 @@ pub fn dispatch(arguments: &[String], console: &mut Console<'_>) -> u8 {
     let wants_help = flags_before.iter().any(|flag| is_help(flag));
     let group = Group::named(words);
     let asked_for = match (chosen, group) {
-        (Some((command, _)), _) => wants_help.then(|| command.syntax().help()),
+        (Some((command, _)), _) => wants_help.then(|| help::of_command(command.syntax(), false)),
         (None, Some((group, rest))) => {
             let is_asked = rest.first().map_or(wants_help, |word| is_help(word) || word == "help");
             is_asked.then(|| help::of_group(group))
@@ -518,22 +518,18 @@ pub fn dispatch(arguments: &[String], console: &mut Console<'_>) -> u8 {
             console.eprintln(syntax.hint());
         }
         (Some((command, rest)), _) => return run(command, rest, console).0,
-        (None, Some((group, rest))) => {
-            console.eprintln(help::of_group(group));
-            if let Some(word) = rest.first().filter(|word| !word.starts_with('-')) {
-                console.eprintln(typos::unknown_in(group, word));
-            } else if let Some(flag) = rest.first() {
-                console.eprintln(typos::flag_without_command(flag));
-            }
-        }
+        (None, Some((group, rest))) => console.eprintln(match rest.first() {
+            Some(flag) if flag.starts_with('-') => typos::flag_without_command(flag),
+            Some(word) => typos::unknown_in(group, word),
+            None => help::of_group(group),
+        }),
+        // The word after a flag may be its value, and a secret.
         (None, None) => {
-            console.eprintln(help::usage());
-            // The word after a flag may be its value, and a secret.
-            if let Some(flag) = flags_before.first().filter(|_| !wants_help) {
-                console.eprintln(typos::flag_without_command(flag));
-            } else if let Some(word) = words.first() {
-                console.eprintln(typos::unknown_first(word));
-            }
+            console.eprintln(match (flags_before.first().filter(|_| !wants_help), words) {
+                (Some(flag), _) => typos::flag_without_command(flag),
+                (None, [word, ..]) => typos::unknown_first(word),
+                (None, []) => help::by_task(),
+            })
         }
     }
     FAILED.0
@@ -563,7 +559,7 @@ fn run(command: Command, arguments: &[String], console: &mut Console<'_>) -> Sta
     let parsed = match command.parse(arguments) {
         Ok(parsed) => parsed,
         Err(ParseError::Help) => {
-            console.println(syntax.help());
+            console.println(help::of_command(syntax, false));
             return OK;
         }
         Err(ParseError::Invalid(message)) => {
@@ -768,24 +764,13 @@ mod tests {
 
     #[test]
     fn a_group_lists_its_subcommands() {
-        for (line, hint) in [
-            (&["kv"][..], ""),
-            (&["kv", "nonsense"], "unknown command 'consul kv nonsense'\n"),
-            (
-                &["kv", "gte", "k"],
-                "unknown command 'consul kv gte', did you mean 'consul kv get'?\n",
-            ),
-        ] {
-            let printed = consul(line, b"", &[]);
-            assert_eq!((printed.status, printed.stdout.as_str()), (1, ""), "{line:?}");
-            let errors = &printed.stderr;
-            assert!(
-                errors.starts_with("Usage: consul kv <subcommand> [options] [args]\n"),
-                "{errors}"
-            );
-            assert!(errors.contains("\nSubcommands:\n\n    delete    "), "{errors}");
-            assert!(errors.ends_with(&format!("\n{hint}")), "{errors}");
-        }
+        let printed = consul(&["kv"], b"", &[]);
+        assert_eq!((printed.status, printed.stdout.as_str()), (1, ""));
+        let errors = &printed.stderr;
+        assert!(errors.starts_with("Usage: consul kv <subcommand> [options] [args]\n"), "{errors}");
+        assert!(errors.contains("\nSubcommands:\n\n    delete    "), "{errors}");
+        let typo = "unknown command 'consul kv gte', did you mean 'consul kv get'?\n";
+        assert_eq!(consul(&["kv", "gte", "k"], b"", &[]).stderr, typo);
     }
 
     #[test]

@@ -249,8 +249,8 @@ impl Syntax {
         format!("{}\nFor more information, try 'consul {} -h'.", self.usage(), self.name)
     }
 
-    /// Returns the text that `-h` prints.
-    pub fn help(&self) -> String {
+    /// Returns the help, with these of its flags.
+    pub(crate) fn help<'a>(&self, flags: impl Iterator<Item = &'a Flag>) -> String {
         let mut text = self.usage();
         text.push_str("\n\n");
         for paragraph in self.about.split("\n\n") {
@@ -264,7 +264,7 @@ impl Syntax {
         if self.visible_flags().next().is_some() {
             text.push_str("\nOptions:\n");
         }
-        for flag in self.visible_flags() {
+        for flag in flags {
             let _ = match flag.value {
                 Value::Switch(_) => write!(text, "\n  -{}\n", flag.name),
                 _ => write!(text, "\n  -{}=<{}>\n", flag.name, flag.placeholder),
@@ -286,7 +286,8 @@ impl Syntax {
 
     fn unknown(&self, name: &str) -> String {
         let mut text = format!("flag provided but not defined: -{name}");
-        if let Some(near) = suggest(name, self.visible_flags().map(Flag::name)) {
+        let format = (name == "json" && self.find("format").is_some()).then_some("format=json");
+        if let Some(near) = format.or_else(|| suggest(name, self.visible_flags().map(Flag::name))) {
             let _ = write!(text, "\ndid you mean -{near}?");
         }
         text
@@ -509,7 +510,7 @@ mod tests {
 
     #[test]
     fn help_lists_visible_flags() {
-        let help = SYNTAX.help();
+        let help = SYNTAX.help(SYNTAX.visible_flags());
         for part in [
             "Usage: consul try [options] [THING]",
             "      $ consul try thing",

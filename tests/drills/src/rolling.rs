@@ -1,7 +1,7 @@
 //! The command `rolling`: servers roll from the previous release, client agents from the two previous ones, and an older
 //! cluster upgrades with a full stop.
 //!
-//! `docs/internals/benchmarks.md` describes the steps.
+//! `docs/internals/testing.md` describes the steps.
 
 mod full_stop;
 mod requests;

@@ -1,6 +1,6 @@
 //! The command `soak`: a production cluster under churn and a fault a minute, whose use of resources must stop growing.
 //!
-//! `docs/internals/soak.md` describes the method.
+//! `docs/internals/testing.md` describes the method.
 
 mod faults;
 mod growth;

@@ -34,7 +34,8 @@ pub(super) fn pages(binary: &Path, version: &str) -> Result<Vec<Page>> {
     let mut pages = Vec::new();
     while let Some((command, summary)) = pending.pop() {
         ensure!(command.split(' ').count() <= WORDS_MAX, "`{command}` is nested too deeply");
-        let printed = Command::new(binary).args(command.split(' ').skip(1)).arg("-h").output()?;
+        let asked: &[&str] = if command == "consul" { &["-h"] } else { &["help", "-all"] };
+        let printed = Command::new(binary).args(asked).args(command.split(' ').skip(1)).output()?;
         let help = String::from_utf8(printed.stdout)?;
         let mut page = convert(&command, &summary, &help, version)
             .with_context(|| format!("the help of `{command}` has an unknown layout:\n{help}"))?;

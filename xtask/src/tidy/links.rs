@@ -8,6 +8,17 @@ const BOOK: &str = "docs/";
 /// The table of contents. mdBook leaves out pages that it doesn't list.
 pub(super) const SUMMARY: &str = "docs/SUMMARY.md";
 
+/// The page whose list of commands stands for the headings that its site includes.
+const COMMANDS: &str = "docs/reference/cli.md";
+
+/// The files whose texts the site includes, each with its page in the reference.
+const INCLUDED: [(&str, &str); 4] = [
+    ("crates/process/config/src/keys.rs", "configuration"),
+    ("crates/process/config/src/snapshot_agent/keys.rs", "snapshot-agent"),
+    ("crates/node/api/openapi/endpoints.txt", "http-api"),
+    ("crates/process/telemetry/metrics.txt", "telemetry"),
+];
+
 pub(super) fn check(tree: &Tree) -> Vec<Finding> {
     let summary = tree.text(SUMMARY).unwrap_or_default();
     let listed: Vec<String> = links(summary).map(|(_, link)| resolve(SUMMARY, link)).collect();
@@ -19,6 +30,13 @@ pub(super) fn check(tree: &Tree) -> Vec<Finding> {
         for (line, link) in links(&file.text) {
             if let Some(fault) = fault(tree, &file.path, link) {
                 findings.push(Finding::new(&file.path, line, format!("the link {link} {fault}")));
+            }
+        }
+    }
+    for (path, page) in INCLUDED {
+        for (line, link) in links(tree.text(path).unwrap_or_default()) {
+            if let Some(fault) = fault(tree, &format!("{BOOK}reference/{page}.md"), link) {
+                findings.push(Finding::new(path, line, format!("the link {link} {fault}")));
             }
         }
     }
@@ -42,7 +60,10 @@ fn fault(tree: &Tree, document: &str, link: &str) -> Option<&'static str> {
         "" => document.to_owned(),
         path => resolve(document, path),
     };
-    let has_anchor = |text| anchors(text).iter().any(|it| it == anchor);
+    let has_anchor = |text: &str| {
+        anchors(text).iter().any(|it| it == anchor)
+            || (target == COMMANDS && text.contains(&format!("`](#{anchor}): ")))
+    };
     if !tree.has(&target) {
         Some("leads to no file")
     } else if document.starts_with(BOOK) && !target.starts_with(BOOK) {

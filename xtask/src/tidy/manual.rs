@@ -7,7 +7,10 @@ use super::{File, Finding, Tree};
 const FIRST_PARTS: [&str; 3] = ["docs/start/", "docs/concepts/", "docs/guides/"];
 
 /// The most words that those parts may have together, as `wc -w` counts them.
-const WORDS_MAX: usize = 25_000;
+const WORDS_MAX: usize = 16_000;
+
+/// The most words of the whole manual, without what its site includes.
+const ALL_WORDS_MAX: usize = 90_000;
 
 /// The pages whose examples may show the older behaviour.
 const ABOUT_OLD_BEHAVIOR: [&str; 4] = [
@@ -41,6 +44,15 @@ pub(super) fn check(tree: &Tree) -> Vec<Finding> {
             "start, concepts and guides have {words} words, more than {WORDS_MAX}; move details to the reference"
         );
         findings.push(Finding::new("docs", 0, what));
+    }
+    let manual = documents(tree).filter(|file| file.path.starts_with("docs/"));
+    let words: usize = manual.map(|file| file.text.split_whitespace().count()).sum();
+    if words > ALL_WORDS_MAX {
+        findings.push(Finding::new(
+            "docs",
+            0,
+            format!("{words} words are more than {ALL_WORDS_MAX}"),
+        ));
     }
     findings
 }
@@ -106,6 +118,10 @@ mod tests {
         pages.push(("docs/reference/a.md", "more"));
         assert_eq!(check(&Tree::of(&pages)), []);
         pages.push(("docs/concepts/a.md", "more"));
-        assert!(check(&Tree::of(&pages))[0].what.contains("25001 words"));
+        assert!(check(&Tree::of(&pages))[0].what.contains("16001 words"));
+        let long = "word ".repeat(ALL_WORDS_MAX + 1);
+        assert!(
+            check(&Tree::of(&[("docs/internals/a.md", &long)]))[0].what.contains("90001 words")
+        );
     }
 }

@@ -10,6 +10,8 @@ pub struct Config {
     pub connections_max: usize,
     /// Maximum number of open connections from one IP address. Further ones get `429 Too Many Requests`. Default: no limit.
     pub client_connections_max: Option<usize>,
+    /// Whether that limit applies to loopback, from which all programs of this machine come. Default: yes.
+    pub limits_loopback: bool,
     /// Number of open file descriptors of the process from which new connections use the reserves. Default: no limit.
     pub descriptors_max: usize,
     /// Number of connections in each of the [reserves](Self::RESERVES). Default: 32.
@@ -39,6 +41,12 @@ pub struct Config {
 }
 
 impl Config {
+    /// Returns the limit on the connections of an address.
+    pub fn limit_of(&self, client: std::net::IpAddr) -> Option<usize> {
+        let is_counted = self.limits_loopback || !client.to_canonical().is_loopback();
+        self.client_connections_max.filter(|_| is_counted)
+    }
+
     /// The number of reserves: for short requests, for those from this machine, and for responding 503.
     pub const RESERVES: usize = 3;
 }
@@ -48,6 +56,7 @@ impl Default for Config {
         Self {
             connections_max: 16_384,
             client_connections_max: None,
+            limits_loopback: true,
             descriptors_max: usize::MAX,
             reserve_size: 32,
             stream_bytes_max: 512 << 20,

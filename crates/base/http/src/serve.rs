@@ -146,8 +146,8 @@ impl<S: Service> Server<S> {
         let Some(class) = class else { return admission::reject_at_once(accepted) };
         let guard = ConnectionGuard { server: Arc::clone(self), class };
         let mut permit = None;
-        if let Some(limit) = self.config.client_connections_max
-            && let Accepted::Tcp(_, peer) | Accepted::Tls(_, peer, _) = &accepted
+        if let Accepted::Tcp(_, peer) | Accepted::Tls(_, peer, _) = &accepted
+            && let Some(limit) = self.config.limit_of(peer.ip())
         {
             permit = self.clients.acquire(peer.ip(), limit);
             if permit.is_none() {

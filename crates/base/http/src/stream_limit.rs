@@ -33,7 +33,7 @@ impl StreamBudget {
         let limit = config.stream_bytes_max / 8 * if is_blocking { 7 } else { 8 };
         let mut usage = self.0.lock();
         let own = usage.clients.get(&client).copied().unwrap_or(0) + bytes;
-        if config.client_connections_max.is_some() && own > limit / 4 {
+        if config.limit_of(client).is_some() && own > limit / 4 {
             let reason = "too many HTTP/2 requests from this address: end some, or set the agent's \
                 limits.http_max_conns_per_client to -1";
             return Err(retry_later(StatusCode::TOO_MANY_REQUESTS, reason));

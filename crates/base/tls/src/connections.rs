@@ -2,7 +2,7 @@
 //! files, and provides the configuration of new connections.
 //!
 //! [`Tls::load`] rejects settings that would leave connections unencrypted that they seem to
-//! protect; `docs/reference/tls.md` has the complete table. [`Tls::reload`] and [`Tls::reload_from`] read the
+//! protect; `docs/reference/by-hand.md` has the complete table. [`Tls::reload`] and [`Tls::reload_from`] read the
 //! files again and replace the configuration of new connections; invalid files change nothing.
 //! Each configuration names its cryptography provider ([`provider`], which is ring), so that none
 //! depends on a process-wide default.

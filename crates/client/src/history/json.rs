@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::{
     Archive, ArchivePosition, Cursor, Gap, Kind, Missing, MissingReason, Origin, RecordId, Refusal,
-    Status, Timeline,
+    Timeline,
 };
 use crate::Error;
 
@@ -145,6 +145,23 @@ pub struct RevertedObject {
     pub kind: String,
     /// Its name.
     pub name: String,
+}
+
+/// The settings of history, and what the answering server has of it.
+#[derive(Debug, Clone, PartialEq, Eq, Default, serde::Serialize, Deserialize)]
+pub struct Status {
+    /// The current timeline; `None` while history is disabled.
+    pub timeline: Option<Arc<Timeline>>,
+    /// The oldest retained record.
+    pub first: RecordId,
+    /// The newest record.
+    pub last: RecordId,
+    /// The size of the journal.
+    pub bytes: u64,
+    /// The holes.
+    pub gaps: Vec<Gap>,
+    /// The destinations that agents have reported.
+    pub archives: Vec<Archive>,
 }
 
 #[derive(Deserialize)]

@@ -9,7 +9,7 @@
 //!
 //! Where to start reading: [`Consensus`] is the handle, and `consensus/start.rs` names its tasks; `log/` is the segment log (its format is in `docs/internals/data-directory.md`);
 //! `checkpoint.rs` the files that let the log be dropped; `fence.rs`, `salvage.rs`, `scrubber.rs` and `rebuild.rs`
-//! deal with wrong data (`docs/reference/repair.md`); `raft/` is the only place that names the Raft library's types
+//! deal with wrong data (`docs/reference/cluster.md`); `raft/` is the only place that names the Raft library's types
 //! for storage and network; `sim` is a simulated disk and network with faults from a seed.
 //!
 //! To add a disk, implement [`Disk`] beside `disk/real.rs` and run the suite in `tests/it/disk.rs` on it.

@@ -13,7 +13,7 @@
 //! ```
 //!
 //! The file is best effort: truncated and invalid records are skipped, and a full or failing disk never stops
-//! the agent. `docs/internals/data-directory.md` has an example and all limits.
+//! the agent. `docs/internals/data-directory.md` has an example.
 //!
 //! [`MemberFile`] decides what to write and when; a [`Storage`] does it. An agent runs each [`PendingWrite`] on
 //! a thread, so that it doesn't wait for the disk; a simulation runs it inline.

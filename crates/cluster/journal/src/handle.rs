@@ -65,6 +65,7 @@ pub(crate) struct Current {
     pub(crate) layout: Arc<Layout>,
     pub(crate) limits: Limits,
     pub(crate) checkpoint_bytes: u64,
+    pub(crate) reach: crate::reach::Reach,
     /// The number of requests for a sync.
     pub(crate) syncs: u64,
     /// The number of times that the state was replaced, or the journal discarded.
@@ -133,6 +134,8 @@ impl Journal {
     pub fn append(&self, record: Record) {
         let (bytes, record) = (queue::weigh(&record), Arc::new(record));
         let mut current = self.shared.current();
+        let limits = current.limits;
+        current.reach.note(&record, bytes, limits);
         if current.queue.push(record, bytes) {
             let is_batch = current.queue.bytes >= BATCH_BYTES;
             drop(current);
@@ -198,6 +201,11 @@ impl Journal {
     /// Returns what it has of the published state; `None` while history is disabled.
     pub fn coverage(&self) -> Option<Coverage> {
         self.reader(&self.shared.store.view()).map(|reader| reader.coverage())
+    }
+
+    /// Returns the warning of [`Reader::cut_short`] for the published state.
+    pub fn cut_short(&self) -> Option<model::history::CutShort> {
+        self.reader(&self.shared.store.view())?.cut_short()
     }
 
     /// Returns a watch of the newest record's index, which is 0 while history is disabled.

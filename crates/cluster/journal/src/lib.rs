@@ -19,6 +19,7 @@ mod peer;
 mod place;
 mod purge;
 mod queue;
+mod reach;
 mod reader;
 mod scan;
 mod segment;

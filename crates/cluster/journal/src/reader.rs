@@ -140,6 +140,18 @@ impl Reader {
         &self.view
     }
 
+    /// Returns a warning if size, and not age, has removed the last records that have expired.
+    pub fn cut_short(&self) -> Option<model::history::CutShort> {
+        let Coverage { first, last, .. } = self.coverage();
+        let span_ms = if first.index == 0 { 0 } else { last.time_ms.saturating_sub(first.time_ms) };
+        let current = self.shared.current();
+        current.reach.warning(
+            std::time::Duration::from_millis(span_ms),
+            current.limits,
+            &self.state.timeline,
+        )
+    }
+
     /// Returns that view's state of history.
     pub fn state(&self) -> &HistoryState {
         &self.state

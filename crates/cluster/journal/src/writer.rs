@@ -14,6 +14,7 @@ use crate::handle::Shared;
 use crate::limits::Limits;
 use crate::purge;
 use crate::queue::Chunk;
+use crate::reach::Limit;
 use crate::reader::Reader;
 
 /// The free space below which closed segments are removed, unless checkpoints need more.
@@ -178,6 +179,7 @@ impl Writer {
             self.round = None;
             directory.remove_all()?;
             directory.set_marker(new)?;
+            self.shared.current().reach.limit = None;
             self.shared.current().discard.take_if(|newest| work.discard == Some(*newest));
         }
         Ok(())
@@ -302,6 +304,10 @@ impl Writer {
             }
             if free < wanted {
                 self.space_freed = Some(now);
+            }
+            if last > marker.expired {
+                let limit = if bytes > limits.max_bytes { Limit::Size } else { Limit::FreeSpace };
+                self.shared.current().reach.limit = (!is_old).then_some(limit);
             }
             directory.set_marker(Marker { expired: marker.expired.max(last), ..marker })?;
             directory.remove(0)?;

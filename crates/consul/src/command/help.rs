@@ -3,17 +3,25 @@
 use std::fmt::Write as _;
 
 use super::outcome::{Failure, OK, Status};
-use super::{Command, Group, strip_name, subcommands, typos, unsupported};
+use super::{Command, Group, http, snapshot, strip_name, subcommands, typos, unsupported};
 use crate::console::Console;
-use crate::flags::{self, Parsed, Syntax};
+use crate::flags::{self, Flag, Parsed, Syntax, flags};
+
+flags! {
+    /// Flags of `help`.
+    struct HelpFlags {
+        /// Also describe the flags for the connection and for storage, which many commands share.
+        all: bool,
+    }
+}
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "help",
     arguments: "[COMMAND...]",
     summary: "List the commands by task, or describe one",
     about: "List the commands by task. With the name of a command, print its help, as -h does.",
-    example: "consul help\nconsul help kv put",
-    flags: &[],
+    example: "consul help\nconsul help -all kv put",
+    flags: &[HelpFlags::TABLE],
 };
 
 /// The tasks, each with its commands in the order in which a user meets them.
@@ -49,7 +57,7 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, 
     let mut syntaxes = Command::ALL.iter().map(|command| command.syntax());
     let syntax = syntaxes.find(|syntax| strip_name(words, syntax.name).is_some());
     console.println(match (syntax, Group::named(words), words.first()) {
-        (Some(syntax), ..) => syntax.help(),
+        (Some(syntax), ..) => of_command(syntax, HelpFlags::read(parsed).all),
         (None, Some((group, [])), _) => of_group(group),
         (None, Some((group, [word, ..])), _) => {
             return Err(Failure::new(typos::unknown_in(group, word)));
@@ -60,7 +68,35 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, 
     Ok(OK)
 }
 
-fn by_task() -> String {
+/// Returns the help of a command: its own flags, and then the shared ones or a line that stands for them.
+pub(super) fn of_command(syntax: &Syntax, shows_all: bool) -> String {
+    // The snapshot agent is about its storage.
+    let storage =
+        if syntax.name == "snapshot agent" { &[] } else { snapshot::agent::STORAGE_FLAGS };
+    let shared = |group: &'static [Flag]| {
+        syntax.visible_flags().filter(move |flag| group.iter().any(|it| it.name() == flag.name()))
+    };
+    let groups = [("the connection", http::AGENT), ("storage", storage)];
+    let all = || groups.iter().flat_map(|(_, group)| shared(group));
+    let own = syntax.visible_flags().filter(|flag| all().all(|it| it.name() != flag.name()));
+    // A single one is the command's own use of that name.
+    if shows_all || all().count() < 3 {
+        return syntax.help(own.chain(all()));
+    }
+    let folded = groups.iter().filter_map(|(subject, group)| {
+        let names = Vec::from_iter(shared(group).take(2).map(|it| format!("-{}", it.name())));
+        (!names.is_empty()).then(|| format!("for {subject} ({}, ...)", names.join(", ")))
+    });
+    let line = format!("Further flags {}:", Vec::from_iter(folded).join(" and "));
+    format!(
+        "{}\n{}      consul help -all {}\n",
+        syntax.help(own),
+        flags::paragraph("  ", &line),
+        syntax.name
+    )
+}
+
+pub(super) fn by_task() -> String {
     let all = subcommands("");
     let mut text = "Usage: consul <command> [options] [args]\n".to_owned();
     for (task, names) in TASKS {
@@ -139,14 +175,29 @@ mod tests {
         }
     }
 
+    #[test]
+    fn shared_flags_are_folded_unless_all_are_asked_for() {
+        let (short, long) =
+            (run("snapshot restore -h").stdout, run("help -all snapshot restore").stdout);
+        assert!(short.trim_end().ends_with("consul help -all snapshot restore"), "{short}");
+        let place = |help: &str, flag| help.find(&format!("\n  -{flag}="));
+        for flag in ["token", "aws-s3-bucket"] {
+            assert!(
+                place(&short, flag).is_none() && place(&long, flag) > place(&long, "identity"),
+                "{flag}"
+            );
+        }
+        assert!(place(&short, "identity").is_some(), "{short}");
+    }
+
     /// Scripts use `consul --help WORD` to find out whether WORD is a command.
     #[test]
     fn a_missing_or_unknown_command_is_an_error() {
         for (line, part) in [
-            ("", "Available commands are:"),
+            ("", "\nRun applications:\n"),
             ("agnet", "did you mean 'consul agent'?"),
-            ("--help nonsense", "Available commands are:"),
-            ("-h kv nonsense", "Usage: consul kv <subcommand>"),
+            ("--help nonsense", "'consul help' lists the commands"),
+            ("-h kv nonsense", "'consul help kv' lists the commands"),
             ("help kv gte", "did you mean 'consul kv get'?"),
             ("help agnet", "did you mean 'consul agent'?"),
             ("help connect", "there is no service mesh"),

@@ -21,6 +21,16 @@ pub(super) fn is_unknown_token(error: &anyhow::Error) -> bool {
     })
 }
 
+/// Prints the remedy for a token that lacks a permission, unless the message has advice of its own.
+pub(super) fn about_denial(error: &anyhow::Error, console: &mut Console<'_>) {
+    if cause::client_error(error).is_some_and(cause::is_permission_denied)
+        && console.client.as_ref().is_some_and(|it| !it.has_lacked_token())
+        && !format!("{error:#}").contains('\n')
+    {
+        console.eprintln("The token lacks that permission: grant it in one of the token's policies, or use another token");
+    }
+}
+
 /// Returns what to do if nothing listens at the client's address.
 fn no_listener(client: Option<&Client>) -> String {
     match client.and_then(Client::implied_port) {

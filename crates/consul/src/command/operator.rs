@@ -67,7 +67,7 @@ pub(super) fn raft(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status,
             return Err(failure("-address and -id need the action remove-peer or transfer-leader"));
         }
         None => {
-            console.println(RAFT.help());
+            console.println(super::help::of_command(&RAFT, false));
             return Ok(OK);
         }
     };

@@ -54,6 +54,7 @@ impl Failure {
         if syntax.name != "login" && hints::is_unknown_token(&self.cause) {
             console.eprintln(hints::UNKNOWN_TOKEN);
         }
+        hints::about_denial(&self.cause, console);
         hints::about_connection(&self.cause, console);
         self.status
     }

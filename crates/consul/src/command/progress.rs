@@ -87,6 +87,11 @@ impl ProgressMeter {
         self.bar.suspend(|| console.println(line));
     }
 
+    /// Sets the total number of bytes, if it is known.
+    pub(super) fn set_total(&self, total: Option<u64>) {
+        total.into_iter().for_each(|total| self.bar.set_length(total));
+    }
+
     pub(super) fn advance(&self, more: usize) {
         self.bar.inc(more as u64);
     }

@@ -1,13 +1,33 @@
-//! Hints for mistyped command lines. They follow the usual output, so that they stay on the screen.
+//! Hints for mistyped command lines.
 
 use super::{Command, GROUPS, Group, exec, lock, subcommands, watch};
 use crate::flags::{self, Parsed, Syntax};
 
+/// The words that people try, and the commands that do what they mean. They are no aliases.
+const MEANT: &[(&[&str], &str)] = &[
+    (
+        &["undo", "rollback"],
+        "To find a write and take it back:\n    consul history list\n    consul history undo INDEX",
+    ),
+    (
+        &["backup", "backups"],
+        "To check the backup, to set it up, or to save one file:\n    consul snapshot status\n    \
+         consul snapshot configure\n    consul snapshot save FILE",
+    ),
+    (
+        &["restore", "recover", "rebuild"],
+        "Into a running cluster, or after the loss of all servers:\n    consul snapshot restore\n    consul setup restore",
+    ),
+    (&["log", "logs"], "To follow the log of an agent:\n    consul monitor"),
+    (&["kv ls", "kv list"], "To list keys:\n    consul kv get -keys [PREFIX]"),
+    (&["kv rm", "kv remove"], "To delete a key:\n    consul kv delete KEY"),
+    (&["kv set", "kv write"], "To write a key:\n    consul kv put KEY VALUE"),
+    (&["services ls", "services list"], "To list services:\n    consul catalog services"),
+];
+
 /// Describes an unknown first word of a command line.
 pub(super) fn unknown_first(word: &str) -> String {
-    // Most restores are into a running cluster.
     let names = Command::ALL.iter().map(|command| command.syntax().name);
-    let names = names.filter(|name| *name != super::setup::RESTORE.name);
     unknown_command("", word, names.chain(GROUPS.iter().map(|group| group.name)))
 }
 
@@ -17,11 +37,19 @@ pub(super) fn unknown_in(group: &Group, word: &str) -> String {
     unknown_command(&format!("{} ", group.name), word, names)
 }
 
-/// Describes an unknown command, with the most similar known one. `parent` is empty or ends in a blank.
+/// Describes an unknown command, with the one that is probably meant. `parent` is empty or ends in a blank.
 fn unknown_command<'a>(parent: &str, word: &str, names: impl Iterator<Item = &'a str>) -> String {
-    let near = flags::suggest(word, names);
-    let hint = near.map(|near| format!(", did you mean 'consul {parent}{near}'?"));
-    format!("unknown command 'consul {parent}{word}'{}", hint.unwrap_or_default())
+    let typed = format!("{parent}{word}");
+    let meant =
+        MEANT.iter().find(|(words, _)| words.iter().any(|it| it.eq_ignore_ascii_case(&typed)));
+    let hint = match (meant, flags::suggest(word, names)) {
+        (Some((_, advice)), _) => format!("\n{advice}"),
+        (None, Some(near)) => format!(", did you mean 'consul {parent}{near}'?"),
+        (None, None) => {
+            format!("; '{}' lists the commands", format!("consul help {parent}").trim_end())
+        }
+    };
+    format!("unknown command 'consul {typed}'{hint}")
 }
 
 /// Describes a flag without a command. Its value is omitted, since it may be a secret.
@@ -29,13 +57,16 @@ pub(super) fn flag_without_command(argument: &str) -> String {
     let name = flag_name(argument).unwrap_or_default();
     match flags::nearest(name, ["version", "help"].into_iter()) {
         Some(near) => format!("unknown flag -{name}, did you mean --{near}?"),
+        None if name == "json" => "a command must come first, and then -format=json".to_owned(),
         None => format!("a command must come before the flag -{name}"),
     }
 }
 
 /// Lists flags without their values, which may be secrets.
 pub(super) fn without_values(flags: &[String]) -> String {
-    flags.iter().filter_map(|flag| flag.split('=').next()).collect::<Vec<_>>().join(" ")
+    let names = flags.iter().filter_map(|flag| flag.split('=').next());
+    Vec::from_iter(names.map(|it| if flag_name(it) == Some("json") { "-format=json" } else { it }))
+        .join(" ")
 }
 
 /// Describes the first argument that looks like one of the command's flags.
@@ -71,7 +102,15 @@ mod tests {
             ("snap save", "did you mean 'consul snapshot'?"),
             ("KV get", "did you mean 'consul kv'?"),
             ("kv del", "did you mean 'consul kv delete'?"),
-            ("restore", "did you mean 'consul snapshot restore'?"),
+            ("restore", "    consul snapshot restore"),
+            ("undo", "    consul history undo INDEX"),
+            ("backup", "    consul snapshot status"),
+            ("logs", "    consul monitor"),
+            ("kv ls", "    consul kv get -keys [PREFIX]"),
+            ("rehearse", "did you mean 'consul snapshot rehearse'?"),
+            ("members --json", "did you mean -format=json?"),
+            ("--json members", "put -format=json after 'members'"),
+            ("--json", "and then -format=json"),
             ("operator raft list-peer", "did you mean 'consul operator raft list-peers'?"),
             ("--verison", "unknown flag -verison, did you mean --version?"),
             ("-token=secret", "a command must come before the flag -token"),
@@ -85,6 +124,7 @@ mod tests {
         ] {
             let printed = consul(&Vec::from_iter(line.split(' ')), b"", &[]);
             assert_eq!(printed.status, 1, "{line}");
+            assert!(printed.stderr.lines().count() <= 5, "{line}: {}", printed.stderr);
             assert!(
                 printed.stderr.lines().rev().take(3).any(|it| it.ends_with(hint)),
                 "{line}: {}",

@@ -1,5 +1,4 @@
-//! Checks that `docs/reference/cli.md` and the pages in `docs/reference/cli/` match the command table.
-//! `UPDATE_DOCS=1` regenerates them.
+//! Generates `docs/reference/cli.md`, and the parts that its site includes. `UPDATE_DOCS=1` writes them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -8,37 +7,12 @@ use std::path::Path;
 use consul::command::{Command, unsupported};
 use consul::flags::{Flag, Syntax, Value};
 
-/// Flags that at least this many commands have are described once, on the first page.
+/// Flags that at least this many commands have are described once.
 const SHARED: usize = 10;
-
-/// The name of each page, its subject, and the first words of its commands.
-const PAGES: &[(&str, &str, &[&str])] = &[
-    ("agent", "agents", &["setup", "agent", "validate", "configtest", "reload"]),
-    (
-        "members",
-        "the members of a cluster",
-        &["members", "join-token", "join", "leave", "force-leave"],
-    ),
-    ("operator", "the servers", &["operator"]),
-    ("services", "services", &["services", "catalog", "health", "maint"]),
-    ("kv", "keys", &["kv"]),
-    ("lock", "locks, watches and events", &["lock", "watch", "event", "exec"]),
-    ("acl", "access control", &["acl", "login", "logout"]),
-    ("tls", "certificates and gossip keys", &["tls", "keygen", "keyring"]),
-    ("history", "history", &["history"]),
-    ("snapshot", "snapshots and backups", &["snapshot"]),
-    ("migrate", "a migration", &["migrate"]),
-    (
-        "status",
-        "finding a fault",
-        &["status", "ui", "doctor", "monitor", "info", "rtt", "troubleshoot", "debug"],
-    ),
-    ("help", "help", &["help", "completion", "version"]),
-];
 
 const HEAD: &str = "# Commands
 
-`consul help` lists the commands by task. `consul COMMAND -h` prints the help of one command, which has the same text as these pages.
+`consul help` lists the commands by task. `consul COMMAND -h` prints the help of one command, and `consul help -all COMMAND` adds the flags that many commands share.
 
 ```sh
 consul help kv get
@@ -59,7 +33,7 @@ The commands `exec`, `lock` and `watch` run a program, and pass all words after 
 
 The exit status is 0 when the command has succeeded, and 1 when it has failed. It is 2 in the cases that the command's description lists.
 Standard output has only results. Errors and warnings go to standard error.
-Some results have another layout if the agent has the [older behaviour](../coming-from-consul/behavior.md).
+Some results have another layout if the agent has the [older behaviour](../coming-from-consul/differences.md).
 
 With `-format=json`, standard output has one JSON document. The commands `exec`, `monitor`, `history follow` and `snapshot decode` print one document on each line.
 Errors remain text on standard error, and so do the instructions of `migrate` and `operator recover`.
@@ -75,22 +49,13 @@ consul acl token create -policy-name=web -save-secret=web.token
 The command never replaces a file, and it checks the path before it creates the secret. If the write fails after all, the command prints the secret and exits with 1.
 ";
 
-const ENVIRONMENT: &str = "
-An address with a scheme may end in the path below which a proxy serves the API.
-`CONSUL_HTTP_SSL=true` selects HTTPS, and `CONSUL_HTTP_AUTH=user:password` adds basic authentication.
-`CONSUL_GRPC_*` belong to commands that are not supported.
-
-Commands that had `-rpc-addr` in Consul 0.7 send their requests to the HTTP API on its host, with the scheme and port of `CONSUL_HTTP_ADDR` or else on port 8500.
-`-http-addr` overrides it. `CONSUL_RPC_ADDR` counts only if no other address is given.
-";
-
 fn flag_rows(page: &mut String, flags: &[&Flag]) {
     page.push_str("\n| flag | meaning | default |\n| --- | --- | --- |\n");
     for flag in flags {
         let default = match flag.value() {
             Value::Switch(true) => "`true`".to_owned(),
             Value::Text(text) | Value::Duration(text) if !text.is_empty() => format!("`{text}`"),
-            Value::Int(number) if number != 0 => format!("`{number}`"),
+            Value::Int(number) if number > 0 => format!("`{number}`"),
             Value::Uint(number) if number != 0 => format!("`{number}`"),
             _ => String::new(),
         };
@@ -101,11 +66,6 @@ fn flag_rows(page: &mut String, flags: &[&Flag]) {
 
 fn commands() -> impl Iterator<Item = &'static Syntax> {
     Command::ALL.iter().map(|command| command.syntax())
-}
-
-/// Returns the commands that begin with this word.
-fn named(word: &str) -> impl Iterator<Item = &'static Syntax> {
-    commands().filter(move |syntax| syntax.name.split(' ').next() == Some(word))
 }
 
 /// Returns the flags that many commands have, in the order of their first use.
@@ -120,33 +80,42 @@ fn shared_flags() -> Vec<&'static Flag> {
     flags().filter(is_first_use).collect()
 }
 
-fn first_page(shared: &[&Flag]) -> String {
-    let mut page = HEAD.to_owned();
-    page.push_str("\n| subject | commands |\n| --- | --- |\n");
-    for (name, subject, words) in PAGES {
-        let _ = writeln!(page, "| [{subject}](cli/{name}.md) | `{}` |", words.join("`, `"));
-    }
-    page.push_str(RULES);
-    page.push_str(
-        "\n## Shared flags\n\nCommands that connect to an agent accept some or all of these.\n",
-    );
-    let mut names = BTreeSet::new();
-    let flags = shared.iter().copied().filter(|flag| names.insert(flag.name()));
-    flag_rows(&mut page, &Vec::from_iter(flags));
-    page.push_str(ENVIRONMENT);
-    unsupported_rows(&mut page);
-    page
-}
+const INCLUDED: &str = "
+## Shared flags
 
-fn group_page(subject: &str, words: &[&str], shared: &[&Flag]) -> String {
-    let commands = || words.iter().flat_map(|word| named(word));
-    let is_shared =
-        |flag: &&Flag| shared.iter().any(|it| (it.name(), it.help()) == (flag.name(), flag.help()));
-    let mut page = format!("# Commands for {subject}\n\n| command | summary |\n| --- | --- |\n");
+Commands that connect to an agent accept some or all of these.
+
+{{#include ../../target/manual/cli-shared.md}}
+
+An address with a scheme may end in the path below which a proxy serves the API.
+`CONSUL_HTTP_SSL=true` selects HTTPS, and `CONSUL_HTTP_AUTH=user:password` adds basic authentication.
+`CONSUL_GRPC_*` belong to commands that are not supported.
+
+Commands that had `-rpc-addr` in Consul 0.7 send their requests to the HTTP API on its host, with the scheme and port of `CONSUL_HTTP_ADDR` or else on port 8500.
+`-http-addr` overrides it. `CONSUL_RPC_ADDR` counts only if no other address is given.
+
+## Not supported
+
+These commands and flags of HashiCorp's Consul 1.21 belong to features that this program lacks. A flag that is empty or false is accepted.
+
+{{#include ../../target/manual/cli-unsupported.md}}
+
+{{#include ../../target/manual/cli-commands.md}}
+";
+
+fn page() -> String {
+    let mut page = format!("{HEAD}\n");
     for syntax in commands() {
         let anchor = syntax.name.replace(' ', "-");
-        let _ = writeln!(page, "| [`{}`](#{anchor}) | {} |", syntax.name, syntax.summary);
+        let _ = writeln!(page, "- [`{}`](#{anchor}): {}", syntax.name, syntax.summary);
     }
+    page + RULES + INCLUDED
+}
+
+fn descriptions(shared: &[&Flag]) -> String {
+    let is_shared =
+        |flag: &&Flag| shared.iter().any(|it| (it.name(), it.help()) == (flag.name(), flag.help()));
+    let mut page = String::new();
     for syntax in commands() {
         let _ = writeln!(page, "\n## {}\n\n{}\n", syntax.name, syntax.about.replace('<', "\\<"));
         let usage = format!("consul {} [options] {}", syntax.name, syntax.arguments);
@@ -157,18 +126,14 @@ fn group_page(subject: &str, words: &[&str], shared: &[&Flag]) -> String {
             flag_rows(&mut page, &own);
         }
         if !common.is_empty() {
-            page.push_str("\nAlso the [shared flags](../cli.md#shared-flags).\n");
+            page.push_str("\nAlso the [shared flags](#shared-flags).\n");
         }
     }
     page
 }
 
-fn unsupported_rows(page: &mut String) {
-    page.push_str(
-        "\n## Not supported\n\nThese commands and flags of HashiCorp's Consul 1.21 belong to features that this \
-         program lacks. A flag that is empty or false is accepted.\n\n\
-         | commands | flags | effect | reason |\n| --- | --- | --- | --- |\n",
-    );
+fn unsupported_rows() -> String {
+    let mut page = "| commands | flags | effect | reason |\n| --- | --- | --- | --- |\n".to_owned();
     for entry in unsupported::ALL {
         let commands = entry.commands.join("`, `");
         let flags = entry.flags.iter().map(|flag| format!("`-{}`", flag.name()));
@@ -181,34 +146,22 @@ fn unsupported_rows(page: &mut String) {
         let _ =
             writeln!(page, "| `{commands}` | {} | {effect} | {} |", flags.join(", "), entry.reason);
     }
+    page
 }
 
-fn check(name: &str, page: &str) {
-    let path =
-        Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../../docs/reference/{name}.md"));
+#[test]
+fn generated_parts_are_current() {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/cli.md");
     if std::env::var_os("UPDATE_DOCS").is_some() {
-        std::fs::write(&path, page).unwrap();
+        std::fs::write(&path, page()).unwrap();
     }
-    let written = std::fs::read_to_string(&path).unwrap_or_default();
-    let differs = written.lines().zip(page.lines()).find(|(written, page)| written != page);
-    assert!(written == page, "run this test with UPDATE_DOCS=1: {name}: {differs:?}");
-}
-
-#[test]
-fn the_cli_reference_is_up_to_date() {
-    let shared = shared_flags();
-    check("cli", &first_page(&shared));
-    for (name, subject, words) in PAGES {
-        check(&format!("cli/{name}"), &group_page(subject, words, &shared));
-    }
-}
-
-#[test]
-fn each_command_is_on_one_page() {
-    let words = PAGES.iter().flat_map(|(_, _, words)| *words);
-    let mut listed = Vec::from_iter(words.flat_map(|word| named(word)).map(|it| it.name));
-    let mut all = Vec::from_iter(commands().map(|it| it.name));
-    listed.sort_unstable();
-    all.sort_unstable();
-    assert_eq!(listed, all, "add the command's first word to PAGES");
+    assert!(std::fs::read_to_string(&path).unwrap() == page(), "run this test with UPDATE_DOCS=1");
+    let (shared, mut names, mut rows) = (shared_flags(), BTreeSet::new(), String::new());
+    flag_rows(
+        &mut rows,
+        &Vec::from_iter(shared.iter().copied().filter(|it| names.insert(it.name()))),
+    );
+    manual::include("cli", "shared", &rows);
+    manual::include("cli", "unsupported", &unsupported_rows());
+    manual::include("cli", "commands", &descriptions(&shared));
 }

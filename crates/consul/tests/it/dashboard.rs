@@ -10,6 +10,7 @@ use std::process::Command;
 use serde_json::{Value, json};
 
 const MANUAL: &str = include_str!("../../../../docs/reference/telemetry.md");
+const METRICS: &str = include_str!("../../../process/telemetry/metrics.txt");
 const PACKAGING: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../packaging");
 
 /// Title, metric and Grafana unit of the panels, three to a row.
@@ -54,7 +55,7 @@ const RARE_EVENTS: [&str; 3] = ["raft.state.leader", "serf.member.failed", "cons
 
 /// Returns the name, kind, labels and meaning of each metric.
 fn table() -> impl Iterator<Item = [&'static str; 4]> {
-    MANUAL.lines().filter_map(|line| {
+    METRICS.lines().filter_map(|line| {
         let (name, rest) = line.strip_prefix("| `")?.strip_suffix(" |")?.split_once("` | ")?;
         let mut cells = rest.split(" | ");
         Some([name, cells.next()?, cells.next()?, cells.next()?])

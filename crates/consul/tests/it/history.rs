@@ -128,7 +128,8 @@ fn purges_exclusions_and_the_switch_take_effect() {
     consul(&agent, 0, "history disable");
     assert!(consul(&agent, 1, "history list").contains("History is disabled"));
     assert!(consul(&agent, 0, "history enable").contains("can't be downgraded"));
-    assert_eq!(consul(&agent, 0, "history list -kind=kv"), "No changes found.\n");
+    let empty = consul(&agent, 0, "history list -kind=kv");
+    assert!(empty.starts_with("No changes found.\nHistory begins at index "), "{empty}");
 }
 
 /// A running `consul history follow`. Killed when dropped.

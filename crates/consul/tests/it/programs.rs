@@ -100,6 +100,11 @@ fn nomad() {
 }
 
 #[test]
+fn python() {
+    replay("python");
+}
+
+#[test]
 fn rs_consul() {
     replay("rs_consul");
 }

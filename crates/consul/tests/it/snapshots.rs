@@ -314,8 +314,7 @@ fn a_dry_run_predicts_the_restore() {
         snapshot(&agent, &dry),
         (
             Some(2),
-            "keys: 1 added, 1 changed, 1 removed, 2 the same\n  + app/a\n  ~ app/b\n  - app/c\n"
-                .to_owned()
+            "keys: 1 added, 1 changed, 1 removed\n  + app/a\n  ~ app/b\n  - app/c\n".to_owned()
         )
     );
     assert_eq!(

@@ -39,7 +39,7 @@ pub enum Refusal {
     #[error("the join token is only for the node {0:?}")]
     OtherNode(String),
     #[error(
-        "the name {0:?} belongs to a live node; choose another with -node, or stop that node and try again in 30 s"
+        "the name {0:?} belongs to a live node, or to one that has just joined; choose another with -node, or stop that node and try again in 30 s"
     )]
     NameTaken(String),
     /// The only refusal after which the applicant tries again.

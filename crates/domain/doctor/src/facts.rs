@@ -231,6 +231,9 @@ pub struct History {
     pub is_enabled: bool,
     /// The first and last index of the ranges that its journal lacks, newest first.
     pub gaps: Vec<(u64, u64)>,
+    /// The warning and its remedy, if size and not age ends the history.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cut_short: Option<(String, String)>,
 }
 
 /// An agent's problems with gossip.

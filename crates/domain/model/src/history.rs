@@ -21,7 +21,7 @@ pub use command::{
     Reverted, RowWrite,
 };
 pub use read::{
-    Archive, ArchivePosition, Author, Change, ChangeFilter, Changes, Cursor, Export, Gap,
+    Archive, ArchivePosition, Author, Change, ChangeFilter, Changes, Cursor, CutShort, Export, Gap,
     HistoryChanges, HistoryExport, HistoryKeyCount, HistoryKv, HistoryStatus, KeyCount, Missing,
     MissingReason, Point, Position, Refusal, Status, Withheld,
 };

@@ -11,7 +11,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::Form::Snapshot;
 use crate::table::{Layout, merge, table};
-use crate::{DecodeError, Reader, Time, non_empty};
+use crate::{DecodeError, Encode, Reader, Time, Writer, non_empty};
 
 /// What errors call the lists of links, identities and templated policies.
 const PRIVILEGES: &str = "ACL privileges";
@@ -38,7 +38,7 @@ table! {
         "AccessorID", "SecretID", "Description", "Policies", "ServiceIdentities", "NodeIdentities", "TemplatedPolicies",
         "Roles", "Type", "Rules",
     ]);
-    "AccessorID" = details.accessor;
+    "AccessorID" = { Accessor(&token.details), read_accessor(input, &mut token.details)? };
     "SecretID" = secret;
     "Description" = description;
     "Roles" = { token.details.privileges.roles, token.details.privileges.roles = links(input)? }, called(PRIVILEGES);
@@ -62,6 +62,26 @@ table! {
     "ServiceIdentities" = details.privileges.service_identities, called(PRIVILEGES);
     "NodeIdentities" = details.privileges.node_identities, called(PRIVILEGES);
     "TemplatedPolicies" = details.privileges.templates, called(PRIVILEGES);
+}
+
+/// An accessor in its own spelling.
+struct Accessor<'a>(&'a TokenDetails);
+
+impl Encode for Accessor<'_> {
+    fn encode(&self, out: &mut Writer<'_>) {
+        if self.0.capitals == 0 {
+            return self.0.accessor.encode(out);
+        }
+        out.encoder.raw(self.0.spelled_accessor().as_bytes());
+    }
+}
+
+/// Only a restore takes the spelling, since it knows whether all servers can store it.
+fn read_accessor(input: &mut Reader<'_>, details: &mut TokenDetails) -> Result<(), DecodeError> {
+    let typed = input.string()?;
+    details.accessor = crate::value::uuid_of(typed, input.form)?;
+    details.spell_accessor(if input.form == Snapshot { typed } else { b"" });
+    Ok(())
 }
 
 /// Converts a token to a row, and decides its kind: it has either privileges or the rules of a legacy token.

@@ -114,6 +114,7 @@ fn token() -> Token {
             auth_method: "m".into(),
             expiry_detail: TimeDetail { offset_minutes: 60, nanos: 789 },
             subject: "".into(),
+            capitals: 0,
         },
         legacy_type: TokenKind::Client,
         legacy_rules: "rules".into(),

@@ -85,11 +85,15 @@ impl Encode for Uuid {
 
 impl Decode for Uuid {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        match (input.string()?, input.form) {
-            (b"", _) => Ok(Self::nil()),
-            (text, Form::Rpc) => parse_typed_uuid(text).ok_or(DecodeError::Invalid("UUID")),
-            (text, Form::Snapshot) => parse_saved_uuid(text).map_err(DecodeError::BadId),
-        }
+        uuid_of(input.string()?, input.form)
+    }
+}
+
+pub(crate) fn uuid_of(text: &[u8], form: Form) -> Result<Uuid, DecodeError> {
+    match (text, form) {
+        (b"", _) => Ok(Uuid::nil()),
+        (text, Form::Rpc) => parse_typed_uuid(text).ok_or(DecodeError::Invalid("UUID")),
+        (text, Form::Snapshot) => parse_saved_uuid(text).map_err(DecodeError::BadId),
     }
 }
 

@@ -12,7 +12,7 @@
 //! | the subject of a login | only its token's description | likewise, and for other datacenters |
 //! | a barred gossip key | the row of a revoked node | likewise, and in snapshots and history, which client agents decode |
 //! | the settings of the backup, for a rebuild | a key; see `server/src/backups/carrier.rs` | until the upgrade is finished |
-//! | that a key was only replaced; where other datacenters are; what a timeline follows | none | |
+//! | the spelling of an accessor; that a key was only replaced; where other datacenters are; what a timeline follows | none | |
 //! | why the cluster has no node for an applicant | the text of an error | beside the kind, for agents before 0.6.0 |
 //!
 //! The readers stay for ever, because logs, checkpoints, snapshots and stores keep these forms. The writers for unfinished
@@ -42,8 +42,13 @@ pub fn hide(command: &mut Command) {
         }
         Command::RestoreBegin(begin) => begin.follows.clear(),
         Command::Acl(op) => {
-            if let AclOp::Login { token, .. } = &mut **op {
-                token.details.subject = model::Text::default();
+            if let AclOp::Login { token, .. }
+            | AclOp::Bootstrap { token, .. }
+            | AclOp::TokenCreate { token, .. }
+            | AclOp::TokenClone { token, .. }
+            | AclOp::TokenUpdate(token) = &mut **op
+            {
+                rows::hide_details(&mut token.details);
             }
         }
         _ => {}

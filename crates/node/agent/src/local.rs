@@ -320,6 +320,11 @@ impl LocalState {
         (checks, is_filtered)
     }
 
+    /// The interval and timeout of each check that runs, by id.
+    pub fn timings(&self) -> BTreeMap<Text, crate::definition::Timing> {
+        self.shared.state().timings()
+    }
+
     /// The numbers of services and checks.
     pub fn counts(&self) -> LocalCounts {
         self.shared.state().counts()

@@ -35,6 +35,8 @@ pub struct Settings {
     pub log_level: String,
     /// The file for the process id; empty (the default) for none.
     pub pid_file: String,
+    /// The first word of the names of metrics. Default: `consul`.
+    pub metrics_prefix: String,
     /// Whether the agent leaves the cluster on SIGTERM. Default: no.
     pub leave_on_terminate: bool,
     /// Whether the agent stops on SIGINT without leaving the cluster. Default: no.
@@ -101,6 +103,7 @@ impl Default for Settings {
             protocol: PROTOCOL_DEFAULT,
             log_level: "INFO".to_owned(),
             pid_file: String::new(),
+            metrics_prefix: "consul".to_owned(),
             leave_on_terminate: false,
             skip_leave_on_interrupt: false,
             acl_datacenter: String::new(),

@@ -127,7 +127,9 @@ impl Router {
             RouteMatch::NotFound if *path == *b"/" => {
                 return Response::text(StatusCode::OK, "Consul Agent").into();
             }
-            RouteMatch::NotFound => return missing::response(&self.api.config, &path).into(),
+            RouteMatch::NotFound => {
+                return missing::response(&self.api.config, request.method(), &path).into();
+            }
         };
         let route = &ROUTES[index];
         let timer = self.latencies.timer(index, request.method(), began);

@@ -1,6 +1,6 @@
 //! The methods that HashiCorp's agents call on our servers. Each becomes a call of the [`Cluster`].
 //!
-//! `docs/internals/netrpc.md` lists them. A new one is a function in the file of its subject, and a line in
+//! `docs/internals/netrpc.md` describes them. A new one is a function in the file of its subject, and a line in
 //! `inbound/methods.rs`.
 
 mod acl;

@@ -1,6 +1,6 @@
 //! The keys of the agent. Each is declared here and nowhere else.
 //!
-//! `UPDATE_DOCS=1 cargo test -p config reference` writes the texts into `docs/reference/configuration.md`.
+//! `cargo xtask docs` puts the texts into `docs/reference/configuration.md`.
 
 use model::BehaviorChange::{AutopilotDefaults, Defaults};
 use serde_json::Value;
@@ -47,7 +47,7 @@ declare! {
         locality_region "locality.region": Text => restart!(node.region);
         /// the zone in the node's `Locality`
         locality_zone "locality.zone": Text => restart!(node.zone);
-        /// DNS zone of the cluster, also used in servers' certificates ([tls.md](tls.md))
+        /// DNS zone of the cluster, also used in servers' certificates ([tls.md](by-hand.md#tls))
         domain: Text = "consul." => restart!(dns.domain);
         /// protocol version to announce, 2 or 3
         protocol: Int = "2" => restart!(node.protocol);
@@ -63,7 +63,7 @@ declare! {
         join_token_file: Text => restart!(identity.join_token_file);
         /// lifetime of the certificates that this server signs, from `10s` to a year
         certificate_ttl: Duration = "72h" => restart!(identity.certificate_ttl);
-        /// this server signs certificates for client agents ([auto_encrypt](tls.md#certificates-from-the-servers))
+        /// this server signs certificates for client agents ([auto_encrypt](by-hand.md#certificates-from-the-servers))
         auto_encrypt_allow_tls "auto_encrypt.allow_tls": Bool = "false" => restart!(identity.allows_auto_encrypt), replaces;
         /// this client agent asks the servers of `retry_join` for its certificate
         auto_encrypt_tls "auto_encrypt.tls": Bool = "false" => restart!(identity.auto_encrypt), replaces;
@@ -86,7 +86,7 @@ declare! {
         /// the [Consul version](cluster.md#version) that the agent announces; `0.7.1` gives the responses of that
         /// release
         compatible_version: Text = COMPATIBLE_VERSION => restart!(api.compatible_version);
-        /// `0.7` or `1.22`: the release of Consul to follow where [they differ](../coming-from-consul/behavior.md)
+        /// `0.7` or `1.22`: the release of Consul to follow where [they differ](../coming-from-consul/differences.md#behaviour-versions)
         behavior_version: Text = "0.7" => restart!(behavior), or_number;
         /// see [autopilot](cluster.md#autopilot)
         autopilot_cleanup_dead_servers "autopilot.cleanup_dead_servers": Bool
@@ -219,7 +219,7 @@ declare! {
         /// networks that may write; other clients and unix sockets get 403, also where a `GET` would write; default all
         http_config_allow_write_http_from "http_config.allow_write_http_from": List
             => restart!(api.limits.allow_write_from);
-        /// connections from one address; further ones get 429, or with HTTPS are closed; a negative number is no limit
+        /// connections from one address; further ones get 429, or with HTTPS are closed; the default doesn't count loopback; a negative number is no limit
         limits_http_max_conns_per_client "limits.http_max_conns_per_client": Int
             => restart!(api.limits.client_connections_max; unless "behavior_version"),
                 since_1_22(Defaults, "200"), zero_disables;
@@ -243,7 +243,7 @@ declare! {
     "Sessions, key replication, coordinates, remote execution" {
         /// shortest TTL of a session
         session_ttl_min: Duration = "10s" => restart!(server.session_ttl_min), replaces;
-        /// servers only: prefixes of keys to copy from other datacenters ([kv-replication.md](kv-replication.md))
+        /// servers only: prefixes of keys to copy from other datacenters ([kv-replication.md](datacenters.md#replicated-keys))
         kv_replication: Definitions => restart!(server.kv_replication);
         /// don't measure network coordinates
         disable_coordinates: Bool = "false" => restart!(gossip.disable_coordinates);
@@ -387,11 +387,11 @@ declare! {
         reconnect_timeout_wan: Duration = "72h" => restart!(gossip.wan.reconnect_timeout);
         /// first key of gossip, 16, 24 or 32 bytes in base64; an existing keyring takes precedence
         encrypt: Text => restart!(gossip.encrypt), secret;
-        /// with a key, reject gossip that is not encrypted; `false` while a running cluster [gets its first key](tls.md#encrypt-a-running-cluster)
+        /// with a key, reject gossip that is not encrypted; `false` while a running cluster [gets its first key](by-hand.md#encrypt-a-running-cluster)
         encrypt_verify_incoming: Bool = "true" => restart!(gossip.verify_incoming), was_ignored;
         /// with a key, encrypt gossip that is sent
         encrypt_verify_outgoing: Bool = "true" => restart!(gossip.verify_outgoing), was_ignored;
-        /// let this server answer HashiCorp's agents that [have had other servers](../coming-from-consul/takeover.md#guards), although no snapshot was restored
+        /// let this server answer HashiCorp's agents that [have had other servers](../coming-from-consul/migrate.md#guards), although no snapshot was restored
         serve_without_restore: Bool = "false" => restart!(gossip.serve_without_restore);
         /// keep gossip keys in memory only, and start with `encrypt` each time
         disable_keyring_file: Bool = "false" => restart!(gossip.disable_keyring_file);
@@ -425,21 +425,21 @@ declare! {
     }
 
     "TLS" {
-        /// see [tls.md](tls.md)
+        /// see [tls.md](by-hand.md#tls)
         ca_file: Text => Live(TlsFiles);
         /// this agent's certificate
         cert_file: Text => Live(TlsFiles);
         /// its private key
         key_file: Text => Live(TlsFiles);
-        /// see [tls.md](tls.md)
+        /// see [tls.md](by-hand.md#tls)
         server_name: Text => restart!(tls.server_name);
-        /// see [tls.md](tls.md)
+        /// see [tls.md](by-hand.md#tls)
         verify_incoming: Bool => restart!(tls.verify_incoming);
-        /// see [tls.md](tls.md)
+        /// see [tls.md](by-hand.md#tls)
         verify_outgoing: Bool => restart!(tls.verify_outgoing);
-        /// see [tls.md](tls.md)
+        /// see [tls.md](by-hand.md#tls)
         verify_server_hostname: Bool => restart!(tls.verify_server_hostname);
-        /// see [tls.md](tls.md)
+        /// see [tls.md](by-hand.md#tls)
         tls_min_version: Text => restart!(tls.min_version);
         /// directory of authorities, used without `ca_file`
         ca_path: Text => Live(TlsFiles);
@@ -560,7 +560,7 @@ declare! {
         /// once. The first output of a failing check never waits
         check_update_interval: Duration = "5m" => restart!(local.check_update_interval), replaces;
         /// accept script checks over HTTP on all addresses, or with `false` on none; default: only if HTTP is served on
-        /// loopback addresses and Unix sockets alone, and never with [`behavior_version`](../coming-from-consul/behavior.md) 1.22
+        /// loopback addresses and Unix sockets alone, and never with [`behavior_version`](../coming-from-consul/differences.md#behaviour-versions) 1.22
         enable_script_checks: Bool => restart!(local.enable_script_checks), replaces;
         /// with `false`, script checks in files stay critical without running, and `enable_script_checks` defaults to
         /// `false`. With `true` or `acl.enabled`, [a token isn't enough](acl.md#script-checks) to register one

@@ -1,31 +1,17 @@
-//! Generates the tables of keys in the manual. `UPDATE_DOCS=1` rewrites them.
-
-use std::fs;
+//! Generates the tables of keys for the manual's site.
 
 use crate::key::{Effect, Key, Shape, Table};
 use crate::reload::Reload;
 use crate::{keys, snapshot_agent};
 
-/// Compares the tables of a page that have these columns, in order, with the sections of `table`.
-fn check(name: &str, columns: &[&str], table: &Table, cells: fn(&Key) -> Vec<String>) {
-    let path = format!("{}/../../../docs/reference/{name}", env!("CARGO_MANIFEST_DIR"));
-    let written = fs::read_to_string(&path).unwrap();
-    let row = |cells: String| format!("| {cells} |\n").replace("|  ", "| ").replace("|  ", "| ");
+/// Makes a table with these columns for each section of `table`.
+fn check(page: &str, columns: &[&str], table: &Table, cells: fn(&Key) -> Vec<String>) {
+    let row = |cells: String| format!("| {cells} |\n");
     let head = row(columns.join(" | ")) + &row(vec!["---"; columns.len()].join(" | "));
-    let mut parts = written.split(&head);
-    let mut page = parts.next().unwrap().to_owned();
     for section in table.chunk_by(|one, other| one.section == other.section) {
-        let part = parts.next().unwrap_or_else(|| panic!("no table for {}", section[0].section));
-        page += &head;
-        page.extend(section.iter().map(|key| row(cells(key).join(" | "))));
-        page.extend(part.split_inclusive('\n').skip_while(|line| line.starts_with('|')));
+        let rows: String = section.iter().map(|key| row(cells(key).join(" | "))).collect();
+        manual::include(page, section[0].section, &(head.clone() + &rows));
     }
-    assert_eq!(parts.next(), None, "{name} has more tables than there are sections");
-    if std::env::var_os("UPDATE_DOCS").is_some() {
-        return fs::write(&path, page).unwrap();
-    }
-    let differs = written.lines().zip(page.lines()).find(|(written, page)| written != page);
-    assert!(written == page, "run this test with UPDATE_DOCS=1: {differs:?}");
 }
 
 fn code(text: &str) -> String {
@@ -71,9 +57,9 @@ fn meaning(key: &Key) -> String {
 }
 
 #[test]
-fn the_page_of_the_agent_is_up_to_date() {
+fn the_page_of_the_agent_includes_all_keys() {
     let columns = ["key", "value", "default", "effect", "meaning"];
-    check("configuration.md", &columns, &keys::KEYS, |key| {
+    check("configuration", &columns, &keys::KEYS, |key| {
         let (shape, effect) =
             (shape_word(key.shape).to_owned(), effect_word(key.effect).to_owned());
         let default = match (code(key.default), key.later_default) {
@@ -86,9 +72,9 @@ fn the_page_of_the_agent_is_up_to_date() {
 }
 
 #[test]
-fn the_page_of_the_snapshot_agent_is_up_to_date() {
+fn the_page_of_the_snapshot_agent_includes_all_keys() {
     let columns = ["key", "flag", "environment", "default", "meaning"];
-    check("snapshot-agent.md", &columns, &snapshot_agent::KEYS, |key| {
+    check("snapshot-agent", &columns, &snapshot_agent::KEYS, |key| {
         let variables = Vec::from_iter(key.env_vars.iter().map(|name| code(name))).join(" ");
         // The variables have their own column.
         let text = match key.text.split_once(" [env: ") {

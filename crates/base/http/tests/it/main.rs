@@ -988,6 +988,20 @@ async fn connections_over_the_limit_are_rejected() {
 }
 
 #[tokio::test]
+async fn loopback_can_be_exempt_from_the_limit_of_an_address() {
+    let listener = loopback();
+    let config =
+        Config { client_connections_max: Some(1), limits_loopback: false, ..Config::default() };
+    for (address, limit) in [("::1", None), ("::ffff:127.0.0.2", None), ("10.0.0.1", Some(1))] {
+        assert_eq!(config.limit_of(address.parse().unwrap()), limit);
+    }
+    let _running = run(config, listener.clone());
+    let mut first = connect_tcp(&listener).await;
+    first.assert_open().await;
+    connect_tcp(&listener).await.assert_open().await;
+}
+
+#[tokio::test]
 async fn one_address_has_a_limit_of_its_own() {
     let listener = loopback();
     let running =

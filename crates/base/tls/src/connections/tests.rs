@@ -84,7 +84,7 @@ fn incomplete_tls_settings_are_rejected() {
             ..settings()
         }
     };
-    // The table of `docs/reference/tls.md`. An error, warnings, or neither.
+    // The table of `docs/reference/by-hand.md`. An error, warnings, or neither.
     type Complaints = Result<&'static [&'static str], &'static str>;
     let cases: &[(&str, Complaints)] = &[
         // No TLS.

@@ -84,3 +84,30 @@ async fn disabling_erases_the_files() {
         assert_eq!(node.files().is_empty(), !is_enabled_again);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_journal_that_size_ends_names_the_heaviest_prefix() {
+    for (keys, heaviest) in [(&["a/my ring"][..], "'a/my ring'"), (&["a/b/c", "a/b/d"], "a/b/")] {
+        let mut node = Node::start(1, SMALL).await;
+        node.put("app/host", "x");
+        settle().await;
+        assert_eq!(node.reader().cut_short(), None);
+        for key in keys.iter().cycle().take(40) {
+            node.put(key, [0; 50_000]);
+            settle().await;
+        }
+        let warning = node.reader().cut_short().unwrap();
+        assert!(
+            warning.message.ends_with(&format!("100% of it are changes of {heaviest}")),
+            "{warning:?}"
+        );
+        assert!(
+            warning.remedy.ends_with(&format!("enable -exclude-prefix={heaviest}")),
+            "{warning:?}"
+        );
+        node.now_ms += 7_200_000;
+        node.put("app/host", "y");
+        settle().await;
+        assert_eq!(node.reader().cut_short(), None, "age has removed the last segment");
+    }
+}

@@ -247,6 +247,7 @@ impl Job {
         let journal::Coverage { first, last, gaps, bytes, .. } = lookup.reader.coverage();
         let timeline = Some(Arc::clone(&lookup.reader.state().timeline));
         let archives = self.archives.iter().map(|it| archives::with_lag(lookup, it.clone()));
-        Status { timeline, first, last, bytes, gaps, archives: archives.collect() }
+        let cut_short = lookup.reader.cut_short();
+        Status { timeline, first, last, bytes, gaps, archives: archives.collect(), cut_short }
     }
 }

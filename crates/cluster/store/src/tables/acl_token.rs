@@ -107,7 +107,7 @@ impl Applier<'_> {
 
     fn clone_token(&mut self, source: Uuid, token: Token) -> Result<AclWritten, Error> {
         let mut row = self.require_token(source)?;
-        let TokenDetails { accessor, created_ms, .. } = token.details;
+        let TokenDetails { accessor, created_ms, capitals, .. } = token.details;
         let details = *row.details.take().unwrap_or_default();
         if !details.auth_method.is_empty() {
             return Err(Error::invalid("Cannot clone a token created from an auth method"));
@@ -116,7 +116,7 @@ impl Applier<'_> {
         if !token.description.is_empty() {
             row.name = token.description;
         }
-        self.add_token(row, TokenDetails { accessor, created_ms, ..details })
+        self.add_token(row, TokenDetails { accessor, created_ms, capitals, ..details })
     }
 
     fn add_token(&mut self, row: AclToken, details: TokenDetails) -> Result<AclWritten, Error> {

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use model::CommandResponse;
 use model::history::{Kind, RowChange, Slot};
 use model::upgrade::Finish;
-use model::{AclToken, CommandResponse};
 use protocol::{FeatureLevel, hidden};
 
 use crate::apply::Applier;
@@ -31,11 +31,12 @@ impl State {
             hidden::hide_trust_fields(&mut row);
             self.trust.insert(row);
         }
-        let has_subject =
-            |it: &&Arc<AclToken>| it.details.as_ref().is_some_and(|it| !it.subject.is_empty());
-        for mut token in Vec::from_iter(self.acls.iter().filter(has_subject).cloned()) {
-            hidden::hide_token(&mut token);
-            self.acls.insert(Arc::unwrap_or_clone(token));
+        for token in Vec::from_iter(self.acls.iter().cloned()) {
+            let mut plain = Arc::clone(&token);
+            hidden::hide_token(&mut plain);
+            if !Arc::ptr_eq(&plain, &token) {
+                self.acls.insert(Arc::unwrap_or_clone(plain));
+            }
         }
     }
 }

@@ -99,6 +99,7 @@ fn objects(secret: &str, id: u128) -> [Record<'static>; 3] {
         auth_method: "k8s".into(),
         expiry_detail: model::TimeDetail { offset_minutes: -210, nanos: 456_789 },
         subject: Text::default(),
+        capitals: 0,
     }));
     [
         Record::Acl(AclToken { id: secret.into(), details, ..AclToken::default() }),
@@ -213,10 +214,11 @@ fn the_digest_follows_a_replica() {
 }
 
 #[test]
-fn a_subject_outlasts_an_update_and_is_restored_only_after_the_upgrade() {
-    let (accessor, subject) = (Uuid::from_u128(9), Text::from("ci \"shop\""));
-    let details =
+fn subject_and_spelling_outlast_an_update_and_are_restored_only_after_the_upgrade() {
+    let (accessor, subject) = (Uuid::from_u128(0xabc), Text::from("ci \"shop\""));
+    let mut details =
         TokenDetails { subject: subject.clone(), ..TokenDetails::with_accessor(accessor) };
+    details.spell_accessor(b"00000000-0000-0000-0000-000000000AbC");
     let row = AclToken { id: "t".into(), details: Some(details.into()), ..AclToken::default() };
     for (is_finished, expected) in [(false, Text::default()), (true, subject)] {
         let mut store = Store::new();
@@ -230,6 +232,8 @@ fn a_subject_outlasts_an_update_and_is_restored_only_after_the_upgrade() {
         let update = Command::Acl(Box::new(AclOp::TokenUpdate(token)));
         store.apply(store.freeze().log_index() + 1, 1, LogEntry::new(1, update)).result.unwrap();
         let view = store.freeze();
-        assert_eq!(view.token(b"t").unwrap().details.as_ref().unwrap().subject, expected);
+        let details = view.token(b"t").unwrap().details.as_ref().unwrap();
+        assert_eq!(details.subject, expected);
+        assert!(details.spelled_accessor().ends_with(if is_finished { "AbC" } else { "abc" }));
     }
 }

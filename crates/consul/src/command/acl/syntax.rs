@@ -137,7 +137,7 @@ pub(super) const BOOTSTRAP: Syntax = Syntax {
     name: "acl bootstrap",
     arguments: "[FILE]",
     summary: "Create the first management token",
-    about: "Create the first management token. Its secret is generated, or is the UUID in FILE; - reads standard input. This is refused while a management token exists.",
+    about: "Create the first management token. Its secret is generated, or is the UUID in FILE; - reads standard input. This is refused once a management token has existed, unless the reset file allows it.",
     example: "consul acl bootstrap -format=json",
     flags: printing![SAVE_SECRET],
 };

@@ -53,13 +53,28 @@ fn difference(before: &[String], after: &[String]) -> Vec<String> {
                 ChangeTag::Insert => '+',
                 ChangeTag::Equal => ' ',
             };
-            lines.push(format!("{sign} {}", line.value()));
+            let text = if sign == ' ' { line.value() } else { revealed(&line.value()) };
+            lines.push(format!("{sign} {text}"));
         }
     }
     if lines.is_empty() {
         lines.push("(no difference in content)".to_owned());
     }
     lines
+}
+
+/// Shows what a terminal doesn't: a byte-order mark, unusual blanks, and any blank at the end of the line.
+fn revealed(line: &str) -> String {
+    let end = line.trim_end().len();
+    let shown = |(at, c): (usize, char)| match c {
+        ' ' if at >= end => r"\x20".to_owned(),
+        '\t' if at >= end => r"\t".to_owned(),
+        '\u{feff}' | '\u{a0}' | '\u{2000}'..='\u{200f}' | '\u{202f}' | '\u{2060}' | '\u{3000}' => {
+            format!(r"\u{:04x}", u32::from(c))
+        }
+        c => c.into(),
+    };
+    line.char_indices().map(shown).collect()
 }
 
 /// Returns a line for each field that is set, and then the lines of a key's value or a policy's rules.
@@ -129,6 +144,7 @@ mod tests {
             (None, key(b"red"), "", "+ red"),
             (key(b"red"), key(b"blue"), "", "- red|+ blue"),
             (key(b"red"), key(b"red"), "", "(no difference in content)"),
+            (key(b"a b"), key(b"\xef\xbb\xbfa\xc2\xa0b \t"), "", r"- a b|+ \ufeffa\u00a0b\x20\t"),
             (key(b"red\n"), key(b"red"), "", "  red|- "),
             (
                 key(b"a\n1\n2\n3\n4\n5\nz"),

@@ -196,7 +196,17 @@ pub(in crate::command) fn run(
         let selection = Selection::read(parsed)?;
         let mut listing = Listing::new(&selection);
         read_servers(client, &http::query_options(parsed), &mut listing).await?;
+        let is_empty = listing.rows.is_empty() && listing.changes.is_empty();
         listing.print(console);
+        // A token without `operator` read can't learn it.
+        if is_empty
+            && !selection.is_json
+            && let Ok(status) = client.history_status(&http::query_options(parsed)).await
+            && status.first.index > 0
+        {
+            let first = super::settings::record(status.first);
+            console.eprintln(format_args!("History begins at index {first}."));
+        }
         Ok(())
     })
 }

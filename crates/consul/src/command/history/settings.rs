@@ -63,11 +63,15 @@ pub(in crate::command) async fn status(
         |error| explain::failure(error, "the status needs a token with operator = \"read\"");
     let wants_json = output::wants_json(parsed)?;
     let status = client.history_status(&http::query_options(parsed)).await.map_err(failed)?;
+    let json = http::read_json::<serde_json::Value>(client, parsed, "/v1/history/status", None);
+    let json = json.await.map_err(failed)?;
     if wants_json {
-        let json = http::read_json::<serde_json::Value>(client, parsed, "/v1/history/status", None);
-        output::print_json(console, &json.await.map_err(failed)?);
+        output::print_json(console, &json);
     } else if let Some(timeline) = &status.timeline {
         print_status(&status, timeline, console);
+        if let Some((warning, remedy)) = json["Warning"].as_str().zip(json["Remedy"].as_str()) {
+            console.eprintln(format_args!("Warning: {warning}.\n{remedy}"));
+        }
     } else {
         console.println("History is disabled; 'consul history enable' starts it.");
     }
@@ -101,7 +105,7 @@ fn print_status(status: &Status, timeline: &Timeline, console: &mut Console<'_>)
     table.print(console);
 }
 
-fn record(id: RecordId) -> String {
+pub(super) fn record(id: RecordId) -> String {
     if id.index == 0 { "none".to_owned() } else { backup::history::ShownPoint(id).to_string() }
 }
 

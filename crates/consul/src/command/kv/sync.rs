@@ -36,6 +36,9 @@ flags! {
         dry_run: bool,
         /// Also delete the keys below PREFIX that have no file. Refused if DIR has no files.
         prune: bool,
+        /// Leave out the files and folders whose name, or whose path below DIR, matches this pattern, in which * stands for any
+        /// characters but a slash. -prune keeps their keys.
+        exclude: Vec<String> as "pattern",
     }
 }
 
@@ -44,7 +47,7 @@ pub(in crate::command) const SYNC: Syntax = Syntax {
     arguments: "DIR PREFIX",
     summary: "Write the files of a folder as keys",
     about: "Write each file below DIR as the key PREFIX/PATH, unless the key has that value already. .git is skipped, \
-            and so are links that lead out of DIR. If another client changes a key between the comparison and its \
+            and so are links that lead out of DIR, and the hidden folders of a Kubernetes volume. If another client changes a key between the comparison and its \
             write, the sync stops with an error. The last line is the command that undoes it. The PREFIX / stands for \
             all keys.",
     example: "consul kv sync -dry-run -prune ./config app/\n\
@@ -56,14 +59,16 @@ pub(in crate::command) fn sync(
     parsed: &Parsed,
     console: &mut Console<'_>,
 ) -> Result<Status, Failure> {
-    let SyncFlags { dry_run, prune } = SyncFlags::read(parsed);
+    let SyncFlags { dry_run, prune, exclude } = SyncFlags::read(parsed);
     let (dir, prefix) = match &parsed.arguments[..] {
         [dir, prefix] => (dir, folder_prefix(prefix).map_err(Failure::usage)?),
         [] | [_] => return Err(Failure::usage("Error! Missing DIR or PREFIX argument")),
         more => return Err(Failure::usage(super::too_many("2", more.len()))),
     };
     let is_json = output::wants_json(parsed)?;
-    let folder = folder::read(Path::new(dir), &prefix).context("Error! Nothing was written")?;
+    let excluded = folder::Excluded::new(&prefix, &exclude).map_err(Failure::usage)?;
+    let folder =
+        folder::read(Path::new(dir), &prefix, &excluded).context("Error! Nothing was written")?;
     // A checkout that has failed, or a volume that isn't mounted, must not delete everything.
     if prune && folder.files.is_empty() {
         return Err(Failure::new(format!(
@@ -74,7 +79,9 @@ pub(in crate::command) fn sync(
     let client = http::client(parsed, console)?.with_retry_timeout(RETRY_TIMEOUT);
     let status = http::block_on(async {
         let stored = client.kv_list(&prefix, &http::query_options(parsed)).await;
-        let plan = Plan::new(folder, stored.context(http::QUERY_ERROR)?.value, prune)?;
+        let mut stored = stored.context(http::QUERY_ERROR)?.value;
+        stored.retain(|pair| !excluded.has(&pair.key));
+        let plan = Plan::new(folder, stored, prune)?;
         for Skipped { key, reason } in &plan.skipped {
             console.eprintln(format_args!("Warning: skipped {}: {reason}", escape::field(key)));
         }

@@ -169,7 +169,7 @@ pub(in crate::command) fn diff(
         }
     };
     let difference = compare(&one, &other, identities.as_ref())?;
-    Ok(print_difference(&difference, as_json, NamesFlag::read(parsed).names, console))
+    Ok(print_difference(&difference, as_json, (NamesFlag::read(parsed).names, false), console))
 }
 
 /// Prints what a restore of this snapshot, or of a part of it, would change.
@@ -214,20 +214,20 @@ pub(super) fn dry_run(
         }
         difference.changes.retain(|_, changes| !changes.is_empty());
     }
-    Ok(print_difference(&difference, as_json, flags.names, console))
+    Ok(print_difference(&difference, as_json, (flags.names, part.is_some()), console))
 }
 
 fn print_difference(
     difference: &Difference,
     as_json: bool,
-    names: u64,
+    (names, is_part): (u64, bool),
     console: &mut Console<'_>,
 ) -> Status {
     let names = usize::try_from(names).unwrap_or(usize::MAX);
     console.println(if as_json {
         difference_json(difference)
     } else {
-        difference_text(difference, names)
+        difference_text(difference, names, is_part)
     });
     if difference.is_empty() { OK } else { DIFFERENT }
 }
@@ -305,20 +305,22 @@ const CHANGES: [(Change, char, &str); 3] = [
     (Change::Removed, '-', "removed"),
 ];
 
-fn difference_text(difference: &Difference, names: usize) -> String {
+fn difference_text(difference: &Difference, names: usize, is_part: bool) -> String {
     if difference.is_empty() {
         return "No difference".to_owned();
     }
     let mut text = String::new();
     for subject in ItemKind::ALL {
         let count = |change| difference.count(subject, change);
-        let same = difference.same.get(&subject).copied().unwrap_or(0);
         if CHANGES.iter().all(|(change, ..)| count(*change) == 0) {
             continue;
         }
         let what = subject.plural();
         let counts = CHANGES.map(|(change, _, word)| format!("{} {word}", count(change)));
-        let _ = writeln!(text, "{what}: {}, {same} the same", counts.join(", "));
+        let same = difference.same.get(&subject).copied().unwrap_or(0);
+        // Of a part, it would count the objects outside too.
+        let same = if is_part { String::new() } else { format!(", {same} the same") };
+        let _ = writeln!(text, "{what}: {}{same}", counts.join(", "));
         let changes = difference.changes.get(&subject);
         for (change, sign, _) in CHANGES {
             let of_it = || changes.into_iter().flatten().filter(move |(_, it)| **it == change);
@@ -397,16 +399,16 @@ mod tests {
     #[test]
     fn formats_differences_as_text() {
         assert_eq!(
-            difference_text(&difference(), 3),
+            difference_text(&difference(), 3, false),
             "nodes: 0 added, 3 changed, 0 removed, 0 the same\n  ~ 3 more\n\
              keys: 3 added, 0 changed, 1 removed, 7 the same\n  + app/a\n  + app/b\n  + db/x\\n\n  - old"
         );
         assert_eq!(
-            difference_text(&difference(), 2),
+            difference_text(&difference(), 2, false),
             "nodes: 0 added, 3 changed, 0 removed, 0 the same\n  ~ 3 more\n\
              keys: 3 added, 0 changed, 1 removed, 7 the same\n  + 2 under app/\n  + 1 under db/\n  - old"
         );
-        assert_eq!(difference_text(&Difference::default(), 2), "No difference");
+        assert_eq!(difference_text(&Difference::default(), 2, false), "No difference");
     }
 
     #[test]

@@ -221,8 +221,9 @@ pub(in crate::command) fn restore(
         skip_unknown: RestoreFlags::read(parsed).skip_unknown,
         part,
     };
+    let progress = ProgressMeter::new("Sending", None, console);
     let Source { reader, size } = Source::of(found, identities.as_ref(), console)?;
-    let progress = ProgressMeter::new("Sending", size, console);
+    progress.set_total(size);
     let restored = restore_from(reader, &client, &options, keeps_deleted_tokens(parsed), progress);
     stores::disconnect(&client, console);
     let RestoreReport { skipped, warnings } = restored?;

@@ -6,7 +6,18 @@ use crate::Severity::{Info, Warning};
 use crate::facts::{Agent, Report};
 
 pub(super) fn check(facts: &Agent) -> Vec<Finding> {
-    facts.reports().filter_map(gaps).chain(suggestion(facts)).collect()
+    facts
+        .reports()
+        .filter_map(gaps)
+        .chain(facts.reports().find_map(cut_short))
+        .chain(suggestion(facts))
+        .collect()
+}
+
+/// All servers record the same changes, so one warning is enough.
+fn cut_short(report: &Report) -> Option<Finding> {
+    let (message, remedy) = report.history.as_ref()?.cut_short.clone()?;
+    Some(Warning.finding("history", format!("on {}, {message}", report.node)).remedy(remedy))
 }
 
 fn gaps(report: &Report) -> Option<Finding> {

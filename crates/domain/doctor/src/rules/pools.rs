@@ -14,7 +14,7 @@ pub(super) fn name_conflicts(facts: &Agent) -> impl Iterator<Item = Finding> {
         Critical
             .finding("name", format!("the agents at {one} and {other} are both named {}", it.name))
             .remedy(
-                "If one has replaced the other, stop the old one. Otherwise give one of them another node_name; \
+                "If one has replaced the other, as after a rebuild, stop the old one. Otherwise give one of them another node_name; \
                  until then they remove each other's services",
             )
     })

@@ -105,12 +105,17 @@ fn a_server_is_judged_by_what_it_has_applied() {
 
 #[test]
 fn history_is_suggested_if_all_servers_have_it_and_gaps_are_named() {
-    let state = |is_enabled, gaps: &[(u64, u64)]| Some(History { is_enabled, gaps: gaps.to_vec() });
+    let state = |is_enabled, gaps: &[(u64, u64)]| {
+        Some(History { is_enabled, gaps: gaps.to_vec(), cut_short: None })
+    };
     let (off, on) = (state(false, &[]), state(true, &[]));
+    let cut_short = Some(("history is short".to_owned(), "Raise it".to_owned()));
+    let short = Some(History { is_enabled: true, gaps: Vec::new(), cut_short });
     for (first, others, expected) in [
         (&off, &off, Some((Severity::Info, "history is disabled"))),
         (&None, &off, None),
         (&on, &on, None),
+        (&short, &short, Some((Severity::Warning, "on s0, history is short"))),
         (
             &state(true, &[(7, 9)]),
             &on,

@@ -62,12 +62,30 @@ pub struct TokenDetails {
     /// Who has logged in, as in `github "repo:acme/shop"`: the auth method, and what it has verified. No update changes it.
     #[serde(default, skip_serializing_if = "crate::is_default")]
     pub subject: Text,
+    /// A bit for each character of the accessor that its creator has written as a capital.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub capitals: u64,
 }
 
 impl TokenDetails {
     /// Returns the details of a legacy token.
     pub fn with_accessor(accessor: Uuid) -> Self {
         Self { accessor, ..Self::default() }
+    }
+
+    /// Notes the spelling of the accessor, since Terraform replaces a token that comes back in another.
+    pub fn spell_accessor(&mut self, typed: &[u8]) {
+        let capitals = (0..36).zip(typed).filter(|(_, byte)| byte.is_ascii_uppercase());
+        self.capitals = capitals.map(|(at, _)| 1 << at).sum();
+    }
+
+    /// Returns the accessor as its creator has spelled it.
+    pub fn spelled_accessor(&self) -> String {
+        let spell = |(at, c): (usize, char)| match self.capitals >> at & 1 {
+            0 => c,
+            _ => c.to_ascii_uppercase(),
+        };
+        self.accessor.to_string().char_indices().map(spell).collect()
     }
 }
 
@@ -322,7 +340,7 @@ impl Row for Arc<Token> {
         if !permissions.is_management() {
             let token = Self::make_mut(self);
             if is_chosen(&token.secret.0) {
-                token.details.accessor = Uuid::nil();
+                (token.details.accessor, token.details.capitals) = (Uuid::nil(), 0);
             }
             token.secret = TokenId(REDACTED_TOKEN.into());
         }

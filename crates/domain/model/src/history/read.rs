@@ -367,6 +367,18 @@ pub struct Status {
     pub gaps: Vec<Gap>,
     /// The destinations that agents have reported.
     pub archives: Vec<Archive>,
+    /// Set if size, and not age, ends the history.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cut_short: Option<CutShort>,
+}
+
+/// The warning that history doesn't reach as far as `history.max_age` allows.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CutShort {
+    /// How far it reaches, and what fills it.
+    pub message: String,
+    /// What to do. It may end with a command.
+    pub remedy: String,
 }
 
 impl Filter for Status {

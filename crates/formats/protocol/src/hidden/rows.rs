@@ -3,13 +3,17 @@
 use std::sync::Arc;
 
 use model::trust::{BarredGossipKey, ClusterSettings, Enrollment, TrustRow, Unenrolled};
-use model::{AclToken, Text};
+use model::{AclToken, Text, TokenDetails};
 
-/// Removes the subject of a login, which the token's description has too.
+/// Removes the subject of a login, which the token's description has too, and the spelling of the accessor.
 pub fn hide_token(token: &mut Arc<AclToken>) {
-    if token.details.as_ref().is_some_and(|it| !it.subject.is_empty()) {
-        Arc::make_mut(token).details.get_or_insert_default().subject = Text::default();
+    if token.details.as_ref().is_some_and(|it| !it.subject.is_empty() || it.capitals != 0) {
+        hide_details(Arc::make_mut(token).details.get_or_insert_default());
     }
+}
+
+pub(super) fn hide_details(details: &mut TokenDetails) {
+    (details.subject, details.capitals) = (Text::default(), 0);
 }
 
 /// Turns a barred gossip key into a revoked node with a reserved name. The name of the row stays.

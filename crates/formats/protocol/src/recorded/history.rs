@@ -110,6 +110,7 @@ fn change() -> Change {
 
 pub(super) fn responses() -> Vec<ReadResponse> {
     let status = Status {
+        cut_short: None,
         timeline: Some(timeline()),
         first: RecordId::default(),
         last: RECORD,

@@ -301,6 +301,12 @@ impl State {
         checks.map(|check| (check.check_id.clone(), check)).collect()
     }
 
+    pub(super) fn timings(&self) -> BTreeMap<Text, crate::definition::Timing> {
+        let timing =
+            |it: &LocalCheck| Some((it.check.check_id.clone(), it.kind.as_ref()?.timing()?));
+        self.checks.values().filter_map(timing).collect()
+    }
+
     /// The numbers of services and checks.
     pub(super) fn counts(&self) -> LocalCounts {
         let count = |is: fn(&CheckKind) -> bool| {

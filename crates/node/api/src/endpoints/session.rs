@@ -93,7 +93,10 @@ pub(crate) fn renew(call: Call<'_>) -> Result<ResponseFuture, Response> {
 /// Returns a list with the session, or an empty one if it doesn't exist.
 pub(crate) fn info(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let options = call.read_options()?;
-    let id = session_id(&call)?;
+    // No session has the nil id.
+    let finds_none = call.api.config.behavior.has(model::BehaviorChange::SessionShape)
+        && !call.path_param.is_empty();
+    let id = session_id(&call).or_else(|error| finds_none.then_some(Uuid::nil()).ok_or(error))?;
     let output = Output::of(&call);
     Ok(call.read(SessionInfo { id }, options, move |session| output.list(Vec::from_iter(session))))
 }

@@ -1,6 +1,6 @@
 //! Paths without a route, and the reasons for those that a current Consul has (`agent/http_register.go` of 1.21).
 
-use http_server::{Response, StatusCode};
+use http_server::{Method, Response, StatusCode};
 
 use crate::config::Config;
 use crate::error::not_found;
@@ -61,8 +61,9 @@ const UNSUPPORTED: &[(&str, &[&str])] = &[
     ("this is no Go program; use /v1/agent/profile", &["/debug/pprof"]),
 ];
 
-/// The response to a path without a route. It is 404 for unsupported features too, since clients probe for them.
-pub(super) fn response(config: &Config, path: &[u8]) -> Response {
+/// The response to a path without a route. Reads of unsupported features get 404 too, since clients probe for them.
+/// Writes don't, since py-consul takes 404 for a missing object, and raises no error.
+pub(super) fn response(config: &Config, method: &Method, path: &[u8]) -> Response {
     if config.legacy_responses {
         return Response::new(StatusCode::NOT_FOUND);
     }
@@ -71,7 +72,13 @@ pub(super) fn response(config: &Config, path: &[u8]) -> Response {
     let known =
         UNSUPPORTED.iter().find_map(|(reason, paths)| Some((paths.iter().find(covers)?, reason)));
     not_found(match known {
-        Some((path, reason)) => format!("Unsupported endpoint {path}: {reason}"),
+        Some((path, reason)) => {
+            let text = format!("Unsupported endpoint {path}: {reason}");
+            if ![Method::GET, Method::HEAD].contains(method) {
+                return Response::text(StatusCode::NOT_IMPLEMENTED, text);
+            }
+            text
+        }
         None if path == b"/ui" || path.starts_with(b"/ui/") => {
             "The console is off: start the agent with -ui, or set ui_config.enabled".to_owned()
         }

@@ -89,7 +89,9 @@ fn status() -> Status {
     let position = ArchivePosition { destination, timeline: TIMELINE, first: FIRST, last: LAST };
     let archives = vec![Archive { position, lag_ms: 2900 }];
     let timeline = Some(timeline());
-    Status { timeline, first: FIRST, last: LAST, bytes: 4096, gaps: vec![GAP], archives }
+    let cut_short =
+        Some(model::history::CutShort { message: "short".into(), remedy: "raise".into() });
+    Status { timeline, first: FIRST, last: LAST, bytes: 4096, gaps: vec![GAP], archives, cut_short }
 }
 
 fn reverted(is_dry_run: bool) -> Reverted {

@@ -15,22 +15,17 @@ use testkit::FakeCluster;
 use crate::{fixtures, released};
 
 const DOCUMENT: &str = "openapi/openapi.json";
-const PAGE: &str = "../../../docs/reference/http-api.md";
 
 #[test]
 fn generated_files_are_current() {
-    for (name, expected) in [
-        (DOCUMENT, document::render(&document::generate(), 0) + "\n"),
-        (PAGE, page::with_tables(&source::read(PAGE))),
-    ] {
-        if std::env::var_os("UPDATE_DOCS").is_some() {
-            std::fs::write(source::path(name), &expected).unwrap();
-        }
-        assert!(
-            source::read(name) == expected,
-            "{name} differs from the descriptions in openapi/; run this test with UPDATE_DOCS=1"
-        );
+    let expected = document::render(&document::generate(), 0) + "\n";
+    if std::env::var_os("UPDATE_DOCS").is_some() {
+        std::fs::write(source::path(DOCUMENT), &expected).unwrap();
     }
+    assert!(
+        source::read(DOCUMENT) == expected,
+        "{DOCUMENT} differs from the descriptions in openapi/; run this test with UPDATE_DOCS=1"
+    );
 }
 
 #[test]

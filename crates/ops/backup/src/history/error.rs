@@ -82,10 +82,7 @@ impl fmt::Display for Unrestorable {
         let timeline = ShownTimeline(self.timeline);
         match &self.obstacle {
             Obstacle::NoBase => {
-                write!(
-                    f,
-                    "timeline {timeline} has a gap before this point: no usable snapshot precedes it"
-                )
+                write!(f, "timeline {timeline} has no usable snapshot before this point")
             }
             Obstacle::BeyondEnd => {
                 write!(

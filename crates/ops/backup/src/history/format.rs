@@ -1,4 +1,4 @@
-//! The bytes of a change object, which `docs/reference/stored-history.md` describes.
+//! The bytes of a change object, which `docs/reference/backup.md` describes.
 //!
 //! A header repeats the name, and compressed blocks of whole record parts follow. Each block ends with the SHA-256 of all
 //! bytes before it, so a reader never returns a damaged record, and what precedes a damage stays usable.

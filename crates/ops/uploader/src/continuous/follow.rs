@@ -5,9 +5,10 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use client::Consistency;
+use client::history::Status;
 use futures::FutureExt;
 use model::Index;
-use model::history::{ArchivePosition, Cursor, MissingReason, RecordId, Status};
+use model::history::{ArchivePosition, Cursor, MissingReason, RecordId};
 use tokio::time::{Instant, sleep_until, timeout};
 use uuid::Uuid;
 

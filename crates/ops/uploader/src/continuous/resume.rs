@@ -4,8 +4,9 @@ use std::io::Read;
 use std::time::Duration;
 
 use client::Consistency;
+use client::history::Status;
 use model::Index;
-use model::history::{Cursor, RecordId, Status};
+use model::history::{Cursor, RecordId};
 use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
 

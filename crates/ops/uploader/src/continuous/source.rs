@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use client::history::Status;
 use client::{Client, Consistency, QueryOptions, Wait, WriteOptions};
 use model::Index;
 use model::history::{
     ArchivePosition, Configure, Cursor, HistoryExport, Kind, Missing, Point, Position, Record,
-    Refusal, Slot, Status, Timeline,
+    Refusal, Slot, Timeline,
 };
 use tokio::time::timeout;
 use uuid::Uuid;

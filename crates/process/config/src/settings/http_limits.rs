@@ -18,6 +18,8 @@ const TXN_BYTES_MAX: u32 = 4 << 20;
 pub struct HttpLimits {
     /// The limit on connections from one address.
     pub client_connections_max: Option<usize>,
+    /// Whether it was configured, and so applies to loopback too.
+    pub limits_loopback: bool,
     /// The prefixes of the paths that respond 403.
     pub block_endpoints: Vec<String>,
     /// The networks from which writes are accepted; empty for all clients.
@@ -42,6 +44,7 @@ pub(super) fn read(values: &Values<'_>, warnings: &mut Vec<String>) -> Result<Ht
         client_connections_max: usize::try_from(values.limits_http_max_conns_per_client.get())
             .ok()
             .filter(|limit| *limit != 0),
+        limits_loopback: values.limits_http_max_conns_per_client.given().is_some_and(|it| it > 0),
         block_endpoints: blocked_paths(values)?,
         allow_write_from: writers(values)?,
         value_bytes_max: values.limits_kv_max_value_size.size_limit(VALUE_BYTES_MAX, warnings)?,

@@ -1,6 +1,6 @@
 //! The keys of the snapshot agent, each with its flag and its environment variables. Its text is the help of the flag.
 //!
-//! `UPDATE_DOCS=1 cargo test -p config reference` writes them into `docs/reference/snapshot-agent.md`.
+//! `cargo xtask docs` puts them into `docs/reference/snapshot-agent.md`.
 
 use crate::key::declare;
 use crate::reload::Live::LogLevel;

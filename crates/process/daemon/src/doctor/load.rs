@@ -60,7 +60,8 @@ fn measure(agent: &Agent, Limits { listeners, http }: &Limits) -> io::Result<Loa
             http.connections_max,
         ));
     }
-    if let Some((used, max)) = clients.values().max().zip(http.client_connections_max) {
+    let limited = clients.iter().filter_map(|(client, used)| Some((used, http.limit_of(*client)?)));
+    if let Some((used, max)) = limited.max() {
         limits.push(limit(
             "connections of one client",
             "limits.http_max_conns_per_client",

@@ -138,7 +138,8 @@ impl Reporter {
         let coverage = self.journal.as_ref()?.coverage();
         let gaps = coverage.iter().flat_map(|it| it.gaps.iter().rev().take(GAPS_MAX));
         let gaps = gaps.map(|gap| (gap.from, gap.to)).collect();
-        Some(History { is_enabled: coverage.is_some(), gaps })
+        let cut_short = self.journal.as_ref()?.cut_short().map(|it| (it.message, it.remedy));
+        Some(History { is_enabled: coverage.is_some(), gaps, cut_short })
     }
 
     /// Returns a pool without connections. Open ones would hide a new firewall rule or an expired certificate.

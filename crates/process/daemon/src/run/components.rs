@@ -90,6 +90,7 @@ impl Components {
         let mut limits =
             http_config(process.open_files, settings.server.enabled, settings.api.connections_max);
         limits.client_connections_max = settings.api.limits.client_connections_max;
+        limits.limits_loopback = settings.api.limits.limits_loopback;
         let examiner = Arc::new(Examiner {
             reporter: Arc::clone(&node.reporter),
             cluster: node.cluster.clone(),

@@ -173,10 +173,10 @@ fn gauges_go_up_and_down_and_counters_up() {
     assert_eq!((totals.samples[0].count, totals.samples[0].sum), (1, 1.5));
 }
 
-/// The manual lists exactly the metrics in the source code, with their kinds and labels.
+/// The declarations, which the manual includes, list exactly the metrics in the source code, with their kinds and labels.
 #[test]
 fn the_manual_lists_every_name() {
-    const MANUAL: &str = include_str!("../../../../../docs/reference/telemetry.md");
+    const MANUAL: &str = include_str!("../../metrics.txt");
     /// Names that are not string literals at their call sites.
     const COMPUTED: [&str; 18] = [
         "consul.client.api.<endpoint> counter node",

@@ -22,6 +22,32 @@ const DEPTH_MAX: usize = 128;
 /// The folder of a Git repository; in a submodule or a worktree it is a file.
 const GIT: &str = ".git";
 
+/// The link through which a Kubernetes volume shows its current files. Its own names begin with two dots
+/// (`pkg/volume/util/atomic_writer.go`).
+const VOLUME_DATA: &str = "..data";
+
+/// The keys that `-exclude` leaves alone.
+#[derive(Debug, Default)]
+pub(super) struct Excluded(regex::RegexSet);
+
+impl Excluded {
+    /// A pattern with a slash before its end is a path from the top, as in `.gitignore`.
+    pub(super) fn new(prefix: &str, patterns: &[String]) -> Result<Self> {
+        let expressions = patterns.iter().map(|pattern| {
+            let pattern = pattern.trim_end_matches('/');
+            let above = if pattern.contains('/') { "" } else { "(?:.*/)?" };
+            let parts = pattern.trim_start_matches("./").trim_start_matches('/').split('*');
+            let path = Vec::from_iter(parts.map(regex::escape)).join("[^/]*");
+            format!("(?s)^{}{above}{path}(?:/|$)", regex::escape(prefix))
+        });
+        regex::RegexSet::new(expressions).map(Self).context("Error! Invalid -exclude")
+    }
+
+    pub(super) fn has(&self, key: &str) -> bool {
+        self.0.is_match(key)
+    }
+}
+
 /// The content of a folder, by key.
 #[derive(Debug, Default)]
 pub(super) struct Folder {
@@ -31,10 +57,16 @@ pub(super) struct Folder {
 }
 
 /// Reads the files below `dir`. The key of each is `prefix` followed by its path.
-pub(super) fn read(dir: &Path, prefix: &str) -> Result<Folder> {
+pub(super) fn read(dir: &Path, prefix: &str, excluded: &Excluded) -> Result<Folder> {
     let root = fs::canonicalize(dir).map_err(|error| unreadable(dir, &error))?;
-    let mut walk =
-        Walk { root: &root, open: Vec::new(), entries: 0, bytes: 0, found: Folder::default() };
+    let mut walk = Walk {
+        root: &root,
+        excluded,
+        open: Vec::new(),
+        entries: 0,
+        bytes: 0,
+        found: Folder::default(),
+    };
     walk.folder(&root, prefix)?;
     Ok(walk.found)
 }
@@ -42,6 +74,7 @@ pub(super) fn read(dir: &Path, prefix: &str) -> Result<Folder> {
 /// The state of a walk. All its paths are free of links.
 struct Walk<'a> {
     root: &'a Path,
+    excluded: &'a Excluded,
     /// The folders that are being read, outermost first.
     open: Vec<PathBuf>,
     entries: usize,
@@ -55,10 +88,14 @@ impl Walk<'_> {
             bail!("{path:?} is more than {DEPTH_MAX} folders deep");
         }
         self.open.push(path.to_owned());
+        let is_volume = path.join(VOLUME_DATA).is_symlink();
         for entry in fs::read_dir(path).map_err(|error| unreadable(path, &error))? {
             let entry = entry.map_err(|error| unreadable(path, &error))?;
             let (name, path) = (entry.file_name(), entry.path());
-            if name == GIT {
+            if name == GIT
+                || (is_volume && name.as_encoded_bytes().starts_with(b".."))
+                || self.excluded.has(&format!("{prefix}{}", name.display()))
+            {
                 continue;
             }
             let name =

@@ -167,3 +167,24 @@ fn bad_input_sends_no_request() {
         assert_eq!(agent.request_lines(), [""; 0]);
     }
 }
+
+#[test]
+fn a_volume_of_kubernetes_gives_the_files_that_it_shows() {
+    let dir = folder_with(&[("map/..2031_05_04.1/db/password", "new"), ("..plain", "1")]);
+    symlink("..2031_05_04.1", dir.path().join("map/..data")).unwrap();
+    symlink("..data/db", dir.path().join("map/db")).unwrap();
+    let found = folder::read(dir.path(), "app/", &folder::Excluded::default()).unwrap();
+    assert_eq!(Vec::from_iter(found.files.keys()), ["app/..plain", "app/map/db/password"]);
+    assert!(found.skipped.is_empty());
+}
+
+#[test]
+fn what_is_excluded_is_neither_written_nor_pruned() {
+    let files = ["a.md", "x/b.md", "x/bmd", "tmp/c", "x/tmp/d", "x/cache/e"].map(|name| (name, ""));
+    let stored = ["app/old.md", "app/tmp/old", "app/gone"].map(|key| pair(key, ""));
+    let flags = ["-dry-run", "-prune", "-exclude=*.md", "-exclude=/tmp", "-exclude=cache/"];
+    let printed =
+        run(&agent(&stored, MockResponse::ok("")), &flags, folder_with(&files).path(), "app");
+    let expected = "create app/x/bmd\ncreate app/x/tmp/d\ndelete app/gone\nDry run: 2 created";
+    assert!(printed.stdout.starts_with(expected), "{printed:?}");
+}

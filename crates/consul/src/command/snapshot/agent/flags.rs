@@ -55,8 +55,6 @@ const fn flag(key: &Key) -> Flag {
 mod tests {
     use super::*;
 
-    const MANUAL: &str = include_str!("../../../../../../docs/reference/snapshot-agent.md");
-
     #[test]
     fn released_keys_and_variables_exist() {
         let names = KEYS.iter().flat_map(|key| {
@@ -65,13 +63,6 @@ mod tests {
             variables.chain([key.path.to_owned()])
         });
         testkit::released::assert_released("snapshot-agent", names);
-    }
-
-    #[test]
-    fn the_manual_names_every_flag() {
-        for flag in super::super::SYNTAX.visible_flags() {
-            assert!(MANUAL.contains(&format!("`-{}", flag.name())), "{}", flag.name());
-        }
     }
 
     #[test]

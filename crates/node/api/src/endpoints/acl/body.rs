@@ -29,7 +29,7 @@ pub(super) fn read_bootstrap(reader: &mut Reader<'_>) -> Result<Token, DecodeErr
 pub(super) fn read_token(reader: &mut Reader<'_>) -> Result<TokenBody, DecodeError> {
     let TokenBody { mut token, mut ttl } = TokenBody::default();
     reader.object(|reader, name| match name {
-        b"accessorid" => token.details.accessor.decode(reader),
+        b"accessorid" => read_accessor(reader, &mut token.details),
         b"secretid" => token.secret.0.decode(reader),
         b"description" => token.description.decode(reader),
         b"type" => token.legacy_type.decode(reader),
@@ -68,6 +68,14 @@ pub(super) fn read_objects<T: Decode>(reader: &mut Reader<'_>) -> Result<Vec<T>,
         T::read(reader).map(|object| objects.push(object))
     })?;
     Ok(objects)
+}
+
+fn read_accessor(reader: &mut Reader<'_>, to: &mut TokenDetails) -> Result<(), DecodeError> {
+    if let Some(typed) = reader.text()?.filter(|text| !text.is_empty()) {
+        to.accessor = model::parse_uuid(&typed).ok_or_else(|| invalid("not a valid UUID"))?;
+        to.spell_accessor(&typed);
+    }
+    Ok(())
 }
 
 /// Decodes an expiration time. Go's zero time is no time.

@@ -66,7 +66,7 @@ fn token_fields(o: &mut Object<'_>, token: &Token, secret: &[u8]) {
             o.field("Legacy", &true).field("Type", &token.legacy_type);
         }
     };
-    content(o.field("AccessorID", &details.accessor).field("SecretID", &Lossy(secret)));
+    content(o.field("AccessorID", &details.spelled_accessor()).field("SecretID", &Lossy(secret)));
     if !details.auth_method.is_empty() {
         o.field("AuthMethod", &details.auth_method);
     }
@@ -199,7 +199,8 @@ fn read_templates(reader: &mut Reader<'_>) -> Result<Vec<TemplatedPolicy>, Decod
 pub(super) fn write_variables(o: &mut Object<'_>, key: &'static str, name: &Text) {
     if !name.is_empty() {
         o.object(key, |o| {
-            o.field("Name", name);
+            // The first is released, and the second is that of a current Consul.
+            o.field("Name", name).field("name", name);
         });
     }
 }

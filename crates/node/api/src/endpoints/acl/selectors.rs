@@ -20,9 +20,13 @@ pub(super) fn legacy_token(condition: Condition<'_>) -> Compiled<AclToken> {
     })
 }
 
+fn accessor(condition: Condition<'_>) -> Compiled<model::TokenDetails> {
+    formatted(condition, model::TokenDetails::spelled_accessor)
+}
+
 pub(super) fn token(condition: Condition<'_>) -> Compiled<Token> {
     fields!(condition, |token: &Token| {
-        "AccessorID" => field(uuid, &token.details.accessor),
+        "AccessorID" => field(accessor, &token.details),
         "Description" => field(text, &token.description),
         "Policies" => field(links, &token.details.privileges.policies),
         "Roles" => field(links, &token.details.privileges.roles),

@@ -49,6 +49,13 @@ pub(super) fn write(agent: &Agent, o: &mut Object<'_>) {
         .field("ServerMode", &(identity.role != Role::Client))
         .field("SessionTTLMin", &duration(settings.session_ttl_min))
         .field("SkipLeaveOnInt", &settings.skip_leave_on_interrupt)
+        // Netdata builds the names of metrics from the prefix, and takes "0s" to mean that there are none.
+        .object("Telemetry", |o| {
+            o.field("DisableHostname", &true).field("MetricsPrefix", &settings.metrics_prefix);
+            o.object("PrometheusOpts", |o| {
+                o.field("Expiration", &duration(Duration::MAX)).field("Name", &settings.metrics_prefix);
+            });
+        })
         .field("Version", &identity.version)
         .field("VersionPrerelease", &identity.prerelease);
     write_addresses(agent, o);

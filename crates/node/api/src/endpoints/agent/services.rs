@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use agent::checks::OUTPUT_BYTES_DEFAULT;
-use agent::definition::Status;
+use agent::definition::{Status, Timing};
 use agent::local::{LocalError, LocalState, RegisterOptions, ServiceSync};
 use http_server::{Response, StatusCode};
 use model::{BehaviorChange, Service, Text};
@@ -65,10 +65,29 @@ pub(crate) fn checks(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let (local, pretty, format) = (call.local(), call.pretty(), call.row_format());
     let selection = call.selection(filter::catalog::check);
     Ok(ResponseFuture::new(async move {
-        let (checks, is_filtered) = local.await?.visible_checks();
+        let local = local.await?;
+        let ((checks, is_filtered), mut timings) = (local.visible_checks(), local.timings());
         let checks = selection.compile().await?.apply_to_map(checks).await?;
+        let timed = |(id, check)| {
+            let timing = timings.remove(&id);
+            (id, TimedCheck(check, timing))
+        };
+        let checks: BTreeMap<Text, _> = checks.into_iter().map(timed).collect();
         Ok(mark_filtered(json(&format.show(&checks), pretty), is_filtered))
     }))
+}
+
+/// A check of this agent, with how it runs.
+struct TimedCheck(Arc<model::Check>, Option<Timing>);
+
+impl EncodeRow for TimedCheck {
+    fn write_fields(&self, o: &mut Object<'_>, format: &RowFormat) {
+        self.0.write_fields(o, format);
+        if let Some(Timing { interval, timeout }) = self.1.filter(|_| !format.is_legacy) {
+            let shown = |span| gocompat::GoDuration::from(span).to_string();
+            o.field("Interval", &shown(interval)).field("Timeout", &shown(timeout));
+        }
+    }
 }
 
 /// Registers a service, or replaces the definition of an existing one.

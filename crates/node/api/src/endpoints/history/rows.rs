@@ -204,6 +204,9 @@ impl Encode for Status {
                 .field("Bytes", &self.bytes)
                 .field("Gaps", &self.gaps)
                 .field("Archives", &self.archives);
+            if let Some(cut) = &self.cut_short {
+                o.field("Warning", &cut.message).field("Remedy", &cut.remedy);
+            }
         });
     }
 }

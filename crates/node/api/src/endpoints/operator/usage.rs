@@ -27,7 +27,7 @@ pub(crate) fn usage(call: Call<'_>) -> Result<ResponseFuture, Response> {
     Ok(ResponseFuture::new(async move {
         let result = cluster.read(CatalogUsage, options.clone()).await;
         let WithMeta { response, meta } = result.map_err(|error| read_error(&error))?;
-        let mut report = Report([(datacenter, response)].into());
+        let mut report = Report([(datacenter, response)].into(), meta.index, meta.known_leader);
         if is_global {
             report.add_others(&cluster, options).await.map_err(|error| read_error(&error))?;
         }
@@ -35,8 +35,8 @@ pub(crate) fn usage(call: Call<'_>) -> Result<ResponseFuture, Response> {
     }))
 }
 
-/// The usage by datacenter.
-struct Report(BTreeMap<Text, Usage>);
+/// The usage by datacenter, and the index and the leader's presence of the first one.
+struct Report(BTreeMap<Text, Usage>, u64, bool);
 
 impl Report {
     async fn add_others(&mut self, cluster: &Cluster, options: ReadOptions) -> Result<(), Error> {
@@ -53,7 +53,7 @@ impl Report {
 impl Encode for Report {
     fn encode(&self, out: &mut Vec<u8>) {
         object(out, |o| {
-            o.field("Usage", &self.0);
+            o.field("Usage", &self.0).field("Index", &self.1).field("KnownLeader", &self.2);
         });
     }
 }

@@ -2,20 +2,13 @@
 
 use super::source::{self, ADDITION, Endpoint, Parameter};
 
-/// Replaces the endpoint table of each section, and keeps all other text.
-pub(super) fn with_tables(page: &str) -> String {
+#[test]
+fn generated_tables_are_included() {
     let mut endpoints = source::endpoints();
-    let (mut section, mut paragraphs) = ("", Vec::new());
-    for paragraph in page.trim_end().split("\n\n") {
-        section = paragraph.strip_prefix("## ").unwrap_or(section);
-        paragraphs.push(if paragraph.starts_with("| endpoint |") {
-            table(&Vec::from_iter(endpoints.extract_if(.., |it| it.section == section)))
-        } else {
-            paragraph.to_owned()
-        });
+    while let Some(section) = endpoints.first().map(|it| it.section.clone()) {
+        let own = Vec::from_iter(endpoints.extract_if(.., |it| it.section == section));
+        manual::include("http-api", &section, &table(&own));
     }
-    assert!(endpoints.is_empty(), "the page has no table in {:?}", endpoints[0].section);
-    paragraphs.join("\n\n") + "\n"
 }
 
 fn table(endpoints: &[Endpoint]) -> String {

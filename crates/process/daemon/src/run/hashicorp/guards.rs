@@ -1,4 +1,4 @@
-//! Keeps a careless start of a server from harming a cluster of HashiCorp's; `docs/coming-from-consul/takeover.md` lists the guards.
+//! Keeps a careless start of a server from harming a cluster of HashiCorp's; `docs/coming-from-consul/migrate.md` lists the guards.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

@@ -1,5 +1,7 @@
 //! The banner and the warnings at the end of startup.
 
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+
 use config::Settings;
 use tls::Tls;
 
@@ -14,8 +16,8 @@ pub(crate) fn print(settings: &Settings, node: &Node, tls: &Tls) {
     let ports = &settings.network.ports;
     say("==> Consul agent running!");
     let lines = [
-        ("Version", format!("'v{}'", settings.api.compatible_version)),
-        ("Build", format!("'{}'", release::BUILD)),
+        ("Version", format!("'{}'", release::BUILD)),
+        ("Announced version", format!("'v{}'", settings.api.compatible_version)),
         ("Node name", format!("'{}'", settings.node.name)),
         ("Datacenter", format!("'{}'", settings.node.datacenter)),
         (
@@ -52,7 +54,13 @@ pub(crate) fn print(settings: &Settings, node: &Node, tls: &Tls) {
         ),
         ("Atlas", "<disabled>".to_owned()),
     ];
-    for (label, value) in lines {
+    let console = ports.http.filter(|_| settings.node.dev && settings.api.ui).map(|port| {
+        let address = client_addr(settings).split(' ').next().and_then(|it| it.parse().ok());
+        let address = address.filter(|it: &IpAddr| !it.is_unspecified());
+        let address = SocketAddr::new(address.unwrap_or(Ipv4Addr::LOCALHOST.into()), port);
+        ("Console", format!("http://{address}/ui/"))
+    });
+    for (label, value) in lines.into_iter().chain(console) {
         say(&format!("{label:>18}: {value}"));
     }
     say("\n==> Log data will now stream in as it occurs:\n");

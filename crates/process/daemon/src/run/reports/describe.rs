@@ -53,6 +53,7 @@ pub(crate) fn agent_settings(settings: &Settings) -> agent::Settings {
         protocol: settings.node.protocol,
         log_level: format!("{:?}", settings.process.log_level).to_uppercase(),
         pid_file: display_path(settings.process.pid_file.as_deref()),
+        metrics_prefix: settings.telemetry.prefix.clone(),
         leave_on_terminate: settings.process.leave_on_terminate,
         skip_leave_on_interrupt: settings.process.skip_leave_on_interrupt,
         acl_datacenter: settings.acl.server.datacenter.clone(),
