@@ -203,6 +203,19 @@ impl Client {
         self.status_after(read_request("/v1/history/status", options)).await
     }
 
+    /// Like [`Self::history_status`], with a warning and its remedy if size, and not age, ends the history.
+    ///
+    /// # Errors
+    /// As [`Client::history_changes`].
+    pub async fn history_status_with_warning(
+        &self,
+        options: &QueryOptions,
+    ) -> Result<(Status, Option<(String, String)>), Error> {
+        let mut body = self.status_body(read_request("/v1/history/status", options)).await?;
+        let warning = body.warning.take().zip(body.remedy.take());
+        Ok((body.into_status()?, warning))
+    }
+
     /// Changes the settings of history, and returns the status. The fields that the leader sets have no effect.
     ///
     /// # Errors
@@ -248,9 +261,13 @@ impl Client {
     }
 
     async fn status_after(&self, request: ApiRequest) -> Result<Status, Error> {
+        self.status_body(request).await?.into_status()
+    }
+
+    async fn status_body(&self, request: ApiRequest) -> Result<json::StatusBody, Error> {
         match self.send_ok(request).await {
             Err(Error::Unexpected { code: 404, .. }) => Err(Error::NoHistory),
-            response => self.json::<json::StatusBody>(response?).await?.into_status(),
+            response => self.json(response?).await,
         }
     }
 

@@ -182,6 +182,8 @@ pub(super) struct StatusBody {
     #[serde(deserialize_with = "gaps")]
     gaps: Vec<Gap>,
     archives: Vec<ArchiveBody>,
+    pub(super) warning: Option<String>,
+    pub(super) remedy: Option<String>,
 }
 
 #[derive(Deserialize)]

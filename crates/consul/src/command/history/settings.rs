@@ -62,14 +62,14 @@ pub(in crate::command) async fn status(
     let failed =
         |error| explain::failure(error, "the status needs a token with operator = \"read\"");
     let wants_json = output::wants_json(parsed)?;
-    let status = client.history_status(&http::query_options(parsed)).await.map_err(failed)?;
-    let json = http::read_json::<serde_json::Value>(client, parsed, "/v1/history/status", None);
-    let json = json.await.map_err(failed)?;
+    let read = client.history_status_with_warning(&http::query_options(parsed)).await;
+    let (status, warning) = read.map_err(failed)?;
     if wants_json {
-        output::print_json(console, &json);
+        let json = http::read_json::<serde_json::Value>(client, parsed, "/v1/history/status", None);
+        output::print_json(console, &json.await.map_err(failed)?);
     } else if let Some(timeline) = &status.timeline {
         print_status(&status, timeline, console);
-        if let Some((warning, remedy)) = json["Warning"].as_str().zip(json["Remedy"].as_str()) {
+        if let Some((warning, remedy)) = warning {
             console.eprintln(format_args!("Warning: {warning}.\n{remedy}"));
         }
     } else {

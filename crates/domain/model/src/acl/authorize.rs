@@ -425,6 +425,8 @@ fn authorize_registration(
         access.set_service(id, &service.name)?;
         service_id = Some(id.to_lowercase());
     }
+    // A denial takes precedence over it.
+    let mut known = Ok(());
     for check in checks {
         let check_id = non_empty_or(&check.check_id, &check.name);
         if !check.node.is_empty() && check.node != node.name {
@@ -437,16 +439,16 @@ fn authorize_registration(
         if !check.service_id.is_empty() && service_id == Some(check.service_id.to_lowercase()) {
             access.take_check_id(check_id, &check.service_id)?;
         } else if access.set_check(check_id, &check.service_id)? == Presence::Missing {
-            return Err(unknown_service(&check.service_id, check_id));
+            known = known.and(Err(unknown_service(&check.service_id, check_id)));
         }
     }
     // The node comes last, so that a token without rights is denied whether or not the node exists.
     if keeps_node(registration, permissions, state) {
-        return Ok(());
+        return known;
     }
     access.write(Resource::Node)?;
     // A name that differs only in case is a change, too.
-    permissions.require(Resource::Node, &node.name, Access::Write)
+    permissions.require(Resource::Node, &node.name, Access::Write).and(known)
 }
 
 /// Returns whether a registration needs no permission for its node. Agents send their node with every registration.

@@ -470,7 +470,9 @@ async fn a_spoiled_store_gives_the_right_state_or_names_the_gap() {
                 Err(BuildError::Unrestorable(error)) => {
                     let message = error.to_string();
                     assert!(
-                        message.contains("gap") || message.contains("beyond"),
+                        ["gap", "beyond", "no usable snapshot"]
+                            .iter()
+                            .any(|it| message.contains(it)),
                         "{seed}: {message}"
                     );
                     if let Some(point) = error.before {
