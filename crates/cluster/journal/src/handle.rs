@@ -121,7 +121,11 @@ impl Journal {
         if self.shared.disk.is_volatile() {
             limits.max_bytes = limits.max_bytes.min(Limits::MEMORY_BYTES_MAX);
         }
-        self.shared.current().limits = limits;
+        let mut current = self.shared.current();
+        if std::mem::replace(&mut current.limits, limits).max_bytes < limits.max_bytes {
+            current.reach.limit = None;
+        }
+        drop(current);
         self.shared.wake.notify_one();
     }
 

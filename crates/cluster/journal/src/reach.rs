@@ -87,7 +87,8 @@ impl Reach {
         Some(CutShort {
             message: format!("{message}; {percent}% of it are changes of {}", quote(prefix)),
             remedy: format!(
-                "{raise}, or stop recording those keys, after which no earlier change can be undone: consul history enable{flags}"
+                "{raise}, or stop recording all keys with that prefix. Only snapshots then back them up, and no earlier \
+                 change can be undone: consul history enable{flags}"
             ),
         })
     }

@@ -51,7 +51,9 @@ impl Lookup<'_> {
             return Ok(id.to_string());
         }
         let all = self.client.acl_list(kind, &self.options).await?.value;
-        let mut ids = all.iter().map(|it| id_of(kind, it)).filter(|id| id.starts_with(prefix));
+        let is_meant =
+            |id: &&str| id.get(..prefix.len()).is_some_and(|it| it.eq_ignore_ascii_case(prefix));
+        let mut ids = all.iter().map(|it| id_of(kind, it)).filter(is_meant);
         match (ids.next(), ids.next()) {
             (Some(id), None) => Ok(id.to_owned()),
             (Some(_), Some(_)) => bail!("Partial {} ID is not unique: {prefix}", kind.as_str()),

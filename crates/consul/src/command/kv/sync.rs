@@ -37,7 +37,7 @@ flags! {
         /// Also delete the keys below PREFIX that have no file. Refused if DIR has no files.
         prune: bool,
         /// Leave out the files and folders whose name, or whose path below DIR, matches this pattern, in which * stands for any
-        /// characters but a slash. -prune keeps their keys.
+        /// characters but a slash, ? for one, and ** for any folders. -prune keeps their keys.
         exclude: Vec<String> as "pattern",
     }
 }
@@ -71,8 +71,9 @@ pub(in crate::command) fn sync(
         folder::read(Path::new(dir), &prefix, &excluded).context("Error! Nothing was written")?;
     // A checkout that has failed, or a volume that isn't mounted, must not delete everything.
     if prune && folder.files.is_empty() {
+        let others = if exclude.is_empty() { "" } else { " but excluded ones" };
         return Err(Failure::new(format!(
-            "Error! Refusing to prune: {dir:?} has no files\n\
+            "Error! Refusing to prune: {dir:?} has no files{others}\n\
              To delete all keys with the prefix, use 'consul kv delete -recurse'."
         )));
     }
@@ -81,6 +82,10 @@ pub(in crate::command) fn sync(
         let stored = client.kv_list(&prefix, &http::query_options(parsed)).await;
         let mut stored = stored.context(http::QUERY_ERROR)?.value;
         stored.retain(|pair| !excluded.has(&pair.key));
+        for (_, pattern) in exclude.iter().enumerate().filter(|(at, _)| !excluded.is_used(*at)) {
+            console
+                .eprintln(format_args!("Warning: -exclude={pattern} matches no file and no key"));
+        }
         let plan = Plan::new(folder, stored, prune)?;
         for Skipped { key, reason } in &plan.skipped {
             console.eprintln(format_args!("Warning: skipped {}: {reason}", escape::field(key)));

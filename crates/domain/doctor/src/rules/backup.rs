@@ -18,7 +18,7 @@ pub(super) fn check(observed: &Observed<Backup>) -> Vec<Finding> {
         Ok(Backup::Failing { destinations, servers }) => {
             let destinations = destinations.iter().map(|(id, problem)| {
                 Critical.finding(CHECK, problem).remedy(format!(
-                    "Repair the backup, or give up this destination with `consul snapshot configure -remove={id}`"
+                    "Mend that cause; the alarm of a gap ends ten minutes after the last one. Or give up this destination with `consul snapshot configure -remove={id}`"
                 ))
             });
             let servers = servers.iter().map(|problem| {

@@ -1,5 +1,6 @@
 //! Reads the files of a folder, all of them before the first write.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fs::{self, File, FileType};
 use std::io::{self, Read as _};
@@ -28,23 +29,37 @@ const VOLUME_DATA: &str = "..data";
 
 /// The keys that `-exclude` leaves alone.
 #[derive(Debug, Default)]
-pub(super) struct Excluded(regex::RegexSet);
+pub(super) struct Excluded {
+    patterns: regex::RegexSet,
+    /// Whether each has matched so far.
+    used: Vec<Cell<bool>>,
+}
 
 impl Excluded {
-    /// A pattern with a slash before its end is a path from the top, as in `.gitignore`.
+    /// As in `.gitignore`, a pattern with a slash before its end is a path from the top.
     pub(super) fn new(prefix: &str, patterns: &[String]) -> Result<Self> {
         let expressions = patterns.iter().map(|pattern| {
             let pattern = pattern.trim_end_matches('/');
             let above = if pattern.contains('/') { "" } else { "(?:.*/)?" };
-            let parts = pattern.trim_start_matches("./").trim_start_matches('/').split('*');
-            let path = Vec::from_iter(parts.map(regex::escape)).join("[^/]*");
+            let path = regex::escape(pattern.trim_start_matches("./").trim_start_matches('/'));
+            let path = path.replace(r"\*\*/", "(?:.*/)?").replace(r"\*\*", ".*");
+            let path = path.replace(r"\*", "[^/]*").replace(r"\?", "[^/]");
             format!("(?s)^{}{above}{path}(?:/|$)", regex::escape(prefix))
         });
-        regex::RegexSet::new(expressions).map(Self).context("Error! Invalid -exclude")
+        let used = vec![Cell::new(false); patterns.len()];
+        Ok(Self {
+            patterns: regex::RegexSet::new(expressions).context("Error! Invalid -exclude")?,
+            used,
+        })
     }
 
     pub(super) fn has(&self, key: &str) -> bool {
-        self.0.is_match(key)
+        self.patterns.matches(key).iter().inspect(|at| self.used[*at].set(true)).count() > 0
+    }
+
+    /// Returns whether the pattern at this position has matched a file or a key.
+    pub(super) fn is_used(&self, position: usize) -> bool {
+        self.used[position].get()
     }
 }
 

@@ -182,9 +182,17 @@ fn a_volume_of_kubernetes_gives_the_files_that_it_shows() {
 fn what_is_excluded_is_neither_written_nor_pruned() {
     let files = ["a.md", "x/b.md", "x/bmd", "tmp/c", "x/tmp/d", "x/cache/e"].map(|name| (name, ""));
     let stored = ["app/old.md", "app/tmp/old", "app/gone"].map(|key| pair(key, ""));
-    let flags = ["-dry-run", "-prune", "-exclude=*.md", "-exclude=/tmp", "-exclude=cache/"];
+    let flags = [
+        "-dry-run",
+        "-prune",
+        "-exclude=**/?*.md",
+        "-exclude=app/x",
+        "-exclude=/tmp",
+        "-exclude=cache/",
+    ];
     let printed =
         run(&agent(&stored, MockResponse::ok("")), &flags, folder_with(&files).path(), "app");
     let expected = "create app/x/bmd\ncreate app/x/tmp/d\ndelete app/gone\nDry run: 2 created";
+    assert_eq!(printed.stderr, "Warning: -exclude=app/x matches no file and no key\n");
     assert!(printed.stdout.starts_with(expected), "{printed:?}");
 }
