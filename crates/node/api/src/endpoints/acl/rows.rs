@@ -199,8 +199,7 @@ fn read_templates(reader: &mut Reader<'_>) -> Result<Vec<TemplatedPolicy>, Decod
 pub(super) fn write_variables(o: &mut Object<'_>, key: &'static str, name: &Text) {
     if !name.is_empty() {
         o.object(key, |o| {
-            // The first is released, and the second is that of a current Consul.
-            o.field("Name", name).field("name", name);
+            o.field("Name", name);
         });
     }
 }

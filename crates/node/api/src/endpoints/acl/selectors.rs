@@ -115,6 +115,5 @@ fn templates(condition: Condition<'_>) -> Compiled<[TemplatedPolicy]> {
 fn variables(condition: Condition<'_>) -> Compiled<TemplatedPolicy> {
     fields!(condition, |policy: &TemplatedPolicy| {
         "Name" => field(text, &policy.name),
-        "name" => field(text, &policy.name),
     })
 }
