@@ -148,6 +148,7 @@ pub struct RevertedObject {
 }
 
 /// The settings of history, and what the answering server has of it.
+// Not the type of `model`, which gets new fields: programs may construct this one, or take it apart.
 #[derive(Debug, Clone, PartialEq, Eq, Default, serde::Serialize, Deserialize)]
 pub struct Status {
     /// The current timeline; `None` while history is disabled.

@@ -84,7 +84,11 @@ impl ProgressMeter {
 
     /// Prints a line to standard output. On a terminal, the bar makes way for it.
     pub(super) fn println(&self, console: &mut Console<'_>, line: &str) {
-        self.bar.suspend(|| console.println(line));
+        if console.stdout_is_terminal {
+            self.bar.suspend(|| console.println(line));
+        } else {
+            console.println(line);
+        }
     }
 
     /// Sets the total number of bytes, if it is known.
