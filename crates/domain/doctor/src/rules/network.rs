@@ -20,21 +20,27 @@ pub(super) fn ports(facts: &Agent) -> Vec<Finding> {
         probes.extend(servers.chain(report.client_probes()).map(|it| (report.node.as_str(), it)));
     }
     let advertised = facts.reports().filter_map(|it| wrong_advertised_address(it, &probes));
-    let mut findings: Vec<_> = advertised.collect();
+    let (misaddressed, mut findings): (Vec<_>, Vec<_>) = advertised.unzip();
+    // The answers to their own pings go to the wrong address too, so no UDP port is to blame.
+    let concerns = |node: &str| misaddressed.contains(&node);
+    probes.retain(|(from, it)| it.port != Port::GossipUdp || !(concerns(from) || concerns(&it.to)));
     findings.extend(closed_ports(facts, probes).into_iter().chain(client_coverage(facts)));
     findings
 }
 
 /// Finds an agent that no other reaches at its advertised address, while it listens on another.
-fn wrong_advertised_address(report: &Report, probes: &[(&str, &Probe)]) -> Option<Finding> {
+fn wrong_advertised_address<'a>(
+    report: &'a Report,
+    probes: &[(&str, &Probe)],
+) -> Option<(&'a str, Finding)> {
     let (node, bind) = (&report.node, report.pools.unadvertised_bind.as_ref()?);
     let mut own =
         probes.iter().map(|(_, it)| it).filter(|it| it.to == *node && it.port != Port::Rpc);
     let advertised = &own.clone().next()?.address;
     own.all(|it| it.error.is_some()).then(|| {
-        Warning
-            .finding("port", format!("{node} advertises {advertised}, but listens on {bind}"))
-            .remedy("Correct advertise_addr, or forward that address to the agent")
+        let message = format!("{node} advertises {advertised}, but listens on {bind}");
+        let remedy = "Correct advertise_addr, or forward that address to the agent for TCP and UDP";
+        (node.as_str(), Warning.finding("port", message).remedy(remedy))
     })
 }
 

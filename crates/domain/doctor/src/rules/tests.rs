@@ -409,6 +409,22 @@ fn a_later_term_is_ahead_of_a_longer_log() {
 }
 
 #[test]
+fn a_wrong_advertised_address_blames_no_udp_port() {
+    let lost = |to: &str| {
+        let (to, address, error) = (to.into(), "a".into(), Some("lost".into()));
+        vec![Probe { to, port: Port::GossipUdp, address, error }]
+    };
+    let mut facts = healthy();
+    for (server, to) in [(0, "s1"), (1, "s0"), (2, "s1")] {
+        let report = report(&mut facts, server);
+        (report.probes, report.pings) = (Vec::new(), lost(to));
+    }
+    report(&mut facts, 1).pools.unadvertised_bind = Some("b".into());
+    let messages = Vec::from_iter(network::ports(&facts).into_iter().map(|it| it.message));
+    assert_eq!(messages, ["s1 advertises a, but listens on b"]);
+}
+
+#[test]
 fn an_agent_without_an_open_port_may_be_stopped() {
     for (udp, remedy) in [(Some("lost"), "Check first that c runs"), (None, "Open the port")] {
         let probes =
