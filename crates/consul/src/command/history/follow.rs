@@ -11,6 +11,7 @@ use client::history::{
     Changes, Cursor, HistoryChanges, Missing, Outcome, Point, Position, Refusal,
 };
 use client::{Client, QueryOptions, Wait};
+use model::history::MissingReason;
 use platform::file::Readers;
 use tokio::time::{sleep, timeout};
 
@@ -228,7 +229,12 @@ impl<'a> Follower<'a> {
             Some(path) => format!("write {cursor} to {} and start again", path.display()),
             None => format!("start again with -since={}", cursor.record.index),
         };
-        let cause = explain::missing(missing);
+        let cause = match missing.reason {
+            MissingReason::Timeline => {
+                "A restore or 'consul history enable' has begun another timeline.".to_owned()
+            }
+            _ => explain::missing(missing),
+        };
         format!(
             "Error! The trail is incomplete. {cause}\nTo accept that and continue with new changes, {next}."
         )
