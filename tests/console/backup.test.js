@@ -1,7 +1,7 @@
 /** The Backup page, with real stores. It leaves pictures in `target/console`. @import { User } from "./support/user.js" */
 
 import assert from "node:assert/strict";
-import { readFileSync, renameSync, writeFileSync } from "node:fs";
+import { readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
@@ -89,6 +89,7 @@ test("what is unknown or overdue is neither good nor absent", async (t) => {
   const user = await visit(t, agent, "dc1/nodes");
   await user.page.route(/v1\/history\/status/, (route) => route.fulfill({ status: 500, body: "broken" }));
   const json = await agent.get("operator/backup");
+  json.Destinations[0].Coverage = null;
   json.Destinations[0].DueTime = new Date(Date.now() - 90_000).toISOString();
   await user.page.route(/v1\/operator\/backup/, (route) => route.fulfill({ json }));
   await user.click("Backup");
@@ -101,12 +102,57 @@ test("what is unknown or overdue is neither good nor absent", async (t) => {
   await user.sees("The state of the backup is unknown");
 });
 
+test("a gap and an earlier timeline are drawn, and their points and snapshots are restored", async (t) => {
+  const own = await Agent.start({ backup: { allow: [tmpdir()] } });
+  const store = join(own.folder, "share");
+  const coverage = async () => (await own.get("operator/backup")).Destinations[0].Coverage;
+  /** @param {string} theme */
+  const write = async (theme) => {
+    await own.setKeys({ theme });
+    await own.put("operator/backup/sync");
+    return own.lastChange("theme");
+  };
+  await own.setKeys({ theme: "first" });
+  await own.put("operator/backup", { Add: [store] });
+  await until(async () => (await own.get("operator/backup")).State === "ok");
+  const kept = await write("kept");
+  await own.put("operator/backup/sync?snapshot");
+  const lost = await write("lost");
+  await write("saved");
+  await own.put("operator/backup/sync?snapshot");
+  const folder = join(store, "changes", readdirSync(join(store, "changes"))[0]);
+  for (const name of readdirSync(folder).filter((it) => Number(it.split(/[-_.]/)[1]) >= lost))
+    rmSync(join(folder, name));
+  await write("later");
+  await until(async () => (await coverage())?.Spans.length === 2);
+  await own.shell("consul snapshot save all.snap && consul snapshot restore all.snap");
+  await until(async () => (await coverage())?.Spans.length === 3);
+
+  const user = await visit(t, own, "dc1/backup");
+  await user.sees("Gap", "New timeline");
+  await user.fill("Time or index", `${lost}`);
+  await user.sees("no point of the span");
+  await user.fill("Time or index", `${kept}`);
+  const commands = [["kept", await restoreCommand(user)]];
+  await user.page.getByRole("combobox", { name: "Snapshot" }).selectOption((await coverage()).Snapshots[0]);
+  await user.sees(".snap");
+  commands.push(["first", await restoreCommand(user)]);
+  assert.deepEqual(await inspect(user.page, "backup-gap"), []);
+  for (const [value, line] of commands) {
+    await own.shell(line.replace("restore", "restore -kv-key=theme"));
+    assert.equal(await own.value("theme"), value);
+  }
+});
+
 test("a second cluster in the store is a second head", async (t) => {
   const rival = await Agent.start({ backup: { allow: [tmpdir()] } });
   await rival.put("operator/backup", { Add: [STORE], Recipients });
   const user = await visit(t, rival, "dc1/backup");
   await user.sees("Don't count on the backup", "A second head", "Earliest");
+  await user.click(user.page.getByRole("button", { name: "Head" }));
   assert.deepEqual(await inspect(user.page, "backup-two-heads"), []);
+  await agent.shell((await restoreCommand(user)).replace("restore", "restore -kv-key=theme"));
+  assert.equal(await agent.value("theme"), "second");
   await rival.kill();
 });
 
@@ -124,6 +170,7 @@ test("a store that is down fails the page and the overview, and a snapshot agent
   assert.deepEqual(await user.page.locator(".store h2").allInnerTexts(), [store, join(own.folder, "copies")]);
   assert.doesNotMatch(await user.text("main"), /->/);
   assert.equal(await user.page.locator(".store.critical").count(), 1);
+  assert.equal(await user.page.locator(".store.passing .span").count(), 0);
   assert.deepEqual(await inspect(user.page, "backup-down"), []);
   await user.click("Overview");
   await until(async () => /Backup Failing/.test(await user.text(".summaries")));

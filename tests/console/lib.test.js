@@ -94,6 +94,7 @@ test("failure tolerance counts voters that are alive", () => {
 test("a store is called by its path or URL", () => {
   for (const [text, expected] of [
     [String.raw`in Local -> Path: "/a \"b\"\\\n\u{202e}$&": full`, 'in /a "b"\\\n\u202e$&: full'],
+    [`-remove='Local -> Path: "/a"'`, `-remove='Local -> Path: "/a"'`],
     ['Amazon S3 -> Region: "eu" Bucket: "b" Key Prefix: "p/q"', "s3://b/p/q"],
     ['Google Cloud Storage -> Bucket: "b" Prefix: "p" Endpoint: "x://h"', "gs://b/p?endpoint=x%3A%2F%2Fh"],
     ['Google Cloud Storage -> Bucket: "b" Prefix: "p?"', "gs://b/p??"],

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use gocompat::GoDuration;
 use jiff::Timestamp;
-use model::backup::{Change, DestinationReport, Newest, Receipt, Report, Role, State};
+use model::backup::{Change, DestinationReport, Newest, Receipt, Report, Role, Span, State};
 use reqwest::Method;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -237,7 +237,28 @@ fn destination(part: &DestinationReport) -> Value {
     if let Some(it) = &part.contents {
         json["Contents"] = json!({"Size": it.size, "Index": it.index, "Counts": it.counts});
     }
+    if let Some(it) = &part.coverage {
+        let spans = Vec::from_iter(it.spans.iter().map(span));
+        json["Coverage"] =
+            json!({"Snapshots": it.snapshots, "Spans": spans, "Partial": it.is_partial});
+    }
     json
+}
+
+fn span(Span { timeline, first, last, is_contested }: &Span) -> Value {
+    json!({
+        "Timeline": timeline.to_string(),
+        "FirstIndex": first.index,
+        "FirstTime": time(first.time_ms),
+        "Index": last.index,
+        "Time": time(last.time_ms),
+        "Contested": is_contested,
+    })
+}
+
+fn time(time_ms: u64) -> String {
+    let time = i64::try_from(time_ms).ok().and_then(|it| Timestamp::from_millisecond(it).ok());
+    time.unwrap_or_default().to_string()
 }
 
 impl Client {
@@ -311,14 +332,12 @@ impl Client {
         rehearsal: &Rehearsal,
         options: &WriteOptions,
     ) -> Result<(), Error> {
-        let time = i64::try_from(rehearsal.point_time_ms).ok();
-        let time = time.and_then(|ms| Timestamp::from_millisecond(ms).ok()).unwrap_or_default();
         let body = json!({
             "Store": store,
             "Failure": rehearsal.failure,
             "WrongKey": rehearsal.has_wrong_key,
             "PointIndex": rehearsal.point_index,
-            "PointTime": time.to_string(),
+            "PointTime": time(rehearsal.point_time_ms),
             "Duration": duration(Duration::from_millis(
                 u64::try_from(rehearsal.duration.as_millis()).unwrap_or(u64::MAX)
             )),
@@ -340,6 +359,8 @@ impl Client {
             restore_index: u64,
             holders: Vec<String>,
             damaged: Option<String>,
+            #[serde(default)]
+            takes_coverage: bool,
         }
         let role = match report.role {
             Role::Standby => "standby",
@@ -354,8 +375,9 @@ impl Client {
             "Destinations": Vec::from_iter(report.destinations.iter().map(destination)),
         });
         let request = request(Method::PUT, "/report", options).body(body.to_string());
-        let Received { restore_index, holders, damaged } = self.backup_call(request).await?;
-        Ok(Receipt { restore_index, holders, damaged })
+        let Received { restore_index, holders, damaged, takes_coverage } =
+            self.backup_call(request).await?;
+        Ok(Receipt { restore_index, holders, damaged, takes_coverage })
     }
 
     /// Waits some seconds for a sync with another number than this, and returns what the syncs wait for.

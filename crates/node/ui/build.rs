@@ -16,7 +16,7 @@ fn main() -> io::Result<()> {
     let mut digest = DefaultHasher::new();
     let mut table = String::new();
     for name in names {
-        let content = without_comments(&fs::read_to_string(Path::new("web").join(&name))?);
+        let content = minified(&fs::read_to_string(Path::new("web").join(&name))?);
         (&name, &content).hash(&mut digest);
         let mut encoder = GzEncoder::new(Vec::new(), Compression::best());
         encoder.write_all(content.as_bytes())?;
@@ -27,8 +27,10 @@ fn main() -> io::Result<()> {
     fs::write(out.join("files.rs"), format!("&[\n{table}]"))
 }
 
-/// Empties the comments that begin a line, which are a fifth of the compressed size. Line numbers stay.
-fn without_comments(mut source: &str) -> String {
+/// Removes indentation and the comments that begin a line, which are a fifth of the compressed size. Line numbers stay.
+///
+/// It knows no syntax, so no string of the console may span lines.
+fn minified(mut source: &str) -> String {
     let mut result = String::new();
     while let Some(line) = source.split_inclusive('\n').next() {
         let length = match source.split_once("*/").filter(|_| line.trim_start().starts_with("/**"))
@@ -42,7 +44,7 @@ fn without_comments(mut source: &str) -> String {
                 line.len()
             }
             None => {
-                result.push_str(line);
+                result.push_str(line.trim_start_matches(' '));
                 line.len()
             }
         };

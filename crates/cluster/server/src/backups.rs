@@ -83,7 +83,8 @@ pub(crate) async fn execute(
         }
         Request::AwaitSync(known) => return sync::wanted(core, *known).await.map(Response::Wanted),
     }
-    let status = status(core);
+    let mut status = status(core);
+    status.destinations.iter_mut().for_each(|it| it.coverage = core.backups.coverage(&it.name));
     Ok(Response::Status(Box::new(Status { tests: tests(core, &status.settings.stores), ..status })))
 }
 
@@ -131,11 +132,13 @@ fn record_report(core: &Core, report: &Report) -> Result<Receipt, Error> {
         memory.follow(stores, now_ms);
         memory.report(report, own::is_current(), now_ms)
     })?;
+    core.backups.note_coverage(report);
     let damaged = core.backups.read(|memory| {
         let (key, entry) = memory.live().find(|(key, it)| memory.damage(key, it).is_some())?;
         Some(entry.name(key).to_owned())
     });
-    Ok(Receipt { restore_index: view.restore_index(), holders: core.backups.hear(report), damaged })
+    let (restore_index, holders) = (view.restore_index(), core.backups.hear(report));
+    Ok(Receipt { restore_index, holders, damaged, takes_coverage: true })
 }
 
 /// Takes the positions that an engine has sent along with a read of history.

@@ -1,5 +1,7 @@
 //! Backups: the settings with which the servers back themselves up, what they are told about each destination, and their verdict.
 
+mod coverage;
+mod description;
 mod rows;
 
 use std::ops::RangeInclusive;
@@ -7,6 +9,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::coverage::{Coverage, Span};
+pub use self::description::with_locations;
 pub use self::rows::{Contents, Destination, Failure, Rows};
 use crate::Index;
 
@@ -156,6 +160,9 @@ pub struct DestinationReport {
     /// What that snapshot has. It counts only in the leader's own reports.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub contents: Option<Contents>,
+    /// What it can restore. An instance sends it only after a [receipt](Receipt::takes_coverage) has asked for it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub coverage: Option<Coverage>,
 }
 
 /// A look at a destination, which shows whether it still has what was uploaded.
@@ -208,6 +215,9 @@ pub struct Receipt {
     pub holders: Vec<String>,
     /// The destination that a rehearsal has found damaged since its newest snapshot.
     pub damaged: Option<String>,
+    /// Whether the leader knows [`DestinationReport::coverage`]. One of release 0.5.0 would refuse the report.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub takes_coverage: bool,
 }
 
 /// A rebuild from a store as a test.
@@ -326,6 +336,9 @@ pub struct DestinationStatus {
     /// The last alarm of one of the servers' stores.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_failure: Option<Failure>,
+    /// What it can restore; `None` if this server has no recent report of that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub coverage: Option<Coverage>,
 }
 
 impl DestinationStatus {

@@ -6,6 +6,7 @@
 
 mod base;
 mod build;
+mod coverage;
 mod error;
 mod format;
 mod list;

@@ -76,7 +76,7 @@ impl Reporter<'_> {
         let report = Report {
             interval: Duration::ZERO,
             flush_interval: Duration::ZERO,
-            ..self.report(&known)
+            ..self.report(&known, false)
         };
         if let Err(error) = self.send(&report).await {
             tracing::debug!("cannot report to the servers: {error}");
@@ -90,13 +90,14 @@ impl Reporter<'_> {
         WriteOptions { datacenter: self.settings.datacenter.clone(), ..WriteOptions::default() }
     }
 
-    fn report(&self, known: &Known) -> Report {
+    fn report(&self, known: &Known, with_coverage: bool) -> Report {
         let now = self.clock.now();
         let part = |(position, place): (usize, &Destination)| DestinationReport {
             name: place.store.describe(),
             store: self.host.and_then(|it| it.stores.get(position)).cloned().unwrap_or_default(),
             newest: known.newest(position, now),
             contents: self.host.and(known.contents(position)),
+            coverage: place.coverage.lock().clone().filter(|_| with_coverage),
             alarms: known.alarms(position),
             needs_base: known.changes.get(position).is_some_and(|it| it.needs_base),
             audit: known.changes.get(position).map(|it| it.audit).unwrap_or_default(),
@@ -115,17 +116,20 @@ impl Reporter<'_> {
     }
 
     async fn keep_reporting(&self, backup: Option<&Backup<'_>>) -> Infallible {
-        let (mut has_failed, mut damaged) = (false, None);
+        let (mut has_failed, mut damaged, mut takes_coverage) = (false, None, false);
         loop {
             let (known, changed) = self.findings.watch();
+            let report = self.report(&known, takes_coverage && known.role != Role::Standby);
             let sent = async {
-                let receipt = self.send(&self.report(&known)).await?;
+                let receipt = self.send(&report).await?;
                 if known.role == Role::Standby && self.host.is_none() {
                     within(TIMEOUT, self.break_restored_lock(&receipt)).await?;
                 }
                 Ok(receipt)
             };
-            match sent.await {
+            let sent = sent.await;
+            takes_coverage = sent.as_ref().is_ok_and(|it| it.takes_coverage);
+            match sent {
                 Ok(receipt) => {
                     let is_damaged =
                         |it: &Destination| Some(it.store.describe()) == receipt.damaged;

@@ -91,6 +91,7 @@ impl Rotation<'_> {
             return Rotated { newest, holds: None, failures };
         }
         let (permit, retention) = (standing.permit(&survey), standing.rules.retention);
+        let mut all = standing.timelines(&survey);
         let mut own = survey.snapshots;
         own.retain(|it| it.stored.name <= name && !permit.foreign.contains(&it.stored.name));
         let Some(saved) = own.pop().filter(|_| !retention.keeps_all()) else {
@@ -102,6 +103,9 @@ impl Rotation<'_> {
         let (objects, uploads) = (&standing.changes.objects, self.settings.continuous.is_some());
         let stock = Stock { listed: &listed, damaged: &damaged, objects, uploads };
         let expired = retain(stock, standing.rules, &permit).snapshots;
+        all.other_snapshots.retain(|it| !expired.contains(it));
+        all.all.iter_mut().for_each(|it| it.bases.retain(|it| !expired.contains(&it.name)));
+        self.place.listed(&all);
         let is_complete = failure.is_none();
         let mut failures = Vec::from_iter(failure);
         // Until the holds are recorded, the snapshots that show the loss must stay too.

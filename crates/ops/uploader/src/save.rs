@@ -271,6 +271,7 @@ impl<'a> Saver<'a> {
                 }
                 let (timelines, branch) =
                     (standing.timelines(&survey), standing.ownership.writer());
+                place.listed(&timelines);
                 let own = branch.map(|it| (it, note.history.map(|it| it.timeline)));
                 let alarm = standing::latest_alarm(place, &timelines, own);
                 let has_rival =

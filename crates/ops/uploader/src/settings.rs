@@ -5,7 +5,9 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use backup::history::Timelines;
 use locks::Mutex;
+use model::backup::Coverage;
 
 use super::{Heartbeat, OwnServer};
 use backup::stores::Store;
@@ -80,6 +82,8 @@ pub struct Destination {
     pub arguments: String,
     /// The keys that the store records, once they are read.
     pub(super) recorded: Arc<Mutex<Option<Vec<Recipient>>>>,
+    /// What the store could restore when it was last listed.
+    pub(super) coverage: Arc<Mutex<Option<Coverage>>>,
 }
 
 impl Destination {
@@ -90,7 +94,13 @@ impl Destination {
         defaulted: Defaulted,
         arguments: String,
     ) -> Self {
-        Self { store, retention, defaulted, arguments, recorded: Arc::default() }
+        let (recorded, coverage) = Default::default();
+        Self { store, retention, defaulted, arguments, recorded, coverage }
+    }
+
+    /// Records a listing of the store for the next report.
+    pub(super) fn listed(&self, timelines: &Timelines) {
+        *self.coverage.lock() = Some(timelines.coverage());
     }
 
     /// Returns the keys to encrypt to.

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use consensus::{Disk, SideFile};
 use locks::{Mutex, MutexGuard};
-use model::backup::{Report, Role, Rows, Settings, Status, Wanted};
+use model::backup::{Coverage, Report, Role, Rows, Settings, Status, Wanted};
 use model::history::{HistoryState, RecordId};
 use store::StoreReader;
 use tokio::sync::Notify;
@@ -40,6 +40,8 @@ pub(crate) struct Ledger {
     samples: Mutex<VecDeque<RecordId>>,
     /// When each instance has last reported to be in charge.
     holders: Mutex<BTreeMap<String, Instant>>,
+    /// What each destination can restore, by its name, and when that was reported.
+    coverages: Mutex<BTreeMap<String, (Instant, Coverage)>>,
     /// When another server has last sent its memory.
     heard: Mutex<Instant>,
     pub(super) wanted: Mutex<Wanted>,
@@ -70,6 +72,7 @@ impl Ledger {
             file,
             samples: Mutex::default(),
             holders: Mutex::default(),
+            coverages: Mutex::default(),
             heard: Mutex::new(Instant::now()),
             wanted: Mutex::default(),
             has_founded: AtomicBool::new(false),
@@ -153,6 +156,25 @@ impl Ledger {
             holders.insert(instance, Instant::now());
         }
         holders.keys().cloned().collect()
+    }
+
+    /// Notes what the destinations of a report can restore.
+    pub(super) fn note_coverage(&self, report: &Report) {
+        let mut all = self.coverages.lock();
+        all.retain(|_, (heard, _)| heard.elapsed() < HOLDER_TTL);
+        for part in &report.destinations {
+            let name = memory::name(&part.name);
+            let has_room = all.len() < DESTINATIONS_MAX || all.contains_key(&name);
+            if let Some(coverage) = part.coverage.as_ref().filter(|_| has_room) {
+                all.insert(name, (Instant::now(), coverage.clone().bounded()));
+            }
+        }
+    }
+
+    /// Returns what a destination can restore, while its writer still reports that.
+    pub(super) fn coverage(&self, name: &str) -> Option<Coverage> {
+        let all = self.coverages.lock();
+        all.get(name).filter(|(heard, _)| heard.elapsed() < HOLDER_TTL).map(|it| it.1.clone())
     }
 
     /// Notes the end of history.

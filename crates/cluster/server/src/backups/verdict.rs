@@ -152,6 +152,7 @@ impl Facts<'_> {
             lag: Duration::from_millis(lag_ms),
             contents: entry.contents.clone(),
             last_failure: entry.last_failure.clone(),
+            coverage: None,
         }
     }
 

@@ -64,8 +64,8 @@ pub(crate) async fn report(cluster: &Cluster) {
 
 async fn report_audit(cluster: &Cluster, audit: Audit) {
     let (name, newest) = ("shelf".to_owned(), Newest::Snapshot { id: 1, age: Duration::ZERO });
-    let part =
-        DestinationReport { name, store: "/shelf".to_owned(), newest, audit, ..Default::default() };
+    let (store, coverage) = ("/shelf".to_owned(), Some(model::backup::Coverage::default()));
+    let part = DestinationReport { name, store, newest, audit, coverage, ..Default::default() };
     let report = Report {
         role: Role::Saving,
         interval: 3600 * SECOND,
@@ -99,8 +99,10 @@ async fn a_stopped_backup_is_an_alarm_until_an_operator_removes_it() {
     report(&cluster).await;
     sleep(20 * SECOND).await;
     assert_eq!((status(&cluster).await.state, log_index(&env)), (State::Ok, before));
+    assert!(status(&cluster).await.destinations[0].coverage.is_some());
 
     sleep(30 * SECOND).await;
+    assert_eq!(status(&cluster).await.destinations[0].coverage, None);
     let problems = status(&cluster).await.all_problems();
     assert_eq!(problems, ["shelf: the backup has stopped: no snapshot agent saves to it"]);
     assert_eq!(checks(&cluster).await, ["critical"]);

@@ -182,7 +182,7 @@ impl Report {
         };
         let mut table = Table::default();
         if let Some((_, store)) = &self.store {
-            table.row(["Store", store]);
+            table.row(["Store", &model::backup::with_locations(store)]);
         }
         table.row(["Cluster", &cluster]);
         table.row(["Age", &age]);

@@ -82,7 +82,8 @@ fn choose_owner(
     let timeline = OwnerFlag::read(parsed).timeline.map(find).transpose()?;
     let chosen = listing.survey.choose_owner(&*store, (owner, timeline), rand::random());
     http::block_on(async { chosen.await.map_err(|why| anyhow!("Error: {why}")) })?;
-    output::say(parsed, console, format_args!("Generation {owner} now owns {}", store.describe()));
+    let place = model::backup::with_locations(&store.describe());
+    output::say(parsed, console, format_args!("Generation {owner} now owns {place}"));
     Ok(())
 }
 

@@ -2,6 +2,7 @@
 
 use anyhow::Context as _;
 use client::{BackupDestination, BackupSettings, BackupStatus};
+use model::backup::with_locations;
 
 use crate::command::outcome::{Failure, OK, Status};
 use crate::command::table::Table;
@@ -45,7 +46,8 @@ pub(in crate::command) fn status(
 
 /// Prints a line with texts of the servers, which may hold anything.
 fn say(console: &mut Console<'_>, line: &str) {
-    let line = console.escape(line);
+    let line = with_locations(line);
+    let line = console.escape(&line);
     console.println(line);
 }
 
@@ -85,7 +87,7 @@ fn print(status: &BackupStatus, console: &mut Console<'_>) {
     let mut table =
         Table::new(["ID", "Destination", "SavedBy", "State", "Snapshot", "Next", "Changes"]);
     for it in &status.destinations {
-        let name = if it.store.is_empty() { &it.name } else { &it.store };
+        let name = &if it.store.is_empty() { with_locations(&it.name) } else { it.store.clone() };
         let (last, next) = (time(&it.snapshot_time), time(&it.due_time));
         table.row([&it.id, name, &it.saved_by, &it.state, &last, &next, &changes(it)]);
     }

@@ -1,7 +1,6 @@
 //! `consul snapshot list -timelines`: what the continuous backup in a store can restore.
 
 use std::collections::BTreeMap;
-use std::time::SystemTime;
 
 use anyhow::Result;
 use backup::history::{ShownPoint, ShownTime, ShownTimeline, StoredTimeline, Timelines};
@@ -102,17 +101,9 @@ pub(super) fn listed_end(timeline: &StoredTimeline) -> RecordId {
 
 /// Returns the first and the last index, and whether their times are exact. Otherwise they are those of the objects' uploads.
 fn ends(timeline: &StoredTimeline, read: &LastTimes) -> [(RecordId, bool); 2] {
-    let at = |index| {
-        let mut bases = timeline.all_bases();
-        let base = bases.find(|base| (base.record.index..=base.summary.index).contains(&index));
-        let objects = timeline.objects.iter().filter(|object| object.name.last >= index);
-        let uploaded = || {
-            let stored = objects.map(|object| object.modified_at).min()?;
-            u64::try_from(stored.duration_since(SystemTime::UNIX_EPOCH).ok()?.as_millis()).ok()
-        };
-        let record = read.get(&timeline.id).filter(|it| it.index == index);
-        let exact = base.map(|it| &it.record).or(record).map(|it| it.time_ms);
-        (RecordId { index, time_ms: exact.or_else(uploaded).unwrap_or(0) }, exact.is_some())
+    let at = |index| match read.get(&timeline.id).filter(|it| it.index == index) {
+        Some(record) => (*record, true),
+        None => timeline.point(index),
     };
     [at(timeline.first_index()), at(timeline.last_index())]
 }

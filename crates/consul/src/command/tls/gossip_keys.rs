@@ -39,7 +39,7 @@ pub(super) fn waiting(status: &Value) -> String {
             more => parts.push(format!("{} and {more} more in {datacenter}", named.join(", "))),
         }
         for store in texts(&lacking["Backups"]) {
-            let place = place(&store.replace(char::is_control, " "));
+            let place = model::backup::with_locations(&store.replace(char::is_control, " "));
             parts.push(format!("the backup of {datacenter} in {place}"));
         }
         if lacking["Unconfirmed"] == true {
@@ -50,15 +50,6 @@ pub(super) fn waiting(status: &Value) -> String {
         "The gossip key is being replaced".to_owned()
     } else {
         format!("The old gossip key stays while its replacement waits for {}", parts.join("; "))
-    }
-}
-
-/// Rewords the description of a store, which has the form of the snapshot agent's banner, for use in a sentence.
-fn place(store: &str) -> String {
-    match store.split_once(" -> ") {
-        Some(("Local", path)) => path.trim_start_matches("Path: ").to_owned(),
-        Some((service, details)) => format!("{service} ({details})"),
-        None => store.to_owned(),
     }
 }
 
@@ -107,12 +98,6 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-
-    #[test]
-    fn a_store_is_named_as_a_place() {
-        assert_eq!(place(r#"Local -> Path: "/mnt/backups""#), r#""/mnt/backups""#);
-        assert_eq!(place(r#"Amazon S3 -> Bucket: "b""#), r#"Amazon S3 (Bucket: "b")"#);
-    }
 
     #[test]
     fn those_that_lack_the_key_are_named() {

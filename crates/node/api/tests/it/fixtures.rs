@@ -830,6 +830,15 @@ fn backup(kind: &str) -> OperationResponse {
             until_ms: 0,
             text: "full".to_owned(),
         }),
+        coverage: Some(model::backup::Coverage {
+            snapshots: vec!["consul-9.snap".to_owned()],
+            spans: vec![model::backup::Span {
+                first: model::history::RecordId { index: 6, time_ms: 1000 },
+                last: model::history::RecordId { index: 7, time_ms: 2000 },
+                ..Default::default()
+            }],
+            is_partial: false,
+        }),
     };
     let rehearsal =
         Some(Rehearsal { store: "S3".to_owned(), time_ms: 2000, ..Rehearsal::default() });
@@ -848,6 +857,7 @@ fn backup(kind: &str) -> OperationResponse {
             restore_index: 3,
             holders: vec!["a".to_owned()],
             damaged: None,
+            takes_coverage: true,
         }),
         _ => Response::Status(Box::new(status)),
     }))

@@ -3,11 +3,13 @@
  *
  * @import { Status } from "./health.js"
  * @typedef {{ ID: string, Name: string, SavedBy: string, Store: string, Continuous: boolean, State: string,
- *   Problems: string[], Snapshot: string, SnapshotTime: string, DueTime: string, LagSeconds: number }} Destination
+ *   Problems: string[], Snapshot: string, SnapshotTime: string, DueTime: string, LagSeconds: number,
+ *   Coverage?: { Snapshots: string[], Spans: StoredSpan[], Partial: boolean } | null }} Destination
+ * @typedef {{ Timeline: string, Index: number, Time: string, FirstIndex: number, FirstTime: string,
+ *   Contested?: boolean }} StoredSpan
  * @typedef {{ State: string, Problems: string[], Destinations: Destination[], Settings: { Recipients: string[] },
  *   Rehearsal: { Duration: string, Time: string, Failure?: string | null } | null }} Verdict
- * @typedef {{ Destination: string, Timeline: string, Index: number, Time: string, FirstIndex: number,
- *   FirstTime: string }} Archive
+ * @typedef {StoredSpan & { Destination: string }} Archive
  */
 
 /** @type {Record<string, [Status, string]>} */

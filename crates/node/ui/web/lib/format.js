@@ -71,7 +71,7 @@ export function shellQuote(word) {
 
 const QUOTED = /"((?:[^"\\]|\\.)*)"/g;
 const DESCRIPTION =
-  /(Local|Amazon S3|Google Cloud Storage|Azure Blob) ->(?: (?:Path|Region|Account|Bucket|Container|(?:Key )?Prefix|Endpoint): "(?:[^"\\]|\\.)*")+/g;
+  /(?<!')(Local|Amazon S3|Google Cloud Storage|Azure Blob) ->(?: (?:Path|Region|Account|Bucket|Container|(?:Key )?Prefix|Endpoint): "(?:[^"\\]|\\.)*")+/g;
 /** @type {Record<string, string>} */
 const ESCAPES = { n: "\n", r: "\r", t: "\t" };
 
@@ -81,7 +81,11 @@ const unquote = (text) =>
     code ? String.fromCodePoint(Math.min(Number.parseInt(code, 16) || 0, 0x10ffff)) : (ESCAPES[char] ?? char),
   );
 
-/** Replaces each description of a store, such as `Local -> Path: "/a"`, with its path or URL. @param {string} text */
+/**
+ * Replaces each description of a store, such as `Local -> Path: "/a"`, with its path or URL. One that a command quotes stays.
+ *
+ * @param {string} text
+ */
 export const withLocations = (text) =>
   text.replace(DESCRIPTION, (description, kind) => {
     const values = Array.from(description.matchAll(QUOTED), (match) => unquote(match[1]));

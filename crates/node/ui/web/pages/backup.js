@@ -7,7 +7,7 @@
  * @typedef {{ text: string, slider: number, isDryRun: boolean }} Choice
  * @typedef {{ page: Page, verdict: Verdict, store: Destination, choice: Choice, status: string,
  *   history: HistoryStatus | null }} Card
- * @typedef {NonNullable<ReturnType<typeof spanOf>>} Span
+ * @typedef {ReturnType<typeof spansOf>[number]} Span
  */
 
 import { button, checkbox, command, field, fileButton, heading, loading, notice } from "../components/controls.js";
@@ -27,11 +27,9 @@ const TITLES = {
   starting: "The backup is starting",
   none: "The servers know of no backup",
 };
-/** The API tells of a second head only in these sentences of `crates/ops/uploader`. */
-const FORK = /several clusters write|has later writes|an earlier cluster|has never made/;
 /** The choice of the newest snapshot instead of a point. */
 const SNAPSHOT = "snapshot";
-/** The percentage of the picture that stands for the time before the known span. */
+/** The percentage of the picture that stands for the time before the first span. */
 const EARLIER = 12;
 
 /** @param {Page} page */
@@ -107,11 +105,8 @@ function verdictCard({ State, Problems, Destinations, Rehearsal }) {
 /** Returns the path or URL of a store. @param {Destination} store */
 const locationOf = (store) => store.Store || withLocations(store.Name);
 
-/** Returns a command for a store. @param {Destination} store @param {(string | false)[]} words */
-function storeCommand(store, words, suffix = "") {
-  const location = shellQuote(locationOf(store).replace(/^-/, "./-"));
-  return command(["consul snapshot", ...words, location, suffix].filter(Boolean).join(" "));
-}
+/** Returns the time in the name of a snapshot, or NaN for another text. @param {string} name */
+const timeOf = (name) => Number(name.match(/^consul-(\d+)\.snap/)?.[1]) / 1e6;
 
 /** @param {Omit<Card, "status">} facts */
 function storeCard(facts) {
@@ -141,16 +136,6 @@ function storeCard(facts) {
     ),
     problems.map(problemLine),
     restorePoints({ ...facts, status }),
-    h(
-      "details",
-      null,
-      h("summary", "quiet", "Older snapshots, gaps and other timelines"),
-      line(
-        "The servers don't report these. Read them from the store:",
-        storeCommand(store, ["list"]),
-        store.Continuous && storeCommand(store, ["list -timelines"]),
-      ),
-    ),
     problems.length > 0 &&
       h(
         "details",
@@ -161,21 +146,32 @@ function storeCard(facts) {
   );
 }
 
-/** Returns the points that a store has, with times in milliseconds. @param {Card} card */
-function spanOf({ store, history, status }) {
+/** Returns the spans of a store, with times in milliseconds. The one that still grows is the last. @param {Card} card */
+function spansOf({ store, history, status }) {
   const archive = history?.Archives.find((it) => it.Destination === store.Name && it.FirstIndex);
-  if (!archive) return null;
-  const [first, last] = [archive.FirstTime, archive.Time].map(Date.parse);
-  const isLeft = archive.Timeline !== history?.Timeline;
-  // The last write is also the state until the next one, which only a working backup can vouch for.
-  const end = status === "critical" || isLeft ? last : Math.max(last, Date.now() - store.LagSeconds * 1000);
-  return { ...archive, first, last, end, isLeft };
+  const listed = store.Coverage?.Spans
+    // The servers know of uploads since the store was listed.
+    .filter((it) => it.Timeline !== archive?.Timeline || it.Index < archive.FirstIndex)
+    // Without changes, a span is only a snapshot.
+    .filter((it) => store.Continuous || it.Contested || it.Time !== it.FirstTime);
+  return [...(listed ?? []), ...(archive ? [archive] : [])].map((it) => {
+    const [first, last] = [it.FirstTime, it.Time].map(Date.parse);
+    const isLeft = it.Timeline !== history?.Timeline;
+    // The last write is also the state until the next one, which only a working backup can vouch for.
+    const isCurrent = it === archive && !isLeft && status !== "critical";
+    const end = isCurrent ? Math.max(last, Date.now() - store.LagSeconds * 1000) : last;
+    return { ...it, first, last, end, isLeft, id: it.Timeline.slice(0, 8), isRival: isLeft && it.Contested };
+  });
 }
 
 /** The picture of a store, the controls that choose a point, and the command for it. @param {Card} card */
 function restorePoints(card) {
   const { store, choice } = card;
-  const span = spanOf(card);
+  const all = spansOf(card);
+  const [spans, rivals] = [all.filter((it) => !it.isRival), all.filter((it) => it.isRival)];
+  const [oldest, newest] = [spans[0], spans.at(-1)];
+  const heads = [...new Map(rivals.map((it) => [it.id, it])).values()];
+  const names = store.Coverage?.Snapshots ?? [];
   /** @param {string} label @param {string} time @param {string} text */
   const shortcut = (label, time, text) =>
     h(
@@ -187,74 +183,94 @@ function restorePoints(card) {
   return h(
     "div",
     "line points",
-    picture(card, span),
+    picture(card, spans, rivals),
     h(
       "div",
       "toggles",
-      span && shortcut("Earliest", span.FirstTime, `${span.FirstIndex}`),
+      oldest && shortcut("Earliest", oldest.FirstTime, `${oldest.FirstIndex}`),
       store.Snapshot ? shortcut("Last snapshot", store.SnapshotTime, SNAPSHOT) : "No snapshot yet",
-      span && shortcut("Latest", span.Time, `${span.Index}`),
+      newest && shortcut("Latest", newest.Time, `${newest.Index}`),
+      heads.map((it) => shortcut(`Head ${it.id}`, it.Time, it.id)),
     ),
-    span && field("Time or index", choice, "text", { placeholder: "such as -10m" }),
-    choice.text && restoreCommand(card, span),
+    newest && field("Time or index", choice, "text", { placeholder: "such as -10m" }),
+    names.length > 1 &&
+      h(
+        "label",
+        "field",
+        h("span", null, "Snapshot"),
+        h(
+          "select",
+          {
+            value: names.includes(choice.text) ? choice.text : "",
+            oninput: ({ target }) => (choice.text = target.value),
+          },
+          ["", ...names.toReversed()].map((value) => h("option", { value }, value && localTime(timeOf(value)))),
+        ),
+      ),
+    choice.text && restoreCommand(card, spans, heads),
   );
 }
 
-/** Draws what the servers report, and hatches the rest. @param {Card} card @param {Span | null} span */
-function picture({ store, choice, status }, span) {
+/** Draws what the servers report, and hatches the rest. @param {Card} card @param {Span[]} spans @param {Span[]} rivals */
+function picture({ store, choice, status }, spans, rivals) {
+  const { Coverage } = store;
   const saved = Date.parse(store.SnapshotTime);
-  const times = /** @type {number[]} */ ([span?.first, span?.end, saved, Date.now()].filter(Boolean));
-  const [start, now] = [Math.min(...times), Math.max(...times)];
-  const place = (/** @type {number} */ time) => EARLIER + ((100 - EARLIER) * (time - start)) / (now - start || 1);
+  const snapshots = (Coverage ? Coverage.Snapshots.map(timeOf) : [saved]).filter(Boolean);
+  const times = [...spans, ...rivals].flatMap((it) => [it.first, it.end]).filter(Boolean);
+  const now = Math.max(...times, ...snapshots, Date.now());
+  const oldest = Math.min(...times, ...snapshots, now);
+  const start = times.length ? Math.min(...times) : oldest;
+  // Snapshots may be kept for years, so those before the spans have a scale of their own.
+  const place = (/** @type {number} */ time) =>
+    time < start
+      ? (EARLIER * (time - oldest)) / (start - oldest)
+      : EARLIER + ((100 - EARLIER) * (time - start)) / (now - start || 1);
   /** @param {number} from @param {number} to */
-  const between = (from, to) => ({ left: `${from}%`, width: `${to - from}%` });
-  const isDrawn = span && span.first > 0 && span.last > 0;
+  const between = (from, to) => ({ left: `${place(from)}%`, width: `${place(to) - place(from)}%` });
+  const drawn = spans.filter((it) => it.first && it.last);
+  const newest = drawn.at(-1);
   const lag = store.LagSeconds * 1000;
-  const lack = span?.isLeft ? "Lacks the current timeline" : lag > 0 && `Lacks the last ${duration(lag)}`;
-  const isForked = store.Problems.some((text) => FORK.test(text));
-  /** @type {[kind: string, label: string | false | null, from: number, to: number][]} */
-  const parts = [
-    [
-      "unknown",
-      isDrawn
-        ? "Not reported"
-        : store.Continuous
-          ? "The restorable span is unknown"
-          : "Only snapshots; older ones are not reported",
-      0,
-      100,
-    ],
-    [
-      "span",
-      isDrawn && (status === "critical" ? "Restorable when last reported" : "Restorable"),
-      place(span?.first ?? 0),
-      place(span?.end ?? 0),
-    ],
-    ["lack", isDrawn && lack, place(span?.end ?? 0), 100],
-    ["snapshot", saved > 0 && "Last snapshot", place(saved), place(saved)],
-    ["fork", isForked && "A second head; its range is not reported", 0, 100],
-  ];
-  const shown = parts.filter(([, label]) => label);
+  /** @type {[kind: string, label: string, style: object][]} */
+  const parts = [];
+  /** @param {string} kind @param {string | false} label @param {number} from */
+  const add = (kind, label, from, to = from) => label && parts.push([kind, label, between(from, to)]);
+  const isKnown = Coverage && !Coverage.Partial;
+  const unknown = newest || Coverage || !store.Continuous ? "Not reported" : "The restorable span is unknown";
+  parts.push([isKnown ? "bare" : "unknown", isKnown ? "Only snapshots" : unknown, { width: "100%" }]);
+  drawn.forEach((it, at) => {
+    const before = drawn[at - 1];
+    add("span", status === "critical" ? "Restorable when last reported" : "Restorable", it.first, it.end);
+    if (before?.id === it.id) add("lack", "Gap", before.end, it.first);
+    else add("start", at > 0 && "New timeline", it.first);
+  });
+  const lack = newest?.isLeft ? "Lacks the current timeline" : lag > 0 && `Lacks the last ${duration(lag)}`;
+  if (newest) add("lack", lack, newest.end, now);
+  for (const time of snapshots) add("snapshot", "Snapshot", time);
+  for (const it of rivals) add("fork", "A second head", it.first, it.end);
+  const legend = new Map(parts.map(([kind, label]) => [label, kind]));
   return h(
     "figure",
     null,
     h(
       "div",
       "track",
-      shown.map(([kind, , from, to]) => h("i", { class: kind, style: between(from, to) })),
-      isDrawn && slider(choice, span, saved, between(place(span.first), place(span.end))),
+      parts.map(([kind, , style]) => h("i", { class: kind, style })),
+      newest && slider(choice, drawn[0], newest, saved, between(drawn[0].first, newest.end)),
     ),
     h("div", "axis", h("small", null, start < now && clock(start)), h("small", null, "Now")),
     h(
       "figcaption",
       null,
-      shown.map(([kind, label]) => h("small", null, h("i", kind), label)),
+      Array.from(legend, ([label, kind]) => h("small", null, h("i", kind), label)),
     ),
   );
 }
 
-/** @param {Choice} choice @param {Span} span @param {number} saved the time of the snapshot @param {object} style */
-function slider(choice, { first, last, end, FirstIndex, Index }, saved, style) {
+/**
+ * @param {Choice} choice @param {Span} oldest @param {Span} newest
+ * @param {number} saved the time of the last snapshot @param {object} style
+ */
+function slider(choice, { first, FirstIndex }, { last, end, Index }, saved, style) {
   /** The ends are indexes, since a command refuses a time that is rounded beyond them. @param {number} time */
   const textAt = (time) => {
     const second = time - (time % 1000);
@@ -263,7 +279,8 @@ function slider(choice, { first, last, end, FirstIndex, Index }, saved, style) {
     return Date.parse(parsePoint(localTime(second))) === second ? localTime(second) : new Date(second).toISOString();
   };
   const point = parsePoint(choice.text);
-  const typed = point.includes("T") ? Date.parse(point) : { [FirstIndex]: first, [SNAPSHOT]: saved }[choice.text];
+  const named = timeOf(choice.text) || { [FirstIndex]: first, [SNAPSHOT]: saved }[choice.text];
+  const typed = point.includes("T") ? Date.parse(point) : named;
   const value = choice.slider && textAt(choice.slider) === choice.text ? choice.slider : (typed ?? end);
   return h("input", {
     key: "slider",
@@ -292,22 +309,26 @@ function pointIn(text, { first, last, end, FirstIndex, Index }) {
   return time >= first && time <= end && (time < last ? point : `${Index}`);
 }
 
-/** @param {Card} card @param {Span | null} span */
-function restoreCommand({ page, verdict, store, choice }, span) {
-  const isSnapshot = choice.text === SNAPSHOT;
-  const point = span && pointIn(choice.text, span);
-  if (!isSnapshot && !point) return notice("warning", "This is no point of the span that the servers report.");
+/** @param {Card} card @param {Span[]} spans @param {Span[]} heads */
+function restoreCommand({ page, verdict, store, choice }, spans, heads) {
+  const { text } = choice;
+  const head = heads.find((it) => it.id === text);
+  const span = head ?? spans.findLast((it) => pointIn(text, it));
   const isOwn = store.SavedBy === "servers";
-  const isEncrypted = isOwn && verdict.Settings.Recipients.length > 0;
-  const name = isOwn ? `consul-${store.Snapshot}.snap${isEncrypted ? ".age" : ""}` : "latest";
+  const last = `consul-${store.Snapshot}.snap${verdict.Settings.Recipients.length ? ".age" : ""}`;
+  const name = text === SNAPSHOT ? (isOwn ? last : "latest") : store.Coverage?.Snapshots.find((it) => it === text);
+  if (!span && !name) return notice("warning", "This is no point of the spans that the servers report.");
+  const isEncrypted = (name ?? (isOwn ? last : "")).endsWith(".age");
   const words = [
-    `restore -datacenter=${shellQuote(page.dc)}`,
+    `consul snapshot restore -datacenter=${shellQuote(page.dc)}`,
     choice.isDryRun && "-dry-run",
     isEncrypted && "-identity=recovery.key",
-    !isSnapshot && `-at=${point} -timeline=${shellQuote(span?.Timeline.slice(0, 8) ?? "")}`,
+    span && `-at=${head ? "latest" : pointIn(text, span)} -timeline=${shellQuote(span.id)}`,
+    shellQuote(locationOf(store).replace(/^-/, "./-")),
+    name && shellQuote(name),
   ];
   return [
-    storeCommand(store, words, isSnapshot ? shellQuote(name) : ""),
+    command(words.filter(Boolean).join(" ")),
     checkbox("Dry run", choice.isDryRun, (isOn) => (choice.isDryRun = isOn)),
     h(
       "small",

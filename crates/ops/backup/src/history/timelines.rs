@@ -1,6 +1,7 @@
 //! What a store can restore, computed from the names of its objects and the notes of its snapshots.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::UNIX_EPOCH;
 
 use model::Index;
 use model::history::{Gap, Origin, RecordId, TimelineEnd};
@@ -109,6 +110,19 @@ impl StoredTimeline {
         TimelineEnd { timeline: self.id, index: index.unwrap_or(0) }
     }
 
+    /// Returns an index with its time, and whether that is exact. Otherwise it is the time of the upload.
+    pub fn point(&self, index: Index) -> (RecordId, bool) {
+        let base =
+            self.all_bases().find(|it| (it.record.index..=it.summary.index).contains(&index));
+        let uploaded = || {
+            let objects = self.objects.iter().filter(|object| object.name.last >= index);
+            let stored = objects.map(|object| object.modified_at).min()?;
+            u64::try_from(stored.duration_since(UNIX_EPOCH).ok()?.as_millis()).ok()
+        };
+        let time_ms = base.map(|it| it.record.time_ms).or_else(uploaded).unwrap_or(0);
+        (RecordId { index, time_ms }, base.is_some())
+    }
+
     /// Returns the verified bases, and then the others.
     pub fn all_bases(&self) -> impl Iterator<Item = &Base> {
         self.bases.iter().chain(&self.failed_bases)
@@ -132,6 +146,8 @@ pub struct Timelines {
     pub latest_snapshot: Option<Name>,
     /// Why the latest point is in doubt.
     pub conflict: Option<Conflict>,
+    /// Whether older snapshots were left out.
+    pub is_partial: bool,
     /// The timeline that the owner had when an operator chose it.
     chosen: Option<Uuid>,
     /// Whether snapshots of earlier clusters may have been left out.
@@ -227,6 +243,7 @@ impl Timelines {
             highest_index: found.highest_index.max(recorded),
             latest_snapshot: latest.map(|snapshot| snapshot.stored.name),
             conflict: survey.unreadable().or_else(|| ownership.conflict()),
+            is_partial: survey.is_partial,
             chosen: ownership.chosen_timeline(),
             has_unlisted_branches: survey.is_partial && ownership.branches().count() > 1,
             ..found

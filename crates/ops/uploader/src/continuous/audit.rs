@@ -150,6 +150,7 @@ impl<'a> Auditor<'a> {
         let standing =
             Conclusions::read(backup.settings, place, &survey, writer, Reach::Latest).await?;
         let (timelines, branch) = (standing.timelines(&survey), standing.ownership.writer());
+        place.listed(&timelines);
         let mut alarms =
             Vec::from_iter(latest_alarm(place, &timelines, branch.map(|it| (it, Some(timeline)))));
         if matches!(timelines.conflict, Some(Conflict::Unreadable { .. })) {

@@ -173,6 +173,7 @@ impl Follower<'_, '_> {
         let read = Box::pin(Timelines::read_recent(self.store));
         let (listed, alarm) = match take::within(STORE_TIMEOUT, read).await {
             Ok(listed) => {
+                place.listed(&listed);
                 // Until this cluster has a base, the store's latest point is another's.
                 let own = listed.get(timeline).and_then(|own| Some((own.branch?, Some(timeline))));
                 let is_concerned = own.is_some() || listed.conflict.is_some();

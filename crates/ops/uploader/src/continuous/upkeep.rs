@@ -96,7 +96,8 @@ impl Upkeep<'_> {
         if survey.unreadable().is_some() || standing.ownership.conflict().is_some() {
             return Ok(None);
         }
-        if let Some(own) = standing.timelines(&survey).get(base.place.timeline)
+        let mut all = standing.timelines(&survey);
+        if let Some(own) = all.get(base.place.timeline)
             && !matches!(self.backup.foreign_end(self.position, own).await, Ok(None))
         {
             return Ok(None);
@@ -113,7 +114,10 @@ impl Upkeep<'_> {
         let stock = Stock { listed: &listed, damaged: &[], objects: &objects, uploads: true };
         let mut expired = retain(stock, rules, &permit).changes;
         expired.retain(|_| !is_partial && !is_unknown);
-        objects.retain(|object| expired.binary_search(&object.name).is_err());
+        let stays = |object: &StoredChanges| expired.binary_search(&object.name).is_err();
+        objects.retain(stays);
+        all.all.iter_mut().for_each(|it| it.objects.retain(stays));
+        self.place.listed(&all);
         let timelines = Timelines::new(&listed, &objects);
         let timeline = timelines.get(base.place.timeline);
         // The earlier points must stay readable with the keys of their base.

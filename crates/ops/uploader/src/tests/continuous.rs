@@ -55,6 +55,13 @@ impl Fixture {
         self.cluster.journal(|journal| journal.end())
     }
 
+    /// Returns a field of each span of the first destination, as it was last reported.
+    fn reported_spans(&self, field: &str) -> Vec<serde_json::Value> {
+        let report = self.cluster.last_report();
+        let spans = report["Destinations"][0]["Coverage"]["Spans"].as_array().unwrap();
+        spans.iter().map(|span| span[field].clone()).collect()
+    }
+
     fn alarm(&self) -> (String, String) {
         let check = self.cluster.check("a", "Consul Snapshot Agent Continuous Backup").unwrap();
         (check.status, check.output)
@@ -237,6 +244,11 @@ async fn writes_of_a_disk_that_went_back_are_a_conflict_however_far_the_cluster_
         let (status, text) = fixture.alarm();
         assert!(status == "critical" && text.contains("has later writes"), "{saves_first}: {text}");
         assert!(store.changes().starts_with(&stored), "{saves_first}");
+        let mut heads = fixture.reported_spans("Timeline");
+        heads.dedup();
+        assert!(
+            heads.len() == 2 && fixture.reported_spans("Contested").iter().all(|it| it == true)
+        );
     }
 }
 
@@ -291,6 +303,18 @@ async fn a_gap_is_an_alarm_and_causes_a_base() {
     assert_eq!((store.ranges(), store.names().len()), (vec![(4, 6)], 2));
     sleep(10 * MINUTE).await;
     assert_eq!(fixture.alarm().0, "passing");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_servers_hear_of_the_spans_on_both_sides_of_a_gap() {
+    let (fixture, _agent) = Fixture::with_backup(continuous(&[&Memory::new("shelf")])).await;
+    let before = fixture.write_slowly(1).await;
+    fixture.cluster.journal(|journal| journal.expired = journal.write(&["lost"]));
+    sleep(TAKES).await;
+    let after = fixture.write_slowly(1).await;
+    sleep(MINUTE).await;
+    assert_eq!(fixture.reported_spans("Index"), [before, after]);
+    assert_eq!(fixture.reported_spans("Contested"), [false, false]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -516,6 +540,13 @@ async fn rotation_keeps_every_recent_point_and_spares_a_lost_cluster() {
     let (fixture, agent) = Fixture::with_backup(often.clone()).await;
     let old = fixture.write_slowly(160).await;
     let last = fixture.write_slowly(40).await;
+    sleep(30 * SECOND).await;
+    let reported =
+        fixture.cluster.last_report()["Destinations"][0]["Coverage"]["Snapshots"].clone();
+    assert_eq!(
+        reported,
+        serde_json::json!(Vec::from_iter(store.names().iter().map(ToString::to_string)))
+    );
     agent.stop().await;
     let lost = Timelines::read(&store).await.unwrap().all.remove(0);
     let [range] = lost.restorable()[..] else { panic!("{lost:?}") };

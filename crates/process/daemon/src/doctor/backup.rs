@@ -1,7 +1,7 @@
 //! Asks the leader for its verdict on backups, with the caller's token.
 
 use doctor::facts::{Backup, Observed};
-use model::backup::{Request, Response, State};
+use model::backup::{Request, Response, State, with_locations};
 use model::{Error, Text, operation};
 use rpc::{Cluster, OperateOptions};
 
@@ -18,8 +18,8 @@ async fn ask(cluster: &Cluster, token: Text) -> Result<Backup, Error> {
         return Err(Error::Internal("the leader has sent no verdict".to_owned()));
     };
     let destinations = status.destinations.iter();
-    let problems =
-        destinations.flat_map(|it| it.named_problems().map(|text| (it.id.clone(), text)));
+    let problems = destinations
+        .flat_map(|it| it.named_problems().map(|text| (it.id.clone(), with_locations(&text))));
     Ok(match status.state {
         State::None => Backup::None,
         State::Starting => Backup::Starting,

@@ -94,7 +94,8 @@ impl Encode for backup::Response {
             Self::Receipt(receipt) => object(out, |o| {
                 o.field("RestoreIndex", &receipt.restore_index)
                     .field("Holders", &receipt.holders)
-                    .field("Damaged", &receipt.damaged);
+                    .field("Damaged", &receipt.damaged)
+                    .field("TakesCoverage", &receipt.takes_coverage);
             }),
             Self::Synced(synced) => object(out, |o| {
                 o.field("Index", &synced.index).field("Warnings", &synced.warnings);
@@ -154,7 +155,31 @@ impl Encode for DestinationStatus {
                 .field("Index", &self.index)
                 .field("LagSeconds", &self.lag.as_secs())
                 .field("Contents", &self.contents)
-                .field("LastFailure", &self.last_failure);
+                .field("LastFailure", &self.last_failure)
+                .field("Coverage", &self.coverage);
+        });
+    }
+}
+
+impl Encode for backup::Coverage {
+    fn encode(&self, out: &mut Vec<u8>) {
+        object(out, |o| {
+            o.field("Snapshots", &self.snapshots)
+                .field("Spans", &self.spans)
+                .field("Partial", &self.is_partial);
+        });
+    }
+}
+
+impl Encode for backup::Span {
+    fn encode(&self, out: &mut Vec<u8>) {
+        object(out, |o| {
+            o.field("Timeline", &self.timeline.to_string())
+                .field("FirstIndex", &self.first.index)
+                .field("FirstTime", &known_time(self.first.time_ms))
+                .field("Index", &self.last.index)
+                .field("Time", &known_time(self.last.time_ms))
+                .field("Contested", &self.is_contested);
         });
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use model::backup::{
-    Change, Contents, DestinationReport, Newest, Rehearsal, Report, Request, Role,
+    Change, Contents, Coverage, DestinationReport, Newest, Rehearsal, Report, Request, Role, Span,
 };
 
 use crate::json::{DecodeError, Reader};
@@ -37,6 +37,12 @@ fn duration(reader: &mut Reader<'_>) -> Result<Option<Duration>, DecodeError> {
         Some(time) if time.0 < 0 => Err(invalid("a duration that isn't negative")),
         time => Ok(time.map(gocompat::GoDuration::to_std)),
     }
+}
+
+fn time_ms(reader: &mut Reader<'_>) -> Result<u64, DecodeError> {
+    let time = string(reader)?.parse::<Timestamp>().ok();
+    let time_ms = time.and_then(|it| u64::try_from(it.as_millisecond()).ok());
+    time_ms.ok_or_else(|| invalid("a time in RFC 3339"))
 }
 
 /// An unknown field is an error, because a misspelled rule would silently keep its default.
@@ -98,6 +104,7 @@ fn destination(reader: &mut Reader<'_>) -> Result<DestinationReport, DecodeError
             b"savedsync" => part.audit.snapshot = reader.u64()?.unwrap_or_default(),
             b"contested" => part.audit.is_contested = reader.bool()?.unwrap_or_default(),
             b"contents" => part.contents = Some(contents(reader)?),
+            b"coverage" => part.coverage = Some(coverage(reader)?),
             b"alarms" => part.alarms = list(reader, string)?.unwrap_or_default(),
             _ => reader.skip()?,
         }
@@ -140,17 +147,46 @@ fn contents(reader: &mut Reader<'_>) -> Result<Contents, DecodeError> {
     Ok(contents)
 }
 
+fn coverage(reader: &mut Reader<'_>) -> Result<Coverage, DecodeError> {
+    let mut coverage = Coverage::default();
+    reader.object(|reader, name| {
+        match name {
+            b"snapshots" => coverage.snapshots = list(reader, string)?.unwrap_or_default(),
+            b"spans" => coverage.spans = list(reader, span)?.unwrap_or_default(),
+            b"partial" => coverage.is_partial = reader.bool()?.unwrap_or_default(),
+            _ => reader.skip()?,
+        }
+        Ok(())
+    })?;
+    Ok(coverage)
+}
+
+fn span(reader: &mut Reader<'_>) -> Result<Span, DecodeError> {
+    let mut span = Span::default();
+    reader.object(|reader, name| {
+        match name {
+            b"timeline" => {
+                span.timeline = string(reader)?.parse().map_err(|_| invalid("a UUID"))?
+            }
+            b"firstindex" => span.first.index = reader.u64()?.unwrap_or_default(),
+            b"firsttime" => span.first.time_ms = time_ms(reader)?,
+            b"index" => span.last.index = reader.u64()?.unwrap_or_default(),
+            b"time" => span.last.time_ms = time_ms(reader)?,
+            b"contested" => span.is_contested = reader.bool()?.unwrap_or_default(),
+            _ => reader.skip()?,
+        }
+        Ok(())
+    })?;
+    Ok(span)
+}
+
 pub(super) fn rehearsal(reader: &mut Reader<'_>) -> Result<Request, DecodeError> {
     let mut rehearsal = Rehearsal::default();
     reader.object(|reader, name| {
         match name {
             b"store" => rehearsal.store = string(reader)?,
             b"pointindex" => rehearsal.point_index = reader.u64()?.unwrap_or_default(),
-            b"pointtime" => {
-                let time = string(reader)?.parse::<Timestamp>().ok();
-                let time_ms = time.and_then(|it| u64::try_from(it.as_millisecond()).ok());
-                rehearsal.point_time_ms = time_ms.ok_or_else(|| invalid("a time in RFC 3339"))?;
-            }
+            b"pointtime" => rehearsal.point_time_ms = time_ms(reader)?,
             b"failure" => rehearsal.failure = reader.string()?.map(String::from),
             b"wrongkey" => rehearsal.has_wrong_key = reader.bool()?.unwrap_or_default(),
             b"duration" => rehearsal.duration = duration(reader)?.unwrap_or_default(),
