@@ -14,10 +14,12 @@ apt-ftparchive packages . >Packages
 echo 'deb [trusted=yes] file:/srv/other ./' >/etc/apt/sources.list
 apt-get -qq update
 prints "Setting up consul (1.22" apt-get -y install consul
-prints "systemctl enable --now" apt-get -y install /test/old.deb
+prints "consul setup -h" apt-get -y install /test/old.deb
 test "$(agent_pid)" = 0
 
 step "deb: start the older release"
+# The first packages wrote no such file, and an upgrade must not add it.
+rm -f /etc/consul.d/00-behavior.hcl
 # The first release doesn't notify systemd.
 mkdir -p /run/systemd/system/consul.service.d
 printf '%s\n' '[Service]' Type=exec WatchdogSec=0 >/run/systemd/system/consul.service.d/old.conf

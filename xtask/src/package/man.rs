@@ -34,9 +34,14 @@ pub(super) fn pages(binary: &Path, version: &str) -> Result<Vec<Page>> {
     let mut pages = Vec::new();
     while let Some((command, summary)) = pending.pop() {
         ensure!(command.split(' ').count() <= WORDS_MAX, "`{command}` is nested too deeply");
-        let asked: &[&str] = if command == "consul" { &["-h"] } else { &["help", "-all"] };
-        let printed = Command::new(binary).args(asked).args(command.split(' ').skip(1)).output()?;
-        let help = String::from_utf8(printed.stdout)?;
+        let ask = |before: &[&str], after: &[&str]| -> Result<String> {
+            let words = command.split(' ').skip(1);
+            let printed = Command::new(binary).args(before).args(words).args(after).output()?;
+            Ok(String::from_utf8(printed.stdout)?)
+        };
+        // The test of upgrades packages an earlier release, which has no `help -all`.
+        let all = if command == "consul" { String::new() } else { ask(&["help", "-all"], &[])? };
+        let help = if all.is_empty() { ask(&[], &["-h"])? } else { all };
         let mut page = convert(&command, &summary, &help, version)
             .with_context(|| format!("the help of `{command}` has an unknown layout:\n{help}"))?;
         pending.append(&mut page.subcommands);
