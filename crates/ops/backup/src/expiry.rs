@@ -1,9 +1,10 @@
 //! Predicts when snapshots expire, if the agent continues to save at its interval.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use jiff::Timestamp;
+use uuid::Uuid;
 
 use crate::{Name, Retention};
 
@@ -54,6 +55,23 @@ pub fn predict_expiry(
         *kept = by_period.get(name).copied().unwrap_or(by_count).later(by_count);
     }
     kept
+}
+
+/// Prolongs the first base of each timeline and day, from which the points of a continuous backup are restored for `period`.
+pub fn prolong_bases(
+    kept: &mut BTreeMap<Name, Expiry>,
+    bases: impl IntoIterator<Item = (Name, Uuid)>,
+    period: Duration,
+) {
+    let (mut seen, period) =
+        (BTreeSet::new(), u64::try_from(period.as_nanos()).unwrap_or(u64::MAX));
+    for (name, _) in
+        bases.into_iter().filter(|(it, timeline)| seen.insert((*timeline, it.id / DAY)))
+    {
+        let next_day = (name.id / DAY + 1).saturating_mul(DAY);
+        let needed = Expiry::At(at(next_day.saturating_add(period)));
+        kept.entry(name).and_modify(|it| *it = it.later(needed));
+    }
 }
 
 impl Expiry {
@@ -195,5 +213,14 @@ mod tests {
             }
             prop_assert!(predicted.keys().all(|name| !alive.contains(name)));
         }
+    }
+
+    #[test]
+    fn the_first_base_of_a_day_outlasts_the_period() {
+        let names = [0, HOUR, DAY].map(|id| Name { id, encrypted: false });
+        let mut kept = BTreeMap::from(names.map(|it| (it, Expiry::At(at(2 * DAY)))));
+        prolong_bases(&mut kept, names.map(|it| (it, Uuid::nil())), Duration::from_nanos(7 * DAY));
+        let expected = [8, 2, 9].map(|day| Expiry::At(at(day * DAY)));
+        assert_eq!(Vec::from_iter(kept.into_values()), expected);
     }
 }

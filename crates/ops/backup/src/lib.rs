@@ -23,7 +23,7 @@ pub mod stores;
 mod survey;
 
 pub use aging::{cutoff, elapsed_after};
-pub use expiry::{Expiry, predict_expiry};
+pub use expiry::{Expiry, predict_expiry, prolong_bases};
 #[doc(hidden)]
 pub use fuzzing::read_store_document;
 pub use hold::{Hold, HoldReason, Loss, find_holds, holds_to_record, much_larger};

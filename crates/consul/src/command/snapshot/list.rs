@@ -204,13 +204,17 @@ fn rows(known: Vec<Listed>, overrides: &RetentionOverrides, now: Timestamp) -> V
     let holds = if keeps_all { BTreeMap::new() } else { find_holds(&known) };
     let names = known.iter().map(|snapshot| snapshot.stored.name);
     let names: Vec<backup::Name> = names.filter(|name| !holds.contains_key(name)).collect();
-    let kept = retention.map_or_else(BTreeMap::new, |retention| {
+    let mut kept = retention.map_or_else(BTreeMap::new, |retention| {
         let interval = overrides.interval.or(noted.map(|rules| rules.interval));
         // An interval of 0 means one-shot mode, where cron or a timer decides how often the agent runs.
         let interval = interval.filter(|interval| !interval.is_zero());
         let interval = interval.unwrap_or_else(|| last_interval(&names));
         backup::predict_expiry(&retention, &names, interval, now)
     });
+    if let Some(period) = noted.and_then(|rules| rules.continuous_retain) {
+        let bases = known.iter().filter_map(|it| Some((it.stored.name, it.place()?.timeline)));
+        backup::prolong_bases(&mut kept, bases, period);
+    }
     let rows = known.into_iter().rev().map(|Listed { stored, note }| Row {
         held: holds.get(&stored.name).copied(),
         kept: kept.get(&stored.name).copied(),
