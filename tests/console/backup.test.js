@@ -128,7 +128,12 @@ test("a gap and an earlier timeline are drawn, and their points and snapshots ar
   await own.shell("consul snapshot save all.snap && consul snapshot restore all.snap");
   await until(async () => (await coverage())?.Spans.length === 3);
 
-  const user = await visit(t, own, "dc1/backup");
+  const user = await visit(t, own, "dc1/nodes");
+  // A follower answers such a request.
+  const json = await own.get("operator/backup");
+  json.Destinations[0].Coverage = null;
+  await user.page.route(/v1\/operator\/backup.*stale/, (route) => route.fulfill({ json }));
+  await user.click("Backup");
   await user.sees("Gap", "New timeline");
   await user.fill("Time or index", `${lost}`);
   await user.sees("no point of the span");

@@ -39,7 +39,8 @@ export function open(page) {
   /** @type {Record<string, Choice>} */
   const choices = {};
   const backup = page.pollOptional("operator/backup");
-  // Only the leader knows the spans.
+  // Only the leader knows the spans. Without one, any server's verdict is shown.
+  const leader = page.pollOptional("operator/backup", { stale: undefined });
   const history = page.pollOptional("history/status", { stale: undefined });
   page.isLoaded = true;
   const choose = (/** @type {File} */ file) => {
@@ -66,7 +67,11 @@ export function open(page) {
     ),
     restore?.view() ?? [
       undoNotice(page),
-      backup.data ? cards(backup.data) : backup.error ? unknown("The state of the backup", backup.error) : loading(),
+      backup.data
+        ? cards(leader.data ?? backup.data)
+        : backup.error
+          ? unknown("The state of the backup", backup.error)
+          : loading(),
     ],
   ];
 }
@@ -333,7 +338,7 @@ function restoreCommand({ page, verdict, store, choice }, spans, heads) {
     h(
       "small",
       null,
-      `This replaces all data of ${page.dc}; -kv-prefix limits it. Run it where the store can be read.`,
+      `This replaces all data of ${page.dc}; -kv-prefix limits it. Run it where the store can be read, if need be with sudo -E.`,
       !isOwn && " An encrypted store needs -identity.",
     ),
   ];
