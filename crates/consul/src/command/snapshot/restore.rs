@@ -157,13 +157,13 @@ flags! {
 
 pub(in crate::command) const RESTORE: Syntax = Syntax {
     name: "snapshot restore",
-    arguments: "FILE | STORE latest | -at=POINT STORE",
+    arguments: "FILE | STORE latest | STORE NAME | -at=POINT STORE",
     summary: "Restore the state of a cluster from a snapshot",
     about: describe_with_file!(
         "Replace the state of the cluster with that of a snapshot: catalog, keys, sessions, ACL tokens and prepared \
          queries. The snapshot is verified before anything changes. Tokens that the cluster has deleted become \
          valid again, and are listed. After the loss of all servers of a cluster that -init has made, use \
-         'consul agent -server -init -restore' instead.\n\nWith -only, -skip or -kv-prefix, restore only a \
+         'consul setup restore' instead.\n\nWith -only, -skip or -kv-prefix, restore only a \
          part of the snapshot, in one atomic change. Locks are released if their sessions aren't restored too, and \
          sessions need their nodes. Older servers reject partial restores.\n\n\
          In place of FILE, name a store as for 'consul snapshot list', followed by latest or by the name of a snapshot. \
