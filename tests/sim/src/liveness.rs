@@ -73,7 +73,7 @@ async fn run_scenario(mut sim: Simulation) -> Result<LivenessReport, Violation> 
     let length = sim.plan.length.mul_f64(sim.rng.random_range(0.0..1.0));
     let mut nemesis = Nemesis::default();
     nemesis.inject_until(&mut sim.cluster, &kinds, Instant::now() + length).await;
-    let core = faults::heal_only_a_core(&mut sim.cluster, nemesis, &AGENT_SLOTS).await;
+    let core = Box::pin(faults::heal_only_a_core(&mut sim.cluster, nemesis, &AGENT_SLOTS)).await;
     probes.retain(|probe| core.slots.contains(&probe.slot));
 
     let recovered = Instant::now() + RECOVERY + core.slowness.allowance();
