@@ -140,6 +140,7 @@ impl<'a, 't, 's> Lane<'a, 't, 's> {
                 let moved = state.until(|it| (it.due(position) != Some(due)).then_some(()));
                 let _ = tokio::time::timeout_at(due, moved).await;
             }
+            state.update(|it| it.adopt_due(position));
         };
         let wanted = self.saver.taker.backup.map(|it| it.board.wanted_base(position));
         let wish = self.saver.taker.backup.map(|it| it.board.next_wish(self.wish));

@@ -60,6 +60,14 @@ impl State {
         self.lanes.iter().filter_map(|it| Some(it.covered?.1)).filter(|until| *until > since).min()
     }
 
+    /// Records that a destination takes the snapshot that is [due](Self::due), which may be another's. Its own time is then
+    /// used up, whichever of them publishes first.
+    pub(super) fn adopt_due(&mut self, position: usize) {
+        let due = self.due(position);
+        let lane = &mut self.lanes[position];
+        lane.covered = lane.covered.zip(due).map(|((since, _), due)| (since, due));
+    }
+
     /// Returns whether another instance should try. A snapshot that is likely to succeed is finished first.
     pub(super) fn gives_up(&self, failures_max: u32) -> bool {
         let lanes = || self.lanes.iter();

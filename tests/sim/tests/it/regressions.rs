@@ -42,6 +42,11 @@ fn two_leaders_whose_clocks_were_set_back_continue_from_the_same_snapshot_id() {
     assert_passes(run_backups, 400, 158);
 }
 
+#[test]
+fn a_store_that_has_joined_another_schedule_publishes_second() {
+    assert_passes(run_backups, 400, 1_799_091_699_185);
+}
+
 /// The leader must not keep its old Raft id.
 #[test]
 fn a_wiped_server_reuses_the_version_of_its_gossip_record() {

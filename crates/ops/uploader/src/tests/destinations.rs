@@ -39,6 +39,19 @@ async fn a_new_destination_gets_a_snapshot_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_destination_that_has_joined_a_schedule_keeps_none_of_its_own() {
+    for order in [[0, 1], [1, 0]] {
+        let stores = [Memory::new("old"), Memory::new("new")];
+        let fixture = saved_to(&stores[0]).await;
+        let agent =
+            fixture.start(fixture.cluster.client("a"), 2, settings(&order.map(|it| &stores[it])));
+        sleep(3 * HOUR).await;
+        assert_eq!(gaps(&stores[0]), [3600; 3], "{order:?}");
+        agent.stop().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn wrong_credentials_show_at_the_start() {
     for faults in [&[Fault::WriteDenied][..], &[Fault::WriteDenied, Fault::ListDenied, Fault::Read]]
     {
