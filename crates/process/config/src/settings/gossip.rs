@@ -79,10 +79,12 @@ enum InvalidKey {
 }
 
 impl EncryptKey {
+    /// Accepts the line end that `consul keygen > file` leaves, as HashiCorp's agent does.
     fn parse(text: &str) -> Result<Self, InvalidKey> {
-        let bytes = base64_simd::STANDARD.decode_to_vec(text).map_err(|_| InvalidKey::Encoding)?;
+        let bytes =
+            gossip::keyring::decode_base64(text.trim()).map_err(|_| InvalidKey::Encoding)?;
         if matches!(bytes.len(), 16 | 24 | 32) {
-            Ok(Self(text.to_owned()))
+            Ok(Self(gossip::keyring::encode_key(&bytes)))
         } else {
             Err(InvalidKey::Size)
         }

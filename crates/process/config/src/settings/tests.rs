@@ -207,6 +207,14 @@ fn clients_leave_on_signals_by_default() {
 }
 
 #[test]
+fn a_gossip_key_may_have_line_ends() {
+    for text in [r"MDEyMzQ1Njc4OWFiY2RlZg==\n", r" MDEyMzQ1Njc4\r\nOWFiY2RlZg== \r\n"] {
+        let settings = server(&format!(r#"{{"encrypt": "{text}"}}"#)).unwrap();
+        assert_eq!(settings.gossip.encrypt.unwrap().as_base64(), "MDEyMzQ1Njc4OWFiY2RlZg==");
+    }
+}
+
+#[test]
 fn encryption() {
     let settings = server(
         r#"{"encrypt": "MDEyMzQ1Njc4OWFiY2RlZg==", "ca_file": "/ca", "cert_file": "/cert", "key_file": "/key",
