@@ -4,6 +4,7 @@ use std::io::{self, Write as _};
 use std::path::Path;
 
 use anyhow::{Result, anyhow, ensure};
+use platform::file::{Existing, close, parent, rename};
 use serde_json::Value;
 use tempfile::NamedTempFile;
 
@@ -53,18 +54,15 @@ impl SecretFile {
             let secret = secret.ok_or_else(|| io::Error::other("the response has no secret"))?;
             let mut scratch = NamedTempFile::new_in(self.directory())?;
             writeln!(scratch, "{secret}")?;
-            scratch.as_file().sync_all()?;
-            scratch.persist_noclobber(&self.0)?;
-            std::fs::File::open(self.directory())?.sync_all()
+            let (file, name) = scratch.into_parts();
+            close(file)?;
+            rename(&name, Path::new(&self.0), Existing::Keep)
         };
         write().map_err(|error| self.failed(&error))
     }
 
     fn directory(&self) -> &Path {
-        Path::new(&self.0)
-            .parent()
-            .filter(|it| !it.as_os_str().is_empty())
-            .unwrap_or(Path::new("."))
+        parent(Path::new(&self.0))
     }
 
     fn failed(&self, error: &io::Error) -> anyhow::Error {

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use jiff::Timestamp;
+use platform::file::{Existing, close, rename};
 use serde_json::json;
 use tempfile::{NamedTempFile, TempDir};
 
@@ -83,9 +84,9 @@ impl Archive {
         self.add_text("index.json", &to_json(&index))?;
         match self.scratch {
             Scratch::Tar(tar) => {
-                let file = tar.into_inner()?.finish()?;
-                file.as_file().sync_all()?;
-                file.persist_noclobber(&self.path)?;
+                let (file, name) = tar.into_inner()?.finish()?.into_parts();
+                close(file)?;
+                rename(&name, &self.path, Existing::Keep)?;
             }
             // After that, dropping `dir` finds nothing to remove.
             Scratch::Directory(dir) => fs::rename(dir.path(), &self.path)?,

@@ -10,6 +10,7 @@ use authority::join_token::{self, Invitation};
 use backup::stores::as_owner;
 use config::{Listener, Settings};
 use model::trust::{JoinRole, JoinToken, TrustRow};
+use platform::file::{Existing, close, rename};
 use wire::shell::literal;
 
 use super::machine::Machine;
@@ -50,10 +51,11 @@ pub(super) fn leave(name: &str, text: &str, console: &mut Console<'_>) -> Result
         if let Some((user, group)) = caller(console) {
             std::os::unix::fs::fchown(file.as_file(), Some(user), Some(group))?;
         }
-        file.write_all(text.as_bytes()).and_then(|()| file.as_file().sync_all())?;
+        file.write_all(text.as_bytes())?;
+        let (file, scratch) = file.into_parts();
+        close(file)?;
         keep_numbered(Path::new(name), console)?;
-        file.persist_noclobber(name)?;
-        File::open(".")?.sync_all()
+        rename(&scratch, Path::new(name), Existing::Keep)
     };
     write().map_err(|error: io::Error| {
         anyhow!("Error writing {name} into the working directory: {}", config::reason(&error))

@@ -13,6 +13,7 @@ use backup::{Location, Survey};
 use bytes::Bytes;
 use client::Client;
 use futures::TryStreamExt;
+use platform::file::{Existing, close, parent, rename};
 use serde_json::json;
 use snapshots::Release;
 use snapshots::seal::{Recipient, encrypt};
@@ -202,7 +203,7 @@ fn append_parts(name: &str, parts: &[&str]) -> String {
 async fn recorded_keys(location: &Location, console: &Console<'_>) -> Result<Vec<Recipient>> {
     let folder = match location {
         Location::Standard => return Ok(Vec::new()),
-        Location::File(path) => StoreSettings::Local(parent_directory(path).to_owned()),
+        Location::File(path) => StoreSettings::Local(parent(path).to_owned()),
         Location::Object(object) => object.folder(),
     };
     // The upload reports wrong settings and a missing folder.
@@ -384,7 +385,7 @@ impl Sink {
         }
         let scratch = tempfile::Builder::new()
             .prefix(".consul-snapshot-")
-            .tempfile_in(parent_directory(&path))
+            .tempfile_in(parent(&path))
             .map_err(failed)?;
         Ok(Self::File { scratch, path })
     }
@@ -446,14 +447,7 @@ impl VerifiedSnapshot {
 
 /// Renames a complete file atomically: after a power failure, `path` is either the old file or the new one.
 fn publish(scratch: NamedTempFile, path: &Path) -> io::Result<()> {
-    scratch.as_file().sync_all()?;
-    scratch.persist(path).map_err(|error| error.error)?;
-    File::open(parent_directory(path))?.sync_all()
-}
-
-fn parent_directory(path: &Path) -> &Path {
-    match path.parent() {
-        Some(parent) if !parent.as_os_str().is_empty() => parent,
-        _ => Path::new("."),
-    }
+    let (file, name) = scratch.into_parts();
+    close(file)?;
+    rename(&name, path, Existing::Replace)
 }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use rustix::fs::{CWD, RenameFlags, renameat_with};
+use platform::file::{Existing, close, rename, sync_directory};
 
 use super::owner::{as_owner, hand_over};
 use crate::{Entry, KeyKind, Query};
@@ -61,17 +61,14 @@ impl Unfinished {
     /// Gives the file its key, durably.
     pub(super) fn publish(self, key: &str, kind: KeyKind) -> io::Result<()> {
         let Self { file, name } = self;
-        file.sync_all()?;
-        // Mounts of buckets upload a file when it is closed, and can't rename an open one.
-        nix::unistd::close(file)?;
+        close(file)?;
         let Hidden { folder, path } = &name;
         let target = folder.join(key);
-        let parent = target.parent().unwrap_or(folder);
+        let existing = if kind == KeyKind::New { Existing::Keep } else { Existing::Replace };
         as_owner(folder, || {
-            create_below(folder, parent)?;
-            if kind == KeyKind::New { rename_new(path, &target) } else { fs::rename(path, &target) }
-        })?;
-        as_owner(folder, || sync_folder(parent))
+            create_below(folder, target.parent().unwrap_or(folder))?;
+            rename(path, &target, existing)
+        })
     }
 }
 
@@ -86,30 +83,7 @@ fn create_below(folder: &Path, below: &Path) -> io::Result<()> {
         created => created?,
     }
     hand_over(folder, &File::open(below)?);
-    sync_folder(parent)
-}
-
-/// Renames a file, unless the name exists.
-fn rename_new(from: &Path, to: &Path) -> io::Result<()> {
-    // NFS and FUSE lack the flag, and many mounts also lack the hard links that could replace it.
-    renameat_with(CWD, from, CWD, to, RenameFlags::NOREPLACE).or_else(|_| {
-        match to.try_exists()? {
-            true => Err(io::ErrorKind::AlreadyExists.into()),
-            false => fs::rename(from, to),
-        }
-    })
-}
-
-/// Makes the entries of a folder durable, if its file system has a call for that.
-fn sync_folder(folder: &Path) -> io::Result<()> {
-    match File::open(folder)?.sync_all() {
-        Err(error)
-            if matches!(error.kind(), io::ErrorKind::InvalidInput | io::ErrorKind::Unsupported) =>
-        {
-            Ok(())
-        }
-        synced => synced,
-    }
+    sync_directory(parent)
 }
 
 /// Removes incomplete files of processes that were killed. Errors are ignored, since the files do no harm.
