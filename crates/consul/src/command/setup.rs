@@ -182,7 +182,7 @@ pub(super) fn join(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status,
             return Ok(machine.show(&role, console));
         }
         machine.create_data_dir()?;
-        machine.agent(&role, "prepare", &[]).with_token(text.trim(), JOIN_TIMEOUT).run()?;
+        machine.agent(&role, "prepare", &[]).with_token(&token.encode(), JOIN_TIMEOUT).run()?;
     }
     finish(&machine, &mut role, console)?;
     Ok(OK)

@@ -83,17 +83,32 @@ impl Invitation {
 impl FromStr for Invitation {
     type Err = Error;
 
-    /// The error doesn't quote the text.
+    /// Finds the token in a text, which may have other words too, such as a banner of `ssh`. The error doesn't quote the text.
     fn from_str(text: &str) -> Result<Self, Error> {
-        let encoded = text.trim().strip_prefix(PREFIX).filter(|it| it.len() <= LENGTH_MAX).ok_or_else(|| {
-            Error(format!("this is no join token: those begin with {PREFIX:?}, and come from 'consul join-token create'"))
-        })?;
-        let bytes = URL_SAFE_NO_PAD.decode_to_vec(encoded).unwrap_or_default();
-        let parts = bytes
-            .split_last_chunk::<CHECKSUM_LEN>()
-            .filter(|(body, sum)| hash(body).starts_with(*sum));
-        parts.and_then(|(body, _)| wire::compact::from_slice(body).ok()).ok_or_else(|| {
+        let mut candidates = text.split(PREFIX).skip(1).peekable();
+        if candidates.peek().is_none() {
+            return Err(Error(format!(
+                "this is no join token: those begin with {PREFIX:?}, and come from 'consul join-token create'"
+            )));
+        }
+        // A damaged one beside a whole one may be the one that is meant.
+        let found = candidates.map(decode).collect::<Option<Vec<_>>>();
+        let mut found = found.ok_or_else(|| {
             Error("the join token is incomplete or damaged; copy all of it".to_owned())
-        })
+        })?;
+        found.dedup();
+        let [only] = <[Self; 1]>::try_from(found).map_err(|_| {
+            Error("the text has several join tokens; keep only the one to use".to_owned())
+        })?;
+        Ok(only)
     }
+}
+
+/// Decodes the token at the start of the text behind a [`PREFIX`].
+fn decode(text: &str) -> Option<Invitation> {
+    let is_digit = |it: char| it.is_ascii_alphanumeric() || matches!(it, '-' | '_');
+    let encoded = text.split(|it| !is_digit(it)).next().filter(|it| it.len() <= LENGTH_MAX)?;
+    let bytes = URL_SAFE_NO_PAD.decode_to_vec(encoded).ok()?;
+    let (body, sum) = bytes.split_last_chunk::<CHECKSUM_LEN>()?;
+    hash(body).starts_with(sum).then(|| wire::compact::from_slice(body).ok())?
 }

@@ -147,7 +147,16 @@ fn a_damaged_join_token_is_told_from_a_wrong_one() {
         role: JoinRole::Server,
     };
     let text = token.encode();
-    assert_eq!(format!(" {text}\r\n").parse(), Ok(token));
+    for around in [
+        format!(" {text}\r\n"),
+        format!("Welcome to s1\n{text}\r\nIt admits 1 agent(s).\nConnection closed.\n"),
+        format!(r#"{{"ID": "7", "Token": "{text}"}}"#),
+        format!("{text}\nRun: consul agent -join-token={text}"),
+    ] {
+        assert_eq!(around.parse().as_ref(), Ok(&token), "{around}");
+    }
+    let other = Invitation { secret: join_token::new_secret(), ..token }.encode();
+    assert!(format!("{text}\n{other}").parse::<Invitation>().unwrap_err().0.contains("several"));
     for end in join_token::PREFIX.len()..text.len() {
         assert!(text[..end].parse::<Invitation>().unwrap_err().to_string().contains("incomplete"));
     }
