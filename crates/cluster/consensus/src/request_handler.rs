@@ -353,7 +353,7 @@ impl RequestHandler {
         let is_applied = || self.tracker.applied().is_some_and(|it| it.index >= chunk.last.index);
         if is_applied() && !self.lost_tail.is_incomplete() && !self.rebuilds.is_waiting() {
             // The response to an earlier chunk was lost, or replication has passed the checkpoint.
-            return Ok(Response::SnapshotDone { vote });
+            return self.skip_checkpoint(chunk.vote).await;
         }
         let mut incoming = self.receiving.incoming.lock().await;
         // A new leader may continue the transfer of the same file.
@@ -412,7 +412,7 @@ impl RequestHandler {
         let Some(append_lock) = prepared.filter(|_| !is_applied()) else {
             self.rebuilds.deliver(Received::File(meta, file));
             self.lost_tail.check_complete().await?;
-            return Ok(Response::SnapshotDone { vote: chunk.vote });
+            return self.skip_checkpoint(chunk.vote).await;
         };
         if let Some(incoming) = &file.incoming {
             incoming.hold_lock(append_lock);
@@ -429,6 +429,22 @@ impl RequestHandler {
 }
 
 impl RequestHandler {
+    /// Answers a checkpoint that this server doesn't need, after the library has taken it as a heartbeat.
+    ///
+    /// The leader counts the answer towards its lease (`notify_heartbeat_progress` in openraft's
+    /// `replication/snapshot_transmitter.rs`). So the library must store the leader's vote and refuse other candidates from
+    /// now on, or else name the later vote that it has given.
+    async fn skip_checkpoint(&self, leader: Vote) -> io::Result<Response> {
+        let _append_lock = self.receiving.append_lock.read().await;
+        self.granted.renew();
+        let response = self.raft.append_entries(heartbeat(leader, None)).await;
+        let vote = match response.map_err(io::Error::other)? {
+            Ok(_) | Err(AppendError::Conflict { .. }) => leader,
+            Err(AppendError::HigherVote(later)) => later,
+        };
+        Ok(Response::SnapshotDone { vote })
+    }
+
     /// Prepares the library for a checkpoint at `last`: waits until all earlier append requests are done, and blocks later
     /// ones until the state machine has the checkpoint, which releases the lock.
     /// Returns `None` if this server already holds the entries and needs no checkpoint.
@@ -439,12 +455,7 @@ impl RequestHandler {
     async fn prepare_install(&self, vote: Vote, last: EntryId) -> io::Result<Option<AppendLock>> {
         let guard = Arc::clone(&self.receiving.append_lock).write_owned().await;
         self.granted.renew();
-        let nothing = |previous: Option<EntryId>| AppendEntriesRequest {
-            vote,
-            prev_log_id: previous.map(to_log_id),
-            entries: Vec::new(),
-            leader_commit: previous.map(to_log_id),
-        };
+        let nothing = |committed| heartbeat(vote, committed);
         // The response comes when the library has passed all earlier entries to the log. It doesn't wait for them to be on
         // disk (`handle_append_entries` in its `engine/engine_impl.rs`), but would take them to be after the checkpoint.
         let _ = self.raft.append_entries(nothing(None)).await.map_err(io::Error::other)?;
@@ -461,6 +472,17 @@ impl RequestHandler {
         let applied = self.raft.with_state_machine(|_| Box::pin(std::future::ready(())));
         applied.await.map_err(io::Error::other)?;
         Ok(Some(guard))
+    }
+}
+
+/// Returns a leader's request without entries. It names an entry that is committed, if there is one.
+fn heartbeat(vote: Vote, committed: Option<EntryId>) -> AppendEntriesRequest<Types> {
+    let committed = committed.map(to_log_id);
+    AppendEntriesRequest {
+        vote,
+        prev_log_id: committed,
+        entries: Vec::new(),
+        leader_commit: committed,
     }
 }
 

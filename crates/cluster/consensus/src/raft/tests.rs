@@ -13,7 +13,7 @@ use rand_chacha::ChaCha8Rng;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::codec::{self, Chunk, Envelope, Request};
+use super::codec::{self, Candidacy, Chunk, Envelope, Request, Response};
 use super::{Membership, Node, Vote, to_log_id};
 use crate::checkpoint::{self, Meta};
 use crate::disk::{Disk, MemoryDisk};
@@ -118,9 +118,9 @@ impl Leader {
     }
 }
 
-async fn send(follower: &Consensus, request: Request) {
+async fn send(follower: &Consensus, request: Request) -> Response {
     let envelope = Envelope { to: FOLLOWER, request };
-    follower.handle(envelope.encode()).await;
+    Response::decode(&follower.handle(envelope.encode()).await).unwrap()
 }
 
 async fn run_seed(seed: u64) -> Result<(), String> {
@@ -244,4 +244,62 @@ async fn a_checkpoint_waits_until_earlier_entries_are_on_disk() {
     storage.set_sync_delay_max(Duration::ZERO);
     send(&follower, leader.checkpoint(9)).await;
     assert_eq!((machine.applied(), follower.status().entries_written), (9, 5));
+}
+
+/// Returns a follower that has applied all entries of its leader, and whose lease for it has ended.
+async fn idle_follower(storage: &Storage) -> (Consensus, Leader) {
+    let config = Config { id: FOLLOWER, ..Config::default() };
+    let (disk, state) = (Arc::new(storage.attach()), Box::new(ListMachine::new()));
+    let follower = Consensus::start(config, disk, state, Arc::new(NoTransport)).await.unwrap();
+    let mut leader = Leader::first();
+    leader.committed = 1;
+    send(&follower, leader.append(0, 2)).await;
+    sleep(Duration::from_secs(60)).await;
+    assert_eq!(follower.status().applied_index, 1);
+    (follower, leader)
+}
+
+/// Asks for a vote in a later term, and returns whether it is granted.
+async fn votes_for_rival(follower: &Consensus) -> bool {
+    let last = to_log_id(EntryId { term: 8, index: 100 });
+    match send(follower, Request::Vote(Candidacy::new(Vote::new(9, 3), Some(last)))).await {
+        Response::Vote(response) => response.vote_granted,
+        other => panic!("{other:?}"),
+    }
+}
+
+fn vote_of(response: Response) -> Vote {
+    match response {
+        Response::SnapshotDone { vote } => vote,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_checkpoint_that_the_follower_has_renews_the_lease() {
+    for term in [1, 2] {
+        let (follower, mut leader) = idle_follower(&Storage::new("disk", 1, Trace::begin())).await;
+        leader.term = term;
+        assert_eq!(vote_of(send(&follower, leader.checkpoint(1)).await), leader.vote());
+        assert!(!votes_for_rival(&follower).await, "term {term}");
+        sleep(Duration::from_secs(60)).await;
+        assert!(votes_for_rival(&follower).await, "term {term}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_is_deposed_while_its_checkpoint_is_checked_is_told_so() {
+    let storage = Storage::new("disk", 1, Trace::begin());
+    let (follower, mut leader) = idle_follower(&storage).await;
+    leader.write(3);
+    let checkpoint = leader.checkpoint(4);
+    (leader.term, leader.committed) = (2, 4);
+    storage.set_sync_delay(Duration::from_secs(5)..=Duration::from_secs(5));
+    let successor = async {
+        sleep(Duration::from_millis(10)).await;
+        storage.set_sync_delay_max(Duration::ZERO);
+        send(&follower, leader.append(2, 5)).await
+    };
+    let (response, _) = tokio::join!(send(&follower, checkpoint), successor);
+    assert_eq!(vote_of(response), leader.vote());
 }
