@@ -9,7 +9,7 @@ use crate::durable;
 use crate::log::segment::{self, Header, Outcome};
 use crate::raft::codec::{self, Envelope, Response};
 
-/// Decodes a log segment. Returns the number of entries if it is valid or its tail is torn, `None` if it is damaged.
+/// Decodes a log segment. Returns the number of entries if it is valid or its tail is torn or lost, `None` if it is damaged.
 pub fn decode_segment(bytes: &[u8]) -> Option<usize> {
     let header = Header::decode(bytes).ok()?;
     let bytes = Bytes::copy_from_slice(bytes);
@@ -21,7 +21,7 @@ pub fn decode_segment(bytes: &[u8]) -> Option<usize> {
         "the scans differ"
     );
     match scan.outcome {
-        Outcome::Clean | Outcome::Torn(_) => Some(scan.entries.len()),
+        Outcome::Clean | Outcome::Torn | Outcome::Lost(_) => Some(scan.entries.len()),
         Outcome::Damaged(_) => None,
     }
 }

@@ -10,6 +10,7 @@ pub(crate) mod record;
 pub(crate) mod recover;
 pub(crate) mod segment;
 mod spare;
+mod torn;
 pub(crate) mod writer;
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! Behaviour of a server that has lost the tail of its log: to a crash, to damage, or to a disk that went back in time.
+//! Behaviour of a server that has lost the tail of its log: to damage, or to a disk that went back in time.
+//! A write that a crash has torn is no loss, since it was never acknowledged.
 //!
 //! The server may have acknowledged entries that it no longer holds. It neither votes nor stands for election until it holds
 //! the leader's complete log again, since a vote compares logs. The leader still counts the lost entries as replicated. So
@@ -17,7 +18,7 @@ use locks::{Mutex, MutexGuard};
 
 use crate::disk::Disk;
 use crate::durable::{self, LOST_TAIL_FILE, NEEDS_LEADER_FILE};
-use crate::log::recover::Damage;
+use crate::log::recover::{self, Damage, RecoveredLog};
 use crate::log::{EntryId, Log, completion};
 use crate::peer::{NodeId, Peer};
 use crate::raft::codec::{Request, Response};
@@ -81,8 +82,23 @@ impl LostTail {
 
     /// Writes the marker file. Must be called before the tail is truncated.
     pub(crate) async fn mark(disk: &dyn Disk, damage: &Damage) -> io::Result<()> {
-        let content = format!("{} at offset {}: {}", damage.file, damage.offset, damage.reason);
+        let content = location(&damage.file, damage.offset) + &damage.reason;
         durable::replace(disk, LOST_TAIL_FILE, content.as_bytes()).await
+    }
+
+    /// Removes a marker file that names a torn write, as releases up to 0.6.0 wrote them.
+    ///
+    /// That marker may have replaced one of a real loss, so it stays if any segment ends in damage.
+    pub(crate) fn unmark_torn_write(disk: &dyn Disk, log: &RecoveredLog) -> io::Result<()> {
+        if let Some(cause) = durable::read_marker(disk, LOST_TAIL_FILE, "")?
+            && !Self::needs_leader(disk)?
+            && let Some(torn) = recover::torn_writes(log)?
+            && torn.iter().any(|(file, offset)| cause.starts_with(&location(file, *offset)))
+        {
+            tracing::info!("the log lacks only a write that was never completed, resuming voting");
+            durable::remove(disk, LOST_TAIL_FILE)?;
+        }
+        Ok(())
     }
 
     /// Writes the marker files of a server with peers. What is left of its log may name it as the only voter.
@@ -237,6 +253,11 @@ impl LostTail {
         }
         Ok(())
     }
+}
+
+/// Returns the beginning of a marker file about damage at this place.
+fn location(file: &str, offset: u64) -> String {
+    format!("{file} at offset {offset}: ")
 }
 
 /// Resets the state if the request to the leader is cancelled, so that it can be sent again.

@@ -53,6 +53,12 @@ impl LocalState {
             Err(problem) => salvage::begin(&**disk, &identity, problem).await.map(|()| None)?,
         };
         let mut recovered = recover_log(disk, &identity, sizes).await?;
+        if LostTail::is_marked(&**disk)? {
+            let source = Arc::clone(disk);
+            let unmark =
+                move || LostTail::unmark_torn_write(&*source, &recovered).map(|()| recovered);
+            recovered = tasks::blocking(disk, unmark).await?;
+        }
         let last_term = recovered.last.map_or(0, |last| last.term);
         if last_term > identity.vote.leader_id.term {
             return Err(stale_vote(&**disk, identity.vote, last_term));
@@ -153,17 +159,26 @@ pub(crate) async fn recover_log(
     };
     durable::simulate_delay(&**disk).await;
     recover::resync(&**disk, &recovered)?;
-    if let Some(damage) = &recovered.lost_tail {
-        tracing::error!(
+    match &recovered.tail {
+        recover::Tail::Clean => return Ok(recovered),
+        recover::Tail::Torn { file, offset } => tracing::info!(
             directory = disk.location(),
-            file = damage.file,
-            offset = damage.offset,
-            reason = damage.reason,
-            "the tail of the log is damaged and will be truncated"
-        );
-        LostTail::mark(&**disk, damage).await?;
-        recover::seal(&**disk, sizes, &mut recovered)?;
+            file,
+            offset,
+            "dropping a write to the log that a crash has torn; it was never acknowledged"
+        ),
+        recover::Tail::Lost(damage) => {
+            tracing::error!(
+                directory = disk.location(),
+                file = damage.file,
+                offset = damage.offset,
+                reason = damage.reason,
+                "the tail of the log is damaged and will be truncated"
+            );
+            LostTail::mark(&**disk, damage).await?;
+        }
     }
+    recover::seal(&**disk, sizes, &mut recovered)?;
     Ok(recovered)
 }
 

@@ -310,7 +310,7 @@ async fn prepare_elections(
     }
     if is_tail_lost {
         tracing::warn!(
-            "this server does not vote until it has received the lost tail of its log from a leader; only if the other servers have no leader and can elect none, list the remaining servers in raft/peers.json"
+            "this server does not vote until it has received the lost tail of its log from a leader; if the other servers can elect none, `consul status` says what to do"
         );
     }
     if is_alone {

@@ -80,12 +80,12 @@ impl Log {
             file.read_at(0, &mut bytes)?;
             Header::decode(&bytes).map_err(io::Error::other)?;
             let scan = segment::scan(&Bytes::from(bytes), &header, Some(end));
-            match scan.outcome {
-                Outcome::Clean => Ok(()),
-                Outcome::Torn(reason) | Outcome::Damaged(reason) => {
-                    Err(io::Error::other(format!("{reason} at offset {}", scan.end)))
-                }
-            }
+            let reason = match scan.outcome {
+                Outcome::Clean => return Ok(()),
+                Outcome::Torn => "a record is incomplete",
+                Outcome::Lost(reason) | Outcome::Damaged(reason) => reason,
+            };
+            Err(io::Error::other(format!("{reason} at offset {}", scan.end)))
         };
         if let Err(error) = verify() {
             self.report_damage(sequence, &error);

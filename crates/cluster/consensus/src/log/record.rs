@@ -73,6 +73,9 @@ pub(crate) const RECORD_HEADER: usize = 32;
 /// Maximum size of a payload. A larger length is damage, so that nothing is allocated for it.
 pub(crate) const PAYLOAD_MAX: usize = 8 << 20;
 
+/// The least that a disk writes at once.
+pub(crate) const SECTOR: usize = 512;
+
 const KIND_BLANK: u8 = 1;
 const KIND_COMMAND: u8 = 2;
 const KIND_MEMBERSHIP: u8 = 3;
@@ -83,7 +86,7 @@ pub(crate) fn record_len(payload: usize) -> usize {
     (RECORD_HEADER + payload).next_multiple_of(8)
 }
 
-/// Appends a record to `out`. `group` is the offset of the first record that is written and synced together with this one.
+/// Appends a record to `out`, the records that are written and synced together with it. `group` is the offset of the first.
 pub(crate) fn encode(record: &Record, sequence: u64, group: u32, out: &mut Vec<u8>) {
     let (kind, id, payload) = match record {
         Record::Entry(entry) => (entry.body.kind(), entry.id, entry.body.bytes()),
@@ -98,17 +101,85 @@ pub(crate) fn encode(record: &Record, sequence: u64, group: u32, out: &mut Vec<u
     out.extend_from_slice(&id.index.to_le_bytes());
     out.extend_from_slice(&id.term.to_le_bytes());
     out.extend_from_slice(payload);
-    let checksum = checksum(sequence, &out[start + 4..]);
-    out[start..start + 4].copy_from_slice(&checksum.to_le_bytes());
     out.resize(start + record_len(payload.len()), 0);
+    let encoded = &mut out[start..];
+    let zeros = zero_sectors(encoded, group as usize + start);
+    encoded[13..15].copy_from_slice(&zeros.to_le_bytes());
+    let checksum = checksum(sequence, &encoded[4..RECORD_HEADER + payload.len()], &[]);
+    encoded[..4].copy_from_slice(&checksum.to_le_bytes());
+}
+
+/// Counts the sectors in which a record at this offset has only zeros, after the one that holds this count.
+pub(super) fn zero_sectors(record: &[u8], offset: usize) -> u16 {
+    let first = (offset + 16).next_multiple_of(SECTOR) - offset;
+    let sectors = record.get(first..).unwrap_or_default().chunks(SECTOR);
+    u16::try_from(sectors.filter(|sector| is_zero(sector)).count()).unwrap_or(u16::MAX)
+}
+
+/// Returns whether these bytes of one sector are all zero.
+pub(super) fn is_zero(bytes: &[u8]) -> bool {
+    // The first byte decides for most sectors.
+    bytes.first().is_none_or(|first| *first == 0) && [0; SECTOR].starts_with(bytes)
 }
 
 /// Computes the checksum of a record. It includes the segment's number, so that a block of another segment is detected.
-fn checksum(sequence: u64, bytes: &[u8]) -> u32 {
+fn checksum(sequence: u64, bytes: &[u8], more: &[u8]) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
     hasher.update(&sequence.to_le_bytes());
     hasher.update(bytes);
+    hasher.update(more);
     hasher.finalize()
+}
+
+/// The header of a record, which may be damaged.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct RawHeader([u8; RECORD_HEADER]);
+
+impl RawHeader {
+    /// Reads the header at the start of `bytes`.
+    pub(super) fn read(bytes: &[u8]) -> Option<Self> {
+        bytes.first_chunk().copied().map(Self)
+    }
+
+    /// Returns the length of the payload.
+    pub(super) fn length(&self) -> usize {
+        u32_at(&self.0, 4) as usize
+    }
+
+    pub(super) fn group(&self) -> u32 {
+        u32_at(&self.0, 8)
+    }
+
+    pub(super) fn has_known_kind(&self) -> bool {
+        matches!(self.0[12], KIND_BLANK..=KIND_COMMITTED) && self.0[15] == 0
+    }
+
+    /// Returns the [`zero_sectors`] of the record as it was written.
+    pub(super) fn zero_sectors(&self) -> u16 {
+        u16::from_le_bytes([self.0[13], self.0[14]])
+    }
+
+    pub(super) fn with_zero_sectors(mut self, count: u16) -> Self {
+        self.0[13..15].copy_from_slice(&count.to_le_bytes());
+        self
+    }
+
+    /// Returns the headers that differ from this one in at most one byte of the length, and have a valid length.
+    pub(super) fn with_other_lengths(self) -> impl Iterator<Item = Self> {
+        let with = move |at: usize, byte| {
+            let mut other = self;
+            other.0[at] = byte;
+            other
+        };
+        let others = (4..7).flat_map(move |at| (0..=u8::MAX).map(move |byte| with(at, byte)));
+        others.filter(|other| other.length() <= PAYLOAD_MAX)
+    }
+
+    /// Returns whether the checksum is that of this header and the payload at the start of `rest`.
+    pub(super) fn matches(&self, rest: &[u8], sequence: u64) -> bool {
+        let payload = rest.get(..self.length());
+        payload.is_some_and(|it| checksum(sequence, &self.0[4..], it) == u32_at(&self.0, 0))
+    }
 }
 
 /// Result of decoding the bytes at an offset.
@@ -146,7 +217,7 @@ pub(crate) fn decode(bytes: &Bytes, sequence: u64) -> Decoded {
         return Decoded::Invalid("the record is truncated");
     }
     let end = RECORD_HEADER + length;
-    if checksum(sequence, &bytes[4..end]) != u32_at(header, 0) {
+    if checksum(sequence, &bytes[4..end], &[]) != u32_at(header, 0) {
         return Decoded::Invalid("the checksum does not match");
     }
     let len = record_len(length).min(bytes.len());

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::segment::{self, Header, Outcome, SEGMENT_HEADER, Segment};
+use super::segment::{self, Header, Outcome, SEGMENT_HEADER, Scan, Segment};
 use super::{EntryId, Sizes};
 use crate::disk::{Disk, File};
 
@@ -23,8 +23,20 @@ pub(crate) struct RecoveredLog {
     pub(crate) segments: VecDeque<Segment>,
     /// Offset of the last group in the last segment.
     pub(crate) last_group: u64,
-    /// Damage at the tail of the log, if it was lost.
-    pub(crate) lost_tail: Option<Damage>,
+    /// What follows the last valid record.
+    pub(crate) tail: Tail,
+}
+
+/// What follows the last valid record of the log. Unless it is clean, [`seal`] must be called before the log is written.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Tail {
+    /// Zeros.
+    #[default]
+    Clean,
+    /// A write that a crash has torn. None of its entries was acknowledged.
+    Torn { file: String, offset: u64 },
+    /// Damage, which may have hit acknowledged entries.
+    Lost(Damage),
 }
 
 /// Location of damage in a file, and what is wrong there.
@@ -61,7 +73,7 @@ struct SegmentFile {
     file: Arc<dyn File>,
 }
 
-/// Reads the log, or creates one if there is none. If its tail was lost, [`seal`] must be called before it is written.
+/// Reads the log, or creates one if there is none.
 pub(crate) fn recover(disk: &dyn Disk, sizes: Sizes) -> Result<RecoveredLog, RecoverError> {
     read(disk, sizes, false)
 }
@@ -152,23 +164,17 @@ fn add_segment(
             return damaged(name, 0, "it does not continue the segment before it");
         }
     }
-    // The actual length of the file, not the one in its header.
-    let length = usize::try_from(file.len()?).map_err(io::Error::other)?;
-    let mut bytes = vec![0; length];
-    file.read_at(0, &mut bytes)?;
-    let scan = segment::scan(&Bytes::from(bytes), &header, limit);
-    let outcome = match scan.outcome {
-        Outcome::Damaged(reason) if ends_at_damage => Outcome::Torn(reason),
-        outcome => outcome,
-    };
-    match outcome {
-        Outcome::Clean => {}
-        Outcome::Torn(reason) if limit.is_none() => {
-            recovered.lost_tail =
-                Some(Damage { file: name, offset: scan.end, reason: String::from(reason) });
+    let scan = scan_file(&*file, &header, limit)?;
+    recovered.tail = match scan.outcome {
+        Outcome::Clean => Tail::Clean,
+        Outcome::Torn => Tail::Torn { file: name, offset: scan.end },
+        Outcome::Damaged(reason) if !ends_at_damage || limit.is_some() => {
+            return damaged(name, scan.end, reason);
         }
-        Outcome::Torn(reason) | Outcome::Damaged(reason) => return damaged(name, scan.end, reason),
-    }
+        Outcome::Lost(reason) | Outcome::Damaged(reason) => {
+            Tail::Lost(Damage { file: name, offset: scan.end, reason: String::from(reason) })
+        }
+    };
     ids.extend(scan.entries.iter().map(|(id, _)| *id));
     recovered.committed = recovered.committed.max(scan.committed);
     recovered.last_group = scan.group;
@@ -179,6 +185,28 @@ fn add_segment(
         end: scan.end,
     });
     Ok(())
+}
+
+fn scan_file(file: &dyn File, header: &Header, limit: Option<u64>) -> io::Result<Scan> {
+    // The actual length of the file, not the one in its header.
+    let length = usize::try_from(file.len()?).map_err(io::Error::other)?;
+    let mut bytes = vec![0; length];
+    file.read_at(0, &mut bytes)?;
+    Ok(segment::scan(&Bytes::from(bytes), header, limit))
+}
+
+/// Returns the file and the offset of each torn write that has ended a segment; `None` if damage has ended one.
+pub(crate) fn torn_writes(recovered: &RecoveredLog) -> io::Result<Option<Vec<(String, u64)>>> {
+    let mut torn = Vec::new();
+    for Segment { header, file, .. } in &recovered.segments {
+        let scan = scan_file(&**file, header, None)?;
+        match scan.outcome {
+            Outcome::Clean => {}
+            Outcome::Torn => torn.push((segment::file_name(header.sequence), scan.end)),
+            Outcome::Lost(_) | Outcome::Damaged(_) => return Ok(None),
+        }
+    }
+    Ok(Some(torn))
 }
 
 /// Makes the log that was read durable, before the server relies on it.
@@ -214,7 +242,7 @@ fn create_log(disk: &dyn Disk, sizes: Sizes) -> Result<RecoveredLog, RecoverErro
     })
 }
 
-/// Truncates a lost tail: opens a new segment, after which the damaged part of the old one is ignored.
+/// Truncates a torn or lost tail: opens a new segment, after which that part of the old one is ignored.
 pub(crate) fn seal(disk: &dyn Disk, sizes: Sizes, recovered: &mut RecoveredLog) -> io::Result<()> {
     let Some(last) = recovered.segments.back() else {
         return Ok(());

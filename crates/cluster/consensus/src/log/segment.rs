@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::record::{self, Decoded, Entry, EntryId, Record};
+use super::record::{self, Decoded, Entry, EntryId, RawHeader, Record};
+use super::torn::is_torn;
 use crate::disk::File;
 
 /// Size of the header in bytes.
@@ -142,8 +143,10 @@ pub(crate) enum Outcome {
     /// The end of the written records.
     #[default]
     Clean,
-    /// A torn or damaged tail, after which no later group follows. Acknowledged entries may be lost.
-    Torn(&'static str),
+    /// A part of the last group was never written. So it was never synced, and none of its entries was acknowledged.
+    Torn,
+    /// A damaged or truncated tail, after which no later group follows. Acknowledged entries may be lost.
+    Lost(&'static str),
     /// Damage before the end: a later group follows, so these records had been synced.
     Damaged(&'static str),
 }
@@ -204,8 +207,13 @@ pub(crate) fn scan(bytes: &Bytes, header: &Header, limit: Option<u64>) -> Scan {
                 }
             }
         };
-        let is_damage = limit.is_some() || later_group_follows(bytes, at, header.sequence);
-        break if is_damage { Outcome::Damaged(problem) } else { Outcome::Torn(problem) };
+        break if limit.is_some() || later_group_follows(bytes, at, header.sequence) {
+            Outcome::Damaged(problem)
+        } else if length >= header.capacity && is_torn(bytes, at, scan.group, header.sequence) {
+            Outcome::Torn
+        } else {
+            Outcome::Lost(problem)
+        };
     };
     scan
 }
@@ -233,13 +241,16 @@ pub(crate) fn readable_entries(bytes: &Bytes, sequence: u64) -> Vec<Entry> {
     entries
 }
 
-/// Returns the length of the payload if a record may begin at `at`, by cheap checks: the type, the zeros after it, and the
-/// length.
+/// Returns the length of the payload if a record may begin at `at`, by cheap checks: the type, the group, and the length.
 fn apparent_length(bytes: &[u8], at: usize) -> Option<usize> {
-    let header = bytes.get(at..at + record::RECORD_HEADER)?;
-    let length = u32::from_le_bytes([header[4], header[5], header[6], header[7]]) as usize;
+    let header = RawHeader::read(bytes.get(at..)?).filter(RawHeader::has_known_kind)?;
+    let (group, length) = (header.group() as usize, header.length());
     let room = bytes.len() - at - record::RECORD_HEADER;
-    (matches!(header[12], 1..=4) && header[13..16] == [0, 0, 0] && length <= room).then_some(length)
+    let is_plausible = (SEGMENT_HEADER..=at).contains(&group)
+        && group.is_multiple_of(8)
+        && length <= room
+        && usize::from(header.zero_sectors()) <= length / record::SECTOR + 2;
+    is_plausible.then_some(length)
 }
 
 /// Bytes that a search behind damage may checksum for each byte of the segment. Real damage needs less than one; crafted
@@ -255,15 +266,15 @@ fn later_group_follows(bytes: &Bytes, bad: usize, sequence: u64) -> bool {
     let mut effort = SEARCH_EFFORT_MAX * bytes.len() as u64;
     let mut at = bad.next_multiple_of(8);
     while at < bytes.len() {
-        if let Some(length) = apparent_length(bytes, at) {
+        if let Some(length) = apparent_length(bytes, at)
+            && RawHeader::read(&bytes[at..]).is_some_and(|it| it.group() as usize > bad)
+        {
             effort = effort.saturating_sub(length as u64);
             if effort == 0 {
                 // No disk fault looks like this, so it counts as damage.
                 return true;
             }
-            if let Decoded::Record { group, .. } = record::decode(&bytes.slice(at..), sequence)
-                && group as usize > bad
-            {
+            if let Decoded::Record { .. } = record::decode(&bytes.slice(at..), sequence) {
                 return true;
             }
         }

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use bytes::Bytes;
 use locks::{Condvar, Mutex};
 
-use super::record::{self, Decoded, Record};
-use super::recover::{RecoverError, recover};
+use super::record::{self, Decoded, Record, SECTOR};
+use super::recover::{RecoverError, Tail, recover};
 use super::segment::{self, Header, Outcome, SEGMENT_HEADER, Scan, scan};
 use super::{Body, Entry, EntryId, Log, Sizes, writer};
 use crate::disk::{Disk, File, MemoryDisk, Workers};
@@ -27,6 +27,14 @@ fn entry(index: u64) -> Entry {
 
 /// Builds a segment with groups of the given sizes, and returns it with the offset of each group.
 fn build(groups: &[u64], capacity: usize) -> (Header, Vec<u8>, Vec<usize>) {
+    build_with(groups, capacity, entry)
+}
+
+fn build_with(
+    groups: &[u64],
+    capacity: usize,
+    entry: impl Fn(u64) -> Entry,
+) -> (Header, Vec<u8>, Vec<usize>) {
     let header = Header {
         sequence: 3,
         first_index: 0,
@@ -40,10 +48,12 @@ fn build(groups: &[u64], capacity: usize) -> (Header, Vec<u8>, Vec<usize>) {
     for count in groups {
         let group = u32::try_from(bytes.len()).unwrap();
         starts.push(bytes.len());
+        let mut records = Vec::new();
         for _ in 0..*count {
-            record::encode(&Record::Entry(entry(index)), 3, group, &mut bytes);
+            record::encode(&Record::Entry(entry(index)), 3, group, &mut records);
             index += 1;
         }
+        bytes.append(&mut records);
     }
     starts.push(bytes.len());
     bytes.resize(capacity, 0);
@@ -65,11 +75,11 @@ fn a_good_segment_is_clean() {
 }
 
 #[test]
-fn a_truncated_segment_is_torn() {
+fn a_truncated_segment_has_lost_its_tail() {
     let (header, bytes, starts) = build(&[2, 1, 2], 1024);
     for length in SEGMENT_HEADER..bytes.len() {
         let scan = scan_open(&bytes[..length], &header);
-        assert!(matches!(scan.outcome, Outcome::Torn(_)), "cut at {length}: {:?}", scan.outcome);
+        assert!(matches!(scan.outcome, Outcome::Lost(_)), "cut at {length}: {:?}", scan.outcome);
         // The records before the truncation survive.
         let whole = (0..5).take_while(|index| {
             let end: usize = SEGMENT_HEADER
@@ -85,7 +95,7 @@ fn a_truncated_segment_is_torn() {
 }
 
 #[test]
-fn a_flipped_bit_is_torn_in_the_last_group_and_damage_before() {
+fn a_flipped_bit_is_a_loss_in_the_last_group_and_damage_before() {
     let (header, bytes, starts) = build(&[2, 1, 2], 1024);
     let last_group = starts[2];
     let end = starts[3];
@@ -96,7 +106,9 @@ fn a_flipped_bit_is_torn_in_the_last_group_and_damage_before() {
             let scan = scan_open(&flipped, &header);
             let is_expected = match scan.outcome {
                 Outcome::Damaged(_) => at < last_group,
-                Outcome::Torn(_) => at >= last_group,
+                Outcome::Lost(_) => at >= last_group,
+                // No record is lost to a bit in a sector behind them.
+                Outcome::Torn => at >= end && scan.end == end as u64,
                 Outcome::Clean => false,
             };
             assert!(
@@ -129,6 +141,89 @@ fn any_part_of_an_unsynced_group_may_survive() {
         );
         assert!(scan.entries.len() >= 2);
     }
+}
+
+/// Values without zeros, of zeros only, with zeros in the middle and at the end, and one that looks like many records.
+fn values() -> [Vec<u8>; 5] {
+    let with_zeros = |zeros: std::ops::Range<usize>| {
+        Vec::from_iter((0..1600).map(|at| if zeros.contains(&at) { 0 } else { b'v' }))
+    };
+    let headers = [7_u32, 1500, 64, 2].map(u32::to_le_bytes).concat().repeat(100);
+    [with_zeros(0..0), with_zeros(0..1600), with_zeros(200..1400), with_zeros(500..1600), headers]
+}
+
+/// Builds a segment whose last group begins at `start`, and has an entry with this value and `small` others.
+fn build_ending_with(start: usize, value: &[u8], small: u64) -> (Header, Vec<u8>, usize) {
+    let with = |index, value: &[u8]| Entry {
+        body: Body::Command(Bytes::copy_from_slice(value)),
+        ..entry(index)
+    };
+    let filler = vec![1; start - SEGMENT_HEADER - record::RECORD_HEADER];
+    let (header, bytes, starts) = build_with(&[1, 1 + small], 4096, |index| match index {
+        0 => with(index, &filler),
+        1 => with(index, value),
+        _ => entry(index),
+    });
+    assert_eq!(starts[1], start);
+    (header, bytes, starts[2])
+}
+
+#[test]
+fn a_last_group_that_lacks_any_sectors_is_torn() {
+    for value in values() {
+        // Each place of the header in its sector, also across two.
+        for start in (SECTOR..2 * SECTOR).step_by(8) {
+            let (header, bytes, end) = build_ending_with(start, &value, 2);
+            for missing in 1..1_u32 << (end.div_ceil(SECTOR) - 1) {
+                let mut torn = bytes.clone();
+                for sector in (1..8).filter(|sector| missing >> (sector - 1) & 1 == 1) {
+                    torn[start.max(sector * SECTOR)..(sector + 1) * SECTOR].fill(0);
+                }
+                let scan = scan_open(&torn, &header);
+                let valid = usize::try_from(scan.end).unwrap();
+                let is_clean = torn[valid..].iter().all(|byte| *byte == 0);
+                let expected = if is_clean { Outcome::Clean } else { Outcome::Torn };
+                assert_eq!(scan.outcome, expected, "from {start}, without {missing:b}");
+                assert!(valid >= start && torn[..valid] == bytes[..valid]);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_whole_last_record_with_a_bad_byte_is_lost_whatever_zeros_it_holds() {
+    for value in values() {
+        for start in [SECTOR, 2 * SECTOR - 8, 2 * SECTOR - 16] {
+            let (header, bytes, end) = build_ending_with(start, &value, 0);
+            let in_header = (start..start + record::RECORD_HEADER)
+                .flat_map(|at| [1, 2, 4, 8, 16, 32, 64, 128, 0x0b, 0xff].map(|mask| (at, mask)));
+            for (at, mask) in in_header.chain((start..end).step_by(61).map(|at| (at, 0x10))) {
+                let mut damaged = bytes.clone();
+                damaged[at] ^= mask;
+                let outcome = scan_open(&damaged, &header).outcome;
+                assert!(
+                    matches!(outcome, Outcome::Lost(_)),
+                    "{mask} at {at} from {start}: {outcome:?}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn a_sector_of_zeros_before_a_later_group_is_damage() {
+    let (header, mut bytes, _) = build(&[20, 1], 4096);
+    bytes[SECTOR..2 * SECTOR].fill(0);
+    assert!(matches!(scan_open(&bytes, &header).outcome, Outcome::Damaged(_)));
+}
+
+#[test]
+fn a_torn_value_that_looks_like_records_is_torn() {
+    let value = Bytes::from([7_u32, 50_000, 64, 2].map(u32::to_le_bytes).concat().repeat(4096));
+    let large = |index| Entry { body: Body::Command(value.clone()), ..entry(index) };
+    let (header, mut bytes, _) = build_with(&[1], 128 << 10, large);
+    bytes[60 << 10..].fill(0);
+    assert_eq!(scan_open(&bytes, &header).outcome, Outcome::Torn);
 }
 
 #[test]
@@ -202,7 +297,7 @@ async fn drop_through(log: &Log, id: EntryId) {
 
 fn open<D: Disk>(disk: &Arc<D>) -> (Log, Tasks) {
     let recovered = recover(&**disk, SIZES).unwrap();
-    assert_eq!(recovered.lost_tail, None);
+    assert_eq!(recovered.tail, Tail::Clean);
     let log = Log::new(Arc::<D>::clone(disk), SIZES, recovered);
     let tasks = Tasks::default();
     writer::start(&log, &tasks).unwrap();

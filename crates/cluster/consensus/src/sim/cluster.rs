@@ -475,7 +475,7 @@ impl Cluster {
             // Unsynced writes survive until a power loss.
             server.storage.kill();
         } else {
-            server.storage.crash(others_are_whole);
+            server.storage.crash(true);
         }
         if !is_killed && others_are_whole && has_peers && corrupts {
             server.storage.damage_newest_record();

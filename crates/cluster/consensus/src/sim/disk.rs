@@ -14,10 +14,8 @@ use tokio::time::Instant;
 use super::Trace;
 use crate::checkpoint;
 use crate::disk::{Disk, File, Workers};
+use crate::log::record::SECTOR;
 use crate::log::segment;
-
-/// Size of an atomic write.
-const SECTOR: usize = 512;
 
 /// Storage medium that survives crashes. [`Storage::attach`] returns a disk for one run of a server.
 #[derive(Clone, Debug)]
@@ -41,6 +39,10 @@ struct Medium {
     fault: DiskFault,
     /// Crash that follows after this number of further changes.
     crash_point: Option<(u64, Crash)>,
+    /// The size from which the next write to the log is torn.
+    tears_from: Option<usize>,
+    /// Whether a write was torn. No sync ends in this run.
+    has_torn_write: bool,
     sync_delay: RangeInclusive<Duration>,
     /// The bytes per second, and the time at which all writes so far have reached the medium.
     bandwidth: Option<(u32, Instant)>,
@@ -115,6 +117,8 @@ impl Storage {
             changes: Vec::new(),
             fault: DiskFault::None,
             crash_point: None,
+            tears_from: None,
+            has_torn_write: false,
             sync_delay: Duration::ZERO..=Duration::from_millis(3),
             bandwidth: None,
             capacity: None,
@@ -151,6 +155,17 @@ impl Storage {
     /// Whether the crash that [`crash_after`](Self::crash_after) scheduled is still pending.
     pub fn is_crash_pending(&self) -> bool {
         self.medium().crash_point.is_some()
+    }
+
+    /// Tears the next write of at least this many bytes to the log, or none. Syncs then hang until the server crashes.
+    pub fn tear_next_write(&self, bytes_min: Option<usize>) {
+        // Such a write has at least two sectors.
+        self.medium().tears_from = bytes_min.map(|bytes| bytes.max(SECTOR + 1));
+    }
+
+    /// Whether [`tear_next_write`](Self::tear_next_write) has torn a write of this run.
+    pub fn has_torn_write(&self) -> bool {
+        self.medium().has_torn_write
     }
 
     /// Sets or removes a fault.
@@ -385,14 +400,30 @@ impl Medium {
         Err(crashed())
     }
 
+    /// Returns what a write leaves in a file. A torn one lacks a sector, and either all after it or none.
+    fn written(&mut self, file: u64, offset: usize, bytes: &[u8]) -> Vec<u8> {
+        let mut written = bytes.to_vec();
+        let is_log =
+            |(name, it): (&String, &u64)| *it == file && segment::sequence_of(name).is_some();
+        if self.tears_from.is_some_and(|it| bytes.len() >= it) && self.directory.iter().any(is_log)
+        {
+            (self.tears_from, self.has_torn_write) = (None, true);
+            let sector = (offset + self.rng.random_range(0..bytes.len())) / SECTOR * SECTOR;
+            let is_hole = self.rng.random_bool(0.5);
+            let end = if is_hole { bytes.len().min(sector + SECTOR - offset) } else { bytes.len() };
+            written[sector.saturating_sub(offset)..end].fill(0);
+        }
+        written
+    }
+
     fn kill(&mut self) {
         self.run += 1;
         self.fault = DiskFault::None;
+        (self.tears_from, self.has_torn_write) = (None, false);
     }
 
     fn crash(&mut self, may_tear: bool) {
-        self.run += 1;
-        self.fault = DiskFault::None;
+        self.kill();
         // A file system with a journal keeps directory changes in order.
         let kept = self.rng.random_range(0..=self.changes.len());
         for change in self.changes.drain(..).take(kept) {
@@ -576,7 +607,7 @@ impl Disk for SimDisk {
 
     fn is_stalled(&self) -> bool {
         let medium = self.storage.medium();
-        medium.run == self.run && medium.fault == DiskFault::SyncStalls
+        medium.run == self.run && (medium.fault == DiskFault::SyncStalls || medium.has_torn_write)
     }
 
     fn sync_delay(&self) -> Duration {
@@ -642,9 +673,9 @@ impl File for SimFile {
         }
         let position = (offset as u64).to_le_bytes();
         medium.trace.event("write", &[medium.name.as_bytes(), &position, bytes]);
+        let bytes = medium.written(self.file, offset, bytes);
         drop(medium);
         self.with(|content| {
-            let bytes = bytes.to_vec();
             Pending::Write { offset, bytes: bytes.clone() }.apply(&mut content.current);
             content.pending.push(Pending::Write { offset, bytes });
         })

@@ -107,6 +107,22 @@ impl Lab {
         [self.stop(one).await, self.stop(two).await, three]
     }
 
+    /// Returns the disks of three servers that were killed in the same write, after ten others.
+    async fn torn(&self) -> [Storage; 3] {
+        let servers = self.three().await;
+        servers[0].write(1, 10).await;
+        sleep(Duration::from_secs(1)).await;
+        servers.iter().for_each(|it| it.storage.tear_next_write(Some(3000)));
+        let write = servers[0].consensus.propose(Bytes::from(vec![9; 3000]));
+        assert!(timeout(Duration::from_millis(100), write).await.is_err());
+        for server in &servers {
+            assert!(server.storage.has_torn_write());
+            server.storage.kill();
+        }
+        let [one, two, three] = servers;
+        [self.stop(one).await, self.stop(two).await, self.stop(three).await]
+    }
+
     async fn recover(&self, id: NodeId, storage: Storage, voters: &[NodeId]) -> Server {
         let voters = voters.iter().map(|id| peer(*id)).collect();
         Consensus::recover(&config(id), Arc::new(storage.attach()), voters).await.unwrap();
@@ -265,6 +281,65 @@ fn damage_at_a_start_is_repaired_from_the_leader() {
                 assert!(!one.consensus.status().tail_lost);
             });
         }
+    }
+}
+
+#[test]
+fn servers_that_tore_the_same_write_elect_a_leader() {
+    run(async |lab| {
+        let [one, two, three] = lab.torn().await;
+        let servers = [lab.start(1, one).await, lab.start(2, two).await, lab.start(3, three).await];
+        assert!(servers.iter().all(|it| !it.consensus.status().tail_lost));
+        let leader = leader(&servers.each_ref()).await;
+        leader.write(2, 1).await;
+        for server in &servers {
+            server.catches_up_with(leader).await;
+            assert_eq!(server.machine.commands().len(), 14);
+        }
+    });
+}
+
+/// Writes the marker that release 0.6.0 wrote for a torn write, which has ended the second newest segment.
+fn mark_as_lost(disk: &Storage) {
+    let names = disk.segments();
+    let [.., torn, newest] = &names[..] else { panic!("{names:?}") };
+    let offset = u64::from_le_bytes(disk.read(newest).unwrap()[40..48].try_into().unwrap());
+    let cause = format!("{torn} at offset {offset}: the checksum does not match").into_bytes();
+    let length = u32::try_from(cause.len()).unwrap().to_le_bytes();
+    let checksum = crc32fast::hash(&cause).to_le_bytes();
+    disk.write("lost-tail", &[&b"consfil1"[..], &checksum, &length, &cause].concat());
+}
+
+#[test]
+fn a_torn_write_that_an_older_release_took_for_a_loss_costs_no_vote() {
+    run(async |lab| {
+        let [disk, ..] = lab.torn().await;
+        let disk = lab.stop(lab.start(1, disk).await).await;
+        mark_as_lost(&disk);
+        let in_repair = disk.fork();
+        let one = lab.start(1, disk).await;
+        assert!(!one.consensus.status().tail_lost);
+        assert_eq!(lab.stop(one).await.read("lost-tail"), None);
+        in_repair.write("needs-leader", &[]);
+        assert!(lab.start(1, in_repair).await.consensus.status().tail_lost);
+    });
+}
+
+#[test]
+fn a_torn_write_does_not_end_the_wait_for_a_lost_tail() {
+    for is_marker_replaced in [false, true] {
+        run(async |lab| {
+            let [disk, ..] = lab.outage().await;
+            assert!(disk.damage_newest_record());
+            let disk = lab.stop(lab.start(1, disk).await).await;
+            // Only a later sector of the next write has reached the disk.
+            assert!(disk.damage(&disk.segments().pop().unwrap(), 1000, 0xff));
+            let disk = lab.stop(lab.start(1, disk).await).await;
+            if is_marker_replaced {
+                mark_as_lost(&disk);
+            }
+            assert!(lab.start(1, disk).await.consensus.status().tail_lost);
+        });
     }
 }
 
