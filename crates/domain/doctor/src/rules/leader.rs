@@ -42,6 +42,8 @@ pub(super) fn explain(facts: &Agent) -> Finding {
             .remedy("Start the servers, or run `consul doctor` on one of them");
     }
     match voters(facts) {
+        [] if facts.servers.iter().all(has_lost_tail) => no_leader("every known server has lost its state")
+            .remedy("Join them to the servers that have it; if there are none, rebuild the cluster from its backup with `consul setup restore`"),
         [] => bootstrap(facts),
         voters => election(facts, voters),
     }
@@ -69,6 +71,10 @@ pub(super) fn voters(facts: &Agent) -> &[Peer] {
     let members = facts.servers.iter().filter(|it| !it.voters().is_empty());
     let best = members.max_by_key(|it| (it.leads(), it.raft().map(|raft| raft.last_entry)));
     best.map(Server::voters).unwrap_or_default()
+}
+
+fn has_lost_tail(server: &Server) -> bool {
+    server.raft().is_some_and(|raft| raft.tail_lost)
 }
 
 fn no_leader(reason: impl std::fmt::Display) -> Finding {
@@ -129,6 +135,23 @@ pub(super) enum CannotVote<'a> {
     TailLost(&'a str),
 }
 
+impl CannotVote<'_> {
+    /// Returns whether the server runs with its data, and votes again when a leader has sent it the rest.
+    pub(super) fn needs_leader(&self) -> bool {
+        matches!(self, Self::TailLost(_))
+    }
+
+    /// Returns the name of the server if it or its data directory is gone.
+    fn absent(&self) -> Option<&str> {
+        match self {
+            Self::OtherData(name) | Self::RefusesRequests(name) | Self::Unreachable(name) => {
+                Some(name)
+            }
+            Self::DiskFull(_) | Self::DiskHangs(_) | Self::TailLost(_) => None,
+        }
+    }
+}
+
 /// Returns the running server of a voter that can vote, or the reason why it cannot.
 pub(super) fn able_voter<'a>(
     facts: &'a Agent,
@@ -163,18 +186,14 @@ fn election(facts: &Agent, voters: &[Peer]) -> Finding {
     let count =
         format!("{} of {} voters can vote, and the quorum is {quorum}", able.len(), voters.len());
     if able.len() < quorum {
-        let reasons = list(states.iter().filter_map(|it| it.as_ref().err()));
-        let finding = no_leader(format!("{count}: {reasons}"));
+        let unable: Vec<_> = states.iter().filter_map(|it| it.as_ref().err()).collect();
+        let finding = no_leader(format!("{count}: {}", list(&unable)));
         if facts.servers.iter().any(|it| facts.refuses_rpc(it)) {
             return finding.remedy(format!(
                 "{CHECK_RPC}; run `consul doctor` on the running servers, which may have a leader"
             ));
         }
-        return finding.remedy(format!(
-            "Bring back {} of these with the original data, or repair the network; only if they are lost for good, \
-             stop the others, and write raft/peers.json with `consul operator recover`",
-            quorum - able.len()
-        ));
+        return finding.remedy(regain_quorum(facts, voters, &unable, quorum - able.len()));
     }
     let may_reach = |from: &Server, to: &Server| {
         from.peer.id == to.peer.id
@@ -186,5 +205,46 @@ fn election(facts: &Agent, voters: &[Peer]) -> Finding {
     }
     no_leader(format!("{count}, so an election is probably in progress")).remedy(
         "Try again in 10 s; if this lasts, fix the findings below, or raise performance.raft_multiplier",
+    )
+}
+
+/// Says how to get `lacking` more votes. Servers that have lost the tail of their log give none before there is a leader.
+fn regain_quorum(
+    facts: &Agent,
+    voters: &[Peer],
+    unable: &[&CannotVote<'_>],
+    lacking: usize,
+) -> String {
+    let absent: Vec<_> = unable.iter().filter_map(|it| it.absent()).collect();
+    let repairable = unable.iter().filter(|it| !it.needs_leader()).count();
+    if repairable < lacking {
+        return recover(facts, voters, &absent);
+    }
+    let disks = repairable - absent.len();
+    if disks >= lacking {
+        return "Repair the disks as the findings below say".to_owned();
+    }
+    let (needed, names) = (lacking - disks, list(&absent));
+    let servers = if needed < absent.len() { format!("{needed} of {names}") } else { names };
+    let first = if disks > 0 { "Repair the disks, and bring" } else { "Bring" };
+    format!(
+        "{first} back {servers} with the original data, or repair the network; only if they are lost for good, \
+         stop the others, and write raft/peers.json with `consul operator recover`"
+    )
+}
+
+/// Says how to continue from the log that ends last, when too many have lost their tail for any election.
+fn recover(facts: &Agent, voters: &[Peer], absent: &[&str]) -> String {
+    let servers =
+        facts.servers.iter().filter(|it| voters.iter().any(|voter| voter.id == it.peer.id));
+    let logs =
+        servers.filter_map(|it| Some((it.raft()?.last_entry, !has_lost_tail(it), &it.peer.name)));
+    let place = match logs.max() {
+        Some((.., name)) if absent.is_empty() => format!("{name}, whose log ends last"),
+        Some(_) | None => format!("each of them, also on {} if you can", list(absent)),
+    };
+    format!(
+        "Waiting doesn't help, and the writes in those tails may be lost. Stop all servers, and run \
+         `consul operator recover -data-dir=DIR` on {place}; it prints the next steps"
     )
 }

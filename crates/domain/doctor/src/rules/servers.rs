@@ -119,6 +119,11 @@ fn quorum(facts: &Agent) -> Option<Finding> {
                 .remedy("Add a third server, or start the one that has failed")
         });
     }
+    let remedy = if unable.iter().all(leader::CannotVote::needs_leader) {
+        "Keep the leader running until these have caught up"
+    } else {
+        "Bring these back with their original data, or repair the network"
+    };
     let (total, able, reasons) = (voters.len(), voters.len() - unable.len(), list(unable));
     Some(match able.checked_sub(total / 2 + 1) {
         Some(spare) => Warning
@@ -131,7 +136,7 @@ fn quorum(facts: &Agent) -> Option<Finding> {
                     "{leader} still leads, but only {able} of {total} voters can vote: {reasons}"
                 ),
             )
-            .remedy("Bring these back with their original data, or repair the network"),
+            .remedy(remedy),
     })
 }
 

@@ -350,10 +350,16 @@ fn reasons_for_a_missing_leader() {
         &without_leader(),
         &[
             (|_| (), "2 of 3 voters can vote, and the quorum is 2, so an election"),
-            (|it| stop(it, 1), "s0 does not respond, s1 does not respond. Bring back 1 "),
+            (
+                |it| stop(it, 1),
+                "s0 does not respond, s1 does not respond. Bring back 1 of s0, s1 with",
+            ),
             (|it| refuse_rpc(it, 1), "s1 runs, but accepts no requests. Compare the TLS"),
-            (|it| raft(it, 1).stalled_ms = 3_000, "the disk of s1 hangs"),
-            (|it| raft(it, 1).tail_lost = true, "s1 has lost the tail"),
+            (|it| raft(it, 1).stalled_ms = 3_000, "the disk of s1 hangs. Repair the disks as"),
+            (
+                |it| raft(it, 1).tail_lost = true,
+                "s1 has lost the tail of its log. Bring back s0 with",
+            ),
             (|it| it.servers[1].peer.id = 9, "s1 came back with another data directory"),
             (|it| (1..3).for_each(|n| close_port(it, n)), "none can connect to a quorum"),
             (|it| (1..3).for_each(|n| stop(it, n)), "no server responds"),
@@ -362,6 +368,29 @@ fn reasons_for_a_missing_leader() {
             // The leader works, but accepts no new connections.
             (|it| raft(it, 1).follows = Some("s0".into()), "WARNING   server: s0"),
             (|it| it.catalog = Ok(Catalog::default()), "WARNING   server: s0"),
+        ],
+    );
+}
+
+#[test]
+fn a_majority_with_lost_tails_needs_a_recovery_and_no_data() {
+    let mut facts = Agent { catalog: Err("no leader".into()), ..healthy() };
+    facts.servers[0].membership.as_mut().unwrap().is_leader = false;
+    (1..3).for_each(|server| raft(&mut facts, server).tail_lost = true);
+    assert!(!diagnose_agent(&facts)[0].remedy.contains("original data"));
+    assert_first(
+        &facts,
+        &[
+            (|_| (), "run `consul operator recover -data-dir=DIR` on s0, whose log ends last"),
+            (|it| raft(it, 1).last_entry = (3, 5), "on s1, whose log ends last"),
+            (|it| stop(it, 0), "-data-dir=DIR` on each of them, also on s0 if you can"),
+            (
+                |it| {
+                    raft(it, 0).tail_lost = true;
+                    it.servers.iter_mut().for_each(|it| it.membership = Ok(Membership::default()));
+                },
+                "`consul setup restore`",
+            ),
         ],
     );
 }
