@@ -28,9 +28,10 @@ use object_store::azure::{
     AzureAccessKey, AzureAuthorizer, AzureConfigKey, AzureCredential, MicrosoftAzureBuilder,
 };
 
+use crate::bucket::no_retries;
 use crate::errors::credentials_error;
 use crate::parameters::Parameter;
-use crate::{Bucket, EnvLookup, Parameters, StoreError, Timeouts, http, retry_config};
+use crate::{Bucket, EnvLookup, Parameters, StoreError, Timeouts, http};
 
 pub(crate) const PARAMETERS: &[Parameter] = &[
     Parameter {
@@ -200,7 +201,7 @@ impl Azure {
         };
         let mut builder = MicrosoftAzureBuilder::new()
             .with_client_options(http::options(&endpoint))
-            .with_retry(retry_config(timeouts))
+            .with_retry(no_retries())
             .with_account(&self.account_name)
             .with_container_name(&self.container_name)
             .with_authority_host(authority.trim_end_matches('/'))

@@ -1,36 +1,38 @@
 //! A store in a bucket of any cloud.
 
+mod download;
 mod listing;
 mod parts;
+mod retry;
 
 use std::collections::BTreeSet;
-use std::io;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
-use futures::stream::{self, StreamExt, TryStreamExt};
 use locks::Mutex;
 use object_store::list::PaginatedListStore;
+use object_store::multipart::MultipartStore;
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt};
-use tokio::time::{sleep, timeout};
 
+use self::download::Download;
 use self::listing::Order;
 pub use self::parts::check_upload_size;
 use self::parts::{MultipartUploader, Target};
-use crate::errors::{is_batch_server_error, is_immutable, is_unauthenticated, store_error};
+use self::retry::Retries;
+pub(crate) use self::retry::no_retries;
+use crate::errors::is_immutable;
 use crate::{Content, Entry, KeyKind, Query, Storage, StoreError, Timeouts, Upload};
 
 /// The folder of the objects that test the right to write. Each has a new name, since an immutable bucket may replace none.
 const TESTS: &str = "access-tests";
 
 /// The library's client of a cloud.
-pub trait Service: ObjectStore + PaginatedListStore {}
+pub trait Service: ObjectStore + PaginatedListStore + MultipartStore {}
 
-impl<T: ObjectStore + PaginatedListStore> Service for T {}
+impl<T: ObjectStore + PaginatedListStore + MultipartStore> Service for T {}
 
 /// Keeps objects under a prefix.
 #[derive(Debug)]
@@ -40,7 +42,7 @@ pub struct Bucket {
     root: String,
     /// The cloud and the bucket, for users.
     description: String,
-    timeouts: Timeouts,
+    retries: Arc<Retries>,
     order: Mutex<Order>,
     /// The keys that the last listing has found in the [twin folder](Self::twin).
     twins: Mutex<Option<BTreeSet<String>>>,
@@ -60,7 +62,8 @@ impl Bucket {
         let prefix = path(prefix.trim_matches('/'))?;
         let root = if prefix.as_ref().is_empty() { String::new() } else { format!("{prefix}/") };
         let (order, twins) = (Mutex::new(Order::Unknown), Mutex::new(None));
-        Ok(Self { store, root, description, timeouts, order, twins })
+        let retries = Arc::new(Retries::new(timeouts));
+        Ok(Self { store, root, description, retries, order, twins })
     }
 
     fn path(&self, key: &str) -> Result<Path, StoreError> {
@@ -80,43 +83,27 @@ impl Bucket {
 
     async fn open(&self, path: Path) -> Result<Content, StoreError> {
         let what = self.action(&format!("read {path}"));
-        let longest = self.timeouts.request;
-        let got = request_with_reauth(&what, longest, || self.store.get(&path)).await?;
-        let size = got.meta.size;
-        let state = Some((got.into_stream(), 0));
-        Ok(stream::unfold(state, move |state| {
-            let what = what.clone();
-            async move {
-                let (mut pieces, read) = state?;
-                match with_time_limit(&what, longest, pieces.try_next()).await {
-                    Ok(Some(piece)) => {
-                        let read = read + piece.len() as u64;
-                        Some((Ok(piece), Some((pieces, read))))
-                    }
-                    Ok(None) if read == size => None,
-                    Ok(None) => {
-                        let reason =
-                            format!("{what}: the store announced {size} bytes and sent {read}");
-                        Some((Err(io::Error::other(reason)), None))
-                    }
-                    Err(reason) => Some((Err(io::Error::other(reason)), None)),
-                }
-            }
-        })
-        .fuse()
-        .boxed())
+        Download::start(Arc::clone(&self.store), Arc::clone(&self.retries), path, what).await
+    }
+
+    /// Sends a small request, and repeats it after transient errors.
+    async fn send<T, F>(&self, what: &str, request: impl FnMut() -> F) -> Result<T, StoreError>
+    where
+        F: Future<Output = object_store::Result<T>>,
+    {
+        self.retries.send(what, self.retries.timeouts.request, request).await
     }
 
     async fn write(&self, path: &Path, content: Bytes, what: &str) -> Result<(), StoreError> {
         let put = || self.store.put(path, content.clone().into());
-        let written = request_with_reauth(what, self.timeouts.request, put).await.map(drop);
+        let written = self.send(what, put).await.map(drop);
         // An immutable bucket refuses the retry of a request whose response was lost.
         if written.as_ref().is_err_and(is_immutable) {
-            let is_there = async {
+            let is_there = || async {
                 let got = self.store.get(path).await?;
                 Ok(got.meta.size == content.len() as u64 && got.bytes().await? == content)
             };
-            if with_time_limit(what, self.timeouts.request, is_there).await.unwrap_or(false) {
+            if self.send(what, is_there).await.unwrap_or(false) {
                 return Ok(());
             }
         }
@@ -135,7 +122,7 @@ impl Bucket {
             })
         };
         let what = self.action(&format!("remove {path}"));
-        match request_with_reauth(&what, self.timeouts.request, request).await {
+        match self.send(&what, request).await {
             Err(StoreError::NotFound(_)) => Ok(()),
             removed => removed,
         }
@@ -184,8 +171,9 @@ impl Storage for Bucket {
         Box::pin(async move {
             let key = self.path(&key)?;
             let action = self.action(&format!("write {key}"));
-            let target = Target { store: Arc::clone(&self.store), key, kind, action };
-            Ok(Box::new(MultipartUploader::new(target, self.timeouts)) as Box<dyn Upload>)
+            let (store, retries) = (Arc::clone(&self.store), Arc::clone(&self.retries));
+            let target = Target { store, retries, key, kind, action };
+            Ok(Box::new(MultipartUploader::new(target)) as Box<dyn Upload>)
         })
     }
 
@@ -212,49 +200,3 @@ impl Storage for Bucket {
         })
     }
 }
-
-/// Sends a request with a time limit that includes retries.
-async fn with_time_limit<T>(
-    what: &str,
-    time_limit: Duration,
-    request: impl Future<Output = object_store::Result<T>>,
-) -> Result<T, StoreError> {
-    match timeout(time_limit, request).await {
-        Ok(Ok(done)) => Ok(done),
-        Ok(Err(reason)) => Err(store_error(what.to_owned(), reason)),
-        Err(_) => Err(StoreError::failed(what, TimedOut(time_limit))),
-    }
-}
-
-/// Like [`with_time_limit`], and sends the request again if the store reports that the credentials have expired, or a
-/// server error inside a batch.
-///
-/// The library retries neither.
-async fn request_with_reauth<T, F>(
-    what: &str,
-    time_limit: Duration,
-    mut request: impl FnMut() -> F,
-) -> Result<T, StoreError>
-where
-    F: Future<Output = object_store::Result<T>>,
-{
-    let tries = async {
-        for pause in REAUTH_DELAYS {
-            match request().await {
-                Err(reason) if is_unauthenticated(&reason) || is_batch_server_error(&reason) => {
-                    sleep(pause).await
-                }
-                done => return done,
-            }
-        }
-        request().await
-    };
-    with_time_limit(what, time_limit, tries).await
-}
-
-/// The delays before a request is signed again.
-const REAUTH_DELAYS: [Duration; 2] = [Duration::from_millis(200), Duration::from_secs(2)];
-
-#[derive(Debug, thiserror::Error)]
-#[error("the store didn't finish within {0:?}")]
-struct TimedOut(Duration);

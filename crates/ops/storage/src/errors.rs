@@ -5,6 +5,9 @@
 
 use std::error::Error;
 use std::path::Path;
+use std::time::Duration;
+
+use object_store::client::{HttpError, HttpErrorKind};
 
 use crate::StoreError;
 
@@ -13,13 +16,8 @@ const TEXT_MAX: usize = 300;
 
 /// Converts an error of the `object_store` library.
 pub(super) fn store_error(what: String, why: object_store::Error) -> StoreError {
-    let mut below: Option<&(dyn Error + 'static)> = Some(&why);
-    while let Some(inner) = below {
-        if let Some(UserMessage(why)) = inner.downcast_ref() {
-            let why = why.clone();
-            return StoreError::Failed { what, why };
-        }
-        below = inner.source();
+    if let Some(UserMessage(why)) = find(&why) {
+        return StoreError::Failed { what, why: why.clone() };
     }
     let text = without_retries(error_chain(&why));
     let (description, is_advice) = explain(&text);
@@ -40,6 +38,12 @@ pub(super) fn store_error(what: String, why: object_store::Error) -> StoreError 
     }
 }
 
+/// Returns the error of this type among the causes of another.
+fn find<T: Error + 'static>(error: &object_store::Error) -> Option<&T> {
+    let first: &(dyn Error + 'static) = error;
+    std::iter::successors(Some(first), |&it| it.source()).find_map(|it| it.downcast_ref())
+}
+
 /// An error that already is a message for users.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
@@ -58,17 +62,78 @@ pub(super) fn credentials_message(reason: &cloud::Error) -> UserMessage {
     })
 }
 
-/// Returns whether the store rejected the credentials, which may have expired.
-pub(super) fn is_unauthenticated(why: &object_store::Error) -> bool {
-    matches!(why, object_store::Error::Unauthenticated { .. })
-        || error_chain(why).contains("status code: 401")
+/// An attempt has exceeded its time limit.
+#[derive(Debug, thiserror::Error)]
+#[error("the store didn't finish within {0:?}")]
+pub(super) struct TimedOut(pub(super) Duration);
+
+impl From<TimedOut> for object_store::Error {
+    fn from(reason: TimedOut) -> Self {
+        transport_error(HttpErrorKind::Timeout, &reason)
+    }
 }
 
-/// Returns whether a deletion got a 5xx status inside an Azure batch. The batch itself gets 202, so the library doesn't
-/// retry it, and its error type is private.
-pub(super) fn is_batch_server_error(why: &object_store::Error) -> bool {
-    let text = error_chain(why);
-    text.contains("Bulk delete request failed") && text.contains("(code: 5")
+/// A response has ended without an error, but not with its object.
+#[derive(Debug, thiserror::Error)]
+#[error("the store announced {announced} bytes and sent {sent}")]
+pub(super) struct EndedEarly {
+    pub(super) announced: u64,
+    pub(super) sent: u64,
+}
+
+impl From<EndedEarly> for object_store::Error {
+    fn from(reason: EndedEarly) -> Self {
+        let is_short = reason.sent < reason.announced;
+        let kind = if is_short { HttpErrorKind::Interrupted } else { HttpErrorKind::Decode };
+        transport_error(kind, &reason)
+    }
+}
+
+fn transport_error(kind: HttpErrorKind, reason: &dyn Error) -> object_store::Error {
+    let source = Box::new(HttpError::new(kind, UserMessage(reason.to_string())));
+    object_store::Error::Generic { store: "bucket", source }
+}
+
+/// Why a request has failed, as far as that decides whether it is repeated.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Cause {
+    /// The store is overloaded or has an internal error, or the connection has broken.
+    Busy,
+    /// A timeout has passed.
+    Silent,
+    /// No connection was made.
+    Unreachable,
+    /// The store has rejected the credentials, which may have expired since the request was signed.
+    Unauthenticated,
+    /// Another attempt would end the same way.
+    Lasting,
+}
+
+/// Classifies an error. The transient statuses are those that the library would retry, without the three that say that
+/// the store lacks a feature or room.
+pub(super) fn cause(error: &object_store::Error) -> Cause {
+    if let Some(transport) = find::<HttpError>(error) {
+        return match transport.kind() {
+            HttpErrorKind::Timeout => Cause::Silent,
+            HttpErrorKind::Connect => Cause::Unreachable,
+            HttpErrorKind::Request | HttpErrorKind::Interrupted => Cause::Busy,
+            _ => Cause::Lasting,
+        };
+    }
+    let text = error_chain(error);
+    // A deletion inside an Azure batch has a status of its own.
+    let in_batch = || text.split_once("Bulk delete request failed")?.1.split_once("(code: ");
+    let status = text.split_once("non-2xx status code: ").or_else(in_batch);
+    match status.and_then(|(_, rest)| rest.get(..3)?.parse::<u16>().ok()) {
+        Some(401) => Cause::Unauthenticated,
+        Some(status @ (408 | 429 | 500..)) if !matches!(status, 501 | 505 | 507) => Cause::Busy,
+        _ => Cause::Lasting,
+    }
+}
+
+/// Returns whether the store has answered the request for a range with the whole object.
+pub(super) fn ignores_range(error: &object_store::Error) -> bool {
+    error_chain(error).contains("non-partial response when range requested")
 }
 
 /// Returns whether the store refused to replace or remove an object under a retention policy or a hold.

@@ -7,8 +7,7 @@
 //! - **Limits:** [multipart uploads] are compatible with those of S3, and need no total size in advance. An upload has at most
 //!   9,999 parts, each but the last of 8 to 128 MiB. The parts of an unfinished upload are billed until it is aborted or a
 //!   lifecycle rule removes them.
-//! - **Retries:** the statuses 408, 429 and 5xx are transient. Writing an object or a part and completing an upload are also
-//!   repeated after a timeout; starting an upload is not.
+//! - **Retries:** the statuses 408, 429 and 5xx are transient. [`Bucket`] repeats requests after them.
 //! - **Errors:** 404 means a missing object, unless the XML body has the code `NoSuchBucket` or `NoSuchUpload`.
 //! - **Paging:** names are in lexicographic order, and `start-after` is exclusive. Only an empty or missing
 //!   `NextContinuationToken` ends a listing; an empty page doesn't.
@@ -25,9 +24,10 @@ use futures::future::BoxFuture;
 use object_store::gcp::{GcpCredential, GoogleCloudStorageBuilder, GoogleConfigKey};
 use object_store::{CredentialProvider, StaticCredentialProvider};
 
+use crate::bucket::no_retries;
 use crate::errors::credentials_error;
 use crate::parameters::Parameter;
-use crate::{Bucket, EnvLookup, Parameters, StoreError, Timeouts, http, retry_config};
+use crate::{Bucket, EnvLookup, Parameters, StoreError, Timeouts, http};
 
 const CREDENTIALS_FILE: &str = "GOOGLE_APPLICATION_CREDENTIALS";
 
@@ -99,7 +99,7 @@ impl Gcs {
         let mut builder = GoogleCloudStorageBuilder::new()
             .with_http_connector(http::Connector { timeouts, ca_bundle: None, adapter })
             .with_client_options(http::options(endpoint))
-            .with_retry(retry_config(timeouts))
+            .with_retry(no_retries())
             .with_bucket_name(&self.bucket);
         if !endpoint.is_empty() {
             builder = builder.with_base_url(endpoint);

@@ -34,6 +34,19 @@ const CHUNK_SIZE: usize = 64 << 10;
 /// The maximum size of a response that isn't an object: a page of a listing, an error, a token.
 const RESPONSE_SIZE_MAX: usize = 8 << 20;
 
+tokio::task_local! {
+    /// Replaces [`Timeouts::response`] during one attempt. Not all calls of the library can pass a value to their request.
+    static PATIENCE: Duration;
+}
+
+/// Runs a call of the library, during whose small requests the store may be silent for so long.
+pub(super) fn with_patience<F: Future>(
+    patience: Duration,
+    call: F,
+) -> impl Future<Output = F::Output> {
+    PATIENCE.scope(patience, call)
+}
+
 /// Completes a request of the library.
 pub(super) type Adapter = dyn Fn(&mut HttpRequest) -> Result<(), HttpError> + Send + Sync;
 
@@ -141,10 +154,11 @@ impl IdleTimeoutClient {
         });
         let answer = self.client.execute(request);
         let is_small = length <= CHUNK_SIZE && silence == timeouts.idle;
-        let patience = if is_small { timeouts.response.min(silence) } else { silence };
+        let patience = PATIENCE.try_with(|it| *it).unwrap_or(timeouts.response);
+        let silence = if is_small { patience.min(silence) } else { silence };
         // A small body is taken at once, which is no sign of life.
         let chunks_sent = if is_small { Arc::default() } else { chunks_sent };
-        let answer = with_idle_timeout(answer, &chunks_sent, patience)
+        let answer = with_idle_timeout(answer, &chunks_sent, silence)
             .await
             .map_err(|silent| HttpError::new(HttpErrorKind::Timeout, silent))?
             .map_err(http_error)?;
@@ -157,8 +171,7 @@ impl IdleTimeoutClient {
         };
         let mut body = HttpResponseBody::new(body);
         if is_listing && parts.status.is_success() {
-            let page = pages::checked(&body.bytes().await?);
-            body = page.map_err(|why| HttpError::new(HttpErrorKind::Decode, why))?.into();
+            body = pages::checked(&body.bytes().await?)?.into();
         }
         Ok(HttpResponse::from_parts(parts, body))
     }
@@ -297,7 +310,6 @@ fn http_error(reason: reqwest::Error) -> HttpError {
     } else if reason.is_connect() {
         HttpErrorKind::Connect
     } else {
-        // The library retries idempotent requests after this.
         HttpErrorKind::Interrupted
     };
     HttpError::new(kind, ErrorChain(reason.without_url()))

@@ -138,6 +138,22 @@ pub enum StoreError {
         /// Where the file system that now has the directory is mounted.
         mount: Option<std::path::PathBuf>,
     },
+    /// The store was busy, silent or out of reach for as long as the request was repeated.
+    #[error("{what}: {why}")]
+    Unavailable {
+        /// The operation that failed.
+        what: String,
+        /// The last message of the store or the network.
+        why: String,
+    },
+    /// An object is larger than any valid one of its kind.
+    #[error("{what}: it is too large, and the maximum is {max} bytes")]
+    TooLarge {
+        /// The operation that failed.
+        what: String,
+        /// The limit in bytes.
+        max: usize,
+    },
     /// Any other error.
     #[error("{what}: {why}")]
     Failed {
@@ -157,6 +173,11 @@ impl StoreError {
         Self::Failed { what: what.to_string(), why: why.to_string() }
     }
 
+    /// Converts an error of a [`Content`]. `key` names the object, unless the error does.
+    pub fn of_content(key: impl fmt::Display, error: io::Error) -> Self {
+        error.downcast().unwrap_or_else(|why| Self::failed(format_args!("cannot read {key}"), why))
+    }
+
     fn settings(reason: impl fmt::Display) -> Self {
         Self::Settings(reason.to_string())
     }
@@ -167,15 +188,13 @@ impl StoreError {
 pub struct Timeouts {
     /// How long a connection may be idle, neither accepting nor sending bytes, while a request is in progress. Default: 60 s.
     pub idle: Duration,
-    /// How long the response to a small request may take to begin; at most `idle`. Default: 60 s.
+    /// How long the store may be silent during a small request. It doubles after each timeout, up to `idle`. Default: 10 s.
     pub response: Duration,
-    /// The maximum number of retries after transient errors. Default: 5.
-    pub retries: usize,
-    /// The time after which no further retry is started. Default: 60 s.
+    /// For how long after its first failure a request is repeated. Default: 60 s.
     pub retry_period: Duration,
-    /// The timeout of a small request, including retries. Default: 3 min.
+    /// The timeout of one attempt at a small request. Default: 3 min.
     pub request: Duration,
-    /// The timeout for uploading one part, including retries, and for completing the upload. Default: 15 min.
+    /// The timeout of one attempt to upload a part, or to complete the upload. Default: 15 min.
     pub part: Duration,
     /// How long a call to a directory's file system may take. Default: 15 min.
     pub file: Duration,
@@ -185,8 +204,7 @@ impl Default for Timeouts {
     fn default() -> Self {
         Self {
             idle: Duration::from_secs(60),
-            response: Duration::from_secs(60),
-            retries: 5,
+            response: Duration::from_secs(10),
             retry_period: Duration::from_secs(60),
             request: Duration::from_secs(180),
             part: Duration::from_secs(900),
@@ -198,16 +216,8 @@ impl Default for Timeouts {
 impl Timeouts {
     /// Returns those of a process that keeps running and tries again by itself, for which a call that hangs ends early.
     pub fn lasting() -> Self {
-        let patience = Duration::from_secs(30);
-        Self { response: patience, file: patience, ..Self::default() }
-    }
-}
-
-fn retry_config(timeouts: Timeouts) -> object_store::RetryConfig {
-    object_store::RetryConfig {
-        max_retries: timeouts.retries,
-        retry_timeout: timeouts.retry_period,
-        ..object_store::RetryConfig::default()
+        let (retry_period, file) = (Duration::from_secs(8), Duration::from_secs(30));
+        Self { retry_period, file, ..Self::default() }
     }
 }
 

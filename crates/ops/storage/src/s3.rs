@@ -9,9 +9,10 @@ use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 
 use self::service::S3Connector;
 use self::signer::Signer;
+use crate::bucket::no_retries;
 use crate::http::{self, parse_endpoint};
 use crate::parameters::Parameter;
-use crate::{Bucket, EnvLookup, Parameters, StoreError, Timeouts, retry_config};
+use crate::{Bucket, EnvLookup, Parameters, StoreError, Timeouts};
 
 mod credentials;
 mod service;
@@ -166,7 +167,7 @@ impl S3 {
         let credentials = Provider::new(credentials::credential_source(&it, &environment)?, sts);
         let mut builder = AmazonS3Builder::new()
             .with_client_options(http::options(&address.endpoint))
-            .with_retry(retry_config(timeouts))
+            .with_retry(no_retries())
             .with_region(&address.region)
             .with_bucket_name(&it.bucket)
             .with_endpoint(&address.endpoint)

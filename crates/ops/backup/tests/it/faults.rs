@@ -8,7 +8,7 @@ use backup::stores::{Store, StoreSettings, Timeouts, open_with};
 use futures::TryStreamExt;
 use http::StatusCode;
 
-use crate::server::{Fault, S3Server, SeenRequest, refusal, short_timeouts, timeouts};
+use crate::server::{Fault, S3Server, SeenRequest, impatient, refusal, short_timeouts, timeouts};
 use crate::suite::{PART, content, ids, named, read, write};
 
 fn open(server: &S3Server, timeouts: Timeouts) -> Box<dyn Store> {
@@ -41,14 +41,14 @@ fn part(number: usize) -> impl Fn(&SeenRequest) -> bool {
 #[tokio::test]
 async fn part_2_of_3_fails_and_nothing_is_left() {
     let server = S3Server::start().await;
-    let store = open(&server, timeouts());
+    let store = open(&server, impatient());
     server.server.fault(first(usize::MAX, refusal(500, "InternalError", "Ask later."), part(2)));
     let reason = write(&*store, named(1), &content(2 * PART + 5)).await.unwrap_err();
     let text = reason.to_string();
     assert!(text.starts_with("cannot write dc1/consul/consul-1.snap ("), "{text}");
     assert!(text.contains("InternalError: Ask later."), "{text}");
     // The part is retried, then the upload is aborted, and nothing remains.
-    assert_eq!(server.server.count("PUT", "partNumber=2"), 4);
+    assert_eq!(server.server.count("PUT", "partNumber=2"), 2);
     assert_eq!(server.server.count("DELETE", "uploadId"), 1);
     assert_eq!(server.server.count("POST", "uploadId"), 0);
     assert_eq!(server.files(), (Vec::new(), Vec::new()));
@@ -115,7 +115,7 @@ async fn a_lost_response_does_not_lose_the_snapshot() {
     server.server.fault(first(usize::MAX, refusal(500, "InternalError", "No."), |seen| {
         seen.is("POST", "uploadId")
     }));
-    write(&*store, named(3), &whole).await.unwrap_err();
+    write(&*open(&server, impatient()), named(3), &whole).await.unwrap_err();
     assert_eq!(ids(&*store).await, [1, 2]);
 }
 
@@ -133,9 +133,60 @@ async fn an_interrupted_download_is_resumed() {
         .collect();
     assert_eq!(ranges.len(), 3);
     assert!(ranges[0].is_none() && ranges[1..].iter().all(Option::is_some), "{ranges:?}");
-    // The number of retries is limited, and a truncated snapshot is an error.
+    // The time for retries is limited, and a truncated snapshot is an error.
     server.server.fault(first(usize::MAX, Fault::Cut(10), |seen| seen.is("GET", "")));
-    assert!(read(&*store, named(1)).await.is_err());
+    assert!(read(&*open(&server, impatient()), named(1)).await.is_err());
+}
+
+#[tokio::test]
+async fn a_download_is_resumed_without_ranges_but_never_from_another_object() {
+    let server = S3Server::start().await;
+    let (store, whole) = (open(&server, timeouts()), content(3 << 20));
+    write(&*store, named(1), &whole).await.unwrap();
+    let cut = || first(1, Fault::Cut(1 << 20), |seen| seen.is("GET", ""));
+    let has_range = |seen: &SeenRequest| seen.header("range").is_some();
+    let (mut once, ignored) = (cut(), Fault::Answer(StatusCode::OK, "all of it".to_owned()));
+    let mut rest = first(1, ignored, has_range);
+    server.server.fault(move |seen| once(seen).or_else(|| rest(seen)));
+    assert!(read(&*store, named(1)).await.unwrap() == whole);
+    assert_eq!(server.server.count("GET", ""), 3);
+    let (mut once, mut rest) =
+        (cut(), first(1, Fault::WrongHeader("etag", "other".into()), has_range));
+    server.server.fault(move |seen| once(seen).or_else(|| rest(seen)));
+    let error = read(&*store, named(1)).await.unwrap_err().to_string();
+    assert!(error.contains("it was replaced during the download"), "{error}");
+}
+
+#[tokio::test]
+async fn each_kind_of_request_is_repeated_after_silence_and_after_refusals() {
+    let kinds = [
+        ("POST", "uploads"),
+        ("PUT", "partNumber=2"),
+        ("PUT", ""),
+        ("HEAD", ""),
+        ("GET", "list-type"),
+        ("GET", ""),
+        ("DELETE", ""),
+    ];
+    let server = S3Server::start().await;
+    let store =
+        open(&server, Timeouts { response: std::time::Duration::from_millis(300), ..timeouts() });
+    let whole = content(PART + 1);
+    for (fault, times) in [(Fault::Hang, 1), (refusal(503, "SlowDown", "Less."), 2)] {
+        let rule = |(method, query): (&'static str, &'static str)| {
+            first(times, fault.clone(), move |seen| {
+                seen.is(method, query) && seen.query.is_empty() == query.is_empty()
+            })
+        };
+        let mut rules = kinds.map(rule);
+        server.server.fault(move |seen| rules.iter_mut().find_map(|rule| rule(seen)));
+        write(&*store, named(1), &whole).await.unwrap();
+        store.write_note(named(1), "{}".into()).await.unwrap();
+        assert_eq!(ids(&*store).await, [1]);
+        assert!(read(&*store, named(1)).await.unwrap() == whole);
+        store.remove(named(1)).await.unwrap();
+        assert_eq!(server.keys(), [""; 0]);
+    }
 }
 
 #[tokio::test]
@@ -223,7 +274,7 @@ async fn a_listing_resumes_at_the_failed_page() {
     assert_eq!(ids(&*store).await, all);
     assert_eq!(server.server.count("GET", "list-type"), 4);
 
-    // The last page is rejected and then cut off, more often than a single request is retried.
+    // The last page is rejected and then cut off.
     let pages = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&pages);
     let is_last = |seen: &SeenRequest| seen.is("GET", "continuation-token=3");
@@ -238,13 +289,13 @@ async fn a_listing_resumes_at_the_failed_page() {
 
     // A page that always fails ends the listing.
     server.server.fault(first(usize::MAX, Fault::Cut(5_000), is_last));
-    store.list().await.unwrap_err();
+    open(&server, impatient()).list().await.unwrap_err();
 }
 
 #[tokio::test]
 async fn store_errors_include_a_remedy() {
     let server = S3Server::start().await;
-    let store = open(&server, timeouts());
+    let store = open(&server, impatient());
     for (fault, expected) in [
         (
             refusal(403, "RequestTimeTooSkewed", "The difference is too large."),

@@ -365,14 +365,20 @@ impl S3Server {
     }
 }
 
-/// Timeouts for a busy machine, with quick retries.
+/// Timeouts for a busy machine, which outlast each fault that ends.
 pub(crate) fn timeouts() -> Timeouts {
-    Timeouts { idle: Duration::from_secs(30), retries: 3, ..Timeouts::default() }
+    let idle = Duration::from_secs(30);
+    Timeouts { idle, response: idle, ..Timeouts::default() }
+}
+
+/// Timeouts for faults that never end: a request is repeated once.
+pub(crate) fn impatient() -> Timeouts {
+    Timeouts { retry_period: Duration::from_millis(1), ..timeouts() }
 }
 
 /// Short timeouts, for stores that never respond.
 pub(crate) fn short_timeouts() -> Timeouts {
-    Timeouts { idle: Duration::from_millis(500), retries: 0, ..Timeouts::default() }
+    Timeouts { idle: Duration::from_millis(500), retry_period: Duration::ZERO, ..timeouts() }
 }
 
 pub(crate) fn open(destination: &StoreSettings) -> Result<Box<dyn Store>, StoreError> {

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use backup::stores::{S3, StoreSettings, Timeouts, open_with};
+use backup::stores::{S3, StoreSettings};
 use http::StatusCode;
 use tokio::sync::Notify;
 
-use crate::server::{Fault, S3Server, SeenRequest, open, refusal, timeouts};
+use crate::server::{Fault, S3Server, SeenRequest, open, refusal};
 use crate::suite::{PART, content, ids, named, read, write};
 
 fn is_upload(seen: &SeenRequest) -> bool {
@@ -79,18 +79,6 @@ async fn multipart_completion_may_take_ten_minutes() {
     assert_eq!(server.server.count("POST", "uploadId"), 1);
     assert_eq!(server.server.count("DELETE", "uploadId"), 0);
     assert!(read(&*store, named(1)).await.unwrap() == whole);
-}
-
-#[tokio::test]
-async fn a_part_is_sent_again_however_long_it_took() {
-    let server = S3Server::start().await;
-    // The retry period ends before the first attempt fails.
-    let timeouts = Timeouts { retry_period: Duration::ZERO, ..timeouts() };
-    let store = open_with(&StoreSettings::S3(server.settings()), &|_| None, timeouts).unwrap();
-    let refused = refusal(500, "InternalError", "Once.");
-    server.server.fault(once(refused, |seen| seen.is("PUT", "partNumber=2")));
-    write(&*store, named(1), &content(PART + 1)).await.unwrap();
-    assert_eq!(server.server.count("PUT", "partNumber=2"), 2);
 }
 
 #[tokio::test]

@@ -4,20 +4,15 @@
 //! the order of encrypted names, and `start-after` then skips at random. So it is sent only to a service that has shown its order.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::error::Error;
 use std::time::Duration;
 
-use object_store::client::{HttpError, HttpErrorKind};
 use object_store::list::{PaginatedListOptions, PaginatedListResult};
 use object_store::path::Path;
 use tokio::time::timeout;
 
-use super::{Bucket, TimedOut};
-use crate::errors::{is_unauthenticated, store_error};
+use super::Bucket;
+use crate::errors::TimedOut;
 use crate::{Entry, Query, StoreError};
-
-/// How often a page is requested again, in addition to the retries of each request.
-const PAGE_RETRIES_MAX: u32 = 3;
 
 /// The timeout of a complete listing, in case the store's pages never end.
 const LIST_TIMEOUT: Duration = Duration::from_secs(900);
@@ -75,6 +70,7 @@ impl Bucket {
         what: &str,
     ) -> Result<BTreeMap<String, Entry>, StoreError> {
         let prefix = format!("{root}{}", query.folder);
+        let prefix = Some(prefix.as_str()).filter(|it| !it.is_empty());
         let delimiter = query.folder.is_empty().then_some("/".into());
         let mut options = PaginatedListOptions { delimiter, ..Default::default() };
         let (mut found, mut count) = (BTreeMap::new(), 0);
@@ -87,8 +83,8 @@ impl Bucket {
                 options.offset = skips.then(|| format!("{root}{}", query.after));
                 (options.page_token, last, seen) = (None, String::new(), 0);
             }
-            let PaginatedListResult { result, page_token } =
-                self.page(&prefix, &options, what).await?;
+            let page = || self.store.list_paginated(prefix, options.clone());
+            let PaginatedListResult { result, page_token } = self.send(what, page).await?;
             count += result.objects.len() + result.common_prefixes.len();
             if count > OBJECTS_MAX {
                 return Err(StoreError::Settings(format!(
@@ -127,40 +123,4 @@ impl Bucket {
             }
         }
     }
-
-    async fn page(
-        &self,
-        prefix: &str,
-        options: &PaginatedListOptions,
-        what: &str,
-    ) -> Result<PaginatedListResult, StoreError> {
-        let (prefix, longest) = (Some(prefix).filter(|it| !it.is_empty()), self.timeouts.request);
-        let mut failures = 0;
-        loop {
-            let reason =
-                match timeout(longest, self.store.list_paginated(prefix, options.clone())).await {
-                    Ok(Ok(page)) => return Ok(page),
-                    Ok(Err(reason)) => reason,
-                    Err(_) => return Err(StoreError::failed(what, TimedOut(longest))),
-                };
-            failures += 1;
-            if failures > PAGE_RETRIES_MAX
-                || !(is_interrupted(&reason) || is_unauthenticated(&reason))
-            {
-                return Err(store_error(what.to_owned(), reason));
-            }
-        }
-    }
-}
-
-/// Returns whether the response was cut off, which the library doesn't retry.
-fn is_interrupted(reason: &object_store::Error) -> bool {
-    let mut below: Option<&(dyn Error + 'static)> = Some(reason);
-    while let Some(inner) = below {
-        if let Some(reason) = inner.downcast_ref::<HttpError>() {
-            return reason.kind() == HttpErrorKind::Interrupted;
-        }
-        below = inner.source();
-    }
-    false
 }

@@ -1,20 +1,18 @@
 //! Multipart uploads.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
-use http::StatusCode;
-use object_store::client::HttpErrorKind;
+use object_store::multipart::PartId;
 use object_store::path::Path;
-use object_store::retry::{RetryContext, RetryFailure, RetryPolicy};
-use object_store::{MultipartUpload, ObjectMeta, ObjectStoreExt, PutMultipartOptions, UploadPart};
-use tokio::time::sleep;
+use object_store::{MultipartId, ObjectMeta, ObjectStoreExt};
 
-use super::{REAUTH_DELAYS, Service, request_with_reauth, with_time_limit};
-use crate::{KeyKind, StoreError, Timeouts, Upload};
+use super::Service;
+use super::retry::Retries;
+use crate::{KeyKind, StoreError, Upload};
 
 const MIB: usize = 1 << 20;
 
@@ -28,9 +26,6 @@ const PART_SIZES: [(usize, usize); 3] = [(5_000, 8 * MIB), (2_500, 32 * MIB), (2
 
 /// The maximum number of parts in flight. Together with the part that is being filled they limit the memory use.
 const PARTS_IN_FLIGHT_MAX: usize = 2;
-
-/// The maximum delay before a part is sent again.
-const RETRY_DELAY_MAX: Duration = Duration::from_secs(30);
 
 /// Returns the size of a part by its number from 0; `None` beyond the last one.
 fn part_size(number: usize) -> Option<usize> {
@@ -59,8 +54,10 @@ fn too_large(action: &str, max: u64) -> StoreError {
 }
 
 /// The target of an upload.
+#[derive(Clone)]
 pub(super) struct Target {
     pub(super) store: Arc<dyn Service>,
+    pub(super) retries: Arc<Retries>,
     pub(super) key: Path,
     pub(super) kind: KeyKind,
     /// The operation, for error messages.
@@ -68,27 +65,51 @@ pub(super) struct Target {
 }
 
 impl Target {
-    async fn head(&self, longest: Duration) -> Result<ObjectMeta, StoreError> {
-        request_with_reauth(&self.action, longest, || self.store.head(&self.key)).await
+    async fn send<T, F>(&self, request: impl FnMut() -> F) -> Result<T, StoreError>
+    where
+        F: Future<Output = object_store::Result<T>>,
+    {
+        self.retries.send(&self.action, self.retries.timeouts.request, request).await
+    }
+
+    /// Sends a request that has a part, or joins the parts.
+    async fn send_large<T, F>(&self, request: impl FnMut() -> F) -> Result<T, StoreError>
+    where
+        F: Future<Output = object_store::Result<T>>,
+    {
+        self.retries.send(&self.action, self.retries.timeouts.part, request).await
+    }
+
+    async fn head(&self) -> Result<ObjectMeta, StoreError> {
+        self.send(|| self.store.head(&self.key)).await
+    }
+
+    async fn put_part(self, upload: MultipartId, number: usize, part: Bytes) -> SentPart {
+        let put = || self.store.put_part(&self.key, &upload, number, part.clone().into());
+        Ok((number, self.send_large(put).await?))
     }
 
     /// Removes an incomplete object; returns a text for the error message if that fails.
-    async fn remove(&self, longest: Duration) -> String {
-        match request_with_reauth(&self.action, longest, || self.store.delete(&self.key)).await {
+    async fn remove(&self) -> String {
+        match self.send(|| self.store.delete(&self.key)).await {
             Ok(()) => String::new(),
             Err(error) => format!("; the incomplete object can't be removed: {error}"),
         }
     }
 }
 
+/// The number of a part, and the id that the store has given it.
+type SentPart = Result<(usize, PartId), StoreError>;
+
 /// An upload in parts. The object becomes visible with the last request, which joins them.
 pub(super) struct MultipartUploader {
     to: Target,
-    timeouts: Timeouts,
     buffer: BytesMut,
     /// Created with the first full part; a smaller object is sent in one request.
-    upload: Option<Box<dyn MultipartUpload>>,
-    in_flight: FuturesUnordered<UploadPart>,
+    upload: Option<MultipartId>,
+    in_flight: FuturesUnordered<BoxFuture<'static, SentPart>>,
+    /// The parts that the store has, by number.
+    stored: BTreeMap<usize, PartId>,
     /// The number of parts sent so far.
     parts_sent: usize,
     bytes_sent: u64,
@@ -104,13 +125,13 @@ impl std::fmt::Debug for MultipartUploader {
 }
 
 impl MultipartUploader {
-    pub(super) fn new(to: Target, timeouts: Timeouts) -> Self {
+    pub(super) fn new(to: Target) -> Self {
         Self {
             to,
-            timeouts,
             buffer: BytesMut::new(),
             upload: None,
             in_flight: FuturesUnordered::new(),
+            stored: BTreeMap::new(),
             parts_sent: 0,
             bytes_sent: 0,
         }
@@ -136,29 +157,25 @@ impl MultipartUploader {
     }
 
     async fn send(&mut self, part: Bytes) -> Result<(), StoreError> {
-        let mut upload = match self.upload.take() {
+        let to = &self.to;
+        let upload = match self.upload.take() {
             Some(upload) => upload,
-            None => {
-                let policy = Arc::new(PartRetryPolicy(self.timeouts));
-                let options = PutMultipartOptions::default().with_retry_policy(policy);
-                let begin = || (self.to.store).put_multipart_opts(&self.to.key, options.clone());
-                request_with_reauth(&self.to.action, self.timeouts.request, begin).await?
-            }
+            None => to.send(|| to.store.create_multipart(&to.key)).await?,
         };
-        self.parts_sent += 1;
         self.bytes_sent += part.len() as u64;
-        self.in_flight.push(upload.put_part(part.into()));
+        let sent = self.to.clone().put_part(upload.clone(), self.parts_sent, part);
+        self.in_flight.push(Box::pin(sent));
+        self.parts_sent += 1;
         self.upload = Some(upload);
         self.wait_until_in_flight(PARTS_IN_FLIGHT_MAX - 1).await
     }
 
     /// Waits until at most this many parts are in flight.
     async fn wait_until_in_flight(&mut self, count: usize) -> Result<(), StoreError> {
-        while self.in_flight.len() > count {
-            let longest = self.timeouts.part;
-            let next = self.in_flight.next();
-            let next = async { next.await.unwrap_or(Ok(())) };
-            with_time_limit(&self.to.action, longest, next).await?;
+        while self.in_flight.len() > count
+            && let Some(sent) = self.in_flight.next().await
+        {
+            self.stored.extend([sent?]);
         }
         Ok(())
     }
@@ -167,31 +184,32 @@ impl MultipartUploader {
         let rest = std::mem::take(&mut self.buffer).freeze();
         if self.upload.is_none() {
             self.bytes_sent = rest.len() as u64;
-            let put = || self.to.store.put(&self.to.key, rest.clone().into());
-            return request_with_reauth(&self.to.action, self.timeouts.part, put).await.map(|_| ());
+            let to = &self.to;
+            return to.send_large(|| to.store.put(&to.key, rest.clone().into())).await.map(drop);
         }
         if !rest.is_empty() {
             self.send(rest).await?;
         }
         self.wait_until_in_flight(0).await?;
-        let Some(mut upload) = self.upload.take() else {
+        let (to, Some(upload)) = (&self.to, &self.upload) else {
             return Ok(());
         };
+        if self.stored.len() < self.parts_sent {
+            return Err(StoreError::failed(&to.action, "an earlier part has failed"));
+        }
+        let parts = Vec::from_iter(self.stored.values().cloned());
         // "Processing of a CompleteMultipartUpload request could take several minutes to finalize."
         // <https://docs.aws.amazon.com/AmazonS3/latest/API/API_CompleteMultipartUpload.html>
-        let completed =
-            with_time_limit(&self.to.action, self.timeouts.part, upload.complete()).await;
-        if completed.is_err() {
-            self.upload = Some(upload);
-        }
-        completed.map(|_| ())
+        to.send_large(|| to.store.complete_multipart(&to.key, upload, parts.clone())).await?;
+        self.upload = None;
+        Ok(())
     }
 
     async fn abort_upload(&mut self) {
         self.in_flight.clear();
-        if let Some(mut upload) = self.upload.take()
-            && let Err(error) =
-                with_time_limit(&self.to.action, self.timeouts.request, upload.abort()).await
+        let to = &self.to;
+        if let Some(upload) = self.upload.take()
+            && let Err(error) = to.send(|| to.store.abort_multipart(&to.key, &upload)).await
         {
             // An incomplete upload never becomes visible. A lifecycle rule of the bucket can remove its parts.
             tracing::warn!("cannot abort an incomplete multipart upload: {error}");
@@ -200,11 +218,10 @@ impl MultipartUploader {
 
     /// Completes the upload and checks the resulting object.
     async fn complete_and_check(&mut self) -> Result<(), StoreError> {
-        let longest = self.timeouts.request;
         let is_new = self.to.kind != KeyKind::Reused;
         let before = match is_new {
             true => PreviousObject::None,
-            false => match self.to.head(longest).await {
+            false => match self.to.head().await {
                 Ok(object) => PreviousObject::Object(object),
                 Err(StoreError::NotFound(_)) => PreviousObject::None,
                 Err(_) => PreviousObject::Unknown,
@@ -216,11 +233,11 @@ impl MultipartUploader {
         } else if self.to.kind == KeyKind::Repeatable && self.parts_sent == 0 {
             return Ok(());
         }
-        let shown = self.to.head(longest).await;
+        let shown = self.to.head().await;
         match (published, shown) {
             (Ok(()), Ok(shown)) if shown.size != self.bytes_sent => {
                 let left = match is_new {
-                    true => self.to.remove(longest).await,
+                    true => self.to.remove().await,
                     false => String::new(),
                 };
                 let (sent, has) = (self.bytes_sent, shown.size);
@@ -272,52 +289,6 @@ impl PreviousObject {
             }
             Self::Unknown => false,
         }
-    }
-}
-
-/// Retries parts where the library's own retries don't.
-///
-/// The library starts no further attempt after [`Timeouts::retry_period`], which a single part on a slow connection may exceed, and
-/// it never asks for new credentials.
-#[derive(Debug)]
-struct PartRetryPolicy(Timeouts);
-
-impl PartRetryPolicy {
-    fn delay(&self, context: &RetryContext) -> Option<Duration> {
-        let attempt = context.attempt;
-        let is_transient = match context.failure {
-            RetryFailure::Status(StatusCode::UNAUTHORIZED) => {
-                return REAUTH_DELAYS.get(attempt - 1).copied();
-            }
-            RetryFailure::Status(status) => {
-                status.is_server_error()
-                    || status == StatusCode::REQUEST_TIMEOUT
-                    || status == StatusCode::TOO_MANY_REQUESTS
-            }
-            RetryFailure::Transport(kind) => {
-                !matches!(kind, HttpErrorKind::Decode | HttpErrorKind::Unknown)
-            }
-            _ => false,
-        };
-        let attempts = u32::try_from(attempt).unwrap_or(u32::MAX);
-        let has_run_out_of_time = context.elapsed > self.0.retry_period.saturating_mul(attempts);
-        (is_transient && has_run_out_of_time && attempt <= self.0.retries)
-            .then(|| RETRY_DELAY_MAX.min(Duration::from_secs(1 << attempts.min(5))))
-    }
-}
-
-impl RetryPolicy for PartRetryPolicy {
-    fn retry<'here, 'call>(&'here self, context: RetryContext) -> BoxFuture<'call, bool>
-    where
-        'here: 'call,
-    {
-        Box::pin(async move {
-            let Some(pause) = self.delay(&context) else {
-                return false;
-            };
-            sleep(pause).await;
-            true
-        })
     }
 }
 

@@ -5,6 +5,7 @@
 //!
 //! [ListObjectsV2]: https://docs.aws.amazon.com/AmazonS3/latest/API/API_ListObjectsV2.html
 
+use object_store::client::{HttpError, HttpErrorKind};
 use object_store::path::Path;
 
 use crate::errors::{UserMessage, explain, xml_element};
@@ -19,18 +20,25 @@ pub(super) fn is_listing(query: &str) -> bool {
 }
 
 /// Returns a page without the entries whose names are no paths.
-pub(super) fn checked(page: &[u8]) -> Result<String, UserMessage> {
+pub(super) fn checked(page: &[u8]) -> Result<String, HttpError> {
+    let refuse = |kind, reason: &str| Err(HttpError::new(kind, UserMessage(reason.to_owned())));
     let mut page = String::from_utf8_lossy(page).into_owned();
     if !["ListBucket", "ListObjects", "EnumerationResults"].iter().any(|root| page.contains(root)) {
-        return Err(UserMessage(match xml_element(&page, "Code") {
-            Some(_) => explain(&page).0,
-            None => "the response is not a listing; check the endpoint".to_owned(),
-        }));
+        return match xml_element(&page, "Code") {
+            // These are transient, as in the response to `CompleteMultipartUpload`.
+            Some("InternalError" | "SlowDown") => {
+                refuse(HttpErrorKind::Interrupted, &explain(&page).0)
+            }
+            Some(_) => refuse(HttpErrorKind::Decode, &explain(&page).0),
+            None => {
+                refuse(HttpErrorKind::Decode, "the response is not a listing; check the endpoint")
+            }
+        };
     }
     let is_truncated = xml_element(&page, "IsTruncated") == Some("true");
     if is_truncated && xml_element(&page, "NextContinuationToken").is_none() {
         let reason = "the listing is incomplete and names no next page; the store must support ListObjectsV2";
-        return Err(UserMessage(reason.to_owned()));
+        return refuse(HttpErrorKind::Decode, reason);
     }
     for (entry, name) in ENTRIES {
         let (start, end) = (format!("<{entry}>"), format!("</{entry}>"));

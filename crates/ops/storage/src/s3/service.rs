@@ -3,7 +3,7 @@
 //! | S3 | here |
 //! | --- | --- |
 //! | A bucket in another region answers with 301, 307 or 400, and names it in `x-amz-bucket-region` or in `<Region>` (botocore, `S3RegionRedirectorv2`). | The request is sent there, and so are all later ones. |
-//! | Some transient errors have status 400; AWS tools retry them ([retry behavior], botocore's `_retry.json`). | They are converted to status 503, which the library retries. |
+//! | Some transient errors have status 400; AWS tools retry them ([retry behavior], botocore's `_retry.json`). | They are converted to status 503, which is retried. |
 //! | Expired credentials are rejected with status 400. | They are converted to status 401: a retry needs a new signature. |
 //! | [CompleteMultipartUpload] responds with status 200 immediately, sends white space while it works, and may then report an error. | The response is read to its end; an error is converted to an error status. |
 //!
