@@ -18,6 +18,7 @@
 //! If a configured source fails, the search ends with an error: the next source would belong to another account.
 
 mod chain;
+mod endpoint;
 mod metadata;
 mod profiles;
 mod provider;
@@ -27,6 +28,7 @@ mod signature;
 mod sts;
 
 pub use chain::{Authorization, Container, Settings, Source};
+pub use endpoint::{Endpoint, Hosts, Service, endpoint};
 pub use metadata::{MetadataService, Session};
 pub use provider::Provider;
 pub use query::{Signer, query_request, signing_time};

@@ -4,7 +4,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use cloud::aws::{self, Provider, Sts};
+use cloud::aws::{self, Endpoint, Hosts, Provider, Service, Sts};
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 
 use self::service::S3Connector;
@@ -193,20 +193,22 @@ impl S3 {
     }
 
     fn endpoints(&self, environment: EnvLookup<'_>) -> Result<Endpoints, StoreError> {
-        let var = |names: &[&str]| names.iter().find_map(|name| environment(name));
         let given = |setting: &str, names: &[&str]| {
             let setting = Some(setting.to_owned()).filter(|setting| !setting.is_empty());
-            setting.or_else(|| var(names))
+            setting.or_else(|| names.iter().find_map(|name| environment(name)))
         };
-        let endpoint =
-            given(&self.endpoint, &["AWS_S3_ENDPOINT", "AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]);
+        let found = match given(&self.endpoint, &["AWS_S3_ENDPOINT"]) {
+            Some(url) => Endpoint::Named(url),
+            None => aws::endpoint(Service::S3, environment).map_err(StoreError::settings)?,
+        };
         let region = given(&self.region, &["AWS_REGION", "AWS_DEFAULT_REGION"]);
-        // The region in AWS profiles applies only to AWS.
-        let region = match &endpoint {
-            None => region.or_else(|| aws::region(environment)),
-            Some(_) => region,
+        let (region, hosts) = match found {
+            // The region of a profile applies only to the profile's provider.
+            Endpoint::Named(_) => (region, None),
+            Endpoint::OfProfile(_) => (region.or_else(|| aws::region(environment)), None),
+            Endpoint::Amazon(hosts) => (region.or_else(|| aws::region(environment)), Some(hosts)),
         };
-        if region.is_none() && endpoint.is_none() {
+        if region.is_none() && hosts.is_some() {
             return Err(StoreError::settings(
                 "S3 requires a region, or the endpoint of another store; set AWS_REGION, or append ?region=NAME",
             ));
@@ -215,14 +217,14 @@ impl S3 {
         let region = region.unwrap_or_else(|| "us-east-1".to_owned());
         let mut sts = Sts::for_region(&region, environment);
         if !self.sts_endpoint.is_empty() {
-            sts.endpoint.clone_from(&self.sts_endpoint);
+            sts.endpoint = Ok(parse_endpoint(&self.sts_endpoint)?.into());
         }
-        sts.endpoint = parse_endpoint(&sts.endpoint)?.into();
-        let is_regional = endpoint.is_none();
-        let mut endpoint = parse_endpoint(&endpoint.unwrap_or_else(|| regional_host(&region)))?;
+        let mut endpoint = parse_endpoint(&found.url(&region).map_err(StoreError::settings)?)?;
         let in_path = self.force_path_style
-            || var(&["AWS_S3_FORCE_PATH_STYLE"])
-                .is_some_and(|value| value == "true" || value == "1");
+            || match environment("AWS_S3_FORCE_PATH_STYLE") {
+                Some(value) => value == "true" || value == "1",
+                None => found.has_bucket_in_path(environment),
+            };
         let is_host = !in_path && supports_virtual_host(&endpoint, &self.bucket);
         if is_host {
             let host = endpoint.host_str().unwrap_or_default();
@@ -230,7 +232,7 @@ impl S3 {
             endpoint.set_host(Some(&host)).map_err(StoreError::settings)?;
         }
         let endpoint = endpoint.as_str().trim_end_matches('/').to_owned();
-        let address = Address { region, endpoint, is_regional };
+        let address = Address { region, endpoint, hosts };
         Ok(Endpoints { address, is_virtual_hosted: is_host, sts })
     }
 }
@@ -249,13 +251,8 @@ struct Endpoints {
 struct Address {
     region: String,
     endpoint: String,
-    /// Whether the endpoint is Amazon's own for the region.
-    is_regional: bool,
-}
-
-/// Returns the host of Amazon S3 in a region.
-fn regional_host(region: &str) -> String {
-    format!("s3.{region}.{}", aws::domain(region))
+    /// Amazon's hosts in all regions, if the endpoint is one of them.
+    hosts: Option<Hosts>,
 }
 
 /// Returns whether the bucket can be a subdomain of the endpoint. IP addresses and single-label names have no subdomains, and

@@ -17,7 +17,8 @@ use std::path::{Path, PathBuf};
 
 use crate::{EnvLookup, Error, read_file};
 
-type Values = BTreeMap<String, String>;
+/// The settings of a section.
+pub(super) type Values = BTreeMap<String, String>;
 
 /// The profiles in both files.
 #[derive(Debug, Default)]
@@ -27,7 +28,9 @@ pub(super) struct Profiles {
     /// The paths of the files, for error messages.
     files: Vec<PathBuf>,
     /// Sections of `config` without the required prefix `profile`.
-    unprefixed: BTreeSet<String>,
+    unprefixed: BTreeMap<String, Values>,
+    /// The sections `[services NAME]` of `config`.
+    services: BTreeMap<String, Values>,
 }
 
 /// A profile, merged from both files.
@@ -49,24 +52,22 @@ impl Profiles {
             },
             None => home.as_ref().map(|home| home.join(".aws").join(name)),
         };
+        let is_named = |variable| environment(variable).is_some();
         let mut profiles = Self::default();
         if let Some(path) = locate("AWS_CONFIG_FILE", "config") {
-            for (header, values) in sections(&path)? {
-                let name = match header.strip_prefix("profile") {
-                    Some(rest) if rest.starts_with(char::is_whitespace) => unquote(rest.trim()),
-                    _ if header == "default" => "default",
-                    _ => {
-                        profiles.unprefixed.insert(header);
-                        continue;
-                    }
+            for (header, values) in sections(&path, is_named("AWS_CONFIG_FILE"))? {
+                let (kind, name) = match header.split_once(char::is_whitespace) {
+                    Some(("profile", name)) => (&mut profiles.config, unquote(name.trim())),
+                    Some(("services", name)) => (&mut profiles.services, unquote(name.trim())),
+                    _ if header == "default" => (&mut profiles.config, "default"),
+                    _ => (&mut profiles.unprefixed, header.as_str()),
                 };
-                let known = profiles.config.entry(name.to_owned()).or_default();
-                known.extend(values);
+                kind.entry(name.to_owned()).or_default().extend(values);
             }
             profiles.files.push(path);
         }
         if let Some(path) = locate("AWS_SHARED_CREDENTIALS_FILE", "credentials") {
-            for (header, values) in sections(&path)? {
+            for (header, values) in sections(&path, is_named("AWS_SHARED_CREDENTIALS_FILE"))? {
                 let name = unquote(&header).to_owned();
                 profiles.credentials.entry(name).or_default().extend(values);
             }
@@ -79,6 +80,16 @@ impl Profiles {
     pub(super) fn get<'a>(&'a self, name: &'a str) -> Option<Profile<'a>> {
         let (config, credentials) = (self.config.get(name), self.credentials.get(name));
         (config.is_some() || credentials.is_some()).then_some(Profile { name, config, credentials })
+    }
+
+    /// Returns the section `[services NAME]`.
+    pub(super) fn services(&self, name: &str) -> Option<&Values> {
+        self.services.get(name)
+    }
+
+    /// Returns the section `[NAME]` of `config`, which is no profile.
+    pub(super) fn unprefixed(&self, name: &str) -> Option<&Values> {
+        self.unprefixed.get(name)
     }
 
     /// Returns the error for a missing profile, which lists the available ones.
@@ -97,7 +108,7 @@ impl Profiles {
                 format!("available profiles: {}", names.join(", "))
             }
         };
-        let hint = match self.unprefixed.contains(name) {
+        let hint = match self.unprefixed.contains_key(name) {
             true => format!("; in the config file its section must be [profile {name}]"),
             false => String::new(),
         };
@@ -114,6 +125,11 @@ impl<'a> Profile<'a> {
     /// Returns a setting; `credentials` takes precedence over `config`. An empty one counts as unset.
     pub(super) fn get(&self, key: &str) -> Option<&'a str> {
         self.in_credentials(key).or_else(|| self.in_config(key))
+    }
+
+    /// Returns its sections.
+    pub(super) fn sections(&self) -> impl Iterator<Item = &'a Values> {
+        self.credentials.into_iter().chain(self.config)
     }
 
     pub(super) fn in_credentials(&self, key: &str) -> Option<&'a str> {
@@ -135,6 +151,13 @@ fn value<'a>(values: Option<&'a Values>, key: &str) -> Option<&'a str> {
     Some(value).filter(|value| !value.is_empty())
 }
 
+/// Returns a setting of the indented lines below a key (botocore, `configloader.py`, `_parse_nested`).
+pub(super) fn nested<'a>(section: &'a Values, parent: &str, key: &str) -> Option<&'a str> {
+    let mut settings = section.get(parent)?.lines().filter_map(|line| line.split_once('='));
+    let (_, value) = settings.rfind(|(name, _)| name.trim().eq_ignore_ascii_case(key))?;
+    Some(unquote(value.trim())).filter(|value| !value.is_empty())
+}
+
 fn unquote(text: &str) -> &str {
     ['"', '\'']
         .into_iter()
@@ -143,10 +166,10 @@ fn unquote(text: &str) -> &str {
 }
 
 /// Reads the sections of a file: their headers and settings.
-fn sections(path: &Path) -> Result<Vec<(String, Values)>, Error> {
+fn sections(path: &Path, is_named: bool) -> Result<Vec<(String, Values)>, Error> {
     let text = match read_file(path) {
         Ok(text) => text,
-        Err(error) if is_absent(path, error.kind()) => return Ok(Vec::new()),
+        Err(error) if is_absent(path, error.kind(), is_named) => return Ok(Vec::new()),
         Err(error) => {
             return Err(Error::Credentials(format!("cannot read {}: {error}", path.display())));
         }
@@ -162,11 +185,11 @@ fn sections(path: &Path) -> Result<Vec<(String, Values)>, Error> {
 /// Returns whether a read error means that the file is missing.
 ///
 /// As for the AWS tools, that includes what isn't a regular file, such as `/dev/null`. It also includes files in a directory
-/// that this user can't access, since that is another user's home.
-fn is_absent(path: &Path, reason: ErrorKind) -> bool {
+/// that this user can't access, since that is another user's home, unless a variable has named the file.
+fn is_absent(path: &Path, reason: ErrorKind, is_named: bool) -> bool {
     match reason {
         ErrorKind::NotFound | ErrorKind::NotADirectory | ErrorKind::InvalidInput => true,
-        ErrorKind::PermissionDenied => std::fs::metadata(path).is_err(),
+        ErrorKind::PermissionDenied => !is_named && std::fs::metadata(path).is_err(),
         _ => false,
     }
 }

@@ -10,19 +10,24 @@ pub fn is_region(text: &str) -> bool {
 }
 
 /// Returns the domain of a region's services.
-///
-/// Each partition has its own accounts and domain (botocore, `data/partitions.json`).
 pub fn domain(region: &str) -> &'static str {
-    const PARTITIONS: [(&str, &str); 6] = [
-        ("cn-", "amazonaws.com.cn"),
-        ("eusc-", "amazonaws.eu"),
-        ("us-iso-", "c2s.ic.gov"),
-        ("us-isob-", "sc2s.sgov.gov"),
-        ("us-isof-", "csp.hci.ic.gov"),
-        ("eu-isoe-", "cloud.adc-e.uk"),
+    domains(region).0
+}
+
+/// Returns the domain of a region's services, and that of their dual-stack endpoints.
+///
+/// Each partition has its own accounts and domains (botocore, `data/partitions.json`).
+pub(super) fn domains(region: &str) -> (&'static str, &'static str) {
+    const PARTITIONS: [(&str, (&str, &str)); 6] = [
+        ("cn-", ("amazonaws.com.cn", "api.amazonwebservices.com.cn")),
+        ("eusc-", ("amazonaws.eu", "api.amazonwebservices.eu")),
+        ("us-iso-", ("c2s.ic.gov", "api.aws.ic.gov")),
+        ("us-isob-", ("sc2s.sgov.gov", "api.aws.scloud")),
+        ("us-isof-", ("csp.hci.ic.gov", "api.aws.hci.ic.gov")),
+        ("eu-isoe-", ("cloud.adc-e.uk", "api.cloud-aws.adc-e.uk")),
     ];
     let found = PARTITIONS.iter().find(|(prefix, _)| region.starts_with(prefix));
-    found.map_or("amazonaws.com", |(_, domain)| domain)
+    found.map_or(("amazonaws.com", "api.aws"), |(_, domains)| *domains)
 }
 
 /// Returns the region from the environment or the selected profile.
@@ -32,7 +37,7 @@ pub fn region(environment: EnvLookup<'_>) -> Option<String> {
 
 /// Returns a setting of the AWS tools: the first of the variables that is set, or else the value in the selected profile.
 ///
-/// A missing profile isn't an error here; looking up its credentials reports it.
+/// A missing profile isn't an error here; looking up its endpoint or its credentials reports it.
 pub(super) fn setting(environment: EnvLookup<'_>, variables: &[&str], key: &str) -> Option<String> {
     let mut variables = variables.iter();
     variables.find_map(|name| environment(name)).or_else(|| {

@@ -4,8 +4,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::Credentials;
+use super::endpoint::{Endpoint, Service, endpoint};
 use super::query::{Signer, query_request};
-use super::region::{domain, setting};
+use super::region::setting;
 use crate::http::{HttpClient, RESPONSE_SIZE_MAX, send_with_retries};
 use crate::{EnvLookup, Error, Expiring, Secret, read_file, xml};
 
@@ -30,8 +31,8 @@ pub struct Role {
 /// An endpoint of STS.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Sts {
-    /// The URL.
-    pub endpoint: String,
+    /// The URL, or why there is none. That is an error only if a role is assumed.
+    pub endpoint: Result<String, Error>,
     /// The region for signatures.
     pub region: String,
     /// The file with further certificate authorities for Amazon's services.
@@ -39,7 +40,7 @@ pub struct Sts {
 }
 
 impl Sts {
-    /// Returns the endpoint for a region, unless the environment names another one.
+    /// Returns the endpoint for a region, unless the environment or the profile names another one.
     pub fn for_region(region: &str, environment: EnvLookup<'_>) -> Self {
         // `sts_regional_endpoints = legacy` selects the global endpoint for these regions (botocore, `args.py`).
         const LEGACY: [&str; 16] = [
@@ -61,23 +62,18 @@ impl Sts {
             "us-west-2",
         ];
         let ca_bundle = setting(environment, &["AWS_CA_BUNDLE"], "ca_bundle").map(PathBuf::from);
-        if let Some(endpoint) = environment("AWS_ENDPOINT_URL_STS") {
-            return Self { endpoint, region: region.to_owned(), ca_bundle };
-        }
+        let found = endpoint(Service::Sts, environment);
+        let is_plain = matches!(found, Ok(Endpoint::Amazon(hosts)) if hosts.are_plain());
         let mode = setting(environment, &["AWS_STS_REGIONAL_ENDPOINTS"], "sts_regional_endpoints");
         let is_legacy = mode.is_some_and(|mode| mode.eq_ignore_ascii_case("legacy"));
-        if is_legacy && LEGACY.contains(&region) {
+        if is_plain && is_legacy && LEGACY.contains(&region) {
             return Self {
-                endpoint: "https://sts.amazonaws.com".to_owned(),
+                endpoint: Ok("https://sts.amazonaws.com".to_owned()),
                 region: "us-east-1".to_owned(),
                 ca_bundle,
             };
         }
-        Self {
-            endpoint: format!("https://sts.{region}.{}", domain(region)),
-            region: region.to_owned(),
-            ca_bundle,
-        }
+        Self { endpoint: found.and_then(|it| it.url(region)), region: region.to_owned(), ca_bundle }
     }
 
     /// Assumes a role with other credentials.
@@ -125,7 +121,8 @@ impl Sts {
         let what = || format!("cannot assume role {}", role.arn);
         let signer =
             own.map(|credentials| Signer { credentials, region: &self.region, service: "sts" });
-        let request = query_request(http, SERVICE, &self.endpoint, &fields, signer);
+        let endpoint = self.endpoint.clone();
+        let request = endpoint.and_then(|it| query_request(http, SERVICE, &it, &fields, signer));
         let request = request.map_err(|error| error.context(what()))?;
         let answer = send_with_retries(
             SERVICE,
@@ -179,7 +176,7 @@ mod tests {
     fn each_region_has_its_service() {
         let of = |region: &str, variables: Variables| {
             let sts = Sts::for_region(region, &|name| variables.get(name));
-            format!("{} {}", sts.endpoint, sts.region)
+            format!("{} {}", sts.endpoint.unwrap(), sts.region)
         };
         let legacy = Variables::from([("AWS_STS_REGIONAL_ENDPOINTS", "legacy")]);
         let file = tempfile::NamedTempFile::new().unwrap();
@@ -194,6 +191,14 @@ mod tests {
             ),
             ("eu-west-1", legacy.clone(), "https://sts.amazonaws.com us-east-1"),
             ("us-west-2", profile, "https://sts.amazonaws.com us-east-1"),
+            (
+                "us-west-2",
+                Variables::from([
+                    ("AWS_STS_REGIONAL_ENDPOINTS", "legacy"),
+                    ("AWS_USE_FIPS_ENDPOINT", "true"),
+                ]),
+                "https://sts-fips.us-west-2.amazonaws.com us-west-2",
+            ),
             ("eu-south-1", legacy, "https://sts.eu-south-1.amazonaws.com eu-south-1"),
             (
                 "eu-west-1",

@@ -11,7 +11,7 @@
 
 use std::net::IpAddr;
 
-use cloud::aws::{self, Credentials, MetadataService, Provider, Signer, Source, Sts};
+use cloud::aws::{self, Credentials, MetadataService, Provider, Service, Signer, Source, Sts};
 use cloud::http::{ErrorDetails, HttpClient, PAGE_SIZE_MAX, send_with_retries};
 use cloud::{Error, Variables, xml};
 use futures::future::BoxFuture;
@@ -146,11 +146,12 @@ struct Search<'a> {
 impl Search<'_> {
     async fn run(&self) -> Result<Vec<IpAddr>, DiscoverError> {
         let region = self.region().await?;
+        let url = aws::endpoint(Service::Ec2, &|name| self.of.variables.get(name))?.url(&region)?;
         let credentials = self.credentials(&region).await?;
         let mut addresses = Vec::new();
         let mut next = None;
         for _ in 0..PAGES_MAX {
-            let page = self.page(&region, &credentials, next.as_deref()).await?;
+            let page = self.page(&url, &region, &credentials, next.as_deref()).await?;
             addresses.extend(page.addresses);
             next = page.next;
             if next.is_none() {
@@ -202,15 +203,11 @@ impl Search<'_> {
     /// Requests a page of the running instances with the tag.
     async fn page(
         &self,
+        url: &str,
         region: &str,
         credentials: &Credentials,
         next: Option<&str>,
     ) -> Result<Page, Error> {
-        let variables = &self.of.variables;
-        let url = variables
-            .get("AWS_ENDPOINT_URL_EC2")
-            .or_else(|| variables.get("AWS_ENDPOINT_URL"))
-            .unwrap_or_else(|| format!("https://ec2.{region}.{}/", aws::domain(region)));
         let tag = format!("tag:{}", self.of.config.tag_key);
         let mut fields = vec![
             ("Action", "DescribeInstances"),
@@ -225,7 +222,7 @@ impl Search<'_> {
             fields.push(("NextToken", next));
         }
         let signer = Signer { credentials, region, service: "ec2" };
-        let request = aws::query_request(&self.http, API, &url, &fields, Some(signer))?;
+        let request = aws::query_request(&self.http, API, url, &fields, Some(signer))?;
         let answer = send_with_retries(API, request, PAGE_SIZE_MAX, refusal, RETRY_PERIOD).await?;
         parse_page(&answer, self.of.config.address_type)
             .map_err(|error| malformed(error.to_string()))

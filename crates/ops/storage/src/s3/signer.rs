@@ -16,7 +16,7 @@ use md5::{Digest, Md5};
 use object_store::client::{HttpError, HttpErrorKind, HttpRequest};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
-use super::{Address, regional_host};
+use super::Address;
 use crate::errors::credentials_message;
 use crate::http::{pieces, unsent};
 
@@ -50,11 +50,13 @@ impl Signer {
 
     /// Moves a URL to a region. An endpoint of the user's choice stays.
     fn relocate(&self, url: &mut reqwest::Url, region: &str) -> Result<(), HttpError> {
-        let host = url.host_str().filter(|_| self.address.is_regional);
-        let bucket = host.and_then(|it| it.strip_suffix(&regional_host(&self.address.region)));
-        let Some(host) = bucket.map(|it| format!("{it}{}", regional_host(region))) else {
+        let Some(hosts) = self.address.hosts else { return Ok(()) };
+        let host_in = |region| hosts.in_region(region).map_err(unsent);
+        let (first, moved) = (host_in(&self.address.region)?, host_in(region)?);
+        let Some(bucket) = url.host_str().and_then(|it| it.strip_suffix(&first)) else {
             return Ok(());
         };
+        let host = format!("{bucket}{moved}");
         url.set_host(Some(&host)).map_err(unsent)
     }
 

@@ -20,7 +20,7 @@ fn resolves_bucket_endpoints() {
     let elsewhere = |endpoint: &str| S3 { endpoint: endpoint.into(), ..amazon() };
     let of = |s3: &S3, environment: EnvLookup<'_>| {
         let place = s3.endpoints(environment).unwrap();
-        (place.address.endpoint, place.is_virtual_hosted, place.sts.endpoint)
+        (place.address.endpoint, place.is_virtual_hosted, place.sts.endpoint.unwrap())
     };
     for (s3, endpoint, is_host) in [
         (amazon(), "https://b.s3.eu-west-1.amazonaws.com", true),
@@ -47,9 +47,9 @@ fn resolves_bucket_endpoints() {
         (elsewhere("http://minio:9000/"), "http://minio:9000", false),
     ] {
         let sts = match &s3.region[..] {
-            "cn-north-1" => "https://sts.cn-north-1.amazonaws.com.cn/",
-            "eusc-de-east-1" => "https://sts.eusc-de-east-1.amazonaws.eu/",
-            _ => "https://sts.eu-west-1.amazonaws.com/",
+            "cn-north-1" => "https://sts.cn-north-1.amazonaws.com.cn",
+            "eusc-de-east-1" => "https://sts.eusc-de-east-1.amazonaws.eu",
+            _ => "https://sts.eu-west-1.amazonaws.com",
         };
         let expected = (endpoint.to_owned(), is_host, sts.to_owned());
         assert_eq!(of(&s3, &nothing), expected, "{s3:?}");
@@ -65,7 +65,7 @@ fn resolves_bucket_endpoints() {
     };
     assert_eq!(
         of(&amazon(), &environment),
-        ("http://store.test".into(), false, "http://sts.test/".into())
+        ("http://store.test".into(), false, "http://sts.test".into())
     );
 }
 
@@ -95,6 +95,34 @@ fn parameters_outrank_the_environment() {
         let aws::Source::Keys(keys) = source else { panic!("{source:?}") };
         let found = s3.endpoints(&environment).unwrap().address.endpoint;
         assert_eq!((&*found, &*keys.access_key_id), (endpoint, key));
+    }
+}
+
+#[test]
+fn a_profile_names_the_service_its_region_and_its_style() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let config = "[profile own]\nregion = ceph\nendpoint_url = https://store.test\n\
+                  [profile hosted]\nendpoint_url = https://store.test\ns3 =\n  addressing_style = virtual\n\
+                  [profile fips]\nregion = us-east-2\nuse_fips_endpoint = true\n";
+    std::fs::write(&file, config).unwrap();
+    let environment =
+        |name: &str| (name == "AWS_CONFIG_FILE").then(|| file.path().display().to_string());
+    for (query, expected) in [
+        ("profile=own", "https://store.test ceph"),
+        ("profile=own&path_style=false", "https://b.store.test ceph"),
+        ("profile=own&endpoint=other.test", "https://other.test us-east-1"),
+        ("profile=hosted", "https://b.store.test us-east-1"),
+        ("profile=fips", "https://b.s3-fips.us-east-2.amazonaws.com us-east-2"),
+        ("profile=onw&region=us-east-1", "profile \"onw\" not found"),
+    ] {
+        let parsed = parse_store(&format!("s3://b/p?{query}"), &environment);
+        let Ok(StoreSettings::S3(s3)) = parsed else { panic!("{parsed:?}") };
+        let (s3, environment) = s3.resolved(&environment);
+        let found = match s3.endpoints(&environment) {
+            Ok(Endpoints { address, .. }) => format!("{} {}", address.endpoint, address.region),
+            Err(error) => error.to_string(),
+        };
+        assert!(found.starts_with(expected), "{query}: {found}");
     }
 }
 

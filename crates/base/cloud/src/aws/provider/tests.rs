@@ -7,7 +7,7 @@ const TEMPORARY_CREDENTIALS: &str = r#"{"Code": "Success", "AccessKeyId": "LENT"
                        "Expiration": "2099-01-01T00:00:00Z"}"#;
 
 fn sts(service: &MockServer) -> Sts {
-    Sts { endpoint: service.url(), region: "eu-west-1".to_owned(), ca_bundle: None }
+    Sts { endpoint: Ok(service.url()), region: "eu-west-1".to_owned(), ca_bundle: None }
 }
 
 /// Returns the access key id that a source provides, or the error.
