@@ -392,3 +392,32 @@ fn a_restore_that_waits_for_its_input_ends_at_a_signal() {
     assert_eq!(interrupt(&mut child).signal(), Some(Signal::INT.as_raw()));
     assert!(agent.requests().is_empty());
 }
+
+/// An object above 32 MiB is copied into `TMPDIR` before it is read, whatever it contains.
+#[test]
+fn an_unusable_tmpdir_is_no_gap() {
+    for suffix in ["snap", "chg"] {
+        let dir = tempfile::tempdir().unwrap();
+        let (store, missing) = (dir.path().join("store"), dir.path().join("missing"));
+        let (mut copy, mut folders) = (std::process::Command::new("cp"), vec![store.clone()]);
+        copy.arg("-R").arg(fixtures().join("../history")).arg(&store);
+        assert!(copy.status().unwrap().success());
+        while let Some(folder) = folders.pop() {
+            for path in std::fs::read_dir(folder).unwrap().map(|it| it.unwrap().path()) {
+                if path.is_dir() {
+                    folders.push(path);
+                } else if path.extension().is_some_and(|it| it == suffix) {
+                    let file = std::fs::File::options().write(true).open(path).unwrap();
+                    file.set_len(33 << 20).unwrap();
+                }
+            }
+        }
+        let mut verify = program();
+        verify.args(["snapshot", "verify", "-at=latest"]).arg(&store).env("TMPDIR", &missing);
+        let output = verify.output().unwrap();
+        let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        let expected = format!("Error: cannot use a temporary file in {}: ", missing.display());
+        assert!(said.starts_with(&expected) && said.contains("; TMPDIR names"), "{said}");
+        assert_eq!((output.status.code(), said.lines().count()), (Some(1), 1), "{said}");
+    }
+}

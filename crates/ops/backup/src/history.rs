@@ -7,6 +7,7 @@
 mod base;
 mod build;
 mod coverage;
+mod download;
 mod error;
 mod format;
 mod list;
@@ -19,6 +20,7 @@ mod upload;
 mod walk;
 
 pub use build::{Built, Event, INDEX_MARGIN, Source, build};
+pub use download::ReadError;
 pub use error::{BuildError, Obstacle, ShownPoint, ShownTimeline, Unrestorable};
 pub use format::{ChangeReader, ChangeWriter, ObjectError};
 pub use list::{Entry, Query, list};

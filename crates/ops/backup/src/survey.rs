@@ -185,6 +185,14 @@ impl Survey {
         Ownership::new(self.record().cloned().unwrap_or_default(), self.stored(changes), writer)
     }
 
+    /// Returns the error with which the store has failed to give the owner record.
+    pub(crate) fn record_failure(&self) -> Option<&StoreError> {
+        match self.record.as_ref()?.1.as_ref().err()? {
+            RecordError::Store(StoreError::TooLarge { .. }) | RecordError::Invalid(_) => None,
+            RecordError::Store(error) => Some(error),
+        }
+    }
+
     /// Returns the conflict if the owner record can't be read.
     pub fn unreadable_record(&self) -> Option<Conflict> {
         let (name, record) = self.record.as_ref()?;

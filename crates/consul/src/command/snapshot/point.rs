@@ -6,7 +6,8 @@ use std::io::{self, BufWriter, Seek};
 use anyhow::{Context as _, Result, anyhow};
 use backup::Depth;
 use backup::history::{
-    self, At, BuildError, Built, Event, Obstacle, ShownPoint, ShownTimeline, Source, Timelines,
+    self, At, BuildError, Built, Event, Obstacle, ReadError, ShownPoint, ShownTimeline, Source,
+    Timelines,
 };
 use backup::stores::StoreSettings;
 use config::reason;
@@ -51,6 +52,15 @@ pub(super) struct Unrestorable {
     pub(super) why: String,
     /// Whether the identities don't open it.
     pub(super) has_wrong_key: bool,
+}
+
+/// The store or this machine has failed while a point was read. That says nothing about the points that the store has.
+#[derive(Debug, thiserror::Error)]
+#[error("Error: {}", printable(&.why.to_string()))]
+pub(super) struct Unread {
+    /// The store.
+    pub(super) store: StoreSettings,
+    pub(super) why: ReadError,
 }
 
 /// Returns whether the flags select the store's latest point.
@@ -170,6 +180,7 @@ pub(super) fn build_furthest(
         |it: &Built| it.view.trust().authority().map(|it| it.roots.all.clone()).unwrap_or_default();
     let stores = stores::list_ends(Depth::All, store, parsed, console)?;
     read_listed(stores, None, parsed, console, async |source, report| {
+        source.timelines.check_latest()?;
         let mut cause = None;
         for (timeline, at) in later_points(source.timelines, point).take(ATTEMPTS_MAX) {
             let source = Source { timeline: Some(&timeline), ..source };
@@ -188,6 +199,7 @@ pub(super) fn build_furthest(
                 Ok(it) if roots(&it).starts_with(&roots(point)) => return Ok((Some(it), cause)),
                 // It is of another cluster.
                 Ok(_) => {}
+                Err(error @ BuildError::Read(_)) => return Err(error),
                 Err(error) => cause = cause.or(Some(error.to_string())),
             }
         }
@@ -281,6 +293,7 @@ fn read_listed<T>(
                     timelines::text(&timelines, &timelines::LastTimes::new())
                 )
             }
+            BuildError::Read(why) => Unread { store: settings, why }.into(),
             BuildError::Unrestorable(why) => {
                 Unrestorable { store: settings, why: why.to_string(), has_wrong_key: false }.into()
             }

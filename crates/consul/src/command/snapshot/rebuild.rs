@@ -3,7 +3,6 @@
 mod state;
 
 use std::fs::File;
-use std::io;
 use std::path::Path;
 
 use anyhow::{Result, anyhow, bail};
@@ -81,9 +80,17 @@ pub(super) fn fetch(
     } else {
         stores::list_to(backup::Depth::Recent, backup, parsed, console)
     };
+    let may_be_snapshot = backup.is_some() && matches!(at, None | Some(At::Latest));
+    let listed = match listed {
+        Err(error) if !may_be_snapshot || stores::is_unavailable(&error) => return Err(error),
+        listed => listed,
+    };
     let listings = listed.as_deref().unwrap_or_default();
     let store = listings.iter().find(|it| !it.survey.snapshots.is_empty());
     let timelines = store.map(|it| it.timelines(console)).transpose()?.unwrap_or_default();
+    if let Some(store) = store {
+        timelines.check_latest().map_err(|why| store.unread(why))?;
+    }
     let (store, at) = (store.map(|it| it.settings.clone()), at.unwrap_or(At::Latest));
     if !timelines.all.is_empty() || (at != At::Latest && !is_file) {
         let (mut rebuild, snapshots) =
@@ -114,6 +121,7 @@ pub(super) fn fetch(
             listed?;
             bail!("Error: there is no snapshot in {word}; is its volume mounted?")
         }
+        Some(word) if listed.is_err() => Selection::Single(word),
         Some(word) if store.is_none() => Selection::File(word),
         _ => Selection::Stored(backup, None),
     };
@@ -138,6 +146,5 @@ fn copy_snapshot(
     let identities = source::identities(parsed, console)?;
     let location = selection.locate(parsed, console)?;
     let mut source = Source::open(&location, identities.as_ref(), console)?;
-    let copied = io::copy(&mut source.reader, to);
-    copied.map(drop).map_err(|error| anyhow!("Error reading {location}: {error}"))
+    source::copy(&mut source.reader, to, |error| anyhow!("Error reading {location}: {error}"))
 }

@@ -7,8 +7,8 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow};
-use backup::history::ShownTime;
-use backup::stores::StoreSettings;
+use backup::history::{ReadError, ShownTime};
+use backup::stores::{StoreError, StoreSettings};
 use client::{Rehearsal, WriteOptions};
 use daemon::run::Rehearsed;
 use gocompat::GoDuration;
@@ -74,11 +74,8 @@ pub(in crate::command) fn rehearse(
     point::at(parsed).map_err(Failure::usage)?;
     let as_json = wants_json(parsed)?;
     let report = run(backup, parsed, console).inspect_err(|error| {
-        if let Some(point::Unrestorable { store, why, has_wrong_key }) = error.downcast_ref()
-            && point::is_latest(parsed)
-        {
-            let failed = if *has_wrong_key { Rehearsal::with_wrong_key } else { Rehearsal::failed };
-            record(store, &failed(why.clone()), parsed, console);
+        if let Some((store, failure)) = finding(error).filter(|_| point::is_latest(parsed)) {
+            record(store, &failure, parsed, console);
         }
     })?;
     for warning in &report.rehearsed.warnings {
@@ -90,6 +87,18 @@ pub(in crate::command) fn rehearse(
         record(store, &rehearsal, parsed, console);
     }
     Ok(OK)
+}
+
+/// Returns what an error has shown about a store. This machine's disk, its credentials and an outage show nothing.
+fn finding(error: &anyhow::Error) -> Option<(&StoreSettings, Rehearsal)> {
+    if let Some(point::Unrestorable { store, why, has_wrong_key }) = error.downcast_ref() {
+        let failed = if *has_wrong_key { Rehearsal::with_wrong_key } else { Rehearsal::failed };
+        return Some((store, failed(why.clone())));
+    }
+    let point::Unread { store, why } = error.downcast_ref()?;
+    // Such as an object in an archive, or on a bad sector.
+    let is_lasting = matches!(why, ReadError::Store(StoreError::Failed { .. }));
+    is_lasting.then(|| (store, Rehearsal::failed(why.to_string())))
 }
 
 /// Reports the rehearsal of a store to the servers, or warns that this fails.

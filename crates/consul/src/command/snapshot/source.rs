@@ -1,7 +1,7 @@
 //! Input of the snapshot commands: a file, standard input or an object in cloud storage, encrypted or not.
 
 use std::fs::{self, File};
-use std::io::{self, Read};
+use std::io::{self, BufRead as _, BufReader, Read, Write as _};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
@@ -11,6 +11,7 @@ use backup::Location;
 use snapshots::seal::{Identities, SnapshotReader};
 use snapshots::{ArchiveError, SnapshotError};
 
+use super::point::scratch_error;
 use super::stores::Found;
 use crate::command::progress::ProgressMeter;
 use crate::console::Console;
@@ -142,6 +143,26 @@ fn open_file(path: &Path) -> Result<(File, fs::Metadata)> {
         })
 }
 
+/// Copies a snapshot into a temporary file. `unread` words the errors of the snapshot's side.
+pub(super) fn copy(
+    from: &mut dyn Read,
+    to: &mut File,
+    unread: impl Fn(io::Error) -> anyhow::Error,
+) -> Result<()> {
+    let mut from = BufReader::with_capacity(64 << 10, from);
+    loop {
+        let piece = match from.fill_buf() {
+            Ok([]) => return Ok(()),
+            Ok(piece) => piece,
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+            Err(error) => return Err(unread(error)),
+        };
+        to.write_all(piece).map_err(scratch_error)?;
+        let size = piece.len();
+        from.consume(size);
+    }
+}
+
 /// A snapshot that can be read several times. An encrypted one stays encrypted here.
 #[derive(Debug)]
 pub(super) struct SnapshotCopy {
@@ -162,9 +183,9 @@ impl SnapshotCopy {
         let failed = |cause: io::Error| {
             anyhow!("Error reading snapshot file: {location}: {}", reason(&cause))
         };
-        let mut scratch = tempfile::tempfile().map_err(failed)?;
+        let mut scratch = tempfile::tempfile().map_err(scratch_error)?;
         let mut counted = ProgressReader { inner: &mut reader, progress: &progress };
-        io::copy(&mut counted, &mut scratch).map_err(failed)?;
+        copy(&mut counted, &mut scratch, failed)?;
         Ok(Self::from_file(scratch))
     }
 

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use backup::history::{At, Changes, Timelines};
+use backup::history::{At, Changes, ReadError, Timelines};
 use backup::location::InvalidLocation;
 use backup::stores::{self, Store, StoreError, StoreSettings, Timeouts};
 use backup::{Depth, Listed, Location, Name, Survey, find_holds, location};
@@ -50,12 +50,13 @@ pub(super) fn list_to(
         let url = url.map_err(|why| anyhow!("Error: {why}"))?;
         let (settings, fallback) = storage.complete(url).context("Error")?;
         let listing = read(settings, depth, console);
-        let is_empty = !listing.as_ref().is_ok_and(|listing| !listing.survey.snapshots.is_empty());
-        let fallback = fallback.filter(|_| is_empty).and_then(|it| read(it, depth, console).ok());
-        return fallback
-            .filter(|it| !it.survey.snapshots.is_empty())
-            .map_or(listing, Ok)
-            .map(|it| vec![it]);
+        let is_busy = |it: &Result<Listing>| it.as_ref().is_err_and(is_unavailable);
+        let has_snapshots =
+            |it: &Result<Listing>| it.as_ref().is_ok_and(|it| !it.survey.snapshots.is_empty());
+        let fallback = fallback.filter(|_| !has_snapshots(&listing) && !is_busy(&listing));
+        let fallback = fallback.map(|it| read(it, depth, console));
+        let fallback = fallback.filter(|it| has_snapshots(it) || is_busy(it));
+        return fallback.unwrap_or(listing).map(|it| vec![it]);
     }
     let (mut listings, mut errors) = (Vec::new(), Vec::new());
     for settings in storage.destinations().context("Error")? {
@@ -124,8 +125,18 @@ pub(super) fn is_directory(path: &Path) -> bool {
     stores::as_owner(path, || path.metadata()).is_ok_and(|it| it.is_dir())
 }
 
+/// A store has failed to list its objects.
+#[derive(Debug, thiserror::Error)]
+#[error("Error: {0}")]
+pub(super) struct Unlisted(StoreError);
+
 fn failed(reason: StoreError) -> anyhow::Error {
-    anyhow!("Error: {reason}")
+    Unlisted(reason).into()
+}
+
+/// Returns whether a listing has failed because the store is busy, silent or out of reach.
+pub(super) fn is_unavailable(error: &anyhow::Error) -> bool {
+    matches!(error.downcast_ref(), Some(Unlisted(StoreError::Unavailable { .. })))
 }
 
 impl Listing {
@@ -136,11 +147,19 @@ impl Listing {
         Ok(self.survey.timelines(&http::block_on(listed)?))
     }
 
+    /// Returns the error for something that this store has failed to give.
+    pub(super) fn unread(&self, why: ReadError) -> point::Unread {
+        point::Unread { store: self.settings.clone(), why }
+    }
+
     /// Returns the owner's newest snapshot, unless the store has a conflict.
     fn latest(&self, console: &Console<'_>) -> Result<Option<Name>> {
         // Credentials may permit reading only the snapshots, whose notes show a conflict too.
-        let timelines = self.timelines(console);
-        let timelines = timelines.unwrap_or_else(|_| self.survey.timelines(&Changes::default()));
+        let timelines = match self.timelines(console) {
+            Err(error) if !is_unavailable(&error) => self.survey.timelines(&Changes::default()),
+            listed => listed?,
+        };
+        timelines.check_latest().map_err(|why| self.unread(why))?;
         match timelines.conflict {
             None => Ok(timelines.latest_snapshot),
             Some(conflict) => Err(anyhow!(
@@ -195,6 +214,8 @@ pub(super) fn argument(parsed: &Parsed) -> Result<Option<&str>> {
 pub(super) enum Selection<'a> {
     /// A file or an object, or else a store.
     File(&'a str),
+    /// Like [`Self::File`], but never the store of this name, which has failed to list its points.
+    Single(&'a str),
     /// A snapshot of this store, or of the configured ones; without a name the latest.
     Stored(Option<&'a str>, Option<Name>),
 }
@@ -278,14 +299,20 @@ impl<'a> Selection<'a> {
             Self::Stored(store, name) => {
                 return choose(&list(store, parsed, console)?, name, console);
             }
-            Self::File(word) => word,
+            Self::File(word) | Self::Single(word) => word,
         };
         let storage = storage_settings(parsed, console)?;
         let (place, parameters) = location::split_parameters(word);
         let store = place.strip_suffix("/latest").map(|it| format!("{it}{parameters}"));
-        let Ok(mut location) = Location::parse(word, &storage.env_lookup()) else {
+        let may_be_store = matches!(self, Self::File(_)) || store.is_some();
+        let parsed_location = Location::parse(word, &storage.env_lookup());
+        let mut location = match parsed_location {
+            Ok(location) => location,
             // The URL of a bucket or a prefix has no object name.
-            return Self::Stored(Some(word), None).locate(parsed, console);
+            Err(_) if may_be_store => {
+                return Self::Stored(Some(word), None).locate(parsed, console);
+            }
+            Err(why) => bail!("Error: {why}"),
         };
         let is_store = match &mut location {
             Location::Standard => false,
@@ -295,16 +322,20 @@ impl<'a> Selection<'a> {
                 object.set_store(completed.context("Error")?.0);
                 let extension = Path::new(place).extension();
                 extension.is_none_or(|it| it != "snap" && it != "age")
-                    && matches!(object.reader(&console.env_lookup()), Err(StoreError::NotFound(_)))
+                    && match object.reader(&console.env_lookup()) {
+                        Err(error @ StoreError::Unavailable { .. }) => return Err(failed(error)),
+                        opened => matches!(opened, Err(StoreError::NotFound(_))),
+                    }
             }
         };
-        if !is_store {
+        if !(is_store && may_be_store) {
             return Ok(location);
         }
         match list(Some(store.as_deref().unwrap_or(word)), parsed, console) {
             Ok(listings) if listings.iter().any(|it| !it.survey.snapshots.is_empty()) => {
                 choose(&listings, None, console)
             }
+            Err(error) if error.is::<Unlisted>() => Err(error),
             // Opening it says that it is missing, or a directory.
             _ => Ok(location),
         }

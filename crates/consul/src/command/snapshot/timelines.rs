@@ -31,15 +31,25 @@ pub(super) fn list(
     let stores = stores::list_timelines(store, parsed, console)?;
     let (mut texts, mut values) = (Vec::new(), Vec::new());
     for (settings, timelines) in &stores {
+        let unread = |why| super::point::Unread { store: settings.clone(), why };
+        timelines.check_latest().map_err(unread)?;
+        let mut failure = timelines.check_notes_after(None).err();
         let opened = stores::open(settings, console)?;
         let read = http::block_on(async {
             let mut read = LastTimes::new();
             for timeline in &timelines.all {
-                let last = timeline.read_last_record(&*opened, identities.as_ref()).await;
-                read.extend(last.map(|last| (timeline.id, last)));
+                match timeline.read_last_record(&*opened, identities.as_ref()).await {
+                    Ok(last) => read.extend(last.map(|last| (timeline.id, last))),
+                    Err(error) => failure = Some(error),
+                }
             }
             Ok(read)
         })?;
+        if let Some(why) = failure {
+            let why = super::printable(&why.to_string());
+            console
+                .eprintln(format_args!("Warning: the store may have more than this shows: {why}"));
+        }
         let store = store_label(settings);
         let title = if stores.len() > 1 { format!("{store}:\n") } else { String::new() };
         texts.push(format!("{title}{}", text(timelines, &read)));

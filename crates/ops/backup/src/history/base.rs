@@ -5,9 +5,9 @@ use std::io::{self, Read};
 use store::View;
 use wire::archive::Meta;
 
-use super::Base;
-use super::walk::download;
-use crate::stores::{Store, StoreError};
+use super::download::download;
+use super::{Base, ReadError};
+use crate::stores::Store;
 use snapshots::SnapshotError;
 use snapshots::seal::{DecryptionError, Identities, SnapshotReader};
 
@@ -15,9 +15,9 @@ use snapshots::seal::{DecryptionError, Identities, SnapshotReader};
 #[derive(Debug, thiserror::Error)]
 pub(super) enum BaseError {
     #[error(transparent)]
-    Store(#[from] StoreError),
-    #[error(transparent)]
-    Download(#[from] io::Error),
+    Read(#[from] ReadError),
+    #[error("it has vanished from the store")]
+    Vanished,
     #[error(transparent)]
     Decryption(#[from] DecryptionError),
     #[error(transparent)]
@@ -39,9 +39,13 @@ pub(super) async fn load(
         done += bytes as u64;
         progress((done * 50 / base.size.max(1)).min(100));
     };
-    let copy = download(store.get(base.name).await?, &mut advance).await?;
-    let input = SnapshotReader::new(Counted(copy, advance), identities)?;
-    let (view, meta, digest) = snapshots::load(input)?;
+    let copy = download(base.name, store.get(base.name).await, &mut advance).await?;
+    let mut input = Counted { copy: copy.ok_or(BaseError::Vanished)?, advance, failure: None };
+    let loaded = SnapshotReader::new(&mut input, identities).map(snapshots::load);
+    if let Some(error) = input.failure {
+        return Err(ReadError::Local(error).into());
+    }
+    let (view, meta, digest) = loaded??;
     if meta.index != base.summary.index || digest.to_string() != base.summary.digest {
         return Err(BaseError::Another);
     }
@@ -49,10 +53,19 @@ pub(super) async fn load(
 }
 
 /// A reader that reports the size of each read.
-struct Counted<R, F>(R, F);
+struct Counted<R, F> {
+    copy: R,
+    advance: F,
+    /// The error of the copy, which the layers above would report as damage.
+    failure: Option<io::Error>,
+}
 
 impl<R: Read, F: FnMut(usize)> Read for Counted<R, F> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        self.0.read(into).inspect(|read| self.1(*read))
+        self.copy.read(into).inspect(|read| (self.advance)(*read)).map_err(|error| {
+            let kind = error.kind();
+            self.failure = Some(error);
+            kind.into()
+        })
     }
 }

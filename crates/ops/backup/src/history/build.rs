@@ -12,7 +12,9 @@ use wire::archive::{Compression, Meta, Writer};
 
 use super::base::{self, BaseError};
 use super::walk::Walk;
-use super::{At, Base, BuildError, ChangeName, Obstacle, StoredTimeline, Timelines, Unrestorable};
+use super::{
+    At, Base, BuildError, ChangeName, Obstacle, ReadError, StoredTimeline, Timelines, Unrestorable,
+};
 use crate::Name;
 use crate::stores::Store;
 use snapshots::seal::{DecryptionError, Identities};
@@ -129,28 +131,28 @@ pub async fn build(
     mut report: impl FnMut(Event),
 ) -> Result<Built, BuildError> {
     let timeline = match source.timeline {
-        Some(prefix) => source.timelines.find(prefix)?,
-        None => source.timelines.choose(at)?,
+        Some(prefix) => source.timelines.find(prefix),
+        None => source.timelines.choose(at),
     };
+    let timeline = timeline.map_err(|error| source.timelines.unless_unread(error))?;
+    // A base whose note was not read may be the end of the timeline, or have later values of keys that aren't recorded.
+    if at == At::Latest || !timeline.exclude_prefixes.is_empty() {
+        source.timelines.check_notes_after(timeline.all_bases().map(|it| it.name).max())?;
+    }
     warnings(source, timeline, at).map(Event::Warning).for_each(&mut report);
-    let mut builder = Builder { source, timeline, at, report, unusable: Vec::new(), fork: None };
-    let mut outcome = Err(builder.no_base());
-    let mut reached = None;
-    for base in timeline.bases_for(at) {
-        // An older base leads to the same obstacle.
-        if reached.is_some_and(|reached| base.summary.index <= reached) {
-            continue;
+    let (unusable, fork, loaded, unread) = (Vec::new(), None, None, None);
+    let mut builder = Builder { source, timeline, at, report, unusable, fork, loaded, unread };
+    let outcome = builder.try_bases().await;
+    match builder.unread.take() {
+        // That base may have led to the point.
+        Some(unread) if outcome.is_err() => return Err(unread.into()),
+        Some(unread) => {
+            (builder.report)(Event::Warning(format!("using an older snapshot: {unread}")))
         }
-        let Some((view, meta)) = builder.load(base).await? else {
-            outcome = if reached.is_none() { Err(builder.no_base()) } else { outcome };
-            continue;
-        };
-        outcome = builder.replay(base, view, meta, &[]).await;
-        let Err(BuildError::Unrestorable(refused)) = &outcome else { break };
-        if let Some(built) = builder.replay_around_fork(base).await? {
-            return Ok(built);
-        }
-        reached = Some(refused.before.map_or(base.summary.index, |before| before.index));
+        None => {}
+    }
+    if matches!(outcome, Err(BuildError::Unrestorable(_))) {
+        builder.check_absence().await?;
     }
     outcome
 }
@@ -218,14 +220,66 @@ struct Builder<'a, F> {
     unusable: Vec<Name>,
     /// The object that has led the last replay into a history that later objects don't continue.
     fork: Option<ChangeName>,
+    /// The base that was loaded last.
+    loaded: Option<Name>,
+    /// The error with which the store has failed to give a better one.
+    unread: Option<ReadError>,
 }
 
 impl<F: FnMut(Event)> Builder<'_, F> {
-    /// Returns `None`, after a warning, if another base has to serve.
+    /// Builds the point from the best base that leads to it.
+    async fn try_bases(&mut self) -> Result<Built, BuildError> {
+        let mut outcome = Err(self.no_base());
+        let mut reached = None;
+        for base in self.timeline.bases_for(self.at) {
+            // An older base leads to the same obstacle.
+            if reached.is_some_and(|reached| base.summary.index <= reached) {
+                continue;
+            }
+            let Some((view, meta)) = self.load(base).await? else {
+                outcome = if reached.is_none() { Err(self.no_base()) } else { outcome };
+                continue;
+            };
+            outcome = self.replay(base, view, meta, &[]).await;
+            let Err(BuildError::Unrestorable(refused)) = &outcome else { break };
+            if let Some(built) = self.replay_around_fork(base).await? {
+                return Ok(built);
+            }
+            reached = Some(refused.before.map_or(base.summary.index, |before| before.index));
+        }
+        outcome
+    }
+
+    /// Checks that no error has hidden what is missing on the way to the point.
+    async fn check_absence(&mut self) -> Result<(), ReadError> {
+        let Source { store, timelines, .. } = self.source;
+        timelines.check_notes_after(self.loaded)?;
+        // A share that was unmounted after the listing leaves an empty directory.
+        if self.timeline.all_bases().next().is_some()
+            && let Some(vanished) = store.vanished()
+            && store.list().await?.is_empty()
+        {
+            return Err(vanished.into());
+        }
+        Ok(())
+    }
+
+    /// Returns `None` if another base has to serve.
     async fn load(&mut self, base: &Base) -> Result<Option<(View, Meta)>, BuildError> {
         let progress = |percent| (self.report)(Event::Loading(percent));
         match base::load(self.source.store, base, self.source.identities, progress).await {
-            Ok(loaded) => Ok(Some(loaded)),
+            Ok(loaded) => {
+                self.loaded = Some(base.name);
+                Ok(Some(loaded))
+            }
+            // An older base gives the same state if all keys are recorded. A second failure is that of the whole store.
+            Err(BaseError::Read(error @ ReadError::Store(_)))
+                if self.unread.is_none() && self.timeline.exclude_prefixes.is_empty() =>
+            {
+                self.unread = Some(error);
+                Ok(None)
+            }
+            Err(BaseError::Read(error)) => Err(error.into()),
             Err(BaseError::Decryption(
                 reason @ (DecryptionError::NoIdentity | DecryptionError::WrongIdentity),
             )) => Err(BuildError::Identity(reason)),
@@ -245,8 +299,10 @@ impl<F: FnMut(Event)> Builder<'_, F> {
         while let Some(fork) = self.fork.take().filter(|_| forks.len() < FORKS_MAX) {
             forks.push(fork);
             let Some((view, meta)) = self.load(base).await? else { break };
-            if let Ok(built) = self.replay(base, view, meta, &forks).await {
-                return Ok(Some(built));
+            match self.replay(base, view, meta, &forks).await {
+                Ok(built) => return Ok(Some(built)),
+                Err(error @ BuildError::Read(_)) => return Err(error),
+                Err(_) => {}
             }
         }
         Ok(None)
@@ -273,7 +329,7 @@ impl<F: FnMut(Event)> Builder<'_, F> {
             Err(_) => {
                 let (before, mut at_point) = (state.known, state.replay.clone());
                 let end = timeline.last_index();
-                let after = look_ahead(&mut walk, &mut state, &mut at_point, end).await;
+                let after = look_ahead(&mut walk, &mut state, &mut at_point, end).await?;
                 let after = after.or_else(|| self.base_after(index));
                 let refuse = |reason| self.refuse(Obstacle::Purged(reason), Some(before), after);
                 at_point.view().map_err(refuse)?
@@ -310,7 +366,7 @@ impl<F: FnMut(Event)> Builder<'_, F> {
             has_later_record = record.stamp.time_ms > time_ms;
             if !has_later_record && state.apply(&record) { Continue(()) } else { Break(()) }
         });
-        let walked = walked.await;
+        let walked = walked.await?;
         let is_reached = match self.at {
             At::Latest => walked.is_ok(),
             At::Index(index) => walked.is_ok() && index <= end,
@@ -358,7 +414,7 @@ impl<F: FnMut(Event)> Builder<'_, F> {
             }
             Continue(())
         }))
-        .await;
+        .await?;
         if last == first { Ok(()) } else { Err(BuildError::AmbiguousTime(first, last)) }
     }
 
@@ -390,7 +446,7 @@ async fn look_ahead(
     state: &mut Replayed,
     at_point: &mut Replay,
     end: Index,
-) -> Option<RecordId> {
+) -> Result<Option<RecordId>, ReadError> {
     let each = |record: Record| {
         at_point.learn(&state.replay, &record);
         if state.apply(&record) && state.replay.has_unknown_rows() {
@@ -399,6 +455,7 @@ async fn look_ahead(
             Break(())
         }
     };
-    walk.run(end, each).await.ok()?;
-    (state.mismatch.is_none() && !state.replay.has_unknown_rows()).then_some(state.last)
+    let is_whole = walk.run(end, each).await?.is_ok();
+    Ok((is_whole && state.mismatch.is_none() && !state.replay.has_unknown_rows())
+        .then_some(state.last))
 }

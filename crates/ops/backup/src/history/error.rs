@@ -6,7 +6,7 @@ use model::history::RecordId;
 use store::history::ReplayError;
 use uuid::Uuid;
 
-use super::{Break, ShownTime};
+use super::{Break, ReadError, ShownTime};
 use crate::Conflict;
 use snapshots::seal::DecryptionError;
 
@@ -44,6 +44,9 @@ pub enum BuildError {
         ShownPoint(*.1)
     )]
     AmbiguousTime(RecordId, RecordId),
+    /// Something that the point needs, or may need, was not read.
+    #[error(transparent)]
+    Read(#[from] ReadError),
     /// The timeline doesn't lead to the point.
     #[error(transparent)]
     Unrestorable(Box<Unrestorable>),

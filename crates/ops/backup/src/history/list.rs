@@ -46,7 +46,7 @@ pub enum Entry {
 /// Passes on the changes of the chosen timeline, or else of all, until `each` breaks. Each gap on the way is a warning.
 ///
 /// # Errors
-/// If there is no such timeline, or the identity is missing or wrong.
+/// If there is no such timeline, the identity is missing or wrong, or something can't be read.
 pub async fn list(
     source: Source<'_>,
     query: &Query,
@@ -54,10 +54,11 @@ pub async fn list(
     mut each: impl FnMut(Entry) -> ControlFlow<()>,
 ) -> Result<(), BuildError> {
     let timelines = match source.timeline {
-        Some(prefix) => std::slice::from_ref(source.timelines.find(prefix)?),
-        None if source.timelines.all.is_empty() => return Err(BuildError::NoHistory),
-        None => &source.timelines.all,
+        Some(prefix) => source.timelines.find(prefix).map(std::slice::from_ref),
+        None if source.timelines.all.is_empty() => Err(BuildError::NoHistory),
+        None => Ok(&source.timelines.all[..]),
     };
+    let timelines = timelines.map_err(|error| source.timelines.unless_unread(error))?;
     for timeline in timelines.iter().rev() {
         let mut search = Search { source, timeline, query, names: Names::new(), has_base: false };
         let mut windows = windows(timeline, query.since);
@@ -172,8 +173,10 @@ impl Search<'_> {
                 }
                 ControlFlow::Continue(())
             });
-            let Err(missing) = walked.await else { return Ok(found) };
+            let Err(missing) = walked.await? else { return Ok(found) };
             check_identity(&missing)?;
+            let before = self.timeline.all_bases().filter(|it| it.record.index < missing.gap.from);
+            self.source.timelines.check_notes_after(before.map(|it| it.name).max())?;
             let timeline = ShownTimeline(self.timeline.id);
             report(Event::Warning(format!("timeline {timeline} has {missing}")));
             walk.skip(missing.gap);

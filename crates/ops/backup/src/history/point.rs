@@ -9,7 +9,7 @@ use model::Index;
 use model::history::RecordId;
 
 use super::walk::Walk;
-use super::{Base, BuildError, StoredTimeline, Timelines};
+use super::{Base, BuildError, ReadError, StoredTimeline, Timelines};
 use crate::stores::Store;
 use snapshots::seal::Identities;
 
@@ -62,20 +62,24 @@ impl Base {
 }
 
 impl StoredTimeline {
-    /// Reads the newest record of its objects; `None` if it has none, or that object can't be read or decrypted.
+    /// Reads the newest record of its objects; `None` if it has none, or that object is damaged or can't be decrypted.
+    ///
+    /// # Errors
+    /// If the store or this machine fails.
     pub async fn read_last_record(
         &self,
         store: &dyn Store,
         identities: Option<&Identities>,
-    ) -> Option<RecordId> {
-        let name = self.objects.iter().map(|it| it.name).max_by_key(|it| (it.last, it.after))?;
+    ) -> Result<Option<RecordId>, ReadError> {
+        let names = self.objects.iter().map(|it| it.name);
+        let Some(name) = names.max_by_key(|it| (it.last, it.after)) else { return Ok(None) };
         let (mut walk, mut last) = (Walk::new(store, self, identities, (None, name.after)), None);
         let walked = walk.run(name.last, |record| {
             last = Some(record.id());
             ControlFlow::Continue(())
         });
-        walked.await.ok()?;
-        last
+        let is_whole = walked.await?.is_ok();
+        Ok(last.filter(|_| is_whole))
     }
 
     fn bases_by_index(&self) -> Vec<&Base> {
@@ -136,6 +140,15 @@ impl Timelines {
         }
     }
 
+    /// Replaces the error that a timeline is missing if a note that was not read may name it.
+    pub(super) fn unless_unread(&self, error: BuildError) -> BuildError {
+        let is_absence = matches!(error, BuildError::NoHistory | BuildError::UnknownTimeline(_));
+        match self.check_notes_after(None) {
+            Err(unread) if is_absence => unread.into(),
+            _ => error,
+        }
+    }
+
     /// Returns the timeline that has the point, or else the one that comes closest.
     ///
     /// # Errors
@@ -143,6 +156,7 @@ impl Timelines {
     pub fn choose(&self, at: At) -> Result<&StoredTimeline, BuildError> {
         // Only an index can name a point of one branch alone.
         if let Some(conflict) = self.conflict.as_ref().filter(|_| !matches!(at, At::Index(_))) {
+            self.check_latest()?;
             return Err(BuildError::Conflict(conflict.clone()));
         }
         let newest = self.all.last().ok_or(BuildError::NoHistory)?;

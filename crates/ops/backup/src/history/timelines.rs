@@ -7,7 +7,7 @@ use model::Index;
 use model::history::{Gap, Origin, RecordId, TimelineEnd};
 use uuid::Uuid;
 
-use super::Changes;
+use super::{Changes, ReadError};
 use crate::ownership::Ownership;
 use crate::stores::{Store, StoreError, StoredChanges};
 use crate::{Branch, Conflict, Depth, Listed, Name, Note, NoteState, Summary, Survey};
@@ -150,6 +150,10 @@ pub struct Timelines {
     pub is_partial: bool,
     /// The timeline that the owner had when an operator chose it.
     chosen: Option<Uuid>,
+    /// The newest snapshot whose note the store has failed to give, with its message.
+    failed_note: Option<(Name, String)>,
+    /// The store's message if it has failed to give the owner record.
+    failed_record: Option<String>,
     /// Whether snapshots of earlier clusters may have been left out.
     has_unlisted_branches: bool,
 }
@@ -160,7 +164,10 @@ impl Timelines {
         let mut found = Self::default();
         let mut by_id = BTreeMap::<Uuid, StoredTimeline>::new();
         for Listed { stored, note } in snapshots {
-            if matches!(note, NoteState::Unreadable(_)) {
+            if let NoteState::Unreadable(error) = note {
+                if !matches!(error, StoreError::TooLarge { .. }) {
+                    found.failed_note = Some((stored.name, error.to_string()));
+                }
                 found.unreadable.push(stored.name);
                 continue;
             }
@@ -244,6 +251,7 @@ impl Timelines {
             latest_snapshot: latest.map(|snapshot| snapshot.stored.name),
             conflict: survey.unreadable().or_else(|| ownership.conflict()),
             is_partial: survey.is_partial,
+            failed_record: survey.record_failure().map(ToString::to_string),
             chosen: ownership.chosen_timeline(),
             has_unlisted_branches: survey.is_partial && ownership.branches().count() > 1,
             ..found
@@ -266,6 +274,29 @@ impl Timelines {
     pub async fn read_recent(store: &dyn Store) -> Result<Self, StoreError> {
         let survey = Survey::read(store, Depth::Recent).await?;
         Ok(survey.timelines(&survey.recent_changes(store).await?))
+    }
+
+    /// Checks that the store has given what decides its latest point.
+    ///
+    /// # Errors
+    /// If it has failed to give the owner record or the newest note.
+    pub fn check_latest(&self) -> Result<(), ReadError> {
+        if let Some(message) = &self.failed_record {
+            return Err(ReadError::Document(message.clone()));
+        }
+        let bases = self.all.iter().flat_map(StoredTimeline::all_bases).map(|base| base.name);
+        self.check_notes_after(bases.chain(self.other_snapshots.iter().copied()).max())
+    }
+
+    /// Checks that the store has given the notes of all snapshots, or of those after one.
+    ///
+    /// # Errors
+    /// If it has failed to give one, whose snapshot may then be a base.
+    pub fn check_notes_after(&self, known: Option<Name>) -> Result<(), ReadError> {
+        match self.failed_note.as_ref().filter(|(name, _)| Some(*name) > known) {
+            Some((_, message)) => Err(ReadError::Document(message.clone())),
+            None => Ok(()),
+        }
     }
 
     /// Returns whether the newest timeline is that of a new cluster beside older ones, and no operator has chosen it.

@@ -3,18 +3,18 @@
 //! Names only decide which objects are read. A record counts if it names the one before it, so no damaged, foreign or
 //! diverged object can add a record or hide one.
 
-use std::io::{self, Seek, Write};
 use std::ops::ControlFlow;
 
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::{StreamExt, stream};
 use model::Index;
 use model::history::{Gap, Record, RecordId};
 use tempfile::SpooledTempFile;
 
+use super::download::{download, is_local};
 use super::plan::plan;
 use super::scan::{PAGE, seek};
-use super::{ChangeName, ChangeReader, ObjectError, StoredTimeline};
-use crate::stores::{Content, Store, StoreError, StoredChanges};
+use super::{ChangeName, ChangeReader, ObjectError, ReadError, StoredTimeline};
+use crate::stores::{Store, StoredChanges};
 use snapshots::seal::Identities;
 
 /// The number of objects that are downloaded at once. Half an hour of them then waits for 29 round trips.
@@ -24,17 +24,15 @@ const READ_AHEAD_MIN: u64 = 256 << 10;
 /// The objects of a batch are downloaded before any is read, so that no connection waits for the CPU.
 const BATCH_OBJECTS: usize = 256;
 const BATCH_BYTES: u64 = 32 << 20;
-/// A larger download goes to an unnamed temporary file.
-const IN_MEMORY_MAX: usize = 32 << 20;
 /// How often the objects are listed again, because the snapshot agent has merged them in the meantime.
 const LISTINGS_MAX: u32 = 3;
 
 /// Why an object doesn't continue its timeline.
 #[derive(Debug, thiserror::Error)]
 pub enum Fault {
-    /// It can't be downloaded.
-    #[error(transparent)]
-    Store(#[from] StoreError),
+    /// It was listed, but the store no longer has it.
+    #[error("it has vanished from the store")]
+    Vanished,
     /// It can't be read.
     #[error(transparent)]
     Object(#[from] ObjectError),
@@ -56,24 +54,6 @@ pub struct Break {
     pub gap: Gap,
     /// The object that should have had the first of them.
     pub cause: Option<(ChangeName, Fault)>,
-}
-
-/// Downloads a snapshot or an object as it is stored. `advance` gets the size of each piece.
-pub(super) async fn download(
-    mut content: Content,
-    mut advance: impl FnMut(usize),
-) -> io::Result<SpooledTempFile> {
-    let mut copy = tempfile::spooled_tempfile(IN_MEMORY_MAX);
-    while let Some(piece) = content.try_next().await? {
-        copy.write_all(&piece).map_err(|error| {
-            let folder = tempfile::env::temp_dir();
-            let text = format!("cannot write a temporary file in {}: {error}", folder.display());
-            io::Error::new(error.kind(), text)
-        })?;
-        advance(piece.len());
-    }
-    copy.rewind()?;
-    Ok(copy)
 }
 
 /// Returns how many of these objects, at least one, make a batch.
@@ -163,22 +143,24 @@ impl<'a> Walk<'a> {
     }
 
     /// Passes on whole records up to the index `upto`, or until `each` refuses one. A later call begins with that record.
+    ///
+    /// The inner error is about what the store has, and the outer one about reading that.
     pub(super) async fn run(
         &mut self,
         upto: Index,
         mut each: impl FnMut(Record) -> ControlFlow<()>,
-    ) -> Result<(), Box<Break>> {
+    ) -> Result<Result<(), Box<Break>>, ReadError> {
         loop {
             self.use_bases();
             if self.complete >= upto {
-                return Ok(());
+                return Ok(Ok(()));
             }
             let plan = plan(&self.objects, (self.last, self.complete), upto);
-            if plan.is_empty() && !self.list_again().await {
-                return Err(Box::new(self.find_break()));
+            if plan.is_empty() && !self.list_again().await? {
+                return Ok(Err(Box::new(self.find_break())));
             }
-            if self.read_all(&plan, upto, &mut each).await.is_break() {
-                return Ok(());
+            if self.read_all(&plan, upto, &mut each).await?.is_break() {
+                return Ok(Ok(()));
             }
         }
     }
@@ -193,33 +175,34 @@ impl<'a> Walk<'a> {
         self.complete = bases.map(|base| base.summary.index).fold(self.complete, Index::max);
     }
 
-    /// Reads objects until one fails, which is then left out of further plans.
+    /// Reads objects until one has a fault, which is then left out of further plans.
     async fn read_all(
         &mut self,
         mut plan: &[StoredChanges],
         upto: Index,
         each: &mut impl FnMut(Record) -> ControlFlow<()>,
-    ) -> ControlFlow<()> {
-        let store = self.store;
+    ) -> Result<ControlFlow<()>, ReadError> {
         while !plan.is_empty() {
             let (batch, rest) = plan.split_at(batch_length(plan.iter()));
-            let names: Vec<ChangeName> = batch.iter().map(|object| object.name).collect();
-            let copies = stream::iter(names).map(move |name| fetch(store, name));
-            let copies: Vec<_> = copies.buffered(DOWNLOADS).collect().await;
-            for (at, copy) in copies.into_iter().enumerate() {
+            for (at, copy) in fetch(self.store, batch).await.into_iter().enumerate() {
                 let (name, next) = (plan[at].name, plan.get(at + 1).map(|it| it.name.after));
+                let copy = copy?.ok_or(Fault::Vanished);
                 match copy.and_then(|copy| self.read((plan[at], next), copy, upto, each)) {
-                    Ok(flow) => flow?,
+                    Ok(ControlFlow::Continue(())) => {}
+                    Ok(ControlFlow::Break(())) => return Ok(ControlFlow::Break(())),
+                    Err(Fault::Object(ObjectError::Read(error))) if is_local(&error) => {
+                        return Err(ReadError::Local(error));
+                    }
                     Err(fault) => {
                         self.objects.retain(|object| object.name != name);
                         self.faults.push((name, fault));
-                        return ControlFlow::Continue(());
+                        return Ok(ControlFlow::Continue(()));
                     }
                 }
             }
             plan = rest;
         }
-        ControlFlow::Continue(())
+        Ok(ControlFlow::Continue(()))
     }
 
     /// Reads an object up to the index at which the next one begins. The rest may be of another history.
@@ -308,33 +291,26 @@ impl<'a> Walk<'a> {
     }
 
     /// Lists the next objects if one has vanished, or if they were left out. Returns whether it did.
-    async fn list_again(&mut self) -> bool {
+    async fn list_again(&mut self) -> Result<bool, ReadError> {
         let has_vanished = |(name, fault): &(ChangeName, Fault)| {
-            matches!(fault, Fault::Store(StoreError::NotFound(_))) && name.continues(self.complete)
+            matches!(fault, Fault::Vanished) && name.continues(self.complete)
         };
         let (timeline, after) = (self.timeline.id, self.complete);
         if self.listings < LISTINGS_MAX && self.faults.iter().any(has_vanished) {
             self.listings += 1;
         } else if !self.is_partial || self.listed_from == Some(after) {
-            return false;
+            return Ok(false);
         }
         self.listed_from = Some(after);
-        let mut objects = match seek(self.store, timeline, 0, after).await {
-            Ok((_, page)) => page,
-            Err(error) => {
-                let next = ChangeName::new(timeline, after, after + 1);
-                self.faults.push((next, error.into()));
-                return false;
-            }
-        };
+        let (_, mut objects) = seek(self.store, timeline, 0, after).await?;
         self.is_partial = objects.len() >= PAGE;
-        self.faults.retain(|(_, fault)| !matches!(fault, Fault::Store(StoreError::NotFound(_))));
+        self.faults.retain(|(_, fault)| !matches!(fault, Fault::Vanished));
         objects.retain(|StoredChanges { name, .. }| {
             name.timeline == self.timeline.id
                 && self.faults.iter().all(|(failed, _)| failed != name)
         });
         self.objects = objects;
-        true
+        Ok(true)
     }
 
     fn find_break(&mut self) -> Break {
@@ -352,9 +328,21 @@ impl<'a> Walk<'a> {
     }
 }
 
-async fn fetch(store: &dyn Store, name: ChangeName) -> Result<SpooledTempFile, Fault> {
-    let content = store.get_changes(name).await?;
-    download(content, drop).await.map_err(|error| ObjectError::Read(error).into())
+/// Downloads objects, up to the first error. That counts only if the walk gets to it.
+async fn fetch(
+    store: &dyn Store,
+    batch: &[StoredChanges],
+) -> Vec<Result<Option<SpooledTempFile>, ReadError>> {
+    let names = Vec::from_iter(batch.iter().map(|object| object.name));
+    let one = move |name| async move { download(name, store.get_changes(name).await, drop).await };
+    let (mut downloads, mut copies) =
+        (stream::iter(names).map(one).buffered(DOWNLOADS), Vec::new());
+    while !matches!(copies.last(), Some(Err(_)))
+        && let Some(copy) = downloads.next().await
+    {
+        copies.push(copy);
+    }
+    copies
 }
 
 /// Adds a part to the record that is `open`, and returns the record once it is whole.

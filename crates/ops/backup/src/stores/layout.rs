@@ -140,9 +140,9 @@ impl Layout {
     }
 
     fn check_size(&self, verb: &str, key: &str, size: usize) -> Result<(), StoreError> {
-        let what = format_args!("cannot {verb} {key} ({})", self.describe());
-        let why = format_args!("it is too large, and the maximum is {NOTE_SIZE_MAX} bytes");
-        if size <= NOTE_SIZE_MAX { Ok(()) } else { Err(StoreError::failed(what, why)) }
+        let what = || format!("cannot {verb} {key} ({})", self.describe());
+        let max = NOTE_SIZE_MAX;
+        if size <= max { Ok(()) } else { Err(StoreError::TooLarge { what: what(), max }) }
     }
 
     /// Writes a note or an owner record.
@@ -161,7 +161,7 @@ impl Layout {
             return Ok(content);
         }
         let (mut pieces, mut content) = (self.storage.get(key.clone()).await?, BytesMut::new());
-        let failed = |error| StoreError::failed(format_args!("cannot read {key}"), error);
+        let failed = |error| StoreError::of_content(&key, error);
         while let Some(piece) = pieces.try_next().await.map_err(failed)? {
             self.check_size("read", &key, content.len() + piece.len())?;
             content.extend_from_slice(&piece);

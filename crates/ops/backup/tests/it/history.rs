@@ -1,5 +1,6 @@
 //! States that are built from continuous backups, sound and damaged.
 
+mod errors;
 mod files;
 mod world;
 

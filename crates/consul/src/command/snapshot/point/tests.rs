@@ -138,6 +138,75 @@ fn nothing_is_built_across_a_gap() {
     assert!(history.stderr.contains("a gap from index 13 to 14"), "{history:?}");
 }
 
+/// Serves the store as the bucket `b`, and denies the requests whose path or query `is_denied` selects.
+fn bucket(is_denied: impl FnMut(&str) -> bool + Send + 'static) -> MockAgent {
+    let changes = format!("changes/{}/", timeline());
+    let page = |folder: &str| {
+        let files = fs::read_dir(Path::new(STORE).join(folder)).unwrap().flatten();
+        let rows = files.filter(|it| it.path().is_file()).map(|it| {
+            let (name, size) = (it.file_name(), it.metadata().unwrap().len());
+            let time = "<LastModified>2024-01-01T00:00:00Z</LastModified>";
+            format!(
+                "<Contents><Key>p/{folder}{}</Key><Size>{size}</Size>{time}</Contents>",
+                name.display()
+            )
+        });
+        format!("<ListBucketResult>{}</ListBucketResult>", rows.collect::<String>())
+    };
+    let (top, below) = (page(""), page(&changes));
+    let is_denied = locks::Mutex::new(is_denied);
+    MockAgent::tcp(move |request| match request.line.split(' ').nth(1).unwrap() {
+        target if is_denied.lock()(target) => {
+            MockResponse::status(403, "<Code>AccessDenied</Code><Message>No.</Message>")
+        }
+        target if target.contains("delimiter") => MockResponse::ok(top.clone()),
+        target if target.contains("list-type") => MockResponse::ok(below.clone()),
+        target => match fs::read(format!("{STORE}/{}", target.trim_start_matches("/b/p/"))) {
+            Ok(content) => MockResponse {
+                headers: &[("ETag", "\"e\""), ("Last-Modified", "Mon, 01 Jan 2024 00:00:00 GMT")],
+                ..MockResponse::ok(content)
+            },
+            Err(_) => MockResponse::status(404, "<Code>NoSuchKey</Code>"),
+        },
+    })
+}
+
+#[test]
+fn a_denied_request_is_no_gap_and_leads_to_no_earlier_point() {
+    let run = |words: &[&str], bucket: &MockAgent, agent: &MockAgent| {
+        let store = format!("s3://b/p?endpoint=http://{}", bucket.address);
+        let keys = [("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", "secret")];
+        let environment = [keys[0], keys[1], ("CONSUL_HTTP_ADDR", &agent.address)];
+        consul(&[&["snapshot"], words, &[&store]].concat(), b"", &environment)
+    };
+    let agent = MockAgent::tcp(|_| MockResponse::ok("true"));
+    let check = |refused: Output| {
+        assert!(refused.status == 1 && refused.error().contains("AccessDenied"), "{refused:?}");
+        assert!(
+            !["gap", "nearest", "-timeline"].iter().any(|it| refused.stderr.contains(it)),
+            "{refused:?}"
+        );
+        assert!(
+            agent.requests().is_empty(),
+            "the cluster gets neither a state nor a failed rehearsal"
+        );
+    };
+    for suffix in [".chg", ".snap", ".json"] {
+        let bucket = bucket(move |target| target.ends_with(suffix));
+        for words in [
+            &["verify", "-at=latest"][..],
+            &["restore", "-at=15"],
+            &["rehearse"],
+            &["rehearse", "-at=10"],
+        ] {
+            check(run(words, &bucket, &agent));
+        }
+    }
+    // A second listing would find the snapshot, which is older than the changes.
+    let mut is_first = true;
+    check(run(&["rehearse"], &bucket(move |_| std::mem::take(&mut is_first)), &agent));
+}
+
 #[test]
 fn bad_arguments_are_named() {
     let empty = tempfile::tempdir().unwrap();

@@ -1,7 +1,7 @@
 //! Builds the state for a rebuild from a continuous backup: from the store that is furthest, and with the newest authority.
 
 use anyhow::{Result, bail};
-use backup::history::{At, Built, ShownTimeline, Timelines};
+use backup::history::{At, Built, ReadError, ShownTimeline, Timelines};
 use backup::stores::StoreSettings;
 use backup::{Depth, Survey};
 use daemon::run::{Fetched, Later, readable_stores, recorded_backup};
@@ -44,6 +44,14 @@ impl Rebuild<'_, '_> {
     ) -> Result<(Built, Fetched)> {
         let mut built = match point::build(store, at, self.parsed, self.console) {
             Ok(built) => built,
+            Err(error)
+                if matches!(
+                    error.downcast_ref(),
+                    Some(point::Unread { why: ReadError::Local(_), .. })
+                ) =>
+            {
+                return Err(error);
+            }
             // The point may be in a further store of the configuration.
             Err(error) => {
                 let Some(ahead) = self.store_ahead(&Settings::default(), &mut timelines.clone())
@@ -71,6 +79,12 @@ impl Rebuild<'_, '_> {
                     ));
                     built = further;
                 }
+                Err(error) if error.is::<point::Unread>() || error.is::<stores::Unlisted>() => {
+                    self.warn(&format!(
+                        "the store {ahead} has later writes, so the rebuild needs it"
+                    ));
+                    return Err(error);
+                }
                 Err(error) => self.doubt(&format!(
                     "the store {ahead} has later writes, but cannot be used: {}",
                     first_line(&error)
@@ -85,6 +99,7 @@ impl Rebuild<'_, '_> {
         let (mut ahead, mut rank, mut others) = (None, timelines.highest_rank, Vec::new());
         for store in readable_stores(self.successor?.settings, lost) {
             let listed = stores::list_ends(Depth::Recent, Some(&store), self.parsed, self.console);
+            let has_failed = listed.as_ref().is_err_and(|it| it.is::<stores::Unlisted>());
             let other = listed.map_err(|it| first_line(&it)).and_then(|mut listed| {
                 let other = listed.pop().map(|(_, it)| it).filter(|it| !it.all.is_empty());
                 other.ok_or_else(|| "it is empty; is its volume mounted?".to_owned())
@@ -94,11 +109,19 @@ impl Rebuild<'_, '_> {
                 Ok(other) if other.is_ahead_of(timelines) => {
                     (ahead, *timelines) = (Some(store), other)
                 }
-                Ok(other) => others.push((store, other)),
+                Ok(other) => {
+                    if let Err(why) = other.check_latest() {
+                        self.doubt(&format!("the store {store} may have later writes: {why}"));
+                    }
+                    others.push((store, other));
+                }
                 Err(why) if lost.stores.iter().any(|it| lost.url(it) == store) => {
                     self.doubt(&format!(
                         "the lost cluster also saved to {store}, which may have later writes: {why}"
                     ));
+                }
+                Err(why) if has_failed => {
+                    self.doubt(&format!("the store {store} may have later writes: {why}"));
                 }
                 // The configuration names a new store.
                 Err(_) => {}
