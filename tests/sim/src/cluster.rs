@@ -84,8 +84,6 @@ pub(crate) struct Slot {
     pub(crate) handle: Option<ServerHandle>,
     /// Whether its disk lost data and the server may not have caught up yet.
     pub(crate) is_degraded: bool,
-    /// Whether a power loss is scheduled that may tear unsynced writes.
-    pub(crate) has_crash_scheduled: bool,
     /// Index of the newest checkpoint on its disk; 0 after the disk was lost or damaged.
     synced: u64,
 }
@@ -137,6 +135,8 @@ pub struct Counts {
     pub wipes: u64,
     /// Starts after which a server did not vote because its log had lost its tail.
     pub lost_tails: u64,
+    /// Writes that were torn on a majority of the servers at once.
+    pub shared_tears: u64,
     /// Bits that were flipped on disks.
     pub flips: u64,
     /// Raft membership changes.
@@ -323,7 +323,6 @@ impl Cluster {
         }
         self.slots[slot].storage.set_fault(DiskFault::None);
         // Cancel a scheduled crash that has not happened yet.
-        self.slots[slot].has_crash_scheduled = false;
         self.slots[slot].storage.crash_after(u64::MAX, consensus::sim::Crash::Killed);
         self.slots[slot].storage.set_sync_delay_max(Duration::from_millis(3));
         for _ in 0..2 {
@@ -540,20 +539,15 @@ impl Cluster {
         });
     }
 
+    /// Cuts the power of the server in a slot.
+    pub(crate) async fn lose_power(&mut self, slot: usize) {
+        self.crash(slot, false).await;
+    }
+
     /// Crashes the server in a slot and breaks its clients' connections.
     ///
     /// Unsynced writes survive if the process is only killed. A power loss may drop or tear them.
     pub(crate) async fn crash(&mut self, slot: usize, is_killed: bool) {
-        let may_tear = self.may_tear(slot);
-        self.stop_server(slot, is_killed, may_tear).await;
-    }
-
-    /// Cuts the power: unsynced writes may be lost, but none is torn.
-    pub(crate) async fn lose_power(&mut self, slot: usize) {
-        self.stop_server(slot, false, false).await;
-    }
-
-    async fn stop_server(&mut self, slot: usize, is_killed: bool, may_tear: bool) {
         let host = &mut self.slots[slot];
         let Some(handle) = host.handle.take() else { return };
         let status = handle.server.status().log;
@@ -562,14 +556,12 @@ impl Cluster {
             host.storage.kill();
             host.journal.kill();
         } else {
-            host.storage.crash(may_tear);
+            host.storage.crash(true);
             // Only runs with history have it in their traces.
             if self.observer.is_some() {
                 host.journal.crash(true);
             }
         }
-        // A torn write may look like a lost log tail.
-        host.is_degraded |= may_tear && !is_killed;
         if status.failure.is_none() {
             host.synced = host.synced.max(status.last_checkpoint_index);
         }
@@ -655,14 +647,6 @@ impl Cluster {
         self.is_settled && degraded < (self.slots.len() - 1) / 2
     }
 
-    /// Whether a power loss may tear a slot's unsynced writes.
-    ///
-    /// A server doesn't vote after a torn write, since it may have lost more. A single server has
-    /// no leader to wait for, and continues.
-    pub(crate) fn may_tear(&self, slot: usize) -> bool {
-        self.slots.len() == 1 || self.may_lose_data(slot)
-    }
-
     /// Clears the degraded flag of servers that have caught up.
     pub(crate) fn note_recoveries(&mut self) {
         let Some(leader) = self.world.leader() else {
@@ -682,7 +666,7 @@ impl Cluster {
                 && status.voters.iter().any(|peer| peer.id == host.id)
                 && !status.tail_lost
                 && status.applied_index >= leader_status.commit_index;
-            if host.is_degraded && has_caught_up && !host.has_crash_scheduled {
+            if host.is_degraded && has_caught_up {
                 self.world.record("recovered", || format!("server {} has caught up", host.number));
                 host.is_degraded = false;
             }
@@ -896,7 +880,6 @@ impl Slot {
             gossip: None,
             handle: None,
             is_degraded: false,
-            has_crash_scheduled: false,
             synced: 0,
         }
     }

@@ -3,9 +3,12 @@
 use std::time::Duration;
 
 use consensus::sim::{Crash, DiskFault};
+use model::KvVerb;
 use rand::RngExt;
+use rpc::WriteOptions;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::clients::kv;
 use crate::cluster::Cluster;
 
 /// A kind of fault. The variant names are part of the trace hash.
@@ -58,8 +61,11 @@ pub(crate) enum Fault {
     Transfer,
     /// The only server that two quorums share loses power: see [`Nemesis::crash_quorum_overlap`].
     QuorumOverlapCrash,
+    /// Several servers crash in the middle of the same write: see [`Nemesis::tear_write`].
+    TornWrite,
 }
 
+/// The kinds that a run draws from. [`Fault::TornWrite`] comes with [`Fault::PowerLossInside`].
 pub(crate) const FAULTS: &[Fault] = &[
     Fault::PowerLoss,
     Fault::Kill,
@@ -208,12 +214,9 @@ impl Nemesis {
                 self.schedule(cluster, 20, 5_000, Undo::Start(slot));
             }
             Fault::PowerLossInside if is_up => {
-                let may_tear = cluster.may_tear(slot);
-                cluster.slots[slot].is_degraded |= may_tear;
-                cluster.slots[slot].has_crash_scheduled = may_tear;
                 let changes = cluster.rng.random_range(0..40);
                 let crash = if cluster.rng.random_bool(0.7) {
-                    Crash::PowerLost { may_tear }
+                    Crash::PowerLost { may_tear: true }
                 } else {
                     Crash::Killed
                 };
@@ -310,7 +313,9 @@ impl Nemesis {
             {
                 self.crash_quorum_overlap(cluster).await;
             }
+            Fault::TornWrite if is_up => self.tear_write(cluster, slot).await,
             Fault::QuorumOverlapCrash
+            | Fault::TornWrite
             | Fault::PowerLoss
             | Fault::Kill
             | Fault::PowerLossInside
@@ -321,6 +326,34 @@ impl Nemesis {
             | Fault::Pause
             | Fault::Membership
             | Fault::Checkpoint => {}
+        }
+    }
+
+    /// Crashes this server and most others while they append the same large entry, of which each has written a part.
+    async fn tear_write(&mut self, cluster: &mut Cluster, slot: usize) {
+        let Some(leader) = cluster.world.leader() else { return };
+        let servers = cluster.slots.len();
+        let mut chosen = Vec::from_iter((0..servers).filter(|it| !self.is_pending(*it)));
+        chosen.retain(|it| *it == slot || cluster.rng.random_bool(0.8));
+        let length = cluster.rng.random_range(1_500..6_000);
+        for slot in &chosen {
+            cluster.slots[*slot].storage.tear_next_write(Some(length));
+        }
+        // The comparison fails, so the entry changes no state if it is committed.
+        let value = if cluster.rng.random_bool(0.3) { "\0" } else { "v" }.repeat(length);
+        let write = kv(KvVerb::Cas(1), "torn", &value);
+        let write = leader.cluster.write(write, WriteOptions::default());
+        let wait = Duration::from_millis(cluster.rng.random_range(50..400));
+        cluster.world.call(&leader, wait, write).await;
+        for slot in &chosen {
+            cluster.slots[*slot].storage.tear_next_write(None);
+        }
+        chosen.retain(|slot| cluster.slots[*slot].storage.has_torn_write());
+        cluster.counts.shared_tears += u64::from(chosen.len() > servers / 2);
+        let is_killed = cluster.rng.random_bool(0.5);
+        for slot in chosen {
+            cluster.crash(slot, is_killed).await;
+            self.schedule(cluster, 20, 3_000, Undo::Start(slot));
         }
     }
 
@@ -359,7 +392,7 @@ impl Nemesis {
         let crashes_mid_write = cluster.rng.random_bool(0.5);
         if crashes_mid_write {
             let changes = cluster.rng.random_range(0..16);
-            let crash = Crash::PowerLost { may_tear: false };
+            let crash = Crash::PowerLost { may_tear: true };
             cluster.slots[common].storage.crash_after(changes, crash);
         }
         if elects && let Some(handle) = cluster.world.handle(leader) {

@@ -147,7 +147,9 @@ impl Simulation {
     /// (swarm testing).
     pub(crate) fn draw_faults(&mut self, probability: f64) -> Vec<Fault> {
         let kinds = FAULTS.iter().copied();
-        kinds.filter(|_| self.rng.random_bool(probability)).collect()
+        let mut kinds = Vec::from_iter(kinds.filter(|_| self.rng.random_bool(probability)));
+        kinds.extend(kinds.contains(&Fault::PowerLossInside).then_some(Fault::TornWrite));
+        kinds
     }
 
     /// Mixes the releases in a third of the runs with gossip. Without it, no server learns the level of another.
@@ -289,15 +291,37 @@ mod tests {
     use super::*;
 
     #[test]
+    fn servers_that_tear_the_same_write_keep_their_votes() {
+        let scenario = async |mut sim: Simulation| {
+            sim.cluster.bootstrap().await;
+            sim.cluster.form().await?;
+            sim.inject_faults(&[Fault::TornWrite], Instant::now() + sim.plan.length).await?;
+            sim.cluster.compare_states().await?;
+            sim.end().await
+        };
+        for (seed, sizes) in (0..).zip([[1], [3], [5]]) {
+            let plan = Plan { seed, length: Duration::from_secs(60), prints_trace: false };
+            let summary = block_on(plan, Simulation::simulate(plan, seed, &sizes, scenario));
+            let counts = summary.unwrap().counts;
+            assert!(counts.shared_tears > 0 && counts.lost_tails == 0, "{counts:?}");
+        }
+    }
+
+    #[test]
     fn seeds_with_one_and_three_servers_replay() {
-        for (seed, servers) in [(29, 1), (4, 3)] {
+        let report = |seed| {
             let plan = Plan { seed, length: Duration::from_secs(40), prints_trace: false };
-            let report = || std::thread::spawn(move || run(plan)).join().unwrap().unwrap();
-            let first = report();
-            assert_eq!(first.summary.servers, servers);
-            assert!(first.answered > 0 && first.restores > 0, "{first:?}");
-            assert!(first.summary.counts.crashes > 0, "{first:?}");
-            assert_eq!(report(), first);
+            std::thread::spawn(move || run(plan)).join().unwrap().unwrap()
+        };
+        for (servers, from) in [(1, ONE_SERVER_EVERY - 1), (3, 0)] {
+            // Not every seed has all that a replay must repeat, so the first that has is replayed.
+            let is_complete = |(_, it): &(u64, Report)| {
+                let has_work = it.answered > 0 && it.restores > 0;
+                it.summary.servers == servers && has_work && it.summary.counts.crashes > 0
+            };
+            let seeds = (0..20).map(|number| from + number * ONE_SERVER_EVERY);
+            let (seed, first) = seeds.map(|seed| (seed, report(seed))).find(is_complete).unwrap();
+            assert_eq!(report(seed), first);
         }
     }
 }
