@@ -13,6 +13,7 @@ mod memory;
 pub(crate) mod orphans;
 mod settings;
 mod sync;
+pub(crate) mod trial;
 mod verdict;
 
 use std::time::Duration;

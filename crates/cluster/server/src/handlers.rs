@@ -214,6 +214,9 @@ impl RpcHandler for MemberHandler {
             let statement = generation::answer(&core.local, &core.leadership, &message);
             return Box::pin(std::future::ready(statement));
         }
+        if crate::backups::trial::is_request(&message) {
+            return Box::pin(async move { crate::backups::trial::answer(&core, &message).await });
+        }
         if crate::backups::exchange::is_request(&message) {
             return Box::pin(
                 async move { crate::backups::exchange::answer(&core, &message).await },

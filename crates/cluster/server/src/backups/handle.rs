@@ -4,6 +4,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use model::backup::Settings;
 use rpc::Cluster;
 use serde::{Deserialize, Serialize};
@@ -16,13 +17,19 @@ use crate::handlers::LocalBackend;
 /// Why this server can't use a store or a recipient.
 pub type InvalidSetting = Box<dyn std::error::Error + Send + Sync>;
 
-/// Checks an operator's settings before the leader accepts them. It sends no request.
+/// Checks an operator's settings before the leader accepts them.
 pub trait CheckSetting: Send + Sync {
-    /// Checks that this server may use a store.
+    /// Checks that this server may use a store. It sends no request.
     ///
     /// # Errors
     /// If it is malformed, or not allowed here. The error repeats no parameter.
     fn store(&self, store: &str) -> Result<(), InvalidSetting>;
+
+    /// Lists a store and writes to it, within 15 s.
+    ///
+    /// # Errors
+    /// If this server could not save a backup there.
+    fn test(self: Arc<Self>, store: String) -> BoxFuture<'static, Result<(), InvalidSetting>>;
 
     /// Returns whether two stores are one place, whatever their parameters.
     fn is_same(&self, one: &str, other: &str) -> bool;

@@ -9,7 +9,7 @@ use model::{Command, Error};
 use rpc::Consistency;
 
 use super::memory::{self, DESTINATIONS_MAX, Memory, NAME_MAX};
-use super::{BackupFounding, carrier};
+use super::{BackupFounding, carrier, trial};
 use crate::core::Core;
 use crate::history::Author;
 use crate::read::ensure_consistency;
@@ -37,7 +37,7 @@ pub(super) async fn configure(core: &Core, change: &Change, author: &Author) -> 
         found.store.iter().for_each(|store| settings.remove(store));
         forgotten.push(found.store.as_ref().unwrap_or(&found.name));
     }
-    let mut used = Vec::new();
+    let (mut added, mut used) = (Vec::new(), Vec::new());
     for store in change.add.iter().take(STORES_MAX + 1) {
         if !settings.stores.contains(store) {
             check_store(core, store)?;
@@ -52,6 +52,7 @@ pub(super) async fn configure(core: &Core, change: &Change, author: &Author) -> 
                 settings.remove(&old.clone());
             }
             settings.add(store);
+            added.push(store);
         }
     }
     if let Some(recipients) = &change.recipients {
@@ -69,6 +70,7 @@ pub(super) async fn configure(core: &Core, change: &Change, author: &Author) -> 
     if agents + settings.stores.len() > DESTINATIONS_MAX {
         return Err(memory::too_many());
     }
+    trial::try_stores(core, &added).await?;
     if settings != status.settings {
         write(core, settings, author).await?;
         // The leader's duty repeats it.

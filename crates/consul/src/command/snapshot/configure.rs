@@ -54,7 +54,7 @@ pub(in crate::command) const CONFIGURE: Syntax = Syntax {
             command doesn't name stays as it is. It enables history, and needs a management token.\n\n\
             A STORE is s3://bucket/prefix, gs://bucket/prefix, az://container/prefix, or a directory that all servers \
             share. Each server takes the credentials from its own environment, and uses a directory only if its -backup \
-            or backup.allow names it. The command prints whether each server can write to each store.\n\n\
+            or backup.allow names it. Each running server tests a new store first, and nothing changes if one can't use it.\n\n\
             A URL can end with ?name=value&name=value. S3 has region, endpoint, profile, path_style, sse and kms_key; \
             Google has endpoint, credentials_file and kms_key; Azure has account, endpoint, client_id and \
             encryption_scope. One that chooses a host or credentials needs backup.allow too.",
@@ -77,7 +77,7 @@ fn retention(text: &str) -> Result<Duration> {
 fn change(parsed: &Parsed) -> Result<BackupChange> {
     let flags = ConfigureFlags::read(parsed);
     ensure!(!flags.unencrypted || flags.encrypt_to.is_empty(), "-unencrypted excludes -encrypt-to");
-    if let Some(word) = parsed.arguments.iter().find(|it| it.is_empty() || it.starts_with('-')) {
+    if let Some(word) = parsed.arguments.iter().find(|it| it.starts_with('-')) {
         anyhow::bail!("{word:?} is no store");
     }
     // A secret key that is given by mistake, or a secret in a URL, must not leave this machine.
@@ -180,6 +180,10 @@ pub(in crate::command) fn configure(
             if !change.add.is_empty() {
                 console.println("'consul snapshot status' shows when the first snapshot is saved.");
             }
+        })?;
+        let failed = tests.iter().find(|it| it.failure.is_some() && change.add.contains(&it.store));
+        failed.map_or(Ok(()), |BackupTest { server, store, .. }| {
+            anyhow::bail!("Error: the settings have {store}, but {server} can't use it")
         })
     })
 }

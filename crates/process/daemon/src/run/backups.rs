@@ -54,8 +54,7 @@ pub(super) fn start(settings: &Settings, node: &Node, agent: &Agent) {
     let (backups, places) = (server.backups(), Arc::new(Places::new(settings)));
     tidy(backups.cluster());
     let wanted = settings.backup.stores.iter().map(|it| normalize_store(it)).collect();
-    let data_dir = settings.node.data_dir.clone();
-    let probe = probe::Probe { backups: backups.clone(), places: Arc::clone(&places), data_dir };
+    let probe = probe::Probe { backups: backups.clone(), places: Arc::clone(&places) };
     node.add_task(|stop| spawn_until(stop, Arc::new(probe).run(wanted)));
     let host = engine::Host {
         node: settings.node.name.clone(),

@@ -4,10 +4,12 @@
 //! credentials to any host. So a directory, and a URL that chooses a host or credentials, need the server's consent.
 
 use std::path::{Component, Path, PathBuf};
+use std::sync::Arc;
 
 use backup::location::{InvalidLocation, parse_store, split_parameters};
 use backup::stores::{Layout, StoreError, StoreSettings, Timeouts, process_env as env};
 use config::Settings;
+use futures::future::BoxFuture;
 use server::{CheckSetting, InvalidSetting};
 use snapshots::seal::Recipient;
 
@@ -60,8 +62,12 @@ pub fn readable_stores(settings: &Settings, lost: &model::backup::Settings) -> V
 }
 
 /// The places that this server's operator has allowed.
-#[derive(Debug)]
-pub(super) struct Places(Vec<String>);
+#[derive(Debug, Default)]
+pub(super) struct Places {
+    allowed: Vec<String>,
+    /// The server's own directory, which is no place for a backup.
+    pub(super) data_dir: Option<PathBuf>,
+}
 
 impl Places {
     pub(super) fn new(settings: &Settings) -> Self {
@@ -69,7 +75,8 @@ impl Places {
         let founding = super::founding::read(settings).ok().flatten().unwrap_or_default();
         let named = founding.stores.iter().chain(&founding.restored_from);
         let given = settings.backup.stores.iter().chain(&settings.backup.allowed);
-        Self(given.chain(named).map(|it| normalize_store(it)).collect())
+        let allowed = given.chain(named).map(|it| normalize_store(it)).collect();
+        Self { allowed, data_dir: settings.node.data_dir.clone() }
     }
 
     /// Returns whether a store is at or below an allowed place, and has its host and credentials.
@@ -81,7 +88,7 @@ impl Places {
                     it.parameters().privileged() == settings.parameters().privileged()
                 })
         };
-        self.0.iter().any(is_below)
+        self.allowed.iter().any(is_below)
     }
 
     /// Returns whether the configuration names a store, or a place above it.
@@ -124,6 +131,10 @@ impl CheckSetting for Places {
         Ok(self.open(store).map(drop)?)
     }
 
+    fn test(self: Arc<Self>, store: String) -> BoxFuture<'static, Result<(), InvalidSetting>> {
+        Box::pin(async { Ok(super::probe::test_new(self, store).await?) })
+    }
+
     fn is_same(&self, one: &str, other: &str) -> bool {
         let place = |store| {
             let parameters = parse_store(store, &env).map(|it| it.parameters()).unwrap_or_default();
@@ -145,11 +156,8 @@ mod tests {
 
     #[test]
     fn directories_and_foreign_hosts_need_the_consent_of_the_server() {
-        let places = Places(
-            ["/mnt/backups", "az://a.example.org/box", "s3://b/p?profile=off&region=a"]
-                .map(str::to_owned)
-                .into(),
-        );
+        let allowed = ["/mnt/backups", "az://a.example.org/box", "s3://b/p?profile=off&region=a"];
+        let places = Places { allowed: allowed.map(str::to_owned).into(), data_dir: None };
         for (store, is_allowed) in [
             ("s3://bucket/prod", true),
             ("gs://bucket", true),
@@ -182,7 +190,7 @@ mod tests {
         assert_eq!(normalize_store("/mnt//backups/./"), "/mnt/backups");
         assert_eq!(normalize_store("s3://bucket/prod/"), "s3://bucket/prod");
         assert_eq!(normalize_store("s3://b/p/?region=a"), "s3://b/p?region=a");
-        let is_same = |other| Places(Vec::new()).is_same("s3://b/p", other);
+        let is_same = |other| Places::default().is_same("s3://b/p", other);
         assert!(is_same("s3://b/p/?region=a") && !is_same("s3://b/p?endpoint=http://a.test"));
         assert!(Path::new(&normalize_store("backups")).is_absolute());
     }

@@ -1,6 +1,6 @@
 //! Tests that this server could take over the backup: that it sees what the leader has saved to each store, and can write there.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,8 +23,11 @@ const BUCKET_INTERVAL: Duration = Duration::from_secs(30 * 60);
 /// How long a store has to answer.
 const TIMEOUT: Duration = Duration::from_secs(25);
 
+/// How long a new store has to answer, while an operator waits.
+const NEW_TIMEOUT: Duration = Duration::from_secs(15);
+
 #[derive(Debug, thiserror::Error)]
-enum Failure {
+pub(super) enum Failure {
     #[error(transparent)]
     Place(#[from] PlaceError),
     #[error(transparent)]
@@ -39,8 +42,8 @@ enum Failure {
         "it is inside the data directory, and would be lost with it; choose a store on another machine"
     )]
     InsideData,
-    #[error("no response within {TIMEOUT:?}; check the network and the store's server")]
-    Timeout,
+    #[error("no response within {0:?}; check the network and the store's server")]
+    Timeout(Duration),
     #[error("the test has not run; see the server's log")]
     NotRun,
 }
@@ -49,7 +52,6 @@ enum Failure {
 pub(super) struct Probe {
     pub(super) backups: Backups,
     pub(super) places: Arc<Places>,
-    pub(super) data_dir: Option<PathBuf>,
 }
 
 impl Probe {
@@ -103,9 +105,9 @@ impl Probe {
                 let store = probe.places.open(&url)?;
                 store.expect_backup(has_saved);
                 let newest = newest.map(|id| Name { id, encrypted: is_encrypted });
-                timeout(TIMEOUT, test(&store, newest, probe.data_dir.as_deref()))
+                timeout(TIMEOUT, test(&store, newest, probe.places.data_dir.as_deref()))
                     .await
-                    .unwrap_or(Err(Failure::Timeout))
+                    .unwrap_or(Err(Failure::Timeout(TIMEOUT)))
             });
             let failure =
                 testing.await.unwrap_or(Err(Failure::NotRun)).err().map(|it| it.to_string());
@@ -123,6 +125,19 @@ impl Probe {
             }
         }
     }
+}
+
+/// Tests a store that is not yet in the settings.
+pub(super) async fn test_new(places: Arc<Places>, store: String) -> Result<(), Failure> {
+    let testing = super::on_thread(async move || {
+        let store = places.open(&store)?;
+        let both = async {
+            test(&store, None, places.data_dir.as_deref()).await?;
+            Ok(store.inventory().await.map(drop)?)
+        };
+        timeout(NEW_TIMEOUT, both).await.unwrap_or(Err(Failure::Timeout(NEW_TIMEOUT)))
+    });
+    testing.await.unwrap_or(Err(Failure::NotRun))
 }
 
 /// Looks for the leader's newest snapshot, and stores a small object.
@@ -169,8 +184,8 @@ mod tests {
     #[tokio::test]
     async fn a_directory_must_be_the_leaders_and_outside_the_data() {
         let (shared, own) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let newest = Some(Name { id: 7, encrypted: false });
-        std::fs::write(shared.path().join("consul-7.snap"), "").unwrap();
+        let newest = Some(Name { id: 1_479_503_772_206_993_731, encrypted: false });
+        std::fs::write(shared.path().join("consul-1479503772206993731.snap"), "").unwrap();
         test(&Layout::local(shared.path()), newest, Some(own.path())).await.unwrap();
         assert_eq!(std::fs::read_dir(shared.path()).unwrap().count(), 1);
         let other = test(&Layout::local(own.path()), newest, None).await;

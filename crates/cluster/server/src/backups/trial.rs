@@ -1,0 +1,64 @@
+//! Has every server try a new store, before the leader changes the settings.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::join_all;
+use model::Error;
+use tokio::time::timeout;
+
+use super::memory;
+use crate::core::Core;
+
+/// The beginning of a request and of its response. It extends that of the [exchange](super::exchange), so a server that doesn't
+/// know this request answers with something else.
+const PREFIX: &[u8] = b"\0backups?trial\0";
+
+/// How long another server has to answer. It is longer than a [test](super::CheckSetting::test).
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Returns whether a message on the connection of the log is such a request.
+pub(crate) fn is_request(message: &[u8]) -> bool {
+    message.starts_with(PREFIX)
+}
+
+/// Tries the store of a request. The response has the reason of a failure behind the prefix.
+pub(crate) async fn answer(core: &Core, message: &[u8]) -> Bytes {
+    let store = String::from_utf8_lossy(message.strip_prefix(PREFIX).unwrap_or_default());
+    let failure = try_here(core, &store).await.unwrap_or_default();
+    [PREFIX, failure.as_bytes()].concat().into()
+}
+
+/// Fails if a server can't use one of these stores. A server that is down doesn't count: the verdict has its test once it is back.
+pub(super) async fn try_stores(core: &Core, stores: &[&String]) -> Result<(), Error> {
+    let failures = join_all(stores.iter().map(|it| try_everywhere(core, it))).await.concat();
+    if failures.is_empty() {
+        return Ok(());
+    }
+    Err(Error::Invalid(format!("nothing was changed, since {}", failures.join("; "))))
+}
+
+/// Returns a sentence for each server that can't use the store.
+async fn try_everywhere(core: &Core, store: &str) -> Vec<String> {
+    let local = &*core.local;
+    let request = Bytes::from([PREFIX, store.as_bytes()].concat());
+    let ask = async |peer: consensus::Peer| {
+        let name = peer.name.clone();
+        let response = timeout(TIMEOUT, local.transport.call(peer, request.clone())).await;
+        let response = response.ok()?.ok()?;
+        let why = response.strip_prefix(PREFIX).filter(|it| !it.is_empty())?;
+        Some((name, memory::sentence(&String::from_utf8_lossy(why))))
+    };
+    let others = join_all(local.peers().into_iter().map(ask));
+    let (own, others) = tokio::join!(biased; try_here(core, store), others);
+    let own = own.map(|why| (local.config.node_name.clone(), why));
+    let failures = own.into_iter().chain(others.into_iter().flatten());
+    failures.map(|(name, why)| format!("{name} cannot use {store}: {why}")).collect()
+}
+
+/// Returns why this server can't use the store.
+async fn try_here(core: &Core, store: &str) -> Option<String> {
+    let check = core.local.config.backup.check.as_ref()?;
+    let tested = std::sync::Arc::clone(check).test(store.to_owned()).await;
+    tested.err().map(|why| memory::sentence(&why.to_string()))
+}
