@@ -270,6 +270,17 @@ impl Client {
         self.operator_read(PATH, options).await
     }
 
+    /// Returns the settings of the servers' own backup. They are empty for HashiCorp's agents and servers, which have none.
+    ///
+    /// # Errors
+    /// If the request fails, or the response is not the expected one.
+    pub async fn backup_settings(&self, options: &QueryOptions) -> Result<BackupSettings, Error> {
+        match self.backup_status(options).await {
+            Err(Error::Unexpected { code: 404 | 501, .. }) => Ok(BackupSettings::default()),
+            status => Ok(status?.settings),
+        }
+    }
+
     /// Changes the settings of the servers' own backup, or makes them forget a destination.
     ///
     /// # Errors

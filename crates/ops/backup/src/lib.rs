@@ -5,6 +5,7 @@
 //! backups, `storage` reaches directories and buckets, and `snapshots` reads the files.
 
 mod aging;
+mod encryption;
 mod expiry;
 mod fuzzing;
 pub mod history;
@@ -23,11 +24,12 @@ pub mod stores;
 mod survey;
 
 pub use aging::{cutoff, elapsed_after};
+pub use encryption::{Encryption, enclosing};
 pub use expiry::{Expiry, predict_expiry, prolong_bases};
 #[doc(hidden)]
 pub use fuzzing::read_store_document;
 pub use hold::{Hold, HoldReason, Loss, find_holds, holds_to_record, much_larger};
-pub use listing::{Listed, NoteState};
+pub use listing::{Listed, NoteState, Rotator};
 pub use location::Location;
 pub use name::{Name, ParseNameError};
 pub use note::VERSION;

@@ -32,6 +32,15 @@ pub enum NoteState {
     Unreadable(StoreError),
 }
 
+/// Who rotates a store.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Rotator {
+    /// The servers' own backup.
+    Servers,
+    /// A snapshot agent, which also continues the rotation of HashiCorp's.
+    SnapshotAgent,
+}
+
 impl NoteState {
     /// Reads the note of a snapshot.
     pub async fn read(store: &dyn Store, name: crate::Name) -> Self {
@@ -74,6 +83,21 @@ impl Listed {
             listed
         };
         stream::iter(snapshots).map(read).buffered(READS).collect().await
+    }
+
+    /// Returns whether the snapshot takes part in a rotation. Any other file may be the operator's, and is left alone.
+    pub fn is_rotated_by(&self, rotator: Rotator) -> bool {
+        let is_uploaded = match &self.note {
+            // The note that a rotation or a release writes for a file that it has found has none of these.
+            NoteState::Present(it) => {
+                it.rules.is_some() || it.history.is_some() || it.elapsed.is_some()
+            }
+            // It ends the rotation.
+            NoteState::Unreadable(_) => true,
+            NoteState::Missing | NoteState::Invalid(_) => false,
+        };
+        let name = self.stored.name;
+        is_uploaded || name.is_plausible() && (name.encrypted || rotator == Rotator::SnapshotAgent)
     }
 
     /// Returns whether the file has another size than when it was saved.

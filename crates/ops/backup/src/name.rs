@@ -2,6 +2,7 @@
 //! The note beside a snapshot has the same name followed by `.json`.
 
 use std::fmt;
+use std::ops::Range;
 use std::str::FromStr;
 
 /// The name of a snapshot in a store. Rotation ignores objects with other names.
@@ -19,7 +20,15 @@ const ENCRYPTED_SUFFIX: &str = ".age";
 /// The suffix that turns the name of a snapshot into that of its note.
 pub(crate) const NOTE_SUFFIX: &str = ".json";
 
+/// The years 2016 to 2099, in nanoseconds since 1970. HashiCorp's snapshot agent has named its files so since 2016.
+const PLAUSIBLE_IDS: Range<u64> = 1_451_606_400_000_000_000..4_102_444_800_000_000_000;
+
 impl Name {
+    /// Returns whether the id is a plausible time. Other numbers, such as a date or a count, are in the names of other programs.
+    pub(crate) fn is_plausible(self) -> bool {
+        PLAUSIBLE_IDS.contains(&self.id)
+    }
+
     /// Returns the name of the snapshot's note.
     pub(crate) fn note_name(self) -> String {
         format!("{self}{NOTE_SUFFIX}")

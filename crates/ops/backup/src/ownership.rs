@@ -351,6 +351,7 @@ impl Ownership {
             lineage: None,
             timeline: None,
             rules,
+            single_run_rules: self.owner().and_then(|owner| self.entry(owner)?.single_run_rules),
             recipients: Vec::new(),
             end: None,
         }
@@ -427,13 +428,24 @@ impl Ownership {
         branches.filter_map(|branch| self.entry(branch)).find_map(|entry| entry.rules)
     }
 
-    /// Records the writer's settings.
-    pub fn set_settings(&mut self, rules: Rules, recipients: Vec<String>) {
+    /// Like [`Self::rules`], for a run that saves one snapshot. A job of a scheduler may have taken the daemon's place.
+    pub fn rules_of_single_runs(&self) -> Option<Rules> {
+        let branches = self.writer().into_iter().chain(self.owner());
+        let entry = branches.filter_map(|it| self.entry(it)).find(|it| it.rules.is_some())?;
+        entry.rules.map(|rules| entry.single_run_rules.map_or(rules, |it| rules.at_least(it)))
+    }
+
+    /// Records the writer's settings. A single run leaves the rules of a daemon as they are.
+    pub fn set_settings(&mut self, rules: Rules, recipients: Vec<String>, is_single_run: bool) {
         let writer = self.writer();
-        if let Some(entry) =
-            self.record.branches.iter_mut().find(|it| Some(it.generation) == writer)
-        {
-            (entry.rules, entry.recipients) = (Some(rules), recipients);
+        let mut entries = self.record.branches.iter_mut();
+        let Some(entry) = entries.find(|it| Some(it.generation) == writer) else { return };
+        entry.recipients = recipients;
+        match entry.rules.filter(|it| is_single_run && !it.interval.is_zero()) {
+            Some(daemon) => {
+                entry.single_run_rules = Some(daemon.at_least(rules)).filter(|it| *it != daemon);
+            }
+            None => entry.rules = Some(rules),
         }
     }
 

@@ -5,7 +5,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use crate::history::{Changes, Timelines};
 use crate::stores::{Store, StoreError};
 use crate::{Conflict, Defaulted, Depth, Expired, Listed, NoteState, Rules, Stock, Survey, Writer};
-use crate::{elapsed_after, retain};
+use crate::{Rotator, elapsed_after, retain};
 
 /// Why there is no preview.
 #[derive(Debug, thiserror::Error)]
@@ -36,6 +36,7 @@ pub async fn preview(
     let rules = rules.over(ownership.rules(), defaulted);
     let (permit, mut listed) = (ownership.permit(&survey.snapshots, rules), survey.snapshots);
     listed.retain(|it| it.stored.name <= newest && !permit.foreign.contains(&it.stored.name));
+    listed.retain(|it| it.is_rotated_by(Rotator::Servers));
     listed.extend(listed.last().and_then(|it| next_snapshot(it, &timelines, rules, now_ns)));
     let stock = Stock { listed: &listed, damaged: &[], objects: &changes.objects, uploads: true };
     Ok(retain(stock, rules, &permit))

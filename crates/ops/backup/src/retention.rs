@@ -122,9 +122,9 @@ impl Rules {
         }
     }
 
-    /// Returns what a single snapshot with these rules records: it shortens none of those that a daemon has recorded.
-    pub fn recorded_once(self, recorded: Option<Self>) -> Self {
-        let Some(theirs) = recorded.filter(|it| !it.interval.is_zero()) else { return self };
+    /// Returns these rules, with each rule of retention at least as long as in `theirs`.
+    #[must_use]
+    pub(crate) fn at_least(self, theirs: Self) -> Self {
         let retention = match (self.retention, theirs.retention) {
             (one, other) if one.keeps_all() || other.keeps_all() => Retention::default(),
             (one, other) => Retention {

@@ -1,7 +1,6 @@
 //! One look at a store: its snapshots with their notes, and its newest owner record.
 
 use std::collections::BTreeMap;
-use std::fmt::Display;
 
 use bytes::Bytes;
 
@@ -9,7 +8,6 @@ use crate::history::{Changes, PAGE, Timelines};
 use crate::ownership::{OwnerRecord, Ownership, Stored, Writer};
 use crate::stores::{Inventory, Store, StoreError};
 use crate::{Branch, Conflict, Listed, NoteState, RecordName};
-use snapshots::seal::Recipient;
 
 /// The number of snapshots that [`Depth::Recent`] reads.
 pub(crate) const RECENT: usize = 100;
@@ -78,20 +76,6 @@ impl Survey {
             None => None,
         };
         Ok(Self { snapshots, is_partial: omitted > 0, record })
-    }
-
-    /// Returns the keys to which a store's owner encrypts; none if that isn't recorded.
-    ///
-    /// # Errors
-    /// If the store can't be listed, or its record can't be read.
-    pub async fn recipients(store: &dyn Store) -> Result<Vec<Recipient>, StoreError> {
-        let Some(name) = store.inventory().await?.record else { return Ok(Vec::new()) };
-        let invalid = |why: &dyn Display| {
-            StoreError::failed(format_args!("cannot read the keys in {name}"), why)
-        };
-        let record =
-            OwnerRecord::decode(&store.read_record(name).await?).map_err(|it| invalid(&it))?;
-        record.recipients().iter().map(|it| it.parse().map_err(|it| invalid(&it))).collect()
     }
 
     /// Lists the changes that follow the newest base of each timeline.

@@ -18,7 +18,7 @@ use super::service::CheckKind;
 use super::take::Ticket;
 use super::takeover::{self, Observation, Takeover};
 use super::term::{self, LaneState, LeadershipEnd, Term};
-use super::{DestinationOutcome, Host, Outcome, Saved, metrics, schedule, standing};
+use super::{DestinationOutcome, Host, Outcome, Saved, keys, metrics, schedule};
 use backup::Name;
 use backup::stores::StoreError;
 
@@ -82,7 +82,7 @@ impl<'a, 't, 's> Lane<'a, 't, 's> {
         let (taker, place) = (self.saver.taker, self.saver.place);
         let ticket = taker.announce();
         drop(self.term.run(self.observer().find(self.term.reported)).await?);
-        match self.term.run(standing::adopt_keys(taker.settings, place, true)).await? {
+        match self.term.run(keys::adopt(taker.client, taker.settings, place, true)).await? {
             Ok(()) => self.save(ticket, Instant::now()).await?,
             Err(error) => self.fail_at_store(Instant::now(), &error),
         }
@@ -112,7 +112,7 @@ impl<'a, 't, 's> Lane<'a, 't, 's> {
             if self.must_look {
                 return Box::pin(self.look()).await;
             }
-            standing::adopt_keys(taker.settings, place, true).await.map(|()| true)
+            keys::adopt(taker.client, taker.settings, place, true).await.map(|()| true)
         };
         match term.run(prepare).await? {
             Ok(true) => return self.save(ticket, began).await,
@@ -206,7 +206,7 @@ impl<'a, 't, 's> Lane<'a, 't, 's> {
                 return Ok(false);
             }
         }
-        standing::adopt_keys(taker.settings, place, true).await?;
+        keys::adopt(taker.client, taker.settings, place, true).await?;
         let anchor = match &found {
             Ok(found) if !is_first => observer.newest_own(&found.stored).await,
             Ok(_) | Err(_) => None,

@@ -47,7 +47,7 @@
 //! `leader` runs a `lane` for each destination during a `term`. A lane has the schedule, which `observe` and `takeover` start.
 //! `take` downloads snapshots, `save` uploads one, `verify` verifies it there, and `rotate` removes those that `retain` names. `identity` and
 //! `generation` tell clusters apart,
-//! `standing` finds this one's place in a store, and `service` registers the agent with its health checks. `continuous` uploads
+//! `standing` finds this one's place in a store, `keys` its recipients, and `service` registers the agent with its health checks. `continuous` uploads
 //! the changes between snapshots. `report` sends the `findings` to the servers, and `heartbeat` tells a monitor elsewhere.
 
 mod continuous;
@@ -55,6 +55,7 @@ mod findings;
 mod generation;
 mod heartbeat;
 mod identity;
+mod keys;
 mod lane;
 mod leader;
 mod leader_lock;
@@ -377,7 +378,7 @@ async fn contend(
             ..LockOptions::new(&settings.lock_key)
         },
     );
-    let mut probe = StandbyProbe::new(settings, leader.reports);
+    let mut probe = StandbyProbe::new(leader.taker.client, settings, leader.reports);
     let mut is_waiting = false;
     let mut failures = 0_u32;
     let mut last_warning = String::new();

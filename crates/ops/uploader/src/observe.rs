@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use client::{CheckStatus, QueryOptions};
+use client::{CheckStatus, Client, QueryOptions};
 use futures::future::join_all;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::service::{CheckKind, CheckReports};
 use super::take::{STORE_TIMEOUT, Taker, within};
 use super::takeover::Observation;
-use super::{Destination, Host, Settings, generation, identity, standing};
+use super::{Destination, Host, Settings, generation, identity, keys, standing};
 use backup::stores::{StoreError, StoredSnapshot};
-use backup::{HoldReason, Listed, Name, Note, NoteState, find_holds};
+use backup::{HoldReason, Listed, Name, Note, NoteState, Rotator, find_holds};
 
 /// The timeout for reading and writing notes before the first snapshot, which waits for them.
 const NOTES_TIMEOUT: Duration = Duration::from_secs(20);
@@ -73,13 +73,13 @@ async fn denies_writes(place: &Destination, name: Name, note: &Note) -> bool {
 }
 
 /// Returns the snapshots that the notes show to be held; none if they can't be read.
-async fn holds(place: &Destination, found: Found) -> BTreeMap<Name, HoldReason> {
+async fn holds(place: &Destination, found: Found, rotator: Rotator) -> BTreeMap<Name, HoldReason> {
     if !needs_listing(place) {
         return BTreeMap::new();
     }
     let listed = timeout(NOTES_TIMEOUT, Listed::read_all(&*place.store, found.stored)).await;
     let mut listed = listed.unwrap_or_default();
-    listed.retain(|snapshot| snapshot.note.present().is_some());
+    listed.retain(|snapshot| snapshot.note.present().is_some() && snapshot.is_rotated_by(rotator));
     find_holds(&listed)
 }
 
@@ -206,7 +206,7 @@ impl Observer<'_> {
             }
         }
         let observation = Observation::Snapshot { id: name.id, note: note.map(Box::new) };
-        (observation, holds(place, found).await)
+        (observation, holds(place, found, taker.settings.rotator()).await)
     }
 
     /// Returns whether a stored snapshot may be of this cluster, and the key of each of today's recipients opens it.
@@ -231,6 +231,7 @@ impl Observer<'_> {
 
 /// Tries the destinations while the instance waits for the lock, so that wrong credentials show before a failover.
 pub(super) struct StandbyProbe<'a> {
+    client: &'a Client,
     settings: &'a Settings,
     reports: &'a CheckReports,
     next_at: Instant,
@@ -238,8 +239,18 @@ pub(super) struct StandbyProbe<'a> {
 }
 
 impl<'a> StandbyProbe<'a> {
-    pub(super) fn new(settings: &'a Settings, reports: &'a CheckReports) -> Self {
-        Self { settings, reports, next_at: Instant::now() + PROBE_DELAY, last_warnings: Vec::new() }
+    pub(super) fn new(
+        client: &'a Client,
+        settings: &'a Settings,
+        reports: &'a CheckReports,
+    ) -> Self {
+        Self {
+            client,
+            settings,
+            reports,
+            next_at: Instant::now() + PROBE_DELAY,
+            last_warnings: Vec::new(),
+        }
     }
 
     /// Tries the destinations once per interval, until the future is dropped.
@@ -247,7 +258,12 @@ impl<'a> StandbyProbe<'a> {
         loop {
             sleep_until(self.next_at).await;
             let places = &self.settings.destinations;
-            let found = join_all(places.iter().map(|place| find(place, None))).await;
+            // A standby uploads overdue changes, for which it needs today's keys.
+            let probe = async |place| {
+                let found = find(place, None).await;
+                keys::adopt(self.client, self.settings, place, true).await.and(found)
+            };
+            let found = join_all(places.iter().map(probe)).await;
             let (mut warnings, mut failures) = (Vec::new(), Vec::new());
             for (place, found) in places.iter().zip(found) {
                 let Err(error) = found else { continue };

@@ -94,6 +94,7 @@ impl Rotation<'_> {
         let mut all = standing.timelines(&survey);
         let mut own = survey.snapshots;
         own.retain(|it| it.stored.name <= name && !permit.foreign.contains(&it.stored.name));
+        own.retain(|it| it.stored.name == name || it.is_rotated_by(self.settings.rotator()));
         let Some(saved) = own.pop().filter(|_| !retention.keeps_all()) else {
             return Rotated { newest, holds: Some(BTreeMap::new()), failures: Vec::new() };
         };
@@ -229,10 +230,10 @@ impl Rotation<'_> {
         let may_go_on = || self.lock.is_held() && begun.elapsed() <= ROTATION_TIMEOUT;
         let remove = |at: usize| {
             let name = names[at];
-            store
-                .remove(name)
-                .inspect_ok(move |()| tracing::debug!("Removed snapshot {}", name.id))
-                .boxed()
+            let log = move |(): &()| {
+                tracing::info!("{}: removed the expired snapshot {name}", store.describe());
+            };
+            store.remove(name).inspect_ok(log).boxed()
         };
         let errors = remove_all(names.len(), 1, &may_go_on, &remove).await;
         errors.into_iter().map(|error| DestinationError::Store(store.describe(), error)).collect()

@@ -11,7 +11,7 @@ use model::backup::Coverage;
 
 use super::{Heartbeat, OwnServer};
 use backup::stores::Store;
-use backup::{Defaulted, Retention};
+use backup::{Defaulted, Retention, Rotator};
 use snapshots::VerifyMode;
 use snapshots::seal::Recipient;
 
@@ -38,7 +38,7 @@ pub struct Settings {
     pub server: Option<Arc<dyn OwnServer>>,
     /// The recipients that snapshots are encrypted to. Default: none, which disables encryption.
     pub recipients: Vec<Recipient>,
-    /// Whether, without `recipients`, each destination is encrypted to the keys that its store records. Default: no.
+    /// Whether, without `recipients`, each destination is encrypted like the cluster's backup, or else like its store. Default: no.
     pub adopts_keys: bool,
     /// The destinations; each snapshot is saved to all of them. At least one is required.
     pub destinations: Vec<Destination>,
@@ -80,8 +80,10 @@ pub struct Destination {
     pub defaulted: Defaulted,
     /// The arguments that select the store on the command line, for messages that name a command.
     pub arguments: String,
-    /// The keys that the store records, once they are read.
-    pub(super) recorded: Arc<Mutex<Option<Vec<Recipient>>>>,
+    /// The folders above the store, whose keys a new store takes.
+    pub enclosing: Vec<Arc<dyn Store>>,
+    /// The keys that it was found to need.
+    pub(super) adopted: Arc<Mutex<Option<Vec<Recipient>>>>,
     /// What the store could restore when it was last listed.
     pub(super) coverage: Arc<Mutex<Option<Coverage>>>,
 }
@@ -94,8 +96,8 @@ impl Destination {
         defaulted: Defaulted,
         arguments: String,
     ) -> Self {
-        let (recorded, coverage) = Default::default();
-        Self { store, retention, defaulted, arguments, recorded, coverage }
+        let (enclosing, adopted, coverage) = Default::default();
+        Self { store, retention, defaulted, arguments, enclosing, adopted, coverage }
     }
 
     /// Records a listing of the store for the next report.
@@ -105,11 +107,16 @@ impl Destination {
 
     /// Returns the keys to encrypt to.
     pub(super) fn recipients(&self, settings: &Settings) -> Vec<Recipient> {
-        self.recorded.lock().clone().unwrap_or_else(|| settings.recipients.clone())
+        self.adopted.lock().clone().unwrap_or_else(|| settings.recipients.clone())
     }
 }
 
 impl Settings {
+    /// Returns who rotates the destinations.
+    pub(super) fn rotator(&self) -> Rotator {
+        if self.server.is_some() { Rotator::Servers } else { Rotator::SnapshotAgent }
+    }
+
     /// Returns whether the identity and the status are keys of the cluster.
     pub(super) fn uses_keys(&self) -> bool {
         self.server.as_ref().is_none_or(|it| it.timelines().is_none())

@@ -45,33 +45,6 @@ pub(super) fn texts(recipients: &[Recipient]) -> Vec<String> {
     recipients.iter().map(ToString::to_string).collect()
 }
 
-/// Reads the keys that a store records, if the settings leave them to it; known ones only `again`.
-pub(super) async fn adopt_keys(
-    settings: &Settings,
-    place: &Destination,
-    again: bool,
-) -> Result<(), StoreError> {
-    if !settings.adopts_keys
-        || !settings.recipients.is_empty()
-        || (!again && place.recorded.lock().is_some())
-    {
-        return Ok(());
-    }
-    let keys = match within(STORE_TIMEOUT, Survey::recipients(&*place.store)).await {
-        // The credentials permit only uploads.
-        Err(StoreError::AccessDenied { .. }) => return Ok(()),
-        keys => keys?,
-    };
-    let before = place.recorded.lock().replace(keys.clone());
-    if !keys.is_empty() && before.as_ref() != Some(&keys) {
-        let (store, keys) = (place.store.describe(), texts(&keys).join(", "));
-        tracing::info!(
-            "{store}: encrypting to the keys that it records, {keys}; -unencrypted prevents that"
-        );
-    }
-    Ok(())
-}
-
 /// Logs the alarms of a store that it hasn't had before.
 pub(super) fn log_new(store: &dyn Store, before: &[String], alarms: &[String]) {
     for alarm in alarms.iter().filter(|it| !before.contains(it)) {
@@ -88,7 +61,9 @@ impl Conclusions {
         writer: Writer,
         reach: Reach,
     ) -> Result<Self, StoreError> {
-        let recorded = survey.ownership(&Changes::default(), Some(writer)).rules();
+        let before = survey.ownership(&Changes::default(), Some(writer));
+        let is_single = settings.interval.is_zero();
+        let recorded = if is_single { before.rules_of_single_runs() } else { before.rules() };
         let rules = configured_rules(settings, place).over(recorded, place.defaulted);
         let (since, head) = match reach {
             Reach::Latest => (u64::MAX, PAGE),
@@ -100,19 +75,15 @@ impl Conclusions {
         };
         let changes = survey.changes_since(&*place.store, since, head).await?;
         let mut ownership = survey.ownership(&changes, Some(writer));
-        let lasting =
-            if settings.interval.is_zero() { rules.recorded_once(recorded) } else { rules };
+        let keys = texts(&place.recipients(settings));
         let recipients = match survey.record() {
             // A single snapshot without encryption doesn't end that of later ones.
-            Some(record)
-                if settings.recipients.is_empty()
-                    && (settings.adopts_keys || settings.interval.is_zero()) =>
-            {
+            Some(record) if keys.is_empty() && (settings.adopts_keys || is_single) => {
                 record.recipients().to_vec()
             }
-            _ => texts(&place.recipients(settings)),
+            _ => keys,
         };
-        ownership.set_settings(lasting, recipients);
+        ownership.set_settings(rules, recipients, is_single);
         Ok(Self { changes, ownership, rules })
     }
 

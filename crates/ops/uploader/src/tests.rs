@@ -522,13 +522,13 @@ async fn list_remove_and_note_errors_do_not_fail_a_save() {
 async fn an_undeletable_snapshot_does_not_block_rotation() {
     let fixture = Fixture::new();
     let (cluster, store) = (&fixture.cluster, Memory::new("shelf"));
-    store.put(1);
+    store.put(BEGIN - 1);
     store.fail(Fault::Hold);
     let agent = fixture.start(cluster.client("a"), 1, settings(&[&store]));
     sleep(5 * HOUR + TAKES).await;
     // The held snapshot and the three newest ones.
     let ids: Vec<u64> = store.names().iter().map(|name| name.id).collect();
-    assert_eq!((ids[0], ids.len()), (1, 4));
+    assert_eq!((ids[0], ids.len()), (BEGIN - 1, 4));
     let warned = (fixture.log).count("WARN Cannot remove old snapshots");
     assert!(warned > 0);
     agent.stop().await;

@@ -44,7 +44,7 @@ macro_rules! scripts {
 
 scripts!(joining, moving, renewal, upkeep, disaster, rebuild, new_key, datacenters, logins);
 
-scripts!(intrusion, stores, apart, setup);
+scripts!(intrusion, stores, sharing, apart, setup);
 
 scripts!(reports);
 scripts!(sources);

@@ -9,6 +9,7 @@ use snapshots::seal::Recipient;
 
 use super::agent::{FILES, STORAGE_FLAGS, has_storage_settings};
 use super::download::read_chunks;
+use super::encryption::{ENCRYPT_TO, Origin, given_recipients};
 use super::{FORMAT, Summary, convert, describe_with_file, point, save, source, summarize};
 use crate::command::http;
 use crate::command::outcome::{Failure, OK, Status};
@@ -42,7 +43,7 @@ pub(in crate::command) const BUILD: Syntax = Syntax {
         point::AT,
         point::TIMELINE,
         source::IDENTITY,
-        save::ENCRYPT_TO,
+        ENCRYPT_TO,
         convert::FOR,
         BuildFlags::TABLE,
         FILES,
@@ -73,8 +74,8 @@ struct BuildRequest<'a> {
 impl<'a> BuildRequest<'a> {
     fn read(parsed: &'a Parsed, console: &Console<'_>) -> Result<Self> {
         let (store, file) = match &parsed.arguments[..] {
-            [store, file] if !store.is_empty() && !file.is_empty() => (Some(store.as_str()), file),
-            [file] if !file.is_empty() && has_storage_settings(parsed) => (None, file),
+            [store, file] => (Some(store.as_str()), file),
+            [file] if has_storage_settings(parsed) => (None, file),
             _ => bail!("Two arguments are required: STORE and FILE"),
         };
         Ok(Self {
@@ -82,7 +83,7 @@ impl<'a> BuildRequest<'a> {
             at: point::at(parsed)?
                 .context("Missing -at: specify an index, a time, an age or latest")?,
             output: source::location(file, console)?,
-            recipients: save::recipients(parsed)?,
+            recipients: given_recipients(parsed)?,
             release: convert::release(parsed)?,
         })
     }
@@ -109,6 +110,7 @@ impl<'a> BuildRequest<'a> {
         http::block_on(save::store(
             read_chunks(snapshot),
             self.recipients.clone(),
+            Origin::Backup(self.store, parsed),
             &self.output,
             console,
         ))?;

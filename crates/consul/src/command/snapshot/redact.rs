@@ -7,6 +7,7 @@ use serde_json::json;
 use snapshots::{Redacted, TypeName};
 
 use super::download::read_chunks;
+use super::encryption::{ENCRYPT_TO, Origin, given_recipients};
 use super::source::{self, Source};
 use super::{FORMAT, Summary, describe_with_file, save, summarize};
 use crate::command::http;
@@ -27,7 +28,7 @@ pub(in crate::command) const REDACT: Syntax = Syntax {
     ),
     example: "consul snapshot redact backup.snap redacted.snap\n\
               consul snapshot redact -identity=key.txt -encrypt-to=age1… backup.snap.age ticket.snap.age",
-    flags: &[source::IDENTITY, save::ENCRYPT_TO, FORMAT],
+    flags: &[source::IDENTITY, ENCRYPT_TO, FORMAT],
 };
 
 pub(in crate::command) fn redact(
@@ -50,7 +51,7 @@ fn write_redacted(
     console: &mut Console<'_>,
 ) -> Result<Redacted> {
     let identities = source::identities(parsed, console)?;
-    let recipients = save::recipients(parsed)?;
+    let recipients = given_recipients(parsed)?;
     let from = source::location(from, console)?;
     let to = source::location(to, console)?;
     let Source { reader, .. } = Source::open(&from, identities.as_ref(), console)?;
@@ -64,7 +65,7 @@ fn write_redacted(
             .map_err(|error| anyhow!("Error writing snapshot file: {to}: {error}"))?;
     }
     scratch.rewind().map_err(writing)?;
-    http::block_on(save::store(read_chunks(scratch), recipients, &to, console))?;
+    http::block_on(save::store(read_chunks(scratch), recipients, Origin::File, &to, console))?;
     Ok(redacted)
 }
 

@@ -5,11 +5,10 @@ use std::fs::{self, File};
 use std::io::{self, Seek, Write};
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use backup::stores::{Content, StoreError, StoreSettings, Upload};
-use backup::{Location, Survey};
+use backup::Location;
+use backup::stores::{Content, Upload};
 use bytes::Bytes;
 use client::Client;
 use futures::TryStreamExt;
@@ -21,25 +20,14 @@ use tempfile::NamedTempFile;
 use tokio::sync::oneshot;
 
 use super::download::{self, read_chunks, verified_content};
+use super::encryption::{ENCRYPT_TO, Origin, default_recipients, given_recipients};
 use super::{Summary, convert, describe_with_file, file_argument, source, summarize};
 use crate::command::outcome::{Failure, OK, Status};
 use crate::command::progress::ProgressMeter;
 use crate::command::{http, output};
 use crate::console::Console;
-use crate::flags::{Flag, Parsed, Syntax, flags};
+use crate::flags::{Parsed, Syntax, flags};
 use config::reason;
-
-flags! {
-    /// Flag for the recipients of an encrypted snapshot.
-    struct EncryptFlag {
-        /// Encrypt the snapshot to this age public key (age1…). Any of several recipients can decrypt it.
-        encrypt_to: Vec<String> as "recipient",
-        /// Don't encrypt to the keys that the store of a backup records, if the file is written into one.
-        unencrypted: bool,
-    }
-}
-
-pub(super) const ENCRYPT_TO: &[Flag] = EncryptFlag::TABLE;
 
 flags! {
     /// Flags of `snapshot save`.
@@ -97,7 +85,7 @@ struct SaveRequest {
 impl SaveRequest {
     fn read(parsed: &Parsed, console: &Console<'_>) -> Result<Self> {
         let location = source::location(file_argument(parsed)?, console)?;
-        let recipients = recipients(parsed)?;
+        let recipients = given_recipients(parsed)?;
         let name_parts = match SaveFlags::read(parsed).append_filename.as_str() {
             "" => Vec::new(),
             parts => parts
@@ -110,15 +98,6 @@ impl SaveRequest {
         }
         Ok(Self { location, recipients, name_parts, release: convert::release(parsed)? })
     }
-}
-
-/// Parses the recipients of `-encrypt-to`; `None` leaves them to the store.
-pub(super) fn recipients(parsed: &Parsed) -> Result<Option<Vec<Recipient>>> {
-    let EncryptFlag { encrypt_to, unencrypted } = EncryptFlag::read(parsed);
-    let given = encrypt_to
-        .iter()
-        .map(|text| text.parse().map_err(|error| anyhow!("Error in -encrypt-to: {error}")));
-    (unencrypted || !encrypt_to.is_empty()).then(|| given.collect()).transpose()
 }
 
 /// A property of the agent to append to the file name, in the order of a current Consul.
@@ -199,22 +178,6 @@ fn append_parts(name: &str, parts: &[&str]) -> String {
     format!("{stem}{more}{extension}")
 }
 
-/// Returns the keys of the backup in whose store a location is. Most are in none.
-async fn recorded_keys(location: &Location, console: &Console<'_>) -> Result<Vec<Recipient>> {
-    let folder = match location {
-        Location::Standard => return Ok(Vec::new()),
-        Location::File(path) => StoreSettings::Local(parent(path).to_owned()),
-        Location::Object(object) => object.folder(),
-    };
-    // The upload reports wrong settings and a missing folder.
-    let Ok(store) = super::stores::open(&folder, console) else { return Ok(Vec::new()) };
-    match tokio::time::timeout(Duration::from_secs(10), Survey::recipients(&*store)).await {
-        Ok(Err(StoreError::NotFound(_))) => Ok(Vec::new()),
-        Ok(keys) => Ok(keys?),
-        Err(_) => bail!("its folder wasn't listed within 10s"),
-    }
-}
-
 async fn save_to(
     request: SaveRequest,
     client: &Client,
@@ -238,7 +201,9 @@ async fn save_to(
         location = location.map_file_name(|name| append_parts(name, &parts));
     }
     // Send the request before creating any file, so that a rejected one leaves none behind.
-    let download = client.snapshot_save(&http::query_options(parsed)).await.context(SAVE_ERROR)?;
+    let options = http::query_options(parsed);
+    let download = client.snapshot_save(&options).await.context(SAVE_ERROR)?;
+    let origin = Origin::Cluster(client, &options);
     let index = download.meta.index;
     let progress = ProgressMeter::new("Saving", None, console);
     let place = if has_parts { format!(" in {location}") } else { String::new() };
@@ -247,12 +212,12 @@ async fn save_to(
         let snapshot = download::to_file(download, progress).await?;
         let datacenter = convert::datacenter(client, parsed).await?;
         let (converted, losses) = convert::convert(snapshot, release, &datacenter)?;
-        store(read_chunks(converted), recipients, &location, console).await?;
+        store(read_chunks(converted), recipients, origin, &location, console).await?;
         lines.extend(losses);
     } else {
         let (sender, mut report) = oneshot::channel();
         let content = verified_content(download, progress, |report| drop(sender.send(report)));
-        store(content, recipients, &location, console).await?;
+        store(content, recipients, origin, &location, console).await?;
         // Only a cluster that behaves like Consul 0.7.1 is likely to go back to it.
         let report = report.try_recv().ok().filter(|_| !output::is_current(client));
         if let Some(notice) = report.as_ref().and_then(convert::notice) {
@@ -274,34 +239,25 @@ fn write_error(file: &Path, cause: &io::Error) -> anyhow::Error {
     anyhow!("Error writing snapshot file: write {file}: {}", reason(cause))
 }
 
-/// Writes a snapshot to its location, encrypted if there are recipients.
+/// Writes a snapshot to its location, encrypted to the given recipients or else to the [default ones](default_recipients).
 ///
 /// The file or object exists only if this returns without an error, even if a signal ends the program.
 pub(super) async fn store(
     content: Content,
     recipients: Option<Vec<Recipient>>,
+    origin: Origin<'_>,
     location: &Location,
     console: &mut Console<'_>,
 ) -> Result<()> {
-    let recipients = match recipients {
-        Some(given) => given,
-        None => {
-            let recorded = recorded_keys(location, console).await.unwrap_or_else(|error| {
-                console.eprintln(format_args!(
-                    "Warning: Not encrypting, since it is unknown whether the store records keys: {error}. \
-                     Add -encrypt-to or -unencrypted"
-                ));
-                Vec::new()
-            });
-            for key in &recorded {
-                console.eprintln(format_args!(
-                    "Encrypting to {key}, which the store records; -unencrypted prevents that"
-                ));
-            }
-            recorded
+    let mut sink = Sink::begin(location, console).await?;
+    let recipients = match (recipients, &sink) {
+        (Some(given), _) => given,
+        (None, Sink::Scratch { .. }) => Vec::new(),
+        // Nothing is uploaded before the first write, and a temporary file is removed when it is dropped.
+        (None, Sink::File { .. } | Sink::Object(_)) => {
+            http::interruptible(Box::pin(default_recipients(location, origin, console))).await?
         }
     };
-    let mut sink = Sink::begin(location, console).await?;
     let content = if recipients.is_empty() { content } else { encrypt(content, &recipients) };
     if let Sink::Scratch { .. } = sink {
         // This only fills a temporary file before output goes to a stream, so signals may end the program directly.

@@ -126,6 +126,9 @@ pub(super) struct Entry {
     /// The timeline of its newest snapshot.
     pub(super) timeline: Option<Uuid>,
     pub(super) rules: Option<Rules>,
+    /// The longer rules of the last single run beside a daemon. They apply only to other single runs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) single_run_rules: Option<Rules>,
     pub(super) recipients: Vec<String>,
     pub(super) end: Option<End>,
 }

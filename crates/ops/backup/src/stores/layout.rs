@@ -221,8 +221,12 @@ impl Store for Layout {
             let notes =
                 BTreeSet::from_iter(found.iter().filter_map(|it| Name::from_note_name(&it.key)));
             let stored = |it: &Entry| {
-                let (name, size, modified_at) = (it.key.parse().ok()?, it.size, it.modified_at);
-                Some(StoredSnapshot { name, size, modified_at, has_note: notes.contains(&name) })
+                let name: Name = it.key.parse().ok()?;
+                let has_note = notes.contains(&name);
+                // An uploader whose clock was wrong has left a note.
+                let is_snapshot = name.is_plausible() || has_note;
+                let Entry { size, modified_at, .. } = *it;
+                is_snapshot.then_some(StoredSnapshot { name, size, modified_at, has_note })
             };
             let mut snapshots =
                 Vec::from_iter(found.iter().filter(|it| it.is_regular).filter_map(stored));

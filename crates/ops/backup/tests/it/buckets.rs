@@ -176,7 +176,10 @@ async fn a_page_with_status_200_is_not_trusted() {
         )
     };
     let page = |inside: &str| {
-        format!("<ListBucketResult>{}{inside}</ListBucketResult>", object("p/consul-1.snap"))
+        format!(
+            "<ListBucketResult>{}{inside}</ListBucketResult>",
+            object("p/consul-1500000000000000001.snap")
+        )
     };
     for scheme in ["s3", "gs"] {
         let cloud = Cloud::start(scheme, Options::default()).await;
@@ -194,7 +197,7 @@ async fn a_page_with_status_200_is_not_trusted() {
                     &(object("p/a\tb")
                         + &object("p/..")
                         + &object("p/&#x1;")
-                        + &object("p/consul-2.snap")),
+                        + &object("p/consul-1500000000000000002.snap")),
                 ),
                 "Ok(2)",
             ),

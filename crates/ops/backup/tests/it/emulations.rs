@@ -299,7 +299,15 @@ async fn azure_errors_are_explained() {
 
 #[tokio::test]
 async fn foreign_blobs_are_not_listed() {
-    let names = ["/x", "a/b", "consul-1.snap", "consul-1.snap/x", "consul-2.snap", "d\te", "f/g"];
+    let names = [
+        "/x",
+        "a/b",
+        "consul-1500000000000000001.snap",
+        "consul-1500000000000000001.snap/x",
+        "consul-1500000000000000002.snap",
+        "d\te",
+        "f/g",
+    ];
     let blobs = names.map(|it| (format!("dc1/consul/{it}"), Bytes::new())).into();
     let server = azure_server_with(Container { blobs, ..Container::default() }).await;
     assert_eq!(ids(&*open(&StoreSettings::Azure(azure_at(&server))).unwrap()).await, [1, 2]);

@@ -45,7 +45,10 @@ async fn part_2_of_3_fails_and_nothing_is_left() {
     server.server.fault(first(usize::MAX, refusal(500, "InternalError", "Ask later."), part(2)));
     let reason = write(&*store, named(1), &content(2 * PART + 5)).await.unwrap_err();
     let text = reason.to_string();
-    assert!(text.starts_with("cannot write dc1/consul/consul-1.snap ("), "{text}");
+    assert!(
+        text.starts_with("cannot write dc1/consul/consul-1500000000000000001.snap ("),
+        "{text}"
+    );
     assert!(text.contains("InternalError: Ask later."), "{text}");
     // The part is retried, then the upload is aborted, and nothing remains.
     assert_eq!(server.server.count("PUT", "partNumber=2"), 2);
@@ -230,7 +233,11 @@ async fn declared_lengths_are_not_trusted() {
     assert!(reason.contains("the store's response is too large"), "{reason}");
     // A note that exceeds the maximum size.
     store.write_note(named(1), "{}".into()).await.unwrap();
-    std::fs::write(server.objects().join("consul-1.snap.json"), vec![b' '; 70_000]).unwrap();
+    std::fs::write(
+        server.objects().join("consul-1500000000000000001.snap.json"),
+        vec![b' '; 70_000],
+    )
+    .unwrap();
     server.server.fault(|_| None);
     let reason = store.read_note(named(1)).await.unwrap_err().to_string();
     assert!(reason.contains("it is too large, and the maximum is 65536"), "{reason}");

@@ -26,13 +26,15 @@ async fn foreign_objects_are_not_listed() {
     let folder = server.objects();
     std::fs::create_dir_all(folder.join("deeper")).unwrap();
     for stray in [
-        "consul-1.snap.part",
-        "consul-01.snap",
-        "deeper/consul-9.snap",
+        "consul-1500000000000000001.snap.part",
+        "consul-01500000000000000001.snap",
+        "consul-270104230000.snap",
+        "consul-18000000000000000000.snap",
+        "deeper/consul-1500000000000000009.snap",
         "zebra",
-        "../consul-8.snap",
+        "../consul-1500000000000000008.snap",
         "../consulate-7.snap",
-        "consul-6.snap.json",
+        "consul-1500000000000000006.snap.json",
     ] {
         std::fs::write(folder.join(stray), b"x").unwrap();
     }

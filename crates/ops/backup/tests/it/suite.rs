@@ -13,6 +13,9 @@ pub(crate) struct Fixture {
     pub(crate) resources: Box<dyn std::any::Any>,
 }
 
+/// The tests number their snapshots from this time on.
+const FIRST_ID: u64 = 1_500_000_000_000_000_000;
+
 /// Lists the tests of the suite: calls another macro with the given arguments and all names.
 macro_rules! promises {
     ($made:ident $($given:expr)*) => {
@@ -73,8 +76,8 @@ promises!(listed);
 /// The size of an upload's parts.
 pub(crate) const PART: usize = 8 << 20;
 
-pub(crate) fn named(id: u64) -> Name {
-    Name { id, encrypted: false }
+pub(crate) fn named(number: u64) -> Name {
+    Name { id: FIRST_ID + number, encrypted: false }
 }
 
 /// Returns this many bytes of a pattern.
@@ -102,7 +105,7 @@ pub(crate) async fn read(store: &dyn Store, name: Name) -> std::io::Result<Bytes
 
 pub(crate) async fn ids(store: &dyn Store) -> Vec<u64> {
     let listed = store.list().await.unwrap();
-    listed.iter().map(|stored| stored.name.id).collect()
+    listed.iter().map(|stored| stored.name.id - FIRST_ID).collect()
 }
 
 pub(crate) async fn a_new_store_is_empty(store: &dyn Store) {
@@ -120,11 +123,12 @@ pub(crate) async fn snapshots_round_trip(store: &dyn Store) {
         write(store, named(id), &content(size)).await.unwrap();
         assert!(read(store, named(id)).await.unwrap() == content(size), "{size}");
     }
-    let listed: Vec<(u64, u64)> =
-        (store.list().await.unwrap().iter()).map(|stored| (stored.name.id, stored.size)).collect();
+    let listed: Vec<(u64, u64)> = (store.list().await.unwrap().iter())
+        .map(|stored| (stored.name.id - FIRST_ID, stored.size))
+        .collect();
     let sizes = [(1, PART as u64), (2, 2 * PART as u64 + 1), (3, 10), (4, 0)];
     assert_eq!(listed, sizes);
-    let encrypted = Name { id: 3, encrypted: true };
+    let encrypted = Name { encrypted: true, ..named(3) };
     write(store, encrypted, b"sealed").await.unwrap();
     assert_eq!(read(store, encrypted).await.unwrap(), &b"sealed"[..]);
     assert_eq!(ids(store).await, [1, 2, 3, 3, 4]);
@@ -187,7 +191,7 @@ pub(crate) async fn notes_are_stored_next_to_snapshots(store: &dyn Store) {
     let long = Bytes::from(vec![b' '; NOTE_SIZE_MAX + 1]);
     store.write_note(named(3), long).await.unwrap_err();
     let noted: Vec<(u64, bool)> = (store.list().await.unwrap().iter())
-        .map(|stored| (stored.name.id, stored.has_note))
+        .map(|stored| (stored.name.id - FIRST_ID, stored.has_note))
         .collect();
     assert_eq!(noted, [(1, false), (2, true), (3, false)]);
     store.remove(named(2)).await.unwrap();

@@ -14,7 +14,8 @@ use super::board::{NewBase, State};
 use super::follow::Follower;
 use super::object::CopyError;
 use super::source::{After, ReadError, Request, within};
-use crate::standing::{adopt_keys, latest_alarm, unlisted_alarm};
+use crate::keys;
+use crate::standing::{latest_alarm, unlisted_alarm};
 use crate::take::{self, STORE_TIMEOUT};
 use crate::verify::read_content;
 use backup::history::{Base, ChangeName, ChangeReader, StoredTimeline, Timelines};
@@ -169,7 +170,7 @@ impl Follower<'_, '_> {
     /// Reads the end of the store, and reports its alarms. Returns `None` if the credentials permit only uploads.
     async fn list(&self, timeline: Uuid) -> Result<Option<Timelines>, StoreError> {
         let place = &self.backup.settings.destinations[self.position];
-        adopt_keys(self.backup.settings, place, false).await?;
+        keys::adopt(self.backup.source.client, self.backup.settings, place, false).await?;
         let read = Box::pin(Timelines::read_recent(self.store));
         let (listed, alarm) = match take::within(STORE_TIMEOUT, read).await {
             Ok(listed) => {

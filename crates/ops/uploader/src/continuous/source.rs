@@ -152,7 +152,7 @@ pub(super) struct Request {
 /// The servers' journal.
 #[derive(Clone, Copy)]
 pub(crate) struct Source<'a> {
-    client: &'a Client,
+    pub(super) client: &'a Client,
     datacenter: &'a str,
 }
 

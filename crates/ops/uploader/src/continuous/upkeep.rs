@@ -3,6 +3,8 @@
 
 use std::convert::Infallible;
 
+use futures::{FutureExt as _, TryFutureExt as _};
+use locks::Mutex;
 use model::Index;
 use model::history::{Cursor, RecordId};
 use tokio::time::{Instant, timeout_at};
@@ -138,7 +140,7 @@ impl Upkeep<'_> {
             }
             Some(_) | None => Ok(()),
         };
-        self.remove(expired).await.and(merged)?;
+        self.remove(expired, "expired").await.and(merged)?;
         let ranges =
             timeline.filter(|_| !is_partial).map(StoredTimeline::restorable).unwrap_or_default();
         // Objects that are yet to be uploaded look like a gap before the new base.
@@ -169,7 +171,7 @@ impl Upkeep<'_> {
             let time = step_timeout(usize::try_from(written.size).unwrap_or(usize::MAX));
             if let Err(error) = within(time, written.read_back(store)).await {
                 // Its name would promise changes that it may not have.
-                self.remove(vec![name]).await?;
+                self.remove(vec![name], "unreadable").await?;
                 return Err(CopyError::Store(error));
             }
             Ok(())
@@ -181,15 +183,31 @@ impl Upkeep<'_> {
             );
             return Ok(());
         }
-        tracing::debug!("Merged {} change objects into {name}", replaced.len());
         metrics::MERGED.increment(replaced.len() as u64);
-        self.remove(replaced).await
+        self.remove(replaced, "merged").await
     }
 
     /// Removes objects as long as the lock is held, and returns the first error. A legal hold on one doesn't keep the others.
-    async fn remove(&self, names: Vec<ChangeName>) -> Result<(), StoreError> {
-        let remove = |at: usize| self.place.store.remove_changes(names[at]);
+    ///
+    /// An hour may have 1,800 objects, so the log gets one line for all of them, and a line for each only at the level `DEBUG`.
+    async fn remove(&self, names: Vec<ChangeName>, why: &str) -> Result<(), StoreError> {
+        let (store, removed) = (&self.place.store, Mutex::new(Vec::new()));
+        let remove = |at: usize| {
+            let (name, removed) = (names[at], &removed);
+            let note = move |(): &()| {
+                tracing::debug!("{}: removed {name}", store.describe());
+                removed.lock().push(name);
+            };
+            store.remove_changes(name).inspect_ok(note).boxed()
+        };
         let errors = remove_all(names.len(), REMOVALS, &|| self.lock.is_held(), &remove).await;
+        let removed = std::mem::take(&mut *removed.lock());
+        if let Some((first, last)) = removed.iter().min().zip(removed.iter().max()) {
+            let (store, count) = (store.describe(), removed.len());
+            tracing::info!(
+                "{store}: removed {count} {why} object(s) of changes, {first} to {last}"
+            );
+        }
         errors.into_iter().next().map_or(Ok(()), Err)
     }
 }

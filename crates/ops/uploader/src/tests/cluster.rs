@@ -78,6 +78,8 @@ struct State {
     holders: Vec<String>,
     damaged: Option<&'static str>,
     wanted: Wanted,
+    /// The keys of the servers' own backup; `None` while they fail to name them.
+    recipients: Option<Vec<String>>,
 }
 
 /// The simulated cluster.
@@ -111,6 +113,7 @@ impl Cluster {
             holders: Vec::new(),
             damaged: None,
             wanted: Wanted::default(),
+            recipients: Some(Vec::new()),
         };
         Self { state: Arc::new(Mutex::new(state)), news: Arc::default() }
     }
@@ -131,6 +134,10 @@ impl Cluster {
 
     pub(super) fn set_history(&self, history: Option<Journal>) {
         self.state().history = history;
+    }
+
+    pub(super) fn set_recipients(&self, recipients: Option<Vec<String>>) {
+        self.state().recipients = recipients;
     }
 
     pub(super) fn set_generation(&self, generation: u32) {
@@ -292,6 +299,12 @@ impl Cluster {
         let route = path.strip_prefix("/v1/history/");
         if self.state().are_servers_away && !(route.is_some() && query.contains_key("stale")) {
             return no_leader();
+        }
+        if path == "/v1/operator/backup" {
+            let Some(recipients) = self.state().recipients.clone() else { return no_leader() };
+            let mut status = client::BackupStatus::default();
+            status.settings.recipients = recipients;
+            return Ok((200, 0, Answered::Text(json!(status).to_string())));
         }
         if let Some(route) = path.strip_prefix("/v1/operator/backup/") {
             return Ok((200, 0, Answered::Text(self.backups(route, call).await.to_string())));

@@ -10,7 +10,7 @@ use super::journal::Journal;
 use super::*;
 use backup::history::{At, BuildError, ChangeName, Changes, PAGE, Timelines};
 use backup::stores::{Layout, Timeouts};
-use backup::{Branch, Conflict, Depth, Survey};
+use backup::{Branch, Conflict, Depth, Encryption, Survey};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -273,7 +273,72 @@ async fn without_keys_of_its_own_an_agent_takes_those_of_each_store() {
         let mut all =
             snapshots.iter().map(|it| it.encrypted).chain(changes.iter().map(|it| it.encrypted));
         assert!(snapshots.len() > 1 && !changes.is_empty() && all.all(|it| it != keys.is_empty()));
-        assert_eq!(Survey::recipients(store).await.unwrap(), keys);
+        assert_eq!(Encryption::of(store).await.unwrap().into_recipients(), keys);
+    }
+}
+
+/// Returns the settings of a single run without keys.
+fn keyless(store: &Memory) -> Settings {
+    Settings { adopts_keys: true, interval: Duration::ZERO, ..settings(&[store]) }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_keys_of_the_cluster_outrank_those_of_the_store_and_of_the_folder_above() {
+    let (fixture, above, below) = (Fixture::new(), Memory::new("above"), Memory::new("below"));
+    let [old, new] = [(); 2].map(|()| Identities::generate().recipients());
+    fixture.once(Settings { recipients: old.clone(), ..keyless(&above) }).await.unwrap();
+    let mut nested = keyless(&below);
+    nested.destinations[0].enclosing.push(Arc::new(above));
+    assert!(fixture.once(nested).await.unwrap().name.encrypted);
+    assert_eq!(Encryption::of(&below).await.unwrap(), Encryption::To(old));
+
+    let texts = crate::standing::texts(&new);
+    fixture.cluster.set_recipients(Some(texts.clone()));
+    for store in [below, Memory::new("new")] {
+        let name = fixture.once(keyless(&store)).await.unwrap().name;
+        assert_eq!((name.encrypted, &store.note(name).unwrap().recipients), (true, &texts));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn nothing_is_saved_while_it_is_unknown_whether_to_encrypt() {
+    let recipients = Identities::generate().recipients();
+    for fault in [Some(Fault::List), Some(Fault::ReadDenied), None] {
+        let (fixture, store) = (Fixture::new(), Memory::new("shelf"));
+        fixture.once(Settings { recipients: recipients.clone(), ..keyless(&store) }).await.unwrap();
+        match fault {
+            Some(fault) => store.fail(fault),
+            None => fixture.cluster.set_recipients(None),
+        }
+        let error = fixture.once(keyless(&store)).await.unwrap_err().to_string();
+        assert!(error.contains("-unencrypted") && store.names().len() == 1, "{fault:?}: {error}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_single_run_changes_the_rules_of_other_single_runs_but_not_those_of_a_daemon() {
+    for newest in [0, 1_000] {
+        let (fixture, store, cluster) = (Fixture::new(), Memory::new("shelf"), cluster(1));
+        let mut defaults = Settings { interval: MINUTE, ..settings(&[&store]) };
+        defaults.destinations[0].defaulted = Defaulted::ALL;
+        let single = async |mut settings: Settings| {
+            settings.interval = Duration::ZERO;
+            let environment = fixture.environment(7).0;
+            once(cluster.client("b"), settings, environment, std::future::pending()).await.unwrap();
+        };
+        let daemon = async |seed| {
+            let agent = fixture.start(cluster.client("a"), seed, defaults.clone());
+            work(&[&cluster], 5).await;
+            agent.stop().await;
+        };
+        daemon(1).await;
+        let mut longer = settings(&[&store]);
+        longer.destinations[0].retention.newest = newest;
+        single(longer).await;
+        single(defaults.clone()).await;
+        assert_eq!(store.names().len(), 5, "{newest}");
+        daemon(2).await;
+        assert_eq!(store.names().len(), 3, "{newest}");
     }
 }
 
@@ -327,7 +392,7 @@ async fn the_changes_since_a_base_are_found_behind_any_number_of_older_ones() {
 #[tokio::test(start_paused = true)]
 async fn a_bucket_that_forbids_deletes_gets_few_of_them() {
     let (fixture, store) = (Fixture::new(), Memory::new("shelf"));
-    (1..=2_000).for_each(|id| store.put(id));
+    (1..=2_000).for_each(|id| store.put(BEGIN - id));
     store.fail(Fault::Remove);
     fixture.once(settings(&[&store])).await.unwrap();
     assert_eq!(

@@ -99,7 +99,7 @@ declare! {
         /// Encrypt snapshots to this age public key (age1…).
         snapshot_encrypt_to "snapshot.encrypt_to": List => Rebuild, flag("encrypt-to", "recipient"), secret,
             note("A list; only these recipients can read the snapshots.");
-        /// Without keys of its own, save unencrypted snapshots also to a store that records keys.
+        /// Without keys of its own, save unencrypted snapshots even if the cluster's backup or the store is encrypted.
         snapshot_unencrypted "snapshot.unencrypted": Bool = "false" => Rebuild, flag("unencrypted", "");
     }
 

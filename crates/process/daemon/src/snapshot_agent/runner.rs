@@ -58,12 +58,12 @@ impl PreparedAgent {
             let once = once.map_err(|error| anyhow!("{error}"))?;
             let store = settings.interval.map_or(once, |_| Layout::lasting(&storage.destination));
             let arguments = store_arguments(&storage.destination);
-            destinations.push(Destination::new(
-                Arc::new(store),
-                storage.retention,
-                storage.defaulted,
-                arguments,
-            ));
+            let mut destination =
+                Destination::new(Arc::new(store), storage.retention, storage.defaulted, arguments);
+            for folder in backup::enclosing(&storage.destination) {
+                destination.enclosing.push(Arc::new(Layout::lasting(&folder)));
+            }
+            destinations.push(destination);
         }
         let agent = uploader::Settings {
             interval: settings.interval.unwrap_or_default(),

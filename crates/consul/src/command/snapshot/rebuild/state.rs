@@ -3,7 +3,7 @@
 use anyhow::{Result, bail};
 use backup::history::{At, Built, ReadError, ShownTimeline, Timelines};
 use backup::stores::StoreSettings;
-use backup::{Depth, Survey};
+use backup::{Depth, Encryption};
 use daemon::run::{Fetched, Later, readable_stores, recorded_backup};
 use model::backup::Settings;
 
@@ -203,12 +203,12 @@ impl Rebuild<'_, '_> {
         Ok(())
     }
 
-    /// Returns the recipients in a store's owner record, which needs no key.
+    /// Returns the recipients that a store records, which needs no key.
     fn recorded_recipients(&mut self, store: Option<&str>) -> Result<Vec<String>> {
         let listed = stores::list_to(Depth::Recent, store, self.parsed, self.console)?;
         let read = |settings: &StoreSettings| {
             let store = stores::open(settings, self.console)?;
-            http::block_on(async { Ok(Survey::recipients(&*store).await?) })
+            http::block_on(async { Ok(Encryption::of(&*store).await?.into_recipients()) })
         };
         let keys = listed.first().map(|it| read(&it.settings)).transpose()?;
         Ok(keys.iter().flatten().map(ToString::to_string).collect())

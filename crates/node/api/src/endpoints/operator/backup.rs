@@ -80,7 +80,17 @@ async fn send(
     pretty: bool,
 ) -> Result<Response, Response> {
     let result = api.cluster.operate(operation::Backup(Box::new(request)), options).await;
-    Ok(json(&*result.map_err(|error| history_error(&error))?, pretty))
+    Ok(json(&*result.map_err(|error| refusal(&error))?, pretty))
+}
+
+/// Tells servers that have no backups, such as HashiCorp's, from those that fail.
+fn refusal(error: &model::Error) -> Response {
+    match error.kind() {
+        model::Error::ServerTooOld(server) if server.has_reported => {
+            Response::text(http_server::StatusCode::NOT_IMPLEMENTED, error.to_string())
+        }
+        _ => history_error(error),
+    }
 }
 
 fn duration(time: Duration) -> String {
