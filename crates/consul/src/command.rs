@@ -18,6 +18,7 @@ mod completion;
 mod configtest;
 mod debug;
 mod doctor;
+mod empty;
 mod entrypoint;
 mod event;
 mod exec;
@@ -568,6 +569,9 @@ fn run(command: Command, arguments: &[String], console: &mut Console<'_>) -> Sta
     };
     if let Err(refused) = unsupported::check(syntax.name, &parsed, console) {
         return refused.report(syntax, console);
+    }
+    if let Err(empty) = empty::check(syntax, &parsed) {
+        return empty.report(syntax, console);
     }
     if let Err(unknown) = output::check(syntax, &parsed) {
         return Failure::from(unknown).report(syntax, console);

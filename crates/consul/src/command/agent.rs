@@ -283,8 +283,9 @@ impl RestoreFlags {
         } = self;
         let at = at.as_deref().or(timeline.as_ref().map(|_| "latest"));
         ensure!(
-            !restore.is_empty() || (!clone && at.is_none() && !keep_deleted_tokens),
-            "-clone, -at, -timeline and -keep-deleted-tokens need -restore"
+            !restore.is_empty()
+                || (!clone && identity.is_empty() && at.is_none() && !keep_deleted_tokens),
+            "-identity, -clone, -at, -timeline and -keep-deleted-tokens need -restore"
         );
         ensure!(at.is_some() || !keep_later_settings, "-keep-later-settings needs -at");
         let words = identity.iter().map(|file| format!("-identity={file}"));
@@ -455,7 +456,7 @@ mod tests {
         };
         let chosen = selector("-restore=s -identity=a -identity=b -timeline=0b").unwrap();
         assert_eq!(chosen, "-identity=a -identity=b -at=latest -timeline=0b");
-        for alone in ["-clone", "-at=1", "-timeline=0b", "-keep-deleted-tokens"] {
+        for alone in ["-identity=a", "-clone", "-at=1", "-timeline=0b", "-keep-deleted-tokens"] {
             assert!(selector(alone).unwrap_err().to_string().ends_with("need -restore"));
         }
     }

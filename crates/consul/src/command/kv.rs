@@ -29,7 +29,7 @@ flags! {
         cas: bool,
         /// Expected ModifyIndex of the key, with -cas.
         modify_index: Option<u64> as "index",
-        /// Delete all keys that start with KEY_OR_PREFIX.
+        /// Delete all keys that start with KEY_OR_PREFIX; / stands for all keys.
         recurse: bool,
     }
 }
@@ -309,8 +309,7 @@ pub(super) fn delete(parsed: &Parsed, console: &mut Console<'_>) -> Result<Statu
     let key = match &parsed.arguments[..] {
         // An unset variable in a script must not delete everything.
         [] if flags.recurse => {
-            let message =
-                "Error! Missing KEY argument\nTo delete all keys, pass \"\" or / as the prefix.";
+            let message = "Error! Missing KEY argument\nTo delete all keys, pass / as the prefix.";
             return Err(Failure::usage(message));
         }
         [] => return Err(Failure::usage("Error! Missing KEY argument")),
@@ -318,7 +317,6 @@ pub(super) fn delete(parsed: &Parsed, console: &mut Console<'_>) -> Result<Statu
         more => return Err(Failure::usage(too_many("1", more.len()))),
     };
     let (cas, recurse) = (flags.cas, flags.recurse);
-    // Deleting all keys requires an explicit empty prefix.
     if key.is_empty() && !recurse {
         return Err(Failure::usage("Error! Missing KEY argument"));
     }
@@ -786,7 +784,7 @@ mod tests {
                 "Success! Deleted keys with prefix: p\n",
             ),
             (
-                &["kv", "delete", "-recurse", ""],
+                &["kv", "delete", "-recurse", "/"],
                 "DELETE /v1/kv/?recurse=",
                 0,
                 "Success! Deleted keys with prefix: \n",

@@ -29,11 +29,7 @@ impl SecretFile {
     /// Checks the file of `-save-secret`, if there is one. Call it before the secret is created.
     pub(super) fn from_flags(parsed: &Parsed) -> Result<Option<Self>> {
         let Some(name) = SaveFlag::read(parsed).save_secret else { return Ok(None) };
-        // An unset variable in a script must not print the secret.
-        ensure!(
-            !matches!(name.as_str(), "" | "-") && !name.ends_with('/'),
-            "-save-secret needs the name of a file"
-        );
+        ensure!(name != "-" && !name.ends_with('/'), "-save-secret needs the name of a file");
         let file = Self(name);
         match Path::new(&file.0).symlink_metadata() {
             Ok(_) => Err(anyhow!(

@@ -45,15 +45,15 @@ impl Filter {
         let whole = accessor.as_deref().and_then(|text| Uuid::try_parse(text).ok());
         let accessor_prefix = accessor.filter(|_| whole.is_none()).map(|it| it.to_lowercase());
         if let Some(text) = &accessor_prefix
-            && (text.is_empty() || !text.chars().all(|c| c.is_ascii_hexdigit() || c == '-'))
+            && !text.chars().all(|c| c.is_ascii_hexdigit() || c == '-')
         {
             bail!("Invalid -accessor {text:?}: expected the accessor ID of a token");
         }
         let conditions = ChangeFilter {
             kinds: kinds.collect::<Result<_, _>>()?,
-            name: non_empty("name", name.as_deref().map(kv::strip_slash))?,
+            name: name.as_deref().map(object_name).transpose()?,
             prefix: kv::strip_slash(&prefix).into(),
-            service: non_empty("service", service.as_deref())?,
+            service: service.as_deref().map(Text::from),
             accessor: whole,
         };
         Ok(Self { conditions, accessor_prefix })
@@ -69,10 +69,9 @@ impl Filter {
     }
 }
 
-/// An unset variable in a script must not select everything.
-fn non_empty(flag: &str, value: Option<&str>) -> Result<Option<Text>> {
-    match value {
-        Some("") => Err(anyhow!("Invalid -{flag}: it is empty")),
-        name => Ok(name.map(Text::from)),
+fn object_name(typed: &str) -> Result<Text> {
+    match kv::strip_slash(typed) {
+        "" => Err(anyhow!("Invalid -name: it is only a slash")),
+        name => Ok(name.into()),
     }
 }

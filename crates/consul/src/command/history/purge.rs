@@ -29,7 +29,7 @@ flags! {
         /// Kind of the object: kv, node, service, check, session, policy, role, token, auth-method, binding-rule, query or
         /// operator.
         kind: String as "kind" = "kv",
-        /// Purge all objects whose names start with NAME.
+        /// Purge all objects whose names start with NAME; / stands for all.
         recurse: bool,
     }
 }
@@ -53,14 +53,15 @@ pub(in crate::command) fn run(
 ) -> Result<Status, Failure> {
     let PurgeFlags { kind, recurse } = PurgeFlags::read(parsed);
     let name = match &parsed.arguments[..] {
-        [name] if recurse || !name.is_empty() => name,
-        [] | [_] => return Err(Failure::usage("Error! Missing NAME argument")),
+        [name] => name,
+        [] => return Err(Failure::usage("Error! Missing NAME argument")),
         more => return Err(Failure::usage(kv::too_many("1", more.len()))),
     };
     http::with_client(parsed, console, async |client, console| {
         let kind = super::kind(&kind)?;
         let name = match kind {
             Kind::Kv => kv::resolve_key(client, parsed, recurse).await?,
+            _ if recurse && name == "/" => String::new(),
             _ => name.clone(),
         };
         let result = client.history_purge(kind, &name, recurse, &http::write_options(parsed)).await;

@@ -390,7 +390,7 @@ fn invalid_command_lines_send_no_request() {
     for (line, expected) in [
         ("history list -kind=kv,key", "Invalid -kind \"key\""),
         ("history list -since=10m", "Invalid -since \"10m\""),
-        ("history list -name=", "Invalid -name"),
+        ("history list -name=", "Error! -name is empty"),
         ("history list -accessor=deploy", "Invalid -accessor"),
         ("history list app/", "Unexpected argument"),
         ("history undo", "Error! Missing INDEX"),
@@ -399,7 +399,7 @@ fn invalid_command_lines_send_no_request() {
         ("history undo -author=6f -since=5", "Invalid -author"),
         ("history undo 7 x", "Invalid INDEX"),
         ("history purge -recurse", "Error! Missing NAME"),
-        ("kv get -at= a", "Invalid -at"),
+        ("kv get -at= a", "Error! -at is empty"),
         ("kv revert a", "Error! Missing -at"),
         ("kv revert -at=7 -recurse", "Error! Missing KEY"),
     ] {

@@ -130,7 +130,7 @@ fn keys(parsed: &Parsed) -> Result<UndoScope> {
         [key] if recurse || !kv::strip_slash(key).is_empty() => key.as_str().into(),
         // An unset variable in a script must not revert everything.
         [] if recurse => {
-            let hint = "To revert all keys, pass \"\" or / as the prefix.";
+            let hint = "To revert all keys, pass / as the prefix.";
             bail!("Error! Missing KEY argument\n{hint}");
         }
         [] | [_] => bail!("Error! Missing KEY argument"),

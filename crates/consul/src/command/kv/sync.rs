@@ -122,8 +122,6 @@ pub(in crate::command) fn sync(
 /// Returns the prefix with one slash at its end, so that `app` never matches the keys of `apple`.
 fn folder_prefix(typed: &str) -> Result<String> {
     match typed.trim_matches('/') {
-        // An unset variable in a script must not prune everything.
-        "" if typed.is_empty() => bail!("Error! Empty PREFIX argument\nTo sync all keys, pass /."),
         "" => Ok(String::new()),
         name if super::is_canonical(name) => Ok(format!("{name}/")),
         _ => bail!("Error! Invalid PREFIX {typed:?}: it has an empty, . or .. segment"),

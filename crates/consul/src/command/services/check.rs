@@ -217,7 +217,7 @@ mod tests {
         let mock = agent("0.5.0");
         for (flags, reason) in [
             ("-check-http=/health", "needs a whole URL"),
-            ("-check-http=", "needs a whole URL"),
+            ("-check-http=/health", "needs a whole URL"),
             ("-check-tcp=db", "needs a host and a port"),
             ("-check-grpc=http://h:80", "needs a host and a port"),
             ("-check-tcp=h:1 -check-tcp=h:2", "Give one of"),

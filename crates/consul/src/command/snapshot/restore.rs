@@ -31,7 +31,7 @@ flags! {
         /// Restore only keys with this prefix. Without -only and -skip, nothing else is restored.
         kv_prefix: Vec<String> as "prefix",
         /// Replace the prefix given by -kv-prefix with this one in the restored keys. Existing keys with the old prefix are left
-        /// unchanged.
+        /// unchanged. In both flags, / then stands for the top of the tree.
         into_prefix: Option<String> as "prefix",
         /// Add and overwrite entries, but delete none. By default, entries that aren't in the restored part of the snapshot are
         /// deleted.
@@ -56,12 +56,15 @@ fn part(parsed: &Parsed) -> Result<Option<RestorePart>> {
         return Ok(None);
     }
     let flags = PartFlags::read(parsed);
-    let prefixes: Vec<&[u8]> = flags.kv_prefix.iter().map(String::as_bytes).collect();
+    // Without -into-prefix, `-kv-prefix="$APP/"` must not come to mean all keys.
+    let is_move = flags.into_prefix.is_some();
+    let read = |it| if is_move && it == "/" { &[][..] } else { String::as_bytes(it) };
+    let prefixes: Vec<&[u8]> = flags.kv_prefix.iter().map(read).collect();
     let params = PartParams {
         only: flags.only.as_deref().map(str::as_bytes),
         skip: flags.skip.as_deref().map(str::as_bytes),
         kv_prefixes: &prefixes,
-        into_prefix: flags.into_prefix.as_deref().map(str::as_bytes),
+        into_prefix: flags.into_prefix.as_ref().map(read),
         mode: flags.merge.then_some(b"merge"),
     };
     RestorePart::parse(params).map(Some).map_err(|error| match error {
@@ -74,7 +77,7 @@ fn part(parsed: &Parsed) -> Result<Option<RestorePart>> {
         }
         PartError::IntoWithoutPrefix => anyhow!("-into-prefix requires exactly one -kv-prefix"),
         PartError::EmptyIntoPrefix => {
-            anyhow!("An empty -into-prefix would delete all other keys: add -merge")
+            anyhow!("-into-prefix=/ would delete all other keys: add -merge")
         }
         other => anyhow!("Error: {other}"),
     })

@@ -19,8 +19,25 @@ fn fixture(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fixtures/snapshots").join(name)
 }
 
+/// An agent of HashiCorp's, which knows no backup.
 fn saving(reply: MockResponse) -> MockAgent {
-    MockAgent::tcp(move |_| MockResponse { headers: &[("X-Consul-Index", "68")], ..reply.clone() })
+    saving_with(reply, MockResponse::status(404, ""))
+}
+
+/// An agent that answers the request for the status of its backup with `status`.
+fn saving_with(reply: MockResponse, status: MockResponse) -> MockAgent {
+    MockAgent::tcp(move |request| match request.line.contains("/v1/operator/backup") {
+        true => status.clone(),
+        false => MockResponse { headers: &[("X-Consul-Index", "68")], ..reply.clone() },
+    })
+}
+
+/// Returns the status of a backup with this store and key.
+fn backup_to(store: &str, key: &str) -> MockResponse {
+    let mut status = client::BackupStatus::default();
+    status.settings.stores.push(store.to_owned());
+    status.settings.recipients.push(key.to_owned());
+    MockResponse::ok(json!(status).to_string())
 }
 
 fn run(mock: &MockAgent, words: &[&str], input: &[u8]) -> Output {
@@ -52,7 +69,7 @@ fn saves_a_file_that_only_the_owner_can_read() {
     assert_eq!(fs::read(&file).unwrap(), archive);
     assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
     assert!(fs::symlink_metadata(&link).unwrap().is_symlink());
-    assert_eq!(mock.request_lines(), ["GET /v1/snapshot?stale="]);
+    assert_eq!(mock.request_lines(), ["GET /v1/snapshot?stale=", "GET /v1/operator/backup?stale="]);
     let mut names = names_in(dir.path());
     names.sort();
     assert_eq!(names, ["a.snap", "link.snap"]);
@@ -210,14 +227,18 @@ fn restores_a_part() {
         run_restore(&["-kv-prefix=a/", "-into-prefix=b/"]).1,
         format!("{part}only=kv&mode=replace&kv-prefix=a%2F&into-prefix=b%2F")
     );
+    assert_eq!(
+        run_restore(&["-kv-prefix=a/", "-into-prefix=/", "-merge"]).1,
+        format!("{part}only=kv&mode=merge&kv-prefix=a%2F&into-prefix=")
+    );
     for (words, problem) in [
         (&["-merge"][..], "No part selected: "),
         (&["-only=kv", "-skip=kv"], "-only and -skip can't be combined"),
         (&["-only=kv,nodes"], "Error: unknown part \"nodes\": "),
-        (&["-only="], "Error: unknown part \"\": "),
+        (&["-only="], "Error! -only is empty"),
         (&["-only=acl", "-kv-prefix=a"], "-kv-prefix requires the part kv"),
         (&["-only=kv", "-into-prefix=a"], "-into-prefix requires exactly one"),
-        (&["-kv-prefix=a", "-into-prefix="], "An empty -into-prefix"),
+        (&["-kv-prefix=a", "-into-prefix=/"], "-into-prefix=/ would delete"),
         (&["-skip=catalog,sessions,acl,kv,queries"], "Error: nothing to restore"),
     ] {
         let (output, lines) = run_restore(words);
@@ -481,26 +502,51 @@ fn encrypted_snapshots_require_their_identity() {
 }
 
 #[test]
-fn a_save_into_a_store_uses_its_keys_or_warns() {
-    let mock = saving(MockResponse::ok(fs::read(fixture("empty.snap")).unwrap()));
+fn a_save_into_a_store_is_encrypted_or_refused() {
+    let archive = MockResponse::ok(fs::read(fixture("empty.snap")).unwrap());
     let dir = tempfile::tempdir().unwrap();
-    let (file, record) =
-        (dir.path().join("a.snap"), dir.path().join("owner-0000000001-0000000000000001.json"));
-    let save = |flags: &[&str]| {
-        let printed = run(&mock, &[&["save"], flags, &[file.to_str().unwrap()]].concat(), b"");
-        assert_eq!(printed.status, 0, "{}", printed.stderr);
-        (fs::read(&file).unwrap().starts_with(b"age-encryption.org/v1\n"), printed.stderr)
-    };
+    for folder in ["sealed/manual", "damaged", "fresh", "outside"] {
+        fs::create_dir_all(dir.path().join(folder)).unwrap();
+    }
+    std::os::unix::fs::symlink("sealed/manual", dir.path().join("link")).unwrap();
     let owner = json!({"Generation": "5d41402a", "Recipients": [RECIPIENT]});
     let text = json!({"Version": 1, "Snapshot": "1", "HighestIndex": 1, "Branches": [owner]});
-    fs::write(&record, text.to_string()).unwrap();
-    let (is_encrypted, said) = save(&[]);
-    assert!(is_encrypted && said.contains(RECIPIENT), "{said}");
+    let record = "owner-0000000001-0000000000000001.json";
+    fs::write(dir.path().join("sealed").join(record), text.to_string()).unwrap();
+    fs::write(dir.path().join("damaged").join(record), "{").unwrap();
 
-    fs::write(&record, "{").unwrap();
-    let (is_encrypted, said) = save(&[]);
-    assert!(!is_encrypted && said.contains("Not encrypting") && said.contains("owner-"), "{said}");
-    assert_eq!(save(&["-unencrypted"]), (false, String::new()));
+    let newer = snapshots::seal::Identities::generate().recipients()[0].to_string();
+    let status = backup_to(&dir.path().join("fresh").display().to_string(), &newer);
+    let [plain, encrypted, failing] =
+        [MockResponse::status(501, ""), status, MockResponse::status(500, "no")]
+            .map(|status| saving_with(archive.clone(), status));
+    // The key that is used; an empty one stands for a plain file, and `None` for a refusal.
+    for (mock, flag, folder, expected) in [
+        (&plain, "-stale", "sealed", Some(RECIPIENT)),
+        (&plain, "-stale", "sealed/manual", Some(RECIPIENT)),
+        (&plain, "-stale", "link", Some(RECIPIENT)),
+        (&plain, "-stale", "damaged", None),
+        (&plain, "-unencrypted", "damaged", Some("")),
+        (&encrypted, "-stale", "sealed/manual", Some(&*newer)),
+        (&encrypted, "-stale", "fresh", Some(&*newer)),
+        (&encrypted, "-stale", "outside", Some("")),
+        (&failing, "-stale", "sealed", None),
+        (&failing, "-stale", "outside", Some("")),
+    ] {
+        let file = dir.path().join(folder).join("a.snap");
+        let printed = run(mock, &["save", flag, file.to_str().unwrap()], b"");
+        let (said, case) = (&printed.stderr, format!("{folder}: {printed:?}"));
+        let Some(key) = expected else {
+            assert!(
+                printed.status == 1 && said.contains("-unencrypted") && !file.exists(),
+                "{case}"
+            );
+            continue;
+        };
+        let is_encrypted = fs::read(&file).unwrap().starts_with(b"age-encryption.org/v1\n");
+        assert!(is_encrypted != key.is_empty() && said.contains(key), "{case}");
+        fs::remove_file(file).unwrap();
+    }
 }
 
 #[test]
@@ -657,6 +703,11 @@ fn reads_and_writes_cloud_storage() {
     assert!(printed.error().starts_with("Error verifying snapshot file: "), "{}", printed.error());
     assert!(objects.lock().is_empty());
 
+    // Every bucket is a store.
+    let encrypted = saving_with(MockResponse::ok(archive.clone()), backup_to("/other", RECIPIENT));
+    assert_eq!(with(Some(&encrypted), &["save", url]).status, 0);
+    assert!(objects.lock()["/backups/a/b.snap"].starts_with(b"age-encryption.org/v1\n"));
+
     let mock = saving(MockResponse::ok(archive.clone()));
     let printed = with(Some(&mock), &["save", url]);
     assert_eq!((printed.text(), printed.status), ("Saved and verified snapshot to index 68\n", 0));
@@ -684,14 +735,18 @@ fn reads_and_writes_cloud_storage() {
     assert_eq!(listed.lines().count(), 2, "{listed}");
     assert!(listed.contains("consul-1479503772206993731.snap"), "{listed}");
 
-    objects.lock().insert("/backups/consul-snapshot/consul-7.snap".to_owned(), archive);
-    assert!(with(None, &["list", "s3://backups"]).stdout.contains("consul-7.snap"));
+    objects
+        .lock()
+        .insert("/backups/consul-snapshot/consul-1479503772206993737.snap".to_owned(), archive);
+    assert!(
+        with(None, &["list", "s3://backups"]).stdout.contains("consul-1479503772206993737.snap")
+    );
     for words in [
         &["s3://backups"][..],
         &["s3://backups", "latest"],
         &["s3://backups/consul-snapshot"],
         &["s3://backups/consul-snapshot/latest"],
-        &["-aws-s3-bucket=backups", "consul-7.snap"],
+        &["-aws-s3-bucket=backups", "consul-1479503772206993737.snap"],
     ] {
         let printed = with(None, &[&["verify"], words].concat());
         assert_eq!(printed.status, 0, "{words:?}: {}", printed.stdout);
@@ -800,14 +855,18 @@ fn the_latest_snapshot_is_not_one_of_a_loss_until_the_older_ones_are_released() 
         assert_eq!(with(words).stdout, "Restored snapshot\n");
         assert_eq!(mock.requests()[0].body, fs::read(fixture(name)).unwrap());
     };
-    fs::copy(fixture("large-10k.snap"), dir.path().join("consul-1.snap")).unwrap();
+    fs::copy(fixture("large-10k.snap"), dir.path().join("consul-1479503772206993731.snap"))
+        .unwrap();
     restores(&["restore", dir.path().to_str().unwrap()], "large-10k.snap");
-    fs::copy(fixture("empty.snap"), dir.path().join("consul-2.snap")).unwrap();
+    fs::copy(fixture("empty.snap"), dir.path().join("consul-1479503772206993732.snap")).unwrap();
     let printed = with(&["restore", "latest"]);
-    assert!(printed.status == 1 && printed.error().contains("consul-1.snap, which is from before"));
-    restores(&["restore", "consul-1.snap"], "large-10k.snap");
+    assert!(
+        printed.status == 1
+            && printed.error().contains("consul-1479503772206993731.snap, which is from before")
+    );
+    restores(&["restore", "consul-1479503772206993731.snap"], "large-10k.snap");
     assert!(with(&["list"]).stdout.contains("  held: from before "));
-    assert!(with(&["release"]).stdout.starts_with("Released consul-1.snap, "));
+    assert!(with(&["release"]).stdout.starts_with("Released consul-1479503772206993731.snap, "));
     assert_eq!(with(&["release"]).stdout, "No snapshots are held\n");
     restores(&["restore", "latest"], "empty.snap");
 }

@@ -159,7 +159,7 @@ fn bad_input_sends_no_request() {
         ("missing", "app", "no such file or directory"),
         ("good/a", "app", "can't read"),
         ("large", "app", "exceeds the limit of a value"),
-        ("good", "", "Empty PREFIX"),
+        ("good", "", "Argument 2 is empty"),
         ("good", "app/../b", "Invalid PREFIX"),
     ] {
         let printed = run(&agent, &["-prune"], &dir.path().join(name), prefix);

@@ -214,7 +214,7 @@ fn bad_arguments_are_named() {
         (&["build", STORE, "-"][..], "Missing -at"),
         (&["build", "-at=1", STORE], "STORE and FILE"),
         (&["verify", "-at=yesterday", STORE], "Invalid point \"yesterday\""),
-        (&["verify", "-at=", STORE], "Invalid point \"\""),
+        (&["verify", "-at=", STORE], "Error! -at is empty"),
         (&["restore", "-timeline=0b", STORE], "-timeline requires -at"),
         (&["verify", "-at=12", "-timeline=xyz", STORE], "no timeline \"xyz\"\n\nTimeline"),
         (&["verify", "-at=-10m", STORE], "nearest restorable point is index 16"),

@@ -1,0 +1,167 @@
+//! Refuses empty flags and arguments, which are what a script passes for a variable that isn't set.
+//!
+//! An empty word would otherwise select the default or everything: another cluster, no backup, or all keys. So every word must
+//! have a value, except for those listed here, which select nothing.
+
+use super::outcome::Failure;
+use crate::flags::{Flag, Parsed, Syntax};
+
+/// The flags of any command that may be empty: free texts, and what scripts for HashiCorp's Consul pass whether it is set or not.
+const FREE_FLAGS: &[&str] = &[
+    "append-filename",
+    "ca-file",
+    "ca-path",
+    "client-cert",
+    "client-key",
+    "config-format",
+    "description",
+    "display-name",
+    "for",
+    "format",
+    "hcl",
+    "log-level",
+    "reason",
+    "rpc-addr",
+    "rules",
+    "separator",
+    "tls-server-name",
+    "token",
+];
+
+/// The flags that may be empty in one command.
+const FREE_FLAGS_OF: &[(&str, &[&str])] = &[
+    ("acl binding-rule update", &["selector"]),
+    ("acl token create", &["accessor", "secret"]),
+    ("agent", &["dc"]),
+    ("history enable", &["exclude-prefix"]),
+    ("kv put", &["session"]),
+    ("lock", &["name", "try"]),
+    ("services register", &["address", "id", "socket", "tag"]),
+    ("validate", &["dc"]),
+    ("watch", &["passingonly", "stale"]),
+];
+
+/// The agent's settings that select a source. For all others, an empty text means the default, as in a file.
+const SOURCE_KEYS: &[&str] = &["backup.stores", "backup.encrypt_to", "join_token_file"];
+
+/// Fails if the command line has an empty word that must have a value.
+pub(super) fn check(syntax: &Syntax, parsed: &Parsed) -> Result<(), Failure> {
+    const ADVICE: &str = "Is a variable not set? Nothing was done.";
+    let is_blank = |text: &str| text.trim().is_empty();
+    for (name, _) in parsed.given_flags().filter(|(_, value)| is_blank(value)) {
+        if syntax.find(name).is_some_and(|flag| !is_free_flag(syntax, flag)) {
+            return Err(Failure::usage(format!("Error! -{name} is empty\n{ADVICE}")));
+        }
+    }
+    let mut arguments = parsed.arguments.iter().enumerate();
+    match arguments.find(|(at, text)| is_blank(text) && !is_free_argument(syntax, parsed, *at)) {
+        Some((at, _)) => {
+            let all = if takes_prefix(syntax) { "\nTo select everything, pass /." } else { "" };
+            Err(Failure::usage(format!("Error! Argument {} is empty\n{ADVICE}{all}", at + 1)))
+        }
+        None => Ok(()),
+    }
+}
+
+fn is_free_flag(syntax: &Syntax, flag: &Flag) -> bool {
+    let name = flag.name();
+    let is_setting = !flag.key().is_empty() && !SOURCE_KEYS.contains(&flag.key());
+    is_setting
+        || FREE_FLAGS.contains(&name)
+        || FREE_FLAGS_OF.iter().any(|(it, flags)| *it == syntax.name && flags.contains(&name))
+}
+
+/// Returns whether the argument at this position is data, or a word for another program.
+fn is_free_argument(syntax: &Syntax, parsed: &Parsed, position: usize) -> bool {
+    match syntax.name {
+        "event" => true,
+        // These refuse an empty key or empty data themselves, in the words of Consul 0.7.1.
+        "kv import" | "kv put" => true,
+        "kv delete" | "kv get" => {
+            !parsed.given_flags().any(|it| matches!(it.0, "keys" | "recurse"))
+        }
+        "acl set-agent-token" | "exec" | "lock" | "watch" => position > 0,
+        "acl who-can" | "acl why" => position > 1,
+        // The agent names surplus words itself.
+        _ => syntax.arguments.is_empty(),
+    }
+}
+
+fn takes_prefix(syntax: &Syntax) -> bool {
+    syntax.name.starts_with("kv ") || syntax.name == "history purge"
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command::Command;
+    use crate::command::mock_agent::{MockAgent, MockResponse};
+    use crate::console::tests::consul;
+
+    /// Runs a line in which `''` is an empty word, and returns its error and the number of its requests.
+    fn run(line: &str) -> (u8, String, usize) {
+        let mock = MockAgent::tcp(|_| MockResponse::ok("true"));
+        let words = Vec::from_iter(line.split(' ').map(|it| if it == "''" { "" } else { it }));
+        let printed = consul(&words, b"", &[("CONSUL_HTTP_ADDR", &mock.address)]);
+        (printed.status, printed.stderr, mock.requests().len())
+    }
+
+    #[test]
+    fn an_empty_source_or_part_is_refused_before_anything_is_done() {
+        for line in [
+            "setup restore -identity=key ''",
+            "setup restore -identity= /store",
+            "setup restore -at= /store",
+            "setup init -backup=",
+            "setup join ''",
+            "agent -dev -restore=",
+            "agent -dev -backup=",
+            "agent -dev -join-token-file=",
+            "agent -dev -config-dir=",
+            "snapshot agent -local-path=",
+            "snapshot agent -aws-s3-endpoint=",
+            "snapshot save -datacenter= file",
+            "snapshot restore -http-addr= file",
+            "snapshot restore -kv-prefix= file",
+            "snapshot restore -kv-prefix=\t file",
+            "snapshot restore -skip= file",
+            "snapshot restore -kv-prefix=a -merge -into-prefix= file",
+            "snapshot configure -remove=",
+            "kv delete -recurse ''",
+            "kv revert -at=1 -recurse ''",
+            "kv export ''",
+            "kv import -prefix= []",
+            "kv sync folder ''",
+            "history purge -recurse ''",
+            "history list -prefix=",
+            "acl binding-rule create -selector=",
+            "exec -node= reboot",
+            "event -name=deploy -service=",
+            "maint -enable -service=",
+            "lock '' true",
+        ] {
+            let (status, error, requests) = run(line);
+            assert_eq!((status, requests), (1, 0), "{line}: {error}");
+            assert!(error.contains(" is empty\nIs a variable not set?"), "{line}: {error}");
+        }
+    }
+
+    #[test]
+    fn values_may_be_empty_and_a_slash_selects_all_keys() {
+        for line in ["kv put key ''", "kv put -token= key", "kv delete -recurse /"] {
+            assert_eq!(run(line), (0, String::new(), 1), "{line}");
+        }
+    }
+
+    #[test]
+    fn each_exception_names_a_flag() {
+        let syntaxes = || Command::ALL.iter().map(|it| it.syntax());
+        for name in FREE_FLAGS {
+            assert!(syntaxes().any(|it| it.find(name).is_some()), "{name}");
+        }
+        for (command, flags) in FREE_FLAGS_OF {
+            let syntax = syntaxes().find(|it| it.name == *command).unwrap();
+            assert!(flags.iter().all(|it| syntax.find(it).is_some()), "{command}");
+        }
+    }
+}
