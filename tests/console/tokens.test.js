@@ -200,3 +200,21 @@ test("an auth method gets a binding rule, and takes it along when it is deleted"
   await user.sees("Deleted ci");
   assert.deepEqual(await agent.get("acl/binding-rules"), []);
 });
+
+test("the state before a restore stays with the token that has saved it", async (t) => {
+  const { SecretID } = await agent.put("acl/token", { Policies: [{ Name: "builtin/global-read-only" }] });
+  const before = await agent.snapshot();
+  await agent.put("acl/policy", { Name: "made-later" });
+  const user = await visit(t, agent, "dc1/backup");
+  await user.signIn(MASTER_TOKEN);
+  await user.upload("Restore from file…", "before.snap", before);
+  await user.sees("the current state is downloaded first");
+  await user.fill("Type dc1 to restore", "dc1");
+  assert.match((await user.download("Back up and restore")).name, /^dc1-.*\.snap$/);
+  await user.sees("Restored before.snap", "Download previous state");
+  await user.signIn(SecretID);
+  await user.page.getByText("Download previous state").waitFor({ state: "detached" });
+  await user.signIn(MASTER_TOKEN);
+  await user.sees("Save snapshot");
+  assert.equal(await user.control("Download previous state").count(), 0);
+});

@@ -53,15 +53,20 @@ const backups = new Map();
 addEventListener("beforeunload", (event) => {
   if ([...backups.values()].some((backup) => !backup.isDownloaded)) event.preventDefault();
 });
-// A backup holds every secret of the cluster, so signing out drops it.
-addEventListener("tokenchange", () => currentToken() || backups.clear());
+// A backup holds every secret of the cluster, so it belongs to the token that has saved it.
+addEventListener("tokenchange", () => backups.clear());
+
+/** @param {Changes[]} changes */
+const changesPermissions = (changes) => changes.some(({ kind }) => ["Tokens", "Policies", "Roles"].includes(kind));
 
 /** @param {Backup} backup */
-const downloadButton = (backup) =>
-  button("Download previous state", () => {
-    download(backup.file.name, backup.file);
-    backup.isDownloaded = true;
-  });
+function downloadBackup(backup) {
+  download(backup.file.name, backup.file);
+  backup.isDownloaded = true;
+}
+
+/** @param {Backup} backup */
+const downloadButton = (backup) => button("Download previous state", () => downloadBackup(backup));
 
 /** @param {Backup} [backup] */
 const replacementWarning = (backup) =>
@@ -132,6 +137,7 @@ export class Restore {
   async run() {
     const { page, file, part } = this;
     const earlier = backups.get(page.dc);
+    const token = currentToken();
     // Undoing a merge must also remove what it added.
     const undoPart = { ...part, mode: undefined };
     [this.progress, this.error] = ["Saving and verifying the current state…", null];
@@ -148,7 +154,10 @@ export class Restore {
       checkPreview(previewed, this.changes);
       // Repeating a restore whose response was lost must not replace its backup.
       if (!this.changes.length) throw new Error("The servers already have this state.");
+      if (token !== currentToken()) throw new Error("The token has changed. Nothing was restored.");
       backups.set(page.dc, backup);
+      // The restore may take the token away, and the next one doesn't get this backup.
+      if (changesPermissions(this.changes)) downloadBackup(backup);
       this.progress = "Restoring…";
       redraw();
       await restoreArchive(page, file, part);
@@ -179,10 +188,10 @@ export class Restore {
       h("h2", null, `Preview: restore ${file.name} `, h("small", null, size(file.size))),
       (changes || this.form.only) && this.#scope(),
       changes && changesView(changes, this.agents),
-      changes?.some(({ kind }) => ["Tokens", "Policies", "Roles"].includes(kind)) &&
+      changesPermissions(changes ?? []) &&
         notice(
           "warning",
-          "Permissions change too. If you lose yours, sign in with the admin token to undo the restore.",
+          "Permissions change too, so the current state is downloaded first. If you lose yours, sign in with the admin token and restore that file.",
         ),
       Boolean(this.error) && errorNotice(this.error),
       h(
@@ -267,7 +276,7 @@ export function undoNotice(page) {
       "span",
       null,
       h("b", null, isRestored ? `Restored ${source}.` : `The restore of ${source} wasn't confirmed.`),
-      " The previous state is kept until you reload or close this tab.",
+      " The previous state is kept until you change the token, reload or close this tab.",
     ),
     actions(downloadButton(backup), writeButton(page, "Undo restore…", undo)),
   );
