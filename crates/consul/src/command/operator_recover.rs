@@ -96,7 +96,7 @@ fn recover(dir: &Path, servers: &[String], console: &mut Console<'_>) -> anyhow:
             ));
         }
         console.println(format_args!(
-            "\nNothing was changed. If a majority of these servers is lost for good:\n\
+            "\nNothing was changed. If a majority of these servers is lost for good, or has lost the end of its log:\n\
              1. Stop the remaining servers, and run this command on each.\n\
              2. Choose the one with the highest term, and among equal terms the highest index.\n\
              3. On that one only, add its name. Here: consul operator recover -data-dir={} {}",
