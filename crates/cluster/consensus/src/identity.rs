@@ -12,6 +12,7 @@ use crate::log::segment;
 use crate::manifest;
 use crate::peer::NodeId;
 use crate::raft::{Vote, codec};
+use crate::remedy::Remedy;
 
 /// The server's id and its last vote, which are known before the log is read.
 pub(crate) struct Identity {
@@ -100,6 +101,14 @@ pub(crate) fn encode(id: NodeId, config: &Config) -> Vec<u8> {
     [&[VERSION][..], &id.to_le_bytes(), config.cluster.as_bytes()].concat()
 }
 
+/// Returns the server's id, if its file is intact.
+pub(crate) fn stored_id(disk: &dyn Disk) -> Option<NodeId> {
+    let durable::Read::Content(content) = durable::read(disk, IDENTITY_FILE).ok()? else {
+        return None;
+    };
+    Some(NodeId::from_le_bytes(*content.strip_prefix(&[VERSION])?.first_chunk()?))
+}
+
 fn decode(disk: &dyn Disk, content: &[u8], config: &Config) -> Result<NodeId, StartError> {
     // The version is the first byte in every format.
     let version = content.first().copied().unwrap_or(0);
@@ -132,8 +141,8 @@ fn missing(disk: &dyn Disk, file: &str, reason: &str) -> StartError {
         directory: disk.location(),
         file: String::from(file),
         reason: String::from(reason),
-        remedy: "put it back, or, to rejoin a cluster, move the data directory away and start this server empty as a \
-                 new member",
+        remedy: Remedy::Either,
+        last_resort: "",
     }
 }
 
@@ -143,6 +152,7 @@ fn damaged(disk: &dyn Disk, file: &str, reason: &str) -> StartError {
         file: String::from(file),
         offset: 0,
         reason: String::from(reason),
+        remedy: Remedy::Either,
     }
 }
 

@@ -62,11 +62,10 @@ impl KnownState {
         durable::replace(disk, FILE, &[]).await
     }
 
-    /// Returns whether other servers voted when the file was saved.
-    pub(crate) fn had_peers(disk: &dyn Disk) -> io::Result<bool> {
-        let durable::Read::Content(content) = durable::read(disk, FILE)? else { return Ok(false) };
-        let voters = content.as_chunks().0.get(2).copied().map(u64::from_le_bytes);
-        Ok(voters > Some(1))
+    /// Returns the number of voters when the file was saved, if it tells.
+    pub(crate) fn saved_voters(disk: &dyn Disk) -> io::Result<Option<u64>> {
+        let durable::Read::Content(content) = durable::read(disk, FILE)? else { return Ok(None) };
+        Ok(content.as_chunks().0.get(2).copied().map(u64::from_le_bytes))
     }
 
     /// Records the commit index in a message of a leader.

@@ -16,11 +16,11 @@ use crate::consensus::StartError;
 use crate::disk::Disk;
 use crate::durable::{self, MANIFEST_FILE};
 use crate::log::segment;
+use crate::remedy::Remedy;
 
-/// Remedy for a log of which a part is missing.
-const REMEDY: &str = "put it back, or, to rejoin a cluster, move the data directory away and start this server empty as \
-                      a new member; if no server has the missing entries, list the servers that should continue with what is \
-                      left in raft/peers.json";
+/// How to go on with a log of which a part is missing.
+const LAST_RESORT: &str = ". To give up the missing entries instead, list the servers that should continue with what is \
+                           left in raft/peers.json";
 
 /// Reads the number of the newest segment from the manifest. A damaged manifest is logged and ignored.
 pub(crate) fn read(disk: &dyn Disk) -> std::io::Result<Option<u64>> {
@@ -75,7 +75,13 @@ pub(crate) fn log_missing(disk: &dyn Disk, newest: Option<u64>) -> StartError {
 
 /// Returns the error for a missing part of the log.
 pub(crate) fn missing(disk: &dyn Disk, file: String, reason: String) -> StartError {
-    StartError::Missing { directory: disk.location(), file, reason, remedy: REMEDY }
+    StartError::Missing {
+        directory: disk.location(),
+        file,
+        reason,
+        remedy: Remedy::Either,
+        last_resort: LAST_RESORT,
+    }
 }
 
 /// Writes the number of the newest segment, whose directory entry must be synced.

@@ -25,6 +25,7 @@ use crate::log::{Body, EntryId, Log, Sizes, segment};
 use crate::peer::{NodeId, Peer};
 use crate::raft::network::to_peer;
 use crate::raft::{Membership, Vote, codec};
+use crate::remedy::Remedy;
 use crate::{identity, manifest};
 
 /// Maximum number of voters.
@@ -119,7 +120,7 @@ pub(crate) async fn inspect(
     config: &Config,
     disk: &Arc<dyn Disk>,
 ) -> Result<DirectoryInfo, StartError> {
-    let directory = open(config, disk).await?;
+    let directory = open(config, disk).await.map_err(|error| error.with_remedy_for(&**disk))?;
     let nodes = directory.membership.nodes();
     Ok(DirectoryInfo {
         id: directory.identity.id,
@@ -154,7 +155,7 @@ pub(crate) async fn recover(
     let ids = nodes.keys().copied().collect();
     let membership =
         Membership::new(vec![ids], nodes).map_err(|_| refused("the list is inconsistent"))?;
-    let directory = open(config, disk).await?;
+    let directory = open(config, disk).await.map_err(|error| error.with_remedy_for(&**disk))?;
     if membership.get_node(&directory.identity.id).is_none() {
         return Err(refused("this server is not in the list"));
     }
@@ -279,7 +280,8 @@ pub fn describe_gap(gap: &RangeInclusive<u64>) -> String {
 /// Returns the error for a directory from which no state can be loaded.
 fn unusable(loss: &str) -> StartError {
     StartError::Members(format!(
-        "this server has lost its state ({loss}); recover another server, or restore a snapshot into a new cluster"
+        "this server has lost its state ({loss}); recover another server, or restore the backup with \
+         'consul setup restore', or a snapshot into a new cluster"
     ))
 }
 
@@ -326,5 +328,6 @@ fn damaged(disk: &dyn Disk, reason: &str) -> StartError {
         file: String::from(RECOVERED_FILE),
         offset: 0,
         reason: String::from(reason),
+        remedy: Remedy::Either,
     }
 }

@@ -51,15 +51,20 @@ pub(crate) async fn begin(
 
 /// Returns whether other servers vote in this server's cluster, as far as its files still tell.
 fn has_peers(disk: &dyn Disk, identity: &Identity) -> Result<bool, StartError> {
-    let Some((written, mut membership)) = latest_membership(disk)? else {
-        return Ok(identity.vote.leader_id.voted_for != identity.id || KnownState::had_peers(disk)?);
-    };
-    if let Some(recovered) = RecoveredMembership::read(disk)?
-        && recovered.covers(written)
-    {
-        membership = recovered.membership;
-    }
-    Ok(membership.voter_ids().any(|voter| voter != identity.id))
+    Ok(match current_membership(disk)? {
+        Some(membership) => membership.voter_ids().any(|voter| voter != identity.id),
+        None => {
+            identity.vote.leader_id.voted_for != identity.id
+                || KnownState::saved_voters(disk)? > Some(1)
+        }
+    })
+}
+
+/// Returns the latest membership that is readable, or the one that a recovery has put in its place.
+pub(crate) fn current_membership(disk: &dyn Disk) -> Result<Option<Membership>, StartError> {
+    let Some((written, membership)) = latest_membership(disk)? else { return Ok(None) };
+    let recovered = RecoveredMembership::read(disk)?.filter(|recovered| recovered.covers(written));
+    Ok(Some(recovered.map_or(membership, |recovered| recovered.membership)))
 }
 
 /// Returns the latest membership that is readable in any file, also behind damage.

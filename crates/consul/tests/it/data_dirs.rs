@@ -98,7 +98,7 @@ fn refuses_to_start_without_the_latest_log_file() {
         fs::rename(&newest, &aside).unwrap();
         let error = refusal(dir.path());
         assert!(error.contains("raft/log-0000000000000002 is missing"), "{error}");
-        assert!(error.contains("new member"), "{error}");
+        assert!(error.contains("consul setup restore") && !error.contains("empty"), "{error}");
         fs::rename(&aside, &newest).unwrap();
     };
     // That release wrote no manifest of log files, but the checkpoint refers to this one.

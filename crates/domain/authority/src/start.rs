@@ -98,7 +98,8 @@ pub fn decide(dir: &Path, found: Found<'_>, asked: Asked) -> Result<Start, Error
 pub fn lacks_identity(dir: &Path) -> Error {
     Error(format!(
         "{} has the data of a cluster that -init has made, but no identity, so this server would serve it without ACLs and \
-         TLS. Put {} back, or move the whole data directory away and join with a new token",
+         TLS. Put {} back. Otherwise keep a copy of the data directory; if other servers of this cluster have a leader, replace \
+         this one; if it was the only one, restore the backup with 'consul setup restore'",
         dir.display(),
         Directory::of(dir).path().display()
     ))

@@ -133,8 +133,8 @@ pub(super) fn enforce(
     ] {
         if joined != configured {
             return Err(ConfigError::Invalid(format!(
-                "this agent has joined with the {what} {joined:?}, but is configured with {configured:?}; correct that, or \
-                 remove {} and join with a new token",
+                "this agent has joined with the {what} {joined:?}, but is configured with {configured:?}; correct that, or, \
+                 if other servers have the cluster's data, remove {} and join with a new token",
                 directory.to_discard(member.is_server).display()
             )));
         }

@@ -2,6 +2,7 @@
 
 use crate::config::ConfigError;
 use crate::peer::{NodeId, Peer};
+use crate::remedy::Remedy;
 
 /// Error of [`Consensus::propose`](super::Consensus::propose).
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -100,10 +101,7 @@ pub enum StartError {
         reason: String,
     },
     /// A file was damaged after it was written. Starting could lose entries that this server acknowledged.
-    #[error(
-        "{directory}/{file} is damaged at offset {offset}: {reason}; to rejoin, move the data directory away and start \
-         this server empty as a new member"
-    )]
+    #[error("{directory}/{file} is damaged at offset {offset}: {reason}; {remedy}")]
     Damaged {
         /// The directory.
         directory: String,
@@ -113,9 +111,13 @@ pub enum StartError {
         offset: u64,
         /// What is wrong at that offset.
         reason: String,
+        /// What an operator can do.
+        remedy: Remedy,
     },
     /// A file is missing. Starting without it could lose entries that this server acknowledged.
-    #[error("{directory}/{file} is missing: {reason}; {remedy}")]
+    #[error(
+        "{directory}/{file} is missing: {reason}; put it back if you can. Otherwise: {remedy}{last_resort}"
+    )]
     Missing {
         /// The directory.
         directory: String,
@@ -124,7 +126,9 @@ pub enum StartError {
         /// Evidence that the file existed.
         reason: String,
         /// What an operator can do.
-        remedy: &'static str,
+        remedy: Remedy,
+        /// A further sentence on how to go on without the file; empty if there is no way.
+        last_resort: &'static str,
     },
     /// A file has the format of a later release.
     #[error(

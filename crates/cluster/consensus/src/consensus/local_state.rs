@@ -17,6 +17,7 @@ use crate::peer::NodeId;
 use crate::raft::Vote;
 use crate::raft::machine::{CheckpointTracker, LoadError, Machine};
 use crate::recovery::{RecoveredMembership, describe_gap};
+use crate::remedy::Remedy;
 use crate::tasks::{self, Tasks};
 use crate::{durable, fence, identity, manifest, salvage};
 
@@ -147,8 +148,13 @@ pub(crate) async fn recover_log(
                 }
                 Err(recover::RecoverError::Damaged(recover::Damage { file, offset, reason })) => {
                     let directory = disk.location();
-                    let problem =
-                        StartError::Damaged { directory, file: file.clone(), offset, reason };
+                    let problem = StartError::Damaged {
+                        directory,
+                        file: file.clone(),
+                        offset,
+                        reason,
+                        remedy: Remedy::Either,
+                    };
                     (problem, file, offset >= segment::SEGMENT_HEADER as u64)
                 }
             };
@@ -194,6 +200,7 @@ fn stale_vote(disk: &dyn Disk, vote: Vote, last_term: u64) -> StartError {
             "it is an outdated copy of term {term}, while the log has entries of term {last_term} (for a server that is \
              alone, raft/peers.json with its own address makes up for it)"
         ),
+        remedy: Remedy::Either,
     }
 }
 
@@ -264,17 +271,21 @@ fn entries_missing(disk: &Arc<dyn Disk>, first: u64, last: u64) -> StartError {
         directory: disk.location(),
         file: format!("{} or the checkpoint that replaced it", segment::file_name(before)),
         reason: describe_gap(&(first..=last)),
+        remedy: Remedy::Either,
         // No recovery can go on without the beginning of the history.
-        remedy: "put it back, or, to rejoin a cluster, move the data directory away and start this server empty as a \
-                 new member; if no server has the missing entries, restore a snapshot",
+        last_resort: "",
     }
 }
 
 fn load_error(disk: &dyn Disk, error: LoadError) -> StartError {
     match error {
-        LoadError::Damaged { file, reason } => {
-            StartError::Damaged { directory: disk.location(), file, offset: 0, reason }
-        }
+        LoadError::Damaged { file, reason } => StartError::Damaged {
+            directory: disk.location(),
+            file,
+            offset: 0,
+            reason,
+            remedy: Remedy::Either,
+        },
         LoadError::Machine(error) => StartError::Machine(error.reason),
         LoadError::Io(error) => StartError::Io(error),
     }

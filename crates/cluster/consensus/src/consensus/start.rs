@@ -80,7 +80,9 @@ impl Consensus {
         })?;
         runtime::seed(config.seed);
         let LocalState { identity, log, machine, tracker, tasks, recovered_members, is_tail_lost } =
-            LocalState::load(&config, &disk, machine).await?;
+            LocalState::load(&config, &disk, machine)
+                .await
+                .map_err(|it| it.with_remedy_for(&*disk))?;
 
         let is_bootstrap_incomplete =
             !is_tail_lost && log.bounds() == (None, None) && identity.is_first_vote();

@@ -161,7 +161,14 @@ fn damage_is_reported_with_file_offset_and_remedy() {
     assert!(storage.damage(SEGMENT, 70, 1));
     let error = run(async { start(&storage).await.err().unwrap().to_string() });
     assert!(error.contains("disk/log-0000000000000001 is damaged at offset 64"), "{error}");
-    assert!(error.contains("new member"), "{error}");
+    // That record had the members.
+    assert!(error.contains("if it was the only one, restore the backup"), "{error}");
+
+    let storage = storage_with_five();
+    assert!(storage.damage(SEGMENT, record(&storage, 1).0 + 33, 1));
+    let error = run(async { start(&storage).await.err().unwrap().to_string() });
+    assert!(error.contains("the only server") && error.contains("consul setup restore"), "{error}");
+    assert!(["empty", "join", "new member"].iter().all(|it| !error.contains(it)), "{error}");
 }
 
 #[test]

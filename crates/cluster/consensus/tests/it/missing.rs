@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::sim::{ListMachine, Storage, Trace};
-use consensus::{Config, Consensus, Disk, NoTransport, Peer, StartError};
+use consensus::{Config, Consensus, Disk, NoTransport, Peer, Remedy, StartError};
 
 const MANIFEST: &str = "manifest";
 
@@ -84,7 +84,8 @@ fn missing(storage: &Storage) -> String {
     match refused {
         Err(error @ StartError::Missing { .. }) => {
             let text = error.to_string();
-            assert!(text.contains("new member"), "{text}");
+            assert!(text.contains("restore the backup with 'consul setup restore'"), "{text}");
+            assert!(["empty", "join", "new member"].iter().all(|it| !text.contains(it)), "{text}");
             let StartError::Missing { file, .. } = error else { unreachable!() };
             assert!(text.contains(&format!("disk/{file} is missing")), "{text}");
             file
@@ -203,6 +204,30 @@ fn a_missing_identity_or_vote_is_reported() {
         }
     }
     assert_eq!(missing(&storage), "log-*");
+}
+
+#[test]
+fn the_remedy_depends_on_what_the_files_say_about_peers() {
+    for (voters, lost, expected) in [
+        (1, &["vote"][..], Remedy::Backup),
+        (3, &["vote"], Remedy::Peers),
+        (3, &["identity"], Remedy::Peers),
+        // A new member's log may end where another server was alone.
+        (1, &["identity"], Remedy::Either),
+        (1, &["vote", "log-0000000000000001"], Remedy::Either),
+        (3, &["vote", "log-0000000000000001"], Remedy::Either),
+    ] {
+        let error = run(async {
+            let storage = Storage::new("disk", 1, Trace::begin());
+            let (consensus, _) = start(&storage).await.unwrap();
+            consensus.bootstrap((1..=voters).map(peer).collect()).await.unwrap();
+            consensus.shutdown().await;
+            lost.iter().for_each(|name| consensus::Disk::remove(&storage.attach(), name).unwrap());
+            start(&storage).await.map(drop).unwrap_err()
+        });
+        let is_expected = matches!(error, StartError::Missing { remedy, .. } if remedy == expected);
+        assert!(is_expected, "{voters} voters without {lost:?}: {error}");
+    }
 }
 
 #[test]

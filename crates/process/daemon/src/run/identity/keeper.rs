@@ -387,7 +387,9 @@ impl Keeper {
                 if self.renewal.identity().membership.is_some() =>
             {
                 let path = directory.to_discard(settings.server.enabled).display();
-                Some(format!("{failed}; to join again, remove {path} and start with a join token"))
+                Some(format!(
+                    "{failed}; to join the other servers again, stop the agent, remove {path} and start with a join token"
+                ))
             }
             Problem::UnknownNode(_) => Some(format!("{failed}; give it a new join token")),
             Problem::TokenUnknown => Some(format!("this agent's requests fail: {problem}")),
