@@ -22,7 +22,9 @@ pub(crate) enum Aside {
 /// Returns whether a file in the directory of the log is one that no start reads: it was set aside, or is temporary.
 pub fn is_unread(name: &str) -> bool {
     let kinds = [Aside::Damaged, Aside::Superseded, Aside::Diverged];
-    name.ends_with(".tmp") || kinds.into_iter().any(|kind| name.contains(kind.suffix()))
+    name.ends_with(".tmp")
+        || name == "spare"
+        || kinds.into_iter().any(|kind| name.contains(kind.suffix()))
 }
 
 impl Aside {

@@ -12,11 +12,12 @@ pub(crate) mod reserve;
 
 use std::fmt;
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 pub use memory::MemoryDisk;
-pub use real::RealDisk;
+pub use real::{Keep, RealDisk, Rule, Surroundings};
 pub use reserve::RESERVE_FILE;
 
 /// One directory of flat files. File names are short and hold no `/`.
@@ -49,6 +50,13 @@ pub trait Disk: fmt::Debug + Send + Sync + 'static {
 
     /// Makes creations, removals and renames durable.
     fn sync_dir(&self) -> io::Result<()>;
+
+    /// Makes sure that a start would find the files, by writing those again that have vanished. Returns whether any had.
+    ///
+    /// It takes a few microseconds if none has. After an error it may be repeated.
+    fn keep_files(&self, _scope: Scope) -> io::Result<bool> {
+        Ok(false)
+    }
 
     /// Returns the path of the directory for messages.
     fn location(&self) -> String;
@@ -120,6 +128,37 @@ pub enum Workers {
     Threads,
     /// As tasks of the runtime: the calls return at once, and threads would be outside the simulation.
     Tasks,
+}
+
+/// Which files [`Disk::keep_files`] must check now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scope {
+    /// Those in the directory. Its [`Surroundings`] are checked a few times a second.
+    Directory,
+    /// Also those around it without which the server doesn't start.
+    WithSurroundings,
+}
+
+/// The error of a disk whose files have vanished. The operation may be repeated.
+#[derive(Debug, thiserror::Error)]
+#[error("files in or beside {directory} have vanished and cannot be written again: {cause}")]
+struct Vanished {
+    directory: String,
+    cause: String,
+}
+
+impl Vanished {
+    fn error(directory: &Path, cause: &io::Error) -> io::Error {
+        // Callers take `NotFound` for an absent file.
+        let kind = if is_out_of_space(cause) { cause.kind() } else { io::ErrorKind::Other };
+        let directory = directory.display().to_string();
+        io::Error::new(kind, Self { directory, cause: cause.to_string() })
+    }
+}
+
+/// Returns whether an operation failed because files have vanished, so that it can be repeated later.
+pub(crate) fn has_vanished(error: &io::Error) -> bool {
+    error.get_ref().is_some_and(|inner| inner.is::<Vanished>())
 }
 
 /// Returns whether an operation failed because the disk or a quota is full, so that it can be repeated later.

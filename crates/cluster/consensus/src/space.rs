@@ -4,10 +4,13 @@
 //! server is [`Space::Short`]: it tells its peers, compacts its log, and hands over its leadership. A log is a sequence, so one
 //! entry that no majority can store would block all deletions behind it. The leader therefore refuses other writes as soon
 //! as a majority is short, and the rest of the reserve is left for deletions.
+//!
+//! A server whose files have vanished, and that can't write them again, counts as [`Space::Full`].
 
 mod keeper;
 
 use std::collections::BTreeMap;
+use std::io;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,8 +24,8 @@ use tokio::time::Instant;
 pub(crate) use keeper::Keeper;
 
 use crate::consensus::Consensus;
-use crate::disk::Disk;
 use crate::disk::reserve::Reserve;
+use crate::disk::{Disk, Scope, has_vanished};
 use crate::leader_health::responsive_voters;
 use crate::peer::NodeId;
 use crate::raft::watch::Published;
@@ -66,8 +69,14 @@ pub(crate) struct SpaceState {
     segment_bytes: u64,
     /// Whether the keeper could not complete the reserve.
     is_short: AtomicBool,
-    /// Whether the writer waits for space.
+    /// Whether the writer waits for space, or for its files.
     is_waiting: AtomicBool,
+    /// Why the files can't be written again, while the writer waits for that.
+    lost_files: Mutex<Option<String>>,
+    /// Notified when the writer has written vanished files again.
+    files_rewritten: Notify,
+    /// Whether other servers voted at the keeper's last check.
+    has_peers: AtomicBool,
     /// The peers that lack space, and when they said so.
     notices: Mutex<BTreeMap<NodeId, (Space, Instant)>>,
     /// Wakes the keeper.
@@ -84,6 +93,9 @@ impl SpaceState {
             segment_bytes,
             is_short: AtomicBool::new(false),
             is_waiting: AtomicBool::new(false),
+            lost_files: Mutex::default(),
+            files_rewritten: Notify::new(),
+            has_peers: AtomicBool::new(false),
             notices: Mutex::default(),
             used: Notify::new(),
             changed: Notify::new(),
@@ -134,10 +146,32 @@ impl SpaceState {
         self.is_waiting.load(Ordering::Acquire)
     }
 
-    pub(crate) fn set_waiting(&self, is_waiting: bool) {
+    /// Records the error after which the writer waits, or that it doesn't wait.
+    pub(crate) fn set_waiting(&self, cause: Option<&io::Error>) {
+        let is_waiting = cause.is_some();
+        if !is_waiting && !self.is_waiting() {
+            return;
+        }
+        *self.lost_files.lock() = cause.filter(|it| has_vanished(it)).map(io::Error::to_string);
         if self.is_waiting.swap(is_waiting, Ordering::AcqRel) != is_waiting {
             self.used.notify_one();
         }
+    }
+
+    fn lost_files(&self) -> Option<String> {
+        self.lost_files.lock().clone()
+    }
+
+    /// Writes the files again that have vanished, if necessary with space from the reserve.
+    pub(crate) fn keep_files(&self) -> io::Result<()> {
+        // A server that has the whole log but doesn't start loses no write while its peers have it, too.
+        let has_peers = self.has_peers.load(Ordering::Relaxed);
+        let scope = if has_peers { Scope::Directory } else { Scope::WithSurroundings };
+        let keep = || self.disk.keep_files(scope);
+        if self.reserve.lend(self.segment_bytes, self.small_files_bytes(), keep)? {
+            self.files_rewritten.notify_one();
+        }
+        Ok(())
     }
 
     fn notices(&self) -> MutexGuard<'_, BTreeMap<NodeId, (Space, Instant)>> {
@@ -166,6 +200,16 @@ impl Consensus {
     /// Returns the space on the disk of this server.
     pub fn space(&self) -> Space {
         self.log().space().local()
+    }
+
+    /// Returns the cause if this server stores nothing because its files have vanished.
+    pub fn lost_files(&self) -> Option<String> {
+        self.log().space().lost_files()
+    }
+
+    /// Returns when files have vanished and were written again since the last call.
+    pub async fn files_rewritten(&self) {
+        self.log().space().files_rewritten.notified().await;
     }
 
     /// Fails if so many voters have less than `needed` that the others are no majority. A leader counts only the others that

@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use consensus::disk::Scope;
 use model::Index;
 use model::history::{Purge, RecordId};
 use store::View;
@@ -106,6 +107,7 @@ impl Writer {
             if work.syncs > *self.shared.synced.borrow() {
                 outcome = outcome.and(directory.sync());
             }
+            outcome = outcome.and(directory.disk().keep_files(Scope::Directory).map(drop));
             self.directory = Some(directory);
         }
         self.shared

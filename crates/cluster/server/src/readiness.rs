@@ -21,6 +21,8 @@ pub enum NotReady {
     Behind,
     #[error("this server's disk does not complete its writes")]
     DiskHangs,
+    #[error("this server's files have vanished, and it cannot write them again")]
+    LostFiles,
     #[error("this server has no vote")]
     NoVote,
     #[error("this server's data is being repaired")]
@@ -39,6 +41,8 @@ pub(crate) fn check(core: &Core) -> Result<(), NotReady> {
     let status = leadership.log_status();
     if local.gossip.as_ref().is_some_and(|pool| pool.local().status != Status::Alive) {
         Err(NotReady::Leaving)
+    } else if local.consensus.lost_files().is_some() {
+        Err(NotReady::LostFiles)
     } else if status.leader.is_none() {
         Err(NotReady::NoLeader)
     } else if status.tail_lost || core.repair.is_quarantined() {

@@ -321,6 +321,9 @@ pub struct Raft {
     /// Its lack of disk space, if any; since release 0.4.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shortage: Option<Shortage>,
+    /// Why it can't write its files again, if they have vanished. Its `shortage` is then [`Shortage::Full`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lost_files: Option<String>,
 }
 
 /// How far a server's disk is full.

@@ -27,3 +27,4 @@ mod rounds;
 mod secured;
 mod snapshot_agent;
 mod subscriptions;
+mod vanished;

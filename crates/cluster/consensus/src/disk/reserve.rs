@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use locks::{Mutex, MutexGuard};
 
-use super::{Disk, File, Workers, is_out_of_space};
+use super::{Disk, File, Scope, Workers, is_out_of_space};
 
 /// Name of the file that holds space for the case of a full disk. Every release removes `*.tmp` at its start, which leaves room for the start itself.
 pub const RESERVE_FILE: &str = "reserve.tmp";
@@ -125,6 +125,10 @@ impl Disk for Borrowing<dyn Disk> {
 
     fn sync_dir(&self) -> io::Result<()> {
         self.inner.sync_dir().map_err(super::failed_sync)
+    }
+
+    fn keep_files(&self, scope: Scope) -> io::Result<bool> {
+        self.inner.keep_files(scope)
     }
 
     fn location(&self) -> String {

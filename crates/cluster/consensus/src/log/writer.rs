@@ -1,8 +1,9 @@
 //! The log writer: takes the queued operations in groups, and syncs each group once (group commit).
 //!
 //! While a group is being synced, the next one gathers in the queue, so the number of entries per sync grows with the load.
-//! A write that finds the disk full takes space from the reserve, or waits for space. Any other failure is final: after a failed
-//! sync it is unknown what is on disk, so nothing is retried.
+//! A write that finds the disk full takes space from the reserve, or waits for space. If files have vanished, the writer waits
+//! until they are written again, and completes no operation before that. Any other failure is final: after a failed sync it is
+//! unknown what is on disk, so nothing is retried.
 
 use std::io;
 use std::mem;
@@ -16,7 +17,7 @@ use super::record::{self, Record};
 use super::segment::{self, Header, SEGMENT_HEADER, Segment};
 use super::spare::{self, Spare};
 use super::{Callback, EntryId, Log, Operation, Shared, State};
-use crate::disk::{Disk, File, Workers, is_out_of_space};
+use crate::disk::{Disk, File, Workers, failed_sync, has_vanished, is_out_of_space};
 use crate::durable;
 use crate::manifest;
 use crate::metrics;
@@ -28,8 +29,11 @@ const GROUP_BYTES: usize = 4 << 20;
 /// Idle time after which a commit mark is written without entries.
 const IDLE_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// Pause before a write is repeated that found the disk full.
-const SPACE_RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// Idle time after which the writer looks whether files have vanished.
+const KEEP_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Pause before a write is repeated that found the disk full, or its files gone.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Name of a new segment until its header is durable.
 const ROLL_FILE: &str = "roll.tmp";
@@ -90,7 +94,7 @@ pub(crate) fn start(log: &Log, tasks: &Tasks) -> io::Result<()> {
 /// Reason for a wakeup of the writer.
 enum Wakeup {
     Operations(Vec<Operation>),
-    /// There were no operations for [`IDLE_TIMEOUT`].
+    /// There were no operations for [`IDLE_TIMEOUT`] or [`KEEP_INTERVAL`].
     Idle,
     Close,
 }
@@ -106,14 +110,12 @@ impl Writer {
                         break next;
                     }
                     state.is_writer_idle = true;
-                    if state.awaits_mark(self.last_commit_mark) {
-                        let (woken, timeout) = shared.wake_thread.wait_timeout(state, IDLE_TIMEOUT);
-                        state = woken;
-                        if timeout.timed_out() && state.queue.is_empty() && !state.is_closing {
-                            break Wakeup::Idle;
-                        }
-                    } else {
-                        state = shared.wake_thread.wait(state);
+                    let awaits_mark = state.awaits_mark(self.last_commit_mark);
+                    let idle = if awaits_mark { IDLE_TIMEOUT } else { KEEP_INTERVAL };
+                    let (woken, timeout) = shared.wake_thread.wait_timeout(state, idle);
+                    state = woken;
+                    if timeout.timed_out() && state.queue.is_empty() && !state.is_closing {
+                        break Wakeup::Idle;
                     }
                 }
             };
@@ -178,6 +180,9 @@ impl Writer {
         if result.is_ok() {
             result = if is_quiet { self.write_commit_mark().await } else { self.flush().await };
         }
+        if result.is_ok() && is_quiet {
+            result = self.keep_files().await;
+        }
         self.log.state().record_progress(true);
         if let Err(failure) = result {
             self.fail(&failure.to_string(), operations);
@@ -207,6 +212,7 @@ impl Writer {
             Operation::Remove { file, done } => (self.remove(file).await, done),
             Operation::Barrier { done } => (self.flush().await, done),
         };
+        let outcome = if outcome.is_ok() { self.keep_files().await } else { outcome };
         match outcome {
             Ok(()) => {
                 done(Ok(()));
@@ -268,8 +274,13 @@ impl Writer {
             self.last_commit_mark = Some(committed);
         }
         let began = Instant::now();
-        self.when_space(|writer| writer.write_group()).await?;
-        self.sync(&*Arc::clone(&self.file)).await?;
+        let mut written = self.when_possible(|writer| writer.write_group()).await;
+        if written.is_ok() {
+            written = self.sync(&*Arc::clone(&self.file)).await;
+        }
+        // Also after a failure: a network file system fails writes to a removed file, and memory may be the last copy.
+        let kept = self.keep_files().await;
+        written.and(kept)?;
         metrics::record(&metrics::DISPATCH, began);
         self.end += self.group.len() as u64;
         let bytes = self.group.len() as u64;
@@ -321,30 +332,35 @@ impl Writer {
         written
     }
 
-    /// Repeats a write until the disk has space for it, or the member shuts down.
-    async fn when_space<T>(
+    /// Returns when a start would find all that was written.
+    async fn keep_files(&mut self) -> io::Result<()> {
+        self.when_possible(|writer| writer.log.space().keep_files()).await
+    }
+
+    /// Repeats a write until the disk has its files and space for it, or the member shuts down.
+    async fn when_possible<T>(
         &mut self,
         mut write: impl FnMut(&mut Self) -> io::Result<T>,
     ) -> io::Result<T> {
         loop {
             let result = write(self);
-            if !self.waits_for_space(result.as_ref().err()).await {
+            if !self.waits_to_repeat(result.as_ref().err()).await {
                 return result;
             }
         }
     }
 
     /// Pauses and returns true if a write that ended with this error is to be repeated.
-    async fn waits_for_space(&mut self, error: Option<&io::Error>) -> bool {
-        let waits = error.is_some_and(is_out_of_space) && {
+    async fn waits_to_repeat(&mut self, error: Option<&io::Error>) -> bool {
+        let waits = error.is_some_and(|it| is_out_of_space(it) || has_vanished(it)) && {
             let state = self.log.state();
             !state.is_stopping && !state.is_closing
         };
-        self.log.space().set_waiting(waits);
+        self.log.space().set_waiting(error.filter(|_| waits));
         match self.log.shared.disk.workers() {
             _ if !waits => {}
-            Workers::Threads => std::thread::park_timeout(SPACE_RETRY_PAUSE),
-            Workers::Tasks => tokio::time::sleep(SPACE_RETRY_PAUSE).await,
+            Workers::Threads => std::thread::park_timeout(RETRY_PAUSE),
+            Workers::Tasks => tokio::time::sleep(RETRY_PAUSE).await,
         }
         waits
     }
@@ -384,10 +400,10 @@ impl Writer {
             capacity: self.log.shared.sizes.segment.max(smallest),
         };
         let (name, file, header) =
-            self.when_space(|writer| writer.begin_segment(header, smallest)).await?;
+            self.when_possible(|writer| writer.begin_segment(header, smallest)).await?;
         self.sync(&*file).await?;
         let target = segment::file_name(header.sequence);
-        self.when_space(|writer| writer.small_files.rename(name, &target)).await?;
+        self.when_possible(|writer| writer.small_files.rename(name, &target)).await?;
         self.pause().await;
         disk.sync_dir()?;
         self.header = header;
@@ -420,8 +436,11 @@ impl Writer {
         smallest: u64,
     ) -> io::Result<(&'static str, Arc<dyn File>, Header)> {
         let (disk, space) = (&self.log.shared.disk, self.log.space());
-        if self.spare.take() && self.log.shared.sizes.segment >= smallest {
-            let file = disk.open(spare::FILE)?;
+        // Nothing is lost if the preallocated segment has vanished.
+        if self.spare.take()
+            && self.log.shared.sizes.segment >= smallest
+            && let Ok(file) = disk.open(spare::FILE)
+        {
             file.write_at(0, &header.encode())?;
             return Ok((spare::FILE, file, header));
         }
@@ -478,7 +497,8 @@ impl Writer {
             let Some(oldest) = oldest else { return Ok(()) };
             self.pause().await;
             // One at a time, since a gap in the numbers would be damage.
-            disk.retire(&segment::file_name(oldest.header.sequence))?;
+            let name = segment::file_name(oldest.header.sequence);
+            self.when_possible(|_| disk.retire(&name).map_err(final_unless_vanished)).await?;
             self.log.state().record_progress(false);
         }
     }
@@ -490,7 +510,7 @@ impl Writer {
         let disk = Arc::clone(&self.small_files);
         loop {
             let result = durable::replace(&*disk, file, bytes).await;
-            if !self.waits_for_space(result.as_ref().err()).await {
+            if !self.waits_to_repeat(result.as_ref().err()).await {
                 return result;
             }
         }
@@ -498,7 +518,8 @@ impl Writer {
 
     async fn remove(&mut self, file: &str) -> io::Result<()> {
         self.flush().await?;
-        durable::remove(&*self.log.shared.disk, file)
+        let disk = Arc::clone(&self.log.shared.disk);
+        self.when_possible(|_| durable::remove(&*disk, file).map_err(final_unless_vanished)).await
     }
 
     /// Marks the log as failed, and completes all pending and later operations with an error.
@@ -535,6 +556,11 @@ impl State {
             None
         }
     }
+}
+
+/// Wraps the error of a removal, whose sync must not be repeated.
+fn final_unless_vanished(error: io::Error) -> io::Error {
+    if has_vanished(&error) { error } else { failed_sync(error) }
 }
 
 fn complete_with_error(failure: io::Error, done: Callback) -> io::Result<()> {

@@ -65,7 +65,7 @@ impl Keeper {
     async fn keep_reserve(&self, listeners: [&Notify; 2]) {
         let state = self.state();
         let (mut before, mut last_ample) = (Space::Ample, Instant::now());
-        let mut is_failing = false;
+        let (mut is_failing, mut had_lost_files) = (false, false);
         loop {
             let filled = self.fill().await;
             if let (false, Err(error)) =
@@ -74,9 +74,17 @@ impl Keeper {
                 tracing::warn!(%error, "cannot reserve space for the case of a full disk");
             }
             state.is_short.store(matches!(filled, Ok(false)), Ordering::Release);
+            let voters = self.raft.latest().membership_config.membership().voter_ids().count();
+            state.has_peers.store(voters > 1, Ordering::Relaxed);
             let space = state.local();
             if space != before {
-                log_change(space, &state.disk.location());
+                // The disk logs the loss of its files, and its end.
+                let has_lost_files = state.lost_files().is_some();
+                let is_repaired = had_lost_files && space == Space::Ample;
+                if !has_lost_files && !is_repaired {
+                    log_change(space, &state.disk.location());
+                }
+                had_lost_files = has_lost_files;
                 listeners.iter().for_each(|listener| listener.notify_one());
                 before = space;
             }
@@ -139,7 +147,9 @@ impl Keeper {
             (metrics.current_term, voters.pop())
         };
         if let Some((_, successor)) = successor {
-            tracing::warn!("the disk is full, handing over the leadership");
+            let cause = self.state().lost_files();
+            let cause = cause.as_deref().unwrap_or("the disk is full");
+            tracing::warn!("{cause}, handing over the leadership");
             health.mark_transferred(term);
             // It fails only if this member has stopped.
             let _ = self.raft.trigger().transfer_leader(successor).await;
@@ -177,7 +187,7 @@ impl Keeper {
                 changed.notified().await;
             }
             let (began, applied) = (Instant::now(), self.tracker.applied());
-            if applied != compacted {
+            if applied != compacted && self.state().lost_files().is_none() {
                 match self.compact().await {
                     Ok(()) => compacted = self.tracker.checkpoint(),
                     Err(error) => tracing::warn!(%error, "failed to free the space of the log"),

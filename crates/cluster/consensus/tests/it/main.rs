@@ -14,3 +14,4 @@ mod recovery;
 mod repair;
 mod simulation;
 mod transfer;
+mod vanished;

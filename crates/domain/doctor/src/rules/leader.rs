@@ -94,7 +94,8 @@ fn bootstrap(facts: &Agent) -> Finding {
     let expecting: Vec<_> = up.iter().filter_map(|it| Some((&it.peer.name, it.expect?))).collect();
     let Some(&(_, expected)) = expecting.first() else {
         return no_leader("no known server belongs to a cluster or has bootstrap_expect").remedy(
-            "Join the existing cluster; for a new one, set bootstrap_expect on all servers",
+            "If the cluster's only server has lost its data, restore the backup with `consul setup restore`. Otherwise join the \
+             existing cluster; for a new one, set bootstrap_expect on all servers",
         );
     };
     if expecting.iter().any(|(_, count)| *count != expected) {
@@ -129,6 +130,8 @@ pub(super) enum CannotVote<'a> {
     Unreachable(&'a str),
     #[error("the disk of {0} is full")]
     DiskFull(&'a str),
+    #[error("the files of {0} have vanished")]
+    LostFiles(&'a str),
     #[error("the disk of {0} hangs")]
     DiskHangs(&'a str),
     #[error("{0} has lost the tail of its log")]
@@ -147,7 +150,7 @@ impl CannotVote<'_> {
             Self::OtherData(name) | Self::RefusesRequests(name) | Self::Unreachable(name) => {
                 Some(name)
             }
-            Self::DiskFull(_) | Self::DiskHangs(_) | Self::TailLost(_) => None,
+            Self::DiskFull(_) | Self::LostFiles(_) | Self::DiskHangs(_) | Self::TailLost(_) => None,
         }
     }
 }
@@ -171,6 +174,7 @@ pub(super) fn able_voter<'a>(
         });
     };
     match server.raft() {
+        Some(raft) if raft.lost_files.is_some() => Err(CannotVote::LostFiles(name)),
         Some(raft) if raft.shortage == Some(Shortage::Full) => Err(CannotVote::DiskFull(name)),
         Some(raft) if raft.stalled_ms >= STALL_MS => Err(CannotVote::DiskHangs(name)),
         Some(raft) if raft.tail_lost => Err(CannotVote::TailLost(name)),

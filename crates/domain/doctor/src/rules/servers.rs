@@ -121,6 +121,8 @@ fn quorum(facts: &Agent) -> Option<Finding> {
     }
     let remedy = if unable.iter().all(leader::CannotVote::needs_leader) {
         "Keep the leader running until these have caught up"
+    } else if unable.iter().all(|it| matches!(it, leader::CannotVote::LostFiles(_))) {
+        "Keep these running, and repair their data directories"
     } else {
         "Bring these back with their original data, or repair the network"
     };
@@ -145,7 +147,11 @@ pub(super) fn logs(facts: &Agent) -> Vec<Finding> {
     let mut findings = Vec::new();
     for server in &facts.servers {
         let (name, Some(raft)) = (&server.peer.name, server.raft()) else { continue };
-        if let Some(shortage) = raft.shortage {
+        if let Some(cause) = &raft.lost_files {
+            findings.push(Critical.finding("disk", format!("{name} stores no writes: {cause}")).remedy(
+                "Keep it running, and run `consul snapshot save` now. Then make its data directory writable; it writes the files again",
+            ));
+        } else if let Some(shortage) = raft.shortage {
             let (effect, remedy) = match shortage {
                 Shortage::UsesReserve => (
                     "it uses its reserve; with a majority in this state, only deletions succeed",

@@ -294,6 +294,10 @@ fn faults_beside_a_leader() {
                 |it| raft(it, 1).shortage = Some(crate::facts::Shortage::UsesReserve),
                 "CRITICAL  disk: the disk of s1 is full",
             ),
+            (
+                |it| raft(it, 1).lost_files = Some("its files have vanished".into()),
+                "CRITICAL  disk: s1 stores no writes: its files have vanished",
+            ),
             (|it| it.servers[2].peer.id = 2, "CRITICAL  data-dir: s1, s2 run on copies"),
             (|it| disk(it, 0, 1), "CRITICAL  disk: s1 has 0 MiB free"),
             (|it| disk(it, 100, 1), "WARNING   disk: s1 has 100 MiB free"),

@@ -303,6 +303,7 @@ fn raft_state(consensus: &Consensus, election_timeout: Duration) -> Raft {
         applied: Some(status.applied_index),
         stalled_ms: u64::try_from(stalled.as_millis()).unwrap_or(u64::MAX),
         tail_lost: status.tail_lost,
+        lost_files: consensus.lost_files(),
         shortage: match consensus.space() {
             consensus::Space::Ample => None,
             consensus::Space::Short => Some(doctor::facts::Shortage::UsesReserve),

@@ -1,6 +1,7 @@
 //! Creates and locks the data directory.
 
 pub(crate) mod datacenter_file;
+pub(super) mod kept_files;
 pub(super) mod node_id;
 pub(crate) mod original_data;
 pub(crate) mod start_files;

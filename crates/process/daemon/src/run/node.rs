@@ -9,7 +9,7 @@ use agent::{Identity, TokenKind};
 use anyhow::Context as _;
 use config::Settings;
 use config::settings::GossipConfig;
-use consensus::{Disk, MemoryDisk, RealDisk};
+use consensus::{Disk, MemoryDisk};
 use gossip::Gossip;
 use locks::{Mutex, watch};
 use rpc::{Cluster, ListenerConfig, Pool, PoolConfig, RemoteBackend, ServerList};
@@ -19,6 +19,7 @@ use tls::Tls;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
+use super::data_dir::kept_files;
 use super::hashicorp::guards::Guards;
 use super::hashicorp::in_place::Place;
 use super::identity::keeper::Keeper;
@@ -184,6 +185,7 @@ impl Node {
                 let follow = super::identity::follow_upgrade(data_dir, Arc::clone(&server));
                 tasks.push(spawn_until(&stopped, follow));
             }
+            tasks.push(spawn_until(&stopped, kept_files::wake_journal(Arc::clone(&server))));
             let fetcher = agent::checks::Fetcher::new(
                 settings.local.enable_link_local_checks,
                 workers.clone(),
@@ -456,9 +458,9 @@ fn bootstrap_mode(settings: &Settings) -> server::BootstrapMode {
 }
 
 /// Opens the directory of the journal. A server starts without it, since history must not prevent writes.
-pub(super) fn open_history(data_dir: &Path) -> Option<Arc<dyn Disk>> {
+pub(super) fn open_history(data_dir: &Path, settings: &Settings) -> Option<Arc<dyn Disk>> {
     let path = data_dir.join(HISTORY_DIR);
-    match RealDisk::open(&path) {
+    match kept_files::open_history(data_dir, settings.server.history.limits.max_bytes) {
         Ok(disk) => Some(Arc::new(disk)),
         Err(error) => {
             let path = path.display();
@@ -468,6 +470,16 @@ pub(super) fn open_history(data_dir: &Path) -> Option<Arc<dyn Disk>> {
             None
         }
     }
+}
+
+/// Adds the configured stores to an error that advises to restore the backup.
+fn with_stores(error: consensus::StartError, stores: &[String]) -> anyhow::Error {
+    use consensus::StartError::{Damaged, Missing};
+    if stores.is_empty() || !matches!(error, Damaged { .. } | Missing { .. }) {
+        return server::StartError::Log(error).into();
+    }
+    let error = server::StartError::Log(error);
+    anyhow::anyhow!("{error}. The setting backup.stores names {}", stores.join(" and "))
 }
 
 async fn start_server(
@@ -481,8 +493,8 @@ async fn start_server(
     let (disk, scratch_dir): (Arc<dyn Disk>, PathBuf) = match &settings.node.data_dir {
         Some(data_dir) => {
             let raft = data_dir.join(LOG_DIR);
-            let disk =
-                RealDisk::open(&raft).with_context(|| format!("opening {}", raft.display()))?;
+            let disk = kept_files::open_log(data_dir)
+                .with_context(|| format!("opening {}", raft.display()))?;
             (Arc::new(disk), data_dir.join("scratch"))
         }
         None => (Arc::new(MemoryDisk::new()), std::env::temp_dir()),
@@ -520,7 +532,7 @@ async fn start_server(
     }
     let dependencies = Dependencies {
         disk,
-        history_disk: settings.node.data_dir.as_deref().and_then(open_history),
+        history_disk: settings.node.data_dir.as_deref().and_then(|it| open_history(it, settings)),
         transport,
         calls: Arc::new(calls.clone()),
         clock: Arc::new(SystemClock),
@@ -534,6 +546,7 @@ async fn start_server(
             let log_dir = data_dir.join(LOG_DIR);
             anyhow::Error::from(reason).context(format!("opening {}", log_dir.display()))
         }
+        (server::StartError::Log(error), _) => with_stores(error, &settings.backup.stores),
         (error, _) => error.into(),
     })?;
     if let Some(Err(error)) = place.map(Place::record_start) {

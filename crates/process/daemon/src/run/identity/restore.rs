@@ -130,7 +130,7 @@ pub(super) async fn start(
     config.starts_finished = false;
     let dependencies = Dependencies {
         disk: Arc::new(RealDisk::open(&dir.join(LOG_DIR))?),
-        history_disk: open_history(dir),
+        history_disk: open_history(dir, settings),
         transport: Arc::new(NoPeers),
         calls: Arc::new(DisconnectedClient),
         clock: Arc::new(SystemClock),
