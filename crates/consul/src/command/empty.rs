@@ -74,9 +74,8 @@ fn is_free_flag(syntax: &Syntax, flag: &Flag) -> bool {
 /// Returns whether the argument at this position is data, or a word for another program.
 fn is_free_argument(syntax: &Syntax, parsed: &Parsed, position: usize) -> bool {
     match syntax.name {
-        "event" => true,
-        // These refuse an empty key or empty data themselves, in the words of Consul 0.7.1.
-        "kv import" | "kv put" => true,
+        // The commands of keys refuse what they lack themselves, in the words of Consul 0.7.1.
+        "event" | "kv import" | "kv put" => true,
         "kv delete" | "kv get" => {
             !parsed.given_flags().any(|it| matches!(it.0, "keys" | "recurse"))
         }

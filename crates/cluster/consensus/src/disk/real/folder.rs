@@ -1,5 +1,7 @@
 //! A directory that is held open, so that one system call tells whether anything in it may have vanished.
 
+#![expect(clippy::disallowed_methods, reason = "runs on real disks, never in the simulation")]
+
 use std::fs::{self, Metadata};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};

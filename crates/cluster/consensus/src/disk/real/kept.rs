@@ -4,6 +4,8 @@
 //! The copies are the same byte for byte, so neither Raft nor the peers need to know. Until all are back, the directory can't
 //! be changed and `keep_files` fails, so the log acknowledges nothing.
 
+#![expect(clippy::disallowed_methods, reason = "runs on real disks, never in the simulation")]
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::io;

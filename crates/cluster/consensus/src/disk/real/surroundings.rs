@@ -2,6 +2,8 @@
 //!
 //! Other parts of the agent write them, each by a rename. So a file is read again when its directory has changed.
 
+#![expect(clippy::disallowed_methods, reason = "runs on real disks, never in the simulation")]
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::fs::{self, Metadata, TryLockError};
