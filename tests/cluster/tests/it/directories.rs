@@ -1,8 +1,10 @@
 //! Data directories that earlier releases left after `kill -9` open without data loss.
 //!
-//! `fixtures/data` has one archive per release, with the agents' last API responses.
+//! `fixtures/data` has the archives of each release, with the agents' last API responses.
 
+mod backed_up;
 mod format2;
+mod recording;
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;

@@ -1,0 +1,248 @@
+//! What releases 0.5.0 and 0.6.0 have stored in a cluster whose servers back themselves up.
+//!
+//! `fixtures/data/README.md` describes the moments of each archive, and their `recorded.json`.
+
+use cluster::{Agent, TIMEOUT, sh, wait_until};
+use serde_json::{Value, json};
+
+use super::VOLATILE_FIELDS;
+use super::recording::{Recording, contains, expect_refusal, expect_write};
+
+const RELEASE_0_5_0: &str = "format-3-b70d8d3.tar.gz";
+const UNFINISHED_0_6_0: &str = "format-3-39f9ef1-unfinished.tar.gz";
+const FINISHED_0_6_0: &str = "format-4-39f9ef1-finished.tar.gz";
+
+/// A few minutes after the last agents were killed, in seconds since 1970.
+const RECORDED_AT: i64 = 1_799_125_080;
+
+/// Where the agents ran. The servers have recorded the whole paths of their stores.
+const DIRECTORY: &str = "/run/recording";
+
+/// The end of history moves with every write.
+const MOVES_ON: [&str; 1] = ["Cursor"];
+
+/// One moment of an archive.
+struct Moment {
+    recording: Recording,
+    recorded: Value,
+}
+
+fn with_moment(archive: &str, name: &str, test: impl FnOnce(&Moment)) {
+    Recording::open(archive, RECORDED_AT, |mut recording| {
+        let unpacked = recording.path(name);
+        sh(&format!("mkdir {DIRECTORY}; mount --bind '{}' {DIRECTORY}", unpacked.display()))
+            .unwrap();
+        recording.root = DIRECTORY.into();
+        recording.token = recording.read("admin.token");
+        let recorded = serde_json::from_str(&recording.read("recorded.json")).unwrap();
+        test(&Moment { recording, recorded });
+    });
+}
+
+impl Moment {
+    fn list(&self, name: &str) -> &[Value] {
+        let list = self.recorded[name].as_array().unwrap();
+        assert!(!list.is_empty(), "{name}");
+        list
+    }
+
+    fn texts(&self, name: &str) -> impl Iterator<Item = &str> {
+        self.list(name).iter().map(|it| it.as_str().unwrap())
+    }
+
+    /// Compares the recorded responses, except those whose paths have one of the prefixes.
+    ///
+    /// A server answers from its own state, since each has another checkpoint and log.
+    fn compare(&self, agent: &Agent, except: &[&str], volatile: &[&str]) {
+        let responses = self.recorded["Responses"].as_object().unwrap();
+        assert!(responses.len() > 30);
+        let mode = if agent.spec.is_server { "stale" } else { "consistent" };
+        for (path, response) in responses {
+            let is_below = |prefixes: &[&str]| prefixes.iter().any(|it| path.starts_with(it));
+            // An agent registers its own services again, with the output that it had held back.
+            let is_local = is_below(&["agent/", "catalog/service/web", "health/checks/web"]);
+            let volatile =
+                if is_local { &["CreateIndex", "ModifyIndex", "Output"] } else { volatile };
+            let separator = if path.contains('?') { '&' } else { '?' };
+            if !is_below(except) {
+                let request = format!("{path}{separator}{mode}");
+                let trim = |it: &mut Value| trim(it, response);
+                self.recording.expect_part(agent, &request, response, volatile, trim);
+            }
+        }
+    }
+
+    /// Checks that the recorded tokens and auth methods work, and that what was barred still is.
+    fn check_access(&self, agent: &Agent) {
+        for token in self.recorded["Tokens"].as_object().unwrap().values() {
+            expect_write(agent, token.as_str().unwrap());
+        }
+        for part in self.texts("Parts") {
+            self.recording.log_in(agent, part);
+        }
+        for key in self.texts("BarredKeys") {
+            let path = format!("/v1/operator/keyring?token={}", self.recording.token);
+            let response = agent.request("POST", &path, json!({"Key": key}).to_string().as_bytes());
+            assert!(response.text().contains("revoked"), "{}", response.text());
+        }
+        let barred = Vec::from_iter(self.texts("Revoked").map(|it| self.recording.start(it)));
+        barred.iter().for_each(expect_refusal);
+    }
+
+    /// Checks that the backup has its settings, and that a new write reaches both stores.
+    fn check_backup(&self, server: &Agent) {
+        let recording = &self.recording;
+        recording.run(server, &["kv", "put", "new/key", "new"]);
+        recording.run(server, &["snapshot", "sync"]);
+        let (settings, _) = wait_until(TIMEOUT, "the backup is sound", || {
+            recording.try_run(server, &["snapshot", "status", "-format=json"])
+        });
+        let settings: Value = serde_json::from_str(&settings).unwrap();
+        assert!(contains(&settings["Settings"], &self.recorded["Backup"], &[]), "{settings}");
+        for store in ["near", "far"] {
+            let into = format!("-into-prefix={store}/");
+            self.restore(
+                server,
+                &["-at=latest", "-kv-prefix=new/", &into],
+                &format!("stores/{store}"),
+            );
+            assert_eq!(recording.run(server, &["kv", "get", &format!("{store}/key")]), "new\n");
+        }
+    }
+
+    fn restore(&self, server: &Agent, flags: &[&str], source: &str) {
+        let identity = format!("-identity={DIRECTORY}/recovery.key");
+        let source = format!("{DIRECTORY}/{source}");
+        let words = [&["snapshot", "restore", &identity], flags, &[&source]].concat();
+        self.recording.run(server, &words);
+    }
+
+    fn expect_keys(&self, server: &Agent, step: &str, keys: &Value) {
+        assert_eq!(self.recording.run(server, &["kv", "get", "step"]).trim(), step);
+        self.recording.expect(server, "kv/app/?recurse", keys, &VOLATILE_FIELDS);
+    }
+}
+
+/// Removes what the servers write by themselves: the keys of their backup, and changes after the recorded ones.
+fn trim(response: &mut Value, recorded: &Value) {
+    if let Some(rows) = response.as_array_mut() {
+        rows.retain(|it| {
+            !it["Key"].as_str().is_some_and(|key| key.starts_with("consul-snapshot/"))
+        });
+    } else if let Some(Value::Array(changes)) = response.get_mut("Changes") {
+        changes.truncate(recorded["Changes"].as_array().unwrap().len());
+    }
+}
+
+fn open_cluster(archive: &str) {
+    with_moment(archive, "cluster", |moment| {
+        let servers = ["s1", "s2", "s3"].map(|name| moment.recording.start(name));
+        let client = moment.recording.start("c4");
+        moment.compare(&client, &[], &MOVES_ON);
+        for server in &servers {
+            moment.compare(server, &["agent/"], &MOVES_ON);
+        }
+        moment.check_access(&client);
+        // An undo doesn't reach across the fork.
+        let last = moment.texts("Parts").last().unwrap();
+        moment.recording.undo_deletion(&client, &format!("past/{last}"));
+        moment.check_backup(&servers[0]);
+    });
+}
+
+/// The points include those that a fork has abandoned, and those from before the rebuild.
+fn restore_points(archive: &str) {
+    with_moment(archive, "rebuilt", |moment| {
+        let [server, client] = ["s1", "c4"].map(|name| moment.recording.start(name));
+        moment.compare(&client, &[], &MOVES_ON);
+        moment.check_backup(&server);
+        moment.restore(&server, &[], "saved.snap");
+        moment.expect_keys(&server, "saved", &moment.recorded["Saved"]);
+        let stores = ["stores/near", "stores/far"].into_iter().cycle();
+        for (point, store) in moment.list("Points").iter().rev().zip(stores) {
+            moment.restore(&server, &[&format!("-at={}", point["Index"])], store);
+            moment.expect_keys(&server, point["Name"].as_str().unwrap(), &point["Keys"]);
+        }
+    });
+}
+
+fn rebuild(archive: &str) {
+    with_moment(archive, "rebuilt", |moment| {
+        let mut server = moment.recording.agent("s1");
+        server.wipe();
+        server.spec.flags = vec![
+            format!("-restore={DIRECTORY}/stores/far"),
+            format!("-identity={DIRECTORY}/recovery.key"),
+        ];
+        server.start();
+        let client = moment.recording.start("c4");
+        // A backup lacks history and autopilot's rules, and the server joins anew with another token.
+        let except = ["history/", "operator/", "acl/tokens"];
+        // A restore changes indexes, and sorts a session's checks by whether they have a service.
+        let volatile = ["CreateIndex", "ModifyIndex", "NodeChecks", "ServiceChecks"];
+        moment.compare(&client, &except, &volatile);
+        moment.check_access(&client);
+        moment.check_backup(&server);
+    });
+}
+
+/// No token is left, so only the checkpoint knows of the bootstrap.
+fn refuse_second_bootstrap(archive: &str) {
+    Recording::open(archive, RECORDED_AT, |mut recording| {
+        recording.root = recording.path("bootstrapped");
+        let server = recording.start("s20");
+        wait_until(TIMEOUT, "the server has its keys", || server.try_get_json("/v1/kv/step"));
+        let response = server.request("PUT", "/v1/acl/bootstrap", b"");
+        assert!(response.text().contains("no longer allowed"), "{}", response.text());
+    });
+}
+
+#[test]
+fn three_servers_and_a_client_agent_open_release_0_5_0() {
+    open_cluster(RELEASE_0_5_0);
+}
+
+#[test]
+fn a_rebuilt_server_opens_release_0_5_0_and_restores_its_points() {
+    restore_points(RELEASE_0_5_0);
+}
+
+#[test]
+fn a_cluster_is_rebuilt_from_a_store_of_release_0_5_0() {
+    rebuild(RELEASE_0_5_0);
+}
+
+#[test]
+fn three_servers_and_a_client_agent_open_an_unfinished_0_6_0() {
+    open_cluster(UNFINISHED_0_6_0);
+}
+
+#[test]
+fn a_rebuilt_server_opens_an_unfinished_0_6_0_and_restores_its_points() {
+    restore_points(UNFINISHED_0_6_0);
+}
+
+#[test]
+fn a_cluster_is_rebuilt_from_a_store_of_an_unfinished_0_6_0() {
+    rebuild(UNFINISHED_0_6_0);
+}
+
+#[test]
+fn three_servers_and_a_client_agent_open_a_finished_0_6_0() {
+    open_cluster(FINISHED_0_6_0);
+}
+
+#[test]
+fn a_rebuilt_server_opens_a_finished_0_6_0_and_restores_its_points() {
+    restore_points(FINISHED_0_6_0);
+}
+
+#[test]
+fn a_cluster_is_rebuilt_from_a_store_of_a_finished_0_6_0() {
+    rebuild(FINISHED_0_6_0);
+}
+
+#[test]
+fn the_bootstrap_in_a_checkpoint_of_release_0_5_0_is_not_repeated() {
+    refuse_second_bootstrap(RELEASE_0_5_0);
+}
