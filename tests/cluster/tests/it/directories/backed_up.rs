@@ -123,12 +123,13 @@ impl Moment {
     }
 }
 
-/// Removes what the servers write by themselves: the keys of their backup, and changes after the recorded ones.
+/// Removes what the servers write by themselves: the keys of their backup, the nodes' tokens, whose expiration follows
+/// gossip, and changes after the recorded ones.
 fn trim(response: &mut Value, recorded: &Value) {
     if let Some(rows) = response.as_array_mut() {
-        rows.retain(|it| {
-            !it["Key"].as_str().is_some_and(|key| key.starts_with("consul-snapshot/"))
-        });
+        let begins = |text: &Value, start| text.as_str().is_some_and(|it| it.starts_with(start));
+        rows.retain(|it| !begins(&it["Key"], "consul-snapshot/"));
+        rows.retain(|it| !begins(&it["Description"], "Agent and DNS token of node"));
     } else if let Some(Value::Array(changes)) = response.get_mut("Changes") {
         changes.truncate(recorded["Changes"].as_array().unwrap().len());
     }
