@@ -166,7 +166,10 @@ impl SpaceState {
     pub(crate) fn keep_files(&self) -> io::Result<()> {
         // A server that has the whole log but doesn't start loses no write while its peers have it, too.
         let has_peers = self.has_peers.load(Ordering::Relaxed);
-        let scope = if has_peers { Scope::Directory } else { Scope::WithSurroundings };
+        self.keep(if has_peers { Scope::Directory } else { Scope::WithSurroundings })
+    }
+
+    fn keep(&self, scope: Scope) -> io::Result<()> {
         let keep = || self.disk.keep_files(scope);
         if self.reserve.lend(self.segment_bytes, self.small_files_bytes(), keep)? {
             self.files_rewritten.notify_one();
@@ -205,6 +208,11 @@ impl Consensus {
     /// Returns the cause if this server stores nothing because its files have vanished.
     pub fn lost_files(&self) -> Option<String> {
         self.log().space().lost_files()
+    }
+
+    /// Writes the files again that have vanished, or waits until the writer has. It blocks, and works after a shutdown too.
+    pub fn keep_files(&self) -> io::Result<()> {
+        self.log().space().keep(Scope::WithSurroundings)
     }
 
     /// Returns when files have vanished and were written again since the last call.

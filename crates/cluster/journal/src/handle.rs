@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use consensus::Disk;
+use consensus::disk::Scope;
 use locks::{Mutex, MutexGuard, watch};
 use model::Index;
 use model::history::Record;
@@ -195,6 +196,11 @@ impl Journal {
                 "the journal of history was not synced within {SYNC_TIMEOUT:?}; a crash may leave a gap in it"
             );
         }
+    }
+
+    /// Writes the files again that have vanished, or waits until the writer has. It blocks, and works after a stop too.
+    pub fn keep_files(&self) -> std::io::Result<()> {
+        self.shared.disk.keep_files(Scope::Directory).map(drop)
     }
 
     /// Returns the records up to the newest one of this view; `None` if history is disabled in it. It does no I/O.

@@ -75,6 +75,47 @@ fn the_only_server_starts_as_itself_with_every_acknowledged_write() {
 }
 
 #[test]
+fn the_only_server_writes_its_files_again_before_it_exits() {
+    type Stop = (&'static str, fn(&Agent));
+    let stops: [Stop; 4] = [
+        ("two-signals", |server| {
+            server.terminate();
+            server.interrupt();
+            server.resume();
+        }),
+        ("terminate", |server| {
+            server.terminate();
+            server.resume();
+        }),
+        ("interrupt", |server| {
+            server.interrupt();
+            server.resume();
+        }),
+        ("leave-and-signal", |server| {
+            server.resume();
+            server.request_ok("PUT", "/v1/agent/leave", b"");
+            server.terminate();
+        }),
+    ];
+    let mut cluster = Cluster::form(&ClusterConfig::servers(1));
+    for (name, stop) in stops {
+        let server = &mut cluster.agents[0];
+        put(server, name);
+        let files = own_files(server);
+        // So that it learns of the loss and of the stop at once.
+        server.pause();
+        empty(&server.data_dir());
+        stop(server);
+        server.wait_for_exit();
+        assert!(own_files(server) == files, "{name}");
+        assert!(server.data_dir().join("history/lock").exists(), "{name}");
+        server.start();
+        cluster.wait_until_writable();
+    }
+    stops.iter().for_each(|(name, _)| assert_has(&cluster.agents[0], name));
+}
+
+#[test]
 fn a_server_that_cannot_write_its_files_says_so_and_saves_snapshots() {
     let mut cluster = Cluster::form(&ClusterConfig::servers(1));
     let server = &cluster.agents[0];

@@ -1,6 +1,7 @@
 //! The main loop of a started agent, and the shutdown that follows it.
 
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use agent::ControlRequest;
@@ -10,8 +11,10 @@ use config::Settings;
 use futures::future::OptionFuture;
 
 use super::components::Components;
+use super::data_dir::kept_files;
 use super::hashicorp::handover::Release;
 use super::listeners::Servers;
+use super::node::Role;
 use super::pools::{join, join_wan};
 use super::reload::Reload;
 use super::reload::file_changes::FileChanges;
@@ -66,12 +69,23 @@ impl Running<'_> {
             Exit::Release(_) | Exit::Failed(_) | Exit::JoinFailed | Exit::HttpEnded(_) => false,
         };
         process.notifier.stopping(if is_leaving { "Leaving the cluster" } else { "Stopping" });
-        tokio::select! {
+        let server = match &self.components.node.role {
+            // A release moves the files away on purpose.
+            Role::Server(_) if matches!(exit, Exit::Release(_)) => None,
+            Role::Server(server) => Some(Arc::clone(server)),
+            Role::Client(_) => None,
+        };
+        let status = tokio::select! {
             biased;
             status = self.shutdown(exit, is_leaving) => status,
-            // A further signal forces the exit. Acknowledged writes are already on disk.
+            // A further signal forces the exit. Acknowledged writes are already in the files.
             () = process.signals.stop() => Ok(EXIT_STOPPED),
+        };
+        // No signal interrupts this: the open files may be the last copy.
+        if let Some(server) = server {
+            kept_files::before_exit(server).await;
         }
+        status
     }
 
     /// Serves HTTP, retries joins and handles reloads.

@@ -3,10 +3,12 @@
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use consensus::RealDisk;
 use consensus::disk::{Keep, Rule, Surroundings};
 use server::Server;
+use tokio::task::spawn_blocking;
 
 use super::node_id;
 use crate::run::node::{HISTORY_DIR, LOG_DIR};
@@ -14,6 +16,9 @@ use crate::run::process::open_files;
 
 /// The bytes of history for each file descriptor of the process, up to which its segments of 8 MiB take a quarter of them.
 const HISTORY_BYTES_PER_DESCRIPTOR: u64 = 2 << 20;
+
+/// How long an exit waits for vanished files to be written again, since the disk may hang.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The directories with small files that a start needs.
 const VITAL: [Rule; 3] = [("identity", in_identity), ("serf", in_serf), (LOG_DIR, beside_log)];
@@ -46,6 +51,25 @@ pub(crate) async fn wake_journal(server: Arc<Server>) {
     loop {
         server.consensus().files_rewritten().await;
         server.journal().sync().await;
+    }
+}
+
+/// Writes the files again that have vanished, since their content ends with the process. It takes microseconds if none has.
+pub(crate) async fn before_exit(server: Arc<Server>) {
+    let keep = move || {
+        // The log comes first, since it locks a new data directory.
+        server.consensus().keep_files()?;
+        if let Err(error) = server.journal().keep_files() {
+            tracing::warn!(%error, "exiting without the files of history");
+        }
+        io::Result::Ok(())
+    };
+    let kept = async { tokio::time::timeout(EXIT_TIMEOUT, spawn_blocking(keep)).await?? };
+    if let Err(error) = kept.await {
+        tracing::error!(
+            %error,
+            "exiting although files of this server may be missing; if no other server has its data, restore the backup"
+        );
     }
 }
 
