@@ -52,8 +52,10 @@ pub(super) enum Origin<'a> {
     Cluster(&'a Client, &'a QueryOptions),
     /// The backup in the store of the argument, or else in those that the flags select.
     Backup(Option<&'a str>, &'a Parsed),
-    /// Another file.
+    /// Another file, which is plain.
     File,
+    /// Another file, which is encrypted. It doesn't name its keys.
+    EncryptedFile,
 }
 
 impl Origin<'_> {
@@ -73,7 +75,7 @@ impl Origin<'_> {
                 }
                 Ok(Vec::new())
             }
-            Self::File => Ok(Vec::new()),
+            Self::File | Self::EncryptedFile => Ok(Vec::new()),
         }
     }
 
@@ -107,7 +109,8 @@ fn sources(
 /// Returns the keys for a snapshot in this location, and names them.
 ///
 /// # Errors
-/// If the location is or may be in a store, and it is unknown whether its backup is encrypted.
+/// If the location is or may be in a store, and it is unknown whether its backup is encrypted; or if an encrypted file
+/// would become a plain one in a store.
 pub(super) async fn default_recipients(
     location: &Location,
     origin: Origin<'_>,
@@ -120,6 +123,12 @@ pub(super) async fn default_recipients(
         );
         cause::reword(message, error)
     })?;
+    let Some(keys) = keys else { return Ok(Vec::new()) };
+    ensure!(
+        !keys.is_empty() || !matches!(origin, Origin::EncryptedFile),
+        "Error: the source is encrypted, but the store of {location} records no key. Nothing was written; add -encrypt-to or \
+         -unencrypted"
+    );
     for key in &keys {
         console.eprintln(format_args!(
             "Encrypting to {key}, like the backup; -unencrypted prevents that"
@@ -128,19 +137,20 @@ pub(super) async fn default_recipients(
     Ok(keys)
 }
 
+/// Returns the keys of the store that the location is in; `None` outside a store.
 async fn find(
     location: &Location,
     origin: Origin<'_>,
     console: &mut Console<'_>,
-) -> Result<Vec<Recipient>> {
-    let found = match location {
-        Location::Standard => return Ok(Vec::new()),
+) -> Result<Option<Vec<Recipient>>> {
+    match location {
+        Location::Standard => Ok(None),
         Location::Object(object) => {
             let keys = origin.recipients(console).await?;
-            return match keys.is_empty() {
-                true => Ok(examine(&object.folder(), console).await?.into_recipients()),
-                false => Ok(keys),
-            };
+            Ok(Some(match keys.is_empty() {
+                true => examine(&object.folder(), console).await?.into_recipients(),
+                false => keys,
+            }))
         }
         Location::File(path) => {
             // The file may be a link into a store.
@@ -151,13 +161,13 @@ async fn find(
             if has_backup || origin.saves_to(&folder).await {
                 let keys = origin.recipients(console).await?;
                 if !keys.is_empty() {
-                    return Ok(keys);
+                    return Ok(Some(keys));
                 }
             }
-            found?
+            let keys = found?.into_recipients();
+            Ok(has_backup.then_some(keys))
         }
-    };
-    Ok(found.into_recipients())
+    }
 }
 
 /// Returns the encryption of the backup in a folder, or of one above it.

@@ -55,6 +55,7 @@ fn write_redacted(
     let from = source::location(from, console)?;
     let to = source::location(to, console)?;
     let Source { reader, .. } = Source::open(&from, identities.as_ref(), console)?;
+    let origin = if reader.is_encrypted() { Origin::EncryptedFile } else { Origin::File };
     let writing = |error: io::Error| anyhow!("Error writing snapshot file: {}", reason(&error));
     let mut scratch = tempfile::tempfile().map_err(writing)?;
     let redacted = snapshots::redact(reader, BufWriter::new(&mut scratch))
@@ -65,7 +66,7 @@ fn write_redacted(
             .map_err(|error| anyhow!("Error writing snapshot file: {to}: {error}"))?;
     }
     scratch.rewind().map_err(writing)?;
-    http::block_on(save::store(read_chunks(scratch), recipients, Origin::File, &to, console))?;
+    http::block_on(save::store(read_chunks(scratch), recipients, origin, &to, console))?;
     Ok(redacted)
 }
 

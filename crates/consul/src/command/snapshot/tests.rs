@@ -775,6 +775,57 @@ fn reads_and_writes_cloud_storage() {
     }
 }
 
+/// Runs a snapshot command whose buckets are those of this mock.
+fn run_with_bucket(bucket: &MockAgent, words: &[&str]) -> Output {
+    let endpoint = format!("http://{}", bucket.address);
+    let environment = [
+        ("AWS_S3_ENDPOINT", endpoint.as_str()),
+        ("AWS_ACCESS_KEY_ID", "id"),
+        ("AWS_SECRET_ACCESS_KEY", "secret"),
+    ];
+    consul(&[&["snapshot"], words].concat(), b"", &environment)
+}
+
+#[test]
+fn an_encrypted_file_is_not_redacted_into_a_plain_object_by_default() {
+    let ((bucket, objects), dir) = (bucket(), tempfile::tempdir().unwrap());
+    let path = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
+    let (sealed, identity) = (path("a.snap.age"), format!("-identity={}", path("key.txt")));
+    fs::write(path("key.txt"), IDENTITY).unwrap();
+    let mock = saving(MockResponse::ok(fs::read(fixture("full-0.7.1.snap")).unwrap()));
+    let encrypt = format!("-encrypt-to={RECIPIENT}");
+    assert_eq!(run(&mock, &["save", &encrypt, &sealed], b"").status, 0);
+    let redact = |flags: &[&str], to: &str| {
+        run_with_bucket(&bucket, &[&["redact", &identity], flags, &[&sealed, to]].concat())
+    };
+
+    let url = "s3://backups/r.snap";
+    let refused = redact(&[], url);
+    assert_eq!(refused.status, 1);
+    assert!(refused.error().contains("add -encrypt-to or -unencrypted"), "{refused:?}");
+    assert!(objects.lock().is_empty());
+    for (flag, is_encrypted) in [("-unencrypted", false), (&*encrypt, true)] {
+        assert_eq!(redact(&[flag], url).status, 0, "{flag}");
+        assert_eq!(objects.lock()["/backups/r.snap"].starts_with(b"age-"), is_encrypted);
+    }
+    // A file outside a store stays plain.
+    assert_eq!(redact(&[], &path("r.snap")).status, 0);
+    assert_eq!(consul(&["snapshot", "verify", &path("r.snap")], b"", &[]).status, 0);
+}
+
+#[test]
+fn a_converted_snapshot_in_a_bucket_is_encrypted_with_a_notice() {
+    let (bucket, objects) = bucket();
+    let archive = MockResponse::ok(fs::read(fixture("full-0.7.1.snap")).unwrap());
+    let mock = saving_with(archive, backup_to("/other", RECIPIENT));
+    let address = format!("-http-addr={}", mock.address);
+    let words = ["save", &address, "-for=current", "-datacenter=dc1", "s3://backups/c.snap"];
+    let printed = run_with_bucket(&bucket, &words);
+    assert_eq!(printed.status, 0, "{printed:?}");
+    assert!(printed.stderr.contains(&format!("Encrypting to {RECIPIENT}")), "{printed:?}");
+    assert!(objects.lock()["/backups/c.snap"].starts_with(b"age-encryption.org/v1\n"));
+}
+
 /// A directory with four snapshots: verified, with a failed verification, with an invalid note, and without a note.
 fn kept_snapshots() -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
