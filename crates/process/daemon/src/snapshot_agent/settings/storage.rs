@@ -59,7 +59,7 @@ impl<'a> Layers<'a> {
             };
         }
         let destination = match kind {
-            StorageKind::Local => StoreSettings::Local(PathBuf::from(required.get())),
+            StorageKind::Local => StoreSettings::Local(local_directory(required)?),
             StorageKind::Aws => StoreSettings::S3(self.s3()),
             StorageKind::Azure => StoreSettings::Azure(self.azure()?),
             StorageKind::Google => StoreSettings::Gcs(self.google()),
@@ -122,6 +122,20 @@ impl<'a> Layers<'a> {
             ..Gcs::default()
         }
     }
+}
+
+/// Returns the path of a local destination. A URL would become a directory such as `./s3:`, and no backup would leave the machine.
+fn local_directory(setting: Text<'_>) -> Result<PathBuf> {
+    let url = setting.get().split_once("://").filter(|(scheme, _)| !scheme.contains('/'));
+    let Some((scheme, _)) = url else { return Ok(PathBuf::from(setting.get())) };
+    let advice = match scheme.to_ascii_lowercase().as_str() {
+        "s3" => "use -aws-s3-bucket and -aws-s3-key-prefix",
+        "gs" => "use -gcs-bucket and -gcs-key-prefix",
+        "az" => "use -azure-blob-container-name and -azure-blob-key-prefix",
+        _ => "for a bucket, use -aws-s3-bucket, -gcs-bucket or -azure-blob-container-name",
+    };
+    // The error omits the URL, which may contain a secret.
+    bail!("{}: expected a directory, not a URL; {advice}", setting.path)
 }
 
 /// Rejects two destinations in one location, which would delete each other's snapshots.

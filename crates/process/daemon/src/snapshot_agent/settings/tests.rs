@@ -267,6 +267,22 @@ fn reports_invalid_settings() {
             "snapshot.encrypt_to: SSH keys are not supported; create a key with age-keygen",
         ),
         (
+            &["-local-path=s3://bucket/x"],
+            "{}",
+            "local_storage.path: expected a directory, not a URL; use -aws-s3-bucket and -aws-s3-key-prefix",
+        ),
+        (
+            &["-local-path=gs://bucket"],
+            "{}",
+            "local_storage.path: expected a directory, not a URL; use -gcs-bucket and -gcs-key-prefix",
+        ),
+        (
+            &["-local-path=https://host/bucket"],
+            "{}",
+            "local_storage.path: expected a directory, not a URL; for a bucket, use -aws-s3-bucket, -gcs-bucket or \
+                 -azure-blob-container-name",
+        ),
+        (
             &["-local-scratch-path=/dev/null/x"],
             "{}",
             "snapshot.local_scratch_path: cannot write to /dev/null/x: not a directory",
