@@ -170,10 +170,12 @@ impl Listing {
     }
 
     /// Returns the last index of the changes that follow a snapshot, if the store has any.
-    fn changes_after(&self, snapshot: &Listed, console: &Console<'_>) -> Option<u64> {
-        let timeline = snapshot.note.present()?.history?.timeline;
-        let last = self.timelines(console).ok()?.get(timeline)?.last_index();
-        (last > snapshot.summary()?.index).then_some(last)
+    fn changes_after(&self, snapshot: &Listed, console: &Console<'_>) -> Result<Option<u64>> {
+        let place = snapshot.note.present().and_then(|note| note.history);
+        let Some((place, summary)) = place.zip(snapshot.summary()) else { return Ok(None) };
+        let timelines = self.timelines(console)?;
+        let Some(timeline) = timelines.get(place.timeline) else { return Ok(None) };
+        Ok(Some(timeline.last_index()).filter(|last| *last > summary.index))
     }
 }
 
@@ -376,10 +378,15 @@ fn choose(listings: &[Listing], name: Option<Name>, console: &mut Console<'_>) -
         );
     }
     console.eprintln(format_args!("The latest snapshot is {location}"));
-    if let Some(last) = listing.changes_after(chosen, console) {
-        console.eprintln(format_args!(
+    match listing.changes_after(chosen, console) {
+        Ok(None) => {}
+        Ok(Some(last)) => console.eprintln(format_args!(
             "The store also has later changes, up to index {last}; -at=latest includes them"
-        ));
+        )),
+        // Credentials may permit reading only the snapshots.
+        Err(error) => console.eprintln(format_args!(
+            "The store may also have later changes, but they cannot be listed. {error:#}"
+        )),
     }
     Ok(location)
 }

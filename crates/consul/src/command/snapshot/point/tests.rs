@@ -208,6 +208,18 @@ fn a_denied_request_is_no_gap_and_leads_to_no_earlier_point() {
 }
 
 #[test]
+fn the_latest_snapshot_comes_with_a_warning_if_the_changes_cannot_be_listed() {
+    let bucket = bucket(|target| target.contains("list-type") && target.contains("changes"));
+    let store = format!("s3://b/p?endpoint=http://{}", bucket.address);
+    let keys = [("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", "secret")];
+    let verified = consul(&["snapshot", "verify", &store, "latest"], b"", &keys);
+    assert_eq!(verified.status, 0, "{verified:?}");
+    for expected in ["may also have later changes", "AccessDenied"] {
+        assert!(verified.stderr.contains(expected), "{verified:?}");
+    }
+}
+
+#[test]
 fn bad_arguments_are_named() {
     let empty = tempfile::tempdir().unwrap();
     for (words, message) in [
