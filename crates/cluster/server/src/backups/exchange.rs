@@ -1,5 +1,7 @@
 //! Servers send each other their memory of backups, on the connection of the log, which only servers have.
 
+use std::io::ErrorKind;
+use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -104,9 +106,31 @@ pub(super) fn update_own(core: &Core, change: impl FnOnce(&mut ServerEntry)) {
 
 async fn look_for_key(core: &Core) {
     let Some(path) = core.local.config.backup.recovery_key.clone() else { return };
-    // A file that can't be examined may well be there.
-    let look = move || path.try_exists().unwrap_or(true).then(|| path.display().to_string());
+    let look = move || may_exist(&path).then(|| path.display().to_string());
     if let Ok(found) = timeout(TIMEOUT, scheduler::offload(Priority::Normal, look)).await {
         update_own(core, |own| own.recovery_key = found.as_deref().map(memory::name));
+    }
+}
+
+/// A file that can't be examined may well be there, but none is below another file.
+fn may_exist(path: &Path) -> bool {
+    path.try_exists().unwrap_or_else(|error| error.kind() != ErrorKind::NotADirectory)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_may_exist_unless_its_path_shows_that_it_does_not() {
+        let too_long = format!("/{}", "a".repeat(5000));
+        for (path, expected) in [
+            ("/dev/null", true),
+            (&*too_long, true),
+            ("/nonexistent/recovery.key", false),
+            ("/dev/null/recovery.key", false),
+        ] {
+            assert_eq!(may_exist(Path::new(path)), expected, "{path}");
+        }
     }
 }
