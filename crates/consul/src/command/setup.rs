@@ -379,10 +379,35 @@ fn reach(servers: &[String]) -> Result<()> {
     })
 }
 
-/// Reads a text from a file, or from standard input for `-`.
+/// Reads a text from a file, or from standard input for `-`. One of more than `bytes_max` is an error.
 fn read(file: &str, bytes_max: u64, console: &mut Console<'_>) -> std::io::Result<String> {
-    match file {
-        "-" => wire::text::read((&mut *console.stdin).take(bytes_max)),
-        _ => wire::text::read(std::fs::File::open(file)?.take(bytes_max)),
+    let mut bytes = Vec::new();
+    let len = match file {
+        "-" => (&mut *console.stdin).take(bytes_max + 1).read_to_end(&mut bytes)?,
+        _ => std::fs::File::open(file)?.take(bytes_max + 1).read_to_end(&mut bytes)?,
+    };
+    if len as u64 > bytes_max {
+        return Err(std::io::Error::other(format!("it has more than {bytes_max} bytes")));
+    }
+    Ok(wire::text::decode(&bytes).map_err(std::io::Error::other)?.into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::console::tests::consul;
+
+    #[test]
+    fn a_file_beyond_its_limit_is_refused() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for (len, is_refused) in [(65_536, false), (65_537, true)] {
+            let text = vec![b'\n'; len];
+            std::fs::write(file.path(), &text).unwrap();
+            for source in ["-", file.path().to_str().unwrap()] {
+                let printed = consul(&["setup", "join", source], &text, &[]);
+                assert_eq!(printed.status, 1);
+                let says_so = printed.error().contains("it has more than 65536 bytes");
+                assert_eq!(says_so, is_refused, "{printed:?}");
+            }
+        }
     }
 }
