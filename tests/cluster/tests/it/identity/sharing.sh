@@ -34,6 +34,8 @@ done
 
 # Each server tests a new store before the old one is given up.
 touch file
+mkdir untested
+prints 'have not tested the new store .*/untested' consul snapshot configure -dry-run "$PWD/untested"
 fails 'nothing was changed, since s1 cannot use' consul snapshot configure -remove="$PWD/store" "$PWD/file/new"
 fails 'nothing was changed, since s2 cannot use' consul snapshot configure -remove="$PWD/store" "$PWD/new"
 [ "$(consul snapshot configure -format=json | jq -r '.Stores[]')" = "$PWD/store" ]

@@ -60,6 +60,11 @@ pub(super) fn print(
                     .map_err(|it| failed(&it))?,
             ));
         }
+        for url in change.add.iter().filter(|it| !status.settings.stores.contains(it)) {
+            console.eprintln(format_args!(
+                "The servers have not tested the new store {url}; they do that without -dry-run"
+            ));
+        }
         let entry = |(url, it): &(&String, Expired)| {
             let names = Vec::from_iter(it.snapshots.iter().map(ToString::to_string));
             json!({"Store": url, "Snapshots": names, "Changes": it.changes.len()})
