@@ -3,7 +3,6 @@
 
 # The drop-in by which the agent uses the data directory of its configuration.
 DROP_IN=/etc/systemd/system/consul.service.d/00-data-dir.conf
-BEHAVIOR_FILE=/etc/consul.d/00-behavior.hcl
 
 systemd_runs() {
   [ -d /run/systemd/system ]
@@ -93,22 +92,6 @@ create_users_and_directories() {
   [ -d /var/backups/consul ] || install -d -m 0750 -o consul-snapshot -g consul-snapshot /var/backups/consul
 }
 
-print_behavior_file() {
-  printf '%s\n' '# Follow Consul 1.22 where it differs from 0.7. Later files may override this.' 'behavior_version = "1.22"'
-}
-
-# Data of an earlier installation means that programs may rely on the older behaviour. The ticket of a takeover names
-# the version itself.
-select_current_behavior() {
-  directory=$(replaced_data_directory)
-  if [ ! -e "$BEHAVIOR_FILE" ] && [ -z "$(ls -A /var/lib/consul 2>/dev/null)" ] &&
-    [ ! -e "${directory:-/var/lib/consul}/takeover.json" ] &&
-    ! grep -Rqsi -e behavior_version -e compatible_version /etc/consul.d; then
-    print_behavior_file >"$BEHAVIOR_FILE"
-    chmod 0644 "$BEHAVIOR_FILE"
-  fi
-}
-
 # Nothing is restarted: servers that are upgraded at the same time would lose their quorum.
 print_restart_commands() {
   systemd_runs || return 0
@@ -136,11 +119,7 @@ before_removal() {
   fi
 }
 
-# Leaves the configuration of a replaced agent as it was, since HashiCorp's agent refuses behavior_version.
 after_removal() {
-  if [ -n "$(replaced_data_directory)" ] && [ "$(cat "$BEHAVIOR_FILE" 2>/dev/null)" = "$(print_behavior_file)" ]; then
-    rm "$BEHAVIOR_FILE"
-  fi
   if [ -e "$DROP_IN" ]; then
     rm "$DROP_IN"
     rmdir --ignore-fail-on-non-empty "${DROP_IN%/*}"

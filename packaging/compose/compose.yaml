@@ -72,7 +72,7 @@ services:
 
   client:
     <<: *agent
-    command: agent -join-token-file=/consul/tokens/token -node=client -client=0.0.0.0 -ui
+    command: agent -join-token-file=/consul/tokens/token -node=client -client=0.0.0.0 -hcl=dual_stack=true -ui
     ports: ["127.0.0.1:8501:8501", "127.0.0.1:8600:8600/udp"]
     volumes: ["client:/consul/data", "client-token:/consul/tokens:ro"]
 

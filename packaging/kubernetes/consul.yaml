@@ -130,7 +130,8 @@ spec:
               service=consul.$NAMESPACE
               names="\"consul\", \"$service\", \"$service.svc\", \"$service.svc.cluster.local\""
               exec consul _entrypoint agent -server "$@" -node="$POD_NAME" -bind="$POD_IP" -client=0.0.0.0 \
-                -retry-join=consul-servers -retry-interval=2s -ui -hcl="auto_encrypt { dns_san = [$names] }"
+                -retry-join=consul-servers -retry-interval=2s -ui -hcl="auto_encrypt { dns_san = [$names] }" \
+                -hcl="dual_stack = true"
           envFrom:
             - secretRef: {name: consul-backup}
           env:

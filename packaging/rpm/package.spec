@@ -32,9 +32,6 @@ if [ "$1" = 1 ]; then
   keep_data_directory
 fi
 after_install
-if [ "$1" = 1 ]; then
-  select_current_behavior
-fi
 
 %posttrans
 @FUNCTIONS@

@@ -97,7 +97,7 @@ test("maintenance isn't red, even if its checks fail, and hides no other failure
 });
 
 test("versions are releases of this program", async (t) => {
-  const own = await Agent.start({ behavior_version: "1.22" });
+  const own = await Agent.start();
   const { Build, Version } = (await own.get("agent/self")).Config;
   const user = await visit(t, own);
   for (const [path, text] of [

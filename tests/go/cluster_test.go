@@ -151,8 +151,6 @@ func (a *agent) create(settings map[string]any) error {
 	}
 	settings["node_name"], settings["data_dir"] = a.name, filepath.Join(a.dir, "data")
 	settings["bind_addr"], settings["client_addr"], settings["ports"] = a.host, a.host, a.ports
-	// The packages select this version, for which the client is written.
-	settings["behavior_version"] = "1.22"
 	settings["performance"] = map[string]int{"cores": 8}
 	text, err := json.Marshal(settings)
 	if err != nil {

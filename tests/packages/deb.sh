@@ -18,8 +18,6 @@ prints "consul setup -h" apt-get -y install /test/old.deb
 test "$(agent_pid)" = 0
 
 step "deb: start the older release"
-# The first packages wrote no such file, and an upgrade must not add it.
-rm -f /etc/consul.d/00-behavior.hcl
 # The first release doesn't notify systemd.
 mkdir -p /run/systemd/system/consul.service.d
 printf '%s\n' '[Service]' Type=exec WatchdogSec=0 >/run/systemd/system/consul.service.d/old.conf
@@ -29,7 +27,6 @@ start_server
 step "deb: upgrade without a restart"
 before=$(agent_pid)
 prints "systemctl restart consul.service" apt-get -y install /test/new.deb
-test ! -e /etc/consul.d/00-behavior.hcl
 test "$(agent_pid)" = "$before"
 rm -r /run/systemd/system/consul.service.d
 systemctl daemon-reload
@@ -65,6 +62,5 @@ prints .snap ls /var/backups/consul
 
 step "deb: install again on the old data"
 prints "Setting up" apt-get -y install /test/new.deb
-test ! -e /etc/consul.d/00-behavior.hcl
 start_server
 prints goodbye consul kv get farewell

@@ -25,18 +25,14 @@ start_their_server
 
 step "deb: replace it"
 prints "keeps the data directory /opt/consul" apt-get -y install /test/new.deb
-test -s /etc/consul.d/00-behavior.hcl
 check_replaced
 
 step "deb: go back"
 prints "Removing consul-rs" apt-get -y install /srv/consul.deb
 check_returned
 
-step "deb: replace it for a takeover, whose ticket has the behaviour version"
-touch /opt/consul/takeover.json
+step "deb: replace it with dpkg, as a takeover does"
 prints "keeps the data directory /opt/consul" dpkg --install /test/new.deb
-rm /opt/consul/takeover.json
-test ! -e /etc/consul.d/00-behavior.hcl
 check_replaced
 
 step "deb: purge theirs while the agent is stopped"

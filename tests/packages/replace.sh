@@ -50,7 +50,6 @@ check_replaced() {
 }
 
 check_returned() {
-  test ! -e /etc/consul.d/00-behavior.hcl
   test ! -e /etc/systemd/system/consul.service.d
   check_same_agent
   prints stand-in systemctl show --property=Description consul.service

@@ -6,7 +6,6 @@ source /test/prelude.sh
 step "rpm: install and start"
 rpm --install --nodeps --force-debian /test/new.rpm
 prints consul rpm --query --conflicts consul-rs
-prints 'behavior_version = "1.22"' cat /etc/consul.d/00-behavior.hcl
 start_server
 check_files /usr
 
@@ -21,4 +20,3 @@ rpm --erase --force-debian consul-rs
 check_removed
 test -s /etc/consul.d/agent.json
 test -s /etc/consul.d/consul.hcl
-test -s /etc/consul.d/00-behavior.hcl

@@ -119,19 +119,15 @@ impl Client {
         Ok(self.agent_node_and_datacenter().await?.0)
     }
 
-    /// Returns whether the agent gives the responses of Consul 0.7.1. The token needs no permission.
+    /// Checks that an agent responds. That needs no permission and no server.
     ///
     /// # Errors
     /// If the request fails, or the response is not the expected one.
-    pub async fn agent_has_legacy_responses(&self) -> Result<bool, Error> {
+    pub async fn agent_probe(&self) -> Result<(), Error> {
         let response = self.send(ApiRequest::new(Method::GET, "/v1/agent/self")).await?;
         match response.status().as_u16() {
-            200 => {
-                let agent: serde_json::Value = self.json(response).await?;
-                Ok(agent["Config"]["Version"] == model::LEGACY_VERSION)
-            }
-            // All responses of other agents have this header.
-            403 => Ok(!response.headers().contains_key("x-consul-default-acl-policy")),
+            200 => self.json::<serde::de::IgnoredAny>(response).await.map(drop),
+            403 => Ok(()),
             _ => Err(self.unexpected(response).await),
         }
     }

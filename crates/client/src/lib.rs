@@ -104,7 +104,7 @@ pub use lanes::{LaneUsage, Limits, SourceUsage};
 pub use lock::{Cleanup, HeldLock, LOCK_FLAGS, Lock, LockOptions};
 pub use model::backup::{Change as BackupChange, Rules as BackupRules};
 pub use model::takeover::Phase as TakeoverPhase;
-pub use model::{BehaviorVersion, Lane, PartError, PartParams, RestoreMode, RestorePart, Section};
+pub use model::{Lane, PartError, PartParams, RestoreMode, RestorePart, Section};
 pub use operator::{KeyChange, Keyring, RaftConfiguration, RaftServer};
 pub use options::{Answer, Consistency, Meta, QueryOptions, Wait, WriteOptions};
 pub use registration::{CheckStatus, NewService, NewTtlCheck, ServiceRegistration};

@@ -19,7 +19,7 @@ use crate::error::{ConnectionFault, Error};
 use crate::retry::{RETRY_TIMEOUT, retry_delay};
 use crate::token_source::{TokenSource, Tokens};
 use crate::transport::{Body, HttpTransport, Pieces, Request, Response, Transport};
-use crate::{AclNotice, AclNotices, Address, Answer, BehaviorVersion, Meta, QueryOptions, Tls};
+use crate::{AclNotice, AclNotices, Address, Answer, Meta, QueryOptions, Tls};
 
 /// The configuration of a client.
 #[derive(Clone)]
@@ -84,8 +84,6 @@ pub struct Client {
     retry_timeout: Duration,
     /// Why the last request got no response.
     fault: Arc<Mutex<Option<ConnectionFault>>>,
-    /// The version in the agent's last response.
-    behavior: Arc<Mutex<BehaviorVersion>>,
     acl_notices: AclNotices,
     /// What takes the place of the token in `config`.
     tokens: Option<Arc<Tokens>>,
@@ -176,7 +174,6 @@ impl Client {
             config,
             retry_timeout: RETRY_TIMEOUT,
             fault: Arc::default(),
-            behavior: Arc::default(),
             acl_notices: AclNotices::default(),
             tokens: None,
         };
@@ -238,11 +235,6 @@ impl Client {
         Self { acl_notices, ..self }
     }
 
-    /// Returns the `behavior_version` that the agent named in its last response, and the default before the first.
-    pub fn behavior_version(&self) -> BehaviorVersion {
-        *self.behavior.lock()
-    }
-
     /// Sets how long a request is retried that the servers refuse with 429 and `Retry-After`. Default: 20 s.
     #[must_use]
     pub fn with_retry_timeout(self, retry_timeout: Duration) -> Self {
@@ -302,9 +294,6 @@ impl Client {
         };
         let has_token = !token.is_empty() || !self.config.token.is_empty();
         self.acl_notices.on_head(&request.method, has_token, &mut response);
-        let named = response.headers().get(BehaviorVersion::HEADER);
-        let named = named.and_then(|value| BehaviorVersion::parse(value.to_str().ok()?));
-        *self.behavior.lock() = named.unwrap_or_default();
         Ok(response)
     }
 

@@ -43,7 +43,7 @@ pub struct NewSession {
     /// The node that it belongs to; empty for the agent's own.
     pub node: String,
     /// The checks of that node that invalidate the session when they become critical. Default: `serfHealth`,
-    /// which an agent with `behavior_version = "1.22"` also adds to a list that isn't empty.
+    /// which the agent also adds to a list that isn't empty.
     pub checks: Option<Vec<String>>,
     /// The lock-delay: how long its keys can't be locked after it was invalidated, at most a minute. `None` for the servers'
     ///  default of 15 s.

@@ -132,7 +132,7 @@ impl Machine {
             address: self.ip(),
             address_wan: self.ip(),
             role: Role::Client,
-            version: "0.7.1".to_owned(),
+            version: "1.8.0".to_owned(),
             prerelease: String::new(),
             revision: String::new(),
             build: String::new(),

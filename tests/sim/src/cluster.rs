@@ -121,7 +121,6 @@ pub(crate) struct Cluster {
     has_fast_failover: bool,
     /// Whether they have an agent's timing instead of the quicker one here.
     has_default_timing: bool,
-    pub(crate) behavior: model::BehaviorVersion,
     /// The bytes per second that each disk writes, if that is limited.
     disk_bandwidth: Option<u32>,
 }
@@ -170,7 +169,6 @@ impl Cluster {
             trailing_entries: rng.random_range(2..=checkpoint_entries / 4),
             has_fast_failover: rng.random_bool(0.75),
             has_default_timing: false,
-            behavior: model::BehaviorVersion::default(),
             disk_bandwidth: None,
             rng,
         }
@@ -311,7 +309,7 @@ impl Cluster {
             history: self.history,
             level,
             starts_finished: self.starts_finished && !self.network.has_mixed_levels(),
-            ..plain_config(slot, &self.slots[slot].name, self.behavior, self.rng.random())
+            ..plain_config(slot, &self.slots[slot].name, self.rng.random())
         }
     }
 
@@ -894,12 +892,7 @@ impl Slot {
 }
 
 /// Returns the settings of a server of `dc1` without ACLs, history or an authority.
-pub(crate) fn plain_config(
-    slot: usize,
-    name: &str,
-    behavior: model::BehaviorVersion,
-    seed: u64,
-) -> server::Config {
+pub(crate) fn plain_config(slot: usize, name: &str, seed: u64) -> server::Config {
     let ip = pool_address(slot).ip();
     server::Config {
         trust: server::TrustConfig::default(),
@@ -915,8 +908,7 @@ pub(crate) fn plain_config(
         history: server::HistoryConfig::default(),
         kv_replication: Vec::new(),
         backup: server::BackupConfig::default(),
-        autopilot: model::AutopilotConfig::defaults(behavior),
-        behavior,
+        autopilot: model::AutopilotConfig::default(),
         starts_finished: false,
         level: FeatureLevel::NEWEST,
         is_cleanup_explicit: false,

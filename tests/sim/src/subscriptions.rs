@@ -56,7 +56,6 @@ async fn run_scenario(mut sim: Simulation) -> Result<SubscriptionsReport, Violat
     let oracle = Oracle::new(&sim.world);
     let (acl, observer) = (&mut sim.cluster.acl, oracle.clone());
     (acl.datacenter, acl.master_token) = ("dc1".to_owned(), TOKENS[0].to_owned());
-    acl.enforce_version_8 = true;
     sim.cluster.observer = Some(Box::new(move |_| Box::new(observer.clone())));
     sim.cluster.bootstrap().await;
     sim.cluster.form().await?;

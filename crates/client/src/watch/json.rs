@@ -31,7 +31,6 @@ enum LaterFields {
     All,
     /// All but the indexes, which also change when a row is written as it was.
     Compared,
-    None,
 }
 
 /// A running watch that returns whole responses. Otherwise it is like [`Watch`](super::Watch).
@@ -39,7 +38,6 @@ enum LaterFields {
 pub struct JsonWatch {
     client: Client,
     plan: Plan,
-    fields: LaterFields,
     /// The last value is kept as text, which takes a fraction of the memory of its tree.
     progress: WatchState<String>,
 }
@@ -50,19 +48,12 @@ pub struct JsonChange {
     index: u64,
     value: Value,
     shape: Option<Shape>,
-    fields: LaterFields,
 }
 
 impl JsonWatch {
     /// Creates a watch. Sends nothing yet.
     pub fn new(client: Client, plan: Plan) -> Self {
-        Self { client, plan, fields: LaterFields::All, progress: WatchState::new() }
-    }
-
-    /// Sets whether values have only the fields that a watch of Consul 0.7.1 has. Default: false.
-    #[must_use]
-    pub fn with_legacy_fields(self, is_legacy: bool) -> Self {
-        Self { fields: if is_legacy { LaterFields::None } else { LaterFields::All }, ..self }
+        Self { client, plan, progress: WatchState::new() }
     }
 
     /// Continues after the last event that `predecessor` has returned, if both watch the same events.
@@ -90,11 +81,7 @@ impl JsonWatch {
                 result.map_err(|why| self.progress.on_failure(&self.plan, why))?;
             self.progress.hash = hash;
             let change = self.change(value);
-            let fields = match self.fields {
-                LaterFields::All | LaterFields::Compared => LaterFields::Compared,
-                LaterFields::None => LaterFields::None,
-            };
-            let value = change.write(fields, CompactFormatter);
+            let value = change.write(LaterFields::Compared, CompactFormatter);
             let answer = Answer { value, meta };
             if let Some(index) = self.progress.on_response(&self.plan, asked, answer) {
                 return Ok(JsonChange { index, ..change });
@@ -135,7 +122,7 @@ impl JsonWatch {
                 (events.into(), Some(EVENT))
             }
         };
-        JsonChange { index: 0, value, shape, fields: self.fields }
+        JsonChange { index: 0, value, shape }
     }
 }
 
@@ -147,7 +134,7 @@ impl JsonChange {
 
     /// Returns compact JSON without a final line break. The fields of Consul 0.7.1 come first, in their order.
     pub fn json(&self) -> String {
-        self.write(self.fields, CompactFormatter)
+        self.write(LaterFields::All, CompactFormatter)
     }
 
     /// Decodes the value, for example that of a watch of a service as a list of [`InstanceDetails`](crate::InstanceDetails).
@@ -160,7 +147,7 @@ impl JsonChange {
 
     /// Returns the same JSON, indented by four spaces.
     pub fn json_indented(&self) -> String {
-        self.write(self.fields, PrettyFormatter::with_indent(b"    "))
+        self.write(LaterFields::All, PrettyFormatter::with_indent(b"    "))
     }
 
     fn write(&self, fields: LaterFields, formatter: impl Formatter) -> String {
@@ -195,7 +182,6 @@ impl Serialize for Shaped<'_> {
             let is_written = match self.fields {
                 LaterFields::All => true,
                 LaterFields::Compared => !matches!(name.as_str(), "CreateIndex" | "ModifyIndex"),
-                LaterFields::None => false,
             };
             if is_written && known.iter().all(|(known, _)| known != name) {
                 map.serialize_entry(name, value)?;

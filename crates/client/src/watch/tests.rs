@@ -89,27 +89,23 @@ async fn parameters_become_requests() {
 async fn later_fields_follow_those_of_the_original() {
     let instances = r#"[{"Checks":[{"Type":"ttl","Node":"n"}],"Future":1.5,
         "Service":{"Address":"","Meta":{"a":"<"},"Port":80},"Node":{"ID":"i","Node":"n","ModifyIndex":2}}]"#;
-    for (parameters, response, whole, legacy) in [
+    for (parameters, response, expected) in [
         (
             json!({"type": "service", "service": "web"}),
             instances,
             r#"[{"Node":{"Node":"n","ID":"i","ModifyIndex":2},"Service":{"Port":80,"Address":"","Meta":{"a":"\u003c"}},"Checks":[{"Node":"n","Type":"ttl"}],"Future":1.5}]"#,
-            r#"[{"Node":{"Node":"n"},"Service":{"Port":80,"Address":""},"Checks":[{"Node":"n"}]}]"#,
         ),
         (
             json!({"type": "key", "key": "k"}),
             r#"[{"Flags":18446744073709551615,"Future":[],"Key":"k","ModifyIndex":4}]"#,
             r#"{"Key":"k","ModifyIndex":4,"Flags":18446744073709551615,"Session":"","Future":[]}"#,
-            r#"{"Key":"k","ModifyIndex":4,"Flags":18446744073709551615,"Session":""}"#,
         ),
-        (json!({"type": "keyprefix", "prefix": "k"}), "[]", "null", "null"),
-        (json!({"type": "nodes"}), "null", "[]", "[]"),
-        (json!({"type": "services"}), r#"{"a":[]}"#, r#"{"a":[]}"#, r#"{"a":[]}"#),
+        (json!({"type": "keyprefix", "prefix": "k"}), "[]", "null"),
+        (json!({"type": "nodes"}), "null", "[]"),
+        (json!({"type": "services"}), r#"{"a":[]}"#, r#"{"a":[]}"#),
     ] {
-        for (is_legacy, expected) in [(false, whole), (true, legacy)] {
-            let watch = FakeAgent::default().watch(parameters.clone(), &[("1", response)]);
-            assert_eq!(watch.with_legacy_fields(is_legacy).next().await.unwrap().json(), expected);
-        }
+        let mut watch = FakeAgent::default().watch(parameters, &[("1", response)]);
+        assert_eq!(watch.next().await.unwrap().json(), expected);
     }
 }
 

@@ -20,6 +20,7 @@ use crate::local::LocalServer;
 
 mod accessor_cache;
 mod generations;
+pub(crate) mod keys;
 pub(crate) mod listing;
 pub(crate) mod own;
 mod policy_cache;

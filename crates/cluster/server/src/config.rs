@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use journal::HistoryConfig;
-use model::{AutopilotConfig, BehaviorVersion};
+use model::AutopilotConfig;
 use protocol::FeatureLevel;
 use specs::Acl;
 
@@ -32,8 +32,6 @@ pub struct Config {
     pub backup: crate::BackupConfig,
     /// The keys that the leader copies from other datacenters.
     pub kv_replication: Vec<crate::KvReplication>,
-    /// The release of Consul to follow in this server's own duties. A request brings that of its agent.
-    pub behavior: BehaviorVersion,
     /// The rules of autopilot while this server leads, until an operator writes others.
     pub autopilot: AutopilotConfig,
     /// Whether the files set `cleanup_dead_servers`. As a default, true removes a voter only late, and false still replaces one.

@@ -13,7 +13,6 @@ mod acl;
 mod addresses;
 mod background;
 mod backups;
-mod behavior;
 mod bootstrap;
 mod change_times;
 mod clock;

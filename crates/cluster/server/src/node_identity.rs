@@ -9,14 +9,12 @@ mod claims;
 use std::time::Duration;
 
 use model::{
-    Access, ApplyResult, BehaviorChange, BehaviorVersion, CatalogRow, CatalogVerb, Command,
-    CommandResponse, Error, Node, Permissions, Registration, RegistrationMode, Resource, Text,
-    TxnError, TxnOp, TxnOutcome,
+    Access, ApplyResult, CatalogRow, CatalogVerb, Command, CommandResponse, Error, Node,
+    Permissions, Registration, RegistrationMode, Resource, Text, TxnError, TxnOp, TxnOutcome,
 };
 use store::View;
 
 use self::claims::Claims;
-use crate::behavior;
 use crate::core::Core;
 use crate::directory;
 use crate::lanes::Claim;
@@ -45,28 +43,26 @@ pub(crate) struct Write<'a> {
     pub(crate) core: &'a Core,
     pub(crate) claim: &'a Claim,
     pub(crate) permissions: &'a Permissions,
-    /// The version of the agent that has received it.
-    pub(crate) behavior: BehaviorVersion,
 }
 
 impl Write<'_> {
     /// Commits a prepared command, with the renames that its node ids ask for.
     pub(crate) async fn commit(&self, command: Command) -> Result<ApplyResult, Error> {
-        let applies = || self.behavior.has(BehaviorChange::NodeIdentity);
         // The boxes keep these cases out of the future of every write.
         match command {
-            Command::Register(it) if !it.node.id.is_empty() && applies() => {
-                Box::pin(self.register(it)).await
-            }
-            Command::CatalogTxn(ops) if written_ids(&ops).next().is_some() && applies() => {
+            Command::Register(it) if !it.node.id.is_empty() => Box::pin(self.register(it)).await,
+            Command::CatalogTxn(ops) if written_ids(&ops).next().is_some() => {
                 Box::pin(self.transact(ops)).await
             }
             command => self.propose(command).await,
         }
     }
 
-    async fn propose(&self, command: Command) -> Result<ApplyResult, Error> {
-        let command = behavior::for_log(command, self.behavior);
+    async fn propose(&self, mut command: Command) -> Result<ApplyResult, Error> {
+        // The state machine compares the rows, since the leader's state lacks the entries that are in flight.
+        if command.may_repeat_rows() {
+            command = Command::KeepUnchanged(Box::new(command));
+        }
         self.core.proposer.commit(command, self.claim).await
     }
 
@@ -85,14 +81,16 @@ impl Write<'_> {
         let is_agent = registration.mode == RegistrationMode::SkipUnchanged;
         let refusal: fn(String) -> Error =
             if is_agent { Error::Unavailable } else { Error::Invalid };
+        let is_of_member = is_member(local, &node.name, &node.id);
         let former = Claims::new(&local.state.view())
-            .former_name(node, is_member(local, &node.name, &node.id))
+            .former_name(node, is_of_member)
             .map_err(|conflict| refusal(format!("failed inserting node: {conflict}")))?;
         let Some(former) = former else {
             return self.propose(Command::Register(registration)).await;
         };
         authorize_rename(self.permissions, &former, &node.id)?;
-        if is_agent && is_running(local, &former, &node.id).await {
+        // HashiCorp's agents register like any client, and those before 0.8 may run with the same id.
+        if (is_agent || is_of_member) && is_running(local, &former, &node.id).await {
             return Err(refusal(format!(
                 "Member '{}' has conflicting node ID '{}' with member '{former}'; give one of them another id",
                 node.name, node.id

@@ -8,7 +8,6 @@ use tokio::time::{Duration, Instant};
 
 use crate::access;
 use crate::acl;
-use crate::behavior;
 use crate::change_times;
 use crate::core::Core;
 use crate::failover;
@@ -181,7 +180,7 @@ async fn read_local(
             }
         };
         let checked = match request.authorize(&permissions) {
-            Ok(None) => behavior::authorize_read(&view, request, options.behavior, &permissions),
+            Ok(None) => access::keys::authorize_read(&view, request, &permissions),
             refused => refused.map_err(reword),
         };
         if let Some(response) = access::log_denial(checked, request.name())? {

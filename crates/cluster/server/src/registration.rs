@@ -27,7 +27,7 @@ pub(crate) fn resolve_kept_node(view: &View, command: &mut Command) {
 
 /// Replaces `service:ID` in a session's checks, if no check has that id, by the only check of that service.
 ///
-/// Release 0.0.0 ignored the id of a check in a service definition. The node's own agent knows the definition and has
+/// Clients for Consul 0.7 know only the derived id. The node's own agent knows the definition and has
 /// already replaced the ids, so this is for sessions that are created through other agents.
 pub(crate) fn resolve_derived_checks(view: &View, session: &mut Session) {
     let Session { node, checks, .. } = session;

@@ -6,7 +6,6 @@ use tokio::time::Instant;
 
 use crate::access;
 use crate::acl;
-use crate::behavior;
 use crate::core::Core;
 use crate::history::{self, Author};
 use crate::lanes::Claim;
@@ -81,7 +80,7 @@ async fn write_local(
     if let Some(reply) = access::log_denial(checked, command.name())? {
         return Ok(reply);
     }
-    if let Some(reply) = behavior::authorize_write(&command, options.behavior, &permissions) {
+    if let Some(reply) = access::keys::authorize_write(&command, &permissions) {
         return Ok(reply);
     }
     access::listing::authorize_write(&core.local, &command, &permissions)?;
@@ -90,9 +89,7 @@ async fn write_local(
         command = Box::pin(acl::prepare(&core.local, op, &options.token)).await?;
     }
     prepare::prepare(&core.local, &mut command).await?;
-    if let Command::SessionCreate(session) = &mut command
-        && !options.behavior.has(model::BehaviorChange::Checks)
-    {
+    if let Command::SessionCreate(session) = &mut command {
         registration::resolve_derived_checks(&core.local.state.view(), session);
     }
     if registration::resolve_report(core, &mut command).await? == Report::Unchanged {
@@ -110,8 +107,8 @@ async fn write_local(
         return Ok(reply);
     }
     let timing = metrics::write_timer(&command);
-    let (permissions, behavior) = (&permissions, options.behavior);
-    let write = node_identity::Write { core, claim: &claim, permissions, behavior };
+    let permissions = &permissions;
+    let write = node_identity::Write { core, claim: &claim, permissions };
     let committed = write.commit(command).await;
     for timing in timing.into_iter().chain(&acl_timing) {
         metrics::record(timing, started);

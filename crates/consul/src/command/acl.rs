@@ -19,9 +19,9 @@ use serde_json::json;
 pub(super) use self::explain::is_action;
 use self::lookup::Lookup;
 use self::print::{Format, Outcome};
+use super::http;
 use super::outcome::{Failure, OK, Status};
 use super::secret_file::{self, SecretFile};
-use super::{http, output};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax};
 
@@ -91,7 +91,7 @@ impl AclCommand {
                 token.remove("SecretID");
             }
         }
-        let text = format.render(&outcome, output::is_current(&client), console);
+        let text = format.render(&outcome, console);
         let text = telemetry::escape::text(&text);
         console.write(text.as_bytes()).context("Error writing output")?;
         saved.map_err(secret_file::printed_instead)?;
@@ -262,9 +262,9 @@ mod tests {
     }
 
     #[test]
-    fn the_current_layout_spells_times_and_hashes_as_go_does() {
+    fn spells_times_and_hashes_as_go_does() {
         let token = r#"{"CreateTime":"2026-01-02T03:04:05.6Z","ExpirationTime":"2026-01-03T00:00:00-05:00","Hash":"Af8="}"#;
-        let mock = MockAgent::tcp(move |_| MockResponse::current(token));
+        let mock = MockAgent::tcp(move |_| MockResponse::ok(token));
         let expected = "\
 Create Time:      2026-01-02 03:04:05.6 +0000 UTC
 Expiration Time:  2026-01-03 00:00:00 -0500 -0500

@@ -19,7 +19,7 @@ pub(super) const SYNTAX: Syntax = Syntax {
             ones.\n\n\
             SIGHUP reloads the configuration. SIGINT and SIGTERM stop the agent; by default a client leaves the cluster \
             first and a server doesn't.",
-    example: "consul agent -dev -behavior-version=1.22\n\
+    example: "consul agent -dev\n\
               consul agent -server -init -backup=s3://bucket/prod -data-dir=/var/lib/consul -bind=10.0.0.1\n\
               consul agent -join-token-file=token -data-dir=/var/lib/consul",
     flags: &[FILES, ModeFlags::TABLE, ROLE, RestoreFlags::TABLE, DataDirFlag::TABLE, SETTINGS],
@@ -152,9 +152,9 @@ pub(super) const SETTINGS: &[Flag] = key_flags! {
     "dns-port": i64 as "port" => "ports.dns",
     /// Upstream DNS server for names outside of -domain.
     "recursor": Vec<String> as "address" => "recursors",
-    /// Agent to join at startup.
+    /// Like -retry-join.
     "join": Vec<String> as "address" => "start_join",
-    /// Server of another datacenter to join at startup.
+    /// Like -retry-join-wan.
     "join-wan": Vec<String> as "address" => "start_join_wan",
     /// Agent to join at startup, with retries, or 'provider=NAME ...' (aws, gce, azure, k8s, srv).
     "retry-join": Vec<String> as "address" => "retry_join",
@@ -204,10 +204,8 @@ pub(super) const SETTINGS: &[Flag] = key_flags! {
     "default-query-time": String as "time" => "default_query_time",
     /// Longest wait of a blocking query. [default: 10m]
     "max-query-time": String as "time" => "max_query_time",
-    /// Consul version to announce; 0.7.1 gives that release's responses. [default: 1.8.0]
+    /// Consul version to announce. [default: 1.8.0]
     "compatible-version": String as "version" => "compatible_version",
-    /// Follow Consul 0.7 or 1.22 where they differ. [default: 0.7]
-    "behavior-version": String as "version" => "behavior_version",
     /// Reload when a configuration file or a certificate changes.
     "auto-reload-config": bool => "auto_reload_config",
     /// File to write the agent's process ID to.
@@ -222,12 +220,13 @@ pub(super) const SETTINGS: &[Flag] = key_flags! {
     "allow-write-http-from": Vec<String> as "cidr" => "http_config.allow_write_http_from",
     /// Longest output of a check that is kept. [default: 4096]
     "check_output_max_size": i64 as "bytes" => "check_output_max_size",
-    /// Refuse script checks from other hosts even with an ACL token. Files may always define them.
+    /// Run the scripts of checks in files. [default: true, unless -enable-script-checks=false]
     "enable-local-script-checks": bool => "enable_local_script_checks",
-    /// Allow script checks in registrations over HTTP, even if the HTTP API isn't limited to this host.
+    /// Allow script checks in registrations over HTTP.
     "enable-script-checks": bool => "enable_script_checks",
     // Ignored: flags of later releases, and of the service Atlas, which was shut down.
     "atlas": String => "atlas_infrastructure",
+    "behavior-version": String => "behavior_version",
     "disable-host-node-id": bool => "disable_host_node_id",
     "grpc-port": String => "ports.grpc",
     "grpc-tls-port": String => "ports.grpc_tls",
@@ -429,7 +428,7 @@ mod tests {
         assert_eq!(settings.network.ports.dns, None);
         assert_eq!(settings.node.meta["rack"], "7");
         let joined: Vec<String> =
-            settings.gossip.lan.start_join.iter().map(ToString::to_string).collect();
+            settings.gossip.lan.retry_join.iter().map(ToString::to_string).collect();
         assert_eq!(joined, ["a:8301", "b:8301"]);
         assert_eq!(settings.gossip.lan.retry.interval.as_secs(), 5);
         assert_eq!(settings.local.check_output_max_size, 99);

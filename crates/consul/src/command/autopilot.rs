@@ -4,7 +4,6 @@ use anyhow::{Context as _, Result, bail};
 use client::{AutopilotConfiguration, AutopilotState, Client};
 use serde_json::{Value, json};
 
-use super::table::Table;
 use super::{http, output};
 use crate::console::Console;
 use crate::flags::{GoTime, Parsed, Syntax, flags};
@@ -73,12 +72,10 @@ pub(super) async fn get_config(
     console.println(format_args!("MaxTrailingLogs = {}", rules.max_trailing_logs));
     console.println(format_args!("MinQuorum = {}", rules.min_quorum));
     console.println(format_args!("ServerStabilizationTime = {}", rules.server_stabilization_time));
-    if output::is_current(client) {
-        // Settings of Consul Enterprise.
-        console.println(
-            "RedundancyZoneTag = \"\"\nDisableUpgradeMigration = false\nUpgradeVersionTag = \"\"",
-        );
-    }
+    // Settings of Consul Enterprise.
+    console.println(
+        "RedundancyZoneTag = \"\"\nDisableUpgradeMigration = false\nUpgradeVersionTag = \"\"",
+    );
     Ok(())
 }
 
@@ -129,26 +126,13 @@ pub(super) async fn state(
     parsed: &Parsed,
     console: &mut Console<'_>,
 ) -> Result<()> {
-    const COLUMNS: [&str; 8] =
-        ["Name", "ID", "Status", "NodeStatus", "Healthy", "LastContact", "LastIndex", "Version"];
     let state = client.autopilot_state(&http::query_options(parsed)).await;
     let state = state.context("Error querying Autopilot state")?;
     if output::wants_json(parsed)? {
         output::print_json(console, &state);
         return Ok(());
     }
-    if output::is_current(client) {
-        print_blocks(&state, console);
-        return Ok(());
-    }
-    console.println(format_args!("Healthy:            {}", state.healthy));
-    console.println(format_args!("Failure Tolerance:  {}", state.failure_tolerance));
-    console.println(format_args!("Leader:             {}\n", state.leader));
-    let mut table = Table::new(COLUMNS);
-    for server in state.servers.values() {
-        table.row(COLUMNS.map(|name| cell(&server[name])).each_ref().map(String::as_str));
-    }
-    table.print(console);
+    print_blocks(&state, console);
     Ok(())
 }
 
@@ -198,9 +182,9 @@ mod tests {
     use crate::command::mock_agent::{MockAgent, MockResponse};
 
     #[test]
-    fn the_current_layout_has_a_block_for_each_server() {
+    fn the_state_has_a_block_for_each_server() {
         let state = r#"{"Healthy":true,"Leader":"a","Voters":["a"],"Servers":{"a":{"Name":"n1","LastIndex":9}}}"#;
-        let mock = MockAgent::tcp(move |_| MockResponse::current(state));
+        let mock = MockAgent::tcp(move |_| MockResponse::ok(state));
         let (_, output) = mock.run("operator autopilot state", "");
         assert!(output.starts_with("Healthy:                      true\n"), "{output}");
         assert!(

@@ -10,7 +10,8 @@ use super::outcome::{Failure, OK, Status};
 use super::output;
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
-use config::Host;
+use config::settings::Diagnostics;
+use config::{Host, Settings};
 use daemon::run;
 
 pub(super) const TEST: Syntax = Syntax {
@@ -36,7 +37,9 @@ pub(super) const VALIDATE: Syntax = Syntax {
     arguments: "[FILE OR DIRECTORY...]",
     summary: "Check whether an agent can start with a configuration",
     about: "Check a complete configuration as the agent does at its start, with watches and certificate files, but \
-            without starting anything. The agent's own flags are accepted too, since they are part of its configuration.",
+            without starting anything. The agent's own flags are accepted too, since they are part of its configuration.\n\n\
+            Before an upgrade, run it as the agent's user. It names what changes for the data in the data directory, \
+            which it only reads, so the agent may keep running.",
     example: "consul validate /etc/consul.d\n\
               consul validate -data-dir=/var/lib/consul /etc/consul.json",
     flags: &[
@@ -63,10 +66,12 @@ pub(super) fn test(parsed: &Parsed, _: &mut Console<'_>) -> Result<Status, Failu
 }
 
 pub(super) fn validate(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
-    let warnings = validate_settings(parsed).context(INVALID)?;
+    let settings = load(parsed).context(INVALID)?;
+    let warnings = warnings(&settings.diagnostics);
     for warning in &warnings {
         console.eprintln(format_args!("WARNING: {warning}"));
     }
+    run::check(&settings).context(INVALID)?;
     if !ValidateFlags::read(parsed).quiet {
         let json = json!({"Valid": true, "Warnings": warnings});
         output::report(parsed, console, "Configuration is valid!", &json);
@@ -74,24 +79,27 @@ pub(super) fn validate(parsed: &Parsed, console: &mut Console<'_>) -> Result<Sta
     Ok(OK)
 }
 
-/// Validates the configuration and returns its warnings.
-fn validate_settings(parsed: &Parsed) -> Result<Vec<String>> {
+fn load(parsed: &Parsed) -> Result<Settings> {
     let mut arguments = agent::arguments(parsed)?;
     let more = parsed.arguments.iter().map(PathBuf::from);
     arguments.sources.extend(more);
     if arguments.sources.is_empty() && arguments.hcl.is_empty() {
         bail!("Must specify at least one config file or directory");
     }
-    let settings = config::load(arguments, &Host::detect()).map_err(|error| anyhow!("{error}"))?;
-    run::check(&settings)?;
-    let mut warnings = settings.diagnostics.warnings;
+    config::load(arguments, &Host::detect()).map_err(|error| anyhow!("{error}"))
+}
+
+fn warnings(diagnostics: &Diagnostics) -> Vec<String> {
+    let mut warnings = diagnostics.warnings.clone();
     for (keys, effect) in [
-        (settings.diagnostics.no_effect, "has no effect in this version"),
-        (settings.diagnostics.ignored, "is ignored"),
+        (&diagnostics.no_effect, "has no effect in this version"),
+        (&diagnostics.ignored, "is ignored"),
     ] {
         warnings.extend(keys.iter().map(|key| format!("{key} {effect}")));
     }
-    Ok(warnings)
+    let conflicts = diagnostics.conflicts.iter().filter(|it| !it.stops_start);
+    warnings.extend(conflicts.map(|it| format!("changed by the upgrade: {}", it.text)));
+    warnings
 }
 
 #[cfg(test)]
@@ -161,6 +169,27 @@ mod tests {
                 assert_eq!(printed.text().is_empty(), beginning.is_empty(), "{content}");
             }
         }
+    }
+
+    #[test]
+    fn validate_names_the_conflicts_of_a_locked_directory_and_leaves_it_alone() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::create_dir(dir.path().join("services")).unwrap();
+        let lock = fs::File::open(dir.path()).unwrap();
+        lock.try_lock().unwrap();
+        let data_dir = format!("-data-dir={}", dir.path().display());
+        let deny = r#"-hcl=acl_datacenter = "dc1" acl_default_policy = "deny""#;
+        let line = ["validate", "-bind=10.0.0.1", &data_dir, deny];
+
+        let printed = consul(&line, b"", &[]);
+        assert_eq!(printed.status, 1, "{printed:?}");
+        for part in ["wakes no watch", "403", "acl_enforce_version_8 = false"] {
+            assert!(printed.stderr.contains(part), "{part}: {printed:?}");
+        }
+        let printed =
+            consul(&[&line[..], &["-hcl=acl_enforce_version_8 = true"]].concat(), b"", &[]);
+        assert!(printed.status == 0 && printed.stderr.contains("wakes no watch"), "{printed:?}");
+        assert_eq!(dir.path().read_dir().unwrap().count(), 1);
     }
 
     #[test]

@@ -104,7 +104,7 @@ pub(super) fn by_task() -> String {
         let lines: Vec<_> = known.copied().collect();
         let _ = write!(text, "\n{task}:\n{}", listing(&lines, width(&all)));
     }
-    text + "\nTo try it out, run 'consul agent -dev -behavior-version=1.22'.\n'consul help COMMAND' describes a command."
+    text + "\nTo try it out, run 'consul agent -dev'.\n'consul help COMMAND' describes a command."
 }
 
 /// Returns the alphabetical list of commands; a group is one entry.

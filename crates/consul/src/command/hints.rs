@@ -7,7 +7,7 @@ use crate::console::Console;
 use crate::flags::Syntax;
 
 /// What to do if nothing listens at the agent's address.
-pub(super) const NO_AGENT: &str = "No agent listens there. Start one, for a trial with 'consul agent -dev -behavior-version=1.22', or name a \
+pub(super) const NO_AGENT: &str = "No agent listens there. Start one, for a trial with 'consul agent -dev', or name a \
     running one with -http-addr or CONSUL_HTTP_ADDR";
 
 /// What to do if the servers don't know the token.

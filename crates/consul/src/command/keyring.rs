@@ -83,9 +83,6 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, 
         KeyChange::Remove => ("remove", "==> Removing gossip encryption key..."),
     };
     output::report(parsed, console, text, &json!({"Action": action}));
-    if !output::is_current(&client) {
-        output::say(parsed, console, "==> Done!");
-    }
     Ok(OK)
 }
 
@@ -156,9 +153,6 @@ fn list(
         for block in blocks {
             console.println(block);
         }
-        if status == OK && !output::is_current(client) {
-            console.println("\n==> Done!");
-        }
     }
     Ok(status)
 }
@@ -179,7 +173,7 @@ mod tests {
         let printed = consul(&["keyring", "-list", &flag], b"", &[]);
         assert_eq!(
             printed.stdout,
-            "==> Gathering installed encryption keys...\n\nWAN:\n  c== [1/1]\n\ndc1 (LAN):\n  a== [2/2]\n  b== [1/2]\n\n==> Done!\n"
+            "==> Gathering installed encryption keys...\n\nWAN:\n  c== [1/1]\n\ndc1 (LAN):\n  a== [2/2]\n  b== [1/2]\n"
         );
         assert_eq!(printed.status, 0);
     }
@@ -207,7 +201,7 @@ mod tests {
             let address = format!("-http-addr={}", mock.address);
             let printed = consul(&["keyring", flag, "k==", &address], b"", &[]);
             assert_eq!(printed.status, 0);
-            assert!(printed.stdout.ends_with("...\n==> Done!\n"));
+            assert!(printed.stdout.ends_with("...\n"));
             let received = mock.requests().remove(0);
             assert_eq!(received.line, format!("{method} /v1/operator/keyring"));
             assert_eq!(received.body, br#"{"Key":"k=="}"#);
@@ -228,7 +222,7 @@ mod tests {
     fn lists_the_primary_keys_of_one_datacenter() {
         let pools =
             r#"[{"Datacenter":"dc1","Keys":{"a":2,"b":2},"PrimaryKeys":{"b":2},"NumNodes":2}]"#;
-        let mock = MockAgent::tcp(move |_| MockResponse::current(pools));
+        let mock = MockAgent::tcp(move |_| MockResponse::ok(pools));
         let expected =
             "==> Gathering installed primary encryption keys...\n\ndc1 (LAN):\n  b [2/2]\n";
         assert_eq!(mock.run("keyring", "-list-primary -local-only"), (0, expected.to_owned()));

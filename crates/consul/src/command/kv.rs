@@ -171,8 +171,8 @@ pub(super) fn get(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, 
         }
         if flags.keys {
             let keys = list_keys(&reader, &flags, key).await?;
-            // Only a current Consul has details for these flags, without the values.
-            if !(flags.recurse && flags.detailed && output::is_current(client)) {
+            // With both flags, the details are printed without the values.
+            if !(flags.recurse && flags.detailed) {
                 return print_chunked(console, keys.iter(), |text, key| {
                     text.extend_from_slice(escape::field(key).as_bytes());
                     text.push(b'\n');
@@ -226,13 +226,9 @@ async fn get_json(reader: &Reader<'_>, flags: &GetFlags, key: &str) -> Result<Op
     })
 }
 
-/// Returns the result of `kv get -keys`. In a current Consul, `-recurse` turns the separator off.
+/// Returns the result of `kv get -keys`. `-recurse` turns the separator off.
 async fn list_keys(reader: &Reader<'_>, flags: &GetFlags, prefix: &str) -> Result<Vec<String>> {
-    let keys = reader.keys(prefix, &flags.separator).await?;
-    if flags.recurse && !flags.separator.is_empty() && output::is_current(reader.client) {
-        return reader.keys(prefix, "").await;
-    }
-    Ok(keys)
+    reader.keys(prefix, if flags.recurse { "" } else { &flags.separator }).await
 }
 
 fn no_key(key: &str) -> String {
@@ -273,13 +269,6 @@ pub(super) fn put(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, 
     }
     let put = KvPut { key: key.to_owned(), value: value.into(), flags: flags.flags, condition };
     with_client(parsed, console, async |client, console| {
-        if flags.cas && flags.modify_index.is_none() {
-            // Any response tells whether the index defaults to 0, as in a current Consul.
-            let _ = client.status_leader().await;
-            if !output::is_current(client) {
-                bail!("Must specify -modify-index with -cas!");
-            }
-        }
         let put = KvPut { key: resolve_key(client, parsed, false).await?, ..put };
         let written = client
             .kv_put(&put, &http::write_options(parsed))
@@ -1003,21 +992,16 @@ mod tests {
     }
 
     #[test]
-    fn the_agents_behavior_version_decides_what_flags_mean() {
-        let old = MockAgent::tcp(agent);
-        let refused = "Must specify -modify-index with -cas!\n".to_owned();
-        assert_eq!(old.run("kv put", "-cas k v"), (1, refused));
-        assert_eq!(old.request_lines(), ["GET /v1/status/leader"]);
-
-        let current = MockAgent::tcp(|request| MockResponse::current(agent(request).body));
+    fn flags_change_the_defaults_of_other_flags() {
+        let mock = MockAgent::tcp(agent);
         for (command, arguments, request) in [
             ("kv put", "-cas k v", "PUT /v1/kv/k?cas=0"),
             ("kv get", "-keys -recurse", "GET /v1/kv/?keys="),
         ] {
-            assert_eq!(current.run(command, arguments).0, 0);
-            assert_eq!(current.request_lines().pop().unwrap(), request);
+            assert_eq!(mock.run(command, arguments).0, 0);
+            assert_eq!(mock.request_lines().pop().unwrap(), request);
         }
-        let (_, details) = current.run("kv get", "-keys -recurse -detailed");
+        let (_, details) = mock.run("kv get", "-keys -recurse -detailed");
         assert!(
             details.ends_with("Session          s1\n") && !details.contains("Value"),
             "{details}"

@@ -57,19 +57,16 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, 
     }
     members.retain(|member| wanted.is_match(status(member).as_bytes()));
     members.sort_by(|a, b| a.name.cmp(&b.name));
-    let is_current = output::is_current(&client);
-    if is_current {
-        members.sort_by_key(|member| !MemberTags::parse(&member.tags).is_server());
-    }
+    members.sort_by_key(|member| !MemberTags::parse(&member.tags).is_server());
     output::print(parsed, console, &members, |console| match members.as_slice() {
         [] => {}
         members if flags.detailed => detailed(members).print(console),
-        members => plain(members, is_current).print(console),
+        members => plain(members).print(console),
     })?;
     Ok(if members.is_empty() { NO_MEMBERS } else { OK })
 }
 
-fn plain(members: &[Member], has_segments: bool) -> Table {
+fn plain(members: &[Member]) -> Table {
     const COLUMNS: [&str; 8] =
         ["Node", "Address", "Status", "Type", "Build", "Protocol", "DC", "Segment"];
     let mut table = Table::new(COLUMNS);
@@ -102,7 +99,6 @@ fn plain(members: &[Member], has_segments: bool) -> Table {
             segment,
         ]);
     }
-    table.truncate(COLUMNS.len() - usize::from(!has_segments));
     table
 }
 
@@ -185,25 +181,13 @@ mod tests {
     }
 
     #[test]
-    fn prints_a_table_sorted_by_name() {
-        let expected = "\
-Node  Address         Status  Type     Build  Protocol  DC
-cli1  [fd00::2]:8301  failed  client   < 0.3  2         dc1
-odd   10.0.0.3:8301   left    unknown
-srv1  10.0.0.1:8301   alive   server   0.7.1  2         dc1\n";
-        let (status, output) = members(&[]);
-        assert_eq!(status, 0);
-        assert_eq!(output, expected);
-    }
-
-    #[test]
     fn names_are_escaped_on_a_terminal() {
         let members =
             r#"[{"Name":"a\nb\u009b2J","Addr":"10.0.0.1","Port":1,"Tags":null,"Status":1}]"#;
         let mock = MockAgent::tcp(move |_| MockResponse::ok(members));
         let flag = format!("-http-addr={}", mock.address);
         let expected = "\
-Node          Address     Status  Type     Build  Protocol  DC
+Node          Address     Status  Type     Build  Protocol  DC  Segment
 a\\nb\\u009b2J  10.0.0.1:1  alive   unknown\n";
         assert_eq!(on_terminal(&["members", &flag]), expected);
     }
@@ -225,13 +209,13 @@ srv1  10.0.0.1:8301  alive   build=0.7.1:a9455cd,dc=dc1,port=8300,role=consul,vs
     }
 
     #[test]
-    fn the_current_layout_has_segments_and_servers_first() {
+    fn prints_servers_first_and_then_by_name() {
         let expected = "\
 Node  Address         Status  Type     Build  Protocol  DC   Segment
 srv1  10.0.0.1:8301   alive   server   0.7.1  2         dc1  <all>
 cli1  [fd00::2]:8301  failed  client   < 0.3  2         dc1  <default>
 odd   10.0.0.3:8301   left    unknown\n";
-        let mock = MockAgent::tcp(|_| MockResponse::current(MEMBERS));
+        let mock = MockAgent::tcp(|_| MockResponse::ok(MEMBERS));
         assert_eq!(mock.run("members", "-segment=_all"), (0, expected.to_owned()));
     }
 }

@@ -37,11 +37,6 @@ impl MockResponse {
         Self { status: 200, headers: &[], body: body.into(), truncate_to: None }
     }
 
-    /// A successful response of an agent with `behavior_version = "1.22"`.
-    pub(crate) fn current(body: impl Into<Vec<u8>>) -> Self {
-        Self { headers: &[(client::BehaviorVersion::HEADER, "1.22")], ..Self::ok(body) }
-    }
-
     pub(crate) fn status(status: u16, body: &str) -> Self {
         Self { status, ..Self::ok(body) }
     }

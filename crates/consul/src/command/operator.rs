@@ -147,7 +147,7 @@ async fn list(client: &Client, parsed: &Parsed, console: &mut Console<'_>) -> Re
         ]);
     }
     if !RaftFlags::read(parsed).detailed {
-        table.truncate(if output::is_current(client) { 6 } else { 5 });
+        table.truncate(6);
     }
     table.print(console);
     Ok(())
@@ -160,7 +160,7 @@ async fn remove(client: &Client, parsed: &Parsed, console: &mut Console<'_>) -> 
         console.eprintln("Warning: -id has no effect beside -address");
     }
     client.raft_remove_peer(&peer, &http::write_options(parsed)).await?;
-    let kind = if address.is_empty() && output::is_current(client) { "id" } else { "address" };
+    let kind = if address.is_empty() { "id" } else { "address" };
     output::report(
         parsed,
         console,
@@ -263,11 +263,11 @@ n1         10.0.0.1:8300  10.0.0.1:8300  leader    true
     }
 
     #[test]
-    fn the_current_layout_has_the_protocol_and_on_request_the_lag() {
+    fn the_peers_have_the_protocol_and_on_request_the_lag() {
         let peers = r#"{"Servers":[
             {"ID":"a","Node":"n1","Address":"a:1","Leader":true,"Voter":true,"ProtocolVersion":"3","LastIndex":9},
             {"ID":"b","Node":"n2","Address":"b:1","Voter":true,"ProtocolVersion":"3","LastIndex":7}]}"#;
-        let mock = MockAgent::tcp(move |_| MockResponse::current(peers));
+        let mock = MockAgent::tcp(move |_| MockResponse::ok(peers));
         let plain = "\
 Node  ID  Address  State     Voter  RaftProtocol
 n1    a   a:1      leader    true   3

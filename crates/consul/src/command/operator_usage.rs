@@ -50,30 +50,27 @@ pub(super) async fn instances(
         console.println(format_args!("{name} Billable Service Instances: {instances}"));
     }
     console.println("\nBillable Services");
-    let is_current = output::is_current(client);
-    services(&report, is_global, is_current).print(console);
-    if is_current {
-        console.println("\n\nNodes");
-        let mut table = Table::new(["Datacenter", "Count"]);
-        for (name, usage) in &report {
-            table.row([name, &usage.nodes.to_string()]);
-        }
-        table.row([]);
-        table.row(["Total", &sum(&report, |it| it.nodes).to_string()]);
-        table.print(console);
+    services(&report, is_global).print(console);
+    console.println("\n\nNodes");
+    let mut table = Table::new(["Datacenter", "Count"]);
+    for (name, usage) in &report {
+        table.row([name, &usage.nodes.to_string()]);
     }
+    table.row([]);
+    table.row(["Total", &sum(&report, |it| it.nodes).to_string()]);
+    table.print(console);
     Ok(())
 }
 
-/// Counts the services without `consul`. A current Consul names datacenters and adds a total only if all are counted.
-fn services(report: &BTreeMap<String, Usage>, is_global: bool, is_current: bool) -> Table {
+/// Counts the services without `consul`. Datacenters are named and added up only if all are counted.
+fn services(report: &BTreeMap<String, Usage>, is_global: bool) -> Table {
     let names = |usage: &Usage| {
         let has_servers = usage.service_instances > usage.billable_service_instances;
         usage.services.saturating_sub(has_servers.into())
     };
     let totals = [sum(report, names), sum(report, |it| it.billable_service_instances)];
     let [all_names, all_instances] = totals.map(|total| total.to_string());
-    if is_current && !is_global {
+    if !is_global {
         let mut table = Table::new(["Services", "Service instances"]);
         table.row([&all_names, &all_instances]);
         return table;
@@ -82,10 +79,8 @@ fn services(report: &BTreeMap<String, Usage>, is_global: bool, is_current: bool)
     for (name, usage) in report {
         table.row([name, &names(usage).to_string(), &usage.billable_service_instances.to_string()]);
     }
-    if is_current {
-        table.row([]);
-        table.row(["Total", &all_names, &all_instances]);
-    }
+    table.row([]);
+    table.row(["Total", &all_names, &all_instances]);
     table
 }
 
@@ -100,8 +95,8 @@ mod tests {
     #[test]
     fn counts_all_datacenters_without_the_servers() {
         let body = r#"{"Usage":{
-            "dc2":{"Services":2,"ServiceInstances":5,"BillableServiceInstances":4},
-            "dc1":{"Services":3,"ServiceInstances":10,"BillableServiceInstances":7}}}"#;
+            "dc2":{"Nodes":1,"Services":2,"ServiceInstances":5,"BillableServiceInstances":4},
+            "dc1":{"Nodes":4,"Services":3,"ServiceInstances":10,"BillableServiceInstances":7}}}"#;
         let expected = "\
 Billable Service Instances Total: 11
 dc1 Billable Service Instances: 7
@@ -110,7 +105,17 @@ dc2 Billable Service Instances: 4
 Billable Services
 Datacenter  Services  Service instances
 dc1         2         7
-dc2         1         4\n";
+dc2         1         4
+
+Total       3         11
+
+
+Nodes
+Datacenter  Count
+dc1         4
+dc2         1
+
+Total       5\n";
         let mock = MockAgent::tcp(move |_| MockResponse::ok(body));
         let printed = mock.run("operator usage instances", "-all-datacenters -billable");
         assert_eq!(printed, (0, expected.to_owned()));
@@ -118,9 +123,9 @@ dc2         1         4\n";
     }
 
     #[test]
-    fn the_current_layout_counts_nodes() {
+    fn counts_the_nodes_of_one_datacenter() {
         let body = r#"{"Usage":{"dc1":{"Nodes":4,"Services":3,"ServiceInstances":10,"BillableServiceInstances":7}}}"#;
-        let mock = MockAgent::tcp(move |_| MockResponse::current(body));
+        let mock = MockAgent::tcp(move |_| MockResponse::ok(body));
         let (_, output) = mock.run("operator usage instances", "");
         let tables = "Services  Service instances\n2         7\n\n\nNodes\nDatacenter  Count\ndc1         4\n\nTotal       4\n";
         assert!(output.ends_with(tables), "{output}");

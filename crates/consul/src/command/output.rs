@@ -1,10 +1,8 @@
-//! The flag `-format`, output as JSON, and the choice between the layouts of Consul 0.7 and of a current one.
+//! The flag `-format`, and output as JSON.
 
 use std::fmt::Display;
 
 use anyhow::{Result, anyhow, ensure};
-use client::Client;
-use model::BehaviorChange;
 use serde::Serialize;
 
 use crate::console::Console;
@@ -47,11 +45,6 @@ pub(super) fn wants_json(parsed: &Parsed) -> Result<bool> {
         "pretty" | "text" => Ok(false),
         other => Err(anyhow!("Unknown format {other:?}: expected pretty or json")),
     }
-}
-
-/// Returns whether to print what a current Consul prints. Call it after a response of the agent, which decides that.
-pub(super) fn is_current(client: &Client) -> bool {
-    client.behavior_version().has(BehaviorChange::CommandOutput)
 }
 
 /// Prints a value as indented JSON.

@@ -47,8 +47,8 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, 
     let client = long_running::client(parsed, console)?;
     long_running::block_on(&client, console, async |console| {
         http::until_signal(async {
-            // A wrong address or authority is reported here. This request needs no permission and no server.
-            client.agent_has_legacy_responses().await.context(http::QUERY_ERROR)?;
+            // A wrong address or authority is reported here.
+            client.agent_probe().await.context(http::QUERY_ERROR)?;
             hints::about_acls(console);
             let server = ConsoleServer::bind(client.clone(), port)
                 .with_context(|| format!("Error listening on 127.0.0.1:{port}"))?;

@@ -89,14 +89,12 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, 
     long_running::block_on(&client, console, async |console| {
         let mut stopped = pin!(http::until_signal(pending::<Result<()>>()));
         // A missing agent is an error only at first; later connection errors are logged and retried.
-        let is_legacy = tokio::select! {
+        tokio::select! {
             biased;
             _ = &mut stopped => return Ok(()),
-            is_legacy = client.agent_has_legacy_responses() => {
-                is_legacy.context(http::QUERY_ERROR)?
-            }
-        };
-        let mut watch = JsonWatch::new(client.clone(), plan).with_legacy_fields(is_legacy);
+            probed = client.agent_probe() => probed.context(http::QUERY_ERROR)?,
+        }
+        let mut watch = JsonWatch::new(client.clone(), plan);
         loop {
             // ACLs may begin to hide results while the value stays the same.
             let report = |notice| console.eprintln(hints::acl_hint(notice));
@@ -277,22 +275,6 @@ mod tests {
             let printed = consul(&[&["watch", &address], flags].concat(), b"", &[]);
             assert_eq!((printed.status, printed.stdout.as_str()), (0, "[]\n"), "{flags:?}");
             assert_eq!(mock.request_lines()[1], format!("GET /v1/{expected}"));
-        }
-    }
-
-    #[test]
-    fn the_version_of_the_agent_decides_about_later_fields() {
-        for (version, has_meta) in [("0.7.1", false), ("1.8.0", true)] {
-            let mock = MockAgent::tcp(move |request| {
-                if request.line.contains("/v1/agent/self") {
-                    MockResponse::ok(format!(r#"{{"Config":{{"Version":"{version}"}}}}"#))
-                } else {
-                    MockResponse::ok(r#"[{"Node":"n","Meta":{"a":"b"}}]"#)
-                }
-            });
-            let address = format!("-http-addr={}", mock.address);
-            let printed = consul(&["watch", &address, "-type=nodes"], b"", &[]);
-            assert_eq!(printed.stdout.contains("Meta"), has_meta, "{}", printed.stdout);
         }
     }
 

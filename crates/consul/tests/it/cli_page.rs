@@ -33,7 +33,6 @@ The commands `exec`, `lock` and `watch` run a program, and pass all words after 
 
 The exit status is 0 when the command has succeeded, and 1 when it has failed. It is 2 in the cases that the command's description lists.
 Standard output has only results. Errors and warnings go to standard error.
-Some results have another layout if the agent has the [older behaviour](../coming-from-consul/differences.md).
 
 With `-format=json`, standard output has one JSON document. The commands `exec`, `monitor`, `history follow` and `snapshot decode` print one document on each line.
 Errors remain text on standard error, and so do the instructions of `migrate` and `operator recover`.

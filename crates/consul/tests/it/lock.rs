@@ -385,7 +385,7 @@ fn exit_statuses() {
         String::from_utf8_lossy(&output.stderr),
         format!(
             "Error querying Consul agent: Get http://{address}/v1/agent/self: dial tcp {address}: connect: connection refused\n\
-             No agent listens there. Start one, for a trial with 'consul agent -dev -behavior-version=1.22', or name a running one with \
+             No agent listens there. Start one, for a trial with 'consul agent -dev', or name a running one with \
              -http-addr or CONSUL_HTTP_ADDR\n"
         )
     );

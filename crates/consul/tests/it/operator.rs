@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::process::{Agent, LEGACY};
+use crate::process::Agent;
 
 /// Returns the result of a command, or its error.
 fn consul(agent: &Agent, line: &str) -> String {
@@ -23,9 +23,9 @@ fn get(agent: &Agent, path: &str) -> Value {
 #[test]
 fn every_place_has_the_same_version() {
     let dir = tempfile::tempdir().unwrap();
-    let agent = Agent::start_as(dir.path(), "one", &[LEGACY]);
+    let agent = Agent::start_as(dir.path(), "one", &["-compatible-version=1.14.0"]);
     let own = get(&agent, "/v1/agent/self");
-    assert_eq!((&own["Config"]["Version"], own.get("DebugConfig")), (&json!("0.7.1"), None));
+    assert_eq!([&own["Config"]["Version"], &own["Member"]["Tags"]["build"]], ["1.14.0", "1.14.0:"]);
     agent.kill();
 
     let agent = Agent::start(dir.path());

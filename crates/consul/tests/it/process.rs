@@ -9,9 +9,6 @@ use harness::{AgentSpec, Exit, Ports, Signal, wait_until};
 
 pub(crate) use harness::TIMEOUT;
 
-/// The flag for the responses of the original.
-pub(crate) const LEGACY: &str = "-compatible-version=0.7.1";
-
 /// Flags of a single-server cluster.
 const SERVER: &[&str] = &["-server", "-bootstrap"];
 

@@ -124,11 +124,6 @@ fn joining_fails_after_the_maximum_of_retries() {
     assert_eq!(status, Some(1), "{printed}");
     assert!(printed.contains(", retrying in 10ms\n"), "{printed}");
     assert!(printed.ends_with("[ERR] agent: max join retry exhausted, exiting\n"), "{printed}");
-
-    let (status, printed) = ends(&[&data_dir, "-join", &unreachable], &configuration, &ports);
-    assert_eq!(status, Some(1), "{printed}");
-    assert!(printed.contains("==> Joining cluster...\n"), "{printed}");
-    assert!(printed.contains("* Failed to join 127.0.0.1: "), "{printed}");
 }
 
 #[test]
@@ -149,7 +144,7 @@ fn a_signal_stops_an_agent_during_a_join() {
         .spawn()
         .unwrap();
     let mut printed = BufReader::new(agent.stdout.take().unwrap()).lines();
-    let joins = printed.any(|line| line.unwrap() == "==> Joining cluster...");
+    let joins = printed.any(|line| line.unwrap().ends_with("Joining cluster..."));
     assert!(joins, "it ended before it joined");
     rustix::process::kill_process(Pid::from_child(&agent), Signal::INT).unwrap();
     let rest: Vec<String> = printed.map(Result::unwrap).collect();

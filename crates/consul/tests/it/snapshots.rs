@@ -1,5 +1,6 @@
 //! Restores by the program: of the original's snapshots, whose responses are compared with the original's, and interrupted ones.
 
+use std::collections::BTreeSet;
 use std::io::Write as _;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
@@ -8,9 +9,9 @@ use std::process::{Child, ExitStatus, Stdio};
 use fakes::http::MockServer;
 use harness::{TIMEOUT, retry, wait_for_child};
 use rustix::process::{Pid, Signal, kill_process};
-use serde_json::Value;
+use serde_json::{Value, json};
 
-use crate::process::{Agent, LEGACY, program};
+use crate::process::{Agent, program};
 
 fn fixtures() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fixtures/snapshots")
@@ -37,7 +38,7 @@ fn start_with_tokens(dir: &Path, node: &str) -> Agent {
             "acl_agent_token": "unknown"}"#,
     )
     .unwrap();
-    Agent::start_as(dir, node, &[LEGACY, &format!("-config-file={}", tokens.display())])
+    Agent::start_as(dir, node, &[&format!("-config-file={}", tokens.display())])
 }
 
 /// Repeats the recorded requests and compares the responses.
@@ -56,9 +57,7 @@ fn compare(agent: &Agent, expected: &Path) {
             Ok(body) => body,
             Err(_) => Value::from(response.text()),
         };
-        if normal(got.clone()) != normal(want.clone()) {
-            differences.push(format!("{path}:\n  ours     {got}\n  original {want}"));
-        }
+        find_differences(path, &got, &want, &mut differences);
         let index = response.header("x-consul-index").map_or(0, |index| index.parse().unwrap());
         let least = case["x_consul_index"].as_u64().unwrap();
         if index < least || (index == 0) != (least == 0) {
@@ -68,26 +67,43 @@ fn compare(agent: &Agent, expected: &Path) {
     assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
 
-/// Removes differences that don't matter: the order of tags, which is random in the original, and `TTLLeft`, which it lacks.
-fn normal(mut value: Value) -> Value {
-    match &mut value {
-        Value::Object(fields) => {
-            fields.remove("TTLLeft");
-            for (_, field) in fields.iter_mut() {
-                *field = normal(field.take());
+/// Adds each place where a response differs from the original's. Added fields and [`is_declared`] differences don't count.
+fn find_differences(place: &str, ours: &Value, original: &Value, found: &mut Vec<String>) {
+    match (ours, original) {
+        _ if ours == original || is_declared(place, ours, original) => {}
+        (Value::Object(ours), Value::Object(original)) => {
+            // The keys of maps, such as the ids of services, are in lower case.
+            let keys = ours.keys().filter(|key| !key.starts_with(char::is_uppercase));
+            for name in BTreeSet::from_iter(original.keys().chain(keys)) {
+                let place = format!("{place}.{name}");
+                match (ours.get(name), original.get(name)) {
+                    (Some(ours), Some(original)) => find_differences(&place, ours, original, found),
+                    (ours, original) => found.push(format!("{place}: {ours:?}, not {original:?}")),
+                }
             }
         }
-        Value::Array(items) if items.iter().all(Value::is_string) => {
-            items.sort_by(|a, b| a.as_str().cmp(&b.as_str()));
-        }
-        Value::Array(items) => {
-            for item in items {
-                *item = normal(item.take());
+        (Value::Array(ours), Value::Array(original)) if ours.len() == original.len() => {
+            for (ours, original) in ours.iter().zip(original) {
+                find_differences(place, ours, original, found);
             }
         }
-        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
+        _ => found.push(format!("{place}: {ours}, not {original}")),
     }
-    value
+}
+
+/// Whether a value differs from the original's on purpose.
+fn is_declared(place: &str, ours: &Value, original: &Value) -> bool {
+    let sorted = |list: &Value| {
+        let mut texts: Vec<String> = serde_json::from_value(list.clone()).ok()?;
+        texts.sort();
+        Some(texts)
+    };
+    // The tags of a service's name have a random order in the original.
+    if place.starts_with("/v1/catalog/services") {
+        return sorted(ours).is_some_and(|ours| Some(ours) == sorted(original));
+    }
+    // A service without tags has an empty list.
+    place.ends_with(".Tags") && original.is_null() && *ours == json!([])
 }
 
 #[test]
@@ -116,9 +132,9 @@ fn saving_a_restored_snapshot_preserves_its_records() {
         let agent = match name {
             // Only this node has services that its agent would remove.
             "full-0.7.1" => start_with_tokens(dir.path(), "snap-server"),
-            "three-servers" => Agent::start_as(dir.path(), "srv-1", &[LEGACY]),
-            "large-10k" => Agent::start_as(dir.path(), "large-server", &[LEGACY]),
-            _ => Agent::start_as(dir.path(), "empty-server", &[LEGACY]),
+            "three-servers" => Agent::start_as(dir.path(), "srv-1", &[]),
+            "large-10k" => Agent::start_as(dir.path(), "large-server", &[]),
+            _ => Agent::start_as(dir.path(), "empty-server", &[]),
         };
         agent.request_ok("PUT", "/v1/snapshot", &read(&snapshot));
         let saved = dir.path().join("saved.snap");

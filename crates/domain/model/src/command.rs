@@ -106,7 +106,7 @@ commands! {
     /// Executes a command, and leaves each key, node, service and check that it would write unchanged as it is, with its
     /// modify index. Returns what that command returns.
     ///
-    /// Only the leader creates it, for a sender with [`crate::BehaviorChange::UnchangedWrites`].
+    /// Only the leader creates it, around a client's write.
     KeepUnchanged(command: Box<Self>), token command.token_check(), lane command.lane();
     /// Configures or purges history, or writes earlier versions of objects.
     History(op: Box<HistoryOp>),

@@ -14,7 +14,6 @@
 
 mod acl;
 pub mod backup;
-mod behavior;
 mod catalog;
 mod command;
 mod coordinate;
@@ -64,9 +63,8 @@ pub use acl::{
     ANONYMOUS, AclInfo, AclList, AclToken, DefaultPolicy, DownPolicy, Grant, ResolvedToken,
     TokenCheck, TokenId, TokenKind,
 };
-pub use behavior::{BehaviorChange, BehaviorVersion};
 pub use catalog::check_details::{CheckDetails, CheckType};
-pub use catalog::dual_stack::{DualStack, Precedence};
+pub use catalog::dual_stack::DualStack;
 pub use catalog::external;
 pub use catalog::family_tags::family_tags;
 pub use catalog::filter::{CheckList, MatchedServices, MatchingChecks, MatchingServices};
@@ -123,7 +121,7 @@ pub use operator::comparison::{
     StateComparison, StateStatus,
 };
 pub use operator::lanes::{Lane, LaneUsage, SourceUsage};
-pub use operator::version::{LEGACY_VERSION, server_meta};
+pub use operator::version::server_meta;
 pub use operator::{KeyringPool, KeyringVerb, Peers, RaftConfiguration, RaftServer, ServerRole};
 pub use query::details::QueryDetails;
 pub use query::{

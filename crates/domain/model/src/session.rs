@@ -66,7 +66,7 @@ pub struct Session {
     /// Those of its checks that belong to a service, if any. Only responses have them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service_checks: Option<Arc<Vec<Text>>>,
-    /// The lists in which its creator named the checks, if it was created with [`crate::BehaviorChange::SessionShape`].
+    /// The lists in which its creator named the checks; `None` if they were one list, or can be derived.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lists: Option<CheckLists>,
 }

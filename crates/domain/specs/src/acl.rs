@@ -20,7 +20,7 @@ pub struct Acl {
     pub master_token: String,
     /// A management token with which the leader replicates the ACL datacenter's tokens; empty for no replication.
     pub replication_token: String,
-    /// Whether node, session and agent rules are enforced. Default: false.
+    /// Whether node, session and agent rules are enforced. Default: true.
     pub enforce_version_8: bool,
     /// Whether recursive reads of keys need `list` access to their prefix. Default: false.
     pub enable_key_list_policy: bool,
@@ -37,7 +37,7 @@ impl Default for Acl {
             ttl: Duration::from_secs(30),
             master_token: String::new(),
             replication_token: String::new(),
-            enforce_version_8: false,
+            enforce_version_8: true,
             enable_key_list_policy: false,
             bootstrap_reset_file: None,
         }

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use model::{BehaviorVersion, Index, RestoreChanges, RestorePart, Text};
+use model::{Index, RestoreChanges, RestorePart, Text};
 use serde::{Deserialize, Serialize};
 
 use crate::Source;
@@ -22,6 +22,7 @@ pub enum Consistency {
 
 /// Options of a read.
 #[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(from = "SentReadOptions", into = "SentReadOptions")]
 pub struct ReadOptions {
     /// The ACL token; empty for the anonymous token.
     pub token: Text,
@@ -33,24 +34,76 @@ pub struct ReadOptions {
     pub index: Index,
     /// The longest wait of a blocking query. The caller adds the jitter. Unused if `index` is 0.
     pub wait: Duration,
-    /// The version of the agent that received the request.
-    #[serde(default, skip_serializing_if = "model::is_default")]
-    pub behavior: BehaviorVersion,
     /// Whether a list may be answered by its first [page](model::pages).
-    #[serde(rename = "pages", default, skip_serializing_if = "model::is_default")]
     pub accepts_pages: bool,
 }
 
 /// Options of a write.
 #[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(from = "SentWriteOptions", into = "SentWriteOptions")]
 pub struct WriteOptions {
     /// The ACL token; empty for the anonymous token.
     pub token: Text,
     /// The target datacenter; empty for the local one.
     pub datacenter: Text,
-    /// The version of the agent that received the request.
-    #[serde(default, skip_serializing_if = "model::is_default")]
-    pub behavior: BehaviorVersion,
+}
+
+/// A field of reads and writes that only a server of 0.6.0 heeds. Without it, that server answers as Consul 0.7 does.
+#[derive(Default, Serialize, Deserialize)]
+enum Behavior {
+    #[default]
+    V1_22,
+}
+
+/// [`ReadOptions`] on the wire.
+#[derive(Serialize, Deserialize)]
+struct SentReadOptions {
+    token: Text,
+    datacenter: Text,
+    consistency: Consistency,
+    index: Index,
+    wait: Duration,
+    #[serde(default)]
+    behavior: Behavior,
+    #[serde(rename = "pages", default, skip_serializing_if = "model::is_default")]
+    accepts_pages: bool,
+}
+
+impl From<ReadOptions> for SentReadOptions {
+    fn from(options: ReadOptions) -> Self {
+        let ReadOptions { token, datacenter, consistency, index, wait, accepts_pages } = options;
+        let behavior = Behavior::V1_22;
+        Self { token, datacenter, consistency, index, wait, behavior, accepts_pages }
+    }
+}
+
+impl From<SentReadOptions> for ReadOptions {
+    fn from(sent: SentReadOptions) -> Self {
+        let SentReadOptions { token, datacenter, consistency, index, wait, accepts_pages, .. } =
+            sent;
+        Self { token, datacenter, consistency, index, wait, accepts_pages }
+    }
+}
+
+/// [`WriteOptions`] on the wire.
+#[derive(Serialize, Deserialize)]
+struct SentWriteOptions {
+    token: Text,
+    datacenter: Text,
+    #[serde(default)]
+    behavior: Behavior,
+}
+
+impl From<WriteOptions> for SentWriteOptions {
+    fn from(WriteOptions { token, datacenter }: WriteOptions) -> Self {
+        Self { token, datacenter, behavior: Behavior::V1_22 }
+    }
+}
+
+impl From<SentWriteOptions> for WriteOptions {
+    fn from(SentWriteOptions { token, datacenter, .. }: SentWriteOptions) -> Self {
+        Self { token, datacenter }
+    }
 }
 
 /// Options of saving a snapshot.
@@ -152,8 +205,8 @@ macro_rules! shown_without_token {
 }
 
 shown_without_token! {
-    ReadOptions { datacenter, consistency, index, wait, behavior, accepts_pages }
-    WriteOptions { datacenter, behavior }
+    ReadOptions { datacenter, consistency, index, wait, accepts_pages }
+    WriteOptions { datacenter }
     SaveOptions { datacenter, stale }
     RestoreOptions { datacenter, skip_unknown, part, dry_run, keeps_deleted_tokens, takeover; without source }
     OperateOptions { datacenter, stale }

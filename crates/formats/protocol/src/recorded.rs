@@ -506,7 +506,6 @@ pub(crate) fn answers() -> Vec<ReadResponse> {
         ReadResponse::ReverseLookup(Some(AddressOwner {
             node: "web1".into(),
             service: "api".into(),
-            needs_tags: false,
         })),
         ReadResponse::ServiceLookup(placements()),
         ReadResponse::KvChanges(kv_page()),
@@ -698,8 +697,7 @@ fn envelopes() -> Messages {
         wait: Duration::from_millis(41_042),
         ..ReadOptions::default()
     };
-    let write =
-        WriteOptions { token: "token".into(), datacenter: "dc1".into(), ..WriteOptions::default() };
+    let write = WriteOptions { token: "token".into(), datacenter: "dc1".into() };
     let operate = OperateOptions { token: "token".into(), datacenter: "dc1".into(), stale: true };
     let meta = Meta {
         index: 43,

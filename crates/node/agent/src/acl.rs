@@ -74,17 +74,6 @@ impl Authorization {
             Self::Enforced(permissions) => permissions.clone(),
         }
     }
-
-    /// Whether the token permits script checks: only a management token does, or a token of a
-    /// cluster whose ACLs deny by default.
-    pub(crate) fn allow_scripts(&self) -> bool {
-        match self {
-            Self::Unenforced => false,
-            Self::Enforced(authority) => {
-                authority.denies_by_default() || authority.allows_everything()
-            }
-        }
-    }
 }
 
 /// The configuration of an [`AclResolver`].

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use gossip::{Event, Gossip, Member};
 use locks::RwLock;
+use model::Text;
 use model::member_tags::MemberTags;
-use model::{BehaviorVersion, Text};
 use scheduler::Priority;
 
 /// What gossip says about the addresses of HashiCorp's agents. Clones share it.
@@ -23,14 +23,9 @@ struct Known {
 }
 
 impl Callers {
-    /// Returns the behaviour for calls from this address.
-    pub fn behavior_of(&self, address: IpAddr) -> BehaviorVersion {
-        let known = self.0.read();
-        if known.legacy.contains(&address.to_canonical()) {
-            BehaviorVersion::V0_7
-        } else {
-            BehaviorVersion::V1_22
-        }
+    /// Returns whether the caller at this address is an agent before Consul 1.0.
+    pub fn is_before_1_0(&self, address: IpAddr) -> bool {
+        self.0.read().legacy.contains(&address.to_canonical())
     }
 
     /// Returns the datacenter of the caller at this address, for a server of `own`; `None` if several are possible.

@@ -35,7 +35,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use model::{BehaviorChange, BehaviorVersion, Text};
+use model::Text;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
@@ -87,10 +87,6 @@ pub struct Config {
     pub discards_output: bool,
     /// The agent's TLS files, if checks trust its authorities and present its certificate. Default: no.
     pub agent_tls: Option<::tls::Tls>,
-    /// Whether the timeout of a network check is at most its interval, as in the original. Default: no.
-    pub has_legacy_timeouts: bool,
-    /// The release of Consul to follow.
-    pub behavior: BehaviorVersion,
     shared: Arc<Shared>,
 }
 
@@ -114,8 +110,6 @@ impl Config {
             output_max: OUTPUT_BYTES_DEFAULT,
             discards_output: false,
             agent_tls: None,
-            has_legacy_timeouts: false,
-            behavior: BehaviorVersion::default(),
             shared: Arc::default(),
         }
     }
@@ -259,15 +253,8 @@ fn exit_status(code: Option<i64>) -> Status {
 }
 
 /// The timeout of a network check.
-fn network_timeout(timing: &Timing, config: &Config) -> Duration {
-    let (interval, is_legacy) = (timing.interval.max(INTERVAL_MIN), config.has_legacy_timeouts);
-    if timing.timeout > Duration::ZERO && (timing.timeout < interval || !is_legacy) {
-        timing.timeout
-    } else if is_legacy || !config.behavior.has(BehaviorChange::Checks) {
-        interval.min(NETWORK_TIMEOUT)
-    } else {
-        NETWORK_TIMEOUT
-    }
+fn network_timeout(timing: &Timing) -> Duration {
+    if timing.timeout > Duration::ZERO { timing.timeout } else { NETWORK_TIMEOUT }
 }
 
 /// The timeout of a script.

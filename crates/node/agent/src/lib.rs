@@ -46,7 +46,7 @@
 //!     address: [10, 0, 0, 1].into(),
 //!     address_wan: [10, 0, 0, 1].into(),
 //!     role: Role::Server(BootstrapMode::Bootstrap),
-//!     version: "0.7.1".to_owned(),
+//!     version: "1.8.0".to_owned(),
 //!     prerelease: String::new(),
 //!     revision: String::new(),
 //!     build: "1.0.0".to_owned(),
@@ -207,7 +207,7 @@ pub struct Identity {
     pub address_wan: IpAddr,
     /// Whether the agent is a server or a client.
     pub role: Role,
-    /// The version of Consul that this agent is compatible with, such as `0.7.1`.
+    /// The version of Consul that this agent is compatible with, such as `1.8.0`.
     pub version: String,
     /// The pre-release suffix of the version; empty for a release.
     pub prerelease: String,
@@ -401,14 +401,12 @@ impl Identity {
         let revision: String = revision.chars().take(8).collect();
         let mut tags = BTreeMap::from([
             (DATACENTER.to_owned(), datacenter.clone()),
+            ("segment".to_owned(), String::new()),
             ("vsn".to_owned(), settings.protocol.to_string()),
             ("vsn_min".to_owned(), PROTOCOL_MIN.to_string()),
             ("vsn_max".to_owned(), PROTOCOL_MAX.to_string()),
             ("build".to_owned(), format!("{version}{prerelease}:{revision}")),
         ]);
-        if version != model::LEGACY_VERSION {
-            tags.insert("segment".to_owned(), String::new());
-        }
         if !id.is_empty() {
             tags.insert("id".to_owned(), id.clone());
         }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use locks::{RwLock, RwLockReadGuard};
-use model::{Access, BehaviorVersion, Check, Resource, Service, Text, TextMap};
+use model::{Access, Check, Resource, Service, Text, TextMap};
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::SharedToken;
@@ -62,8 +62,6 @@ pub struct LocalConfig {
     pub node_id: Text,
     /// The node's metadata. Only this field can change on a reload.
     pub node_meta: TextMap,
-    /// The version that the servers follow for this agent's writes.
-    pub behavior: BehaviorVersion,
     /// The ACL token for services and checks that were registered without one.
     pub token: SharedToken,
     /// Replaces `token` for those from configuration files, unless it is empty.
@@ -76,19 +74,14 @@ pub struct LocalConfig {
     pub check_update_interval: Duration,
     /// The directory for registrations made over the API; `None` keeps them in memory only.
     pub data_dir: Option<PathBuf>,
-    /// The agent's own service: `consul` on servers. It cannot be deregistered.
+    /// The agent's own service: `consul` on servers. Clients of the agent don't see it, and can't deregister it.
     pub own_service: Option<Service>,
-    /// Whether clients of the agent don't see `own_service`. It is kept current in the catalog anyway.
-    pub hides_own_service: bool,
     /// Whether script checks registered over the API are run.
     pub api_scripts: ApiScripts,
     /// Whether script checks in configuration files stay critical instead of being run.
     pub disables_file_scripts: bool,
     /// The configuration shared by all checks.
     pub checks: checks::Config,
-    /// Whether checks are those of Consul 0.7.1: without a type, and in a service definition always
-    /// with derived ids and names.
-    pub is_legacy: bool,
     /// Seeds the random generators.
     pub seed: u64,
 }
@@ -108,9 +101,6 @@ impl fmt::Debug for LocalConfig {
 pub enum ApiScripts {
     /// They are run.
     Allowed,
-    /// They are run if the request has a token that permits it: a management token, or one of a
-    /// cluster whose ACLs deny by default.
-    Authorized,
     /// Their registration is rejected.
     #[default]
     Refused,
@@ -170,9 +160,7 @@ pub enum LocalError {
     /// The registration contains a script, and scripts from the API are disabled.
     #[error(
         "script checks registered over the HTTP API are disabled; define the check in a configuration file and set \
-         enable_local_script_checks = true, or set enable_script_checks = true to accept scripts over HTTP too (only with \
-         behavior_version 0.7: or leave both unset and send an ACL token while acl_default_policy is deny and \
-         acl_enforce_version_8 is set)"
+         enable_local_script_checks = true, or set enable_script_checks = true to accept scripts over HTTP too"
     )]
     ScriptsDisabled,
     /// The change is active, but could not be written to disk and is lost when the agent stops.

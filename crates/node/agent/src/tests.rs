@@ -8,7 +8,7 @@ fn agent(role: Role) -> Agent {
         address: [10, 0, 0, 1].into(),
         address_wan: [10, 0, 0, 2].into(),
         role,
-        version: "0.7.1".to_owned(),
+        version: "1.8.0".to_owned(),
         prerelease: String::new(),
         revision: "0123456789abcdef".to_owned(),
         build: "ours".to_owned(),
@@ -75,8 +75,8 @@ fn tags_describe_the_agent() {
             .collect::<Vec<_>>()
             .join(",")
     };
-    let common = "build=0.7.1:01234567,dc=dc1,";
-    let versions = "vsn=2,vsn_max=3,vsn_min=2";
+    let common = "build=1.8.0:01234567,dc=dc1,";
+    let versions = "segment=,vsn=2,vsn_max=3,vsn_min=2";
     assert_eq!(tags(Role::Client), format!("{common}role=node,{versions}"));
     assert_eq!(
         tags(Role::Server(BootstrapMode::Bootstrap)),
@@ -96,6 +96,6 @@ fn tags_describe_the_agent() {
 fn stats_name_the_build() {
     let stats = agent(Role::Client).stats();
     assert_eq!(stats["raft"]["term"], "3");
-    assert_eq!(stats["build"]["version"], "0.7.1");
+    assert_eq!(stats["build"]["version"], "1.8.0");
     assert_eq!(stats["build"]["revision"], "01234567");
 }

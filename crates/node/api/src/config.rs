@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use agent::SharedToken;
 use futures::future::BoxFuture;
-use model::{BehaviorVersion, Text};
+use model::Text;
 
 use crate::restrictions::Restrictions;
 
@@ -26,10 +26,6 @@ pub struct Config {
     pub response_headers: Vec<(String, String)>,
     /// Whether to indent JSON even without `?pretty`. Default: no.
     pub pretty: bool,
-    /// Whether responses have only the fields of Consul 0.7.1, and transactions its limit of operations. Default: no.
-    pub legacy_responses: bool,
-    /// The release of Consul to follow where they differ. Default: 0.7.
-    pub behavior: BehaviorVersion,
     /// Whether coordinates are disabled, so that `/v1/coordinate/` responds 401. Default: no.
     pub disable_coordinates: bool,
     /// Whether nodes of other datacenters have their WAN address in responses. Default: no.
@@ -52,7 +48,9 @@ pub struct Config {
     pub json_bytes_max: usize,
     /// Maximum size of a key's value, in bytes. Default: 512 KiB.
     pub value_bytes_max: usize,
-    /// Maximum size of a transaction's body, in bytes. Default: none, and its values together count as one value.
+    /// Maximum size of a transaction's body, in bytes; a lower one than that of a value has no effect.
+    ///
+    /// Default: none. The body may then have 512 KiB, or more if its values together are no larger than one value.
     pub txn_bytes_max: Option<usize>,
     /// Requests that are forbidden. Default: none.
     pub restrictions: Restrictions,
@@ -127,8 +125,6 @@ impl Default for Config {
             acl_token: SharedToken::default(),
             response_headers: Vec::new(),
             pretty: false,
-            legacy_responses: false,
-            behavior: BehaviorVersion::default(),
             disable_coordinates: false,
             translate_wan_addrs: false,
             ui: None,

@@ -28,7 +28,7 @@ pub(crate) fn fuzz(bytes: &[u8]) {
     query::fuzz(bytes);
     txn::fuzz(bytes);
     operator::fuzz(bytes);
-    let _ = operator::autopilot::decode_config(bytes, model::BehaviorVersion::default());
+    let _ = operator::autopilot::decode_config(bytes);
     let _ = operator::lanes::decode_limits(bytes);
     operator::backup::fuzz(bytes);
     let _ = operator::takeover::decode_change(bytes, 0);

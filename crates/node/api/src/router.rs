@@ -73,11 +73,7 @@ impl Router {
         let Api { agent, config, .. } = &api;
         Self {
             agent_name: format!("{}.{}", agent.node(), agent.datacenter()).into(),
-            headers: Arc::new(RwLock::new(response_headers(
-                &config.response_headers,
-                config,
-                agent,
-            ))),
+            headers: Arc::new(RwLock::new(response_headers(&config.response_headers, agent))),
             latencies: Arc::new(Latencies::new(agent.node())),
             body_permits: Arc::new(Semaphore::new(config.bodies_bytes_max as usize)),
             compressor: Compressor::new(),
@@ -110,25 +106,22 @@ impl Router {
         {
             return redirect(&request, &clean).into();
         }
-        if let Some(response) = methods::answer(&self.api.config, request.method(), &path) {
+        if let Some(response) = methods::answer(&request, &path) {
             return with_headers(response, &self.headers()).into();
         }
         let began = Instant::now();
         let (index, path_param) = match find_route(request.method(), &path) {
             RouteMatch::Route(index, path_param) => (index, path_param),
             RouteMatch::MethodNotAllowed => {
-                let status = match disabled_message(&self.api.config, &path) {
-                    Some(text) => Response::text(StatusCode::UNAUTHORIZED, text),
-                    None => methods::not_allowed(&self.api.config, request.method(), &path),
-                };
-                return with_headers(status, &self.headers()).into();
+                let response = methods::not_allowed(request.method(), &path);
+                return with_headers(response, &self.headers()).into();
             }
             RouteMatch::MissingSlash(subtree) => return redirect(&request, subtree).into(),
             RouteMatch::NotFound if *path == *b"/" => {
                 return Response::text(StatusCode::OK, "Consul Agent").into();
             }
             RouteMatch::NotFound => {
-                return missing::response(&self.api.config, request.method(), &path).into();
+                return missing::response(request.method(), &path).into();
             }
         };
         let route = &ROUTES[index];
@@ -138,10 +131,7 @@ impl Router {
         } else {
             let writes = !matches!(route.policy, Read);
             let respond = || {
-                let mut query = QueryString::parse(request.query())?;
-                if !self.api.config.legacy_responses {
-                    query = query.with_alias("dc", "datacenter");
-                }
+                let query = QueryString::parse(request.query())?.with_alias("dc", "datacenter");
                 let call = Call { api: &self.api, request: &request, path_param, query, body };
                 restrictions.check_writer(&request, writes)?;
                 if writes {
@@ -225,7 +215,7 @@ impl Router {
 
     /// Replaces the configured headers of all further responses.
     pub fn set_response_headers(&self, headers: &[(String, String)]) {
-        let headers = response_headers(headers, &self.api.config, &self.api.agent);
+        let headers = response_headers(headers, &self.api.agent);
         *self.headers.write() = headers;
     }
 

@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicBool;
 
 use agent::Agent;
 use http_server::Response;
-use model::{BehaviorChange, Text};
+use model::Text;
 use rpc::{Cluster, Selector};
 
 use crate::config::Config;
@@ -32,7 +32,7 @@ pub(crate) struct Api {
 
 impl Api {
     pub(crate) fn new(cluster: Cluster, agent: Agent, config: Config) -> Self {
-        let needs_quotes = config.behavior.has(BehaviorChange::Parameters);
+        let needs_quotes = true;
         Self {
             cluster,
             agent,

@@ -6,9 +6,9 @@ mod service;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use model::{AddressOwner, DualStack, Endpoint, Node, Precedence, ServiceEndpoints, Text};
+use model::{AddressOwner, DualStack, Endpoint, Node, ServiceEndpoints, Text};
 
-pub(crate) use self::service::{host_names, narrow};
+pub(crate) use self::service::host_names;
 use crate::message::{Message, Record, RecordData, RecordType, ResponseCode};
 use crate::name::Name;
 use crate::zone::{UdpLimit, Zone};
@@ -36,7 +36,6 @@ pub(crate) struct AnswerSource<'a> {
     pub(crate) datacenter: &'a Text,
     /// Whether nodes are returned with their WAN address.
     pub(crate) prefer_wan: bool,
-    pub(crate) precedence: Precedence,
 }
 
 /// Returns the filter for service instances that have records of this type.
@@ -103,13 +102,13 @@ impl Zone {
         if record.data.matches(query.record_type) {
             message.answers.push(Record { name: query.name.clone(), ..record });
         }
-        let zone = Owner { name: query.name, ttl: if self.is_current { self.node_ttl } else { 0 } };
+        let zone = Owner { name: query.name, ttl: self.node_ttl };
         for Endpoint { node, .. } in &servers.endpoints {
             let Some(target) = self.name(&node.name, "node", &self.datacenter) else {
                 continue;
             };
             let glue = Owner { name: &target, ttl: self.node_ttl };
-            let addresses = DualStack::of_node(node, false, self.precedence);
+            let addresses = DualStack::of_node(node, false);
             message.additional.extend(glue.addresses(addresses, RecordType::Any));
             let record = zone.record(RecordData::Ns(target));
             if record.data.matches(query.record_type) {
@@ -134,7 +133,7 @@ impl Zone {
     ) -> Message {
         let mut message = Message::new(ResponseCode::NoError);
         let owner = Owner { name: query.name, ttl: self.node_ttl };
-        let addresses = DualStack::of_node(node, source.prefer_wan, source.precedence);
+        let addresses = DualStack::of_node(node, source.prefer_wan);
         match alias(addresses, query.record_type) {
             Some(target) => message.answers = owner.cname_chain(target, chains),
             None => message.answers.extend(owner.addresses(addresses, query.record_type)),

@@ -5,7 +5,7 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use model::{BehaviorVersion, Text};
+use model::Text;
 
 /// Settings of the DNS interface.
 #[derive(Clone, PartialEq, Eq)]
@@ -32,7 +32,7 @@ pub struct Config {
     pub allow_stale: bool,
     /// How long ago such a server may have heard from the leader. If it is longer, the read is repeated on the leader. Default: 10 years.
     pub max_stale: Duration,
-    /// Whether services and nodes are looked up in the agent's subscriptions, if `behavior` allows it. Default: false.
+    /// Whether services and nodes are looked up in the agent's subscriptions. Default: false.
     pub use_cache: bool,
     /// The age of a subscription from which a server has to answer. Default: any age is used.
     pub cache_max_age: Option<Duration>,
@@ -42,7 +42,7 @@ pub struct Config {
     pub service_ttl: BTreeMap<String, Duration>,
     /// Whether UDP answers from which records were left out have the TC bit. Default: false.
     pub enable_truncate: bool,
-    /// The largest number of answer records over UDP; values above 8 count as 8. Default: 3.
+    /// The largest number of answer records over UDP without EDNS; values above 8 count as 8. Default: 3.
     pub udp_answer_limit: usize,
     /// The largest number of instances in answers other than SRV, also over TCP. Default: no limit.
     pub a_record_limit: Option<usize>,
@@ -54,8 +54,6 @@ pub struct Config {
     pub translate_wan_addrs: bool,
     /// Whether answers about nodes, and SRV answers, have the nodes' metadata as additional records. Default: true.
     pub additional_node_meta: bool,
-    /// The Consul whose limits and negative answers apply. Default: 0.7.
-    pub behavior: BehaviorVersion,
     /// The seed for shuffling answers. Any number.
     pub seed: u64,
 }
@@ -85,7 +83,6 @@ impl Default for Config {
             disable_compression: false,
             translate_wan_addrs: false,
             additional_node_meta: true,
-            behavior: BehaviorVersion::default(),
             seed: 0,
         }
     }

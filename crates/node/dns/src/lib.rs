@@ -57,11 +57,11 @@ pub mod fuzzing {
             let domain = Name::parse(domain.as_bytes()).expect("the domain is valid");
             if let Some(name) = Name::parse(text) {
                 assert!(name.wire().len() <= 255, "names are bounded");
-                crate::lookup::parse(&name, &domain, false);
+                crate::lookup::parse(&name, &domain);
             }
             if let Some(name) = Name::from_labels(text.split(|byte| *byte == 0), Some(&domain)) {
                 assert!(name.is_in(&domain), "the domain was appended");
-                crate::lookup::parse(&name, &domain, false);
+                crate::lookup::parse(&name, &domain);
             }
         }
     }

@@ -20,8 +20,6 @@ pub(crate) enum Lookup {
     PreparedQuery { name: Text, datacenter: Option<Text> },
     /// `<hex>.addr[.<dc>]`, an SRV target that encodes an IP address.
     Address(IpAddr),
-    /// `<hex>.addr[.<dc>]` with neither 8 nor 32 digits. In the original, the name exists and has no records.
-    InvalidAddressLength,
     /// A reverse name, such as `1.0.0.10.in-addr.arpa`; `None` if it contains no address.
     Reverse(Option<IpAddr>),
     /// The reverse name of a network prefix, such as `10.in-addr.arpa`. It has no records, but the names of addresses in this network are below it.
@@ -34,15 +32,15 @@ pub(crate) enum Lookup {
     External,
 }
 
-/// Parses a name. Unless `is_strict`, further labels after a datacenter are ignored, as in the original.
-pub(crate) fn parse(name: &Name, domain: &Name, is_strict: bool) -> Lookup {
+/// Parses a name.
+pub(crate) fn parse(name: &Name, domain: &Name) -> Lookup {
     let labels: Vec<Vec<u8>> = name.labels().map(<[u8]>::to_ascii_lowercase).collect();
     let labels: Vec<&[u8]> = labels.iter().map(Vec::as_slice).collect();
     let is_reverse = labels.last().is_some_and(|label| *label == b"arpa");
     let depth = domain.labels().count();
     // A domain within `arpa` takes precedence; if the domain is the root, `arpa` does.
     if name.is_in(domain) && !(is_reverse && depth == 0) {
-        return parse_in_domain(&labels[..labels.len() - depth], is_strict);
+        return parse_in_domain(&labels[..labels.len() - depth]);
     }
     if is_reverse {
         return parse_reverse(&labels[..labels.len() - 1]);
@@ -51,7 +49,7 @@ pub(crate) fn parse(name: &Name, domain: &Name, is_strict: bool) -> Lookup {
 }
 
 /// Parses the labels before the domain. The rightmost keyword separates a name from its location.
-fn parse_in_domain(labels: &[&[u8]], is_strict: bool) -> Lookup {
+fn parse_in_domain(labels: &[&[u8]]) -> Lookup {
     let is_keyword = |label: &&[u8]| matches!(*label, b"service" | b"node" | b"query" | b"addr");
     let (name, keyword, location) = if let Some(at) = labels.iter().rposition(is_keyword) {
         (&labels[..at], labels[at], &labels[at + 1..])
@@ -66,16 +64,11 @@ fn parse_in_domain(labels: &[&[u8]], is_strict: bool) -> Lookup {
             _ => Lookup::NoSuchName,
         };
     };
-    // Namespaces, partitions, peers and sameness groups don't exist here.
-    let is_unsupported = |label: &&[u8]| matches!(*label, b"ns" | b"ap" | b"peer" | b"sg");
-    let is_strict = is_strict || name.len() + location.len() == labels.len();
     let datacenter = match location {
         [] => None,
         [name] | [name, b"dc"] => Some(Text::from(*name)),
-        [_, rest @ ..] if is_strict || rest.iter().any(is_unsupported) => {
-            return Lookup::NoSuchName;
-        }
-        [name, ..] => Some(Text::from(*name)),
+        // Namespaces, partitions, peers and sameness groups don't exist here.
+        _ => return Lookup::NoSuchName,
     };
     match (keyword, name) {
         (_, []) => Lookup::EmptyNonTerminal { datacenter },
@@ -120,7 +113,7 @@ fn parse_address(digits: &[u8]) -> Lookup {
     let address = match digits.len() {
         8 => parse_hex::<4>(digits).map(|bytes| IpAddr::V4(Ipv4Addr::from(bytes))),
         32 => parse_hex::<16>(digits).map(|bytes| IpAddr::V6(Ipv6Addr::from(bytes))),
-        _ => return Lookup::InvalidAddressLength,
+        _ => None,
     };
     address.map_or(Lookup::NoSuchName, Lookup::Address)
 }

@@ -18,7 +18,7 @@ pub(crate) const HEADER_SIZE: usize = 12;
 /// The largest UDP message that every receiver accepts, in bytes (RFC 1035, section 2.3.4).
 pub(crate) const UDP_PAYLOAD_DEFAULT: usize = 512;
 
-/// The largest UDP message that this server advertises with EDNS, and sends by default, in bytes.
+/// The largest UDP message that this server advertises with EDNS, in bytes.
 ///
 /// It fits into one packet on every common link, so that answers aren't fragmented.
 pub(crate) const UDP_PAYLOAD_MAX: u16 = 1232;
@@ -172,11 +172,6 @@ pub(crate) enum Decoded {
 }
 
 impl Request {
-    /// The largest UDP answer to this request that this server builds, in bytes.
-    pub(crate) fn udp_answer_max(&self) -> usize {
-        self.udp_payload_max().min(usize::from(UDP_PAYLOAD_MAX))
-    }
-
     /// The largest UDP message that the client accepts, in bytes; it limits answers that are forwarded from recursors.
     pub(crate) fn udp_payload_max(&self) -> usize {
         self.edns.map_or(UDP_PAYLOAD_DEFAULT, |edns| {

@@ -125,7 +125,8 @@ impl Resolver {
             },
             only_passing: config.only_passing,
             allow_stale: config.allow_stale,
-            cache: (config.use_cache && config.behavior.has(model::BehaviorChange::Parameters))
+            cache: config
+                .use_cache
                 .then(|| rpc::CacheControl { max_age: config.cache_max_age, ..Default::default() }),
             max_stale: config.max_stale,
             encode_options: EncodeOptions {
@@ -181,7 +182,7 @@ impl Resolver {
             return encode(not_authoritative(ResponseCode::BadVers));
         }
         let zone = self.zone_of(&question.name);
-        let lookup = lookup::parse(&question.name, &zone.domain, zone.is_current);
+        let lookup = lookup::parse(&question.name, &zone.domain);
         let subnet = request.edns.and_then(|edns| edns.subnet);
         let query = Query {
             name: &question.name,
@@ -236,8 +237,7 @@ impl Resolver {
         if self.recursors.is_empty() {
             // As in the original, the RA bit is set for reverse names even without recursors.
             let is_reverse = question.name.labels().last() == Some(b"arpa");
-            let is_refused = self.zone.is_current && !is_reverse;
-            let code = if is_refused { ResponseCode::Refused } else { ResponseCode::ServFail };
+            let code = if is_reverse { ResponseCode::ServFail } else { ResponseCode::Refused };
             return failed(code, is_reverse);
         }
         let Some(mut answer) = self.recursors.forward(request, question, transport).await else {
@@ -305,14 +305,12 @@ impl Resolver {
         Ok(match lookup {
             Lookup::Apex => match query.record_type {
                 RecordType::Ns => zone.apex(query, &self.servers().await?),
-                RecordType::Any => zone.apex(query, &self.servers().await.unwrap_or_default()),
-                RecordType::Soa if zone.is_current => {
+                RecordType::Any | RecordType::Soa => {
                     zone.apex(query, &self.servers().await.unwrap_or_default())
                 }
                 RecordType::A
                 | RecordType::Aaaa
                 | RecordType::Cname
-                | RecordType::Soa
                 | RecordType::Ptr
                 | RecordType::Txt
                 | RecordType::Srv
@@ -334,7 +332,7 @@ impl Resolver {
                     let exists = self.nodes(scope).await.is_some_and(|it| it.has_below(&name));
                     return Ok(if exists { zone.no_data(query) } else { zone.nx_domain(query) });
                 };
-                let addresses = DualStack::of_node(&node, source.prefer_wan, source.precedence);
+                let addresses = DualStack::of_node(&node, source.prefer_wan);
                 let host_name = answer::alias(addresses, query.record_type);
                 let chains = self.resolve_hosts(host_name, query, limits).await;
                 zone.node(query, &node, source, &chains)
@@ -351,8 +349,7 @@ impl Resolver {
                     limit: self.limit(query),
                     seed: self.next_seed(),
                 };
-                let mut instances = self.read_service(request, scope).await?;
-                answer::narrow(&mut instances, query, source, self.limit(query));
+                let instances = self.read_service(request, scope).await?;
                 let has_names_below = !instances.has_healthy
                     && match &tag {
                         // `_tcp`, above `_web._tcp`.
@@ -405,8 +402,6 @@ impl Resolver {
                     return Ok(Message::new(ResponseCode::ServFail));
                 };
                 let source = self.source(Some(&result.datacenter));
-                let instances = &mut instances.clone();
-                answer::narrow(instances, query, source, self.limit(query).max(1));
                 let host_names = answer::host_names(query, instances, source);
                 let chains = self.resolve_hosts(host_names, query, limits).await;
                 let ttl = zone.query_ttl(&result);
@@ -415,8 +410,7 @@ impl Resolver {
                 Message { depends_on_client: instances.has_healthy, ..message }
             }
             Lookup::Address(address) => zone.address(query, address),
-            Lookup::InvalidAddressLength if !zone.is_current => zone.empty(query),
-            Lookup::InvalidAddressLength | Lookup::NoSuchName => zone.nx_domain(query),
+            Lookup::NoSuchName => zone.nx_domain(query),
             Lookup::Reverse(_) | Lookup::ReverseNetwork(_) | Lookup::External => {
                 Message::new(ResponseCode::ServFail)
             }
@@ -472,7 +466,6 @@ impl Resolver {
         AnswerSource {
             datacenter,
             prefer_wan: self.zone.translate_wan_addrs && *datacenter != self.zone.datacenter,
-            precedence: self.zone.precedence,
         }
     }
 
@@ -516,7 +509,7 @@ impl Resolver {
         client: IpAddr,
         limits: &RecursionLimits,
     ) -> Vec<Record> {
-        let Zone { domain, is_current, .. } = self.zone_of(host_name);
+        let domain = &self.zone_of(host_name).domain;
         if host_name.is_in(domain) {
             let query = Query {
                 name: host_name,
@@ -530,7 +523,7 @@ impl Resolver {
                 now: now(),
                 client,
             };
-            let lookup = lookup::parse(host_name, domain, *is_current);
+            let lookup = lookup::parse(host_name, domain);
             let mut answers = self.resolve(query, lookup, limits).await.answers;
             // The domain itself also has SOA and NS records, and nodes have TXT records.
             answers.retain(|record| record.data.is_address_or_cname());

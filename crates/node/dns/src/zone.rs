@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gocompat::GoDuration;
-use model::{BehaviorChange, Precedence, QueryResult, Text};
+use model::{QueryResult, Text};
 
 use crate::message::{self, Record, RecordData, RecordType, Request, Soa, UDP_PAYLOAD_DEFAULT};
 use crate::name::Name;
@@ -47,9 +47,6 @@ pub(crate) struct Zone {
     prefix_ttl: Vec<(String, u32)>,
     udp_answer_limit: usize,
     is_compressed: bool,
-    /// Whether [`BehaviorChange::Dns`] applies.
-    pub(crate) is_current: bool,
-    pub(crate) precedence: Precedence,
     pub(crate) additional_node_meta: bool,
     pub(crate) enable_truncate: bool,
     pub(crate) translate_wan_addrs: bool,
@@ -78,16 +75,13 @@ impl Zone {
             .clone()
             .filter_map(|(name, ttl)| Some((name.strip_suffix('*')?.to_owned(), seconds(*ttl))))
             .collect();
-        let is_current = config.behavior.has(BehaviorChange::Dns);
         Self {
-            is_current,
-            precedence: Precedence::of(config.behavior),
             is_compressed: !config.disable_compression,
             additional_node_meta: config.additional_node_meta,
             prefix_ttl: by_prefix.into_iter().collect(),
             soa: config.soa,
             mname: child("ns"),
-            rname: child(if is_current { "hostmaster" } else { "postmaster" }),
+            rname: child("hostmaster"),
             domain,
             datacenter: config.datacenter.clone(),
             node_ttl: seconds(config.node_ttl),
@@ -98,12 +92,12 @@ impl Zone {
         }
     }
 
-    /// Returns the limits of the UDP answer to a request. In a current Consul, EDNS lifts `udp_answer_limit`.
+    /// Returns the limits of the UDP answer to a request. EDNS lifts `udp_answer_limit`.
     pub(crate) fn udp_limit(&self, request: &Request) -> UdpLimit {
         let (accepted, overhead) = (request.udp_payload_max(), message::overhead(request));
-        if !self.is_current || accepted == UDP_PAYLOAD_DEFAULT {
-            let (size, answers) = (request.udp_answer_max(), self.udp_answer_limit);
-            return UdpLimit { size, overhead, answers, counts_compression: false };
+        if accepted == UDP_PAYLOAD_DEFAULT {
+            let answers = self.udp_answer_limit;
+            return UdpLimit { size: accepted, overhead, answers, counts_compression: false };
         }
         let size = accepted.min(EDNS_ANSWER_MAX);
         let is_srv = request.question.as_ref().is_some_and(|it| it.record_type == RecordType::Srv);

@@ -30,13 +30,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use model::{BehaviorVersion, Error, Text};
+use model::{Error, Text};
 use rpc::{Cluster, Selector};
 
 use self::methods::SIGN;
 pub(crate) use self::methods::{Kind, kind};
 use crate::codec::{Empty, encode, error_text};
-use crate::{Caller, IsHeld};
+use crate::{Caller, HashicorpRelease, IsHeld};
 
 /// The encoded body of a response, or the text of its error.
 pub type CallResult = Result<Vec<u8>, String>;
@@ -58,8 +58,8 @@ pub struct Config {
     pub is_held: IsHeld,
     /// Takes the address of each agent whose call has succeeded, except for those by which servers examine each other.
     pub on_answer: Arc<dyn Fn(IpAddr) + Send + Sync>,
-    /// Returns the behaviour that the agent at an address expects. Most requests don't tell the release of their sender.
-    pub behavior_of: Arc<dyn Fn(IpAddr) -> BehaviorVersion + Send + Sync>,
+    /// Returns the release of the agent at an address, which most requests don't tell.
+    pub release_of: Arc<dyn Fn(IpAddr) -> HashicorpRelease + Send + Sync>,
     /// Returns the datacenter of the agent at an address, unless that is in doubt.
     pub datacenter_of: Arc<dyn Fn(IpAddr) -> Option<Text> + Send + Sync>,
 }
@@ -107,8 +107,8 @@ impl Methods {
         if method.starts_with("ACL.") && self.config.acl_datacenter.is_empty() {
             return refusal(error_text(&Error::AclsDisabled));
         }
-        let behavior = (self.config.behavior_of)(caller.address);
-        methods::start(Arc::clone(self), caller, behavior, method, body).unwrap_or_else(unknown)
+        let release = (self.config.release_of)(caller.address);
+        methods::start(Arc::clone(self), caller, release, method, body).unwrap_or_else(unknown)
     }
 }
 

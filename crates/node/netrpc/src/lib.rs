@@ -13,6 +13,7 @@ mod outbound;
 mod reader;
 #[cfg(test)]
 mod recordings;
+mod release;
 mod snapshot;
 pub mod streaming;
 mod transport;
@@ -23,4 +24,5 @@ pub use caller::Caller;
 pub use outbound::{
     Client, ClientConfig, PeersError, PingError, Transport, certificate, peers, ping,
 };
+pub use release::HashicorpRelease;
 pub use transport::{IsHeld, handler};

@@ -9,7 +9,6 @@ use std::io::{self, Read as _};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use model::BehaviorVersion;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
@@ -30,7 +29,7 @@ pub struct Ticket {
     pub voters: Vec<Voter>,
     /// The result of [`Ticket::hash_token`] for the token that manages the server until the restore.
     pub token_sha256: String,
-    /// The default of `behavior_version`.
+    /// Always [`Ticket::BEHAVIOR`] in a new ticket. Release 0.6.0 requires the field, and follows it. No value is an error.
     pub behavior_version: String,
 }
 
@@ -76,14 +75,14 @@ pub enum Defect {
     /// The hash of the token is malformed.
     #[error("token_sha256 must be empty, or have 64 hexadecimal digits")]
     Token,
-    /// The behaviour version is unknown.
-    #[error("this release doesn't know its behavior_version")]
-    Behavior,
 }
 
 impl Ticket {
     /// The name of the file in the data directory. The agent's user must be able to read it.
     pub const FILE: &str = "takeover.json";
+
+    /// The value of `behavior_version` that names the behaviour of this program.
+    pub const BEHAVIOR: &str = "1.22";
 
     /// Returns the SHA-256 of a token in hexadecimal. The anonymous token has none, because it must manage nothing.
     pub fn hash_token(token: &[u8]) -> String {
@@ -119,7 +118,7 @@ impl Ticket {
             return Err(Defect::TooLarge);
         }
         let ticket: Self = serde_json::from_slice(bytes)?;
-        let Self { id, voters, token_sha256, behavior_version, .. } = &ticket;
+        let Self { id, voters, token_sha256, .. } = &ticket;
         let differ = |field: fn(&Voter) -> &String| {
             let values = BTreeSet::from_iter(voters.iter().map(|it| field(it).as_str()));
             values.len() == voters.len() && !values.contains("")
@@ -133,8 +132,6 @@ impl Ticket {
             Err(Defect::Voters)
         } else if !token_sha256.is_empty() && ticket.token_hash().is_none() {
             Err(Defect::Token)
-        } else if BehaviorVersion::parse(behavior_version).is_none() {
-            Err(Defect::Behavior)
         } else {
             Ok(ticket)
         }
@@ -175,7 +172,7 @@ mod tests {
             plan: "{\n}".to_owned(),
             voters: Vec::from([1, 2, 3].map(voter)),
             token_sha256: Ticket::hash_token(b"abc"),
-            behavior_version: "1.22".to_owned(),
+            behavior_version: Ticket::BEHAVIOR.to_owned(),
         }
     }
 
@@ -199,7 +196,6 @@ mod tests {
             ("s2", "s1", "voters"),
             ("10.0.0.2:8300", "10.0.0.2", "voters"),
             ("ba7816", "", "token_sha256"),
-            ("1.22", "9.9", "behavior_version"),
             ("\"voters\"", "\"others\"", "missing field"),
         ] {
             let error = Ticket::parse(ticket().to_json().replace(from, to).as_bytes()).unwrap_err();

@@ -47,7 +47,7 @@ pub(super) fn services(
     list: &[Value],
     warnings: &mut Vec<String>,
 ) -> Result<Vec<ServiceDefinition>, Problem> {
-    let mut services = decode(list, SERVICES_KEY, |definition| service(definition, warnings))?;
+    let mut services = decode(list, SERVICES_KEY, service)?;
     // Consul 0.7.1 ignores these ids. A repeated one would take the check from the earlier service.
     let mut ids = BTreeSet::from([Text::from(model::SERF_HEALTH).to_lowercase()]);
     for ServiceDefinition { service, checks, .. } in &mut services {
@@ -96,10 +96,7 @@ fn decode<T>(
         .collect()
 }
 
-fn service(
-    definition: Definition<'_>,
-    warnings: &mut Vec<String>,
-) -> Result<ServiceDefinition, Problem> {
+fn service(definition: Definition<'_>) -> Result<ServiceDefinition, Problem> {
     let mut fields = ServiceFields::default();
     definition.read(fields.slots())?;
     // Only files have the legacy field `tag`.
@@ -116,16 +113,15 @@ fn service(
     for (steps, embedded) in definition.embedded_checks()? {
         match embedded {
             Value::Object(fields) => {
-                let check = check(Definition(fields)).map_err(|problem| problem.below(steps))?;
-                // The original drops a check without a valid type and still registers the service.
+                let check =
+                    check(Definition(fields)).map_err(|problem| problem.below(steps.clone()))?;
                 if check.kind.is_some() {
                     checks.push(check);
                 } else if fields.values().any(unsupported::is_set) {
-                    warnings.push(format!(
-                        "service '{}' is registered without one of its checks, which lacks a ttl, or an interval and \
-                         a target such as http",
-                        service.name
-                    ));
+                    // Without this check, the service would count as healthy.
+                    let reason =
+                        "a service's check needs a ttl, or an interval and a target such as http";
+                    return Err(Problem::from(reason.to_owned()).below(steps));
                 }
             }
             Value::Null => {}
@@ -133,20 +129,6 @@ fn service(
         }
     }
     Ok(ServiceDefinition { service, checks, token: definition.text("token")?.into() })
-}
-
-/// Returns a problem for each service from which [`services`] drops a check with a warning.
-pub(super) fn incomplete_checks(document: &Document) -> impl Iterator<Item = Problem> {
-    const REASON: &str = "a service's check needs a ttl, or an interval and a target such as http";
-    let is_incomplete = |fields: &Map<String, Value>| {
-        fields.values().any(unsupported::is_set)
-            && check(Definition(fields)).is_ok_and(|check| check.kind.is_none())
-    };
-    list(document, SERVICES_KEY).iter().filter_map(move |service| {
-        let mut checks = Definition(service.as_object()?).embedded_checks().ok()?.into_iter();
-        let (steps, _) = checks.find(|(_, check)| check.as_object().is_some_and(is_incomplete))?;
-        Some(Problem::from(REASON.to_owned()).below(steps).in_element(SERVICES_KEY, service))
-    })
 }
 
 /// Returns a problem for each check that runs a script, for a configuration that doesn't permit those.

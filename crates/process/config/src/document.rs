@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use gocompat::GoDuration;
-use model::BehaviorVersion;
 use serde_json::{Value, json};
 
 use self::decoder::{Accepted, Decoder};
@@ -69,14 +68,13 @@ pub fn decode(bytes: &[u8]) -> Result<Document, DecodeError> {
 /// # Errors
 /// As for [`decode`].
 pub fn decode_as(bytes: &[u8], format: Format) -> Result<Document, DecodeError> {
-    check(&Parsed::new(bytes, format)?).map(|(document, _)| document)
+    check(&Parsed::new(bytes, format)?)
 }
 
-/// Checks the keys and value types of a parsed file. Returns warnings about the values that it leaves out.
-pub(super) fn check(parsed: &Parsed) -> Result<(Document, Vec<String>), DecodeError> {
+/// Checks the keys and value types of a parsed file.
+pub(super) fn check(parsed: &Parsed) -> Result<Document, DecodeError> {
     let decoder = read(parsed)?;
-    let warnings = messages::warnings(&decoder, parsed);
-    messages::error(&decoder, parsed).map_or_else(|| Ok((decoder.into_document(), warnings)), Err)
+    messages::error(&decoder, parsed).map_or_else(|| Ok(decoder.into_document()), Err)
 }
 
 /// Returns the document of the valid keys of a parsed file, those keys, and a finding for every other key.
@@ -167,11 +165,6 @@ impl Document {
     /// The value of a key, if it has one.
     pub fn get(&self, path: &str) -> Option<&Value> {
         self.values.get(path)
-    }
-
-    /// The value of `behavior_version`, if it is set and valid.
-    pub(crate) fn behavior(&self) -> Option<BehaviorVersion> {
-        BehaviorVersion::parse(self.get(const { keys::known("behavior_version") })?.as_str()?)
     }
 
     /// Every key that has a value, in alphabetical order.

@@ -35,8 +35,6 @@ pub(super) fn defaults(
     document: &Document,
 ) -> Result<Option<Document>, ConfigError> {
     let values = Values::new(&[document]);
-    let enrolls =
-        values.init.get() || values.join_token.is_set() || values.join_token_file.is_set();
     let keys = match enrolled {
         Some(Enrolled(directory, Identity { membership: Some(membership), .. })) => {
             member_keys(directory, membership)
@@ -49,7 +47,6 @@ pub(super) fn defaults(
                 "tls": {"internal_rpc": {"cert_file": cert_file, "key_file": key_file, "verify_outgoing": true}},
             })
         }
-        _ if enrolls => json!({"behavior_version": "1.22"}),
         _ => return Ok(None),
     };
     decode(keys.to_string().as_bytes())
@@ -70,7 +67,6 @@ fn member_keys(
     let replication =
         if replicates { cluster.management_token.0.to_str_lossy() } else { "".into() };
     json!({
-        "behavior_version": "1.22",
         "node_name": node,
         "datacenter": cluster.datacenter,
         "primary_datacenter": cluster.primary_datacenter,

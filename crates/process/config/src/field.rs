@@ -5,7 +5,6 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
 use gocompat::GoDuration;
-use model::BehaviorVersion;
 use serde_json::Value;
 
 use crate::key::Table;
@@ -89,22 +88,17 @@ fn parse_duration(text: &str) -> Option<std::time::Duration> {
 }
 
 impl<T: Copy> Field<T> {
-    pub(crate) fn new<'a>(
-        table: &Table,
-        path: &'static str,
-        layers: &[&'a Document],
-        behavior: BehaviorVersion,
-    ) -> Self
+    pub(crate) fn new<'a>(table: &Table, path: &'static str, layers: &[&'a Document]) -> Self
     where
         T: FromValue<'a>,
     {
         let key = table.find(path).expect("a field has its key");
         let parse = |text| T::from_default(text).expect("a default has its key's type");
         let given = match layers.iter().find_map(|layer| layer.get(path)) {
-            Some(value) if key.is_disabled_by(value, behavior) => Some(parse("-1")),
+            Some(value) if key.is_disabled_by(value) => Some(parse("-1")),
             value => value.and_then(T::from_value),
         };
-        let default = Some(key.default_in(behavior)).filter(|text| !text.is_empty());
+        let default = Some(key.default).filter(|text| !text.is_empty());
         Self { path, given, default: default.map(parse) }
     }
 
@@ -162,7 +156,7 @@ impl Int<'_> {
             .ok_or_else(|| self.problem(format!("{path} must be between {start} and {end}")))
     }
 
-    /// Returns a size limit. One above `max` is lowered with a warning, because Consul and release 0.1.0 accept it.
+    /// Returns a size limit. One above `max` is lowered with a warning, because Consul accepts it.
     pub(crate) fn size_limit(self, max: u32, warnings: &mut Vec<String>) -> Result<usize, Problem> {
         if self.get() > i64::from(max) {
             warnings.push(format!("{} is lowered to its maximum, {max}", self.path));

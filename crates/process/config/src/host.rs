@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 
-use model::{BehaviorChange, BehaviorVersion};
 use nix::net::if_::InterfaceFlags;
 use nix::sys::socket::SockaddrStorage;
 
@@ -115,22 +114,21 @@ impl Host {
         Self { name: rustix::system::uname().nodename().to_string_lossy().into_owned(), interfaces }
     }
 
-    /// Returns the default advertise address: the only private IPv4 address, or loopback if there is none.
+    /// Returns the default advertise address: the only private IPv4 address, or loopback if there is no other interface.
     ///
-    /// Interfaces with a link precede the others, and the loopback interface comes last.
+    /// Interfaces with a link precede the others.
     ///
     /// # Errors
     /// If there is no candidate, or more than one.
-    pub fn private_ipv4(&self, behavior: BehaviorVersion) -> Result<IpAddr, AddressError> {
+    pub fn private_ipv4(&self) -> Result<IpAddr, AddressError> {
         let up = || self.interfaces.iter().filter(|it| it.flags.contains(InterfaceFlags::IFF_UP));
         let is_loopback = |it: &Interface| {
             it.flags.contains(InterfaceFlags::IFF_LOOPBACK) || it.address.is_loopback()
         };
-        // A current Consul takes the loopback interface only if there is no other.
-        let takes_loopback = !behavior.has(BehaviorChange::Defaults) || up().all(is_loopback);
+        let takes_loopback = up().all(is_loopback);
         let rank = |it: &&Interface| {
             let has_link = it.flags.contains(InterfaceFlags::IFF_RUNNING);
-            (it.address.is_loopback(), !has_link, is_loopback(it), is_reserved(it.address))
+            (it.address.is_loopback(), !has_link, is_reserved(it.address))
         };
         let candidates = || {
             up().filter(|it| is_private(it.address) || is_reserved(it.address))
@@ -164,15 +162,11 @@ impl Host {
     ///
     /// # Errors
     /// If a template is invalid.
-    pub(super) fn resolve(
-        &self,
-        text: &str,
-        behavior: BehaviorVersion,
-    ) -> Result<String, AddressError> {
+    pub(super) fn resolve(&self, text: &str) -> Result<String, AddressError> {
         if !text.contains("{{") {
             return Ok(text.trim().to_owned());
         }
-        let expanded = template::expand(text, self, behavior)
+        let expanded = template::expand(text, self)
             .map_err(|reason| AddressError::Template(text.to_owned(), reason))?;
         // A link-local IPv6 address can't be used without its zone, and every interface has one.
         let is_usable = |word: &&str| {
@@ -238,7 +232,7 @@ mod tests {
             (&["127.0.0.1", "10.1.2.3"], Ok("10.1.2.3")),
             (&["127.0.0.1", "8.8.8.8", "100.100.0.1"], Ok("100.100.0.1")),
             (&["127.0.0.1", "::1"], Ok("127.0.0.1")),
-            (&["127.0.0.1", "8.8.8.8"], Ok("127.0.0.1")),
+            (&["127.0.0.1", "8.8.8.8"], Err("No private IP address found")),
             (&["8.8.8.8"], Err("No private IP address found")),
             (
                 &["10.0.0.1", "192.168.0.1"],
@@ -247,7 +241,7 @@ mod tests {
         ];
         for (addresses, expected) in cases {
             let found = host(addresses)
-                .private_ipv4(BehaviorVersion::V0_7)
+                .private_ipv4()
                 .map(|ip| ip.to_string())
                 .map_err(|it| it.to_string());
             assert_eq!(found.as_deref().map_err(String::as_str), *expected, "{addresses:?}");
@@ -259,19 +253,18 @@ mod tests {
     }
 
     #[test]
-    fn the_loopback_interface_comes_last() {
+    fn the_loopback_interface_is_not_taken_beside_another() {
         let mut machine = host(&["10.200.0.1", "8.8.8.8"]);
         machine.interfaces[0].flags |= InterfaceFlags::IFF_LOOPBACK;
-        assert_eq!(machine.private_ipv4(BehaviorVersion::V0_7), Ok([10, 200, 0, 1].into()));
-        assert_eq!(machine.private_ipv4(BehaviorVersion::V1_22), Err(AddressError::NoPrivate));
+        assert_eq!(machine.private_ipv4(), Err(AddressError::NoPrivate));
         machine.interfaces.push(Interface::new("eth1", [10, 1, 2, 3].into()));
-        assert_eq!(machine.private_ipv4(BehaviorVersion::V0_7), Ok([10, 1, 2, 3].into()));
+        assert_eq!(machine.private_ipv4(), Ok([10, 1, 2, 3].into()));
     }
 
     #[test]
     fn templates_yield_no_address_that_needs_a_zone() {
         let machine = host(&["10.1.2.3", "fe80::1", "fd00::1"]);
-        let resolved = machine.resolve(" {{ GetInterfaceIPs `eth0` }}\n", BehaviorVersion::V1_22);
+        let resolved = machine.resolve(" {{ GetInterfaceIPs `eth0` }}\n");
         assert_eq!(resolved.unwrap(), "10.1.2.3 fd00::1");
     }
 

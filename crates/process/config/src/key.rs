@@ -2,7 +2,6 @@
 
 use std::ops::Deref;
 
-use model::{BehaviorChange, BehaviorVersion};
 use serde_json::Value;
 
 use crate::reload::Reload;
@@ -16,7 +15,7 @@ use crate::reload::Reload;
 /// field "path.if.it.differs": Shape = "default" => reload, option, option(argument);
 /// ```
 ///
-/// The options are methods of [`Key`]; `since_1_22(change, "default")` declares the default of that behaviour version.
+/// The options are methods of [`Key`].
 /// The list in brackets has the keys that need no field, such as aliases.
 macro_rules! declare {
     (@path $field:ident) => { stringify!($field) };
@@ -63,9 +62,8 @@ macro_rules! declare {
         impl<'a> $values<'a> {
             /// Fills each field from the first of `layers` that has its key.
             $visibility fn new(layers: &[&'a $crate::Document]) -> Self {
-                let behavior = layers.iter().find_map(|layer| layer.behavior()).unwrap_or_default();
                 Self {$($(
-                    $field: $crate::Field::new(&$table, declare!(@path $field $($path)?), layers, behavior),
+                    $field: $crate::Field::new(&$table, declare!(@path $field $($path)?), layers),
                 )*)*}
             }
         }
@@ -128,14 +126,10 @@ pub struct Key {
     pub effect: Effect,
     /// The default, written as the value of a flag; empty if there is none or it depends on other keys.
     pub default: &'static str,
-    /// The default that replaces it in the behaviour versions that have this change.
-    pub later_default: Option<(BehaviorChange, &'static str)>,
-    /// Whether zero means what a negative number does, with [`BehaviorChange::Defaults`]. Otherwise it means the default.
+    /// Whether zero means what a negative number does. Otherwise it means the default.
     pub(crate) zero_disables: bool,
     /// Whether a number is accepted in place of its text.
     pub(crate) takes_number: bool,
-    /// Whether an earlier release ignored the key whatever its value. An invalid value then causes only a warning.
-    pub(crate) was_ignored: bool,
     /// What the key does.
     pub text: &'static str,
     /// What the manual adds to a text that is also the help of a flag.
@@ -148,8 +142,10 @@ pub struct Key {
     pub reload: Option<Reload>,
     /// Whether the value is a secret, or a URL or tag that may contain one.
     pub is_secret: bool,
-    /// Whether a later value always replaces an earlier one, even if it is false, zero or a list.
-    pub(crate) always_replaces: bool,
+    /// Whether a later list replaces an earlier one, instead of adding to it.
+    pub(crate) replaces_list: bool,
+    /// Whether a duration of zero is a value like any other. Otherwise it means the default.
+    pub(crate) takes_zero: bool,
     /// For a refused key, whether a value requests the missing feature.
     pub(crate) requests_feature: Option<fn(&Value) -> bool>,
     /// The name and the placeholder of the flag that is generated for the key.
@@ -170,10 +166,8 @@ impl Key {
             shape,
             effect,
             default: "",
-            later_default: None,
             zero_disables: false,
             takes_number: false,
-            was_ignored: false,
             text: text.trim_ascii_start(),
             note: "",
             section: "",
@@ -181,7 +175,8 @@ impl Key {
             reload: None,
             // Nothing is known about the values of keys without effect.
             is_secret: !matches!(effect, Effect::Supported),
-            always_replaces: false,
+            replaces_list: false,
+            takes_zero: false,
             requests_feature: None,
             flag: None,
             env_vars: &[],
@@ -201,31 +196,17 @@ impl Key {
         Self { default, ..self }
     }
 
-    pub(crate) const fn since_1_22(self, change: BehaviorChange, default: &'static str) -> Self {
-        Self { later_default: Some((change, default)), ..self }
-    }
-
-    /// Returns the default in a behaviour version.
-    pub fn default_in(&self, behavior: BehaviorVersion) -> &'static str {
-        let later = self.later_default.filter(|(change, _)| behavior.has(*change));
-        later.map_or(self.default, |(_, default)| default)
-    }
-
     pub(crate) const fn zero_disables(self) -> Self {
         Self { zero_disables: true, ..self }
     }
 
     /// Whether this value is a zero that disables something, instead of meaning the default.
-    pub(crate) fn is_disabled_by(&self, value: &Value, behavior: BehaviorVersion) -> bool {
-        self.zero_disables && behavior.has(BehaviorChange::Defaults) && value.as_i64() == Some(0)
+    pub(crate) fn is_disabled_by(&self, value: &Value) -> bool {
+        self.zero_disables && value.as_i64() == Some(0)
     }
 
     pub(crate) const fn or_number(self) -> Self {
         Self { takes_number: true, ..self }
-    }
-
-    pub(crate) const fn was_ignored(self) -> Self {
-        Self { was_ignored: true, ..self }
     }
 
     pub(crate) const fn in_section(self, section: &'static str) -> Self {
@@ -240,11 +221,12 @@ impl Key {
         Self { is_secret: true, ..self }
     }
 
-    /// Lets `false`, `0s` or a list in a later JSON file or flag replace an earlier value.
-    ///
-    /// A switch needs this if its default is true or depends on other keys, or if it grants a permission.
-    pub(crate) const fn replaces(self) -> Self {
-        Self { always_replaces: true, ..self }
+    pub(crate) const fn replaces_list(self) -> Self {
+        Self { replaces_list: true, ..self }
+    }
+
+    pub(crate) const fn takes_zero(self) -> Self {
+        Self { takes_zero: true, ..self }
     }
 
     pub(crate) const fn flag(self, name: &'static str, placeholder: &'static str) -> Self {

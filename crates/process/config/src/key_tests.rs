@@ -67,9 +67,8 @@ fn samples() -> Vec<(&'static str, Value, Value)> {
         alone("translate_wan_addrs", json!(true)),
         alone("http_api_response_headers", json!({"A": "b"})),
         alone("http_config.max_connections", json!(100)),
-        alone("compatible_version", json!("0.7.1")),
-        alone("behavior_version", json!("1.22")),
-        alone("autopilot.cleanup_dead_servers", json!(true)),
+        alone("compatible_version", json!("1.9.0")),
+        alone("autopilot.cleanup_dead_servers", json!(false)),
         alone("autopilot.last_contact_threshold", json!("1s")),
         alone("autopilot.max_trailing_logs", json!(9)),
         alone("autopilot.min_quorum", json!(3)),
@@ -275,7 +274,7 @@ fn samples() -> Vec<(&'static str, Value, Value)> {
         alone("dns_config.soa.expire", json!(9)),
         alone("dns_config.soa.min_ttl", json!(9)),
         alone("alt_domain", json!("example")),
-        alone("enable_local_script_checks", json!(true)),
+        alone("enable_local_script_checks", json!(false)),
         alone("telemetry.prefix_filter", json!(["-consul.raft"])),
         alone("telemetry.filter_default", json!(false)),
         ("retry_join_ec2.addr_type", ec2(), json!("public_v4")),
@@ -361,6 +360,8 @@ fn every_supported_key_changes_the_settings() {
 fn reported_as(path: &str) -> &str {
     match path {
         "primary_datacenter" => "acl_datacenter",
+        "start_join" => "retry_join",
+        "start_join_wan" => "retry_join_wan",
         "verify_incoming_rpc" => "verify_incoming",
         "verify_incoming_https" => "tls.https",
         _ if path.contains("_ipv") => "tagged_addresses",
@@ -376,6 +377,7 @@ fn group(path: &str) -> &str {
 fn any_value(key: &Key) -> Value {
     let text = "10.0.0.9";
     match key.shape {
+        Shape::Text if key.path == "behavior_version" => json!("1.22"),
         Shape::Text => json!(text),
         Shape::Int | Shape::Uint => json!(7),
         Shape::Float => json!(0.5),
@@ -456,8 +458,16 @@ fn keys_whose_names_suggest_a_secret_are_declared_as_such() {
 fn writing_a_declared_default_changes_nothing() {
     let base = settings(&[]);
     // The base is a server, and configured times of probes also hold in small pools. Any multiplier fixes Raft's timing.
+    // A written `cleanup_dead_servers` also decides about replacements, and a written `acl_enforce_version_8` makes a
+    // client agent without `acl_datacenter` enforce it.
     let is_exempt = |key: &Key| {
-        ["server", "performance.raft_multiplier"].contains(&key.path)
+        [
+            "server",
+            "performance.raft_multiplier",
+            "autopilot.cleanup_dead_servers",
+            "acl_enforce_version_8",
+        ]
+        .contains(&key.path)
             || key.path.contains(".probe_")
     };
     for key in KEYS.iter().filter(|key| !key.default.is_empty() && !is_exempt(key)) {
@@ -472,12 +482,20 @@ fn writing_a_declared_default_changes_nothing() {
 fn the_declared_defaults_are_those_of_the_crates() {
     let Settings { server, gossip, acl, dns, api, local, telemetry, .. } = settings(&[]);
     assert_eq!(server.autopilot, model::AutopilotConfig::default());
-    assert_eq!(
-        (gossip.lan.timing, gossip.wan.timing),
-        (::gossip::Timing::lan(), ::gossip::Timing::wan())
-    );
+    // Failure detection has the pace of HashiCorp's agents (`memberlist/config.go`) instead.
+    let lan = ::gossip::Timing { suspicion_factor: 4, ..::gossip::Timing::lan() };
+    let wan = ::gossip::Timing {
+        suspicion_factor: 6,
+        probe_interval: std::time::Duration::from_secs(5),
+        probe_timeout: std::time::Duration::from_secs(3),
+        gossip_interval: std::time::Duration::from_millis(500),
+        gossip_fan_out: 3,
+        ..::gossip::Timing::wan()
+    };
+    assert_eq!((gossip.lan.timing, gossip.wan.timing), (lan, wan));
     assert_eq!(gossip.lan.retry, discovery::join::Retry::default());
-    assert_eq!(acl.server, specs::Acl::default());
+    // Rules for nodes apply only where ACLs are enabled.
+    assert_eq!(acl.server, specs::Acl { enforce_version_8: false, ..specs::Acl::default() });
     let (node, datacenter) = (dns.node.clone(), dns.datacenter.clone());
     assert_eq!(dns, ::dns::Config { node, datacenter, ..Default::default() });
     let (own, theirs) = (api.limits, ::api::Config::default());

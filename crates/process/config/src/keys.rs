@@ -2,7 +2,6 @@
 //!
 //! `cargo xtask docs` puts the texts into `docs/reference/configuration.md`.
 
-use model::BehaviorChange::{AutopilotDefaults, Defaults};
 use serde_json::Value;
 
 use crate::COMPATIBLE_VERSION;
@@ -37,8 +36,7 @@ declare! {
         data_dir: Text => restart!(node.data_dir);
         /// name of this node; default: the host's name
         node_name: Text => restart!(node.name);
-        /// permanent id of this node, a UUID; stored in the data directory; default: random, or none with
-        /// `compatible_version = "0.7.1"`
+        /// permanent id of this node, a UUID; stored in the data directory; default: random
         node_id: Text => restart!(node.id);
         /// metadata of this node: at most 64 pairs, names of 1 to 128 letters, digits, `_`, `-`, not starting with
         /// `consul-`, values of at most 512 bytes
@@ -54,9 +52,9 @@ declare! {
         /// file for the process id
         pid_file: Text => restart!(process.pid_file);
         /// reload when a configuration file, or a file with certificates or their key, changes
-        auto_reload_config: Bool = "false" => restart!(process.auto_reload), replaces, was_ignored;
+        auto_reload_config: Bool = "false" => restart!(process.auto_reload);
         /// make a [secure cluster](../guides/production.md) of this server if its data directory is empty
-        init: Bool = "false" => restart!(identity.init), replaces;
+        init: Bool = "false" => restart!(identity.init);
         /// [join token](join-tokens.md) with which the agent enters such a cluster; needed only once
         join_token: Text => restart!(identity.join_token), secret;
         /// file with the join token; the agent waits until it has one
@@ -64,9 +62,9 @@ declare! {
         /// lifetime of the certificates that this server signs, from `10s` to a year
         certificate_ttl: Duration = "72h" => restart!(identity.certificate_ttl);
         /// this server signs certificates for client agents ([auto_encrypt](by-hand.md#certificates-from-the-servers))
-        auto_encrypt_allow_tls "auto_encrypt.allow_tls": Bool = "false" => restart!(identity.allows_auto_encrypt), replaces;
+        auto_encrypt_allow_tls "auto_encrypt.allow_tls": Bool = "false" => restart!(identity.allows_auto_encrypt);
         /// this client agent asks the servers of `retry_join` for its certificate
-        auto_encrypt_tls "auto_encrypt.tls": Bool = "false" => restart!(identity.auto_encrypt), replaces;
+        auto_encrypt_tls "auto_encrypt.tls": Bool = "false" => restart!(identity.auto_encrypt);
         /// further DNS names in the certificate from the cluster, also with a join token
         auto_encrypt_dns_san "auto_encrypt.dns_san": List => restart!(identity.dns_names);
         /// further IP addresses in that certificate
@@ -82,24 +80,20 @@ declare! {
         performance_cores "performance.cores": Int => restart!(process.assumed_cores);
         /// how long the event loop may [stand still](doctor.md#an-agent-hangs) before the agent exits; at
         /// least `5s`, or `0s` for no limit
-        watchdog_timeout: Duration = "1m" => restart!(process.watchdog_timeout), replaces;
-        /// the [Consul version](cluster.md#version) that the agent announces; `0.7.1` gives the responses of that
-        /// release
+        watchdog_timeout: Duration = "1m" => restart!(process.watchdog_timeout), takes_zero;
+        /// the [Consul version](cluster.md#version) that the agent announces, 1.0.0 or later
         compatible_version: Text = COMPATIBLE_VERSION => restart!(api.compatible_version);
-        /// `0.7` or `1.22`: the release of Consul to follow where [they differ](../coming-from-consul/differences.md#behaviour-versions)
-        behavior_version: Text = "0.7" => restart!(behavior), or_number;
         /// see [autopilot](cluster.md#autopilot)
-        autopilot_cleanup_dead_servers "autopilot.cleanup_dead_servers": Bool
-            => AUTOPILOT, replaces, since_1_22(AutopilotDefaults, "true");
+        autopilot_cleanup_dead_servers "autopilot.cleanup_dead_servers": Bool = "true" => AUTOPILOT;
         /// see [autopilot](cluster.md#autopilot)
-        autopilot_last_contact_threshold "autopilot.last_contact_threshold": Duration = "200ms" => AUTOPILOT, replaces;
+        autopilot_last_contact_threshold "autopilot.last_contact_threshold": Duration = "200ms" => AUTOPILOT, takes_zero;
         /// see [autopilot](cluster.md#autopilot)
         autopilot_max_trailing_logs "autopilot.max_trailing_logs": Int = "250" => AUTOPILOT;
         /// see [autopilot](cluster.md#autopilot)
         autopilot_min_quorum "autopilot.min_quorum": Int => AUTOPILOT;
         /// see [autopilot](cluster.md#autopilot)
-        autopilot_server_stabilization_time "autopilot.server_stabilization_time": Duration = "0s"
-            => AUTOPILOT, replaces, since_1_22(AutopilotDefaults, "10s");
+        autopilot_server_stabilization_time "autopilot.server_stabilization_time": Duration = "10s"
+            => AUTOPILOT, takes_zero;
     }
 
     "Log" {
@@ -129,17 +123,16 @@ declare! {
 
     "Stopping" {
         /// leave the cluster on SIGTERM; default: true on clients, false on servers
-        leave_on_terminate: Bool => Live(LeaveOnTerminate), replaces;
+        leave_on_terminate: Bool => Live(LeaveOnTerminate);
         /// stop without leaving on SIGINT; default: false on clients, true on servers
-        skip_leave_on_interrupt: Bool => Live(SkipLeaveOnInterrupt), replaces;
+        skip_leave_on_interrupt: Bool => Live(SkipLeaveOnInterrupt);
     }
 
     "Addresses and ports" {
         /// address of servers and gossip; with `-dev` the default is 127.0.0.1
         bind_addr: Text = "0.0.0.0" => restart!(network.bind_addr);
-        /// `0.0.0.0` and `::` listen on [IPv4 and IPv6](#ipv6), on every port; `false` keeps `0.0.0.0` to IPv4
-        dual_stack: Bool = "false"
-            => restart!(network.dual_stack; unless "behavior_version"), replaces, since_1_22(Defaults, "true");
+        /// `0.0.0.0` listens on [all of IPv6](#ipv6) too; default: only if the agent advertises an IPv6 address
+        dual_stack: Bool => restart!(network.dual_stack);
         /// address of gossip in the datacenter; default `bind_addr`
         serf_lan_bind: Text => restart!(gossip.lan.bind; unless "bind_addr", "ports.serf_lan");
         /// address of a server's gossip between datacenters; default `bind_addr`
@@ -183,16 +176,16 @@ declare! {
         unix_sockets_group "unix_sockets.group": Text => UNIX_SOCKETS;
         /// their mode in octal, such as `0600`
         unix_sockets_mode "unix_sockets.mode": Text => UNIX_SOCKETS;
-        /// port of DNS; a negative number disables it
+        /// port of DNS; 0 or less disables it
         ports_dns "ports.dns": Int = "8600" => restart!(network.ports.dns), zero_disables;
-        /// port of HTTP; a negative number disables it
+        /// port of HTTP; 0 or less disables it
         ports_http "ports.http": Int = "8500" => restart!(network.ports.http), zero_disables;
         /// port of HTTPS; a negative number disables it; without `cert_file` and `key_file` HTTPS isn't served, with a
         /// warning
         ports_https "ports.https": Int = "-1" => restart!(network.ports.https);
         /// port of gossip in the datacenter
         ports_serf_lan "ports.serf_lan": Int = "8301" => restart!(network.ports.serf_lan);
-        /// port of gossip between datacenters, servers only; a negative number disables the WAN pool
+        /// port of gossip between datacenters, servers only; 0 or less disables the WAN pool
         ports_serf_wan "ports.serf_wan": Int = "8302" => restart!(network.ports.serf_wan), zero_disables;
         /// port of calls between members
         ports_server "ports.server": Int = "8300" => restart!(network.ports.server);
@@ -209,23 +202,22 @@ declare! {
         /// headers to add to every response of `/v1`
         http_api_response_headers: Map => Live(ResponseHeaders);
         /// serve the [web console](console.md#served-by-an-agent) at `/ui/`; default false, with `-dev` true
-        ui: Bool => restart!(api.ui), replaces;
+        ui: Bool => restart!(api.ui);
         /// serve this directory at `/ui/` instead, with or without `ui`; hidden files and those over 16 MiB are not served
         ui_dir: Text => restart!(api.ui_dir);
         /// paths with one of these prefixes respond 403; to hide data use [ACLs](../guides/acl.md), since other endpoints
         /// may return it too
-        http_config_block_endpoints "http_config.block_endpoints": List
-            => restart!(api.limits.block_endpoints), secret;
+        http_config_block_endpoints "http_config.block_endpoints": List => restart!(api.limits.block_endpoints), secret;
         /// networks that may write; other clients and unix sockets get 403, also where a `GET` would write; default all
         http_config_allow_write_http_from "http_config.allow_write_http_from": List
             => restart!(api.limits.allow_write_from);
-        /// connections from one address; further ones get 429, or with HTTPS are closed; the default doesn't count loopback; a negative number is no limit
+        /// connections from one address; further ones get 429, or with HTTPS are closed; 0 is no limit; default: half of all
+        /// connections, and no limit for loopback
         limits_http_max_conns_per_client "limits.http_max_conns_per_client": Int
-            => restart!(api.limits.client_connections_max; unless "behavior_version"),
-                since_1_22(Defaults, "200"), zero_disables;
+            => restart!(api.limits.client_connections), zero_disables;
         /// bytes of a value that is written through this agent, at most 2 MiB
         limits_kv_max_value_size "limits.kv_max_value_size": Int = "524288" => restart!(api.limits.value_bytes_max);
-        /// bytes of a transaction's body, at most 4 MiB; [the default](limits.md) depends on `behavior_version`
+        /// bytes of a transaction's body, at most 4 MiB; see [limits.md](limits.md) for the default
         limits_txn_max_req_len "limits.txn_max_req_len": Int => restart!(api.limits.txn_bytes_max);
         /// wait of a blocking query without `?wait` at this agent
         default_query_time: Duration = "5m" => restart!(api.limits.wait_default);
@@ -235,20 +227,20 @@ declare! {
         /// on the leader if their server has not heard from it for longer; default 0, the leader answers
         discovery_max_stale: Duration => restart!(api.limits.discovery_max_stale);
         /// whether [`?cached`](../concepts/subscriptions.md#cached-reads) has an effect
-        http_config_use_cache "http_config.use_cache": Bool = "true" => restart!(api.limits.use_cache), was_ignored;
+        http_config_use_cache "http_config.use_cache": Bool = "true" => restart!(api.limits.use_cache);
     } [
         alias("allow_write_http_from", List, "http_config.allow_write_http_from"),
     ]
 
     "Sessions, key replication, coordinates, remote execution" {
         /// shortest TTL of a session
-        session_ttl_min: Duration = "10s" => restart!(server.session_ttl_min), replaces;
+        session_ttl_min: Duration = "10s" => restart!(server.session_ttl_min), takes_zero;
         /// servers only: prefixes of keys to copy from other datacenters ([kv-replication.md](datacenters.md#replicated-keys))
         kv_replication: Definitions => restart!(server.kv_replication);
         /// don't measure network coordinates
         disable_coordinates: Bool = "false" => restart!(gossip.disable_coordinates);
         /// ignore `consul exec`
-        disable_remote_exec: Bool = "true" => restart!(local.remote_exec), replaces;
+        disable_remote_exec: Bool = "true" => restart!(local.remote_exec);
     }
 
     "History" {
@@ -281,7 +273,7 @@ declare! {
         /// are denied), `allow` or `deny`
         acl_down_policy: Text = "extend-cache" => restart!(acl.server.down_policy);
         /// how long other agents cache a token's permissions; the value on the servers of `acl_datacenter` counts
-        acl_ttl: Duration = "30s" => restart!(acl.server.ttl), replaces;
+        acl_ttl: Duration = "30s" => restart!(acl.server.ttl), takes_zero;
         /// token for requests without one, for DNS, and for services and checks without one
         acl_token: Text => Live(AclTokens), secret;
         /// management token, created if there is none with this id
@@ -294,27 +286,25 @@ declare! {
         /// token for this agent's own endpoints that works without a server
         acl_agent_master_token: Text => Live(AclTokens), secret;
         /// enforce rules for nodes, sessions and agents
-        acl_enforce_version_8: Bool = "false"
-            => restart!(acl.server.enforce_version_8), replaces, since_1_22(Defaults, "true");
+        acl_enforce_version_8: Bool = "true" => restart!(acl.server.enforce_version_8);
         /// enable access control, with `acl_enforce_version_8`; `acl_datacenter` enables it regardless
-        acl_enabled "acl.enabled": Bool => Like("acl_datacenter"), replaces;
+        acl_enabled "acl.enabled": Bool => Like("acl_datacenter");
         /// with `acl.enabled`, the datacenter that manages tokens; default: `acl_datacenter`, else `datacenter`
         primary_datacenter: Text => Like("acl_datacenter");
         /// replaces `acl_ttl` if it is shorter
-        acl_policy_ttl "acl.policy_ttl": Duration => Like("acl_ttl"), replaces;
+        acl_policy_ttl "acl.policy_ttl": Duration => Like("acl_ttl"), takes_zero;
         /// replaces `acl_ttl` if it is shorter
-        acl_role_ttl "acl.role_ttl": Duration => Like("acl_ttl"), replaces;
+        acl_role_ttl "acl.role_ttl": Duration => Like("acl_ttl"), takes_zero;
         /// recursive reads of keys need `list` access to the prefix
         acl_enable_key_list_policy "acl.enable_key_list_policy": Bool = "false"
-            => restart!(acl.server.enable_key_list_policy), replaces;
+            => restart!(acl.server.enable_key_list_policy);
         /// token for DNS lookups; default: `acl_token`
         acl_tokens_dns "acl.tokens.dns": Text => Live(AclTokens), secret;
         /// token for services and checks in files that have none; default: `acl_token`
         acl_tokens_config_file_service_registration "acl.tokens.config_file_service_registration": Text
             => Live(AclTokens), secret;
         /// keep [tokens that are set at run time](acl.md#the-agents-own-tokens) across restarts
-        acl_enable_token_persistence "acl.enable_token_persistence": Bool = "false"
-            => restart!(acl.persist_tokens), replaces;
+        acl_enable_token_persistence "acl.enable_token_persistence": Bool = "false" => restart!(acl.persist_tokens);
     } [
         alias("acl.default_policy", Text, "acl_default_policy"),
         alias("acl.down_policy", Text, "acl_down_policy"),
@@ -335,12 +325,10 @@ declare! {
     ]
 
     "Joining" {
-        /// agents to join at the start; the agent exits if none responds. With `behavior_version` 1.22 they are added to
-        /// `retry_join` instead
-        start_join: List => restart!(gossip.lan.start_join);
-        /// servers whose WAN pool to join at the start; if none responds, the server logs an error and retries like
-        /// `retry_join_wan`. Client agents ignore it
-        start_join_wan: List => restart!(gossip.wan.start_join);
+        /// adds to `retry_join`
+        start_join: List => Like("retry_join");
+        /// adds to `retry_join_wan`
+        start_join_wan: List => Like("retry_join_wan");
         /// agents to join in the background until it succeeds: `ip`, `ip:port`, `name`, `name:port`, `[v6]:port`; a name
         /// stands for all its addresses; the default port is `ports.serf_lan`
         retry_join: List => restart!(gossip.lan.retry_join, gossip.lan.providers);
@@ -388,9 +376,9 @@ declare! {
         /// first key of gossip, 16, 24 or 32 bytes in base64; an existing keyring takes precedence
         encrypt: Text => restart!(gossip.encrypt), secret;
         /// with a key, reject gossip that is not encrypted; `false` while a running cluster [gets its first key](by-hand.md#encrypt-a-running-cluster)
-        encrypt_verify_incoming: Bool = "true" => restart!(gossip.verify_incoming), was_ignored;
+        encrypt_verify_incoming: Bool = "true" => restart!(gossip.verify_incoming);
         /// with a key, encrypt gossip that is sent
-        encrypt_verify_outgoing: Bool = "true" => restart!(gossip.verify_outgoing), was_ignored;
+        encrypt_verify_outgoing: Bool = "true" => restart!(gossip.verify_outgoing);
         /// let this server answer HashiCorp's agents that [have had other servers](../coming-from-consul/migrate.md#guards), although no snapshot was restored
         serve_without_restore: Bool = "false" => restart!(gossip.serve_without_restore);
         /// keep gossip keys in memory only, and start with `encrypt` each time
@@ -406,22 +394,19 @@ declare! {
         /// factor for the repetitions of a broadcast
         gossip_lan_retransmit_mult "gossip_lan.retransmit_mult": Int = "4" => GOSSIP_LAN;
         /// factor for the time until a suspect member counts as failed
-        gossip_lan_suspicion_mult "gossip_lan.suspicion_mult": Int = "5" => GOSSIP_LAN, since_1_22(Defaults, "4");
+        gossip_lan_suspicion_mult "gossip_lan.suspicion_mult": Int = "4" => GOSSIP_LAN;
         /// the same for the WAN pool
-        gossip_wan_gossip_interval "gossip_wan.gossip_interval": Duration = "250ms"
-            => GOSSIP_WAN, since_1_22(Defaults, "500ms");
+        gossip_wan_gossip_interval "gossip_wan.gossip_interval": Duration = "500ms" => GOSSIP_WAN;
         /// the same for the WAN pool
-        gossip_wan_gossip_nodes "gossip_wan.gossip_nodes": Int = "4" => GOSSIP_WAN, since_1_22(Defaults, "3");
+        gossip_wan_gossip_nodes "gossip_wan.gossip_nodes": Int = "3" => GOSSIP_WAN;
         /// the same for the WAN pool
-        gossip_wan_probe_interval "gossip_wan.probe_interval": Duration = "1.5s"
-            => GOSSIP_WAN, since_1_22(Defaults, "5s");
+        gossip_wan_probe_interval "gossip_wan.probe_interval": Duration = "5s" => GOSSIP_WAN;
         /// the same for the WAN pool
-        gossip_wan_probe_timeout "gossip_wan.probe_timeout": Duration = "750ms"
-            => GOSSIP_WAN, since_1_22(Defaults, "3s");
+        gossip_wan_probe_timeout "gossip_wan.probe_timeout": Duration = "3s" => GOSSIP_WAN;
         /// the same for the WAN pool
         gossip_wan_retransmit_mult "gossip_wan.retransmit_mult": Int = "4" => GOSSIP_WAN;
         /// the same for the WAN pool
-        gossip_wan_suspicion_mult "gossip_wan.suspicion_mult": Int = "3" => GOSSIP_WAN, since_1_22(Defaults, "6");
+        gossip_wan_suspicion_mult "gossip_wan.suspicion_mult": Int = "6" => GOSSIP_WAN;
     }
 
     "TLS" {
@@ -458,12 +443,12 @@ declare! {
         /// overrides `tls_min_version`
         tls_defaults_tls_min_version "tls.defaults.tls_min_version": Text => Like("tls_min_version");
         /// overrides `verify_incoming`
-        tls_defaults_verify_incoming "tls.defaults.verify_incoming": Bool => Like("verify_incoming"), replaces;
+        tls_defaults_verify_incoming "tls.defaults.verify_incoming": Bool => Like("verify_incoming");
         /// overrides `verify_outgoing`
-        tls_defaults_verify_outgoing "tls.defaults.verify_outgoing": Bool => Like("verify_outgoing"), replaces;
+        tls_defaults_verify_outgoing "tls.defaults.verify_outgoing": Bool => Like("verify_outgoing");
         /// overrides `verify_server_hostname`
         tls_defaults_verify_server_hostname "tls.defaults.verify_server_hostname": Bool
-            => Like("verify_server_hostname"), replaces;
+            => Like("verify_server_hostname");
         /// `ca_file` for calls between members
         tls_internal_rpc_ca_file "tls.internal_rpc.ca_file": Text => Live(TlsFiles);
         /// `ca_path` for calls between members
@@ -475,12 +460,12 @@ declare! {
         /// `tls_min_version` for calls between members
         tls_internal_rpc_tls_min_version "tls.internal_rpc.tls_min_version": Text => Like("tls_min_version");
         /// `verify_incoming` for calls between members
-        tls_internal_rpc_verify_incoming "tls.internal_rpc.verify_incoming": Bool => Like("verify_incoming"), replaces;
+        tls_internal_rpc_verify_incoming "tls.internal_rpc.verify_incoming": Bool => Like("verify_incoming");
         /// `verify_outgoing` for calls between members
-        tls_internal_rpc_verify_outgoing "tls.internal_rpc.verify_outgoing": Bool => Like("verify_outgoing"), replaces;
+        tls_internal_rpc_verify_outgoing "tls.internal_rpc.verify_outgoing": Bool => Like("verify_outgoing");
         /// `verify_server_hostname` for calls between members
         tls_internal_rpc_verify_server_hostname "tls.internal_rpc.verify_server_hostname": Bool
-            => Like("verify_server_hostname"), replaces;
+            => Like("verify_server_hostname");
         /// `ca_file` for HTTPS
         tls_https_ca_file "tls.https.ca_file": Text => Live(TlsFiles);
         /// `ca_path` for HTTPS
@@ -492,7 +477,7 @@ declare! {
         /// `tls_min_version` for HTTPS
         tls_https_tls_min_version "tls.https.tls_min_version": Text => HTTPS;
         /// `verify_incoming` for HTTPS
-        tls_https_verify_incoming "tls.https.verify_incoming": Bool => HTTPS, replaces;
+        tls_https_verify_incoming "tls.https.verify_incoming": Bool => HTTPS;
     } [
         ignored("tls.defaults.tls_cipher_suites", CIPHERS),
         ignored("tls.defaults.use_auto_cert", "there is no gRPC"),
@@ -509,13 +494,13 @@ declare! {
         /// name servers for other domains, in this order: `ip` or `ip:port`; a host name is looked up when the file is read
         recursors: List => DNS_CONFIG;
         /// let any server answer from its own state
-        dns_config_allow_stale "dns_config.allow_stale": Bool = "true" => DNS_CONFIG, replaces;
+        dns_config_allow_stale "dns_config.allow_stale": Bool = "true" => DNS_CONFIG;
         /// longest time since such a server heard from the leader; beyond it the leader is asked
         dns_config_max_stale "dns_config.max_stale": Duration = "87600h" => DNS_CONFIG;
-        /// answer for services and nodes from the agent's [own copy](../concepts/subscriptions.md#cached-reads); needs `behavior_version` 1.22
-        dns_config_use_cache "dns_config.use_cache": Bool = "false" => DNS_CONFIG, was_ignored;
+        /// answer for services and nodes from the agent's [own copy](../concepts/subscriptions.md#cached-reads)
+        dns_config_use_cache "dns_config.use_cache": Bool = "false" => DNS_CONFIG;
         /// age of that copy from which a server has to answer; default 0, any age is used
-        dns_config_cache_max_age "dns_config.cache_max_age": Duration => DNS_CONFIG, was_ignored;
+        dns_config_cache_max_age "dns_config.cache_max_age": Duration => DNS_CONFIG;
         /// TTL of records of nodes
         dns_config_node_ttl "dns_config.node_ttl": Duration = "0s" => DNS_CONFIG;
         /// TTL of records of services, by name in any case; `web*` for a prefix, `*` for all others; default `0s`
@@ -536,7 +521,7 @@ declare! {
         dns_config_a_record_limit "dns_config.a_record_limit": Int => DNS_CONFIG;
         /// add the metadata of nodes to A, AAAA and SRV responses, as additional TXT records
         dns_config_enable_additional_node_meta_txt "dns_config.enable_additional_node_meta_txt": Bool = "true"
-            => DNS_CONFIG, replaces, was_ignored;
+            => DNS_CONFIG;
         /// field of the SOA record, in seconds
         dns_config_soa_refresh "dns_config.soa.refresh": Int = "3600" => DNS_CONFIG;
         /// field of the SOA record, in seconds
@@ -558,30 +543,27 @@ declare! {
         checks: Definitions => Live(Definitions);
         /// how long a change of a check's output alone may wait before it is written to the catalog; `0s` writes it at
         /// once. The first output of a failing check never waits
-        check_update_interval: Duration = "5m" => restart!(local.check_update_interval), replaces;
-        /// accept script checks over HTTP on all addresses, or with `false` on none; default: only if HTTP is served on
-        /// loopback addresses and Unix sockets alone, and never with [`behavior_version`](../coming-from-consul/differences.md#behaviour-versions) 1.22
-        enable_script_checks: Bool => restart!(local.enable_script_checks), replaces;
-        /// with `false`, script checks in files stay critical without running, and `enable_script_checks` defaults to
-        /// `false`. With `true` or `acl.enabled`, [a token isn't enough](acl.md#script-checks) to register one
-        /// over HTTP. Default: scripts in files run, but with `behavior_version` 1.22 only if `enable_script_checks` is set
-        enable_local_script_checks: Bool
-            => restart!(local.acls_enable_scripts, local.enable_local_script_checks; unless "acl_datacenter"), replaces;
+        check_update_interval: Duration = "5m" => restart!(local.check_update_interval), takes_zero;
+        /// accept [script checks](acl.md#script-checks) over HTTP; default false
+        enable_script_checks: Bool => restart!(local.accepts_http_scripts);
+        /// run the scripts of checks in files, which otherwise stay critical; default true, unless `enable_script_checks`
+        /// is set to `false`
+        enable_local_script_checks: Bool => restart!(local.runs_file_scripts; unless "enable_script_checks");
         /// let HTTP checks connect to link-local addresses and to the metadata services of clouds
-        enable_link_local_checks: Bool = "false" => restart!(local.enable_link_local_checks), replaces;
+        enable_link_local_checks: Bool = "false" => restart!(local.enable_link_local_checks);
         /// bytes of a check's output that are kept, at most 524288
         check_output_max_size: Int = "4096" => restart!(local.check_output_max_size);
         /// let HTTP checks follow redirects to other hosts, and not only to other names and addresses of the
         /// same machine
-        follow_redirects: Bool = "false" => restart!(local.follow_redirects), replaces;
+        follow_redirects: Bool = "false" => restart!(local.follow_redirects);
         /// let checks that use TLS trust the authorities of calls between members instead of the system's, and present the
         /// agent's certificate
-        enable_agent_tls_for_checks: Bool = "false" => restart!(local.enable_agent_tls_for_checks), replaces, was_ignored;
+        enable_agent_tls_for_checks: Bool = "false" => restart!(local.enable_agent_tls_for_checks);
         /// store no output of checks, so that only a new status is written to the catalog
-        discard_check_output: Bool = "false" => restart!(local.discard_check_output), replaces, was_ignored;
+        discard_check_output: Bool = "false" => restart!(local.discard_check_output);
         /// run a share of the HTTP, TCP and gRPC checks of
         /// [services without an agent](checks.md#services-without-an-agent)
-        external_checks_enabled "external_checks.enabled": Bool = "false" => restart!(local.runs_external_checks), replaces;
+        external_checks_enabled "external_checks.enabled": Bool = "false" => restart!(local.runs_external_checks);
         /// see [watches.md](watches.md); every reload restarts them
         watches: Definitions => Live(Watches);
     } [
@@ -599,19 +581,19 @@ declare! {
         /// leave the host's name out of the names of gauges
         telemetry_disable_hostname "telemetry.disable_hostname": Bool = "false" => TELEMETRY;
         /// begin [names](telemetry.md#names) with one `consul.`, and not with `consul.consul.`
-        telemetry_single_prefix "telemetry.single_prefix": Bool = "false" => TELEMETRY, since_1_22(Defaults, "true");
+        telemetry_single_prefix "telemetry.single_prefix": Bool = "true" => TELEMETRY;
         /// measure the host's memory and processors, and the disk of `data_dir`
-        telemetry_enable_host_metrics "telemetry.enable_host_metrics": Bool = "false" => TELEMETRY, was_ignored;
+        telemetry_enable_host_metrics "telemetry.enable_host_metrics": Bool = "false" => TELEMETRY;
         /// start even if the name of a destination doesn't resolve, and keep trying it
-        telemetry_retry_failed_connection "telemetry.retry_failed_connection": Bool = "true" => TELEMETRY, replaces, was_ignored;
+        telemetry_retry_failed_connection "telemetry.retry_failed_connection": Bool = "true" => TELEMETRY;
         /// `host:port` of Datadog's daemon (UDP), or `unix://PATH`
         telemetry_dogstatsd_addr "telemetry.dogstatsd_addr": Text => TELEMETRY;
         /// tags of all metrics for Datadog; a later file's list replaces an earlier one's
-        telemetry_dogstatsd_tags "telemetry.dogstatsd_tags": List => TELEMETRY, secret, replaces;
+        telemetry_dogstatsd_tags "telemetry.dogstatsd_tags": List => TELEMETRY, secret, replaces_list;
         /// `+prefix` records and `-prefix` drops metrics, by their names in `/v1/agent/metrics`; the longest prefix decides
         telemetry_prefix_filter "telemetry.prefix_filter": List => TELEMETRY;
         /// record metrics that no prefix matches
-        telemetry_filter_default "telemetry.filter_default": Bool = "true" => TELEMETRY, replaces;
+        telemetry_filter_default "telemetry.filter_default": Bool = "true" => TELEMETRY;
         /// base URL of the collector of [traces](tracing.md); default none
         telemetry_otlp_endpoint "telemetry.otlp_endpoint": Text => restart!(traces.endpoint), secret;
         /// headers of the requests to that collector
@@ -647,6 +629,7 @@ declare! {
         ignored("atlas_join", GONE),
         ignored("atlas_endpoint", GONE),
         ignored("reap", "belongs to other releases"),
+        Key::new("behavior_version", Text, NoOp, "there is one behaviour, and only `1.22` is valid").or_number(),
     ]
 
     "Later releases" {} [
@@ -762,12 +745,11 @@ declare! {
 }
 
 // Keys that a reload compares and reports together.
-const AUTOPILOT: Reload =
-    restart!("autopilot": server.autopilot, server.is_cleanup_explicit; unless "behavior_version");
+const AUTOPILOT: Reload = restart!("autopilot": server.autopilot, server.is_cleanup_explicit);
 const DISCOVERY: Reload = restart!("retry_join_ec2 or retry_join_gce": gossip.discovery);
 const DNS_CONFIG: Reload = Live(crate::reload::Live::Dns);
-const GOSSIP_LAN: Reload = restart!("gossip_lan": gossip.lan.timing; unless "behavior_version");
-const GOSSIP_WAN: Reload = restart!("gossip_wan": gossip.wan.timing; unless "behavior_version");
+const GOSSIP_LAN: Reload = restart!("gossip_lan": gossip.lan.timing);
+const GOSSIP_WAN: Reload = restart!("gossip_wan": gossip.wan.timing);
 const HTTPS: Reload = Restart {
     name: Some("tls.https"),
     differs: https_policy_differs,
@@ -777,7 +759,7 @@ const LOG_FILE: Reload = restart!(
     "log_file, log_rotate_bytes, log_rotate_duration or log_rotate_max_files": process.log_file
 );
 const SYSLOG: Reload = restart!("enable_syslog or syslog_facility": process.syslog);
-const TELEMETRY: Reload = restart!("telemetry": telemetry; unless "behavior_version");
+const TELEMETRY: Reload = restart!("telemetry": telemetry);
 const UNIX_SOCKETS: Reload = restart!("unix_sockets": network.unix_sockets);
 
 const CIPHERS: &str =

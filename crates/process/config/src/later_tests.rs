@@ -102,7 +102,6 @@ fn the_acl_group_means_the_flat_keys() {
 
 #[test]
 fn each_port_overrides_the_tls_defaults() {
-    // In JSON, `false` usually counts as unset.
     let text = r#"{"ports": {"https": 8501}, "ca_file": "/flat", "key_file": "/key", "tls": {
         "defaults": {"ca_file": "/ca", "verify_incoming": true, "tls_min_version": "TLSv1_3"},
         "https": {"verify_incoming": false, "cert_file": "/web", "tls_min_version": "TLSv1_2"}}}"#;
@@ -191,30 +190,21 @@ fn unknown_keys_of_definitions_are_warnings_in_json_and_errors_in_hcl() {
 
     let text = r#"service { name = "a" prot = 80 }"#;
     assert!(from_hcl(text).unwrap_err().starts_with("unknown key 'prot'"));
-    from_hcl(&format!(r#"{text} compatible_version = "0.7.1""#)).unwrap();
     let (_dir, sources) = directory(&[("a.hcl", text)]);
     assert_eq!(review(&sources, &host()).files[0].findings[0].verdict, KeyTreatment::Invalid);
 }
 
 #[test]
-fn an_incomplete_check_of_a_service_is_an_error_in_hcl() {
+fn an_incomplete_check_of_a_service_is_an_error() {
     let text = r#"service { name = "a" check { http = "http://a/" } }"#;
     let error = from_hcl(text).unwrap_err();
     assert!(error.starts_with("a service's check needs a ttl, or an interval"), "{error}");
     assert!(error.contains("(service.check in "), "{error}");
-    from_hcl(&format!(r#"{text} compatible_version = "0.7.1""#)).unwrap();
     from_hcl(r#"service { name = "a" check {} }"#).unwrap();
-}
-
-#[test]
-fn an_incomplete_check_in_json_is_an_error_in_behavior_version_1_22() {
-    let service = r#"{"data_dir": "d", "service": {"name": "a", "check": {"http": "http://a/"}}}"#;
-    for (version, is_valid) in [("0.7", true), ("1.22", false)] {
-        let behavior = format!(r#"{{"behavior_version": "{version}"}}"#);
-        let (_dir, sources) = directory(&[("a.json", service), ("b.json", &behavior)]);
-        let loaded = crate::load(crate::Arguments { sources, ..Default::default() }, &host());
-        assert_eq!(loaded.is_ok(), is_valid, "{loaded:?}");
-    }
+    let text = r#"{"data_dir": "d", "service": {"name": "a", "check": {"tcp": "a:1", "intervall": "1s"}}}"#;
+    let (_dir, sources) = directory(&[("a.json", text)]);
+    let error = load(Arguments { sources, ..Arguments::default() }, &host()).unwrap_err();
+    assert!(error.to_string().starts_with("a service's check needs a ttl"), "{error}");
 }
 
 #[test]
@@ -235,7 +225,6 @@ fn harmless_settings_cause_a_warning_that_names_them() {
         (r#"unix_sockets { group = "consul" }"#, "unix_sockets"),
         (r#"advertise_addr_wan = "{{ GetPublicIP }}""#, "advertise_addr_wan"),
         (r#"retry_join = ["{{ GetPublicIP }}"]"#, "retry_join"),
-        (r#"behavior_version = 1.22 compatible_version = "0.7.1""#, "compatible_version"),
     ] {
         let settings::Diagnostics { warnings, ignored, .. } = from_hcl(text).unwrap().diagnostics;
         assert!(
@@ -280,57 +269,71 @@ fn values_are_as_weakly_typed_as_in_a_current_consul() {
 }
 
 #[test]
-fn the_behavior_version_selects_defaults_and_meanings() {
-    let with = |version: &str| {
-        let (_dir, sources) = directory(&[
-            (
-                "a.json",
-                r#"{"data_dir": "/d", "server": true, "acl_datacenter": "dc1", "start_join": ["a"],
-                "ports": {"dns": 0, "https": 8501}, "cert_file": "/c", "verify_incoming": true,
-                "verify_incoming_https": false}"#,
-            ),
-            ("b.json", &format!(r#"{{"server": false, "behavior_version": {version}}}"#)),
-        ]);
-        let it = load(Arguments { sources, ..Arguments::default() }, &host()).unwrap();
-        [
-            !it.server.enabled,
-            it.acl.server.enforce_version_8,
-            it.gossip.lan.start_join.is_empty() && it.gossip.lan.retry_join.len() == 1,
-            it.network.dns.is_empty(),
-            !it.tls.for_https().verify_incoming,
-            it.api.limits.client_connections_max == Some(200),
-            it.gossip.wan.timing.probe_timeout == Duration::from_secs(3),
-        ]
-    };
-    assert_eq!((with("0.7"), with("1.22")), ([false; 7], [true; 7]));
-    let it = from_hcl("behavior_version = 1.22 limits { http_max_conns_per_client = 0 }").unwrap();
-    assert!(it.api.limits.client_connections_max.is_none() && !it.acl.server.enforce_version_8);
+fn zero_disables_a_port_or_a_limit() {
+    use settings::ClientConnections::{AtMost, Share, Unlimited};
+    assert!(from_hcl("ports { dns = 0 }").unwrap().network.dns.is_empty());
+    for (text, expected) in [
+        ("limits {}", Share),
+        ("limits { http_max_conns_per_client = 0 }", Unlimited),
+        ("limits { http_max_conns_per_client = 7 }", AtMost(7)),
+    ] {
+        assert_eq!(from_hcl(text).unwrap().api.limits.client_connections, expected, "{text}");
+    }
 }
 
-/// 0.3.2 accepts any value for these keys.
 #[test]
-fn invalid_values_of_formerly_ignored_keys_cause_a_warning() {
-    for path in [
-        "discard_check_output",
-        "dns_config.cache_max_age",
-        "dns_config.enable_additional_node_meta_txt",
-        "dns_config.use_cache",
-        "enable_agent_tls_for_checks",
-        "http_config.use_cache",
-        "telemetry.enable_host_metrics",
-        "telemetry.retry_failed_connection",
+fn rules_for_nodes_apply_wherever_acls_are_enabled() {
+    for (text, expected) in [
+        ("ui = true", false),
+        (r#"acl_datacenter = "dc1""#, true),
+        (r#"acl_datacenter = "dc1" acl_enforce_version_8 = false"#, false),
     ] {
-        for value in ["0", r#""yes""#, "[1, 2]"] {
-            let text = match path.split_once('.') {
-                Some((group, name)) => format!("{group} {{ {name} = {value} }}"),
-                None => format!("{path} = {value}"),
-            };
-            let warnings = from_hcl(&text).unwrap().diagnostics.warnings;
-            let is_reported = |it: &String| it.starts_with("-hcl: ignoring a value: ");
-            assert!(warnings.iter().any(is_reported), "{text}: {warnings:?}");
-            let document = document::decode_as(text.as_bytes(), syntax::Format::Hcl).unwrap();
-            assert_eq!(document.get(path), None, "{text}");
-        }
+        assert_eq!(from_hcl(text).unwrap().acl.server.enforce_version_8, expected, "{text}");
     }
-    from_hcl("dns_config { use_cache = 0 allow_stale = 0 }").unwrap_err();
+}
+
+#[test]
+fn scripts_run_in_files_and_need_a_setting_over_http() {
+    for (text, expected) in [
+        ("ui = true", (true, false)),
+        ("enable_local_script_checks = true", (true, false)),
+        ("enable_local_script_checks = false", (false, false)),
+        ("enable_script_checks = true", (true, true)),
+        ("enable_script_checks = false", (false, false)),
+        ("enable_script_checks = false enable_local_script_checks = true", (true, false)),
+        ("enable_script_checks = true enable_local_script_checks = false", (false, true)),
+    ] {
+        let local = from_hcl(text).unwrap().local;
+        assert_eq!((local.runs_file_scripts, local.accepts_http_scripts), expected, "{text}");
+    }
+}
+
+#[test]
+fn the_wildcard_of_ipv4_opens_ipv6_only_on_request() {
+    use platform::sockets::Families::{Both, Own, System};
+    for (addresses, more, families, adds_loopback) in [
+        ("0.0.0.0", "", System, true),
+        ("0.0.0.0", "dual_stack = true", Both, false),
+        ("0.0.0.0", r#"advertise_addr = "fd00::1""#, Both, false),
+        ("0.0.0.0", r#"advertise_addr_wan = "fd00::1""#, Both, false),
+        ("0.0.0.0", r#"advertise_addr_wan = "fd00::1" dual_stack = false"#, System, true),
+        ("0.0.0.0 ::1", "", Own, false),
+        ("0.0.0.0 fd00::1", "", Own, true),
+        ("::", "", Both, false),
+        ("::", "dual_stack = false", System, false),
+    ] {
+        let network = from_hcl(&format!("client_addr = {addresses:?} {more}")).unwrap().network;
+        let first = network.dns[0];
+        let found = (network.families(first), network.ipv6_loopback(first).is_some());
+        assert_eq!(found, (families, adds_loopback), "{addresses} {more}");
+    }
+}
+
+#[test]
+fn no_file_of_a_directory_is_skipped_for_its_keys() {
+    for text in [r#"key "app/" { policy = "write" }"#, "acls { enabled = true }"] {
+        let (_dir, sources) = directory(&[("a.hcl", text)]);
+        let error = read_services(&sources, &mut Vec::new()).unwrap_err();
+        assert!(error.to_string().contains("a.hcl': Config has invalid keys"), "{error}");
+    }
 }

@@ -7,14 +7,14 @@
 //! A new key of the agent needs its declaration in `keys.rs`, its use in its part's file under `settings/`, and a sample
 //! value in `key_tests.rs`.
 
+mod conflicts;
 mod definitions;
 pub mod document;
+mod earlier;
 mod enrolled;
 pub mod field;
-mod foreign;
 mod hcl;
 pub mod host;
-mod in_place;
 pub mod key;
 #[cfg(test)]
 mod key_tests;
@@ -44,7 +44,9 @@ use model::Text;
 use serde_json::Value;
 use specs::definition::ServiceDefinition;
 
+pub use conflicts::Conflict;
 pub use document::{DecodeError, Document, decode, decode_as};
+pub use earlier::BEHAVIOR_FILE;
 pub use field::Field;
 pub use host::Host;
 pub use location::Problem;
@@ -114,9 +116,7 @@ pub fn load(arguments: Arguments, host: &Host) -> Result<Settings, ConfigError> 
         .map_err(|problem| ConfigError::Invalid(files.explain(&problem, &arguments.flags)))?;
     enrolled::enforce(enrolled.as_ref(), &mut settings)?;
     settings.diagnostics.undefined_services = undefined_services(&document, &settings, &files);
-    if !keys::Values::new(&[&document]).dual_stack.is_set() {
-        settings.diagnostics.implied_ipv6_ports = settings::ports_opened_to_ipv6(&settings);
-    }
+    settings.diagnostics.conflicts = conflicts::of_start(&document, &settings, host)?;
     settings.diagnostics.redacted = redact::to_json(&document);
     let earlier = arguments.warnings.into_iter().chain(warnings);
     settings.diagnostics.warnings.splice(0..0, earlier);
@@ -204,25 +204,6 @@ mod tests {
     }
 
     #[test]
-    fn a_ticket_sets_the_default_behavior() {
-        let dir = tempfile::tempdir().unwrap();
-        let (file, ticket) = (dir.path().join("a.hcl"), dir.path().join("takeover.json"));
-        let behavior = |more: &str| {
-            fs::write(&file, format!("data_dir = \"{}\"\n{more}", dir.path().display())).unwrap();
-            let loaded = load(arguments(std::slice::from_ref(&file)), &host());
-            loaded.map(|it| it.behavior.to_string())
-        };
-        assert_eq!(behavior("").unwrap(), "0.7");
-        let text = r#"{"id": "t", "plan": "{}", "token_sha256": "", "behavior_version": "1.22",
-            "voters": [{"id": "i", "name": "n", "address": "10.0.0.1:8300"}]}"#;
-        fs::write(&ticket, text).unwrap();
-        assert_eq!(behavior("").unwrap(), "1.22");
-        assert_eq!(behavior("behavior_version = \"0.7\"").unwrap(), "0.7");
-        fs::write(&ticket, "{").unwrap();
-        assert!(behavior("").unwrap_err().to_string().contains("takeover.json"));
-    }
-
-    #[test]
     fn files_and_directories_in_command_line_order() {
         let dir = tempfile::tempdir().unwrap();
         let path = |name: &str| dir.path().join(name);
@@ -262,28 +243,6 @@ mod tests {
             panic!("{:?}", settings.diagnostics.warnings);
         };
         assert!(warning.ends_with(": DB.JSON, web.HCL"), "{warning}");
-    }
-
-    #[test]
-    fn finds_the_ports_that_only_the_default_opens_to_ipv6() {
-        let cases: [(&str, &[u16]); 9] = [
-            ("", &[8301]),
-            ("server = true", &[8300, 8301, 8302]),
-            ("bind_addr = \"10.0.0.1\"\naddresses { dns = \"0.0.0.0\" }", &[8600]),
-            ("client_addr = \"0.0.0.0\"", &[8301, 8500, 8600]),
-            ("client_addr = \"0.0.0.0 ::\"", &[8301]),
-            ("bind_addr = \"10.0.0.1\"", &[]),
-            ("dual_stack = true", &[]),
-            ("dual_stack = false", &[]),
-            ("behavior_version = \"0.7\"", &[]),
-        ];
-        for (text, expected) in cases {
-            let base =
-                "data_dir = \"/d\"\nadvertise_addr = \"10.0.0.1\"\nbehavior_version = \"1.22\"";
-            let hcl = vec![base.to_owned(), text.to_owned()];
-            let settings = load(Arguments { hcl, ..Arguments::default() }, &host()).unwrap();
-            assert_eq!(Vec::from_iter(settings.diagnostics.implied_ipv6_ports), expected, "{text}");
-        }
     }
 
     #[test]

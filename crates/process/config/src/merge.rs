@@ -1,73 +1,46 @@
-//! Merges configuration documents, with one rule for each value type unless a key is declared to replace.
+//! Merges configuration documents: lists and maps grow, and any other later value replaces the earlier one.
 
 use gocompat::GoDuration;
 use serde_json::Value;
 
 use super::document::Document;
-use super::key::Shape;
+use super::key::{Effect, Shape};
 use super::keys::KEYS;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Rule {
-    /// The later value wins unless it is empty, zero or false, so `0` or `""` never resets a key.
-    ReplaceUnlessEmpty,
-    /// The later value always wins.
-    Replace,
-    /// The later list is appended to the earlier one.
-    Append,
-    /// The maps are merged; the later value wins for a shared name.
-    MergeByName,
-}
-
-fn rule(path: &str) -> Rule {
-    let key = KEYS.find(path);
-    match key.map(|key| key.shape) {
-        _ if key.is_some_and(|key| key.always_replaces) => Rule::Replace,
-        // Zero is a meaningful value.
-        Some(Shape::Float | Shape::Uint) => Rule::Replace,
-        Some(Shape::List | Shape::Definitions | Shape::Definition) => Rule::Append,
-        Some(Shape::Map | Shape::DurationMap) => Rule::MergeByName,
-        Some(Shape::Text | Shape::Int | Shape::Bool | Shape::Duration | Shape::Any) | None => {
-            Rule::ReplaceUnlessEmpty
-        }
-    }
-}
 
 /// Whether a later value of a key replaces an earlier one, instead of adding to it.
 pub(super) fn replaces(path: &str) -> bool {
-    matches!(rule(path), Rule::Replace | Rule::ReplaceUnlessEmpty)
+    KEYS.find(path).is_none_or(|key| match key.shape {
+        Shape::List => key.replaces_list,
+        Shape::Definitions | Shape::Definition | Shape::Map | Shape::DurationMap => false,
+        Shape::Text
+        | Shape::Int
+        | Shape::Uint
+        | Shape::Float
+        | Shape::Bool
+        | Shape::Duration
+        | Shape::Any => true,
+    })
 }
 
-/// Merges `later` over `earlier`.
+/// Merges `later` over `earlier`. `false`, zero and empty strings override too.
 pub(super) fn merge(earlier: &mut Document, later: Document) {
     for (path, new) in later.into_entries() {
-        match (rule(path), earlier.get_mut(path), new) {
-            // It overrides nothing, but differs from an unset key.
-            (Rule::ReplaceUnlessEmpty, None, new @ Value::Bool(false)) => earlier.insert(path, new),
-            (Rule::ReplaceUnlessEmpty, _, new) if is_zero_value(path, &new) => {}
-            (Rule::Replace, _, Value::String(new)) if new.is_empty() => {}
-            (Rule::Append | Rule::MergeByName, _, new) => earlier.add(path, new),
-            (_, _, new) => earlier.insert(path, new),
-        }
-    }
-}
-
-/// Like [`merge`], but `false`, zero and empty strings override too, as in the releases that read HCL.
-pub(super) fn overwrite(earlier: &mut Document, later: Document) {
-    for (path, value) in later.entries() {
         if replaces(path) {
-            earlier.insert(path, value.clone());
+            earlier.insert(path, new);
+        } else {
+            earlier.add(path, new);
         }
     }
-    merge(earlier, later);
 }
 
 /// Whether the value is equivalent to leaving the key unset.
 pub(super) fn is_silent(path: &str, value: &Value) -> bool {
-    match value {
-        Value::String(text) if text.is_empty() => true,
-        value => rule(path) != Rule::Replace && is_zero_value(path, value),
-    }
+    let takes_zero = KEYS.find(path).is_some_and(|key| {
+        let is_switch = key.shape == Shape::Bool && key.effect == Effect::Supported;
+        let is_number = matches!(key.shape, Shape::Float | Shape::Uint);
+        is_switch || is_number || key.takes_zero || key.replaces_list
+    });
+    value == "" || (!takes_zero && is_zero_value(path, value))
 }
 
 /// Whether a list element is a blank string, typically from an unset template variable.
@@ -97,18 +70,12 @@ mod tests {
     #[test]
     fn later_over_earlier() {
         let cases = [
-            // strings and numbers: empty and zero never reset
+            // any later value overrides, also an empty one
             (r#"{"datacenter":"a"}"#, r#"{"datacenter":"b"}"#, r#"{"datacenter":"b"}"#),
-            (r#"{"datacenter":"a"}"#, r#"{"datacenter":""}"#, r#"{"datacenter":"a"}"#),
-            (r#"{"ports":{"http":1}}"#, r#"{"ports":{"http":0}}"#, r#"{"ports":{"http":1}}"#),
-            (r#"{"ports":{"http":1}}"#, r#"{"ports":{"http":-1}}"#, r#"{"ports":{"http":-1}}"#),
-            (
-                r#"{"retry_interval":"5s"}"#,
-                r#"{"retry_interval":"0s"}"#,
-                r#"{"retry_interval":"5s"}"#,
-            ),
-            // booleans: false never resets true
-            (r#"{"server":true}"#, r#"{"server":false}"#, r#"{"server":true}"#),
+            (r#"{"datacenter":"a"}"#, r#"{"datacenter":""}"#, r#"{"datacenter":""}"#),
+            (r#"{"ports":{"http":1}}"#, r#"{"ports":{"http":0}}"#, r#"{"ports":{"http":0}}"#),
+            (r#"{"acl_ttl":"5s"}"#, r#"{"acl_ttl":"0s"}"#, r#"{"acl_ttl":"0s"}"#),
+            (r#"{"server":true}"#, r#"{"server":false}"#, r#"{"server":false}"#),
             (r#"{"server":false}"#, r#"{"server":true}"#, r#"{"server":true}"#),
             // lists and maps grow
             (
@@ -126,28 +93,7 @@ mod tests {
                 r#"{"http_api_response_headers":{"B":"2"}}"#,
                 r#"{"http_api_response_headers":{"A":"1","B":"2"}}"#,
             ),
-            // the exceptions
-            (r#"{"ui":true}"#, r#"{"ui":false}"#, r#"{"ui":false}"#),
-            (
-                r#"{"enable_script_checks":true}"#,
-                r#"{"enable_script_checks":false,"server":false}"#,
-                r#"{"enable_script_checks":false,"server":false}"#,
-            ),
-            (
-                r#"{"leave_on_terminate":true}"#,
-                r#"{"leave_on_terminate":false}"#,
-                r#"{"leave_on_terminate":false}"#,
-            ),
-            (
-                r#"{"session_ttl_min":"5s"}"#,
-                r#"{"session_ttl_min":"0s"}"#,
-                r#"{"session_ttl_min":"0s"}"#,
-            ),
-            (
-                r#"{"session_ttl_min":"5s","acl_ttl":"1s"}"#,
-                r#"{"session_ttl_min":"","acl_ttl":""}"#,
-                r#"{"session_ttl_min":"5s","acl_ttl":"1s"}"#,
-            ),
+            // the exception
             (
                 r#"{"dogstatsd_tags":["a"]}"#,
                 r#"{"telemetry":{"dogstatsd_tags":["b"]}}"#,

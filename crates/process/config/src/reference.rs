@@ -62,12 +62,7 @@ fn the_page_of_the_agent_includes_all_keys() {
     check("configuration", &columns, &keys::KEYS, |key| {
         let (shape, effect) =
             (shape_word(key.shape).to_owned(), effect_word(key.effect).to_owned());
-        let default = match (code(key.default), key.later_default) {
-            (default, None) => default,
-            (default, Some((_, later))) if default.is_empty() => format!("`{later}` with 1.22"),
-            (default, Some((_, later))) => format!("{default}; `{later}` with 1.22"),
-        };
-        vec![code(key.path), shape, default, effect, meaning(key)]
+        vec![code(key.path), shape, code(key.default), effect, meaning(key)]
     });
 }
 

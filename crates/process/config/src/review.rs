@@ -15,8 +15,8 @@ use super::location::{self, Step};
 use super::sources::{self, Loaded};
 use super::syntax::Parsed;
 use super::{
-    ConfigError, DecodeError, Document, Host, Problem, Settings, definitions, document, keys,
-    settings,
+    ConfigError, DecodeError, Document, Host, Problem, Settings, conflicts, definitions, document,
+    keys, settings,
 };
 
 /// The most invalid values that are reported. Each costs a validation of the whole configuration.
@@ -35,7 +35,7 @@ pub struct Review {
     pub errors: Vec<String>,
     /// Warnings about the merged configuration.
     pub warnings: Vec<String>,
-    /// How an agent with this configuration differs from a current Consul, where no key says otherwise.
+    /// How an agent with this configuration differs from HashiCorp's, where no key says otherwise.
     pub defaults: Vec<String>,
 }
 
@@ -137,7 +137,7 @@ fn review_as(sources: &[PathBuf], host: &Host, is_server: bool) -> (Review, bool
     }
     loaded.merge();
     review.warnings.append(&mut loaded.ignored_keys);
-    let (written, is_legacy) = (loaded.document.clone(), loaded.is_legacy());
+    let written = loaded.document.clone();
     let names_role = written.get(SERVER).is_some();
     if !names_role && is_server {
         loaded.document.insert(SERVER, Value::Bool(true));
@@ -145,10 +145,15 @@ fn review_as(sources: &[PathBuf], host: &Host, is_server: bool) -> (Review, bool
     let settings = review.validate(&mut loaded, host);
     let reasons = effect::reasons(&loaded.document, settings.as_ref());
     review.defaults = defaults::differences(&written, settings.as_ref());
+    if let Some(settings) = &settings {
+        let (errors, changes) = conflicts::of_migration(&written, settings);
+        review.errors.extend(errors);
+        review.defaults.extend(changes);
+    }
     for (index, (parsed, (document, accepted))) in loaded.files.iter().zip(contents).enumerate() {
         let findings = &mut review.files[index].findings;
-        findings.extend(definition_findings(parsed, &document, parsed.is_hcl() && !is_legacy));
-        if settings.as_ref().is_some_and(|it| !it.local.runs_file_scripts(it.behavior)) {
+        findings.extend(definition_findings(parsed, &document, parsed.is_hcl()));
+        if settings.as_ref().is_some_and(|it| !it.local.runs_file_scripts) {
             let scripts = definitions::script_checks(&document).take(PROBLEMS_MAX);
             findings.extend(
                 scripts.map(|it| Finding::of_problem(parsed, &it, KeyTreatment::Refused, "")),
@@ -176,11 +181,6 @@ fn definition_findings(parsed: &Parsed, document: &Document, is_strict: bool) ->
     let classes = [
         (definitions::unknown_keys(document), unknown, ""),
         (definitions::unusable_fields(document), KeyTreatment::Invalid, ""),
-        (
-            definitions::incomplete_checks(document).take(PROBLEMS_MAX).collect(),
-            KeyTreatment::Invalid,
-            "",
-        ),
         (definitions::mesh_fields(document), KeyTreatment::Refused, "the agent ignores "),
         (definitions::fields_without_effect(document), KeyTreatment::NoEffect, ""),
     ];

@@ -26,17 +26,15 @@ mod tests;
 mod tls;
 mod traces;
 
-use std::collections::BTreeSet;
-
 use ::telemetry::metrics::Telemetry;
-use model::{BehaviorVersion, Text};
+use model::Text;
 
 pub use self::acl::AclConfig;
 pub use self::api::ApiConfig;
 pub use self::backup::BackupConfig;
 pub use self::client_addresses::{ClientAddr, Listener};
 pub use self::gossip::{EncryptKey, GossipConfig, Pool};
-pub use self::http_limits::HttpLimits;
+pub use self::http_limits::{ClientConnections, HttpLimits};
 pub use self::identity::IdentityConfig;
 pub use self::local::LocalConfig;
 pub use self::network::{NetworkConfig, Ports, UnixSockets};
@@ -44,21 +42,21 @@ pub use self::node::NodeConfig;
 pub use self::process::ProcessConfig;
 pub use self::server::ServerConfig;
 
-pub(crate) use self::network::ports_opened_to_ipv6;
+pub(crate) use self::network::ports_closed_to_ipv6;
 pub(crate) use self::overruled::switches as overruled_switches;
 pub(crate) use self::templates::look_up_recursors;
-pub(crate) use self::tls::{files_differ as tls_files_differ, https_policy_differs};
+pub(crate) use self::tls::{
+    files_differ as tls_files_differ, https_policy_differs, unverified_ports,
+};
 
 use super::key::Effect;
 use super::keys::{KEYS, Values};
 use super::watches::{self, WatchDefinition};
-use super::{Document, Host, Problem, merge};
+use super::{Conflict, Document, Host, Problem, merge};
 
 /// The agent's complete, validated configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
-    /// The release of Consul to follow where they differ.
-    pub behavior: BehaviorVersion,
     /// The node's identity and data directory.
     pub node: NodeConfig,
     /// The server role.
@@ -105,8 +103,8 @@ pub struct Diagnostics {
     pub no_effect: Vec<String>,
     /// Keys that are set but belong to other releases or discontinued services.
     pub ignored: Vec<String>,
-    /// The ports at which `0.0.0.0` also listens on IPv6, although `dual_stack` is not set.
-    pub implied_ipv6_ports: BTreeSet<u16>,
+    /// What changes for an agent that ran with the behaviour or the defaults of an earlier release.
+    pub conflicts: Vec<Conflict>,
     /// The keys that files and flags set, as a JSON object without secrets.
     pub redacted: String,
 }
@@ -117,22 +115,20 @@ pub struct Diagnostics {
 /// The first problem.
 pub fn validate(document: &Document, dev: bool, host: &Host) -> Result<Settings, Problem> {
     let mut warnings = Vec::new();
-    let behavior = behavior::read(&Values::new(&[document]))?;
-    let document = templates::resolve(document, host, behavior, &mut warnings)?;
+    behavior::check(document, &Values::new(&[document]))?;
+    let document = templates::resolve(document, host, &mut warnings)?;
     let values = &Values::new(&[&document]);
-    warnings.extend(behavior::conflict(values, behavior));
 
     let node = node::read(values, dev, host)?;
     let server = server::read(values, dev, &node.datacenter, &mut warnings)?;
     let identity = identity::read(values, dev, server.enabled, &mut warnings)?;
     let backup = backup::read(values, server.enabled, &mut warnings);
-    let network = network::read(values, dev, host, behavior, &mut warnings)?;
+    let network = network::read(values, dev, host, &mut warnings)?;
     let process = process::read(values, dev, server.enabled)?;
     let acl = acl::read(values, &node.datacenter, server.enabled, &mut warnings)?;
-    let dns = dns::read(values, &node, &acl.token, behavior, &mut warnings)?;
+    let dns = dns::read(values, &node, &acl.token, &mut warnings)?;
     let has_https = !network.https.is_empty();
-    let tls =
-        tls::read(values, &node.datacenter, &dns.domain, server.enabled, has_https, behavior)?;
+    let tls = tls::read(values, &node.datacenter, &dns.domain, server.enabled, has_https)?;
     let watches = watches::watches(values.watches.get())?;
     if !watches.is_empty() && network.http.is_empty() && !has_https {
         return Err(values
@@ -140,21 +136,20 @@ pub fn validate(document: &Document, dev: bool, host: &Host) -> Result<Settings,
             .problem("watches need this agent's HTTP API, which is disabled"));
     }
     let local = local::read(values, &mut warnings)?;
-    let gossip = gossip::read(values, &network, behavior, &mut warnings)?;
+    let gossip = gossip::read(values, &network, &mut warnings)?;
     warnings.extend(gossip::unverified(&gossip));
     let api = api::read(values, dev, &mut warnings)?;
-    let telemetry = telemetry::read(values, behavior, host, &mut warnings)?;
-    overruled::warn(values, dev, behavior, &mut warnings);
+    let telemetry = telemetry::read(values, host, &mut warnings)?;
+    overruled::warn(values, dev, &mut warnings);
     let diagnostics = Diagnostics {
         undefined_services: Vec::new(),
         warnings,
         no_effect: keys_with(&document, &[Effect::Unimplemented]),
         ignored: keys_with(&document, &[Effect::Ignored, Effect::Refused]),
-        implied_ipv6_ports: BTreeSet::new(),
+        conflicts: Vec::new(),
         redacted: "{}".to_owned(),
     };
     Ok(Settings {
-        behavior,
         node,
         server,
         network,

@@ -6,14 +6,10 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
-use model::BehaviorChange;
-
-use super::keys::Values;
 use super::location::Files;
 use super::syntax::{Format, Parsed};
 use super::{
-    Arguments, ConfigError, DecodeError, Document, Problem, definitions, document, enrolled,
-    foreign, merge,
+    Arguments, ConfigError, DecodeError, Document, Problem, definitions, document, enrolled, merge,
 };
 
 /// The largest configuration file that is read; enough for a hundred thousand service definitions.
@@ -32,13 +28,11 @@ pub(super) struct Loaded {
     pub(super) warnings: Vec<String>,
     /// The identity in the data directory.
     pub(super) enrolled: Option<enrolled::Enrolled>,
-    /// The files and flags that are not merged yet, each with whether it is HCL.
-    layers: Vec<(Document, bool)>,
-    /// Unknown keys and incomplete checks of definitions in HCL.
+    /// The files and flags that are not merged yet.
+    layers: Vec<Document>,
+    /// Unknown keys and unusable fields of definitions in HCL.
     refused_keys: Vec<Problem>,
-    /// Incomplete checks of definitions in JSON, which only behaviour version 0.7 accepts.
-    incomplete_checks: Vec<Problem>,
-    /// Warnings about unknown keys and other ignored parts of files, which releases before 0.2.0 accepted.
+    /// Warnings about unknown keys and other ignored parts of files.
     pub(super) ignored_keys: Vec<String>,
 }
 
@@ -48,57 +42,44 @@ impl Loaded {
         if let Some(part) = parsed.ignored_part() {
             self.ignored_keys.push(format!("{}: ignoring {part}", path.display()));
         }
-        self.layers.push((document, parsed.is_hcl()));
+        self.layers.push(document);
         self.files.add(path, parsed);
     }
 
-    /// Puts the settings of the agent's identity and of its ticket below all files. They decide the rules of merging, too.
+    /// Puts the settings of the agent's identity below all files.
     fn add_identity(&mut self) -> Result<(), ConfigError> {
-        const DECIDING: [&str; 5] =
-            ["data_dir", "init", "join_token", "join_token_file", "auto_encrypt.tls"];
+        const DECIDING: [&str; 2] = ["data_dir", "auto_encrypt.tls"];
         let mut deciding = Document::new();
-        for (path, value) in self.layers.iter().flat_map(|(layer, _)| layer.entries()) {
+        for (path, value) in self.layers.iter().flat_map(Document::entries) {
             if DECIDING.contains(&path) && value != "" {
                 deciding.insert(path, value.clone());
             }
         }
         self.enrolled = enrolled::find(&deciding)?;
         let defaults = enrolled::defaults(self.enrolled.as_ref(), &deciding)?;
-        let defaults = crate::in_place::defaults(&deciding)?.into_iter().chain(defaults);
-        self.layers.splice(0..0, defaults.map(|it| (it, false)));
+        self.layers.splice(0..0, defaults);
         Ok(())
     }
 
-    /// Merges what was added. The last file may select the behaviour version, and with it the rules for all of them.
+    /// Merges what was added.
     pub(super) fn merge(&mut self) {
-        let behavior = self.layers.iter().rev().find_map(|(layer, _)| layer.behavior());
-        let overwrites = behavior.unwrap_or_default().has(BehaviorChange::Defaults);
-        for (layer, is_hcl) in self.layers.drain(..) {
-            let merge = if is_hcl || overwrites { merge::overwrite } else { merge::merge };
-            merge(&mut self.document, layer);
+        for layer in self.layers.drain(..) {
+            merge::merge(&mut self.document, layer);
         }
     }
 
-    /// Whether the merged files select the responses of Consul 0.7.1, which also ignores unknown keys of definitions.
-    pub(super) fn is_legacy(&self) -> bool {
-        Values::new(&[&self.document]).compatible_version.get() == model::LEGACY_VERSION
-    }
-
     fn check_and_add(&mut self, path: &Path, parsed: Parsed) -> Result<(), ConfigError> {
-        let (document, warnings) = document::check(&parsed).map_err(in_file(path))?;
-        self.warnings.extend(warnings.iter().map(|it| format!("{}: {it}", path.display())));
+        let document = document::check(&parsed).map_err(in_file(path))?;
         let unknown = definitions::unknown_keys(&document);
         let unusable = definitions::unusable_fields(&document);
         let mesh = definitions::mesh_fields(&document);
         let is_hcl = parsed.is_hcl();
-        let incomplete = Vec::from_iter(definitions::incomplete_checks(&document));
         self.add(path, parsed, document);
         let explain = |problem: &Problem| self.files.explain(problem, &Document::new());
         self.warnings.extend(mesh.iter().map(|it| format!("ignoring {}", explain(it))));
         if is_hcl {
-            self.refused_keys.extend([unknown, unusable, incomplete].concat());
+            self.refused_keys.extend([unknown, unusable].concat());
         } else {
-            self.incomplete_checks.extend(incomplete);
             for (problems, what) in [(unknown, "ignoring"), (unusable, "ignoring a field:")] {
                 self.ignored_keys
                     .extend(problems.iter().map(|it| format!("{what} {}", explain(it))));
@@ -123,7 +104,7 @@ pub(super) fn read(arguments: &Arguments) -> Result<Loaded, ConfigError> {
             }
         }
     }
-    loaded.layers.push((arguments.flags.clone(), false));
+    loaded.layers.push(arguments.flags.clone());
     let flag = Path::new("-hcl");
     for text in &arguments.hcl {
         loaded.check_and_add(
@@ -133,13 +114,7 @@ pub(super) fn read(arguments: &Arguments) -> Result<Loaded, ConfigError> {
     }
     loaded.add_identity()?;
     loaded.merge();
-    if loaded.is_legacy() {
-        return Ok(loaded);
-    }
     loaded.warnings.append(&mut loaded.ignored_keys);
-    if loaded.document.behavior().unwrap_or_default().has(BehaviorChange::Registrations) {
-        loaded.refused_keys.append(&mut loaded.incomplete_checks);
-    }
     match loaded.refused_keys.first() {
         Some(problem) => Err(ConfigError::Invalid(loaded.files.explain(problem, &arguments.flags))),
         None => Ok(loaded),
@@ -185,17 +160,7 @@ pub(super) fn list(
     // One level deep only. An empty file in a directory may be about to be written.
     let is_skipped =
         |file: fs::Metadata| file.is_dir() || (file.len() == 0 && !file.file_type().is_fifo());
-    let mut paths: Vec<_> =
-        paths.filter(|path| !fs::metadata(path).is_ok_and(is_skipped)).collect();
-    paths.retain(|path| {
-        // A pipe can be read only once.
-        let may_be_foreign =
-            format.is_none() && Format::of(path) == Some(Format::Hcl) && path.is_file();
-        let reason = may_be_foreign.then(|| foreign::reason(&read_file(path).ok()?)).flatten();
-        warnings.extend(reason.map(|it| format!("skipped {}, because {it}", path.display())));
-        reason.is_none()
-    });
-    Ok(paths)
+    Ok(paths.filter(|path| !fs::metadata(path).is_ok_and(is_skipped)).collect())
 }
 
 fn has_extension(name: &[u8]) -> bool {

@@ -10,8 +10,6 @@ mod syntax;
 #[cfg(test)]
 mod tests;
 
-use model::{BehaviorChange, BehaviorVersion};
-
 use self::functions::Value;
 use self::syntax::{Control, Node, Operand, Pipeline};
 use super::host::Host;
@@ -48,29 +46,11 @@ pub enum TemplateError {
     TooLarge,
 }
 
-/// Where the functions deviate from go-sockaddr, so that templates written for releases before 0.4.0 keep working.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Dialect {
-    /// Nowhere.
-    Exact,
-    /// `exclude` removes what any of its alternatives matches.
-    Compatible,
-    /// As `Compatible`, for the second attempt at a pipeline that has found nothing: an address counts without its
-    /// network, and `GetInterfaceIP` also takes addresses that routers don't forward.
-    Lenient,
-}
-
 /// Replaces each action in `text` by its result.
-pub(super) fn expand(
-    text: &str,
-    host: &Host,
-    behavior: BehaviorVersion,
-) -> Result<String, TemplateError> {
+pub(super) fn expand(text: &str, host: &Host) -> Result<String, TemplateError> {
     let dot = Value::Interfaces(host.interfaces.clone());
-    let is_exact = behavior.has(BehaviorChange::Defaults);
     let mut expansion = Expansion {
         host,
-        dialect: if is_exact { Dialect::Exact } else { Dialect::Compatible },
         variables: vec![("$".to_owned(), dot.clone())],
         steps: 0,
         output: String::new(),
@@ -82,7 +62,6 @@ pub(super) fn expand(
 /// The state of expanding one template.
 struct Expansion<'a> {
     host: &'a Host,
-    dialect: Dialect,
     /// The variables in scope, the innermost last.
     variables: Vec<(String, Value)>,
     steps: usize,
@@ -102,7 +81,8 @@ impl Expansion<'_> {
             match node {
                 Node::Text(text) => self.output.push_str(text),
                 Node::Action(pipeline) if pipeline.variables.is_empty() => {
-                    self.print(pipeline, dot)?;
+                    let text = self.pipeline(pipeline, dot)?.to_text()?;
+                    self.output.push_str(&text);
                 }
                 Node::Action(pipeline) => {
                     let value = self.pipeline(pipeline, dot)?;
@@ -119,17 +99,6 @@ impl Expansion<'_> {
             self.step()?;
         }
         self.variables.truncate(scope);
-        Ok(())
-    }
-
-    fn print(&mut self, pipeline: &Pipeline, dot: &Value) -> Result<(), TemplateError> {
-        let mut text = self.pipeline(pipeline, dot)?.to_text()?;
-        if text.is_empty() && self.dialect == Dialect::Compatible {
-            self.dialect = Dialect::Lenient;
-            text = self.pipeline(pipeline, dot)?.to_text()?;
-            self.dialect = Dialect::Compatible;
-        }
-        self.output.push_str(&text);
         Ok(())
     }
 
@@ -219,7 +188,7 @@ impl Expansion<'_> {
             arguments.push(value);
         }
         arguments.extend(piped);
-        let result = functions::call(function, &arguments, self.host, self.dialect)?;
+        let result = functions::call(function, &arguments, self.host)?;
         (result.size() <= SIZE_MAX).then_some(result).ok_or(TemplateError::TooLarge)
     }
 

@@ -35,7 +35,7 @@ pub use backups::{
     normalize_store, plan_backup, readable_stores,
 };
 use components::Components;
-use data_dir::{datacenter_file, node_id};
+use data_dir::{behavior_file, datacenter_file, node_id};
 use hashicorp::in_place;
 pub use identity::{
     Fetched, Rehearsed, Restore, SnapshotSource, has_log, intend_rebuild, prepare, rehearse,
@@ -91,13 +91,6 @@ pub fn agent(settings: Settings, arguments: &Arguments) -> anyhow::Result<u8> {
     if let Err(error) = raised {
         tracing::warn!("cannot raise the limit of open files: {error}");
     }
-    if !settings.diagnostics.implied_ipv6_ports.is_empty() {
-        tracing::warn!(
-            "0.0.0.0 also opens the ports {:?} on this host's IPv6 addresses, if it has any; check the firewall's rules for \
-             IPv6 and set dual_stack = true, or set dual_stack = false",
-            Vec::from_iter(&settings.diagnostics.implied_ipv6_ports)
-        );
-    }
     let open_files = open_files::limit();
     scheduler::enable_threads();
     scheduler::upkeep::set(crate::allocator::collect_if_due);
@@ -132,11 +125,12 @@ pub fn agent(settings: Settings, arguments: &Arguments) -> anyhow::Result<u8> {
     status
 }
 
-/// Validates the TLS files and the watches as [`agent()`] does, without starting anything.
+/// Validates the TLS files, the watches and the conflicts with an earlier behaviour as [`agent()`] does, without starting anything.
 ///
 /// # Errors
 /// The reason why the agent would not start.
 pub fn check(settings: &Settings) -> anyhow::Result<()> {
+    behavior_file::refuse_conflicts(settings)?;
     let mut tls = settings.tls.clone();
     if settings.identity.auto_encrypt && tls.cert_file.is_none() {
         // It gets that certificate at its start.
@@ -166,11 +160,8 @@ async fn run(
     let identity = identity::open(&settings)?;
     let tls = Tls::load(settings.tls.clone())?;
     let configured_id = settings.node.id.take();
-    settings.node.id = node_id::resolve(
-        settings.node.data_dir.as_deref(),
-        configured_id.as_deref(),
-        !settings.api.legacy_responses,
-    )?;
+    let data_dir = settings.node.data_dir.as_deref();
+    settings.node.id = Some(node_id::resolve(data_dir, configured_id.as_deref())?);
     let watches = watches::Prepared::new(&settings.watches, &settings, &settings.tls)?;
     // Bind before gossip starts, so that other members never see an agent whose port is in use.
     let listeners = Listeners::bind(&settings.network, &tls, process.workers.handle())?;

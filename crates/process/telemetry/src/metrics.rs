@@ -29,7 +29,7 @@ use crate::StartError;
 use aggregate::Aggregate;
 use export::{ExportQueue, Exporter};
 use instrument::{INTERVAL_SECONDS, Instrument, Kind, interval, now_ms};
-use names::{Names, is_process_metric, without_later_labels};
+use names::{Names, is_process_metric};
 use sinks::{DatagramSink, Destination, Sink, TcpSink};
 
 pub use config::{Address, DatagramAddress, InvalidAddress, PrefixFilter, Telemetry};
@@ -52,7 +52,6 @@ struct Inner {
     instruments: Mutex<Instruments>,
     names: Names,
     filter: PrefixFilter,
-    later_labels: bool,
     queue: Option<Arc<ExportQueue>>,
     exporter: Mutex<Option<Exporter>>,
     /// Whether the warning about too many metrics has been logged.
@@ -142,7 +141,6 @@ impl Registry {
             instruments: Mutex::default(),
             names,
             filter: telemetry.filter.clone(),
-            later_labels: telemetry.later_labels,
             queue: has_sinks.then(Arc::default),
             exporter: Mutex::default(),
             has_warned_full: AtomicBool::new(false),
@@ -241,8 +239,6 @@ impl Registry {
     }
 
     fn instrument(&self, kind: Kind, key: &Key) -> Option<Arc<Instrument>> {
-        let reduced = if self.0.later_labels { None } else { without_later_labels(key) };
-        let key = reduced.as_ref().unwrap_or(key);
         let mut instruments = self.instruments();
         if let Some(known) = instruments.by_kind(kind).get(key) {
             return Some(Arc::clone(known));

@@ -140,7 +140,6 @@ fn new_host(root: &Path, router: &Network, name: &str) -> Agent {
     let settings = json!({
         "datacenter": format!("dc{datacenter}"),
         "client_addr": "0.0.0.0",
-        "compatible_version": "0.7.1",
         "log_level": "info",
         "disable_update_check": true,
         "bootstrap": number == 1,

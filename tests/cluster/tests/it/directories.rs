@@ -27,8 +27,7 @@ struct Fixture {
 const RELEASE_0_0_0: Fixture = Fixture {
     archive: "format-1.tar.gz",
     responses: 11,
-    settings: r#"{"acl_datacenter": "dc1", "acl_master_token": "root", "acl_default_policy": "allow",
-        "compatible_version": "0.7.1"}"#,
+    settings: r#"{"acl_datacenter": "dc1", "acl_master_token": "root", "acl_default_policy": "allow"}"#,
 };
 
 const RELEASE_0_3_2: Fixture = Fixture {

@@ -51,7 +51,7 @@ fn an_agent_answers_as_the_leader_does() {
 
 #[test]
 fn only_cached_reads_outlast_the_servers() {
-    let settings = json!({"behavior_version": "1.22", "dns_config": {"use_cache": true}});
+    let settings = json!({"dns_config": {"use_cache": true}});
     let mut cluster = Cluster::form(&ClusterConfig::servers(1).plain().clients(1).with(&settings));
     let dig = Dig::find().map(|dig| dig.with_server(cluster.agents[1].spec.dns()));
     let resolves_to = |expected: &[&str]| {

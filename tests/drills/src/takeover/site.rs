@@ -137,7 +137,6 @@ impl<'a> Site<'a> {
         let mut old = self.old_settings(&[OLD, OLD + 1, OLD + 2, CLIENTS]);
         old["performance"] = json!({"raft_multiplier": 3});
         let mut new = self.server_settings(DATACENTER, &[NEW, NEW + 1, NEW + 2]);
-        new["behavior_version"] = json!("1.22");
         new["primary_datacenter"] = json!(DATACENTER);
         new["acl"] = acl(self.first_token());
         new["acl"]["tokens"]["master"] = json!(self.first_token());
@@ -187,8 +186,7 @@ impl<'a> Site<'a> {
     }
 
     fn start_ours(&self, count: u8, server: u8) -> Result<Vec<Agent>> {
-        let settings = json!({"behavior_version": "1.22"});
-        self.start_clients(&self.programs.ours, CLIENTS + 100, count, server, settings)
+        self.start_clients(&self.programs.ours, CLIENTS + 100, count, server, json!({}))
     }
 
     fn start_clients(

@@ -63,9 +63,6 @@ async fn run_scenario(mut sim: Simulation) -> Result<OperatorReport, Violation> 
     sim.cluster.starts_finished = false;
     sim.cluster.acl.datacenter = "dc1".to_owned();
     sim.cluster.acl.master_token = MASTER_TOKEN.to_owned();
-    if sim.rng.random() {
-        sim.cluster.behavior = model::BehaviorVersion::V1_22;
-    }
     let (canaries, states) = (Canaries::new(&sim.world), States::new(&sim.world));
     let [first, second, reader, observer] =
         std::array::from_fn(|_| ChaCha8Rng::seed_from_u64(sim.rng.random()));

@@ -10,7 +10,7 @@ use consensus::sim::Storage;
 use gossip::member_file::MemoryStorage;
 use gossip::{Gossip, Keyring};
 use locks::Mutex;
-use model::{BehaviorVersion, DefaultPolicy};
+use model::DefaultPolicy;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use rpc::{Cluster, FeatureLevel, Pool, RemoteBackend, ServerList};
@@ -190,7 +190,7 @@ impl Machine {
                 address: config.advertise.ip(),
                 address_wan: config.advertise.ip(),
                 role: agent::Role::Client,
-                version: "0.7.1".to_owned(),
+                version: "1.8.0".to_owned(),
                 prerelease: String::new(),
                 revision: String::new(),
                 build: String::new(),
@@ -224,7 +224,7 @@ impl Machine {
         [lan, wan]: [&Gossip; 2],
     ) -> Result<Server, Violation> {
         let Host { slot, name, datacenter, .. } = &*self.host;
-        let mut config = plain_config(*slot, name, BehaviorVersion::V1_22, self.rng.random());
+        let mut config = plain_config(*slot, name, self.rng.random());
         config.datacenter = (*datacenter).to_owned();
         config.autopilot.min_quorum = server_slots(datacenter).len() as u64;
         config.autopilot.server_stabilization_time = Duration::from_secs(2);
@@ -241,7 +241,6 @@ impl Machine {
         config.acl = server::Acl {
             datacenter: PRIMARY.to_owned(),
             default_policy: DefaultPolicy::Deny,
-            enforce_version_8: true,
             replication_token: replication.unwrap_or_default(),
             ..server::Acl::default()
         };

@@ -1,6 +1,6 @@
 //! The texts with which a current Consul denies reads of tokens, policies and roles. Tools that bootstrap match them.
 
-use model::{BehaviorChange, Error, NOT_BOOTSTRAPPED, ReadRequest};
+use model::{Error, NOT_BOOTSTRAPPED, ReadRequest};
 use rpc::ReadOptions;
 use store::View;
 
@@ -22,10 +22,7 @@ pub(crate) fn reword(
         request,
         TokenGet(_) | TokenList(_) | PolicyGet(_) | PolicyList(_) | RoleGet(_) | RoleList(_)
     );
-    if !(reads_acls
-        && config.is_acl_datacenter()
-        && options.behavior.has(BehaviorChange::AclRequests))
-    {
+    if !(reads_acls && config.is_acl_datacenter()) {
         return error;
     }
     Error::PermissionDeniedBecause(match error {

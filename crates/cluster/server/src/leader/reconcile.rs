@@ -21,9 +21,9 @@ use std::time::Duration;
 use consensus::Peer;
 use gossip::{Gossip, Member, Status};
 use model::{
-    BehaviorChange, CONSUL, CatalogNode, Check, Command, DeregisterTarget, Deregistration, Error,
-    HealthNode, HealthState, Node, NodeServices, Permissions, Registration, SERF_HEALTH, Service,
-    Text, TextMap,
+    CONSUL, CatalogNode, Check, Command, DeregisterTarget, Deregistration, Error, HealthNode,
+    HealthState, Node, NodeServices, Permissions, Registration, SERF_HEALTH, Service, Text,
+    TextMap,
 };
 use scheduler::{Priority, offload};
 use store::{Read, ReadContext, RowBudget, View, WatchSet};
@@ -154,7 +154,6 @@ impl Catalog<'_> {
         let started = Instant::now();
         // As in a current Consul, a failure creates no node. The name may be the former one of a renamed node.
         if subject.state == State::Failed
-            && self.local.config.behavior.has(BehaviorChange::NodeIdentity)
             && stored(&subject.name, &self.local.state.view()).0.is_none()
         {
             return Ok(());
@@ -197,10 +196,10 @@ impl Catalog<'_> {
         Ok(())
     }
 
-    /// Deregisters the former name of a member whose id is its identity. Returns whether its node may have the id now.
+    /// Deregisters the former name of a member with an id. Returns whether its node may have the id now.
     async fn free_id(&self, subject: &CatalogMember) -> Result<bool, Error> {
         let CatalogMember { name, id, .. } = subject;
-        if id.is_empty() || !self.local.config.behavior.has(model::BehaviorChange::NodeIdentity) {
+        if id.is_empty() {
             return Ok(false);
         }
         let Some(former) = subject.former_name(&self.local.state.view()) else { return Ok(true) };
@@ -534,7 +533,6 @@ mod tests {
             history: crate::HistoryConfig::default(),
             kv_replication: Vec::new(),
             autopilot: model::AutopilotConfig::default(),
-            behavior: model::BehaviorVersion::default(),
             is_cleanup_explicit: false,
             awaited_takeover: None,
             compress_threads: 1,

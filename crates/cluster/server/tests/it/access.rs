@@ -213,34 +213,19 @@ async fn keys() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_denied_key_looks_absent() {
+async fn a_blocking_query_for_a_denied_key_fails_at_once() {
     let acl_server = AclServer::start(false, &[("none", "")]).await;
     acl_server.write("root", set("seen", "1")).await.unwrap();
-    acl_server.write("root", set("other", "1")).await.unwrap();
-    let get = |token: &str, key: &str, index| {
-        let options = ReadOptions {
-            token: text(token),
-            index,
-            wait: Duration::from_secs(10),
-            ..ReadOptions::default()
-        };
-        acl_server.0.cluster.read(KvGet { key: text(key) }, options)
-    };
-    let there = get("root", "seen", 0).await.unwrap();
-    let hidden = get("none", "seen", 0).await.unwrap();
-    let absent = get("none", "nothing", 0).await.unwrap();
-    assert!(there.response.is_some());
-    assert!(hidden.response.is_none());
-    assert!(absent.response.is_none());
-    assert_eq!(hidden.meta.index, absent.meta.index);
-    assert_ne!(hidden.meta.index, there.meta.index);
-    // A blocking query does not reveal writes to the key either.
     let started = tokio::time::Instant::now();
-    let wait = get("none", "seen", hidden.meta.index);
-    let (waited, written) = tokio::join!(wait, acl_server.write("root", set("seen", "2")));
-    written.unwrap();
-    assert!(waited.unwrap().response.is_none());
-    assert_eq!(started.elapsed(), Duration::from_secs(10));
+    for key in ["seen", "nothing"] {
+        let wait = Duration::from_secs(10);
+        let options =
+            ReadOptions { token: text("none"), index: 1000, wait, ..ReadOptions::default() };
+        let denial =
+            acl_server.0.cluster.read(KvGet { key: text(key) }, options).await.unwrap_err();
+        assert_eq!(denial, Error::PermissionDeniedBecause(format!("requires read on key {key:?}")));
+    }
+    assert_eq!(started.elapsed(), Duration::ZERO);
 }
 
 #[tokio::test(start_paused = true)]

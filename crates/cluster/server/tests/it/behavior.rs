@@ -1,8 +1,7 @@
-//! Requests of agents with the behaviour of Consul 1.22.
+//! Writes that change nothing, denied reads of keys, and queries for data that was never written.
 
 use std::time::Duration;
 
-use model::BehaviorVersion::{V0_7, V1_22};
 use model::*;
 use rpc::{Cluster, ReadOptions, WriteOptions};
 use tokio::time::Instant;
@@ -10,8 +9,8 @@ use tokio::time::Instant;
 use crate::servers::TestServers;
 use crate::setup::{SingleServer, config, set};
 
-async fn write(cluster: &Cluster, command: Command, behavior: BehaviorVersion) -> CommandResponse {
-    cluster.write(command, WriteOptions { behavior, ..WriteOptions::default() }).await.unwrap()
+async fn write(cluster: &Cluster, command: Command) -> CommandResponse {
+    cluster.write(command, WriteOptions::default()).await.unwrap()
 }
 
 async fn index_of_key(cluster: &Cluster) -> Index {
@@ -34,36 +33,35 @@ fn register(port: i64) -> Command {
 async fn a_write_that_changes_nothing_keeps_the_index() {
     let server = SingleServer::start(config("one")).await;
     let cluster = &server.cluster;
-    write(cluster, register(80), V1_22).await;
+    write(cluster, register(80)).await;
     let session = Session { node: "n".into(), ..Session::default() };
-    let created = write(cluster, Command::SessionCreate(Box::new(session)), V1_22).await;
+    let created = write(cluster, Command::SessionCreate(Box::new(session))).await;
     let CommandResponse::Id(id) = created else { panic!("{created:?}") };
     server.put("k", "a").await;
     let first = index_of_key(cluster).await;
     let kv = |verb, value, flags| Command::Kv(op(verb, value, flags));
-    for (command, behavior, is_change) in [
-        (kv(KvVerb::Set, "a", 0), V1_22, false),
-        (kv(KvVerb::Cas(first), "a", 0), V1_22, false),
-        (Command::Txn(vec![op(KvVerb::Set, "a", 0)]), V1_22, false),
-        (Command::CatalogTxn(vec![TxnOp::Kv(op(KvVerb::Set, "a", 0))]), V1_22, false),
-        (kv(KvVerb::Set, "a", 0), V0_7, true),
-        (kv(KvVerb::Set, "a", 7), V1_22, true),
-        (kv(KvVerb::Lock(id.clone()), "a", 7), V1_22, true),
-        (kv(KvVerb::Lock(id.clone()), "a", 7), V1_22, false),
-        (kv(KvVerb::Unlock(id.clone()), "a", 7), V1_22, true),
+    for (command, is_change) in [
+        (kv(KvVerb::Set, "a", 0), false),
+        (kv(KvVerb::Cas(first), "a", 0), false),
+        (Command::Txn(vec![op(KvVerb::Set, "a", 0)]), false),
+        (Command::CatalogTxn(vec![TxnOp::Kv(op(KvVerb::Set, "a", 0))]), false),
+        (kv(KvVerb::Set, "a", 7), true),
+        (kv(KvVerb::Lock(id.clone()), "a", 7), true),
+        (kv(KvVerb::Lock(id.clone()), "a", 7), false),
+        (kv(KvVerb::Unlock(id.clone()), "a", 7), true),
         // It resets the lock index.
-        (kv(KvVerb::Set, "a", 7), V1_22, true),
-        (kv(KvVerb::Set, "b", 7), V1_22, true),
+        (kv(KvVerb::Set, "a", 7), true),
+        (kv(KvVerb::Set, "b", 7), true),
     ] {
         let before = index_of_key(cluster).await;
-        let response = write(cluster, command.clone(), behavior).await;
+        let response = write(cluster, command.clone()).await;
         assert_ne!(response, CommandResponse::Applied(false), "{command:?}");
         assert_eq!(index_of_key(cluster).await != before, is_change, "{command:?}");
     }
     let instances = || HealthService { service: "web".into(), tag: None, passing_only: false };
-    for (port, behavior, is_change) in [(80, V1_22, false), (81, V1_22, true), (81, V0_7, true)] {
+    for (port, is_change) in [(80, false), (81, true)] {
         let before = server.read(instances()).await.meta.index;
-        write(cluster, register(port), behavior).await;
+        write(cluster, register(port)).await;
         assert_eq!(server.read(instances()).await.meta.index != before, is_change, "{port}");
     }
 }
@@ -72,40 +70,38 @@ async fn a_write_that_changes_nothing_keeps_the_index() {
 async fn a_write_is_compared_with_the_entries_in_flight() {
     let env = TestServers::expecting(3).await;
     let cluster = env.cluster(env.leader().await);
-    write(&cluster, set("k", "a"), V1_22).await;
+    write(&cluster, set("k", "a")).await;
     tokio::join!(
         biased;
-        write(&cluster, set("k", "b"), V1_22),
-        write(&cluster, set("k", "a"), V1_22),
+        write(&cluster, set("k", "b")),
+        write(&cluster, set("k", "a")),
     );
     let found = cluster.read(KvGet { key: "k".into() }, ReadOptions::default()).await.unwrap();
     assert_eq!(found.response.unwrap().value(), b"a");
 }
 
 #[tokio::test(start_paused = true)]
-async fn keys_need_the_permissions_of_the_senders_version() {
+async fn a_hidden_key_is_denied_whether_or_not_it_exists() {
     let env = crate::filtered::start(&[3, 1]).await;
     let root = WriteOptions { token: "root".into(), ..WriteOptions::default() };
     env.cluster(11).write(set("db", "x"), root).await.unwrap();
     for cluster in
         [env.cluster(env.dc(1).follower().await), env.client_agent(1), env.client_agent(2)]
     {
-        for behavior in [V0_7, V1_22] {
-            let (token, datacenter) = ("app".into(), "dc1".into());
-            let options = ReadOptions { token, datacenter, behavior, ..ReadOptions::default() };
-            for (key, is_hidden) in [("db", true), ("none", true), ("/app/none", false)] {
-                let result = cluster.read(KvGet { key: key.into() }, options.clone()).await;
-                let expected = if is_hidden && behavior == V1_22 {
-                    Err(Error::PermissionDeniedBecause(format!("requires read on key {key:?}")))
-                } else {
-                    Ok(None)
-                };
-                assert_eq!(result.map(|it| it.response).map_err(|it| it.kind().clone()), expected);
-            }
-            let ops = vec![KvOp { key: "app/none".into(), ..op(KvVerb::CheckNotExists, "", 0) }];
-            let outcome = cluster.read(TxnRead { ops }, options).await.unwrap().response;
-            assert_eq!(outcome.errors.len(), usize::from(behavior == V1_22));
+        let (token, datacenter) = ("app".into(), "dc1".into());
+        let options = ReadOptions { token, datacenter, ..ReadOptions::default() };
+        for (key, is_hidden) in [("db", true), ("none", true), ("/app/none", false)] {
+            let result = cluster.read(KvGet { key: key.into() }, options.clone()).await;
+            let expected = if is_hidden {
+                Err(Error::PermissionDeniedBecause(format!("requires read on key {key:?}")))
+            } else {
+                Ok(None)
+            };
+            assert_eq!(result.map(|it| it.response).map_err(|it| it.kind().clone()), expected);
         }
+        let ops = vec![KvOp { key: "app/none".into(), ..op(KvVerb::CheckNotExists, "", 0) }];
+        let outcome = cluster.read(TxnRead { ops }, options).await.unwrap().response;
+        assert_eq!(outcome.errors.len(), 1);
     }
 }
 
@@ -121,7 +117,7 @@ async fn a_query_waits_for_data_that_was_never_written() {
     let (index, started) = (server.read(node()).await.meta.index, Instant::now());
     let later = async {
         tokio::time::sleep(Duration::from_millis(10)).await;
-        write(&server.cluster, register(80), V0_7).await
+        write(&server.cluster, register(80)).await
     };
     let (found, _) = tokio::join!(server.wait(node(), index, wait), later);
     assert!(found.response.is_some() && started.elapsed() < Duration::from_millis(400));

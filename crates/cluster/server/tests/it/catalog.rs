@@ -72,13 +72,13 @@ async fn an_identical_registration_of_an_agent_keeps_the_index() {
     ];
     for (number, edit) in edits.into_iter().enumerate() {
         server.write(register(|_| {})).await.unwrap();
-        let before = server.read(instances()).await.response[0].service.modify_index;
+        let before = server.read(instances()).await.meta.index;
         let again = register(|it| {
             it.mode = RegistrationMode::SkipUnchanged;
             edit(it);
         });
         server.write(again).await.unwrap();
-        let after = server.read(instances()).await.response[0].service.modify_index;
+        let after = server.read(instances()).await.meta.index;
         assert_eq!(after == before, number == 0, "edit {number}");
     }
 }

@@ -1,8 +1,8 @@
 //! The flag of responses that ACLs have filtered.
 
 use model::{
-    AclToken, CatalogNode, CatalogNodes, CatalogServices, Command, DefaultPolicy, KvGet, KvKeys,
-    KvList, KvOp, KvVerb, ReadRequest, SessionList, TxnRead,
+    AclToken, CatalogNode, CatalogNodes, CatalogServices, Command, DefaultPolicy, KvKeys, KvList,
+    KvOp, KvVerb, ReadRequest, SessionList, TxnRead,
 };
 use rpc::{Hop, ReadOptions, Request, Response, RpcClient as _, WriteOptions};
 
@@ -15,7 +15,6 @@ pub(crate) async fn start(sizes: &[u64]) -> Federation {
         config.acl.datacenter = "dc1".to_owned();
         config.acl.master_token = "root".to_owned();
         config.acl.default_policy = DefaultPolicy::Deny;
-        config.acl.enforce_version_8 = true;
     })
     .await;
     // The leader creates the master token and registers the servers.
@@ -42,12 +41,11 @@ async fn lists_that_may_lack_results_are_flagged() {
     let env = start(&[1]).await;
     let tree =
         KvOp { verb: KvVerb::GetTree, key: "app/".into(), value: Default::default(), flags: 0 };
-    let cases: [(ReadRequest, &[&str]); 8] = [
+    let cases: [(ReadRequest, &[&str]); 7] = [
         (CatalogNodes.into(), &[""]),
         (CatalogServices.into(), &["", "app"]),
         (CatalogNode { node: peer(11).name.as_str().into() }.into(), &["", "app"]),
         (SessionList.into(), &[]),
-        (KvGet { key: "db".into() }.into(), &[]),
         // There are no keys: the flag doesn't reveal whether hidden ones exist.
         (KvList { prefix: "app/".into() }.into(), &[""]),
         (KvKeys { prefix: "a".into(), separator: "".into() }.into(), &["", "app"]),

@@ -56,7 +56,6 @@ async fn hidden_names_look_like_missing_ones() {
     }
     let (all, none) = (["", "team", "wide"], "deal/secret/x");
     for key in ["deal/secret/a", "deal/secret/gone"] {
-        assert_alike!(all, key, none, |key| KvGet { key });
         assert_alike!(all, key, none, |prefix| KvList { prefix });
         assert_alike!(all, key, none, |prefix| KvKeys { prefix, separator: "/".into() });
         assert_alike!(all, key, none, |prefix| KeySummaries { prefix, ..Default::default() });

@@ -26,6 +26,7 @@ fn node(text: &str) -> Node {
 fn register(text: &str) -> Command {
     let (name, status) = text.split_once('=').map_or((text, None), |(a, b)| (a, Some(b)));
     let check = |status: &str| Check {
+        node: node(name).name,
         check_id: SERF_HEALTH.into(),
         status: status.into(),
         ..Check::default()
@@ -42,12 +43,8 @@ fn op(verb: CatalogVerb, text: &str) -> TxnOp {
     TxnOp::Catalog(verb, Box::new(CatalogRow::Node(node(text))))
 }
 
-fn current(token: &str) -> WriteOptions {
-    WriteOptions {
-        token: token.into(),
-        behavior: BehaviorVersion::V1_22,
-        ..WriteOptions::default()
-    }
+fn with_token(token: &str) -> WriteOptions {
+    WriteOptions { token: token.into(), ..WriteOptions::default() }
 }
 
 /// Lists the nodes other than servers as `name:number`.
@@ -57,11 +54,15 @@ fn list(nodes: &[std::sync::Arc<Node>]) -> String {
     others.map(|it| format!("{}:{}", it.name, number(&it.id))).collect::<Vec<_>>().join(" ")
 }
 
+/// Starts a server from a snapshot, since no write gives two nodes one id.
 async fn server_with(nodes: &str) -> SingleServer {
-    let single = SingleServer::start(config("server")).await;
-    for text in nodes.split(' ') {
-        single.write(register(text)).await.unwrap();
+    let (mut store, mut archive) = (store::Store::new(), Vec::new());
+    for (text, index) in nodes.split(' ').zip(1..) {
+        store.apply(index, 1, LogEntry::new(0, register(text))).result.unwrap();
     }
+    store::archive::write(&store.freeze(), &mut archive).unwrap();
+    let single = SingleServer::start(config("server")).await;
+    single.restore(&archive).await.unwrap();
     single
 }
 
@@ -76,7 +77,7 @@ async fn registrations_and_transactions_rename_and_conflict_alike() {
         ("a:1", "a:2", Some("a:2")),
         ("a:1=critical", "a:2", Some("a:2")),
         ("a:1 b:2=critical", "b:1", Some("b:1")),
-        // Two nodes that got the same id under the earlier version.
+        // Stored nodes may have the same id.
         ("a:1 b:1", "b:1", Some("a:1 b:1")),
         ("a:1=passing", "A:2", None),
         ("a:1=warning", "a:2", None),
@@ -87,7 +88,7 @@ async fn registrations_and_transactions_rename_and_conflict_alike() {
         {
             let single = server_with(before).await;
             let unchanged = list(&single.read(CatalogNodes).await.response);
-            let result = format!("{:?}", single.cluster.write(command, current("")).await);
+            let result = format!("{:?}", single.cluster.write(command, with_token("")).await);
             assert_eq!(result.contains("is reserved by node"), expected.is_none(), "{result}");
             let after = list(&single.read(CatalogNodes).await.response);
             assert_eq!(after, expected.unwrap_or(&unchanged), "{written} after {before}");
@@ -106,7 +107,7 @@ async fn an_operation_sees_the_earlier_ones_and_errors_keep_their_position() {
         (vec![op(Set, "b:3"), op(Set, "a:3")], Some(1), "a:1"),
     ] {
         let single = server_with("a:1=passing").await;
-        let result = single.cluster.write(Command::CatalogTxn(ops), current("")).await;
+        let result = single.cluster.write(Command::CatalogTxn(ops), with_token("")).await;
         let Ok(CommandResponse::CatalogTxn(outcome)) = result else { panic!("{result:?}") };
         assert_eq!(outcome.errors.first().map(|error| error.op_index), failed, "{outcome:?}");
         assert_eq!(list(&single.read(CatalogNodes).await.response), expected);
@@ -118,10 +119,10 @@ async fn a_rename_is_atomic_and_concurrent_ones_leave_one_node() {
     let single = server_with("a:1").await;
     let Command::Register(mut invalid) = register("b:1=passing") else { unreachable!() };
     invalid.checks[0].service_id = "missing".into();
-    assert!(single.cluster.write(Command::Register(invalid), current("")).await.is_err());
+    assert!(single.cluster.write(Command::Register(invalid), with_token("")).await.is_err());
     assert_eq!(list(&single.read(CatalogNodes).await.response), "a:1");
 
-    let writes = ["b:1", "a:1", "c:1"].map(|it| single.cluster.write(register(it), current("")));
+    let writes = ["b:1", "a:1", "c:1"].map(|it| single.cluster.write(register(it), with_token("")));
     futures::future::try_join_all(writes).await.unwrap();
     assert_eq!(list(&single.read(CatalogNodes).await.response), "c:1");
 }
@@ -133,13 +134,13 @@ async fn a_rename_needs_both_nodes() {
     let server = AclServer::start(true, &[("new", new), ("both", &both)]).await;
     server.write("root", register("hidden:1")).await.unwrap();
     for command in [register("b:1"), Command::CatalogTxn(vec![op(CatalogVerb::Set, "b:1")])] {
-        let denial = format!("{:?}", server.0.cluster.write(command, current("new")).await);
+        let denial = format!("{:?}", server.0.cluster.write(command, with_token("new")).await);
         assert!(
             denial.contains("requires write on the node with id") && !denial.contains("hidden"),
             "{denial}"
         );
     }
-    server.0.cluster.write(register("b:1"), current("both")).await.unwrap();
+    server.0.cluster.write(register("b:1"), with_token("both")).await.unwrap();
     let nodes = list(&server.read("root", CatalogNodes).await.unwrap());
     assert!(nodes.contains("b:1") && !nodes.contains("hidden"), "{nodes}");
 }
@@ -159,14 +160,14 @@ async fn a_node_is_found_by_its_id() {
     }
     let index = single.read(CatalogNode { node: id(1) }).await.meta.index;
     let waiting = single.wait(CatalogNode { node: id(1) }, index, Duration::from_secs(600));
-    let (found, _) = tokio::join!(waiting, single.cluster.write(register("e:1"), current("")));
+    let (found, _) = tokio::join!(waiting, single.cluster.write(register("e:1"), with_token("")));
     assert_eq!(found.response.unwrap().node.name, "e");
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_leader_follows_the_ids_of_members() {
     let mut env = TestServers::pool(1);
-    let config = Config { behavior: BehaviorVersion::V1_22, ..crate::servers::server_config(1) };
+    let config = crate::servers::server_config(1);
     env.run_with_config(config, 1, server::BootstrapMode::Bootstrap).await;
     env.leader().await;
     // Each agent starts after the `stopped` one has ended without leaving.
@@ -190,4 +191,8 @@ async fn the_leader_follows_the_ids_of_members() {
         let nodes = env.read(1, CatalogNodes, Consistency::Default).await.unwrap();
         assert_eq!(list(&nodes.response), expected);
     }
+    // One of HashiCorp's agents registers like this.
+    let twin = Registration { node: node("twin:1"), ..Registration::default() };
+    let refused = env.cluster(1).write(Command::Register(Box::new(twin)), with_token("")).await;
+    assert!(refused.unwrap_err().to_string().contains("has conflicting node ID"));
 }

@@ -157,6 +157,7 @@ async fn invalid_commands_never_reach_the_log() {
     };
     let query = |service: QueryService, ttl: &str, token: &str| {
         let query = PreparedQuery {
+            name: Text::from("q"),
             service,
             dns_ttl: Text::from(ttl),
             token: Text::from(token),

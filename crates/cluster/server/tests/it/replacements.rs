@@ -78,6 +78,7 @@ async fn a_majority_remembers_the_level_and_the_name_of_an_absent_server() {
     }
 
     // A server that has never met it learns its level from the others.
+    set_cleanup(&env, 1, false).await.unwrap();
     start(&mut env, 4).await;
     env.voters(4).await;
     assert_eq!(releases(&env, 4).await[2].as_deref(), Some("0.6.0"));
@@ -153,7 +154,7 @@ async fn with_rules(count: u64, autopilot: AutopilotConfig, is_explicit: bool) -
 #[tokio::test(start_paused = true)]
 async fn only_an_explicit_cleanup_takes_the_vote_of_a_server_that_reboots() {
     for (is_explicit, remaining) in [(false, 4), (true, 3)] {
-        let rules = AutopilotConfig::defaults(model::BehaviorVersion::V1_22);
+        let rules = AutopilotConfig::default();
         let mut env = with_rules(4, rules, is_explicit).await;
         let (leader, dead) = (env.leader().await, env.follower().await);
         env.kill(dead).await;

@@ -33,7 +33,6 @@ pub(crate) fn config(node: &str) -> Config {
         history: server::HistoryConfig::default(),
         kv_replication: Vec::new(),
         autopilot: model::AutopilotConfig::default(),
-        behavior: model::BehaviorVersion::default(),
         is_cleanup_explicit: false,
         awaited_takeover: None,
         compress_threads: 1,

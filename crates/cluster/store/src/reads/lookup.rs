@@ -31,7 +31,6 @@ impl Read for ReverseLookup {
         let mut owners = owners.map(|owner| AddressOwner {
             node: owner.node.name.clone(),
             service: owner.service.map(|it| it.name.clone()).unwrap_or_default(),
-            needs_tags: owner.needs_tags,
         });
         let owner = owners.find(|owner| owner.is_visible(cx.permissions));
         IndexedResponse::for_tables(view, cx.watch, &[Table::Nodes, Table::Services], owner)

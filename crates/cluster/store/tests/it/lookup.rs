@@ -34,19 +34,12 @@ fn owner(store: &Store, range: &str, permissions: &Permissions) -> String {
 #[test]
 fn a_tag_that_differs_from_the_address_owns_it_last() {
     let mut store = Store::new();
-    let found = |store: &mut Store, address: &str| {
-        let request =
-            ReverseLookup { first: address.parse().unwrap(), last: address.parse().unwrap() };
-        let (watch, budget) = (&mut WatchSet::disabled(), &RowBudget::unlimited());
-        let context = ReadContext { watch, permissions: &Permissions::unlimited(), budget };
-        let owner = request.execute(&store.freeze(), context).response.unwrap();
-        (owner.service.to_string(), owner.needs_tags)
-    };
+    let all = Permissions::unlimited();
     register(&mut store, ("a", "10.0.0.1"), ("moved", "fd00::2", "fd00::1"));
-    assert_eq!(found(&mut store, "fd00::2"), ("moved".to_owned(), false));
-    assert_eq!(found(&mut store, "fd00::1"), ("moved".to_owned(), true));
+    assert_eq!(owner(&store, "fd00::2", &all), "a/moved");
+    assert_eq!(owner(&store, "fd00::1", &all), "a/moved");
     register(&mut store, ("b", "10.0.0.2"), ("successor", "fd00::1", ""));
-    assert_eq!(found(&mut store, "fd00::1"), ("successor".to_owned(), false));
+    assert_eq!(owner(&store, "fd00::1", &all), "b/successor");
 }
 
 #[test]

@@ -52,18 +52,11 @@ impl Format {
         Ok(Self { is_json: wants_json(parsed)?, shows_meta: Meta::read(parsed).meta })
     }
 
-    /// Returns the text to print. With `is_current`, times and hashes are spelled as a current Consul spells them.
-    pub(super) fn render(
-        &self,
-        outcome: &Outcome,
-        is_current: bool,
-        console: &Console<'_>,
-    ) -> String {
+    /// Returns the text to print. Times and hashes are spelled as Consul spells them.
+    pub(super) fn render(&self, outcome: &Outcome, console: &Console<'_>) -> String {
         let describe = |kind, object: &AclObject, has_heading| {
             let mut object = object.clone();
-            if is_current {
-                respell(&mut object);
-            }
+            respell(&mut object);
             self.describe(kind, &object, has_heading, console)
         };
         match outcome {

@@ -181,7 +181,7 @@ pub(super) async fn back(ours: &Client, release: Release, is_in_place: bool) -> 
     };
     if is_in_place {
         section.changes.push(
-            "HashiCorp's agent refuses keys that only this program knows, such as behavior_version, and drops stored checks that it can't run"
+            "HashiCorp's agent refuses keys that only this program knows, such as dual_stack, and drops stored checks that it can't run"
                 .to_owned(),
         );
     } else {

@@ -19,7 +19,7 @@ fn reports_file_by_file() {
     let printed = check(&[folder]);
     let expected = "a.hcl\n  works    data_dir, bind_addr\n  changes  line 3: connect";
     assert!(printed.status == 0 && printed.stdout.contains(expected), "{printed:?}");
-    assert!(printed.stdout.contains("changes  set behavior_version = \"1.22\""), "{printed:?}");
+    assert!(printed.stdout.contains("changes  unlike with Consul 0.7, a write of"), "{printed:?}");
 
     let second = "acl_token = \"secret\"\nauto_config { enabled = true }\nsever = true";
     fs::write(dir.path().join("b.hcl"), second).unwrap();

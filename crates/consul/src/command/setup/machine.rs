@@ -136,12 +136,6 @@ impl Machine {
         for (key, given) in [("node_name", &self.node), ("bind_addr", &self.bind)] {
             text.extend(given.as_deref().map(|it| format!("{key} = {}\n", value(it.into()))));
         }
-        let is_chosen = |file: &PathBuf| {
-            fs::read(file).is_ok_and(|it| String::from_utf8_lossy(&it).contains("dual_stack"))
-        };
-        if !self.other_files().iter().any(is_chosen) {
-            text += "\n# Open ports listen on IPv4 and IPv6.\ndual_stack = true\n";
-        }
         if !addresses.is_empty() {
             text += &format!(
                 "\n# Where the servers find each other.\nretry_join = {}\n",

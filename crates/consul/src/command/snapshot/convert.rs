@@ -6,7 +6,7 @@ use std::io::{self, BufWriter, Seek};
 use anyhow::{Result, anyhow};
 use client::Client;
 use config::reason;
-use snapshots::{Release, Report, TypeName};
+use snapshots::Release;
 
 use crate::command::{cause, http};
 use crate::flags::{Flag, Parsed, flags};
@@ -83,17 +83,4 @@ pub(in crate::command) fn convert_with(
     let heading = (!losses.is_empty()).then(|| "The file can't hold:".to_owned());
     let lines = heading.into_iter().chain(losses.iter().map(|loss| format!("  {loss}")));
     Ok((converted, lines.collect()))
-}
-
-/// Returns a notice if a snapshot has record types on which Consul 0.7.1 crashes.
-pub(super) fn notice(report: &Report) -> Option<String> {
-    const ORIGINAL_TYPE_MAX: u8 = 7;
-    let is_later =
-        |name: &&str| (0..=ORIGINAL_TYPE_MAX).all(|byte| TypeName(byte).to_string() != *name);
-    let names = report.types.iter().chain(&report.skipped).map(|usage| usage.name.as_str());
-    let name = names.filter(is_later).min()?;
-    Some(format!(
-        "Note: Consul 0.7.1 can't restore this file, which has {name} records. To move to HashiCorp's Consul, \
-         save with -for=0.7.1 or -for=current."
-    ))
 }

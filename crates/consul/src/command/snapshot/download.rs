@@ -16,7 +16,7 @@ use crate::command::progress::ProgressMeter;
 /// Downloads a snapshot into an unnamed temporary file.
 pub(super) async fn to_file(download: SnapshotDownload, progress: ProgressMeter) -> Result<File> {
     let mut scratch = tempfile::tempfile().map_err(super::point::scratch_error)?;
-    let mut pieces = verified_content(download, progress, drop);
+    let mut pieces = verified_content(download, progress);
     while let Some(piece) = pieces.try_next().await.map_err(|error| anyhow!("{error}"))? {
         scratch.write_all(&piece).map_err(super::point::scratch_error)?;
     }
@@ -39,15 +39,9 @@ pub(super) fn read_chunks(file: File) -> Content {
 
 /// Returns the stream of a download that ends with an error unless the snapshot is valid.
 ///
-/// The errors are complete messages for the user. `on_report` is called before the stream ends.
-pub(super) fn verified_content(
-    download: SnapshotDownload,
-    progress: ProgressMeter,
-    on_report: impl FnOnce(Report) + Send + 'static,
-) -> Content {
-    let verifier = StreamVerifier::start(|input| {
-        snapshots::inspect(input, &Options::default()).inspect(|it| on_report(it.clone()))
-    });
+/// The errors are complete messages for the user.
+pub(super) fn verified_content(download: SnapshotDownload, progress: ProgressMeter) -> Content {
+    let verifier = StreamVerifier::start(|input| snapshots::inspect(input, &Options::default()));
     let state = (download, progress, verifier);
     let pieces = stream::try_unfold(state, async |(mut download, mut progress, mut verifier)| {
         let piece = download

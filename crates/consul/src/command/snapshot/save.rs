@@ -17,7 +17,6 @@ use serde_json::json;
 use snapshots::Release;
 use snapshots::seal::{Recipient, encrypt};
 use tempfile::NamedTempFile;
-use tokio::sync::oneshot;
 
 use super::download::{self, read_chunks, verified_content};
 use super::encryption::{ENCRYPT_TO, Origin, default_recipients, given_recipients};
@@ -194,9 +193,7 @@ async fn save_to(
         if !datacenter.is_empty() {
             agent.datacenter = datacenter;
         }
-        if output::is_current(client) {
-            name_parts.sort();
-        }
+        name_parts.sort();
         let parts: Vec<&str> = name_parts.iter().map(|part| part.of(&agent)).collect();
         location = location.map_file_name(|name| append_parts(name, &parts));
     }
@@ -215,14 +212,7 @@ async fn save_to(
         store(read_chunks(converted), recipients, origin, &location, console).await?;
         lines.extend(losses);
     } else {
-        let (sender, mut report) = oneshot::channel();
-        let content = verified_content(download, progress, |report| drop(sender.send(report)));
-        store(content, recipients, origin, &location, console).await?;
-        // Only a cluster that behaves like Consul 0.7.1 is likely to go back to it.
-        let report = report.try_recv().ok().filter(|_| !output::is_current(client));
-        if let Some(notice) = report.as_ref().and_then(convert::notice) {
-            console.eprintln(notice);
-        }
+        store(verified_content(download, progress), recipients, origin, &location, console).await?;
     }
     let json = json!({"Index": index, "File": location.to_string(), "Losses": lines[1..]});
     Ok((lines.join("\n"), json))

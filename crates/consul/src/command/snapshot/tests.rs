@@ -164,15 +164,7 @@ fn saves_for_another_release() {
     let later = fixture("from-1.7.3.snap");
     assert!(save(&later, "1.0").error().starts_with("Unknown release") && !file.exists());
     assert!(save(&later, "0.7.1").stdout.contains("\n  Weights of services: 2\n"));
-    assert_eq!(save(&file, "").stderr, "");
     assert_eq!(save(&file, "current").stdout, "Saved and verified snapshot to index 68\n");
-    assert!(save(&file, "").stderr.starts_with("Note: Consul 0.7.1 can't restore this file"));
-
-    let headers = &[("X-Consul-Index", "68"), (client::BehaviorVersion::HEADER, "1.22")];
-    let reply = MockResponse { headers, ..MockResponse::ok(fs::read(&file).unwrap()) };
-    let current = MockAgent::tcp(move |_| reply.clone());
-    let printed = run(&current, &["save", file.to_str().unwrap()], b"");
-    assert_eq!((printed.status, printed.stderr.as_str()), (0, ""));
 }
 
 #[test]

@@ -261,11 +261,11 @@ impl AclOp {
     }
 
     /// Applies [`Privileges::merge_identities`] to the token or role that it writes.
-    pub fn merge_identities(&mut self, may_narrow: bool) {
+    pub fn merge_identities(&mut self) {
         if let Self::TokenCreate { token, .. } | Self::TokenUpdate(token) = self {
-            token.details.privileges.merge_identities(may_narrow);
+            token.details.privileges.merge_identities(true);
         } else if let Self::RoleCreate(role) | Self::RoleUpdate(role) = self {
-            role.privileges.merge_identities(may_narrow);
+            role.privileges.merge_identities(true);
         }
     }
 

@@ -2,29 +2,10 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use crate::{BehaviorChange, BehaviorVersion, Node, RecordType, Service, Text, parse_address};
+use crate::{Node, RecordType, Service, Text, parse_address};
 
-/// Which one DNS answers if the registered address and a tagged address of the same family differ.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Precedence {
-    /// The registered address, or `wan` for another datacenter. Tags only add the other family.
-    Address,
-    /// The tagged address.
-    Tags,
-}
-
-impl Precedence {
-    /// Both values. Servers select for both, since each agent has its own behaviour version.
-    pub const ALL: [Self; 2] = [Self::Address, Self::Tags];
-
-    /// Returns the precedence of a behaviour version.
-    pub fn of(behavior: BehaviorVersion) -> Self {
-        if behavior.has(BehaviorChange::Dns) { Self::Tags } else { Self::Address }
-    }
-}
-
-/// What DNS answers for a node or an instance: its registered address, completed by the tags `lan_ipv4`, `lan_ipv6`,
-/// `wan_ipv4` and `wan_ipv6`. A tag whose value is no address of its family is ignored.
+/// What DNS answers for a node or an instance: its registered address and the tags `lan_ipv4`, `lan_ipv6`,
+/// `wan_ipv4` and `wan_ipv6`. A tag wins within its family. One whose value is no address of its family is ignored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct DualStack<'a> {
     /// The address of A records.
@@ -37,45 +18,27 @@ pub struct DualStack<'a> {
 
 impl<'a> DualStack<'a> {
     /// Returns the addresses of a node; with `prefer_wan`, those for other datacenters.
-    pub fn of_node(node: &'a Node, prefer_wan: bool, precedence: Precedence) -> Self {
+    pub fn of_node(node: &'a Node, prefer_wan: bool) -> Self {
         let tagged = |tag: &str| node.tagged_addresses.as_ref()?.get(tag.as_bytes());
         let main = node.address(prefer_wan);
-        Self::by_tags(&node.address, prefer_wan.then_some(main), tagged).with(main, precedence)
+        Self::by_tags(&node.address, prefer_wan.then_some(main), tagged)
     }
 
     /// Returns the addresses that a service has of its own.
-    pub fn of_service(service: &'a Service, prefer_wan: bool, precedence: Precedence) -> Self {
+    pub fn of_service(service: &'a Service, prefer_wan: bool) -> Self {
         let tagged = |tag: &str| Some(&service.tagged_addresses().get(tag.as_bytes())?.address);
         let main = service.address_and_port(prefer_wan).0;
-        Self::by_tags(&service.address, prefer_wan.then_some(main), tagged).with(main, precedence)
+        Self::by_tags(&service.address, prefer_wan.then_some(main), tagged)
     }
 
     /// Returns the addresses of an instance. Those of its node complete them unless the service has a main address.
-    pub fn of_instance(
-        node: &'a Node,
-        service: &'a Service,
-        prefer_wan: bool,
-        precedence: Precedence,
-    ) -> Self {
-        let own = Self::of_service(service, prefer_wan, precedence);
+    pub fn of_instance(node: &'a Node, service: &'a Service, prefer_wan: bool) -> Self {
+        let own = Self::of_service(service, prefer_wan);
         if !service.address_and_port(prefer_wan).0.is_empty() {
             return own;
         }
-        let Self { ipv4, ipv6, host } = Self::of_node(node, prefer_wan, Precedence::Tags);
-        let completed = Self { ipv4: own.ipv4.or(ipv4), ipv6: own.ipv6.or(ipv6), host };
-        completed.with(node.address(prefer_wan), precedence)
-    }
-
-    /// Puts the main address in place of the tagged one of its family, if it has precedence. A host name counts as IPv4.
-    fn with(self, main: &Text, precedence: Precedence) -> Self {
-        if precedence == Precedence::Tags || main.is_empty() {
-            return self;
-        }
-        match parse_address(main) {
-            Some(IpAddr::V4(address)) => Self { ipv4: Some(address), ..self },
-            Some(IpAddr::V6(address)) => Self { ipv6: Some(address), ..self },
-            None => Self { ipv4: None, ..self },
-        }
+        let Self { ipv4, ipv6, host } = Self::of_node(node, prefer_wan);
+        Self { ipv4: own.ipv4.or(ipv4), ipv6: own.ipv6.or(ipv6), host }
     }
 
     /// `wan` is the main address for another datacenter, which is `lan` unless one is tagged `wan`.
@@ -144,7 +107,7 @@ mod tests {
     }
 
     /// Returns the addresses of an instance for the own and for another datacenter.
-    fn shown(node: &str, service: &str, precedence: Precedence) -> [String; 2] {
+    fn shown(node: &str, service: &str) -> [String; 2] {
         let (address, tags) = split(node);
         let node = Node { address, tagged_addresses: Some(tags.collect()), ..Node::default() };
         let (address, tags) = split(service);
@@ -152,26 +115,10 @@ mod tests {
         let tags = tags.map(|(tag, address)| (tag, ServiceAddress { address, port: 0 }));
         service.set_tagged_addresses(tags.collect());
         [false, true].map(|prefer_wan| {
-            let found = DualStack::of_instance(&node, &service, prefer_wan, precedence);
+            let found = DualStack::of_instance(&node, &service, prefer_wan);
             let ips = found.ips(RecordType::Any).map(|ip| ip.to_string());
             Vec::from_iter(ips.chain(found.host.map(Text::to_string))).join(" ")
         })
-    }
-
-    #[test]
-    fn the_registered_address_wins_within_its_family() {
-        for (node, service, lan, wan) in [
-            ("1.1.1.1 lan_ipv4=9.9.9.9 wan_ipv4=9.9.9.9", "", "1.1.1.1", "1.1.1.1"),
-            ("1.1.1.1 wan=2.2.2.2 wan_ipv4=9.9.9.9", "", "1.1.1.1", "2.2.2.2"),
-            ("::1:1 lan_ipv6=::1:9 lan_ipv4=1.1.1.1", "", "1.1.1.1 ::1:1", "1.1.1.1 ::1:1"),
-            ("1.1.1.1", "3.3.3.3 lan_ipv4=9.9.9.9 wan_ipv4=9.9.9.9", "3.3.3.3", "3.3.3.3"),
-            ("1.1.1.1", "3.3.3.3 lan_ipv6=::1:3 wan_ipv6=::1:4", "3.3.3.3 ::1:3", "3.3.3.3 ::1:4"),
-            ("1.1.1.1", " lan_ipv4=9.9.9.9 lan_ipv6=::1:3", "1.1.1.1 ::1:3", "1.1.1.1 ::1:3"),
-            ("1.1.1.1", "db.test lan_ipv4=9.9.9.9", "db.test", "db.test"),
-            ("db.test lan_ipv6=::1:1", "", "::1:1 db.test", "::1:1 db.test"),
-        ] {
-            assert_eq!(shown(node, service, Precedence::Address), [lan, wan], "{node}, {service}");
-        }
     }
 
     #[test]
@@ -195,7 +142,7 @@ mod tests {
             ("1.1.1.1", "3.3.3.3 wan=4.4.4.4 wan_ipv4=3.3.3.3", "3.3.3.3", "4.4.4.4"),
             ("1.1.1.1", " wan=4.4.4.4", "1.1.1.1", "4.4.4.4"),
         ] {
-            assert_eq!(shown(node, service, Precedence::Tags), [lan, wan], "{node}, {service}");
+            assert_eq!(shown(node, service), [lan, wan], "{node}, {service}");
         }
     }
 }

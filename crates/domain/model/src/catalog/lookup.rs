@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{DualStack, Instance, Node, Precedence, Service, Shuffle, Text};
+use crate::{DualStack, Instance, Node, Service, Shuffle, Text};
 
 /// The tag of the address at which other datacenters reach a node.
 pub const WAN: &str = "wan";
@@ -44,9 +44,6 @@ pub struct AddressOwner {
     pub node: Text,
     /// The name of the service; empty if the address is the node's.
     pub service: Text,
-    /// Whether it has the address only with [`Precedence::Tags`]. Such owners come after all others.
-    #[serde(default, skip_serializing_if = "crate::is_default")]
-    pub needs_tags: bool,
 }
 
 /// Reads the endpoints of healthy instances of a service, in random order.
@@ -65,7 +62,7 @@ pub struct ServiceLookup {
     pub record_type: RecordType,
     /// Whether nodes are returned with their WAN address if they have one.
     pub prefer_wan: bool,
-    /// The maximum number of endpoints to return for each [`Precedence`].
+    /// The maximum number of endpoints to return.
     pub limit: usize,
     /// The seed of the random selection and order.
     pub seed: u64,
@@ -108,8 +105,6 @@ impl ServiceEndpoints {
     ///
     /// A name with a CNAME record has no other records (RFC 2181, section 10.1). So except for SRV, the result has either
     /// endpoints with IP addresses, or the first one with a host name.
-    ///
-    /// Where the [`Precedence`] makes a difference, the result has the selections for both; see [`Self::narrow`].
     pub fn select<'a>(
         candidates: impl Iterator<Item = (&'a Arc<Node>, &'a Arc<Service>, bool)>,
         record_type: RecordType,
@@ -119,52 +114,24 @@ impl ServiceEndpoints {
         let endpoint = |(node, service, is_passing)| {
             Endpoint::new(Arc::clone(node), Arc::clone(service), is_passing)
         };
-        let mut selections = Precedence::ALL.map(|it| Distinct::new(record_type, prefer_wan, it));
+        let mut selection = Distinct::new(record_type, prefer_wan);
         let (mut response, mut with_host) = (Self::default(), None);
         for candidate @ (node, service, _) in candidates {
             response.has_healthy = true;
-            if record_type == RecordType::Other || selections.iter().all(|it| it.count >= limit) {
+            if record_type == RecordType::Other || response.endpoints.len() >= limit {
                 break;
             }
-            let mut is_new = false;
-            for selection in selections.iter_mut().filter(|it| it.count < limit) {
-                is_new |= selection.insert(node, service);
-            }
-            if is_new {
+            if selection.insert(node, service) {
                 response.endpoints.push(endpoint(candidate));
-            }
-            // Only a selection without IP addresses needs a host name.
-            if with_host.is_none() && selections.iter().any(|it| it.count == 0) {
-                let addresses = DualStack::of_instance(node, service, prefer_wan, Precedence::Tags);
-                with_host = addresses.host.map(|_| (candidate, is_new));
+            } else if with_host.is_none() && response.endpoints.is_empty() {
+                let addresses = DualStack::of_instance(node, service, prefer_wan);
+                with_host = addresses.host.map(|_| candidate);
             }
         }
-        if let Some((candidate, false)) = with_host
-            && selections.iter().any(|it| it.count == 0)
-        {
-            response.endpoints.push(endpoint(candidate));
+        if response.endpoints.is_empty() {
+            response.endpoints.extend(with_host.map(endpoint));
         }
         response
-    }
-
-    /// Removes the endpoints that [`Self::select`] has added for the other precedence.
-    pub fn narrow(
-        &mut self,
-        record_type: RecordType,
-        prefer_wan: bool,
-        precedence: Precedence,
-        limit: usize,
-    ) {
-        let mut selection = Distinct::new(record_type, prefer_wan, precedence);
-        let kept =
-            Vec::from_iter(self.endpoints.iter().map(|Endpoint { node, service, .. }| {
-                let addresses = || DualStack::of_instance(node, service, prefer_wan, precedence);
-                (selection.count < limit && selection.insert(node, service))
-                    || (record_type != RecordType::Srv
-                        && addresses().host_for(record_type).is_some())
-            }));
-        let mut kept = kept.into_iter();
-        self.endpoints.retain(|_| kept.next() == Some(true));
     }
 }
 
@@ -172,34 +139,29 @@ impl ServiceEndpoints {
 struct Distinct<'a> {
     record_type: RecordType,
     prefer_wan: bool,
-    precedence: Precedence,
     ports: BTreeSet<(&'a Text, DualStack<'a>, i64)>,
     ips: BTreeSet<IpAddr>,
-    /// The number of endpoints that have added a record.
-    count: usize,
 }
 
 impl<'a> Distinct<'a> {
-    fn new(record_type: RecordType, prefer_wan: bool, precedence: Precedence) -> Self {
+    fn new(record_type: RecordType, prefer_wan: bool) -> Self {
         let (ports, ips) = Default::default();
-        Self { record_type, prefer_wan, precedence, ports, ips, count: 0 }
+        Self { record_type, prefer_wan, ports, ips }
     }
 
     /// Adds the records of an instance, and returns whether any of them is new.
     fn insert(&mut self, node: &'a Node, service: &'a Service) -> bool {
-        let Self { record_type, prefer_wan, precedence, .. } = *self;
+        let Self { record_type, prefer_wan, .. } = *self;
         let mut is_new = false;
         if record_type == RecordType::Srv {
             let (_, port) = service.address_and_port(prefer_wan);
-            let addresses = DualStack::of_service(service, prefer_wan, precedence);
+            let addresses = DualStack::of_service(service, prefer_wan);
             is_new = self.ports.insert((&node.name, addresses, port));
         } else {
-            for ip in DualStack::of_instance(node, service, prefer_wan, precedence).ips(record_type)
-            {
+            for ip in DualStack::of_instance(node, service, prefer_wan).ips(record_type) {
                 is_new |= self.ips.insert(ip);
             }
         }
-        self.count += usize::from(is_new);
         is_new
     }
 }
@@ -271,13 +233,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_selection_is_complete_for_both_precedences() {
+    fn instances_are_told_apart_by_their_tagged_addresses() {
         let node = Arc::new(Node::default());
-        // The instances as `Address/lan_ipv4`, and the positions of two of them by address and by tags.
+        // The instances as `Address/lan_ipv4`, and the positions of up to two selected ones.
         for (instances, expected) in [
-            ("1.1.1.1/9.9.9.9 2.2.2.2/9.9.9.9 3.3.3.3/ 4.4.4.4/", [vec![0, 1], vec![0, 2]]),
-            ("1.1.1.1/8.8.8.8 1.1.1.1/9.9.9.9 3.3.3.3/", [vec![0, 2], vec![0, 1]]),
-            ("db.test/9.9.9.9", [vec![0], vec![0]]),
+            ("1.1.1.1/9.9.9.9 2.2.2.2/9.9.9.9 3.3.3.3/ 4.4.4.4/", vec![0, 2]),
+            ("1.1.1.1/8.8.8.8 1.1.1.1/9.9.9.9 3.3.3.3/", vec![0, 1]),
+            ("db.test/9.9.9.9", vec![0]),
+            ("a.test/ b.test/", vec![0]),
+            ("a.test/ 2.2.2.2/", vec![1]),
         ] {
             let services = Vec::from_iter(instances.split(' ').zip(0..).map(|(text, port)| {
                 let (address, tag) = text.split_once('/').unwrap();
@@ -288,11 +252,7 @@ mod tests {
             }));
             let candidates = services.iter().map(|service| (&node, service, true));
             let selected = ServiceEndpoints::select(candidates, RecordType::A, false, 2);
-            let found = Precedence::ALL.map(|precedence| {
-                let mut narrowed = selected.clone();
-                narrowed.narrow(RecordType::A, false, precedence, 2);
-                Vec::from_iter(narrowed.endpoints.iter().map(|it| it.service.port))
-            });
+            let found = Vec::from_iter(selected.endpoints.iter().map(|it| it.service.port));
             assert_eq!(found, expected, "{instances}");
         }
     }

@@ -14,9 +14,6 @@ const VALUE_LENGTH_MAX: usize = 512;
 
 /// Returns the pairs that an agent which announces this version adds to the metadata of its node.
 pub fn of_agent(version: &str) -> TextMap {
-    if version == crate::LEGACY_VERSION {
-        return TextMap::new();
-    }
     [(SEGMENT_KEY.into(), "".into()), (VERSION_KEY.into(), version.into())].into()
 }
 

@@ -1,4 +1,4 @@
-//! The registrations that a current Consul refuses and 0.7 accepts. They are refused with `BehaviorChange::Registrations`.
+//! The rules that a registration in the catalog must meet. Stored rows may break them.
 //!
 //! The texts begin like those of Consul.
 

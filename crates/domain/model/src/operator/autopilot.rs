@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{BehaviorChange, BehaviorVersion, Index, RaftServer, TextMap};
+use crate::{Index, RaftServer, TextMap};
 
-/// The rules of autopilot. The default removes no server and delays no promotion.
+/// The rules of autopilot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AutopilotConfig {
     /// Whether the leader removes failed servers.
@@ -28,25 +28,14 @@ pub struct AutopilotConfig {
     pub disable_upgrade_migration: bool,
 }
 
-impl AutopilotConfig {
-    /// Returns the rules that apply where none are given.
-    pub fn defaults(behavior: BehaviorVersion) -> Self {
-        if !behavior.has(BehaviorChange::AutopilotDefaults) {
-            return Self::default();
-        }
-        let server_stabilization_time = Duration::from_secs(10);
-        Self { cleanup_dead_servers: true, server_stabilization_time, ..Self::default() }
-    }
-}
-
 impl Default for AutopilotConfig {
     fn default() -> Self {
         Self {
-            cleanup_dead_servers: false,
+            cleanup_dead_servers: true,
             last_contact_threshold: Duration::from_millis(200),
             max_trailing_logs: 250,
             min_quorum: 0,
-            server_stabilization_time: Duration::ZERO,
+            server_stabilization_time: Duration::from_secs(10),
             create_index: 0,
             modify_index: 0,
             disable_upgrade_migration: false,

@@ -1,6 +1,6 @@
 //! Samples of the fields of requests that only format 2 has.
 
-use model::{BehaviorVersion, CheckLists, QuerySource, Session};
+use model::{CheckLists, QuerySource, Session};
 use serde::Serialize;
 
 use super::{Messages, session};
@@ -10,13 +10,26 @@ pub(super) fn fields() -> Messages {
     fn sample(name: &str, value: &impl Serialize) -> (String, Format, Vec<u8>) {
         (name.to_owned(), Format::Two, Format::Two.encode(value).unwrap())
     }
-    let behavior = BehaviorVersion::V1_22;
     let lists = Some(CheckLists { checks: 1, node_checks: 0 });
     let client = Some([10, 0, 0, 1].into());
     vec![
-        sample("ReadOptions.behavior", &ReadOptions { behavior, ..ReadOptions::default() }),
-        sample("WriteOptions.behavior", &WriteOptions { behavior, ..WriteOptions::default() }),
+        sample("ReadOptions.behavior", &ReadOptions::default()),
+        sample("WriteOptions.behavior", &WriteOptions::default()),
         sample("Session.lists", &Session { lists, ..session() }),
         sample("QuerySource.client", &QuerySource { client, ..QuerySource::default() }),
     ]
+}
+
+#[test]
+fn options_are_decoded_with_and_without_a_behavior() {
+    let expected = WriteOptions { token: "t".into(), datacenter: "d".into() };
+    for bytes in [
+        &b"\x82\xa5token\xc4\x01t\xaadatacenter\xc4\x01d"[..],
+        b"\x83\xa5token\xc4\x01t\xaadatacenter\xc4\x01d\xa8behavior\xa5V1_22",
+    ] {
+        assert_eq!(crate::format::receive::<WriteOptions>(bytes).unwrap(), expected);
+    }
+    let options = ReadOptions { index: 7, accepts_pages: true, ..ReadOptions::default() };
+    let bytes = Format::Two.encode(&options).unwrap();
+    assert_eq!(crate::format::receive::<ReadOptions>(&bytes).unwrap(), options);
 }

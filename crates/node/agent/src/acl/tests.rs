@@ -160,11 +160,6 @@ async fn down_policy_applies_while_servers_are_unreachable() {
         tokio::time::advance(EXTENDED_TTL).await;
         assert_eq!(is_allowed(&tokens, "t").await, (true, true));
     }
-    // Access granted by the down policy does not permit scripts.
-    let servers = Servers::default();
-    servers.fail(Error::NoServers);
-    let authorization = servers.tokens(DownPolicy::Allow).resolve(&"t".into()).await;
-    assert!(!authorization.unwrap().allow_scripts());
 }
 
 #[tokio::test(start_paused = true)]

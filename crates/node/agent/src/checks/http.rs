@@ -31,7 +31,6 @@ use http::header::LOCATION;
 use http::{HeaderValue, Response};
 use hyper::body::Incoming;
 use hyper::ext::ReasonPhrase;
-use model::BehaviorChange;
 use tokio::time::timeout;
 
 use super::exchange::Connection;
@@ -91,8 +90,6 @@ pub(super) struct Http {
     timeout: Duration,
     user_agent: HeaderValue,
     output_max: usize,
-    /// How much of a body is read.
-    read_max: usize,
     allow_link_local: bool,
     follow_redirects: bool,
     shared: Arc<Shared>,
@@ -138,17 +135,10 @@ impl Http {
             url: Url::parse(url),
             redacted_url: url::redacted(url).into_owned(),
             request: request.clone(),
-            timeout: network_timeout(timing, config),
+            timeout: network_timeout(timing),
             user_agent: HeaderValue::from_str(&config.user_agent)
                 .unwrap_or_else(|_| HeaderValue::from_static("Consul Health Check")),
             output_max: config.output_max,
-            read_max: if config.behavior.has(BehaviorChange::Checks)
-                || !request.expected_text.is_empty()
-            {
-                BODY_BYTES_MAX
-            } else {
-                config.output_max
-            },
             allow_link_local: config.allow_link_local,
             follow_redirects: config.follow_redirects,
             shared: Arc::clone(&config.shared),
@@ -279,7 +269,7 @@ impl Http {
             return None;
         }
         let PartialResponse { body, search, .. } = page;
-        let mut remaining = self.read_max;
+        let mut remaining = BODY_BYTES_MAX;
         let read = exchange::read_body(response.body_mut(), |chunk| {
             let chunk = &chunk[..chunk.len().min(remaining)];
             remaining -= chunk.len();

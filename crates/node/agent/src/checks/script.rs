@@ -15,7 +15,6 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use gocompat::GoDuration;
-use model::{BehaviorChange, BehaviorVersion};
 use tokio::time::sleep;
 
 use super::{Config, Probe, ProbeResult, exit_status, script_timeout};
@@ -28,7 +27,6 @@ pub(super) struct Script {
     arguments: Vec<String>,
     timeout: Duration,
     output_max: usize,
-    behavior: BehaviorVersion,
 }
 
 impl Script {
@@ -44,8 +42,7 @@ impl Script {
                 None => (String::new(), Vec::new()),
             },
         };
-        let Config { output_max, behavior, .. } = *config;
-        Self { program, arguments, timeout: script_timeout(timing), output_max, behavior }
+        Self { program, arguments, timeout: script_timeout(timing), output_max: config.output_max }
     }
 
     async fn run(&self) -> ProbeResult {
@@ -58,20 +55,11 @@ impl Script {
         let (exit, mut text) = group.capture(output, self.output_max, sleep(self.timeout)).await;
         let status = match exit {
             Exit::Code(code) => exit_status(code.map(i64::from)),
-            Exit::Killed if self.behavior.has(BehaviorChange::Checks) => {
+            Exit::Killed => {
                 let gap = if text.is_empty() { "" } else { "\n\n" };
                 let note =
                     format!("Timed out ({}) running check{gap}", GoDuration::from(self.timeout));
                 text = [note.into_bytes(), text].concat();
-                Status::Critical
-            }
-            Exit::Killed => {
-                if text.last().is_some_and(|last| *last != b'\n') {
-                    text.push(b'\n');
-                }
-                text.extend_from_slice(
-                    format!("Timed out after {:?} and was killed", self.timeout).as_bytes(),
-                );
                 Status::Critical
             }
         };

@@ -46,7 +46,7 @@ impl Target {
     ) -> Self {
         Self {
             address: address.to_owned(),
-            timeout: network_timeout(timing, config),
+            timeout: network_timeout(timing),
             tls: tls.map(|options| tls::Client::new(options, config)),
             shared: Arc::clone(&config.shared),
         }

@@ -132,20 +132,11 @@ async fn ttl_checks_do_not_probe() {
 #[test]
 fn probe_timeouts() {
     let second = Duration::from_secs(1);
-    let current = Config { behavior: model::BehaviorVersion::V1_22, ..Config::default() };
-    let legacy = Config { has_legacy_timeouts: true, ..current.clone() };
-    let configs = [current, Config::default(), legacy];
-    for (interval, timeout, network, script) in [
-        (30, 0, [10, 10, 10], 30),
-        (5, 0, [10, 5, 5], 30),
-        (0, 0, [10, 1, 1], 30),
-        (30, 20, [20, 20, 20], 20),
-        (30, 30, [30, 30, 10], 30),
-        (5, 6, [6, 6, 5], 6),
-    ] {
+    for (interval, timeout, network, script) in
+        [(30, 0, 10, 30), (5, 0, 10, 30), (30, 20, 20, 20), (5, 6, 6, 6)]
+    {
         let timing = Timing { interval: interval * second, timeout: timeout * second };
-        let timeouts = configs.each_ref().map(|config| network_timeout(&timing, config));
-        assert_eq!(timeouts, network.map(|it| it * second), "{timing:?}");
+        assert_eq!(network_timeout(&timing), network * second, "{timing:?}");
         assert_eq!(script_timeout(&timing), script * second, "{timing:?}");
     }
 }

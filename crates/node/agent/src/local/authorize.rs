@@ -44,11 +44,11 @@ impl State {
                 let service = &definition.service;
                 let id = if service.id.is_empty() { &service.name } else { &service.id };
                 access.set_service(id, &service.name)?;
-                for check_id in self.ids_of_checks(id, &definition.checks) {
+                for check_id in Self::ids_of_checks(id, &definition.checks) {
                     access.take_check_id(&check_id, id)?;
                 }
                 if definition.checks.iter().any(CheckDefinition::runs_scripts) {
-                    self.authorize_scripts(authorization, &definition.token)?;
+                    self.authorize_scripts()?;
                 }
                 Ok(())
             }
@@ -58,7 +58,7 @@ impl State {
                     return Err(LocalError::UnknownServiceOfCheck(definition.service_id.clone()));
                 }
                 if definition.runs_scripts() {
-                    self.authorize_scripts(authorization, &definition.token)?;
+                    self.authorize_scripts()?;
                 }
                 Ok(())
             }
@@ -74,19 +74,12 @@ impl State {
         }
     }
 
-    /// Checks whether scripts are allowed. `token` is the registration's own token: the agent's
-    /// default token does not permit scripts.
-    fn authorize_scripts(
-        &self,
-        authorization: &Authorization,
-        token: &Text,
-    ) -> Result<(), LocalError> {
-        let is_allowed = match self.api_scripts {
-            ApiScripts::Allowed => true,
-            ApiScripts::Authorized => authorization.allow_scripts() && !token.is_empty(),
-            ApiScripts::Refused => false,
-        };
-        if is_allowed { Ok(()) } else { Err(LocalError::ScriptsDisabled) }
+    /// Checks whether scripts may be registered over the API.
+    fn authorize_scripts(&self) -> Result<(), LocalError> {
+        match self.api_scripts {
+            ApiScripts::Allowed => Ok(()),
+            ApiScripts::Refused => Err(LocalError::ScriptsDisabled),
+        }
     }
 }
 

@@ -41,7 +41,7 @@ impl LocalState {
             let denial = permissions.unresolved_error();
             return Err(denial.unwrap_or(Error::PermissionDeniedBecause(reason)));
         }
-        let found = state.services.get(&id.to_lowercase()).filter(|it| state.is_listed(it));
+        let found = state.services.get(&id.to_lowercase()).filter(|it| it.is_listed());
         Ok(found
             .map(|it| &it.service)
             .filter(|it| permissions.allows(Resource::Service, &it.name, Access::Read))
@@ -59,7 +59,7 @@ impl LocalState {
     /// [`LocalError::Unknown`], unless ACLs are enforced: a change then reports that itself, to those who may know it.
     pub fn require_service(&self, id: &Text) -> Result<(), LocalError> {
         let state = self.shared.state();
-        let is_known = state.services.get(&id.to_lowercase()).is_some_and(|it| state.is_listed(it));
+        let is_known = state.services.get(&id.to_lowercase()).is_some_and(|it| it.is_listed());
         self.require_known(is_known, "service", id)
     }
 

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{BehaviorVersion, Check, NODE_MAINTENANCE, Node, SERVICE_MAINTENANCE, Service, Text};
+use model::{Check, NODE_MAINTENANCE, Node, SERVICE_MAINTENANCE, Service, Text};
 use tokio::time::Instant;
 
 use crate::definition::{CheckKind, Status};
@@ -78,9 +78,6 @@ pub(super) struct State {
     disables_file_scripts: bool,
     /// Whether registrations are persisted.
     is_persistent: bool,
-    /// See [`LocalConfig::is_legacy`].
-    is_legacy: bool,
-    behavior: BehaviorVersion,
     discards_output: bool,
     /// The limit of all checks' outputs, in bytes.
     output_max: usize,
@@ -88,7 +85,6 @@ pub(super) struct State {
     pub(super) was_compared: bool,
     /// The agent's own service.
     own_service: Option<Service>,
-    hides_own_service: bool,
     pub(super) services: BTreeMap<Text, LocalService>,
     pub(super) checks: BTreeMap<Text, LocalCheck>,
     /// The checks by service: the keys of both. Checks of the node have an empty service key.
@@ -109,8 +105,6 @@ pub(super) struct State {
     output_deadlines: BTreeSet<(Instant, Text)>,
     /// When critical checks deregister their services.
     reap_deadlines: BTreeSet<(Instant, Text)>,
-    /// Critical checks whose timer has not started. As in 0.7, the next registration of a service starts it.
-    untimed: BTreeSet<Text>,
     /// The last reported states of TTL checks, as persisted.
     ttl_states: BTreeMap<Text, TtlState>,
     /// When services that are critical for too long were last searched.
@@ -134,6 +128,13 @@ pub(super) struct LocalService {
     pub(super) has_new_tags: bool,
     /// The keys of the checks in its definition, in their order; none if all have derived ids.
     defined_checks: Vec<Text>,
+}
+
+impl LocalService {
+    /// Whether clients of the agent see it.
+    pub(super) fn is_listed(&self) -> bool {
+        self.origin != Origin::Own
+    }
 }
 
 /// A registered check.
@@ -246,13 +247,10 @@ impl State {
             api_scripts: config.api_scripts,
             disables_file_scripts: config.disables_file_scripts,
             is_persistent: config.data_dir.is_some(),
-            is_legacy: config.is_legacy,
-            behavior: config.checks.behavior,
             discards_output: config.checks.discards_output,
             output_max: config.checks.output_max,
             was_compared: false,
             own_service: config.own_service.clone(),
-            hides_own_service: config.hides_own_service,
             services: BTreeMap::new(),
             checks: BTreeMap::new(),
             checks_of: BTreeSet::new(),
@@ -264,7 +262,6 @@ impl State {
             ttl_deadlines: BTreeSet::new(),
             output_deadlines: BTreeSet::new(),
             reap_deadlines: BTreeSet::new(),
-            untimed: BTreeSet::new(),
             ttl_states: BTreeMap::new(),
             reaped_at: None,
             generation: 0,
@@ -275,11 +272,6 @@ impl State {
         state
     }
 
-    /// Whether clients of the agent see this service.
-    pub(super) fn is_listed(&self, service: &LocalService) -> bool {
-        !self.hides_own_service || service.origin != Origin::Own
-    }
-
     /// Whether it belongs to a server.
     pub(super) fn is_server(&self) -> bool {
         self.own_service.is_some()
@@ -287,7 +279,7 @@ impl State {
 
     /// The services that clients of the agent see.
     pub(super) fn listed_services(&self) -> impl Iterator<Item = &Arc<Service>> {
-        self.services.values().filter(|it| self.is_listed(it)).map(|it| &it.service)
+        self.services.values().filter(|it| it.is_listed()).map(|it| &it.service)
     }
 
     /// The services by id.

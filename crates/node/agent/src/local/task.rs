@@ -52,8 +52,6 @@ pub struct LocalStateTask {
     config: LocalConfig,
     requests: mpsc::Receiver<Request>,
     shared: Arc<Shared>,
-    /// Resolves when requests to the servers may begin.
-    joined: Option<oneshot::Receiver<()>>,
     /// Resolves when the task should stop.
     stopped: BoxFuture<'static, ()>,
 }
@@ -64,13 +62,7 @@ impl LocalStateTask {
         requests: mpsc::Receiver<Request>,
         shared: Arc<Shared>,
     ) -> Self {
-        Self {
-            config,
-            requests,
-            shared,
-            joined: None,
-            stopped: Box::pin(futures::future::pending()),
-        }
+        Self { config, requests, shared, stopped: Box::pin(futures::future::pending()) }
     }
 
     /// Stops the task when `stopped` resolves. The latest check results are then persisted for the
@@ -81,21 +73,13 @@ impl LocalStateTask {
         self
     }
 
-    /// Delays requests to the servers until `joined` resolves or its sender is dropped. Before it
-    /// joins, an agent knows no servers, and a failed request would only be retried much later.
-    pub fn sync_after(mut self, joined: oneshot::Receiver<()>) -> Self {
-        self.joined = Some(joined);
-        self
-    }
-
     /// Registers the configured and the persisted services and checks, sends the result to
     /// `started`, and synchronises the catalog until the task is stopped or dropped, or all handles
     /// are.
     ///
     /// `members` returns the size of the datacenter, which determines the interval of comparisons.
-    /// Requests to the servers begin at once, unless [`LocalStateTask::sync_after`] delays them.
     pub async fn run(
-        mut self,
+        self,
         cluster: Cluster,
         definitions: Definitions,
         members: impl Fn() -> usize + Send,
@@ -105,7 +89,6 @@ impl LocalStateTask {
             Some(data_dir) => run_blocking(move || files::load(&data_dir)).await,
             None => PersistedState::default(),
         };
-        let joined = self.joined.take();
         let mut running = RunningTask::new(self, cluster);
         let now = Instant::now();
         let loaded = running.change(|state| state.load(definitions, persisted, now));
@@ -117,13 +100,6 @@ impl LocalStateTask {
         }
         if let Some(data_dir) = running.config.data_dir.clone() {
             run_blocking(move || results::remove(&data_dir)).await;
-        }
-        if let Some(joined) = joined {
-            tokio::select! {
-                biased;
-                () = &mut running.stopped => running.is_stopped = true,
-                _ = joined => {}
-            }
         }
         running.run(&members).await;
     }
@@ -214,7 +190,7 @@ enum Event {
 
 impl RunningTask {
     fn new(task: LocalStateTask, cluster: Cluster) -> Self {
-        let LocalStateTask { config, requests, shared, joined: _, stopped } = task;
+        let LocalStateTask { config, requests, shared, stopped } = task;
         let mut rng = StdRng::seed_from_u64(config.seed.wrapping_add(1));
         let (reports, incoming_reports) = mpsc::channel(REPORTS_MAX);
         Self {
@@ -536,10 +512,9 @@ impl RunningTask {
         self.state_mut().sending.extend(covers.map(|(_, item)| item.clone()));
         let first_position = pushes.iter().filter_map(Push::oldest).min();
         let send = |push: Push| {
-            let (cluster, behavior) = (self.cluster.clone(), self.config.behavior);
+            let cluster = self.cluster.clone();
             async move {
-                let options =
-                    WriteOptions { token: push.token.clone(), behavior, ..WriteOptions::default() };
+                let options = WriteOptions { token: push.token.clone(), ..WriteOptions::default() };
                 let write = with_timeout(cluster.write(push.command.clone(), options));
                 let answer = match push.requester.as_ref().and_then(|it| it.source.clone()) {
                     Some(source) => rpc::with_source(source, write).await,

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use agent::Role;
 use http_server::Response;
-use model::BehaviorChange;
 use rpc::{CacheControl, Consistency};
 
 use crate::call::Call;
@@ -45,11 +44,7 @@ impl Call<'_> {
     }
 
     fn uses_cache(&self) -> bool {
-        let config = &self.api.config;
-        self.query.has("cached")
-            && self.is_discovery()
-            && config.use_cache
-            && config.behavior.has(BehaviorChange::Parameters)
+        self.query.has("cached") && self.is_discovery() && self.api.config.use_cache
     }
 
     /// Whether it reads the catalog or its health.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use gocompat::GoDuration;
 use http_server::{Request, Response};
-use model::{BehaviorChange, Text};
+use model::Text;
 use rpc::{Cluster, Consistency, OperateOptions, ReadOptions, WriteOptions};
 
 use crate::call::Call;
@@ -24,14 +24,12 @@ impl Call<'_> {
             consistency,
             index,
             wait,
-            behavior: self.api.config.behavior,
         })
     }
 
     /// The options of a write.
     pub(crate) fn write_options(&self) -> WriteOptions {
-        let behavior = self.api.config.behavior;
-        WriteOptions { token: self.token(), datacenter: self.datacenter(), behavior }
+        WriteOptions { token: self.token(), datacenter: self.datacenter() }
     }
 
     /// The options of an operation that ignores `?stale`.
@@ -69,13 +67,8 @@ impl Call<'_> {
 
     fn consistency(&self) -> Result<Consistency, Response> {
         let (is_stale, is_consistent) = (self.query.has("stale"), self.query.has("consistent"));
-        let is_strict = self.api.config.behavior.has(BehaviorChange::ReadParameters);
-        let is_limited = match self.max_stale() {
-            Ok(limit) => limit.is_some(),
-            Err(refusal) if is_stale || is_strict => return Err(refusal),
-            Err(_) => false,
-        };
-        if is_consistent && (is_stale || (is_limited && is_strict)) {
+        let is_limited = self.max_stale()?.is_some();
+        if is_consistent && (is_stale || is_limited) {
             Err(bad_request("Cannot specify ?stale with ?consistent, conflicting semantics."))
         } else if is_consistent {
             Ok(Consistency::Consistent)
@@ -116,14 +109,13 @@ impl Call<'_> {
         &self,
         options: &ReadOptions,
     ) -> impl FnOnce(Response) -> Response + Send + use<> {
-        let consistency = (!self.api.config.legacy_responses).then_some(options.consistency);
-        let cache = self.cache_status(options.consistency);
+        let consistency = options.consistency;
+        let cache = self.cache_status(consistency);
         move |mut response| {
             let name = match consistency {
-                None => return response,
-                Some(Consistency::Default) => "leader",
-                Some(Consistency::Stale) => "stale",
-                Some(Consistency::Consistent) => "consistent",
+                Consistency::Default => "leader",
+                Consistency::Stale => "stale",
+                Consistency::Consistent => "consistent",
             };
             if let Some(status) = cache {
                 response.set_header("X-Cache", status);

@@ -65,10 +65,7 @@ impl Call<'_> {
     /// The selection of `?filter`, `?node-meta` and each `?tag` after the first, which the servers apply.
     pub(crate) fn instance_selection(&self, schema: Schema<Instance>) -> Selection<Instance> {
         let mut selection = self.selection_by_node(schema, |row| &row.node);
-        // The original ignores further tags.
-        if !self.api.config.legacy_responses {
-            selection.predicates.extend(self.query.all("tag").skip(1).map(has_tag));
-        }
+        selection.predicates.extend(self.query.all("tag").skip(1).map(has_tag));
         selection
     }
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use http_server::{Response, ResponseBody};
 use model::{
-    BehaviorChange, CatalogNodes, CatalogService, CatalogServices, Command, CommandResponse, Error,
-    Instance, MatchingServices, ServiceTags, Text,
+    CatalogNodes, CatalogService, CatalogServices, Command, CommandResponse, Error, Instance,
+    MatchingServices, ServiceTags, Text,
 };
 use rpc::{Cluster, ListBody, ReadOptions, WithMeta, WriteOptions};
 use scheduler::Priority;
@@ -30,7 +30,7 @@ pub(crate) use body::{read_check, read_node};
 use body::{read_deregistration, read_registration};
 pub(crate) use fields::skip_or_refuse;
 pub(crate) use node_services::{node, node_services};
-pub(crate) use rows::{EncodeRow, RowFormat};
+pub(crate) use rows::{EncodeRow, RowFormat, write_short_check};
 use service::ServiceNode;
 pub(crate) use service::{ShortService, content_hash, read_service};
 
@@ -137,9 +137,7 @@ pub(crate) fn register(call: Call<'_>) -> Result<ResponseFuture, Response> {
         let body = collect_json(&api, call.body).await?;
         let (registration, datacenter) = decode_body(&body, read_registration)?;
         drop(body);
-        if api.config.behavior.has(BehaviorChange::Registrations) {
-            model::validate::registration(&registration).map_err(internal_error)?;
-        }
+        model::validate::registration(&registration).map_err(internal_error)?;
         let command = Command::Register(Box::new(registration));
         respond(api.cluster.write(command, in_datacenter(options, datacenter)).await, pretty)
     }))

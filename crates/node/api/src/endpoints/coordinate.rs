@@ -6,26 +6,30 @@ use model::{
     Operation, Text,
 };
 
-use crate::call::{Call, ResponseFuture, collect_json, decode_body, json_rows};
+use crate::call::{Call, ResponseFuture, collect_json, decode_body, json_list};
 use crate::endpoints::catalog::skip_or_refuse;
 use crate::error::cluster_error;
-use crate::json::{Decode, DecodeError, Encode, Envelope, Reader, decode, object, table};
+use crate::json::{Decode, DecodeError, Encode, Reader, decode, object, table};
 
 /// The most dimensions that are decoded. Servers check the exact number.
 const DIMENSIONS_MAX: usize = 64;
 
 /// Returns the LAN coordinates of all nodes.
 pub(crate) fn nodes(call: Call<'_>) -> Result<ResponseFuture, Response> {
-    let (options, output) = (call.read_options()?, Output::of(&call));
-    Ok(call.read(CoordinateNodes, options, move |rows| output.nodes(rows)))
+    let (options, pretty) = (call.read_options()?, call.pretty());
+    Ok(call.read(CoordinateNodes, options, move |rows| json_list(rows, pretty)))
 }
 
 /// Returns a list with the LAN coordinate of one node, or 404 if it has none.
 pub(crate) fn node(call: Call<'_>) -> Result<ResponseFuture, Response> {
-    let (options, output) = (call.read_options()?, Output::of(&call));
+    let (options, pretty) = (call.read_options()?, call.pretty());
     let nodes = vec![Text::from(call.required_path_param("Missing node name")?)];
     Ok(call.read(CoordinateLookup { nodes }, options, move |found| {
-        if found.is_empty() { Response::new(StatusCode::NOT_FOUND) } else { output.nodes(found) }
+        if found.is_empty() {
+            Response::new(StatusCode::NOT_FOUND)
+        } else {
+            json_list(found, pretty)
+        }
     }))
 }
 
@@ -46,19 +50,14 @@ pub(crate) fn update(call: Call<'_>) -> Result<ResponseFuture, Response> {
 
 /// Returns the WAN coordinates of the servers of each datacenter.
 pub(crate) fn datacenters(call: Call<'_>) -> Result<ResponseFuture, Response> {
-    let (api, output) = (call.api.clone(), Output::of(&call));
+    let (api, pretty) = (call.api.clone(), call.pretty());
     Ok(ResponseFuture::new(async move {
         let lists = api.cluster.datacenter_coordinates().await;
         let lists = lists.map_err(|error| cluster_error(&error))?.unwrap_or_else(|| {
             let datacenter = api.agent.datacenter().into();
             vec![DatacenterCoordinates { datacenter, coordinates: Vec::new() }]
         });
-        Ok(json_rows(
-            Envelope::array(),
-            lists,
-            move |it, out| Shown(&it, output).encode(out),
-            output.pretty,
-        ))
+        Ok(json_list(lists, pretty))
     }))
 }
 
@@ -101,53 +100,20 @@ pub(crate) fn fuzz(bytes: &[u8]) {
     let _ = decode(bytes, read_update);
 }
 
-/// How coordinates are encoded.
-#[derive(Clone, Copy)]
-struct Output {
-    /// Whether they have only the fields of Consul 0.7.1.
-    is_legacy: bool,
-    pretty: bool,
-}
-
-impl Output {
-    fn of(call: &Call<'_>) -> Self {
-        Self { is_legacy: call.api.config.legacy_responses, pretty: call.pretty() }
-    }
-
-    fn nodes(self, rows: Vec<NodeCoordinate>) -> Response {
-        json_rows(
-            Envelope::array(),
-            rows,
-            move |row, out| Shown(&row, self).encode(out),
-            self.pretty,
-        )
-    }
-}
-
-struct Shown<'a, T>(&'a T, Output);
-
-impl Encode for Shown<'_, DatacenterCoordinates> {
+impl Encode for DatacenterCoordinates {
     fn encode(&self, out: &mut Vec<u8>) {
-        let Self(list, output) = *self;
-        let rows: Vec<_> = list.coordinates.iter().map(|row| Shown(row, output)).collect();
         object(out, |o| {
-            o.field("Datacenter", &list.datacenter);
-            if !output.is_legacy {
-                o.field("AreaID", "wan");
-            }
-            o.field("Coordinates", &rows);
+            o.field("Datacenter", &self.datacenter)
+                .field("AreaID", "wan")
+                .field("Coordinates", &self.coordinates);
         });
     }
 }
 
-impl Encode for Shown<'_, NodeCoordinate> {
+impl Encode for NodeCoordinate {
     fn encode(&self, out: &mut Vec<u8>) {
         object(out, |o| {
-            o.field("Node", &self.0.node);
-            if !self.1.is_legacy {
-                o.field("Segment", "");
-            }
-            o.field("Coord", &self.0.coord);
+            o.field("Node", &self.node).field("Segment", "").field("Coord", &self.coord);
         });
     }
 }

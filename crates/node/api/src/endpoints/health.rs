@@ -5,8 +5,8 @@ use std::sync::Arc;
 use gocompat::strconv::parse_bool;
 use http_server::Response;
 use model::{
-    BehaviorChange, Check, CheckList, HealthChecks, HealthNode, HealthService, HealthState,
-    Instance, MatchingChecks, Text, TypedRead,
+    Check, CheckList, HealthChecks, HealthNode, HealthService, HealthState, Instance,
+    MatchingChecks, Text, TypedRead,
 };
 use rpc::ReadOptions;
 
@@ -78,15 +78,13 @@ pub(crate) fn service(call: Call<'_>) -> Result<ResponseFuture, Response> {
 }
 
 fn is_passing_only(call: &Call<'_>) -> Result<bool, Response> {
-    let (config, Some(value)) = (&call.api.config, call.query.get("passing")) else {
-        return Ok(false);
-    };
-    match str::from_utf8(value).ok().and_then(parse_bool) {
-        None if !value.is_empty() && config.behavior.has(BehaviorChange::Parameters) => {
-            Err(bad_request("Invalid value for ?passing"))
-        }
-        // In the original the value doesn't matter.
-        flag => Ok(config.legacy_responses || flag != Some(false)),
+    match call.query.get("passing") {
+        None => Ok(false),
+        Some([]) => Ok(true),
+        Some(value) => str::from_utf8(value)
+            .ok()
+            .and_then(parse_bool)
+            .ok_or_else(|| bad_request("Invalid value for ?passing")),
     }
 }
 

@@ -21,7 +21,6 @@ use crate::endpoints::kv;
 use crate::error::{bad_request, history_error};
 use parameters::Parameters;
 pub use point::{PointError, parse_point};
-use rows::ImageFormat;
 pub use rows::render_change;
 
 /// The prefix of the past of keys.
@@ -33,7 +32,7 @@ const WAIT_MAX: Duration = Duration::from_secs(10 * 60);
 /// Lists changes; with `?wait` it blocks while the list would be empty.
 pub(crate) fn changes(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let request = parameters::changes(&call.query)?;
-    let (format, pretty) = (ImageFormat::of(&call), call.pretty());
+    let (format, pretty) = (call.row_format(), call.pretty());
     read(&call, request, move |changes| rows::changes(changes, format, pretty))
 }
 
@@ -54,10 +53,10 @@ pub(crate) fn past(call: Call<'_>) -> Result<ResponseFuture, Response> {
     // As in `/v1/kv/`, a list has no raw form.
     let is_raw = given.flag("raw")? && !recurse;
     let request = HistoryKv { key, recurse, at: given.at()? };
-    let (pretty, behavior) = (call.pretty(), call.api.config.behavior);
+    let pretty = call.pretty();
     read(&call, request, move |entries| match entries.first() {
         None => Response::new(StatusCode::NOT_FOUND),
-        Some(entry) if is_raw => kv::raw(entry, behavior),
+        Some(entry) if is_raw => kv::raw(entry),
         Some(_) => json_list(entries, pretty),
     })
 }

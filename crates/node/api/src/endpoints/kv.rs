@@ -5,10 +5,7 @@ mod page;
 use std::future::ready;
 
 use http_server::{Body, Response, StatusCode};
-use model::{
-    BehaviorChange, BehaviorVersion, Command, CommandResponse, KvEntry, KvGet, KvKeys, KvList,
-    KvOp, KvVerb, Text,
-};
+use model::{Command, CommandResponse, KvEntry, KvGet, KvKeys, KvList, KvOp, KvVerb, Text};
 use rpc::{ListBody, Meta, WithMeta};
 
 use crate::call::lists::json_array;
@@ -44,14 +41,14 @@ pub(crate) fn get(call: Call<'_>) -> Result<ResponseFuture, Response> {
         return Err(bad_request(MISSING_KEY));
     }
     let cluster = call.read_cluster();
-    let (is_raw, behavior) = (call.query.has("raw"), options.behavior);
+    let is_raw = call.query.has("raw");
     Ok(ResponseFuture::new(async move {
         let result = cluster.read(KvGet { key }, options).await;
         // Unlike the errors of other reads, these have no `X-Consul-Index`.
         let WithMeta { response, meta } = result.map_err(|error| cluster_error(&error))?;
         Ok(match response {
             None => key_not_found(&meta),
-            Some(entry) if is_raw => with_meta(raw(&entry, behavior), &meta),
+            Some(entry) if is_raw => with_meta(raw(&entry), &meta),
             Some(entry) => with_meta(json(&[entry], pretty), &meta),
         })
     }))
@@ -82,18 +79,12 @@ fn key_not_found(meta: &Meta) -> Response {
 
 /// The response to `?raw`: the value alone.
 ///
-/// The original guesses the content type, which may be `text/html`. These are never run by a browser.
-pub(crate) fn raw(entry: &KvEntry, behavior: BehaviorVersion) -> Response {
-    let response = Response::new(StatusCode::OK);
-    let response = if behavior.has(BehaviorChange::ReadParameters) {
-        let response = response.with_header("Content-Type", "text/plain");
-        response.with_header("Content-Security-Policy", "sandbox")
-    } else if entry.value().is_empty() {
-        return response;
-    } else {
-        response.with_header("Content-Type", "application/octet-stream")
-    };
-    response.with_body(entry.value().to_vec())
+/// These headers keep a browser from running a value that is HTML.
+pub(crate) fn raw(entry: &KvEntry) -> Response {
+    Response::new(StatusCode::OK)
+        .with_header("Content-Type", "text/plain")
+        .with_header("Content-Security-Policy", "sandbox")
+        .with_body(entry.value().to_vec())
 }
 
 /// Sets a key, with `?cas` only if its index matches, and with `?acquire` or `?release` together with its lock.

@@ -3,16 +3,12 @@
 use std::fmt::Write as _;
 
 use http_server::{Response, StatusCode};
-use model::{
-    BehaviorChange, Error, KeyringPool, KeyringVerb, RaftConfiguration, RaftServer, TypedOperation,
-    operation,
-};
+use model::{KeyringPool, KeyringVerb, RaftConfiguration, RaftServer, TypedOperation, operation};
 use rpc::OperateOptions;
 
 use crate::call::{Call, ResponseFuture, collect_json, decode_body, json};
 use crate::error::{bad_request, cluster_error, internal_error};
 use crate::json::{DecodeError, Encode, Reader, decode, object};
-use crate::state::Api;
 
 pub(crate) mod authority;
 pub(crate) mod autopilot;
@@ -28,43 +24,16 @@ pub(crate) mod usage;
 /// The version of HashiCorp's Raft protocol whose features servers have: ids, learners and autopilot.
 const RAFT_PROTOCOL: &str = "3";
 
-/// The fields and ids of responses.
-#[derive(Clone, Copy)]
-struct Format {
-    /// Whether they have only the fields of Consul 0.7.1.
-    is_legacy: bool,
-    has_node_ids: bool,
-}
-
-/// A value in a [`Format`].
-struct Shown<'a, T>(&'a T, Format);
-
-impl Format {
-    fn of(call: &Call<'_>) -> Self {
-        let config = &call.api.config;
-        let has_node_ids = config.behavior.has(BehaviorChange::ServerIds);
-        Self { is_legacy: config.legacy_responses, has_node_ids }
-    }
-
-    /// Returns the id under which a server is shown. One without a known node id has its address.
-    fn id(self, server: &RaftServer) -> &str {
-        if self.has_node_ids && !server.node_id.is_empty() {
-            &server.node_id
-        } else {
-            &server.address
-        }
-    }
-
-    fn list<T>(self, rows: &[T]) -> Vec<Shown<'_, T>> {
-        rows.iter().map(|row| Shown(row, self)).collect()
-    }
+/// Returns the id under which a server is shown. One without a known node id has its address.
+fn server_id(server: &RaftServer) -> &str {
+    if server.node_id.is_empty() { &server.address } else { &server.node_id }
 }
 
 /// Returns the Raft configuration.
 pub(crate) fn raft_configuration(call: Call<'_>) -> Result<ResponseFuture, Response> {
-    let (format, pretty) = (Format::of(&call), call.pretty());
+    let pretty = call.pretty();
     Ok(operate(&call, operation::RaftConfiguration, move |configuration| {
-        json(&Shown(&configuration, format), pretty)
+        json(&configuration, pretty)
     }))
 }
 
@@ -100,7 +69,7 @@ struct TransferResponse;
 /// Returns the gossip keys with the number of members that have each.
 pub(crate) fn keys(call: Call<'_>) -> Result<ResponseFuture, Response> {
     check_relay_factor(&call)?;
-    let (format, pretty, verb) = (Format::of(&call), call.pretty(), KeyringVerb::List);
+    let (pretty, verb) = (call.pretty(), KeyringVerb::List);
     let (is_local_only, options, api) = (is_local_only(&call)?, options(&call), call.api.clone());
     Ok(ResponseFuture::new(async move {
         let result = if is_local_only {
@@ -108,17 +77,9 @@ pub(crate) fn keys(call: Call<'_>) -> Result<ResponseFuture, Response> {
         } else {
             api.cluster.operate(operation::Keyring(verb), options).await
         };
-        let pools = result.map_err(|error| keyring_error(&api, &KeyringVerb::List, error))?;
-        Ok(json(&format.list(&pools), pretty))
+        let pools = result.map_err(|error| cluster_error(&error))?;
+        Ok(json(&pools, pretty))
     }))
-}
-
-fn keyring_error(api: &Api, verb: &KeyringVerb, error: Error) -> Response {
-    if api.config.behavior.has(BehaviorChange::DeniedKeyring) {
-        cluster_error(&error)
-    } else {
-        cluster_error(&verb.original_denial(error))
-    }
 }
 
 /// Installs a gossip key on all members. They then accept messages that are encrypted with it.
@@ -149,8 +110,8 @@ fn change_keys(
     Ok(ResponseFuture::new(async move {
         let body = collect_json(&api, call.body).await?;
         let verb = verb(decode_body(&body, read_key)?);
-        let result = api.cluster.operate(operation::Keyring(verb.clone()), options).await;
-        match pool_errors(&result.map_err(|error| keyring_error(&api, &verb, error))?) {
+        let result = api.cluster.operate(operation::Keyring(verb), options).await;
+        match pool_errors(&result.map_err(|error| cluster_error(&error))?) {
             Some(text) => Err(internal_error(text)),
             None => Ok(Response::new(StatusCode::OK)),
         }
@@ -240,10 +201,10 @@ fn read_key(reader: &mut Reader<'_>) -> Result<String, DecodeError> {
     Ok(key)
 }
 
-impl Encode for Shown<'_, RaftConfiguration> {
+impl Encode for RaftConfiguration {
     fn encode(&self, out: &mut Vec<u8>) {
         object(out, |o| {
-            o.field("Servers", &self.1.list(&self.0.servers)).field("Index", &self.0.index);
+            o.field("Servers", &self.servers).field("Index", &self.index);
         });
     }
 }
@@ -256,36 +217,33 @@ impl Encode for TransferResponse {
     }
 }
 
-impl Encode for Shown<'_, RaftServer> {
+impl Encode for RaftServer {
     fn encode(&self, out: &mut Vec<u8>) {
-        let Self(server, format) = *self;
         object(out, |o| {
-            o.field("ID", format.id(server))
-                .field("Node", &server.node)
-                .field("Address", &server.address)
-                .field("Leader", &server.leader)
-                .field("Voter", &server.voter);
-            if !format.is_legacy {
-                o.field("ProtocolVersion", RAFT_PROTOCOL).field("LastIndex", &server.last_index);
-            }
+            o.field("ID", server_id(self))
+                .field("Node", &self.node)
+                .field("Address", &self.address)
+                .field("Leader", &self.leader)
+                .field("Voter", &self.voter)
+                .field("ProtocolVersion", RAFT_PROTOCOL)
+                .field("LastIndex", &self.last_index);
         });
     }
 }
 
-impl Encode for Shown<'_, KeyringPool> {
+impl Encode for KeyringPool {
     fn encode(&self, out: &mut Vec<u8>) {
-        let Self(pool, format) = *self;
         object(out, |o| {
-            o.field("WAN", &pool.wan).field("Datacenter", &pool.datacenter);
-            if !pool.messages.is_empty() {
-                o.field("Messages", &pool.messages);
+            o.field("WAN", &self.wan).field("Datacenter", &self.datacenter);
+            if !self.messages.is_empty() {
+                o.field("Messages", &self.messages);
             }
-            o.field("Keys", &pool.keys).field("NumNodes", &pool.members);
-            if !format.is_legacy {
-                o.field("Segment", "").field("PrimaryKeys", &pool.primary_keys);
-            }
-            if !pool.error.is_empty() {
-                o.field("Error", &pool.error);
+            o.field("Keys", &self.keys)
+                .field("NumNodes", &self.members)
+                .field("Segment", "")
+                .field("PrimaryKeys", &self.primary_keys);
+            if !self.error.is_empty() {
+                o.field("Error", &self.error);
             }
         });
     }

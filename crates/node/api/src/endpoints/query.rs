@@ -14,7 +14,7 @@ use rpc::{Meta, ReadOptions, WithMeta};
 
 use self::definition::QueryBody;
 use crate::call::{
-    Call, ResponseFuture, collect_json, decode_body, json, json_rows, mark_filtered, with_meta,
+    Call, ResponseFuture, collect_json, decode_body, json, json_list, json_rows, with_meta,
 };
 use crate::endpoints::catalog::RowFormat;
 use crate::endpoints::health::instance_encoder;
@@ -44,7 +44,6 @@ pub(crate) fn create(call: Call<'_>) -> Result<ResponseFuture, Response> {
 
 /// Replaces a prepared query.
 pub(crate) fn update(call: Call<'_>) -> Result<ResponseFuture, Response> {
-    reject_execution(&call)?;
     let options = call.write_options();
     let id = existing_id(&call)?;
     let api = call.api.clone();
@@ -60,7 +59,6 @@ pub(crate) fn update(call: Call<'_>) -> Result<ResponseFuture, Response> {
 
 /// Deletes a prepared query.
 pub(crate) fn delete(call: Call<'_>) -> Result<ResponseFuture, Response> {
-    reject_execution(&call)?;
     let options = call.write_options();
     let id = existing_id(&call)?;
     let cluster = call.api.cluster.clone();
@@ -74,29 +72,22 @@ pub(crate) fn delete(call: Call<'_>) -> Result<ResponseFuture, Response> {
 /// Returns all prepared queries.
 pub(crate) fn list(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let options = call.read_options()?;
-    let (pretty, format) = (call.pretty(), call.row_format());
+    let pretty = call.pretty();
     let with_headers = read_headers(&call, &options);
     let list = call.read_selected(QueryList, options, filter::query::query, cluster_error);
     Ok(ResponseFuture::new(async move {
         let WithMeta { response, meta } = list.await?;
-        Ok(with_headers(format.list(response, pretty), &meta))
+        Ok(with_headers(json_list(response, pretty), &meta))
     }))
 }
 
-/// Returns a function that adds the headers of a read, which the original omits for queries.
+/// Returns a function that adds the headers of a read.
 fn read_headers(
     call: &Call<'_>,
     options: &ReadOptions,
 ) -> impl FnOnce(Response, &Meta) -> Response + Send + use<> {
-    let (is_legacy, with_consistency) =
-        (call.api.config.legacy_responses, call.consistency_header(options));
-    move |response, meta| {
-        if is_legacy {
-            mark_filtered(response, meta.is_filtered)
-        } else {
-            with_meta(with_consistency(response), meta)
-        }
-    }
+    let with_consistency = call.consistency_header(options);
+    move |response, meta| with_meta(with_consistency(response), meta)
 }
 
 /// Returns a prepared query, executes it, or explains it, depending on the end of the path.
@@ -116,13 +107,13 @@ fn definition(call: &Call<'_>, id: &[u8]) -> Result<ResponseFuture, Response> {
             "failed prepared query lookup: {shown:?} is not a UUID"
         )));
     };
-    let (pretty, format) = (call.pretty(), call.row_format());
+    let pretty = call.pretty();
     let (cluster, with_headers) = (call.read_cluster(), read_headers(call, &options));
     Ok(ResponseFuture::new(async move {
         let result = cluster.read(QueryGet { id }, options).await;
         let WithMeta { response, meta } = result.map_err(|error| cluster_error(&error))?;
         let response = match response {
-            Ok(query) => format.list(vec![query], pretty),
+            Ok(query) => json_list(vec![query], pretty),
             Err(error) => query_error(&error),
         };
         Ok(with_headers(response, &meta))
@@ -150,7 +141,7 @@ fn execute(call: &Call<'_>, query: &[u8]) -> Result<ResponseFuture, Response> {
             seed: call.api.rng.next_u64(),
         },
     };
-    let (pretty, format) = (call.pretty(), call.row_format());
+    let pretty = call.pretty();
     let translates = call.api.config.translate_wan_addrs;
     let (cluster, with_headers) = (call.read_cluster(), read_headers(call, &options));
     Ok(ResponseFuture::new(async move {
@@ -159,7 +150,8 @@ fn execute(call: &Call<'_>, query: &[u8]) -> Result<ResponseFuture, Response> {
         let response = match response {
             Ok(result) => {
                 let uses_wan_addresses = translates && result.datacenter != here;
-                let format = RowFormat { datacenter: result.datacenter.clone(), ..format };
+                let format =
+                    RowFormat { datacenter: result.datacenter.clone(), empty_is_null: false };
                 execute_response(result, &meta, format, uses_wan_addresses, pretty)
             }
             Err(error) => query_error(&error),
@@ -195,13 +187,13 @@ fn explain(call: &Call<'_>, query: &[u8]) -> Result<ResponseFuture, Response> {
     let mut options = call.read_options()?;
     options.index = 0;
     let query = Text::from(query);
-    let (pretty, format) = (call.pretty(), call.row_format());
+    let pretty = call.pretty();
     let (cluster, with_headers) = (call.read_cluster(), read_headers(call, &options));
     Ok(ResponseFuture::new(async move {
         let result = cluster.read(QueryExplain { query }, options).await;
         let WithMeta { response, meta } = result.map_err(|error| cluster_error(&error))?;
         let response = match response {
-            Ok(ExplainedQuery(query)) => json(&ExplainResponse(format.show(&query), meta), pretty),
+            Ok(ExplainedQuery(query)) => json(&ExplainResponse(query, meta), pretty),
             Err(error) => query_error(&error),
         };
         Ok(with_headers(response, &meta))
@@ -214,19 +206,6 @@ fn query_error(error: &Error) -> Response {
         Error::NotFound(text) => not_found(text.as_str()),
         _ => cluster_error(error),
     }
-}
-
-/// Whether the path parameter ends with `/execute` or `/explain`.
-fn is_execution(path_param: &[u8]) -> bool {
-    path_param.ends_with(b"/execute") || path_param.ends_with(b"/explain")
-}
-
-/// Rejects the paths for execute and explain, which only accept GET.
-fn reject_execution(call: &Call<'_>) -> Result<(), Response> {
-    if is_execution(call.path_param) {
-        return Err(Response::new(StatusCode::METHOD_NOT_ALLOWED));
-    }
-    Ok(())
 }
 
 /// Parses the id of an object. The maximum UUID (all ones) is never one.

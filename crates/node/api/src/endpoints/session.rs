@@ -8,19 +8,19 @@ use std::time::Duration;
 use gocompat::GoDuration;
 use http_server::Response;
 use model::{
-    Behavior, BehaviorVersion, Command, CommandResponse, Session, SessionInfo, SessionList,
-    SessionNode, SessionStatus, Text, TypedRead, Uuid, operation, parse_typed_uuid,
+    Behavior, Command, CommandResponse, Session, SessionInfo, SessionList, SessionNode,
+    SessionStatus, Text, TypedRead, Uuid, operation, parse_typed_uuid,
 };
 use rpc::{ReadOptions, WithMeta};
 
 use self::checks::GivenChecks;
 use crate::call::{
-    Call, ResponseFuture, collect_json, decode_optional_body, json, json_rows, read_error,
+    Call, ResponseFuture, collect_json, decode_optional_body, json, json_list, read_error,
     with_meta,
 };
 use crate::endpoints::catalog::skip_or_refuse;
 use crate::error::{cluster_error, internal_error, not_found};
-use crate::json::{Decode, DecodeError, Encode, Envelope, Object, Reader, decode, object, table};
+use crate::json::{Decode, DecodeError, Encode, Object, Reader, decode, object, table};
 
 const MISSING_SESSION: &str = "Missing session";
 
@@ -39,7 +39,7 @@ pub(crate) fn create(call: Call<'_>) -> Result<ResponseFuture, Response> {
         let Some(behavior) = Behavior::parse(&request.behavior) else {
             return Err(internal_error(format!("Invalid Behavior setting '{}'", request.behavior)));
         };
-        let (checks, lists) = request.checks.join(options.behavior);
+        let (checks, lists) = request.checks.join();
         let mut session = Session {
             checks,
             lists,
@@ -79,12 +79,12 @@ pub(crate) fn renew(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let options = call.leader_options();
     let id = session_id(&call)?;
     let typed = String::from_utf8_lossy(call.path_param).into_owned();
-    let output = Output::of(&call);
+    let pretty = call.pretty();
     let cluster = call.api.cluster.clone();
     Ok(ResponseFuture::new(async move {
         let result = cluster.operate(operation::SessionRenew(id), options).await;
         match result.map_err(|error| cluster_error(&error))? {
-            Some(session) => Ok(output.list(vec![without_expiry(session)])),
+            Some(session) => Ok(json_list(vec![without_expiry(session)], pretty)),
             None => Err(not_found(format!("Session id '{typed}' not found"))),
         }
     }))
@@ -94,11 +94,11 @@ pub(crate) fn renew(call: Call<'_>) -> Result<ResponseFuture, Response> {
 pub(crate) fn info(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let options = call.read_options()?;
     // No session has the nil id.
-    let finds_none = call.api.config.behavior.has(model::BehaviorChange::SessionShape)
-        && !call.path_param.is_empty();
-    let id = session_id(&call).or_else(|error| finds_none.then_some(Uuid::nil()).ok_or(error))?;
-    let output = Output::of(&call);
-    Ok(call.read(SessionInfo { id }, options, move |session| output.list(Vec::from_iter(session))))
+    let id = parse_typed_uuid(call.required_path_param(MISSING_SESSION)?).unwrap_or_default();
+    let pretty = call.pretty();
+    Ok(call.read(SessionInfo { id }, options, move |session| {
+        json_list(Vec::from_iter(session), pretty)
+    }))
 }
 
 /// Returns the sessions of a node.
@@ -119,11 +119,11 @@ fn read_sessions(
     request: impl TypedRead<Response = Vec<Arc<Session>>> + 'static,
     options: ReadOptions,
 ) -> ResponseFuture {
-    let output = Output::of(call);
+    let pretty = call.pretty();
     let list = call.read_selected(request, options, filter::session::session, read_error);
     ResponseFuture::new(async move {
         let WithMeta { response, meta } = list.await?;
-        Ok(with_meta(output.list(response.into_iter().map(without_expiry).collect()), &meta))
+        Ok(with_meta(json_list(response.into_iter().map(without_expiry).collect(), pretty), &meta))
     })
 }
 
@@ -203,49 +203,24 @@ impl Encode for CreatedId<'_> {
     }
 }
 
-/// How sessions are encoded.
-struct Output {
-    is_legacy: bool,
-    behavior: BehaviorVersion,
-    pretty: bool,
-}
-
-impl Output {
-    fn of(call: &Call<'_>) -> Self {
-        let config = &call.api.config;
-        Self {
-            is_legacy: config.legacy_responses,
-            behavior: config.behavior,
-            pretty: call.pretty(),
-        }
-    }
-
-    /// Returns a response with a list of sessions, each with its remaining time if the server knows it.
-    fn list(self, sessions: Vec<SessionStatus>) -> Response {
-        let pretty = self.pretty;
-        let encode = move |status, out: &mut Vec<u8>| object(out, |o| self.write(&status, o));
-        json_rows(Envelope::array(), sessions, encode, pretty)
-    }
-
-    fn write(&self, SessionStatus { session, expires_in }: &SessionStatus, o: &mut Object<'_>) {
-        write_session(session, self.is_legacy, self.behavior, o);
-        if let Some(left) = expires_in {
-            // Milliseconds are enough: the response takes about as long to arrive.
-            let left = Duration::from_millis(u64::try_from(left.as_millis()).unwrap_or(u64::MAX));
-            o.field("TTLLeft", GoDuration::from(left).to_string().as_str());
-        }
+impl Encode for SessionStatus {
+    fn encode(&self, out: &mut Vec<u8>) {
+        object(out, |o| {
+            write_session(&self.session, o);
+            if let Some(left) = self.expires_in {
+                // Milliseconds are enough: the response takes about as long to arrive.
+                let left =
+                    Duration::from_millis(u64::try_from(left.as_millis()).unwrap_or(u64::MAX));
+                o.field("TTLLeft", GoDuration::from(left).to_string().as_str());
+            }
+        });
     }
 }
 
 /// Writes the stored fields of a session.
-pub(crate) fn write_session(
-    session: &Session,
-    is_legacy: bool,
-    behavior: BehaviorVersion,
-    o: &mut Object<'_>,
-) {
+pub(crate) fn write_session(session: &Session, o: &mut Object<'_>) {
     o.field("ID", &session.id).field("Name", &session.name).field("Node", &session.node);
-    checks::write(session, is_legacy, behavior, o);
+    checks::write(session, o);
     o.field("LockDelay", &session.lock_delay)
         .field("Behavior", session.behavior.as_str())
         .field("TTL", &session.ttl)

@@ -1,7 +1,7 @@
 //! `/v1/status/`: the Raft leader and peers. Any server can respond.
 
 use http_server::Response;
-use model::{Peers, Text, operation};
+use model::{Peers, operation};
 use rpc::OperateOptions;
 
 use crate::call::{Call, ResponseFuture, json};
@@ -20,10 +20,7 @@ pub(crate) fn peers(call: Call<'_>) -> Result<ResponseFuture, Response> {
 fn read_peers(call: &Call<'_>, render: fn(&Peers, bool) -> Response) -> ResponseFuture {
     let pretty = call.pretty();
     let cluster = call.api.cluster.clone();
-    // The original ignores `?dc` here.
-    let datacenter =
-        if call.api.config.legacy_responses { Text::default() } else { call.datacenter() };
-    let options = OperateOptions { datacenter, ..OperateOptions::default() };
+    let options = OperateOptions { datacenter: call.datacenter(), ..OperateOptions::default() };
     ResponseFuture::new(async move {
         match cluster.operate(operation::Peers, options).await {
             Ok(peers) => Ok(render(&peers, pretty)),

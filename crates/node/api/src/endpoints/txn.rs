@@ -2,8 +2,8 @@
 
 use http_server::{Response, StatusCode};
 use model::{
-    BehaviorChange, CatalogTxnRead, Command, CommandResponse, Error, TXN_OPS_MAX, TxnError,
-    TxnOutcome, TxnRead, TxnResult, TxnRow, VALUE_MAX,
+    CatalogTxnRead, Command, CommandResponse, Error, TxnError, TxnOutcome, TxnRead, TxnResult,
+    TxnRow,
 };
 use rpc::{Cluster, Meta, ReadOptions, WriteOptions};
 
@@ -20,31 +20,25 @@ mod catalog_op;
 
 use body::{Ops, TxnBody};
 
-/// The maximum number of operations in Consul 0.7.1.
-const LEGACY_OPS_MAX: usize = 64;
-
 /// Executes the operations in the body atomically.
 pub(crate) fn txn(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let mut read_options = call.read_options()?;
     read_options.index = 0;
     let options = call.write_options();
-    let is_current = options.behavior.has(BehaviorChange::TxnShape);
-    let format = RowFormat { empty_is_null: is_current, ..call.row_format() };
+    let format = RowFormat { empty_is_null: true, ..call.row_format() };
     let output = Output { format, pretty: call.pretty() };
     let (api, cluster) = (call.api.clone(), call.read_cluster());
     Ok(ResponseFuture::new(async move {
         let body = collect(call.body, &api.config).await?;
         let operations = decode(&body, TxnBody::read);
+        let length = body.len();
         drop(body);
         let mut operations =
             operations.map_err(|error| bad_request(format!("Failed to parse body: {error}")))?;
-        let ops_max = if output.format.is_legacy { LEGACY_OPS_MAX } else { TXN_OPS_MAX };
-        operations.check_sizes(ops_max, &api.config)?;
-        if api.config.behavior.has(model::BehaviorChange::Registrations) {
-            operations.validate_services();
-        }
+        operations.check_sizes(length, &api.config)?;
+        operations.validate_services();
         let is_write = operations.is_write();
-        match operations.into_ops().map(|ops| catalog_op::prefer_ids(ops, api.config.behavior)) {
+        match operations.into_ops().map(catalog_op::prefer_ids) {
             Err(errors) => Ok(to_response::<TxnResult>(
                 TxnOutcome { results: Vec::new(), errors },
                 None,
@@ -69,18 +63,11 @@ async fn collect(body: http_server::Body, config: &Config) -> Result<bytes::Byte
     let body = body.collect(limit).await;
     let body =
         body.map_err(|error| body_error(error, || exceeds(format!("{limit} byte limit"))))?;
-    match body_limit(config).filter(|limit| body.len() > *limit) {
+    let limit = config.txn_bytes_max.map(|limit| limit.max(config.value_bytes_max));
+    match limit.filter(|limit| body.len() > *limit) {
         Some(limit) => Err(too_large(exceeds(format!("limits.txn_max_req_len, {limit} bytes")))),
         None => Ok(body),
     }
-}
-
-/// Returns the maximum size of a body. That of a current Consul is never below the limit of a value.
-fn body_limit(config: &Config) -> Option<usize> {
-    if !config.behavior.has(BehaviorChange::TxnShape) {
-        return config.txn_bytes_max;
-    }
-    Some(config.txn_bytes_max.unwrap_or(VALUE_MAX).max(config.value_bytes_max))
 }
 
 async fn write(
@@ -184,5 +171,5 @@ table!(Encode for TxnError {
 
 pub(crate) fn fuzz(bytes: &[u8]) {
     let _ = decode(bytes, TxnBody::read)
-        .map(|operations| operations.check_sizes(TXN_OPS_MAX, &Config::default()).is_ok());
+        .map(|operations| operations.check_sizes(bytes.len(), &Config::default()).is_ok());
 }

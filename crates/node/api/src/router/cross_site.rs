@@ -1,6 +1,6 @@
 //! Refuses writes that a browser sends for a page of another site.
 //!
-//! Any page can make a browser send `GET` and `POST` to an agent without a preflight request, and many routes write on
+//! Any page can make a browser send `GET` and `POST` to an agent without a preflight request, and some routes write on
 //! them. A page can neither set `Sec-Fetch-Site`, `Origin` and `Referer` to another site's values, nor add the other
 //! headers that count here to such a request.
 
@@ -26,6 +26,16 @@ pub(crate) fn check(request: &Request, allowed: Option<&[u8]>) -> Result<(), Res
     Err(forbidden(format!(
         "a page of another site (origin {origin:?}) cannot write; to allow it, set Access-Control-Allow-Origin in http_config.response_headers"
     )))
+}
+
+/// Whether a browser has sent the request, for a page or for an address that was typed.
+///
+/// Over plain HTTP to another machine, a page can suppress all of these headers but `User-Agent`.
+pub(super) fn is_from_browser(request: &Request) -> bool {
+    let agent = request.header("User-Agent").unwrap_or_default();
+    // PowerShell's `Invoke-WebRequest` begins its name as browsers do.
+    (agent.starts_with(b"Mozilla/") && memchr::memmem::find(agent, b"PowerShell/").is_none())
+        || ["Sec-Fetch-Site", "Origin", "Referer"].iter().any(|it| request.header(it).is_some())
 }
 
 /// Returns the origin of the page. Links and images have only a `Referer`.

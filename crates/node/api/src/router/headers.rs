@@ -5,37 +5,24 @@ use std::sync::Arc;
 
 use agent::Agent;
 use http_server::{HeaderValue, Response};
-use model::BehaviorVersion;
 
-use crate::config::Config;
-
-/// The headers of every response: the validated ones of the configuration, the default ACL policy and the behaviour.
+/// The headers of every response: the validated ones of the configuration, and those of the agent.
 pub(super) type Headers = Arc<[(Cow<'static, str>, HeaderValue)]>;
 
 /// The header that only the responses to reads of the state have.
 const QUERY_BACKEND: &str = "X-Consul-Query-Backend";
 
-pub(super) fn response_headers(
-    configured: &[(String, String)],
-    config: &Config,
-    agent: &Agent,
-) -> Headers {
-    let default_policy = (!config.legacy_responses).then(|| {
-        let policy = agent.settings().acl_default_policy.clone();
-        (Cow::Borrowed("X-Consul-Default-Acl-Policy"), HeaderValue::from(policy))
-    });
-    let behavior = (config.behavior != BehaviorVersion::default()).then(|| {
-        let version = config.behavior.to_string();
-        (Cow::Borrowed(BehaviorVersion::HEADER), HeaderValue::from(version))
-    });
-    let backend = (!config.legacy_responses)
-        .then(|| (Cow::Borrowed(QUERY_BACKEND), HeaderValue::from("blocking-query")));
+pub(super) fn response_headers(configured: &[(String, String)], agent: &Agent) -> Headers {
+    let own = [
+        ("X-Consul-Default-Acl-Policy", agent.settings().acl_default_policy.clone().into()),
+        // The release of Consul that responses follow. Clients choose by it what to expect.
+        ("X-Consul-Behavior-Version", HeaderValue::from("1.22")),
+        (QUERY_BACKEND, HeaderValue::from("blocking-query")),
+    ];
     let allowed = configured.iter().filter(|(name, _)| is_configurable(name));
     allowed
         .map(|(name, value)| (Cow::Owned(title_case(name)), HeaderValue::from(value.clone())))
-        .chain(default_policy)
-        .chain(behavior)
-        .chain(backend)
+        .chain(own.map(|(name, value)| (Cow::Borrowed(name), value)))
         .collect()
 }
 

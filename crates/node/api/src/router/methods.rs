@@ -1,11 +1,10 @@
 //! The documented methods of a path: the response to `OPTIONS`, and to a wrong method.
 
-use http_server::{Method, Response, StatusCode};
-use model::BehaviorChange;
+use http_server::{Method, Request, Response, StatusCode};
 
+use super::cross_site;
 use super::routes::Path::{Exact, Prefix};
-use super::routes::{Policy, ROUTES, Route, Verb};
-use crate::config::Config;
+use super::routes::{Policy, ROUTES, Route, RouteMatch, Verb, find_route};
 
 /// The methods of routes, in the order of the header `Allow`.
 const METHODS: [Method; 4] = [Method::GET, Method::POST, Method::PUT, Method::DELETE];
@@ -18,27 +17,30 @@ const READ_ONLY: [(&str, &str); 4] = [
     ("/v1/acl/role/name/", ""),
 ];
 
-/// Answers `OPTIONS`, and refuses a wrong method that a route would otherwise accept. `None` leaves it to the route.
-pub(super) fn answer(config: &Config, method: &Method, path: &[u8]) -> Option<Response> {
-    let is_options = method == Method::OPTIONS && !config.legacy_responses;
-    if !is_options && !config.behavior.has(BehaviorChange::WrongMethod) {
-        return None;
-    }
-    let allowed = Allowed::at(path);
+/// Answers `OPTIONS`, and refuses a wrong method. `None` leaves the request to its route.
+pub(super) fn answer(request: &Request, path: &[u8]) -> Option<Response> {
+    let (method, allowed) = (request.method(), Allowed::at(path));
     if allowed.iter().next().is_none() || allowed.iter().any(|it| it == method) {
         None
-    } else if is_options {
+    } else if method == Method::OPTIONS {
         Some(Response::new(StatusCode::OK).with_header("Allow", allowed.header()))
     } else {
-        Some(not_allowed(config, method, path))
+        (!is_write_of_old_client(request, path)).then(|| not_allowed(method, path))
     }
 }
 
+/// Whether a program writes with `GET` or `POST` where Consul 0.7.1 allowed that, as python-consul and consulate do.
+///
+/// A browser sends these methods for any link, image or form, so its requests don't count.
+fn is_write_of_old_client(request: &Request, path: &[u8]) -> bool {
+    let RouteMatch::Route(index, _) = find_route(request.method(), path) else { return false };
+    matches!(ROUTES[index], Route { verb: Verb::Any, policy: Policy::Write, .. })
+        && matches!(*request.method(), Method::GET | Method::POST)
+        && !cross_site::is_from_browser(request)
+}
+
 /// The response to a method that the path doesn't have.
-pub(super) fn not_allowed(config: &Config, method: &Method, path: &[u8]) -> Response {
-    if config.legacy_responses {
-        return Response::new(StatusCode::METHOD_NOT_ALLOWED);
-    }
+pub(super) fn not_allowed(method: &Method, path: &[u8]) -> Response {
     Response::text(StatusCode::METHOD_NOT_ALLOWED, format!("method {method} not allowed"))
         .with_header("Allow", Allowed::at(path).header())
 }

@@ -2,7 +2,6 @@
 
 use http_server::{Method, Response, StatusCode};
 
-use crate::config::Config;
 use crate::error::not_found;
 
 /// Each reason with its paths. A path stands for all below it.
@@ -63,10 +62,7 @@ const UNSUPPORTED: &[(&str, &[&str])] = &[
 
 /// The response to a path without a route. Reads of unsupported features get 404 too, since clients probe for them.
 /// Writes don't, since py-consul takes 404 for a missing object, and raises no error.
-pub(super) fn response(config: &Config, method: &Method, path: &[u8]) -> Response {
-    if config.legacy_responses {
-        return Response::new(StatusCode::NOT_FOUND);
-    }
+pub(super) fn response(method: &Method, path: &[u8]) -> Response {
     let covers =
         |known: &&&str| matches!(path.strip_prefix(known.as_bytes()), Some([] | [b'/', ..]));
     let known =

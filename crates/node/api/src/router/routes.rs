@@ -29,7 +29,8 @@ pub(super) struct Route {
 /// The method of a route.
 #[derive(Clone, Copy)]
 pub(super) enum Verb {
-    /// Any method: most handlers of the original don't check it. Its documented one is `GET` for a read, else `PUT`.
+    /// A route on which Consul 0.7.1 accepted any method. A read takes `GET`. A write takes `PUT`, and from other programs
+    /// than browsers also `GET` and `POST`.
     Any,
     Get,
     Put,
@@ -280,8 +281,8 @@ pub(super) const ROUTES: &[Route] = &[
     route(Put, Exact("/v1/snapshot/compare"), Stream, snapshot::restore_preview::compare),
 ];
 
-/// The method and path of every endpoint. The method is `ANY` if all are accepted. A path that ends with a slash is a
-/// prefix.
+/// The method and path of every endpoint. The method is `ANY` if Consul 0.7.1 accepted all. A path that ends with a
+/// slash is a prefix.
 pub fn endpoints() -> impl Iterator<Item = (&'static str, &'static str)> {
     ROUTES.iter().map(Route::endpoint)
 }

@@ -28,8 +28,9 @@ async fn node(grant: &str, api_scripts: ApiScripts) -> TestAgent {
 const WEB: &str = "403 Permission denied: requires write on service \"web\"";
 const DB: &str = "403 Permission denied: requires write on service \"db\"";
 const N1: &str = "403 Permission denied: requires write on node \"n1\"";
-const NO_CHECK: &str = "500 Unknown check \"nothing\"";
-const NO_SERVICE: &str = "500 Unknown service \"nothing\"";
+const NO_CHECK: &str =
+    "404 Unknown check ID \"nothing\". Ensure that the check ID is passed, not the check name.";
+const NO_SERVICE: &str = "404 Unknown service ID \"nothing\". Ensure that the service ID is passed, not the service name.";
 // Tokens that may not read the service or node get no name that the request lacks.
 const ID_W: &str = "403 Permission denied: requires write on the service with id \"w\"";
 const ID_NONE: &str = "403 Permission denied: requires write on the service with id \"nothing\"";
@@ -113,14 +114,12 @@ async fn lists_are_filtered_by_read_access() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn scripts_require_an_authorized_caller() {
+async fn scripts_require_the_setting_and_a_permission() {
     let script = r#"{"Name":"s","Script":"true","Interval":"1h"}"#;
     let refused = "script checks registered over the HTTP API are disabled";
     for (grant, api_scripts, expected) in [
-        ("node:n1=write", ApiScripts::Authorized, ""),
-        ("everything", ApiScripts::Authorized, ""),
-        ("nothing", ApiScripts::Authorized, "Permission denied: requires write on node"),
-        ("disabled", ApiScripts::Authorized, refused),
+        ("node:n1=write", ApiScripts::Allowed, ""),
+        ("disabled", ApiScripts::Refused, refused),
         ("everything", ApiScripts::Refused, refused),
         ("nothing", ApiScripts::Allowed, "Permission denied: requires write on node"),
     ] {
@@ -141,11 +140,7 @@ async fn cross_origin_scripts_are_rejected() {
     let ttl = r#"{"Name":"s","TTL":"1h"}"#;
     // Other writes with these headers are accepted, as those of a console behind a proxy.
     let cross_origin = [("Origin", "http://evil.example"), ("Sec-Fetch-Site", "same-origin")];
-    for (line, body) in [
-        ("PUT check/register", script),
-        ("POST check/register", script),
-        ("PUT service/register", docker),
-    ] {
+    for (line, body) in [("PUT check/register", script), ("PUT service/register", docker)] {
         let (status, text) = node.request_with_headers(line, body, &cross_origin).await;
         let expected = "cannot register a script check from origin \"http://evil.example\"";
         assert_eq!((status, text.starts_with(expected)), (403, true), "{line}: {text}");
@@ -160,9 +155,12 @@ async fn cross_origin_scripts_are_rejected() {
 async fn pages_of_other_sites_read_but_do_not_write() {
     let node = node("disabled", ApiScripts::Allowed).await;
     for mark in [("Origin", "http://other.example"), ("Sec-Fetch-Site", "cross-site")] {
-        for line in ["GET service/deregister/w", "POST check/deregister/mem", "PUT leave"] {
+        for line in ["PUT service/deregister/w", "PUT check/deregister/mem", "PUT leave"] {
             let (status, text) = node.request_with_headers(line, "", &[mark]).await;
             assert_eq!((status, text.starts_with("a page of another site")), (403, true), "{line}");
+        }
+        for line in ["GET service/deregister/w", "POST check/deregister/mem"] {
+            assert_eq!(node.request_with_headers(line, "", &[mark]).await.0, 405, "{line}");
         }
         let (status, checks) = node.request_with_headers("GET checks", "", &[mark]).await;
         assert!(status == 200 && checks.contains("\"mem\"") && checks.contains("service:w"));

@@ -62,8 +62,7 @@ impl TestAgent {
         let task = tokio::spawn(running);
         is_started.await.unwrap().unwrap();
         let agent = fixtures::agent_with_local_state(local.clone(), tokens, true);
-        let config = api::Config { legacy_responses: true, ..api::Config::default() };
-        let api = api::service(fake.cluster(), agent, config);
+        let api = api::service(fake.cluster(), agent, api::Config::default());
         Self { api, cluster: fake, local, _task: task }
     }
 
@@ -164,7 +163,7 @@ async fn registrations_are_listed() {
     node.put(
         "service/register",
         r#"{"ID":"web-1","Name":"web","Tags":["<a>"],"Address":"10.0.0.9","Port":80,"EnableTagOverride":true,
-            "Checks":[{"TTL":"15s","Notes":"x","Status":"passing"},{"Interval":"10s"},{"ttl":15000000000}]}"#,
+            "Checks":[{"TTL":"15s","Notes":"x","Status":"passing"},{},{"ttl":15000000000}]}"#,
     )
     .await;
     node.put("service/register", r#"{"Name":"db","Check":{"TTL":"15s"}}"#).await;
@@ -173,14 +172,17 @@ async fn registrations_are_listed() {
     assert_eq!(
         node.request("GET services", "").await.1,
         concat!(
-            r#"{"db":{"ID":"db","Service":"db","Tags":null,"Address":"","Port":0,"EnableTagOverride":false,"CreateIndex":0,"ModifyIndex":0},"#,
-            r#""web-1":{"ID":"web-1","Service":"web","Tags":["\u003ca\u003e"],"Address":"10.0.0.9","Port":80,"EnableTagOverride":true,"CreateIndex":0,"ModifyIndex":0}}"#
+            r#"{"db":{"ID":"db","Service":"db","Tags":[],"Address":"","Port":0,"EnableTagOverride":false,"Meta":{},"Weights":{"Passing":1,"Warning":1},"CreateIndex":0,"ModifyIndex":0,"Datacenter":"dc1"},"#,
+            r#""web-1":{"ID":"web-1","Service":"web","Tags":["\u003ca\u003e"],"Address":"10.0.0.9","Port":80,"EnableTagOverride":true,"Meta":{},"Weights":{"Passing":1,"Warning":1},"#,
+            r#""TaggedAddresses":{"lan_ipv4":{"Address":"10.0.0.9","Port":80},"wan_ipv4":{"Address":"10.0.0.9","Port":80}},"CreateIndex":0,"ModifyIndex":0,"Datacenter":"dc1"}}"#
         )
     );
     let check = |id: &str, name: &str, status: &str, notes: &str, service: (&str, &str)| {
+        let tags = if service.1 == "web" { json!(["<a>"]) } else { json!([]) };
         json!({
             "Node": "n1", "CheckID": id, "Name": name, "Status": status, "Notes": notes, "Output": "",
-            "ServiceID": service.0, "ServiceName": service.1, "CreateIndex": 0, "ModifyIndex": 0
+            "ServiceID": service.0, "ServiceName": service.1, "ServiceTags": tags, "Type": "ttl",
+            "Definition": {}, "CreateIndex": 0, "ModifyIndex": 0
         })
     };
     let web = ("web-1", "web");
@@ -195,15 +197,9 @@ async fn registrations_are_listed() {
     );
     assert!(node.request("GET checks?pretty", "").await.1.starts_with("{\n    \"mem\": {"));
 
-    // A service is removed with its checks. Unknown ids are no error.
-    for path in [
-        "service/deregister/db",
-        "service/deregister/db",
-        "check/deregister/service:web-1:2",
-        "check/deregister/never",
-    ] {
-        node.put(path, "").await;
-    }
+    // A service is removed with its checks.
+    node.put("service/deregister/db", "").await;
+    node.put("check/deregister/service:web-1:2", "").await;
     let checks = node.get("checks").await;
     let ids: Vec<&String> = checks.as_object().unwrap().keys().collect();
     assert_eq!(ids, ["service:web-1:1"]);
@@ -299,6 +295,8 @@ async fn invalid_requests_are_rejected() {
     node.put("check/register", r#"{"Name":"asks","TCP":"127.0.0.1:1","Interval":"1h"}"#).await;
     let before = (node.get("services").await, node.get("checks").await);
     const NO_KIND: &str = "Must provide TTL or Script/DockerContainerID/HTTP/TCP and Interval";
+    const NO_SERVICE: &str = "Unknown service ID";
+    const NO_CHECK: &str = "Unknown check ID";
     const SCRIPTS: &str = "enable_script_checks";
     for (line, body, status, text) in [
         ("PUT check/register", "", 400, "Request decode failed: EOF"),
@@ -316,7 +314,7 @@ async fn invalid_requests_are_rejected() {
         (
             "PUT check/register",
             r#"{"Name":"c","TTL":"9s","ServiceID":"web"}"#,
-            500,
+            404,
             "ServiceID \"web\" does not exist",
         ),
         ("PUT check/register", r#"{"Name":"c","Script":"true","Interval":"9s"}"#, 500, SCRIPTS),
@@ -348,23 +346,13 @@ async fn invalid_requests_are_rejected() {
             500,
             SCRIPTS,
         ),
-        ("PUT service/deregister/", "", 500, "ServiceID missing"),
-        (
-            "PUT service/deregister/consul",
-            "",
-            500,
-            "Deregistering the consul service is not allowed",
-        ),
-        ("PUT check/deregister/", "", 500, "CheckID missing"),
-        ("PUT check/pass/x", "", 500, "CheckID \"x\" does not have associated TTL"),
+        ("PUT service/deregister/", "", 404, NO_SERVICE),
+        ("PUT service/deregister/consul", "", 404, NO_SERVICE),
+        ("PUT check/deregister/", "", 404, NO_CHECK),
+        ("PUT check/pass/x", "", 404, NO_CHECK),
         ("PUT check/warn/asks", "", 500, "CheckID \"asks\" does not have associated TTL"),
-        ("PUT check/fail/", "", 500, "CheckID \"\" does not have associated TTL"),
-        (
-            "PUT check/update/x",
-            r#"{"Status":"passing"}"#,
-            500,
-            "CheckID \"x\" does not have associated TTL",
-        ),
+        ("PUT check/fail/", "", 404, NO_CHECK),
+        ("PUT check/update/x", r#"{"Status":"passing"}"#, 404, NO_CHECK),
         ("PUT check/update/x", r#"{"Status":"x"}"#, 400, "Invalid check status: 'x'"),
         ("PUT check/update/x", "{}", 400, "Invalid check status: ''"),
         ("PUT check/update/x", "", 400, "Request decode failed: EOF"),
@@ -374,25 +362,25 @@ async fn invalid_requests_are_rejected() {
             400,
             "Request decode failed: field \"Output\": expected a string, found a number",
         ),
-        ("POST check/update/x", "{}", 405, ""),
-        ("GET check/update/x", "", 405, ""),
-        ("GET maintenance?enable=true", "", 405, ""),
-        ("POST service/maintenance/consul?enable=true", "", 405, ""),
-        ("PUT metrics", "", 405, ""),
+        ("POST check/update/x", "{}", 405, "method POST not allowed"),
+        ("GET check/update/x", "", 405, "method GET not allowed"),
+        ("GET maintenance?enable=true", "", 405, "method GET not allowed"),
+        ("POST service/maintenance/consul?enable=true", "", 405, "method POST not allowed"),
+        ("PUT metrics", "", 405, "method PUT not allowed"),
         ("PUT maintenance", "", 400, "Missing value for enable"),
         ("PUT maintenance?enable", "", 400, "Invalid value for enable: \"\""),
         ("PUT maintenance?enable=yes", "", 400, "Invalid value for enable: \"yes\""),
         ("PUT service/maintenance/?enable=true", "", 400, "Missing service ID"),
         ("PUT service/maintenance/x", "", 400, "Missing value for enable"),
         ("PUT service/maintenance/x?enable=tRue", "", 400, "Invalid value for enable: \"tRue\""),
-        ("PUT service/maintenance/x?enable=true", "", 404, "No service registered with ID \"x\""),
-        ("PUT service/maintenance/x?enable=false", "", 404, "No service registered with ID \"x\""),
-        ("PUT services/", "", 404, ""),
+        ("PUT service/maintenance/x?enable=true", "", 404, NO_SERVICE),
+        ("PUT service/maintenance/x?enable=false", "", 404, NO_SERVICE),
+        ("PUT services/", "", 404, "Invalid URL path: "),
     ] {
         let (found, message) = node.request(line, body).await;
         assert_eq!(found, status, "{line} {body}: {message}");
         let is_right = match text {
-            SCRIPTS => message.contains(text),
+            SCRIPTS | NO_SERVICE | NO_CHECK => message.contains(text),
             text if text.ends_with(": ") => message.starts_with(text),
             text => message == text,
         };

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use http_server::{Config, Server};
-use model::{Command, CommandResponse, Error, ReadResponse};
+use model::{Command, CommandResponse, Error};
 use rpc::Meta;
 use testkit::{FakeCluster, FakeResponse, ReceivedRequest};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -69,16 +69,10 @@ async fn every_response_has_nosniff() {
 
 #[tokio::test(start_paused = true)]
 async fn head_response_has_no_body() {
-    let fake = FakeCluster::new();
-    fake.push_response(FakeResponse::Read(ReadResponse::CatalogNodes(Vec::new()), Meta::default()));
-    let response = exchange(
-        &fake,
-        &[b"HEAD /v1/catalog/nodes HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"],
-    )
-    .await;
+    let request = b"HEAD / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
+    let response = exchange(&FakeCluster::new(), &[request]).await;
     assert!(response.starts_with("HTTP/1.1 200 "), "{response}");
-    assert!(response.contains("\r\nX-Consul-Index: 1\r\n"), "{response}");
-    assert!(response.contains("\r\nContent-Length: 2\r\n"), "{response}");
+    assert!(response.contains("\r\nContent-Length: 12\r\n"), "{response}");
     assert!(response.ends_with("\r\n\r\n"), "{response}");
 }
 

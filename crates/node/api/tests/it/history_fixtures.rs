@@ -7,7 +7,7 @@ use model::history::{
     KeyCount, Kind, Left, LeftReason, Missing, MissingReason, Origin, Purge, RecordId, Refusal,
     Reverted, ShownImage, Status, Timeline, Withheld,
 };
-use model::{AutopilotConfig, BehaviorVersion, Lane, OperationResponse, ReadResponse, Uuid};
+use model::{AutopilotConfig, Lane, OperationResponse, ReadResponse, Uuid};
 use rpc::Meta;
 use testkit::FakeResponse;
 
@@ -144,9 +144,7 @@ fn image(name: &str) -> Image {
         "role" => Image::Role(acl_fixtures::role()),
         "stored-token" => Image::Token(fixtures::token("t")),
         "query" => Image::Query(fixtures::query("q")),
-        "autopilot" => {
-            Image::Autopilot(AutopilotConfig::defaults(BehaviorVersion::default()).into())
-        }
+        "autopilot" => Image::Autopilot(AutopilotConfig::default().into()),
         "limits" => Image::Limits(vec![(Lane::Keys, 500)]),
         "start" => Image::Timeline(timeline()),
         "purge" => Image::Purge(purge(false).into()),

@@ -5,7 +5,6 @@
 //! ```text
 //! # a comment
 //! set acl_datacenter dc1      a setting, for the rest of the file
-//! set legacy_responses off    the fields of a current Consul; a file begins with those of 0.7.1
 //! set local_state on          the agent keeps services and checks from here on
 //! set judged agent:n1=read    the permissions of all tokens, which the agent then enforces
 //! given reply true            the next response of the fake cluster; see `fixtures::response`
@@ -63,7 +62,7 @@ fn transcripts() {
 
 /// Sends the requests of a transcript and returns it with the actual results.
 fn run_script(script: &str) -> String {
-    let mut config = Config { seed: 1, legacy_responses: true, ..Config::default() };
+    let mut config = Config { seed: 1, ..Config::default() };
     let mut meta = Meta { index: 12, known_leader: true, ..Meta::default() };
     let mut peers = Peers::default();
     let mut grants = None;
@@ -149,8 +148,6 @@ fn set(config: &mut Config, meta: &mut Meta, peers: &mut Peers, rest: &str) {
     match name {
         "acl_datacenter" => config.acl_datacenter = Text::from(value),
         "acl_token" => config.acl_token = value.into(),
-        "legacy_responses" => config.legacy_responses = value == "on",
-        "behavior_version" => config.behavior = model::BehaviorVersion::parse(value).unwrap(),
         "pretty" => config.pretty = value == "on",
         "disable_coordinates" => config.disable_coordinates = value == "on",
         "translate_wan_addrs" => config.translate_wan_addrs = value == "on",
@@ -217,8 +214,10 @@ fn resolve(
 
 fn show(response: Response, out: &mut String) {
     writeln!(out, "< {}", response.status.as_u16()).unwrap();
-    // Every read has this header, with the same value; `read_headers.rs` tests it.
-    for (name, value) in response.headers().filter(|it| it.0 != "X-Consul-Query-Backend") {
+    // These have the same value in each response that has them; `read_headers.rs` tests them.
+    let constant =
+        ["X-Consul-Query-Backend", "X-Consul-Default-Acl-Policy", "X-Consul-Behavior-Version"];
+    for (name, value) in response.headers().filter(|it| !constant.contains(&it.0)) {
         writeln!(out, "< {name}: {value}").unwrap();
     }
     let body = match response.body {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use model::node_meta::{SEGMENT_KEY, VERSION_KEY};
+use model::node_meta::VERSION_KEY;
 use model::{Node, Text};
 
 use crate::message::RecordData;
@@ -18,9 +18,7 @@ impl Zone {
     /// Returns the TXT data of each pair of a node's metadata, without duplicates (RFC 2181, section 5).
     pub(super) fn metadata(&self, node: &Node) -> BTreeSet<RecordData> {
         let is_shown = |(key, value): &(&Text, &Text)| {
-            **key != VERSION_KEY
-                && (self.is_current || **key != SEGMENT_KEY)
-                && key.len() + value.len() <= TEXT_MAX
+            **key != VERSION_KEY && key.len() + value.len() <= TEXT_MAX
         };
         let meta = node.shown_meta();
         let pairs = meta.iter().filter(is_shown);

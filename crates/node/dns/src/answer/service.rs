@@ -15,20 +15,9 @@ use crate::zone::Zone;
 /// The size of a compressed name that repeats an earlier one, in bytes.
 const POINTER_SIZE: usize = 2;
 
-/// Removes the instances that a server has selected for agents with another behaviour version.
-pub(crate) fn narrow(
-    instances: &mut ServiceEndpoints,
-    query: Query<'_>,
-    source: AnswerSource<'_>,
-    limit: usize,
-) {
-    let record_type = service_record_type(query.record_type);
-    instances.narrow(record_type, source.prefer_wan, source.precedence, limit);
-}
-
 /// Returns the host names that the answer refers to: all for SRV, otherwise one if no instance has an IP address.
 ///
-/// A name with a CNAME record has no other records (RFC 2181, section 10.1). Servers before level 5 select both kinds.
+/// A name with a CNAME record has no other records (RFC 2181, section 10.1).
 pub(crate) fn host_names(
     query: Query<'_>,
     instances: &ServiceEndpoints,
@@ -52,9 +41,9 @@ fn addresses_of<'a>(
     query: Query<'_>,
     source: AnswerSource<'_>,
 ) -> DualStack<'a> {
-    let addresses = DualStack::of_instance(node, service, source.prefer_wan, source.precedence);
+    let addresses = DualStack::of_instance(node, service, source.prefer_wan);
     if alias(addresses, query.record_type).is_some_and(|host| host.eq_ignore_case(query.name)) {
-        DualStack::of_node(node, source.prefer_wan, source.precedence)
+        DualStack::of_node(node, source.prefer_wan)
     } else {
         addresses
     }
@@ -131,16 +120,16 @@ impl Zone {
             let addresses = addresses_of(endpoint, query, source);
             // The name of a node with a host name is an alias, which a target must not be (RFC 2782).
             let is_node = addresses.host.is_none()
-                && addresses == DualStack::of_node(node, false, source.precedence)
-                && (!source.prefer_wan
-                    || addresses == DualStack::of_node(node, true, source.precedence));
+                && addresses == DualStack::of_node(node, false)
+                && (!source.prefer_wan || addresses == DualStack::of_node(node, true));
             let node_name = is_node.then(|| self.name(&node.name, "node", source.datacenter));
             let (target, extra) = if let Some(target) = node_name.flatten() {
                 let owner = Owner { name: &target, ttl };
                 let extra = owner.addresses(addresses, RecordType::Any).collect();
                 (target, extra)
             } else {
-                let prefer_ipv6 = self.is_current || service.address.contains(&b':');
+                // A client with only IPv4 can use the target if it can use the registered address.
+                let prefer_ipv6 = service.address.contains(&b':');
                 match self.other_target(addresses, prefer_ipv6, ttl, source, chains) {
                     Some((target, extra))
                         if seen.insert((target.to_lowercase(), port, *weight)) =>

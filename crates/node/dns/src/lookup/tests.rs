@@ -6,7 +6,7 @@ fn lookup(name: &str) -> Lookup {
 
 fn lookup_in(name: &str, domain: &str) -> Lookup {
     let name = Name::parse(name.as_bytes()).unwrap();
-    parse(&name, &Name::parse(domain.as_bytes()).unwrap(), false)
+    parse(&name, &Name::parse(domain.as_bytes()).unwrap())
 }
 
 fn node(name: &str, datacenter: &str) -> Lookup {
@@ -57,7 +57,7 @@ fn names_in_the_domain_and_reverse_names() {
         ("FOO.Node.Consul", node("foo", "")),
         ("foo.node.dc1.consul", node("foo", "dc1")),
         ("a.b.c.node.dc1.consul", node("a.b.c", "dc1")),
-        ("foo.node.dc1.extra.consul", node("foo", "dc1")),
+        ("foo.node.dc1.extra.consul", Lookup::NoSuchName),
         ("node.consul", empty_non_terminal("")),
         ("node.dc1.consul", empty_non_terminal("dc1")),
         // a node whose name is a keyword: the rightmost keyword counts
@@ -67,7 +67,7 @@ fn names_in_the_domain_and_reverse_names() {
         // services
         ("web.service.consul", service("", "web", "")),
         ("Web.SERVICE.dc2.consul", service("", "web", "dc2")),
-        ("web.service.dc1.extra.consul", service("", "web", "dc1")),
+        ("web.service.dc1.extra.consul", Lookup::NoSuchName),
         ("v1.web.service.consul", service("v1", "web", "")),
         ("a.B.web.service.dc2.consul", service("a.b", "web", "dc2")),
         ("service.consul", empty_non_terminal("")),
@@ -111,8 +111,8 @@ fn names_in_the_domain_and_reverse_names() {
         (&format!("{ipv6_digits}.addr.consul"), address("2001:db8::1")),
         ("0a00000g.addr.consul", Lookup::NoSuchName),
         (&format!("{}.addr.consul", "x".repeat(32)), Lookup::NoSuchName),
-        ("0a0000.addr.consul", Lookup::InvalidAddressLength),
-        ("0a00000100.addr.consul", Lookup::InvalidAddressLength),
+        ("0a0000.addr.consul", Lookup::NoSuchName),
+        ("0a00000100.addr.consul", Lookup::NoSuchName),
         ("x.0a000001.addr.consul", Lookup::NoSuchName),
         ("addr.consul", empty_non_terminal("")),
         ("addr.DC1.consul", empty_non_terminal("dc1")),

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use model::subscription::{ListQuery, Rows};
 use model::{
-    AddressLookup, AddressOwner, CatalogNodes, Error, HealthService, Node, NodeLookup, Precedence,
-    QueryList, ReverseLookup, ServiceEndpoints, ServiceLookup, Text, TypedRead,
+    AddressLookup, AddressOwner, CatalogNodes, Error, HealthService, Node, NodeLookup, QueryList,
+    ReverseLookup, ServiceEndpoints, ServiceLookup, Text, TypedRead,
 };
 use rpc::{Consistency, List, ReadOptions};
 
@@ -174,15 +174,9 @@ impl Resolver {
         match self.read(ReverseLookup { first: address, last: address }, Scope::default()).await {
             Err(error) if leaves_nodes_readable(&error) => {
                 let node = self.read(AddressLookup { address }, Scope::default()).await.ok()??;
-                Some(AddressOwner {
-                    node: node.name.clone(),
-                    service: Text::default(),
-                    needs_tags: false,
-                })
+                Some(AddressOwner { node: node.name.clone(), service: Text::default() })
             }
-            result => {
-                result.ok()?.filter(|it| !it.needs_tags || self.zone.precedence == Precedence::Tags)
-            }
+            result => result.ok()?,
         }
     }
 

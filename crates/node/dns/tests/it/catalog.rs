@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use locks::Mutex;
 use model::{
     AddressOwner, Command, CommandResponse, DualStack, Endpoint, Error, ExecuteOptions, Lacks,
-    NodeLookup, OlderServer, Operation, OperationResponse, Precedence, PreparedQuery, QueryExecute,
+    NodeLookup, OlderServer, Operation, OperationResponse, PreparedQuery, QueryExecute,
     QueryInstances, QueryResult, ReadRequest, ReadResponse, RecordType, ResultDetail, Service,
     ServiceEndpoints, ServiceLookup, Text, TextMap, parse_address,
 };
@@ -146,11 +146,8 @@ impl State {
                     parse_address(address)
                         .is_some_and(|it| (range.first..=range.last).contains(&it))
                 });
-                let owner = owner.map(|(_, node, service)| AddressOwner {
-                    node: node.clone(),
-                    service,
-                    needs_tags: false,
-                });
+                let owner =
+                    owner.map(|(_, node, service)| AddressOwner { node: node.clone(), service });
                 ReadResponse::ReverseLookup(owner)
             }
             ReadRequest::NodeLookup(NodeLookup { node }) => {
@@ -235,12 +232,7 @@ impl State {
             }
             answer.has_healthy = true;
             // Like servers below level 5, it selects host names beside addresses.
-            let addresses = DualStack::of_instance(
-                &placement.node,
-                service,
-                question.prefer_wan,
-                Precedence::Address,
-            );
+            let addresses = DualStack::of_instance(&placement.node, service, question.prefer_wan);
             let fits = addresses.ips(question.record_type).count() > 0
                 || addresses.host_for(question.record_type).is_some();
             let look = match question.record_type {

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use dns::Config;
 use hickory_proto::rr::RecordType;
-use model::BehaviorVersion;
 
 use crate::catalog::Catalog;
 use crate::client::{TestServer, check};
@@ -33,10 +32,10 @@ async fn udp_answers_are_limited_in_count_and_size() {
         // 8 of them take 1,092 bytes without compression
         (8, true, "web.service.consul SRV", 3, true),
         (8, false, "web.service.consul SRV", 3, false),
-        (8, true, "web.service.consul SRV edns=700", 4, true),
-        (8, false, "web.service.consul SRV edns=4096", 8, false),
+        // With EDNS, 48 bytes are no records, and each of these takes 76.
+        (8, true, "web.service.consul SRV edns=700", 8, true),
+        (3, false, "web.service.consul SRV edns=4096", 53, false),
         (8, false, "web.service.consul SRV edns=100", 3, false),
-        (3, false, "web.service.consul SRV edns=4096", 3, false),
         (3, false, "web.service.consul A tcp", 60, false),
         (3, true, "web.service.consul SRV tcp", 60, false),
     ] {
@@ -65,9 +64,8 @@ async fn udp_answers_are_limited_in_count_and_size() {
 }
 
 #[tokio::test]
-async fn edns_lifts_the_answer_limit_of_a_current_consul() {
-    let behavior = BehaviorVersion::V1_22;
-    let config = Config { behavior, enable_truncate: true, ..Config::default() };
+async fn edns_lifts_the_answer_limit() {
+    let config = Config { enable_truncate: true, ..Config::default() };
     let server = TestServer::new(&catalog_with_instances(100), config);
     // Header, question and OPT record take 47 bytes, an A record 16, and an SRV record with its address 76.
     for (question, expected) in [
@@ -168,7 +166,9 @@ async fn additional_records_repeat_per_port_while_they_fit() {
         ("web.service.consul SRV edns=1232", 8, 8),
         // Header and question take 36 bytes, an answer 58, an additional record 34.
         ("web.service.consul SRV", 7, 1),
-        ("web.service.consul SRV edns=600", 8, 1),
+        // With EDNS, names count compressed: 47 bytes, and 43 + 16 for each port.
+        ("web.service.consul SRV edns=519", 8, 8),
+        ("web.service.consul SRV edns=518", 8, 1),
         // 65,535 bytes fit 43 per answer, but not another 16 per additional record.
         ("many.service.consul SRV tcp", 1300, 1),
     ] {

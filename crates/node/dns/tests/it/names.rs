@@ -74,17 +74,17 @@ async fn nodes() {
         ? node.node.consul AAAA
         ? node.node.dc1.consul ANY
         noerror qr aa rd
-        authority consul. 0 SOA ns.consul. postmaster.consul. <now> 3600 600 86400 0
+        authority consul. 0 SOA ns.consul. hostmaster.consul. <now> 3600 600 86400 0
 
         ? nobody.node.consul A
         ? nobody.node.consul TXT
         ? ode.node.consul A
         nxdomain qr aa rd
-        authority consul. 0 SOA ns.consul. postmaster.consul. <now> 3600 600 86400 0
+        authority consul. 0 SOA ns.consul. hostmaster.consul. <now> 3600 600 86400 0
 
         ? nobody.node.consul SOA
         noerror qr aa rd
-        authority consul. 0 SOA ns.consul. postmaster.consul. <now> 3600 600 86400 0
+        authority consul. 0 SOA ns.consul. hostmaster.consul. <now> 3600 600 86400 0
 
         ? foo.node.dc9.consul A
         servfail qr aa rd
@@ -143,7 +143,7 @@ async fn services() {
         ? _tcp.service.consul A
         ? _v1.service.dc1.consul AAAA
         noerror qr aa rd
-        authority consul. 0 SOA ns.consul. postmaster.consul. <now> 3600 600 86400 0
+        authority consul. 0 SOA ns.consul. hostmaster.consul. <now> 3600 600 86400 0
 
         ? c.web.service.consul A
         ? 1.web.service.consul A
@@ -151,7 +151,7 @@ async fn services() {
         ? missing.service.consul SRV
         ? any.query.consul A
         nxdomain qr aa rd
-        authority consul. 0 SOA ns.consul. postmaster.consul. <now> 3600 600 86400 0
+        authority consul. 0 SOA ns.consul. hostmaster.consul. <now> 3600 600 86400 0
 
         ? web.service.consul ANY
         noerror qr aa rd
@@ -161,11 +161,11 @@ async fn services() {
         ? web.service.consul TXT
         ? web.service.consul CNAME
         noerror qr aa rd
-        authority consul. 0 SOA ns.consul. postmaster.consul. <now> 3600 600 86400 0
+        authority consul. 0 SOA ns.consul. hostmaster.consul. <now> 3600 600 86400 0
 
         ? web.service.consul SOA
         noerror qr aa rd
-        authority consul. 0 SOA ns.consul. postmaster.consul. <now> 3600 600 86400 0
+        authority consul. 0 SOA ns.consul. hostmaster.consul. <now> 3600 600 86400 0
 
         ? web6.service.consul AAAA
         noerror qr aa rd
@@ -210,7 +210,7 @@ async fn srv_records() {
 
         ? _web._udp.service.consul SRV
         nxdomain qr aa rd
-        authority consul. 0 SOA ns.consul. postmaster.consul. <now> 3600 600 86400 0
+        authority consul. 0 SOA ns.consul. hostmaster.consul. <now> 3600 600 86400 0
 
         ? _other._udp.service.consul SRV
         noerror qr aa rd
@@ -267,10 +267,7 @@ async fn address_lookups_and_other_names() {
         ? 20010db8000000000000000000000001.addr.consul A
         ? 20010db8000000000000000000000001.addr.consul TXT
         noerror qr aa rd
-        authority consul. 0 SOA ns.consul. postmaster.consul. <now> 3600 600 86400 0
-
-        ? 0a00.addr.consul A
-        noerror qr aa rd
+        authority consul. 0 SOA ns.consul. hostmaster.consul. <now> 3600 600 86400 0
 
         ? consul A
         ? consul AAAA
@@ -286,34 +283,37 @@ async fn address_lookups_and_other_names() {
         ? service.dc1.consul A
         ? node.dc1.consul ANY
         noerror qr aa rd
-        authority consul. 0 SOA ns.consul. postmaster.consul. <now> 3600 600 86400 0
+        authority consul. 0 SOA ns.consul. hostmaster.consul. <now> 3600 600 86400 0
 
+        ? 0a00.addr.consul A
         ? 0a00000g.addr.consul A
         ? dc9.consul A
         ? node.dc9.consul A
         ? ns.consul A
         ? foo.bar.consul A
         nxdomain qr aa rd
-        authority consul. 0 SOA ns.consul. postmaster.consul. <now> 3600 600 86400 0
+        authority consul. 0 SOA ns.consul. hostmaster.consul. <now> 3600 600 86400 0
 
         ? consul ANY
         noerror qr aa rd
-        consul. 0 SOA ns.consul. postmaster.consul. <now> 3600 600 86400 0
-        consul. 0 NS s1.node.dc1.consul.
+        consul. 0 SOA ns.consul. hostmaster.consul. <now> 3600 600 86400 0
+        consul. 3 NS s1.node.dc1.consul.
         additional s1.node.dc1.consul. 3 A 10.0.0.101
 
         ? Consul SOA
         noerror qr aa rd
-        Consul. 0 SOA ns.consul. postmaster.consul. <now> 3600 600 86400 0
+        Consul. 0 SOA ns.consul. hostmaster.consul. <now> 3600 600 86400 0
+        authority Consul. 3 NS s1.node.dc1.consul.
+        additional s1.node.dc1.consul. 3 A 10.0.0.101
 
         ? consul NS
         noerror qr aa rd
-        consul. 0 NS s1.node.dc1.consul.
+        consul. 3 NS s1.node.dc1.consul.
         additional s1.node.dc1.consul. 3 A 10.0.0.101
 
         ? foo.bar.consul SOA
         nxdomain qr aa rd
-        authority consul. 0 SOA ns.consul. postmaster.consul. <now> 3600 600 86400 0
+        authority consul. 0 SOA ns.consul. hostmaster.consul. <now> 3600 600 86400 0
 
         ? 1.0.0.10.in-addr.arpa PTR
         noerror qr aa rd
@@ -346,7 +346,7 @@ async fn address_lookups_and_other_names() {
         servfail qr rd ra
 
         ? example.com A
-        servfail qr rd
+        refused qr rd
 
         ? foo.node.consul A edns=4096
         noerror qr aa rd edns=1232
@@ -414,7 +414,7 @@ async fn prepared_queries() {
         ? geo.web.query.consul AAAA
         ? geo.web.query.consul TXT
         noerror qr aa rd
-        authority consul. 0 SOA ns.consul. postmaster.consul. <now> 3600 600 86400 0
+        authority consul. 0 SOA ns.consul. hostmaster.consul. <now> 3600 600 86400 0
 
         ? six.query.consul AAAA
         noerror qr aa rd
@@ -458,12 +458,12 @@ async fn prepared_queries() {
         ? web.query.consul A
         ? query.consul A
         noerror qr aa rd
-        authority consul. 0 SOA ns.consul. postmaster.consul. <now> 3600 600 86400 0
+        authority consul. 0 SOA ns.consul. hostmaster.consul. <now> 3600 600 86400 0
 
         ? ill.query.consul A
         ? nobody.query.consul A
         nxdomain qr aa rd
-        authority consul. 0 SOA ns.consul. postmaster.consul. <now> 3600 600 86400 0
+        authority consul. 0 SOA ns.consul. hostmaster.consul. <now> 3600 600 86400 0
 
         ? broken.query.consul A
         ? geo.web.query.dc9.consul A
@@ -500,7 +500,7 @@ async fn custom_domain_and_wan_addresses() {
         web.service.MY.Test. 0 A 10.0.0.1
 
         ? web.service.consul A
-        servfail qr rd
+        refused qr rd
 
         ? far.node.my.test A
         noerror qr aa rd
@@ -567,7 +567,7 @@ async fn invalid_domain_falls_back_to_the_default() {
     let server = TestServer::new(&catalog(), config);
     let transcript = "
         ? example.com A
-        servfail qr rd
+        refused qr rd
 
         ? foo.node.consul A
         noerror qr aa rd
@@ -585,7 +585,7 @@ async fn only_passing_omits_instances_with_warnings() {
     let transcript = "
         ? weak.service.consul A
         nxdomain qr aa rd
-        authority consul. 0 SOA ns.consul. postmaster.consul. <now> 3600 600 86400 0
+        authority consul. 0 SOA ns.consul. hostmaster.consul. <now> 3600 600 86400 0
     ";
     check(&server, transcript).await;
     let requests = std::mem::take(&mut catalog.state().requests);

@@ -1,5 +1,7 @@
 //! Aliases, both address families, metadata and client subnets.
 
+use std::sync::Arc;
+
 use dns::Config;
 use hickory_proto::rr::RData;
 use model::{ReadRequest, TextMap};
@@ -43,29 +45,41 @@ async fn a_name_has_addresses_or_one_alias() {
 }
 
 #[tokio::test]
-async fn the_behavior_version_decides_between_an_address_and_its_tag() {
-    for (behavior, address) in
-        [(model::BehaviorVersion::V0_7, "10.0.0.2"), (model::BehaviorVersion::V1_22, "10.0.0.1")]
+async fn a_tag_wins_over_the_address_of_its_family() {
+    let catalog = Catalog::default();
+    let tagged = map(&[("lan_ipv4", "10.0.0.1"), ("lan_ipv6", "fd00::1")]);
+    catalog.node("n", "10.0.0.2").edit_node(|node| node.tagged_addresses = Some(tagged));
+    catalog.service("n", "web", "", 80);
+    let server = TestServer::new(&catalog, Config::default());
+    let transcript = "
+        ? n.node.consul A
+        noerror qr aa rd
+        n.node.consul. 0 A 10.0.0.1
+
+        ? _web._tcp.consul SRV
+        noerror qr aa rd
+        _web._tcp.consul. 0 SRV 1 1 80 n.node.dc1.consul.
+        additional n.node.dc1.consul. 0 A 10.0.0.1
+        additional n.node.dc1.consul. 0 AAAA fd00::1
+    ";
+    check(&server, transcript).await;
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn an_encoded_target_has_the_family_of_the_registered_address() {
+    let ipv6 = "fd000000000000000000000000000002";
+    for (address, tag, tagged, digits) in
+        [("10.0.0.2", "lan_ipv6", "fd00::2", "0a000002"), ("fd00::2", "lan_ipv4", "10.0.0.2", ipv6)]
     {
         let catalog = Catalog::default();
-        let tagged = map(&[("lan_ipv4", "10.0.0.1"), ("lan_ipv6", "fd00::1")]);
-        catalog.node("n", "10.0.0.2").edit_node(|node| node.tagged_addresses = Some(tagged));
-        catalog.service("n", "web", "", 80);
-        let server = TestServer::new(&catalog, Config { behavior, ..Config::default() });
-        let transcript = format!(
-            "
-            ? n.node.consul A
-            noerror qr aa rd
-            n.node.consul. 0 A {address}
-
-            ? _web._tcp.consul SRV
-            noerror qr aa rd
-            _web._tcp.consul. 0 SRV 1 1 80 n.node.dc1.consul.
-            additional n.node.dc1.consul. 0 A {address}
-            additional n.node.dc1.consul. 0 AAAA fd00::1
-            "
-        );
-        check(&server, &transcript).await;
+        let tagged = model::ServiceAddress { address: tagged.into(), port: 80 };
+        catalog.node("n", "10.0.0.1").service("n", "web", address, 80);
+        let addresses = [(tag.into(), tagged)].into();
+        Arc::make_mut(&mut catalog.state().instances[0].0.service).set_tagged_addresses(addresses);
+        let server = TestServer::new(&catalog, Config::default());
+        let answer = server.ask("web.service.consul SRV").await;
+        assert!(answer.contains(&format!("SRV 1 1 80 {digits}.addr.dc1.consul.")), "{answer}");
         server.stop().await;
     }
 }
@@ -117,12 +131,14 @@ async fn metadata_becomes_txt_records() {
     let transcript = "
         ? n.node.consul TXT
         noerror qr aa rd
+        n.node.consul. 0 TXT consul-network-segment=
         n.node.consul. 0 TXT plain
         n.node.consul. 0 TXT rack=r1
 
         ? n.node.consul A
         noerror qr aa rd
         n.node.consul. 0 A 10.0.0.1
+        additional n.node.consul. 0 TXT consul-network-segment=
         additional n.node.consul. 0 TXT plain
         additional n.node.consul. 0 TXT rack=r1
 
@@ -130,6 +146,7 @@ async fn metadata_becomes_txt_records() {
         noerror qr aa rd
         web.service.consul. 0 SRV 1 1 80 n.node.dc1.consul.
         additional n.node.dc1.consul. 0 A 10.0.0.1
+        additional n.node.dc1.consul. 0 TXT consul-network-segment=
         additional n.node.dc1.consul. 0 TXT plain
         additional n.node.dc1.consul. 0 TXT rack=r1
     ";
@@ -138,7 +155,7 @@ async fn metadata_becomes_txt_records() {
 
     let config = Config { additional_node_meta: false, ..Config::default() };
     let server = TestServer::new(&catalog, config);
-    for (question, expected) in [("n.node A", 0), ("web.service SRV", 0), ("n.node ANY", 2)] {
+    for (question, expected) in [("n.node A", 0), ("web.service SRV", 0), ("n.node ANY", 3)] {
         let answer = server.ask(&question.replace(' ', ".consul ")).await;
         assert_eq!(answer.matches("TXT").count(), expected, "{answer}");
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dns::{Config, Listener, SoaTimes};
 use locks::watch;
-use model::{BehaviorVersion, Text};
+use model::Text;
 
 use crate::catalog::Catalog;
 use crate::client::{TestServer, check};
@@ -30,7 +30,7 @@ async fn answers_stay_in_the_domain_of_the_question() {
 
              ? db.service.{domain} A
              nxdomain qr aa rd
-             authority {domain}. 4 SOA ns.{domain}. postmaster.{domain}. <now> 1 2 3 4"
+             authority {domain}. 4 SOA ns.{domain}. hostmaster.{domain}. <now> 1 2 3 4"
         );
         check(&server, &transcript).await;
     }
@@ -52,11 +52,11 @@ async fn the_limit_on_addresses_also_holds_over_tcp() {
 }
 
 #[tokio::test]
-async fn the_zone_of_a_current_consul() {
+async fn the_zone_names_its_servers_and_its_limits() {
     let catalog = Catalog::default();
     catalog.node("s", "10.0.0.1").service("s", "consul", "", 8300);
-    let (behavior, node_ttl) = (BehaviorVersion::V1_22, Duration::from_secs(5));
-    let server = TestServer::new(&catalog, Config { behavior, node_ttl, ..Config::default() });
+    let node_ttl = Duration::from_secs(5);
+    let server = TestServer::new(&catalog, Config { node_ttl, ..Config::default() });
     let transcript = "
         ? consul SOA
         noerror qr aa rd

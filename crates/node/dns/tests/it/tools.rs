@@ -72,9 +72,9 @@ async fn dig_and_kdig_accept_the_answers() {
         let plain = "+noedns";
         for (arguments, expected) in [
             (format!("web.service.consul A {plain}"), "ANSWER: 3"),
-            ("web.service.consul A +bufsize=4096".to_owned(), "ANSWER: 3"),
+            ("web.service.consul A +bufsize=4096".to_owned(), "ANSWER: 40"),
             (format!("nothing.consul A {plain}"), "NXDOMAIN"),
-            (format!("example.com A {plain}"), "SERVFAIL"),
+            (format!("example.com A {plain}"), "REFUSED"),
         ] {
             let output = run(tool, server.address, &arguments).await.unwrap();
             assert!(output.contains(expected), "{tool} {arguments}: {output}");

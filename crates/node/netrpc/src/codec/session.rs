@@ -4,12 +4,11 @@ use std::sync::Arc;
 
 use hashicorp::records;
 use hashicorp::session::ServiceCheck;
-use model::{
-    Behavior, BehaviorChange, BehaviorVersion, CheckLists, Error, SERF_HEALTH, Text, Uuid,
-};
+use model::{Behavior, CheckLists, Error, SERF_HEALTH, Text, Uuid};
 use rpc::Meta;
 
 use super::{QueryOptions, WriteRequest, non_empty};
+use crate::HashicorpRelease;
 
 records! {
     /// A session. Releases before 1.7 have all checks in `Checks`.
@@ -49,9 +48,9 @@ records! {
 }
 
 impl Session {
-    /// Converts a session to the shape of this version.
-    pub fn new(session: &model::Session, version: BehaviorVersion) -> Self {
-        let is_current = version.has(BehaviorChange::SessionShape);
+    /// Converts a session to the shape that this release reads.
+    pub fn new(session: &model::Session, release: HashicorpRelease) -> Self {
+        let is_current = release == HashicorpRelease::Since1_0;
         let [checks, node_checks, service_checks] = match session.given_lists() {
             Some(lists) if is_current => lists.map(<[_]>::to_vec),
             _ => derive_lists(session.clone(), is_current),

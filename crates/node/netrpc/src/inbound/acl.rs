@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use model::{
-    AclLink, AclOp, AclPolicy, AclWritten, BehaviorChange, Command, CommandResponse, Error, Grant,
-    LinkedObjects, PolicyGet, PolicyList, REDACTED_TOKEN, RoleGet, RoleList, Text, TokenGet,
-    TokenId, TokenLinks, TokenList, TokenSelf, TypedRead, Uuid, operation, parse_uuid,
+    AclLink, AclOp, AclPolicy, AclWritten, Command, CommandResponse, Error, Grant, LinkedObjects,
+    PolicyGet, PolicyList, REDACTED_TOKEN, RoleGet, RoleList, Text, TokenGet, TokenId, TokenLinks,
+    TokenList, TokenSelf, TypedRead, Uuid, operation, parse_uuid,
 };
 use rpc::{Meta, WithMeta};
 
@@ -23,11 +23,9 @@ use crate::codec::{QueryOptions, WriteRequest, encode, non_empty};
 
 /// Executes a change, and encodes the object that it has written.
 pub(super) async fn write(call: Call<'_>, mut op: AclOp, options: WriteRequest) -> Reply {
-    op.merge_identities(call.behavior.has(BehaviorChange::AclRequests));
-    if call.behavior.has(BehaviorChange::TokenLifetime) {
-        op.check_lifetime(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default())
-            .map_err(Error::Invalid)?;
-    }
+    op.merge_identities();
+    op.check_lifetime(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default())
+        .map_err(Error::Invalid)?;
     let CommandResponse::Acl(written) = call.write(Command::Acl(Box::new(op)), options).await?
     else {
         return Err(unexpected());

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use model::{BehaviorVersion, Command, CommandResponse, Error, Text, TypedOperation, TypedRead};
+use model::{Command, CommandResponse, Error, Text, TypedOperation, TypedRead};
 use rpc::{Cluster, OperateOptions, ReadOptions, WithMeta, WriteOptions};
 use scheduler::{Priority, backlog};
 
 use super::{Config, Methods};
-use crate::Caller;
 use crate::codec::{QueryOptions, Value, WriteRequest, decode, encode};
+use crate::{Caller, HashicorpRelease};
 
 /// The longest request that is decoded on the event loop, in bytes.
 const INLINE_BYTES_MAX: usize = 64 << 10;
@@ -25,8 +25,7 @@ pub(super) type Reply = Result<Vec<u8>, Error>;
 pub(super) struct Call<'a> {
     pub(super) methods: &'a Methods,
     pub(super) caller: &'a Caller,
-    /// The behaviour that the caller expects.
-    pub(super) behavior: BehaviorVersion,
+    pub(super) release: HashicorpRelease,
 }
 
 impl<'a> Call<'a> {
@@ -57,7 +56,6 @@ impl<'a> Call<'a> {
             consistency: options.consistency(),
             index: options.index,
             wait: self.wait(options),
-            behavior: self.behavior,
             accepts_pages: false,
         }
     }
@@ -75,7 +73,7 @@ impl<'a> Call<'a> {
         command: Command,
         WriteRequest { datacenter, token }: WriteRequest,
     ) -> impl Future<Output = Result<CommandResponse, Error>> {
-        self.cluster().write(command, WriteOptions { token, datacenter, behavior: self.behavior })
+        self.cluster().write(command, WriteOptions { token, datacenter })
     }
 
     pub(super) fn operate<O: TypedOperation>(

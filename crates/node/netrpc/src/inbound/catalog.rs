@@ -6,14 +6,15 @@ use std::sync::Arc;
 use filter::Schema;
 use filter::catalog::{has_node_meta, has_tag};
 use model::{
-    BehaviorChange, CatalogNode, CatalogNodes, CatalogService, CatalogServices, CheckSummary,
-    Command, Error, Instance, MatchingServices, NodeSummaries, NodeSummary, Registration,
-    ReverseLookup, ServiceTags, Text, parse_address,
+    CatalogNode, CatalogNodes, CatalogService, CatalogServices, CheckSummary, Command, Error,
+    Instance, MatchingServices, NodeSummaries, NodeSummary, Registration, ReverseLookup,
+    ServiceTags, Text, parse_address,
 };
 use rpc::WithMeta;
 
 use super::call::{Call, Reply, refuse_peer};
 use super::selection::RowFilter;
+use crate::HashicorpRelease;
 use crate::codec::catalog::{
     DeregisterRequest, Node, NodeDump, NodeInfo, NodeRequest, NodeServiceList, NodeServices, Nodes,
     RegisterRequest, ServiceList, ServiceNode, ServiceNodes, ServiceRequest, Services,
@@ -34,7 +35,7 @@ pub(super) async fn register(call: Call<'_>, request: RegisterRequest) -> Reply 
             check.set_kind(model::CheckType::of_definition(check.definition()));
         }
     }
-    if call.behavior.has(BehaviorChange::Registrations) {
+    if call.release == HashicorpRelease::Since1_0 {
         model::validate::registration(&registration).map_err(Error::Invalid)?;
     }
     call.write(Command::Register(Box::new(registration)), options).await?;

@@ -7,15 +7,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use model::BehaviorVersion;
 
 use super::call::{Call, decode_request};
 use super::{
     CallResult, Methods, acl, acl_authorize, acl_legacy, acl_login, catalog, coordinate, event,
     health, kv, operator, query, session, trust, txn,
 };
-use crate::Caller;
 use crate::codec::error_text;
+use crate::{Caller, HashicorpRelease};
 
 /// The only method for callers without a certificate.
 pub(super) const SIGN: &str = "AutoEncrypt.Sign";
@@ -45,7 +44,7 @@ macro_rules! methods {
         pub(super) fn start(
             methods: Arc<Methods>,
             caller: Caller,
-            behavior: BehaviorVersion,
+            release: HashicorpRelease,
             method: &str,
             body: Bytes,
         ) -> Option<BoxFuture<'static, CallResult>> {
@@ -53,7 +52,7 @@ macro_rules! methods {
             match method {
                 $($name => Some(Box::pin(async move {
                     let request = decode_request(body).await.map_err(|it| error_text(&it))?;
-                    let reply = $function(Call { methods: &methods, caller: &caller, behavior }, request).await;
+                    let reply = $function(Call { methods: &methods, caller: &caller, release }, request).await;
                     if is_reported && reply.is_ok() {
                         (methods.config.on_answer)(caller.address);
                     }

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use model::{
-    AutopilotSet, BehaviorChange, CatalogUsage, Command, CommandResponse, Error, KeyringVerb,
-    RaftServer, operation,
+    AutopilotSet, CatalogUsage, Command, CommandResponse, Error, KeyringVerb, RaftServer, operation,
 };
 use rpc::{Meta, OperateOptions, WithMeta};
 
 use super::call::{Call, Reply};
+use crate::HashicorpRelease;
 use crate::codec::operator::{
     AutopilotSetRequest, AutopilotState, ClusterHealth, KeyringRequest, KeyringResponses,
     RaftConfiguration, RemovePeerRequest, UsageReport, UsageRequest,
@@ -24,15 +24,15 @@ pub(super) async fn peers(call: Call<'_>, options: QueryOptions) -> Reply {
 }
 
 /// Lets the address of a server be its id for callers that know no other.
-fn apply_behavior(call: Call<'_>, server: &mut RaftServer) {
-    if !call.behavior.has(BehaviorChange::ServerIds) {
+fn adapt_id(call: Call<'_>, server: &mut RaftServer) {
+    if call.release == HashicorpRelease::Before1_0 {
         server.node_id.clear();
     }
 }
 
 pub(super) async fn raft_configuration(call: Call<'_>, options: QueryOptions) -> Reply {
     let mut found = call.operate(operation::RaftConfiguration, &options).await?;
-    found.servers.iter_mut().for_each(|server| apply_behavior(call, server));
+    found.servers.iter_mut().for_each(|server| adapt_id(call, server));
     let servers = found.servers.into_iter().map(Into::into).collect();
     Ok(encode(&RaftConfiguration { servers, index: found.index }))
 }
@@ -56,7 +56,7 @@ pub(super) async fn set_autopilot(call: Call<'_>, request: AutopilotSetRequest) 
 async fn read_health(call: Call<'_>, options: QueryOptions) -> Result<model::ClusterHealth, Error> {
     let options = OperateOptions { stale: false, ..(&options).into() };
     let mut health = call.operate(operation::AutopilotHealth, options).await?;
-    health.servers.iter_mut().for_each(|it| apply_behavior(call, &mut it.server));
+    health.servers.iter_mut().for_each(|it| adapt_id(call, &mut it.server));
     Ok(health)
 }
 
@@ -107,7 +107,7 @@ pub(super) async fn keyring(call: Call<'_>, request: KeyringRequest) -> Reply {
     } else {
         call.operate(operation::Keyring(verb.clone()), options).await
     };
-    let is_plain = call.behavior.has(BehaviorChange::DeniedKeyring);
+    let is_plain = call.release == HashicorpRelease::Since1_0;
     let pools = result.map_err(|it| if is_plain { it } else { verb.original_denial(it) })?;
     Ok(encode(&KeyringResponses { pools, meta: Meta::default() }))
 }

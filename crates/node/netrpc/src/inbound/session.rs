@@ -2,13 +2,11 @@
 
 use std::sync::Arc;
 
-use model::{
-    BehaviorChange, Command, Error, SessionInfo, SessionList, SessionNode, TypedRead, Uuid,
-    operation,
-};
+use model::{Command, Error, SessionInfo, SessionList, SessionNode, TypedRead, Uuid, operation};
 use rpc::{Meta, OperateOptions, WithMeta};
 
 use super::call::{Call, Reply, id_reply};
+use crate::HashicorpRelease;
 use crate::codec::catalog::NodeRequest;
 use crate::codec::session::{Session, SessionIdRequest, SessionRequest, Sessions};
 use crate::codec::{QueryOptions, non_empty};
@@ -18,7 +16,7 @@ pub(super) async fn apply(call: Call<'_>, request: SessionRequest) -> Reply {
         b"create" => {
             let mut session = model::Session::try_from(request.session)?;
             session.service_checks = None;
-            if !call.behavior.has(BehaviorChange::SessionShape) {
+            if call.release == HashicorpRelease::Before1_0 {
                 session.merge_lists();
             }
             Command::SessionCreate(Box::new(session))
@@ -68,9 +66,9 @@ async fn read(
 }
 
 async fn reply(call: Call<'_>, rows: Vec<Arc<model::Session>>, meta: Meta) -> Reply {
-    let behavior = call.behavior;
+    let release = call.release;
     call.respond(rows.len(), move || Sessions {
-        sessions: non_empty(rows.iter().map(|row| Session::new(row, behavior)).collect()),
+        sessions: non_empty(rows.iter().map(|row| Session::new(row, release)).collect()),
         meta,
     })
     .await

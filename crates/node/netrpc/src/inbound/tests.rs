@@ -11,15 +11,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use model::{BehaviorVersion, DefaultPolicy, Error};
+use model::{DefaultPolicy, Error};
 use rpc::Cluster;
 use serde_json::{Value as Json, json};
 use server::{BootstrapMode, Dependencies, Server};
 use testkit::{FakeCluster, FakeResponse};
 
 use super::{Config, Methods};
-use crate::Caller;
 use crate::codec::tests::{from_json, to_json};
+use crate::{Caller, HashicorpRelease};
 
 /// The management token of the recordings.
 const ROOT: &str = "00000000-0000-0000-0000-00000000aaaa";
@@ -39,7 +39,7 @@ fn config() -> Config {
         auto_encrypt: None,
         is_held: Arc::new(|| false),
         on_answer: Arc::new(|_| ()),
-        behavior_of: Arc::new(|_| BehaviorVersion::V1_22),
+        release_of: Arc::new(|_| HashicorpRelease::Since1_0),
         datacenter_of: Arc::new(|_| Some("dc1".into())),
     }
 }
@@ -68,7 +68,7 @@ impl Subject {
                 datacenter: "dc1".to_owned(),
                 default_policy: DefaultPolicy::Deny,
                 master_token: ROOT.to_owned(),
-                enforce_version_8: (config.behavior_of)(HERE) == BehaviorVersion::V1_22,
+                enforce_version_8: (config.release_of)(HERE) == HashicorpRelease::Since1_0,
                 ..server::Acl::default()
             },
             backup: server::BackupConfig::default(),
@@ -80,7 +80,6 @@ impl Subject {
             },
             history: Default::default(),
             kv_replication: Vec::new(),
-            behavior: Default::default(),
             autopilot: Default::default(),
             is_cleanup_explicit: false,
             awaited_takeover: None,

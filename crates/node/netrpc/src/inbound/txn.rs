@@ -1,8 +1,8 @@
 //! The methods of `Txn`.
 
 use model::{
-    BehaviorChange, CatalogRow, CatalogTxnOutcome, CatalogTxnRead, CatalogVerb, Command,
-    CommandResponse, Error, KvOp, TXN_OPS_MAX, Text, TxnError, TxnOp, TxnOutcome, TxnRead, TxnRow,
+    CatalogRow, CatalogTxnOutcome, CatalogTxnRead, CatalogVerb, Command, CommandResponse, Error,
+    KvOp, TXN_OPS_MAX, Text, TxnError, TxnOp, TxnOutcome, TxnRead, TxnRow,
 };
 use rpc::{Meta, WithMeta};
 
@@ -14,7 +14,7 @@ use crate::codec::{QueryOptions, WriteRequest, non_empty};
 
 pub(super) async fn apply(call: Call<'_>, TxnRequest { ops, options }: TxnRequest) -> Reply {
     let datacenter = call.datacenter(&options.datacenter);
-    let outcome = match convert(call, ops)? {
+    let outcome = match convert(ops)? {
         Err(errors) => TxnOutcome { results: Vec::new(), errors },
         Ok(ops) => {
             let command = only_keys(ops).map_or_else(Command::CatalogTxn, Command::Txn);
@@ -30,7 +30,7 @@ pub(super) async fn apply(call: Call<'_>, TxnRequest { ops, options }: TxnReques
 
 pub(super) async fn read(call: Call<'_>, TxnRequest { ops, options }: TxnRequest) -> Reply {
     let options = QueryOptions { index: 0, ..options };
-    let (outcome, meta) = match convert(call, ops)?.map(only_keys) {
+    let (outcome, meta) = match convert(ops)?.map(only_keys) {
         Err(errors) => (TxnOutcome { results: Vec::new(), errors }, Meta::default()),
         Ok(Ok(ops)) => {
             let WithMeta { response, meta } = call.read(TxnRead { ops }, &options).await?;
@@ -45,7 +45,7 @@ pub(super) async fn read(call: Call<'_>, TxnRequest { ops, options }: TxnRequest
 }
 
 /// Returns the operations, or the errors of those that are invalid.
-fn convert(call: Call<'_>, ops: Vec<Op>) -> Result<Result<Vec<TxnOp>, Vec<TxnError>>, Error> {
+fn convert(ops: Vec<Op>) -> Result<Result<Vec<TxnOp>, Vec<TxnError>>, Error> {
     if ops.len() > TXN_OPS_MAX {
         return Err(Error::Invalid(format!(
             "Transaction contains too many operations ({} > {TXN_OPS_MAX})",
@@ -54,7 +54,7 @@ fn convert(call: Call<'_>, ops: Vec<Op>) -> Result<Result<Vec<TxnOp>, Vec<TxnErr
     }
     let (mut converted, mut errors) = (Vec::new(), Vec::new());
     for (op_index, op) in ops.into_iter().enumerate() {
-        match convert_op(call, op) {
+        match convert_op(op) {
             Ok(op) => converted.push(op),
             Err(error) => errors.push(TxnError { op_index, what: error_text(&error) }),
         }
@@ -62,20 +62,15 @@ fn convert(call: Call<'_>, ops: Vec<Op>) -> Result<Result<Vec<TxnOp>, Vec<TxnErr
     Ok(if errors.is_empty() { Ok(converted) } else { Err(errors) })
 }
 
-fn convert_op(call: Call<'_>, op: Op) -> Result<TxnOp, Error> {
+fn convert_op(op: Op) -> Result<TxnOp, Error> {
     op.peers().try_for_each(refuse_peer)?;
     let mut op = TxnOp::try_from(op)?;
     let TxnOp::Catalog(verb, row) = &mut op else { return Ok(op) };
-    let has = |change| call.behavior.has(change);
     match &mut **row {
-        CatalogRow::Service(_, service) if verb.is_set() && has(BehaviorChange::Registrations) => {
+        CatalogRow::Service(_, service) if verb.is_set() => {
             model::validate::service_address(service).map_err(Error::Invalid)?;
         }
-        CatalogRow::Node(node)
-            if *verb == CatalogVerb::Get
-                && !node.id.is_empty()
-                && has(BehaviorChange::NodeIdentity) =>
-        {
+        CatalogRow::Node(node) if *verb == CatalogVerb::Get && !node.id.is_empty() => {
             node.name = Text::default();
         }
         _ => {}

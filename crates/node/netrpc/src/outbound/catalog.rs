@@ -198,11 +198,7 @@ pub(super) async fn reverse(read: &Read<'_>, lookup: ReverseLookup) -> ReadResul
         let is_wanted = |node: &&Arc<Node>| {
             parse_address(&node.address).is_some_and(|it| (first..=last).contains(&it))
         };
-        let owner = |node: &Arc<Node>| AddressOwner {
-            node: node.name.clone(),
-            service: "".into(),
-            needs_tags: false,
-        };
+        let owner = |node: &Arc<Node>| AddressOwner { node: node.name.clone(), service: "".into() };
         ReadResponse::ReverseLookup(nodes.iter().find(is_wanted).map(owner))
     });
     let found = among_nodes.await?;
@@ -215,7 +211,6 @@ pub(super) async fn reverse(read: &Read<'_>, lookup: ReverseLookup) -> ReadResul
         let owner = it.instances.into_iter().next().map(Instance::from).map(|row| AddressOwner {
             node: row.node.name.clone(),
             service: row.service.name.clone(),
-            needs_tags: false,
         });
         (ReadResponse::ReverseLookup(owner), it.meta)
     });

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use model::{
-    BehaviorVersion, CatalogTxnOutcome, Command, CommandResponse, KvOp, KvVerb, Text, TxnOp,
-    TxnOutcome, TxnRow,
+    CatalogTxnOutcome, Command, CommandResponse, KvOp, KvVerb, Text, TxnOp, TxnOutcome, TxnRow,
 };
 use rpc::{CallError, WriteOptions};
 
 use super::acl;
 use super::server::Server;
+use crate::HashicorpRelease;
 use crate::codec::catalog::{DeregisterRequest, RegisterRequest};
 use crate::codec::kv::{DirEntry, KvRequest};
 use crate::codec::operator::AutopilotSetRequest;
@@ -46,7 +46,7 @@ pub(super) async fn write(
         }
         Command::SessionCreate(it) => {
             // All releases read the one list of 0.7. The later ones would be ignored, and the session outlive its node.
-            let session = Session::new(&it, BehaviorVersion::V0_7);
+            let session = Session::new(&it, HashicorpRelease::Before1_0);
             let request = SessionRequest { verb: "create".into(), session, options };
             server.call("Session.Apply", &request).await.map(CommandResponse::Id)
         }

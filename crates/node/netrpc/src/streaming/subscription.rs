@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{BehaviorVersion, HealthService, Index, Instance, Text};
+use model::{HealthService, Index, Instance, Text};
 use rpc::{Consistency, ReadOptions};
 use scheduler::Priority;
 
@@ -94,7 +94,6 @@ async fn read(
         consistency: Consistency::Stale,
         index,
         wait: WAIT + WAIT.mul_f64(rand::random::<f64>() / 4.0),
-        behavior: BehaviorVersion::V1_22,
         accepts_pages: false,
     };
     tokio::select! {

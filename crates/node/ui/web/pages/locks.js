@@ -92,9 +92,10 @@ function list(page, holders) {
 }
 
 /** @param {Session} session */
-function expiry({ TTL, Checks }) {
+function expiry(session) {
+  const { TTL } = session;
   if (TTL && TTL !== "0s") return `Unless renewed (TTL ${TTL})`;
-  return Checks?.length ? "When a check fails" : "Never";
+  return checksOf(session).length ? "When a check fails" : "Never";
 }
 
 /** @param {Page} page @param {Holder[]} rows */

@@ -66,7 +66,7 @@ pub(crate) fn unknown_keys(document: &Document) -> Vec<Problem> {
     in_services.chain(in_checks).take(UNKNOWN_MAX).collect()
 }
 
-/// Returns the fields of later releases that can't be used. Release 0.0.0 ignored them, like unknown keys.
+/// Returns the fields of later releases that can't be used.
 pub(crate) fn unusable_fields(document: &Document) -> Vec<Problem> {
     in_definitions(document, |it, _| it.unusable_fields().collect()).take(UNKNOWN_MAX).collect()
 }

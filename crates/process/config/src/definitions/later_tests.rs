@@ -102,17 +102,16 @@ fn refuses_by_name() {
 }
 
 #[test]
-fn warns_of_checks_that_are_incomplete_or_share_an_id() {
+fn warns_of_checks_that_share_an_id() {
     let list = [
-        json!({"name": "a", "checks": [{"id": "up", "ttl": "1s"}, {}, {"script": "true"}]}),
+        json!({"name": "a", "checks": [{"id": "up", "ttl": "1s"}, {}]}),
         json!({"name": "b", "check": {"id": "UP", "ttl": "1s"}}),
     ];
     let mut warnings = Vec::new();
     let read = services(&list, &mut warnings).unwrap();
     assert_eq!((&read[0].checks[0].id, &read[1].checks[0].id), (&"up".into(), &"".into()));
-    assert_eq!(warnings.len(), 2, "{warnings:?}");
-    assert!(warnings[0].starts_with("service 'a' is registered without one of its checks"));
-    assert!(warnings[1].starts_with("check id 'UP' is used more than once"));
+    assert_eq!(warnings.len(), 1, "{warnings:?}");
+    assert!(warnings[0].starts_with("check id 'UP' is used more than once"));
 }
 
 #[test]

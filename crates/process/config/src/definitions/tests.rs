@@ -113,7 +113,7 @@ fn decodes_services() {
         ),
         (
             json!({"name": "web", "tags": [], "check": {"ttl": "1s"},
-                   "checks": [{"tcp": "a:1", "interval": 1_000_000_000}, {"script": "never run"}]}),
+                   "checks": [{"tcp": "a:1", "interval": 1_000_000_000}, {}]}),
             ServiceDefinition {
                 service: Service { tags: Some(Vec::new()), ..Service::default() },
                 checks: vec![

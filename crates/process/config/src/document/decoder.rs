@@ -50,8 +50,6 @@ pub(crate) struct Decoder {
     pub(crate) accepted: Vec<Accepted>,
     /// The faults, each with the path of its value in the file.
     pub(crate) faults: Vec<(Fault, Vec<Step>)>,
-    /// The faults of keys with [`Key::was_ignored`], which leave the file valid.
-    pub(crate) tolerated: Vec<(Fault, Vec<Step>)>,
 }
 
 impl Decoder {
@@ -64,7 +62,6 @@ impl Decoder {
             counts: HashMap::new(),
             accepted: Vec::new(),
             faults: Vec::new(),
-            tolerated: Vec::new(),
         };
         decoder.object(group, object);
         decoder
@@ -114,17 +111,6 @@ impl Decoder {
 
     /// Records a fault of the current value, or of one of its elements.
     fn fault(&mut self, fault: Fault, element: Option<Step>) {
-        let key = match &fault {
-            Fault::Type { path, .. } => self.document.table.find(path),
-            Fault::Duration(key, _) => Some(*key),
-            Fault::Unknown { .. } | Fault::Refused(_) => None,
-        };
-        if key.is_some_and(|key| key.was_ignored) {
-            if self.tolerated.len() < FAULTS_MAX {
-                self.tolerated.push((fault, self.location.clone()));
-            }
-            return;
-        }
         let count = self.counts.entry(discriminant(&fault)).or_default();
         if *count < FAULTS_MAX {
             *count += 1;

@@ -78,15 +78,6 @@ pub(super) fn error(decoder: &Decoder, parsed: &Parsed) -> Option<DecodeError> {
     Some(DecodeError::Duration { name: keys::shown_duration(key.path), why })
 }
 
-/// Returns a warning for every tolerated fault of a file.
-pub(super) fn warnings(decoder: &Decoder, parsed: &Parsed) -> Vec<String> {
-    let warning = |(fault, steps): &(Fault, Vec<Step>)| {
-        let line = parsed.line(steps).unwrap_or(1);
-        format!("ignoring a value: {} (line {line})", describe(fault, steps))
-    };
-    decoder.tolerated.iter().map(warning).collect()
-}
-
 /// Returns a finding for every fault of a file.
 pub(super) fn findings(decoder: &Decoder, parsed: &Parsed) -> Vec<Finding> {
     let finding = |verdict, message, steps: &[Step]| Finding::at(parsed, steps, verdict, message);
@@ -107,10 +98,7 @@ pub(super) fn findings(decoder: &Decoder, parsed: &Parsed) -> Vec<Finding> {
             finding(KeyTreatment::Invalid, message, steps)
         }
     });
-    let tolerated = decoder.tolerated.iter().map(|(fault, steps)| {
-        finding(KeyTreatment::NoEffect, format!("has no effect: {}", describe(fault, steps)), steps)
-    });
-    faults.chain(tolerated).collect()
+    faults.collect()
 }
 
 /// Returns the message of a fault; for an unknown key, only its name.

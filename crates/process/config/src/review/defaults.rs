@@ -2,9 +2,7 @@
 //!
 //! The values of that Consul are those of `agent/config/default.go` in release 1.21.4.
 
-use model::{BehaviorChange, BehaviorVersion};
-
-use crate::keys::{KEYS, known};
+use crate::keys::known;
 use crate::{Document, Settings};
 
 /// The agents to which a difference matters.
@@ -16,7 +14,7 @@ pub(super) enum Scope {
     SecondaryServers,
 }
 
-/// The defaults that differ on purpose, in every behaviour version. `docs/coming-from-consul/differences.md` has the reasons.
+/// The defaults that differ on purpose. `docs/coming-from-consul/differences.md` has the reasons.
 pub(super) const DELIBERATE: &[(&str, Scope, &str)] = &[
     (known("follow_redirects"), Scope::All, "HTTP checks follow no redirect to another host"),
     (
@@ -64,29 +62,7 @@ pub(super) const DELIBERATE: &[(&str, Scope, &str)] = &[
 
 /// Describes the differences. `settings` is missing if the configuration is invalid.
 pub(super) fn differences(document: &Document, settings: Option<&Settings>) -> Vec<String> {
-    let behavior = document.behavior().unwrap_or_default();
     let is_unset = |path: &str| document.get(path).is_none();
-    let mut lines = Vec::new();
-    let missing = BehaviorChange::ALL.iter().filter(|change| !behavior.has(**change));
-    let subjects = Vec::from_iter(missing.map(|change| change.subject().replace('`', "")));
-    if !subjects.is_empty() {
-        lines.push(format!(
-            "set behavior_version = \"{}\" later, when the steps of the migration say so, because HashiCorp's agent \
-             refuses to start with that key; without it these follow Consul {behavior}: {}",
-            BehaviorVersion::V1_22,
-            subjects.join("; ")
-        ));
-    }
-    for key in KEYS.iter().filter(|key| is_unset(key.path)) {
-        let (ours, theirs) = (key.default_in(behavior), key.default_in(BehaviorVersion::V1_22));
-        if ours != theirs {
-            let ours = if ours.is_empty() { "unset" } else { ours };
-            lines.push(format!(
-                "{}: {ours} instead of {theirs}, until behavior_version is set",
-                key.path
-            ));
-        }
-    }
     let applies = |scope| match (scope, settings) {
         (Scope::All, _) | (_, None) => true,
         (Scope::Servers, Some(it)) => it.server.enabled,
@@ -96,6 +72,5 @@ pub(super) fn differences(document: &Document, settings: Option<&Settings>) -> V
         }
     };
     let deliberate = DELIBERATE.iter().filter(|(path, scope, _)| is_unset(path) && applies(*scope));
-    lines.extend(deliberate.map(|(path, _, text)| format!("{path}: {text}")));
-    lines
+    deliberate.map(|(path, _, text)| format!("{path}: {text}")).collect()
 }

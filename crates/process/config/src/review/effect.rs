@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use model::{BehaviorChange, BehaviorVersion};
-
 use crate::document::decoder::Accepted;
 use crate::key::Effect;
 use crate::keys::{KEYS, Values};
@@ -17,7 +15,6 @@ pub(super) type Reasons = BTreeMap<&'static str, String>;
 pub(super) fn reason(accepted: &Accepted, merged: &Document, reasons: &Reasons) -> Option<String> {
     let path = accepted.key.into.unwrap_or(accepted.key.path);
     let key = KEYS.find(path)?;
-    let behavior = merged.behavior().unwrap_or_default();
     let reason = match (key.effect, &accepted.value) {
         (Effect::Unimplemented | Effect::Ignored | Effect::NoOp, _) => without_links(key.text),
         (Effect::Refused, _) => "this value requests nothing".to_owned(),
@@ -27,7 +24,7 @@ pub(super) fn reason(accepted: &Accepted, merged: &Document, reasons: &Reasons) 
         (Effect::Supported, Some(value))
             if !value.is_boolean()
                 && merge::is_silent(path, value)
-                && !key.is_disabled_by(value, behavior) =>
+                && !key.is_disabled_by(value) =>
         {
             "zero and empty values mean the default".to_owned()
         }
@@ -47,7 +44,6 @@ fn without_links(text: &str) -> String {
 
 pub(super) fn reasons(document: &Document, settings: Option<&Settings>) -> Reasons {
     let (values, mut reasons) = (Values::new(&[document]), Reasons::new());
-    let behavior = document.behavior().unwrap_or_default();
     let conditions = settings.into_iter().flat_map(|it| conditions(&values, it));
     for (_, patterns, reason) in conditions.filter(|(holds, ..)| *holds) {
         for (path, _) in document.entries().filter(|(path, _)| matches(patterns, path)) {
@@ -60,10 +56,8 @@ pub(super) fn reasons(document: &Document, settings: Option<&Settings>) -> Reaso
         let shortest = settings?.acl.server.ttl;
         (ttl.given()? > shortest).then_some((ttl.path, "a shorter TTL of ACLs"))
     });
-    let overruled = settings::overruled_switches(&values, false, behavior).into_iter();
-    for (path, other) in
-        overruled.chain(overridden_tls(document, behavior, has_https)).chain(longer_ttls)
-    {
+    let overruled = settings::overruled_switches(&values, false).into_iter();
+    for (path, other) in overruled.chain(overridden_tls(document, has_https)).chain(longer_ttls) {
         reasons.entry(path).or_insert_with(|| format!("{other} takes precedence"));
     }
     reasons
@@ -250,21 +244,16 @@ fn of_companions(values: &Values<'_>, settings: &Settings) -> Vec<Condition> {
 }
 
 /// Returns the TLS keys that decide for no port, each with a key that overrides it.
-fn overridden_tls(
-    document: &Document,
-    behavior: BehaviorVersion,
-    has_https: bool,
-) -> Vec<(&'static str, &'static str)> {
+fn overridden_tls(document: &Document, has_https: bool) -> Vec<(&'static str, &'static str)> {
     let shared =
         ["ca_file", "ca_path", "cert_file", "key_file", "tls_min_version", "verify_incoming"];
     let mut overridden = Vec::new();
     for name in shared.into_iter().chain(["verify_outgoing", "verify_server_hostname"]) {
         // The keys that are set for a port, the one that decides first.
         let set_for = |group: &str, port: &str| {
-            let flat = behavior.has(BehaviorChange::Defaults).then(|| format!("{name}_{port}"));
             let paths = [
                 format!("tls.{group}.{name}"),
-                flat.unwrap_or_default(),
+                format!("{name}_{port}"),
                 format!("tls.defaults.{name}"),
                 name.to_owned(),
             ];

@@ -36,8 +36,8 @@ fn keys_without_effect_are_not_supported() {
         (&["log_level = \"warn\"", "log_level = \"info\""], "log_level"),
         (&[r#"{"server": true}"#, r#"{"server": false}"#], "server"),
         (&["ui = false ui_config { enabled = true }"], "ui_config.enabled"),
-        (&["ports { dns = 0 }"], "ports.dns"),
-        (&["ports { dns = 0 } behavior_version = 1.22"], ""),
+        (&["ports { server = 0 }"], "ports.server"),
+        (&["ports { dns = 0 } behavior_version = 1.22"], "behavior_version"),
         (&["ports { dns = -1 } recursors = [\"10.0.0.2\"]"], "recursors"),
         (&["ports { https = 8501 }"], "ports.https"),
         (&["log_rotate_bytes = 9"], "log_rotate_bytes"),
@@ -115,9 +115,7 @@ fn a_definition_that_loses_a_field_is_invalid() {
 fn defaults_are_reported_unless_a_key_decides() {
     let has = |text, part: &str| review_of(&[text]).defaults.iter().any(|it| it.starts_with(part));
     for (setting, line) in [
-        ("behavior_version = \"1.22\"", "set behavior_version = \"1.22\""),
-        ("behavior_version = \"1.22\"", "gossip_wan.probe_timeout: 750ms instead of 3s"),
-        ("gossip_wan { probe_timeout = \"1s\" }", "gossip_wan.probe_timeout"),
+        ("behavior_version = \"1.22\"", "unlike with Consul 0.7, a write of the same value"),
         ("follow_redirects = true", "follow_redirects"),
         ("server = false", "server_rejoin_age_max"),
     ] {
@@ -154,8 +152,8 @@ fn scripts_that_would_not_run_and_sidecars_are_missing() {
     let service = r#"service { name = "a" check { args = ["true"] interval = "9s" } }"#;
     let cases = [
         ("", ""),
-        ("behavior_version = 1.22", "service.check"),
-        ("behavior_version = 1.22 enable_local_script_checks = true", ""),
+        ("enable_script_checks = false", "service.check"),
+        ("enable_script_checks = false enable_local_script_checks = true", ""),
         (r#"service { name = "b" connect { sidecar_service {} } }"#, "service.connect"),
     ];
     for (other, refused) in cases {

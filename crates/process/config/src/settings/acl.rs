@@ -47,14 +47,6 @@ impl AclConfig {
         let server = specs::Acl { replication_token, ..self.server.clone() };
         Self { server, persist_tokens: self.persist_tokens, ..other.clone() }
     }
-
-    /// Whether this configuration denies every operation on the agent that a token does not explicitly allow.
-    pub fn denies_by_default(&self) -> bool {
-        let config = &self.server;
-        config.is_enabled()
-            && config.enforce_version_8
-            && config.default_policy == DefaultPolicy::Deny
-    }
 }
 
 impl fmt::Debug for AclConfig {

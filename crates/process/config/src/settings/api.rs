@@ -13,8 +13,6 @@ use crate::location::{Problem, Step};
 pub struct ApiConfig {
     /// The Consul version that the agent announces.
     pub compatible_version: String,
-    /// Whether that is 0.7.1, whose responses have fewer fields.
-    pub legacy_responses: bool,
     /// Headers added to every `/v1` response.
     pub response_headers: BTreeMap<String, String>,
     /// The limit on connections; `None` for as many as the limit on open files allows.
@@ -35,7 +33,6 @@ pub(super) fn read(
     let version = compatible_version(values.compatible_version)?;
     Ok(ApiConfig {
         compatible_version: version.to_owned(),
-        legacy_responses: version == model::LEGACY_VERSION,
         response_headers: response_headers(values.http_api_response_headers)?,
         connections_max: connections_max(values.http_config_max_connections)?,
         limits: http_limits::read(values, warnings)?,
@@ -48,8 +45,8 @@ fn compatible_version(field: Text<'_>) -> Result<&str, Problem> {
     let (key, version) = (field.path, field.get());
     let number = |text: &str| text.parse().ok().filter(|number: &u16| number.to_string() == text);
     match version.split('.').map(number).collect::<Option<Vec<_>>>().as_deref() {
-        Some([0, 7, 1] | [1..=u16::MAX, _, _]) => Ok(version),
-        _ => Err(field.problem(format!("{key} must be 0.7.1, or 1.0.0 or later, not {version:?}"))),
+        Some([1..=u16::MAX, _, _]) => Ok(version),
+        _ => Err(field.problem(format!("{key} must be 1.0.0 or later, not {version:?}"))),
     }
 }
 

@@ -1,24 +1,30 @@
-//! The release of Consul to follow where they differ.
+//! Refuses the values that ask for the behaviour of Consul 0.7.
 
-use model::{BehaviorVersion, LEGACY_VERSION};
-
+use crate::Document;
+use crate::conflicts::{BEHAVIOR_VERSION, UPGRADE_STEPS};
 use crate::keys::Values;
 use crate::location::Problem;
 
-pub(super) fn read(values: &Values<'_>) -> Result<BehaviorVersion, Problem> {
-    let field = values.behavior_version;
-    let (key, text) = (field.path, field.get());
-    BehaviorVersion::parse(text)
-        .ok_or_else(|| field.problem(format!(r#"{key} must be "0.7" or "1.22", not {text:?}"#)))
-}
-
-/// Returns a warning if `compatible_version` asks for an older release than `behavior_version` does.
-pub(super) fn conflict(values: &Values<'_>, behavior: BehaviorVersion) -> Option<String> {
-    let is_legacy = values.compatible_version.get() == LEGACY_VERSION;
-    (is_legacy && behavior != BehaviorVersion::V0_7).then(|| {
-        format!(
-            "behavior_version {behavior} conflicts with compatible_version {LEGACY_VERSION}: programs get the fields of \
-             {LEGACY_VERSION}, but the statuses and defaults of {behavior}; remove one of the two"
-        )
-    })
+pub(super) fn check(document: &Document, values: &Values<'_>) -> Result<(), Problem> {
+    let removed = |key: &'static str, value: &str| {
+        Err(Problem::of(
+            key,
+            format!(
+                "{key} = \"{value}\" asks for the behaviour of Consul 0.7, which this program doesn't have; remove \
+                 the setting from all files and flags, and run 'consul validate' to see what changes; {UPGRADE_STEPS}"
+            ),
+        ))
+    };
+    let announced = values.compatible_version;
+    if announced.get() == "0.7.1" {
+        return removed(announced.path, announced.get());
+    }
+    match document.get(BEHAVIOR_VERSION).and_then(|value| value.as_str()) {
+        None | Some("" | "1.22") => Ok(()),
+        Some(old @ "0.7") => removed(BEHAVIOR_VERSION, old),
+        Some(other) => Err(Problem::of(
+            BEHAVIOR_VERSION,
+            format!("{BEHAVIOR_VERSION} can only be \"1.22\", not {other:?}; remove it"),
+        )),
+    }
 }

@@ -5,7 +5,6 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use gocompat::GoDuration;
-use model::BehaviorVersion;
 use serde_json::Value;
 
 use super::network::parse_ip;
@@ -18,7 +17,6 @@ pub(super) fn read(
     values: &Values<'_>,
     node: &NodeConfig,
     token: &str,
-    behavior: BehaviorVersion,
     warnings: &mut Vec<String>,
 ) -> Result<dns::Config, Problem> {
     let default = dns::Config::default();
@@ -53,7 +51,6 @@ pub(super) fn read(
         disable_compression: values.dns_config_disable_compression.get(),
         translate_wan_addrs: values.translate_wan_addrs.get(),
         additional_node_meta: values.dns_config_enable_additional_node_meta_txt.get(),
-        behavior,
         ..default
     })
 }
@@ -70,7 +67,6 @@ impl Settings {
             node: old.node.clone(),
             token: old.token.clone(),
             translate_wan_addrs: old.translate_wan_addrs,
-            behavior: old.behavior,
             ..new.dns.clone()
         }
     }

@@ -7,7 +7,6 @@ use std::time::Duration;
 use discovery::discover;
 use discovery::join::{JoinAddress, Retry};
 use gossip::Timing;
-use model::{BehaviorChange, BehaviorVersion};
 use serde_json::Value;
 
 use super::gossip_timing::{self, TimingKeys};
@@ -51,9 +50,7 @@ pub struct Pool {
     pub bind: SocketAddr,
     /// The advertised address. Default: the agent's advertised IP address and the pool's port.
     pub advertise: SocketAddr,
-    /// Agents to join at startup. The agent exits if none of them responds.
-    pub start_join: Vec<JoinAddress>,
-    /// Agents to join in the background, with retries.
+    /// Agents to join in the background, with retries: those of `start_join` and of `retry_join`.
     pub retry_join: Vec<JoinAddress>,
     /// The provider strings of `retry_join`.
     pub providers: Vec<discover::Config>,
@@ -106,7 +103,6 @@ impl fmt::Debug for EncryptKey {
 pub(super) fn read(
     values: &Values<'_>,
     network: &NetworkConfig,
-    behavior: BehaviorVersion,
     warnings: &mut Vec<String>,
 ) -> Result<GossipConfig, Problem> {
     let NetworkConfig { bind_addr, advertise_addr, advertise_addr_wan, ports, .. } = *network;
@@ -130,8 +126,8 @@ pub(super) fn read(
         );
     }
     Ok(GossipConfig {
-        lan: pool(&lan, bind_addr, advertise_addr, ports.serf_lan, behavior)?,
-        wan: pool(&wan, bind_addr, advertise_addr_wan, ports.serf_wan, behavior)?,
+        lan: pool(&lan, bind_addr, advertise_addr, ports.serf_lan)?,
+        wan: pool(&wan, bind_addr, advertise_addr_wan, ports.serf_wan)?,
         requires_wan: joins_wan
             || values.ports_serf_wan.is_set()
             || wan.bind.or(wan.advertise).or(values.advertise_addr_wan).is_set(),
@@ -196,67 +192,32 @@ impl<'a> PoolKeys<'a> {
     }
 }
 
-fn pool(
-    keys: &PoolKeys<'_>,
-    bind: IpAddr,
-    advertise: IpAddr,
-    port: u16,
-    behavior: BehaviorVersion,
-) -> Result<Pool, Problem> {
+fn pool(keys: &PoolKeys<'_>, bind: IpAddr, advertise: IpAddr, port: u16) -> Result<Pool, Problem> {
     let bind = ip(keys.bind, keys.bind.path)?.unwrap_or(bind);
     let advertise = host_port(keys.advertise)?.unwrap_or(SocketAddr::new(advertise, port));
-    let (mut start_join, mut retry_join, mut found) = (Vec::new(), Vec::new(), Vec::new());
-    // Since 1.15, `start_join` is another name of `retry_join`.
-    let retries_all = behavior.has(BehaviorChange::Defaults);
-    for (list, is_retried) in [(keys.start_join, retries_all), (keys.retry_join, true)] {
+    let (mut retry_join, mut found) = (Vec::new(), Vec::new());
+    for list in [keys.start_join, keys.retry_join] {
         for text in list.strings() {
-            if !is_retried {
-                start_join.push(join_address(list, text, port)?);
-            } else if !discover::Config::is_provider_string(text) {
-                retry_join.push(join_address(list, text, port)?);
+            let invalid = |reason: &dyn fmt::Display| invalid_target(list, text, reason);
+            if discover::Config::is_provider_string(text) {
+                found
+                    .push(discover::Config::from_provider_string(text).map_err(|it| invalid(&it))?);
+            } else {
+                retry_join.push(JoinAddress::parse(text, port).map_err(|it| invalid(&it))?);
             }
         }
-        if is_retried {
-            found.extend(providers(list)?);
-        }
-    }
-    // The original exits if it can join none of these. A list of only blank addresses is therefore an error; otherwise
-    // the agent could start a cluster of its own.
-    if !retries_all && start_join.is_empty() && !keys.start_join.get().is_empty() {
-        join_address(keys.start_join, "", port)?;
     }
     // A negative number means no limit, like zero.
     let retries_max = keys.retry_max.given().and_then(|count| u32::try_from(count).ok());
     Ok(Pool {
         bind: SocketAddr::new(bind, port),
         advertise,
-        start_join,
         retry_join,
         providers: found,
         timing: gossip_timing::read(&keys.timing)?,
         retry: Retry { interval: keys.retry_interval.non_zero().get(), retries_max },
         reconnect_timeout: keys.reconnect_timeout.non_zero().get(),
     })
-}
-
-/// Parses a join address. A provider string may contain secrets, so the error omits it.
-fn join_address(list: List<'_>, text: &str, port: u16) -> Result<JoinAddress, Problem> {
-    if discover::Config::is_provider_string(text) {
-        return Err(invalid_target(
-            list,
-            text,
-            "only retry_join and retry_join_wan take provider strings",
-        ));
-    }
-    JoinAddress::parse(text, port).map_err(|reason| invalid_target(list, text, reason))
-}
-
-fn providers(list: List<'_>) -> Result<Vec<discover::Config>, Problem> {
-    let parse = |text| {
-        discover::Config::from_provider_string(text)
-            .map_err(|reason| invalid_target(list, text, reason))
-    };
-    list.strings().filter(|text| discover::Config::is_provider_string(text)).map(parse).collect()
 }
 
 fn invalid_target(list: List<'_>, text: &str, reason: impl fmt::Display) -> Problem {

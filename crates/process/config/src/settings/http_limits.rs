@@ -13,13 +13,22 @@ const VALUE_BYTES_MAX: u32 = 2 << 20;
 /// The highest limit for transactions. Each must fit into a log entry.
 const TXN_BYTES_MAX: u32 = 4 << 20;
 
+/// The limit on the connections from one address.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ClientConnections {
+    /// A share of all connections, except for loopback, from which all programs of the machine come.
+    Share,
+    /// This number, also for loopback.
+    AtMost(usize),
+    /// No limit.
+    Unlimited,
+}
+
 /// The configured limits.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HttpLimits {
     /// The limit on connections from one address.
-    pub client_connections_max: Option<usize>,
-    /// Whether it was configured, and so applies to loopback too.
-    pub limits_loopback: bool,
+    pub client_connections: ClientConnections,
     /// The prefixes of the paths that respond 403.
     pub block_endpoints: Vec<String>,
     /// The networks from which writes are accepted; empty for all clients.
@@ -40,11 +49,11 @@ pub struct HttpLimits {
 
 pub(super) fn read(values: &Values<'_>, warnings: &mut Vec<String>) -> Result<HttpLimits, Problem> {
     Ok(HttpLimits {
-        // A negative number means no limit.
-        client_connections_max: usize::try_from(values.limits_http_max_conns_per_client.get())
-            .ok()
-            .filter(|limit| *limit != 0),
-        limits_loopback: values.limits_http_max_conns_per_client.given().is_some_and(|it| it > 0),
+        client_connections: match values.limits_http_max_conns_per_client.given() {
+            None => ClientConnections::Share,
+            Some(limit) => usize::try_from(limit)
+                .map_or(ClientConnections::Unlimited, ClientConnections::AtMost),
+        },
         block_endpoints: blocked_paths(values)?,
         allow_write_from: writers(values)?,
         value_bytes_max: values.limits_kv_max_value_size.size_limit(VALUE_BYTES_MAX, warnings)?,
@@ -93,8 +102,8 @@ mod tests {
             (r#"{"http_config": {"block_endpoints": ["v1/kv"]}}"#, "must begin with a slash"),
             (r#"{"http_config": {"allow_write_http_from": ["10.0.0.1"]}}"#, "is not a network"),
             (r#"{"limits": {"kv_max_value_size": -1}}"#, "between 1 and 2097152"),
-            (r#"{"compatible_version": "1.8"}"#, "must be 0.7.1"),
-            (r#"{"compatible_version": "0.9.0"}"#, "must be 0.7.1"),
+            (r#"{"compatible_version": "1.8"}"#, "must be 1.0.0"),
+            (r#"{"compatible_version": "0.9.0"}"#, "must be 1.0.0"),
         ] {
             let host = Host { name: "host".to_owned(), ..Host::default() };
             let problem = validate(&decode(text.as_bytes()).unwrap(), true, &host).unwrap_err();

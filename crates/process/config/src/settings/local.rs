@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use model::{BehaviorChange, BehaviorVersion};
 use specs::definition::Definitions;
 
 use crate::definitions;
@@ -21,13 +20,10 @@ pub struct LocalConfig {
     pub check_update_interval: Duration,
     /// The number of bytes of a check's output that are stored. Default: 4,096.
     pub check_output_max_size: usize,
-    /// Whether script checks may be registered over HTTP. Default: it depends on who can reach the API.
-    pub enable_script_checks: Option<bool>,
-    /// Whether the scripts of checks in configuration files are run. Default: it depends on the behaviour version.
-    pub enable_local_script_checks: Option<bool>,
-    /// Whether ACLs that deny by default may stand in for `enable_script_checks`. They never do in later releases,
-    /// so `acl.enabled` and `enable_local_script_checks` turn this off.
-    pub acls_enable_scripts: bool,
+    /// Whether script checks may be registered over HTTP, which amounts to shell access. Default: no.
+    pub accepts_http_scripts: bool,
+    /// Whether the scripts of checks in configuration files are run. Default: yes, since files are trusted.
+    pub runs_file_scripts: bool,
     /// Whether this node runs `consul exec` jobs. Default: no.
     pub remote_exec: bool,
     /// Whether HTTP checks may connect to link-local addresses and cloud metadata services. Default: no.
@@ -42,15 +38,6 @@ pub struct LocalConfig {
     pub runs_external_checks: bool,
 }
 
-impl LocalConfig {
-    /// Whether the scripts of checks in configuration files are run.
-    pub fn runs_file_scripts(&self, behavior: BehaviorVersion) -> bool {
-        self.enable_local_script_checks.unwrap_or(
-            self.enable_script_checks == Some(true) || !behavior.has(BehaviorChange::ScriptChecks),
-        )
-    }
-}
-
 pub(super) fn read(
     values: &Values<'_>,
     warnings: &mut Vec<String>,
@@ -59,19 +46,15 @@ pub(super) fn read(
         services: definitions::services(values.services.get(), warnings)?,
         checks: definitions::checks(values.checks.get())?,
     };
-    let enable_local_script_checks = values.enable_local_script_checks.given();
+    let file_scripts = values.enable_local_script_checks.or(values.enable_script_checks);
     Ok(LocalConfig {
         definitions,
         check_output_max_size: values
             .check_output_max_size
             .size_limit(OUTPUT_BYTES_MAX, warnings)?,
         check_update_interval: values.check_update_interval.get(),
-        enable_script_checks: values
-            .enable_script_checks
-            .given()
-            .or(enable_local_script_checks.filter(|is_enabled| !is_enabled)),
-        enable_local_script_checks,
-        acls_enable_scripts: !values.acl_enabled.get() && !values.enable_local_script_checks.get(),
+        accepts_http_scripts: values.enable_script_checks.get(),
+        runs_file_scripts: file_scripts.given().unwrap_or(true),
         // The original enables this by default, which has been exploited to take over hosts.
         remote_exec: !values.disable_remote_exec.get(),
         enable_link_local_checks: values.enable_link_local_checks.get(),

@@ -1,9 +1,8 @@
 //! Bind addresses, advertised addresses and ports.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use model::BehaviorVersion;
 use platform::sockets::Families;
 
 use super::client_addresses::{self, ClientAddr, Listener};
@@ -18,8 +17,10 @@ use crate::{Host, host, keys};
 pub struct NetworkConfig {
     /// The bind address for server RPC, and the default one for gossip. Default: 0.0.0.0.
     pub bind_addr: IpAddr,
-    /// Whether a wildcard listens on IPv4 and IPv6. Default: with behaviour 1.22.
-    pub dual_stack: bool,
+    /// Whether a wildcard listens on IPv4 and IPv6. By default `::` does, and `0.0.0.0` with `advertises_ipv6`.
+    pub dual_stack: Option<bool>,
+    /// Whether one of the advertised addresses is one of IPv6.
+    pub advertises_ipv6: bool,
     /// The address advertised to other agents. Default: `bind_addr`, or the host's only private address.
     pub advertise_addr: IpAddr,
     /// The address advertised to other datacenters. Default: `advertise_addr`.
@@ -48,11 +49,22 @@ impl NetworkConfig {
         let mut all = self.client_listeners();
         if all.any(|it| it.port() == address.port() && it.is_ipv4() != address.is_ipv4()) {
             Families::Own
-        } else if self.dual_stack {
+        } else if self.dual_stack.unwrap_or(address.is_ipv6() || self.advertises_ipv6) {
             Families::Both
         } else {
             Families::System
         }
+    }
+
+    /// Returns `[::1]` with the port of a listener of HTTP, HTTPS or DNS at `0.0.0.0`, unless another socket covers it.
+    ///
+    /// Many programs try that address first for `localhost`.
+    pub fn ipv6_loopback(&self, address: SocketAddr) -> Option<SocketAddr> {
+        let loopback = SocketAddr::new(Ipv6Addr::LOCALHOST.into(), address.port());
+        let wildcard = SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), address.port());
+        let is_covered = self.families(address) == Families::Both
+            || self.client_listeners().any(|it| it == loopback || it == wildcard);
+        (address.ip() == Ipv4Addr::UNSPECIFIED && !is_covered).then_some(loopback)
     }
 
     /// Returns the addresses of HTTP, HTTPS and DNS.
@@ -65,14 +77,14 @@ impl NetworkConfig {
     }
 }
 
-/// Returns the ports at which `0.0.0.0` also listens on IPv6.
-pub(crate) fn ports_opened_to_ipv6(
+/// Returns the ports at which `0.0.0.0` would also listen on all of IPv6 with `dual_stack`, and now doesn't.
+pub(crate) fn ports_closed_to_ipv6(
     Settings { network, gossip, server, .. }: &Settings,
 ) -> BTreeSet<u16> {
     let rpc = server.enabled.then_some(SocketAddr::new(network.bind_addr, network.ports.server));
     let wan = (server.enabled && network.ports.serf_wan != 0).then_some(gossip.wan.bind);
     let all = network.client_listeners().chain([gossip.lan.bind]).chain(rpc).chain(wan);
-    all.filter(|it| it.ip() == Ipv4Addr::UNSPECIFIED && network.families(*it) == Families::Both)
+    all.filter(|it| it.ip() == Ipv4Addr::UNSPECIFIED && network.families(*it) == Families::System)
         .map(|it| it.port())
         .collect()
 }
@@ -109,13 +121,12 @@ pub(super) fn read(
     values: &Values<'_>,
     dev: bool,
     host: &Host,
-    behavior: BehaviorVersion,
     warnings: &mut Vec<String>,
 ) -> Result<NetworkConfig, Problem> {
     let mut ports = ports(values)?;
-    let (bind_addr, advertise_addr, advertise_addr_wan) = addresses(values, dev, host, behavior)?;
-    let dual_stack = values.dual_stack.get();
-    if !dual_stack && bind_addr == Ipv4Addr::UNSPECIFIED && advertise_addr.is_ipv6() {
+    let (bind_addr, advertise_addr, advertise_addr_wan) = addresses(values, dev, host)?;
+    let dual_stack = values.dual_stack.given();
+    if dual_stack == Some(false) && bind_addr == Ipv4Addr::UNSPECIFIED && advertise_addr.is_ipv6() {
         warnings.push(format!(
             "bind_addr 0.0.0.0 listens only on IPv4, but other agents will use {advertise_addr}; set dual_stack = true"
         ));
@@ -133,10 +144,7 @@ pub(super) fn read(
         ));
     }
     // Without a certificate the original listens but fails every handshake. With `verify_incoming` it exits, as we do.
-    if !https.is_empty()
-        && !values.auto_encrypt_tls.get()
-        && !tls::is_set_for_https(values, behavior)?
-    {
+    if !https.is_empty() && !values.auto_encrypt_tls.get() && !tls::is_set_for_https(values)? {
         warnings.push(
             "HTTPS is disabled: ports.https is set without a certificate; set cert_file and key_file"
                 .to_owned(),
@@ -157,6 +165,7 @@ pub(super) fn read(
         dns: client_addresses::dns_listeners(values, &client_addr, ports.dns)?,
         bind_addr,
         dual_stack,
+        advertises_ipv6: advertises_ipv6(values, [advertise_addr, advertise_addr_wan]),
         advertise_addr,
         advertise_addr_wan,
         rpc_advertise: host_port(values.advertise_addrs_rpc)?
@@ -167,6 +176,20 @@ pub(super) fn read(
         ports,
         unix_sockets,
     })
+}
+
+/// Whether one of the `main` advertised addresses, or one that another key advertises, is one of IPv6.
+fn advertises_ipv6(values: &Values<'_>, main: [IpAddr; 2]) -> bool {
+    let with_port = [
+        values.advertise_addrs_serf_lan,
+        values.advertise_addrs_serf_wan,
+        values.advertise_addrs_rpc,
+    ];
+    main.iter().any(IpAddr::is_ipv6)
+        || values.advertise_addr_ipv6.or(values.advertise_addr_wan_ipv6).is_set()
+        || with_port
+            .iter()
+            .any(|field| field.get().parse().is_ok_and(|it: SocketAddr| it.is_ipv6()))
 }
 
 fn ports(values: &Values<'_>) -> Result<Ports, Problem> {
@@ -199,7 +222,6 @@ fn addresses(
     values: &Values<'_>,
     dev: bool,
     host: &Host,
-    behavior: BehaviorVersion,
 ) -> Result<(IpAddr, IpAddr, IpAddr), Problem> {
     let bind = match ip(values.bind_addr, "bind address")? {
         Some(bind) => bind,
@@ -210,7 +232,7 @@ fn addresses(
         Some(advertise) => advertise,
         None if !bind.is_unspecified() => bind,
         None if bind.is_ipv4() => host
-            .private_ipv4(behavior)
+            .private_ipv4()
             .map_err(|error| format!("Failed to get advertise address: {error}"))?,
         None => host
             .public_ipv6()

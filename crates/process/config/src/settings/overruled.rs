@@ -2,39 +2,23 @@
 //!
 //! The protection stays on in these cases: following the `false` would open an agent at its upgrade.
 
-use model::{BehaviorChange, BehaviorVersion};
-
 use crate::field::Bool;
 use crate::keys::Values;
 
-pub(super) fn warn(
-    values: &Values<'_>,
-    dev: bool,
-    behavior: BehaviorVersion,
-    warnings: &mut Vec<String>,
-) {
-    for (switch, other) in switches(values, dev, behavior) {
+pub(super) fn warn(values: &Values<'_>, dev: bool, warnings: &mut Vec<String>) {
+    for (switch, other) in switches(values, dev) {
         warnings.push(format!("{switch} = false has no effect, because {other} is set"));
     }
 }
 
 /// Returns each switch whose `false` has no effect, and the setting that overrules it.
-pub(crate) fn switches(
-    values: &Values<'_>,
-    dev: bool,
-    behavior: BehaviorVersion,
-) -> Vec<(&'static str, &'static str)> {
+pub(crate) fn switches(values: &Values<'_>, dev: bool) -> Vec<(&'static str, &'static str)> {
     let on = |other: Bool<'_>| other.get().then_some(other.path);
-    let on_in_0_7 = |other| on(other).filter(|_| !behavior.has(BehaviorChange::Defaults));
     // Each switch, and what overrules its `false`.
     let switches = [
         (values.acl_enabled, values.acl_datacenter.given().map(|_| values.acl_datacenter.path)),
         (values.acl_enforce_version_8, on(values.acl_enabled)),
         (values.verify_outgoing, on(values.verify_server_hostname)),
-        (values.verify_incoming_rpc, on_in_0_7(values.verify_incoming)),
-        (values.verify_incoming_https, on_in_0_7(values.verify_incoming)),
-        (values.tls_internal_rpc_verify_incoming, on_in_0_7(values.verify_incoming_rpc)),
-        (values.tls_https_verify_incoming, on_in_0_7(values.verify_incoming_https)),
         (values.tls_defaults_verify_outgoing, on(values.tls_defaults_verify_server_hostname)),
         (
             values.tls_internal_rpc_verify_outgoing,
@@ -56,7 +40,7 @@ mod tests {
         let text =
             br#"{"acl": {"enabled": false}, "acl_datacenter": "a", "verify_outgoing": false}"#;
         let mut warnings = Vec::new();
-        warn(&Values::new(&[&decode(text).unwrap()]), true, BehaviorVersion::V0_7, &mut warnings);
+        warn(&Values::new(&[&decode(text).unwrap()]), true, &mut warnings);
         assert_eq!(warnings, ["acl.enabled = false has no effect, because acl_datacenter is set"]);
     }
 }

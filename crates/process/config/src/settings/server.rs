@@ -126,15 +126,12 @@ fn history(values: &Values<'_>) -> Result<HistoryConfig, Problem> {
 }
 
 fn autopilot(values: &Values<'_>) -> Result<AutopilotConfig, Problem> {
-    let defaults = AutopilotConfig::defaults(super::behavior::read(values)?);
     Ok(AutopilotConfig {
-        cleanup_dead_servers: (values.autopilot_cleanup_dead_servers.given())
-            .unwrap_or(defaults.cleanup_dead_servers),
+        cleanup_dead_servers: values.autopilot_cleanup_dead_servers.get(),
         last_contact_threshold: values.autopilot_last_contact_threshold.get(),
         max_trailing_logs: values.autopilot_max_trailing_logs.within(0..=u32::MAX)?.into(),
         min_quorum: values.autopilot_min_quorum.within(0..=u32::MAX)?.into(),
-        server_stabilization_time: (values.autopilot_server_stabilization_time.given())
-            .unwrap_or(defaults.server_stabilization_time),
-        ..defaults
+        server_stabilization_time: values.autopilot_server_stabilization_time.get(),
+        ..AutopilotConfig::default()
     })
 }

@@ -1,6 +1,5 @@
 //! Metric names and sinks.
 
-use model::{BehaviorChange, BehaviorVersion};
 use telemetry::metrics::{self, DatagramAddress, PrefixFilter, Telemetry};
 
 use crate::Host;
@@ -10,7 +9,6 @@ use crate::location::Problem;
 
 pub(super) fn read(
     values: &Values<'_>,
-    behavior: BehaviorVersion,
     host: &Host,
     warnings: &mut Vec<String>,
 ) -> Result<Telemetry, Problem> {
@@ -27,7 +25,6 @@ pub(super) fn read(
     Ok(Telemetry {
         prefix: values.telemetry_statsite_prefix.get().to_owned(),
         single_prefix: values.telemetry_single_prefix.get(),
-        later_labels: behavior.has(BehaviorChange::Defaults),
         host_metrics: values.telemetry_enable_host_metrics.get(),
         retries_sinks: values.telemetry_retry_failed_connection.get(),
         hostname: (!values.telemetry_disable_hostname.get()).then(|| host.name.clone()),

@@ -2,7 +2,6 @@
 
 use std::net::ToSocketAddrs;
 
-use model::BehaviorVersion;
 use serde_json::Value;
 
 use super::network::{self, parse_ip};
@@ -18,12 +17,11 @@ use crate::{Document, Host};
 pub(super) fn resolve(
     document: &Document,
     host: &Host,
-    behavior: BehaviorVersion,
     warnings: &mut Vec<String>,
 ) -> Result<Document, Problem> {
     let (values, mut resolved) = (Values::new(&[document]), document.clone());
     let mut expand = |path: &str, text: &str| {
-        let addresses = host.resolve(text, behavior)?;
+        let addresses = host.resolve(text)?;
         if addresses.is_empty() && text.contains("{{") {
             if path == values.bind_addr.path {
                 return Err(AddressError::NoMatch(text.to_owned()));

@@ -57,7 +57,8 @@ fn defaults() {
     assert_eq!(settings.server.session_ttl_min, Duration::from_secs(10));
     let history = journal::HistoryConfig { bootstrap: true, ..Default::default() };
     assert_eq!(settings.server.history, history);
-    assert_eq!(settings.acl, AclConfig::default());
+    let disabled = specs::Acl { enforce_version_8: false, ..specs::Acl::default() };
+    assert_eq!(settings.acl, AclConfig { server: disabled, ..AclConfig::default() });
     assert_eq!(settings.process.log_level, LogLevel::Info);
     assert_eq!(settings.diagnostics.warnings, [""; 0]);
     assert_eq!(settings.diagnostics.no_effect, [""; 0]);
@@ -112,10 +113,9 @@ fn pools() {
         Pool {
             bind: socket("0.0.0.0:8301"),
             advertise: socket("10.0.0.1:8301"),
-            start_join: Vec::new(),
             retry_join: Vec::new(),
             providers: Vec::new(),
-            timing: gossip::Timing::lan(),
+            timing: gossip::Timing { suspicion_factor: 4, ..gossip::Timing::lan() },
             retry: Retry { interval: Duration::from_secs(30), retries_max: None },
             reconnect_timeout: Duration::from_secs(72 * 3600),
         }
@@ -135,8 +135,7 @@ fn pools() {
     assert_eq!(settings.gossip.wan.advertise, socket("8.8.8.8:9302"));
     let shown =
         |list: &[JoinAddress]| -> Vec<String> { list.iter().map(ToString::to_string).collect() };
-    assert_eq!(shown(&settings.gossip.lan.start_join), ["a:9301", "10.1.1.1:5"]);
-    assert_eq!(shown(&settings.gossip.lan.retry_join), ["[::1]:9301"]);
+    assert_eq!(shown(&settings.gossip.lan.retry_join), ["a:9301", "10.1.1.1:5", "[::1]:9301"]);
     assert_eq!(shown(&settings.gossip.wan.retry_join), ["b:9302"]);
     assert_eq!(settings.gossip.lan.retry.interval, Duration::from_secs(5));
     assert_eq!(settings.gossip.lan.retry.retries_max, Some(3));
@@ -149,9 +148,9 @@ fn empty_strings_count_as_unset() {
     let plain = server("{}").unwrap();
     for key in KEYS.iter() {
         let value = match key.shape {
+            // It would override the directory of `server`, and has no default.
+            Shape::Text if key.path == "data_dir" => continue,
             Shape::Text | Shape::Duration => r#""""#,
-            // Blank addresses are an error here, as in the original.
-            Shape::List if key.path.starts_with("start_join") => r#"[]"#,
             Shape::List => r#"["", " "]"#,
             Shape::Int
             | Shape::Uint
@@ -171,8 +170,7 @@ fn empty_strings_count_as_unset() {
     }
     let joined = server(r#"{"start_join": ["", "a"], "retry_join": ["b", ""]}"#).unwrap();
     let shown = |list: &[JoinAddress]| list.iter().map(ToString::to_string).collect::<String>();
-    assert_eq!(shown(&joined.gossip.lan.start_join), "a:8301");
-    assert_eq!(shown(&joined.gossip.lan.retry_join), "b:8301");
+    assert_eq!(shown(&joined.gossip.lan.retry_join), "a:8301b:8301");
 }
 
 /// The original starts such a listener, and every handshake fails.
@@ -374,19 +372,6 @@ fn remote_exec_is_opt_in() {
 }
 
 #[test]
-fn the_behavior_version_chooses_the_names_of_metrics() {
-    for (text, expected) in [
-        ("{}", (false, false)),
-        (r#"{"telemetry": {"single_prefix": true}}"#, (true, false)),
-        (r#"{"behavior_version": "1.22"}"#, (true, true)),
-        (r#"{"behavior_version": "1.22", "telemetry": {"single_prefix": false}}"#, (false, true)),
-    ] {
-        let telemetry = server(text).unwrap().telemetry;
-        assert_eq!((telemetry.single_prefix, telemetry.later_labels), expected, "{text}");
-    }
-}
-
-#[test]
 fn telemetry_and_syslog() {
     let settings = server(
         r#"{"statsd_addr": "a:1", "telemetry": {"statsite_address": "b:2", "dogstatsd_tags": ["x"]},
@@ -516,7 +501,6 @@ fn rejects_invalid_values() {
             "retry_join: tag key and value are both required for EC2 retry-join",
         ),
         // The original exits too, because the join fails.
-        (r#"{"start_join": ["", " "]}"#, "start_join: invalid join address \"\""),
         (r#"{"serf_lan_bind": "lan"}"#, "Failed to parse serf_lan_bind: lan"),
         (
             r#"{"advertise_addrs": {"rpc": "10.0.0.1"}}"#,
@@ -602,7 +586,6 @@ fn access_control() {
         ..AclConfig::default()
     };
     assert!(settings.acl == expected, "{:?}", settings.acl);
-    assert!(settings.acl.denies_by_default());
     assert!(settings.diagnostics.warnings.is_empty());
     let shown = format!("{:?}", settings.acl);
     assert!(!shown.contains("secret") && !shown.contains("root"), "{shown}");
@@ -614,7 +597,7 @@ fn access_control() {
     // A server warns about ACL keys that have no effect without `acl_datacenter`.
     let open = r#"{"acl_master_token": "root", "acl_default_policy": "deny", "acl_enforce_version_8": true}"#;
     let settings = server(open).unwrap();
-    assert!(!settings.acl.denies_by_default());
+    assert!(!settings.acl.server.is_enabled());
     assert_eq!(settings.diagnostics.warnings.len(), 3, "{:?}", settings.diagnostics.warnings);
     // Client agents get their policies from the servers.
     assert!(

@@ -2,8 +2,6 @@
 
 use std::path::PathBuf;
 
-use model::{BehaviorChange, BehaviorVersion};
-
 use super::Settings;
 use crate::field::{Bool, Text};
 use crate::keys::Values;
@@ -16,9 +14,8 @@ pub(super) fn read(
     domain: &str,
     server: bool,
     https: bool,
-    behavior: BehaviorVersion,
 ) -> Result<tls::Config, Problem> {
-    let (rpc, https_port) = (rpc_port(values, behavior)?, https_port(values, behavior)?);
+    let (rpc, https_port) = (rpc_port(values)?, https_port(values)?);
     let is_separate =
         https && (files(&rpc), policy(&rpc)) != (files(&https_port), policy(&https_port));
     Ok(tls::Config {
@@ -43,15 +40,12 @@ pub(super) fn read(
 }
 
 /// Whether HTTPS has a certificate or requires one of clients.
-pub(super) fn is_set_for_https(
-    values: &Values<'_>,
-    behavior: BehaviorVersion,
-) -> Result<bool, Problem> {
-    let https = https_port(values, behavior)?;
+pub(super) fn is_set_for_https(values: &Values<'_>) -> Result<bool, Problem> {
+    let https = https_port(values)?;
     Ok(https.cert_file.is_some() || https.key_file.is_some() || https.verify_incoming)
 }
 
-fn rpc_port(values: &Values<'_>, behavior: BehaviorVersion) -> Result<tls::Config, Problem> {
+fn rpc_port(values: &Values<'_>) -> Result<tls::Config, Problem> {
     let texts = [
         values.tls_internal_rpc_ca_file,
         values.tls_internal_rpc_ca_path,
@@ -59,16 +53,10 @@ fn rpc_port(values: &Values<'_>, behavior: BehaviorVersion) -> Result<tls::Confi
         values.tls_internal_rpc_key_file,
         values.tls_internal_rpc_tls_min_version,
     ];
-    port(
-        values,
-        texts,
-        values.tls_internal_rpc_verify_incoming,
-        values.verify_incoming_rpc,
-        behavior,
-    )
+    port(values, texts, values.tls_internal_rpc_verify_incoming, values.verify_incoming_rpc)
 }
 
-fn https_port(values: &Values<'_>, behavior: BehaviorVersion) -> Result<tls::Config, Problem> {
+fn https_port(values: &Values<'_>) -> Result<tls::Config, Problem> {
     let texts = [
         values.tls_https_ca_file,
         values.tls_https_ca_path,
@@ -76,7 +64,7 @@ fn https_port(values: &Values<'_>, behavior: BehaviorVersion) -> Result<tls::Con
         values.tls_https_key_file,
         values.tls_https_tls_min_version,
     ];
-    port(values, texts, values.tls_https_verify_incoming, values.verify_incoming_https, behavior)
+    port(values, texts, values.tls_https_verify_incoming, values.verify_incoming_https)
 }
 
 /// Reads the settings that each port has for itself. A key of its group overrides that of `tls.defaults` and the flat one.
@@ -85,17 +73,12 @@ fn port<'a>(
     [ca_file, ca_path, cert_file, key_file, min_version]: [Text<'a>; 5],
     verify: Bool<'a>,
     flat_verify: Bool<'a>,
-    behavior: BehaviorVersion,
 ) -> Result<tls::Config, Problem> {
     let min_version =
         min_version.or(values.tls_defaults_tls_min_version).or(values.tls_min_version);
     let general = values.tls_defaults_verify_incoming.or(values.verify_incoming);
     // Since 1.12, the flat key of a port is another name of the one in its group, so its `false` counts too.
-    let verify_incoming = if behavior.has(BehaviorChange::Defaults) {
-        verify.or(flat_verify).or(general).get()
-    } else {
-        verify.or(general).get() || flat_verify.get()
-    };
+    let verify_incoming = verify.or(flat_verify).or(general).get();
     Ok(tls::Config {
         ca_file: ca_file.or(values.tls_defaults_ca_file).or(values.ca_file).to_path(),
         ca_path: ca_path.or(values.tls_defaults_ca_path).or(values.ca_path).to_path(),
@@ -105,6 +88,26 @@ fn port<'a>(
         min_version: min_version.parse(str::parse::<tls::MinVersion>)?.unwrap_or_default(),
         ..tls::Config::default()
     })
+}
+
+/// Returns each port's `false` that turns off the verification which an overridden key asks for, with that key.
+///
+/// The general key beside a `false` in a port's group is left out, because every release has let the group win.
+pub(crate) fn unverified_ports(
+    values: &Values<'_>,
+    config: &tls::Config,
+) -> Vec<(&'static str, &'static str)> {
+    let general = values.tls_defaults_verify_incoming.or(values.verify_incoming);
+    let ports = [
+        (config.server, values.tls_internal_rpc_verify_incoming, values.verify_incoming_rpc),
+        (config.https, values.tls_https_verify_incoming, values.verify_incoming_https),
+    ];
+    let unverified = ports.into_iter().filter_map(|(is_served, in_group, flat)| {
+        let (winner, loser) = if in_group.is_set() { (in_group, flat) } else { (flat, general) };
+        (is_served && winner.given() == Some(false) && loser.get())
+            .then_some((winner.path, loser.path))
+    });
+    unverified.collect()
 }
 
 pub(crate) fn files_differ(old: &Settings, new: &Settings) -> bool {

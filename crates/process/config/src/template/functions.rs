@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 
-use super::{Dialect, TemplateError, addresses, selectors, unsupported};
+use super::{TemplateError, addresses, selectors, unsupported};
 use crate::host::{Host, Interface};
 
 /// The names of all functions.
@@ -55,12 +55,7 @@ impl Value {
     }
 }
 
-pub(super) fn call(
-    name: &str,
-    arguments: &[Value],
-    host: &Host,
-    dialect: Dialect,
-) -> Result<Value, TemplateError> {
+pub(super) fn call(name: &str, arguments: &[Value], host: &Host) -> Result<Value, TemplateError> {
     if !NAMES.split_whitespace().any(|known| known == name) {
         return Err(TemplateError::Unsupported(name.to_owned()));
     }
@@ -75,19 +70,19 @@ pub(super) fn call(
         let texts = texts.map_err(|_| TemplateError::Arguments(name.to_owned()))?;
         let words = Vec::from_iter([name].into_iter().chain(texts.iter().map(String::as_str)));
         result = match input {
-            Some(list) => transform(&words, list, dialect)?,
-            None => source(&words, host, dialect)?,
+            Some(list) => transform(&words, list)?,
+            None => source(&words, host)?,
         };
     }
     result.ok_or_else(|| TemplateError::Arguments(name.to_owned()))
 }
 
 /// Evaluates a function that reads the host's interfaces. Returns `None` if none takes these arguments.
-fn source(words: &[&str], host: &Host, dialect: Dialect) -> Result<Option<Value>, TemplateError> {
+fn source(words: &[&str], host: &Host) -> Result<Option<Value>, TemplateError> {
     let select = |criteria: &[(&str, &str, bool)], order| {
         let mut list = host.interfaces.clone();
         for (selector, value, is_included) in criteria {
-            list = selectors::select(&list, selector, value, *is_included, dialect)?;
+            list = selectors::select(&list, selector, value, *is_included)?;
         }
         selectors::sort(list, order)
     };
@@ -106,13 +101,7 @@ fn source(words: &[&str], host: &Host, dialect: Dialect) -> Result<Option<Value>
         }
         ["GetPrivateIPs"] => select(&[forwardable, special(true)], "type,size")?,
         ["GetPublicIPs"] => select(&[special(false)], "type,size")?,
-        ["GetInterfaceIP", name] if dialect != Dialect::Lenient => {
-            select(&[("name", name, true), forwardable], "type,size")?
-        }
-        ["GetInterfaceIP", name] => {
-            // An interface without IPv4 or a global address would yield one that can't be used without its zone.
-            select(&[("name", name, true), ("network", "fe80::/10", false)], "type,size")?
-        }
+        ["GetInterfaceIP", name] => select(&[("name", name, true), forwardable], "type,size")?,
         ["GetInterfaceIPs", name] => select(&[("name", name, true)], "type,size")?,
         _ => return Ok(None),
     };
@@ -121,21 +110,17 @@ fn source(words: &[&str], host: &Host, dialect: Dialect) -> Result<Option<Value>
     } else if words[0].ends_with("IP") {
         list.truncate(1);
     }
-    transform(&["join", "address", " "], list, dialect)
+    transform(&["join", "address", " "], list)
 }
 
 /// Evaluates a function whose last argument is a list. Returns `None` if none takes these arguments.
-fn transform(
-    words: &[&str],
-    mut list: Vec<Interface>,
-    dialect: Dialect,
-) -> Result<Option<Value>, TemplateError> {
+fn transform(words: &[&str], mut list: Vec<Interface>) -> Result<Option<Value>, TemplateError> {
     let attributes = |name, list: &[Interface]| {
         list.iter().map(|it| addresses::attribute(it, name)).collect::<Result<Vec<_>, _>>()
     };
     match *words {
         [function @ ("include" | "exclude"), selector, value] => {
-            list = selectors::select(&list, selector, value, function == "include", dialect)?;
+            list = selectors::select(&list, selector, value, function == "include")?;
         }
         ["sort", order] => list = selectors::sort(list, order)?,
         ["unique", name] => match name.to_ascii_lowercase().as_str() {

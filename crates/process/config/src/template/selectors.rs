@@ -7,7 +7,7 @@ use ipnet::IpNet;
 use nix::net::if_::InterfaceFlags;
 
 use super::functions::number;
-use super::{Dialect, SIZE_MAX, TemplateError, addresses, networks, unsupported};
+use super::{SIZE_MAX, TemplateError, addresses, networks, unsupported};
 use crate::host::{DefaultRoute, Interface};
 
 /// The longest list that is sorted, which takes quadratic time.
@@ -24,7 +24,6 @@ pub(super) fn select(
     selector: &str,
     value: &str,
     is_included: bool,
-    dialect: Dialect,
 ) -> Result<Vec<Interface>, TemplateError> {
     let selector = selector.to_ascii_lowercase();
     let alternatives = match selector.as_str() {
@@ -34,12 +33,10 @@ pub(super) fn select(
     if alternatives.len() * list.len() > SIZE_MAX {
         return Err(TemplateError::TooLarge);
     }
-    let predicates = alternatives.into_iter().map(|value| predicate(&selector, value, dialect));
+    let predicates = alternatives.into_iter().map(|value| predicate(&selector, value));
     let predicates: Vec<Predicate> = predicates.collect::<Result<_, _>>()?;
     let mut selected = Vec::new();
-    if dialect != Dialect::Exact && !is_included {
-        selected.extend(list.iter().filter(|it| !predicates.iter().any(|holds| holds(it))));
-    } else if selector == "type" {
+    if selector == "type" {
         for it in list {
             selected.extend(predicates.iter().filter(|holds| holds(it) == is_included).map(|_| it));
         }
@@ -51,7 +48,7 @@ pub(super) fn select(
     Ok(selected.into_iter().cloned().collect())
 }
 
-fn predicate(selector: &str, value: &str, dialect: Dialect) -> Result<Predicate, TemplateError> {
+fn predicate(selector: &str, value: &str) -> Result<Predicate, TemplateError> {
     let search = |text: fn(&Interface) -> String| -> Result<Predicate, TemplateError> {
         let pattern = gocompat::re2::compile(value.as_bytes());
         let pattern = pattern.map_err(|error| TemplateError::Pattern(error.to_string()))?;
@@ -65,14 +62,14 @@ fn predicate(selector: &str, value: &str, dialect: Dialect) -> Result<Predicate,
         "name" => search(|it| it.device().to_owned()),
         "address" => search(|it| addresses::attribute(it, "string").unwrap_or_default()),
         "port" => search(|_| "0".to_owned()),
-        "flag" | "flags" => flags(&value.to_ascii_lowercase(), dialect),
+        "flag" | "flags" => flags(&value.to_ascii_lowercase()),
         "network" => {
             let network = [parse_network(value)?];
-            Ok(Box::new(move |it| is_in(it, &network, dialect)))
+            Ok(Box::new(move |it| is_in(it, &network)))
         }
         "rfc" | "rfcs" => {
             let networks = networks::of_rfc(value).ok_or_else(|| unsupported("rfc", value))?;
-            Ok(Box::new(move |it| is_in(it, networks, dialect)))
+            Ok(Box::new(move |it| is_in(it, networks)))
         }
         "size" => {
             let length = number(value)?;
@@ -97,19 +94,18 @@ fn parse_network(text: &str) -> Result<IpNet, TemplateError> {
 }
 
 /// Whether one of the networks contains the whole network of the interface.
-fn is_in(interface: &Interface, networks: &[IpNet], dialect: Dialect) -> bool {
+fn is_in(interface: &Interface, networks: &[IpNet]) -> bool {
     networks.iter().any(|network| {
-        network.contains(&interface.address)
-            && (dialect == Dialect::Lenient || network.prefix_len() <= interface.prefix_length)
+        network.contains(&interface.address) && network.prefix_len() <= interface.prefix_length
     })
 }
 
-fn is_in_rfc(interface: &Interface, rfc: &str, dialect: Dialect) -> bool {
-    is_in(interface, networks::of_rfc(rfc).unwrap_or_default(), dialect)
+fn is_in_rfc(interface: &Interface, rfc: &str) -> bool {
+    is_in(interface, networks::of_rfc(rfc).unwrap_or_default())
 }
 
 /// As in go-sockaddr, the interface must have all flags of interfaces, or its address one flag of addresses.
-fn flags(names: &str, dialect: Dialect) -> Result<Predicate, TemplateError> {
+fn flags(names: &str) -> Result<Predicate, TemplateError> {
     let mut required: Option<InterfaceFlags> = None;
     let mut of_address: Vec<fn(IpAddr) -> bool> = Vec::new();
     for name in names.split('|') {
@@ -143,7 +139,7 @@ fn flags(names: &str, dialect: Dialect) -> Result<Predicate, TemplateError> {
     Ok(Box::new(move |it| {
         required.is_some_and(|flags| it.flags.contains(flags))
             || of_address.iter().any(|holds| holds(it.address))
-            || (takes_forwardable && !is_in_rfc(it, networks::NOT_FORWARDED, dialect))
+            || (takes_forwardable && !is_in_rfc(it, networks::NOT_FORWARDED))
     }))
 }
 
@@ -207,7 +203,7 @@ fn comparison(criterion: &str) -> Result<Comparison, TemplateError> {
         interface.default_route == Some(DefaultRoute::Gateway)
     }
     fn is_private(interface: &Interface) -> bool {
-        is_in_rfc(interface, networks::SPECIAL, Dialect::Exact)
+        is_in_rfc(interface, networks::SPECIAL)
     }
     Ok(match criterion {
         "address" => |a, b| within_family(a, b, a.address.cmp(&b.address)),

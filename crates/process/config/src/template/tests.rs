@@ -1,6 +1,5 @@
 //! The expected addresses follow from the source of go-sockaddr 1.0.2.
 
-use model::BehaviorVersion::{V0_7, V1_22};
 use nix::net::if_::InterfaceFlags;
 
 use super::*;
@@ -26,8 +25,8 @@ fn machine() -> Host {
     Host { interfaces, ..Host::default() }
 }
 
-fn run(text: &str, behavior: BehaviorVersion) -> String {
-    expand(text, &machine(), behavior).unwrap_or_else(|error| error.to_string())
+fn run(text: &str) -> String {
+    expand(text, &machine()).unwrap_or_else(|error| error.to_string())
 }
 
 #[test]
@@ -63,7 +62,7 @@ fn pipelines_select_addresses() {
         ("GetDefaultInterfaces | math `mask` `12` | math `network` `-2`", "192.175.255.254"),
         (". | include `type` `ipv6` | math `network` `-1`", "fd00::ffff:ffff:ffff:ffff"),
     ] {
-        let run = |last| run(&format!("{{{{ {pipeline} | {last} }}}}"), V1_22);
+        let run = |last| run(&format!("{{{{ {pipeline} | {last} }}}}"));
         assert_eq!(run(r#"join "address" " ""#), expected, "{pipeline}");
         assert_eq!(run(r#"attr "address""#), expected.split(' ').next().unwrap(), "{pipeline}");
     }
@@ -91,10 +90,7 @@ fn attributes() {
         ("uint32", "3232235527"),
         ("uint128", "'attribute uint128' is not supported"),
     ] {
-        assert_eq!(
-            run(&format!("{{{{ GetDefaultInterfaces | attr `{name}` }}}}"), V1_22),
-            expected
-        );
+        assert_eq!(run(&format!("{{{{ GetDefaultInterfaces | attr `{name}` }}}}")), expected);
     }
 }
 
@@ -129,22 +125,21 @@ fn functions_and_control_structures() {
             "8.8.8.8:53 lo1 2",
         ),
     ] {
-        assert_eq!(run(text, V1_22), expected, "{text}");
+        assert_eq!(run(text), expected, "{text}");
     }
 }
 
 #[test]
-fn what_earlier_releases_found_is_still_found_by_default() {
-    for (text, by_default, exact) in [
-        ("{{ GetInterfaceIP `lo` }}", "127.0.0.1", ""),
-        ("{{ . | include `network` `10.1.2.0/25` | attr `address` }}", "10.1.2.3", ""),
+fn networks_and_alternatives_are_those_of_go_sockaddr() {
+    for (text, expected) in [
+        ("{{ GetInterfaceIP `lo` }}", ""),
+        ("{{ . | include `network` `10.1.2.0/25` | attr `address` }}", ""),
         (
             "{{ GetPrivateInterfaces | exclude `rfc` `1918|4193` | join `name` ` ` }}",
-            "",
             "eth0 eth1 docker0 eth0",
         ),
     ] {
-        assert_eq!((run(text, V0_7).as_str(), run(text, V1_22).as_str()), (by_default, exact));
+        assert_eq!(run(text), expected, "{text}");
     }
 }
 
@@ -171,6 +166,6 @@ fn errors_name_their_cause() {
         (&endless, "the template takes too many steps"),
         (&doubled, "the template takes too many steps"),
     ] {
-        assert!(run(text, V1_22).starts_with(expected), "{text}: {}", run(text, V1_22));
+        assert!(run(text).starts_with(expected), "{text}: {}", run(text));
     }
 }

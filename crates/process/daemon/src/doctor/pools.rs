@@ -35,7 +35,7 @@ pub(super) struct PoolSettings {
 impl PoolSettings {
     pub(super) fn new(settings: &Settings) -> Self {
         let (lan, wan) = (&settings.gossip.lan, &settings.gossip.wan);
-        let wan_targets = [&wan.start_join[..], &wan.retry_join].concat();
+        let wan_targets = wan.retry_join.clone();
         let joins_wan =
             settings.server.enabled && !(wan_targets.is_empty() && wan.providers.is_empty());
         let is_advertised = lan.bind.port() == lan.advertise.port()

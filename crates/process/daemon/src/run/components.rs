@@ -14,8 +14,7 @@ use super::Process;
 use super::hashicorp::handover::{Handover, Release};
 use super::local::{self, LocalTasks};
 use super::node::{Node, Role};
-use super::pools::{join, join_wan};
-use super::process::open_files::{http_config, rpc_config};
+use super::process::open_files::{http_config, limit_clients, rpc_config};
 use super::reports::{describe, outage, readiness, stats};
 use super::threads::tasks::spawn_until;
 use super::tokens::TokenStore;
@@ -24,7 +23,7 @@ use crate::doctor::{Examiner, Limits, Protection};
 /// The capacity of the queue of leave and reload requests. Senders wait while it is full.
 const CONTROL_REQUESTS_MAX: usize = 16;
 
-/// The components of an agent that has completed its initial join.
+/// The components of an agent that has started.
 pub(super) struct Components {
     pub(super) node: Node,
     pub(super) local_tasks: LocalTasks,
@@ -43,7 +42,7 @@ pub(super) struct Components {
 }
 
 impl Components {
-    /// Starts the components and joins `start_join`. Returns `None` if a stop signal interrupts that.
+    /// Starts the components. Returns `None` if a stop signal interrupts that.
     pub(super) async fn start(
         settings: &Settings,
         tls: &Tls,
@@ -67,7 +66,7 @@ impl Components {
             return Ok(None);
         };
         let (local, state_task) = LocalState::new(local::config(settings, &identity, &tokens, tls));
-        let mut local_tasks = match LocalTasks::start(settings, &node, &local, state_task).await {
+        let local_tasks = match LocalTasks::start(settings, &node, &local, state_task).await {
             Ok(local_tasks) => local_tasks,
             Err(error) => {
                 node.shutdown().await;
@@ -89,8 +88,7 @@ impl Components {
         let agent = Agent::new(identity, reported, parts);
         let mut limits =
             http_config(process.open_files, settings.server.enabled, settings.api.connections_max);
-        limits.client_connections_max = settings.api.limits.client_connections_max;
-        limits.limits_loopback = settings.api.limits.limits_loopback;
+        limit_clients(&mut limits, settings.api.limits.client_connections);
         let examiner = Arc::new(Examiner {
             reporter: Arc::clone(&node.reporter),
             cluster: node.cluster.clone(),
@@ -122,13 +120,6 @@ impl Components {
         let api = api::service(node.cluster.clone(), agent.clone(), config);
         let http = http_server::Server::new(api.clone(), limits);
 
-        let joined = interruptible(process, start_join(settings, &node)).await;
-        if !matches!(joined, Some(Ok(()))) {
-            local_tasks.stop().await;
-            node.shutdown().await;
-            return joined.transpose().map(|_| None);
-        }
-        local_tasks.start_sync();
         local::start_external_checks(settings, &node, &tokens, tls);
         super::backups::start(settings, &node, &agent);
 
@@ -157,12 +148,6 @@ fn membership(settings: &Settings, node: &Node) -> GossipPool {
     let ports = &settings.network.ports;
     let wan = node.wan.clone().map(|wan| GossipPool::new(wan, ports.serf_wan));
     GossipPool::new(node.gossip.clone(), ports.serf_lan).with_wan(wan)
-}
-
-async fn start_join(settings: &Settings, node: &Node) -> anyhow::Result<()> {
-    join::start_join(settings, &node.gossip).await?;
-    join_wan::start_join(settings, node.wan.as_ref()).await;
-    Ok(())
 }
 
 /// Runs a slow startup step while keeping the service manager informed. Returns `None` on a stop signal.

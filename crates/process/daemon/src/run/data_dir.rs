@@ -1,5 +1,6 @@
 //! Creates and locks the data directory.
 
+pub(super) mod behavior_file;
 pub(crate) mod datacenter_file;
 pub(super) mod kept_files;
 pub(super) mod node_id;
@@ -21,13 +22,16 @@ pub(super) fn open(settings: &Settings) -> anyhow::Result<Option<fs::File>> {
     Ok(lock)
 }
 
-/// Like [`open`], without the check.
+/// Like [`open`], without the check for the state of HashiCorp's program.
 pub(super) fn acquire(settings: &Settings) -> anyhow::Result<Option<fs::File>> {
+    behavior_file::refuse_conflicts(settings)?;
     let Some(dir) = &settings.node.data_dir else {
         return Ok(None);
     };
     create_private(dir)?;
-    lock(dir).map(Some)
+    let lock = lock(dir)?;
+    behavior_file::record(dir);
+    Ok(Some(lock))
 }
 
 /// Fails if a server would start empty beside the state of HashiCorp's program.

@@ -44,7 +44,13 @@ pub(super) fn handler(
         auto_encrypt: settings.identity.allows_auto_encrypt.then(|| tls.clone()),
         is_held,
         on_answer,
-        behavior_of: Arc::new(move |address| callers.behavior_of(address)),
+        release_of: Arc::new(move |address| {
+            if callers.is_before_1_0(address) {
+                netrpc::HashicorpRelease::Before1_0
+            } else {
+                netrpc::HashicorpRelease::Since1_0
+            }
+        }),
         datacenter_of: Arc::new(move |address| known.datacenter_of(address, &own)),
     };
     netrpc::handler(server.cluster(), config)

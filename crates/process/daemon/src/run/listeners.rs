@@ -12,6 +12,7 @@ use futures::FutureExt as _;
 use futures::future::{LocalBoxFuture, select_all};
 use http_server::{Listener, UnixSocketOptions};
 use locks::watch;
+use platform::sockets::Families;
 use tls::Tls;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
@@ -43,7 +44,10 @@ impl Listeners {
     ) -> anyhow::Result<Self> {
         let http = bind_http(network, tls)?;
         let entered = dns_runtime.enter();
-        let dns = network.dns.iter().map(|it| bind_dns(*it, network)).collect::<Result<_, _>>()?;
+        let mut dns = Vec::new();
+        for address in &network.dns {
+            dns.extend(bind_port("DNS", *address, network, dns::Listener::bind_on)?);
+        }
         drop(entered);
         Ok(Self { http, dns, dns_runtime })
     }
@@ -94,32 +98,50 @@ fn bind_http(network: &NetworkConfig, tls: &Tls) -> anyhow::Result<Vec<Listener>
     };
     let mut listeners = Vec::new();
     for listener in &network.http {
-        listeners.push(match listener {
+        match listener {
             config::Listener::Tcp(address) => {
-                Listener::bind(*address, network.families(*address), None)
-                    .with_context(|| format!("listening for HTTP on {address}"))?
+                let bind = |address, families| Listener::bind(address, families, None);
+                listeners.extend(bind_port("HTTP", *address, network, bind)?);
             }
-            config::Listener::Unix(path) => unix(path)?,
-        });
+            config::Listener::Unix(path) => listeners.push(unix(path)?),
+        }
     }
     for listener in &network.https {
-        listeners.push(match listener {
+        match listener {
             config::Listener::Tcp(address) => {
                 let acceptor =
                     tls.https_acceptor().context("HTTPS needs cert_file and key_file")?;
-                Listener::bind(*address, network.families(*address), Some(acceptor))
-                    .with_context(|| format!("listening for HTTPS on {address}"))?
+                let bind =
+                    |address, families| Listener::bind(address, families, Some(acceptor.clone()));
+                listeners.extend(bind_port("HTTPS", *address, network, bind)?);
             }
             config::Listener::Unix(path) => anyhow::bail!(
                 "HTTPS can't be served on the unix socket {}; use addresses.http for it",
                 path.display()
             ),
-        });
+        }
     }
     Ok(listeners)
 }
 
-fn bind_dns(address: SocketAddr, network: &NetworkConfig) -> anyhow::Result<dns::Listener> {
-    dns::Listener::bind_on(address, network.families(address))
-        .with_context(|| format!("listening for DNS on {address}"))
+/// Binds an address, and beside `0.0.0.0` also `::1`, if this machine permits that.
+fn bind_port<T>(
+    protocol: &str,
+    address: SocketAddr,
+    network: &NetworkConfig,
+    bind: impl Fn(SocketAddr, Families) -> io::Result<T>,
+) -> anyhow::Result<Vec<T>> {
+    let first = bind(address, network.families(address))
+        .with_context(|| format!("listening for {protocol} on {address}"))?;
+    let mut listeners = vec![first];
+    if let Some(loopback) = network.ipv6_loopback(address) {
+        match bind(loopback, Families::Own) {
+            Ok(listener) => listeners.push(listener),
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
+                tracing::warn!("not listening for {protocol} on {loopback}, which is in use");
+            }
+            Err(error) => tracing::debug!("not listening for {protocol} on {loopback}: {error}"),
+        }
+    }
+    Ok(listeners)
 }

@@ -1,14 +1,12 @@
 //! Configures and runs the local state: this node's services and checks.
 
-use std::net::SocketAddr;
-
 use agent::{
     AclResolver, ApiScripts, Identity, LocalConfig, LocalError, LocalState, LocalStateTask,
     RemoteExecConfig, TokenKind, acl,
 };
-use config::{Listener, Settings};
+use config::Settings;
 use locks::watch;
-use model::{BehaviorChange, Service, Text, TextMap};
+use model::{Service, Text, TextMap};
 use rpc::Cluster;
 use tls::Tls;
 use tokio::sync::oneshot;
@@ -21,13 +19,12 @@ use super::tokens::TokenStore;
 /// The local state task, and the task that notifies it when the set of servers changes.
 pub(super) struct LocalTasks {
     stop: watch::Sender<bool>,
-    joined: Option<oneshot::Sender<()>>,
     state_task: Option<JoinHandle<()>>,
     server_watch: Option<JoinHandle<()>>,
 }
 
 impl LocalTasks {
-    /// Registers the configured and the persisted definitions. Anti-entropy waits for [`Self::start_sync`].
+    /// Registers the configured and the persisted definitions, and starts anti-entropy.
     ///
     /// # Errors
     /// When a definition can't be registered.
@@ -39,10 +36,9 @@ impl LocalTasks {
     ) -> anyhow::Result<Self> {
         let (stop, stopped) = watch::channel(false);
         let (started, has_started) = oneshot::channel();
-        let (joined, has_joined) = oneshot::channel();
         let pool = node.gossip.clone();
         let members = move || pool.members_count();
-        let run_state = state_task.sync_after(has_joined).stop_when(until(&stopped)).run(
+        let run_state = state_task.stop_when(until(&stopped)).run(
             node.cluster.clone(),
             settings.local.definitions.clone(),
             members,
@@ -55,7 +51,6 @@ impl LocalTasks {
         );
         let mut local_tasks = Self {
             stop,
-            joined: Some(joined),
             state_task: Some(tokio::spawn(scheduler::profile::label("anti-entropy", run_state))),
             server_watch: Some(spawn_until(&stopped, watch_servers)),
         };
@@ -69,14 +64,6 @@ impl LocalTasks {
                 local_tasks.stop().await;
                 anyhow::bail!("the local state task ended unexpectedly")
             }
-        }
-    }
-
-    /// Starts anti-entropy, once the initial join has completed.
-    pub(super) fn start_sync(&mut self) {
-        if let Some(joined) = self.joined.take() {
-            // The send fails only if the task has ended, which `ended` reports.
-            let _ = joined.send(());
         }
     }
 
@@ -126,7 +113,6 @@ pub(super) fn config(
         tagged_addresses: tagged_addresses(settings),
         node_id: identity.id.as_str().into(),
         node_meta: node_meta(settings),
-        behavior: settings.behavior,
         token: tokens.shared(TokenKind::Default),
         agent_token: tokens.shared(TokenKind::Agent),
         file_token: tokens.shared(TokenKind::FileRegistration),
@@ -141,11 +127,13 @@ pub(super) fn config(
             meta: model::server_meta(&identity.version),
             ..Service::default()
         }),
-        hides_own_service: settings.behavior.has(BehaviorChange::OwnService),
-        api_scripts: api_scripts(settings),
-        disables_file_scripts: !settings.local.runs_file_scripts(settings.behavior),
+        api_scripts: if settings.local.accepts_http_scripts {
+            ApiScripts::Allowed
+        } else {
+            ApiScripts::Refused
+        },
+        disables_file_scripts: !settings.local.runs_file_scripts,
         checks: checks_config(settings, tls),
-        is_legacy: settings.api.legacy_responses,
         seed: rand::random(),
     }
 }
@@ -157,8 +145,6 @@ fn checks_config(settings: &Settings, tls: &Tls) -> agent::checks::Config {
     checks.follow_redirects = settings.local.follow_redirects;
     checks.discards_output = settings.local.discard_check_output;
     checks.agent_tls = settings.local.enable_agent_tls_for_checks.then(|| tls.clone());
-    checks.has_legacy_timeouts = settings.api.legacy_responses;
-    checks.behavior = settings.behavior;
     checks
 }
 
@@ -234,43 +220,13 @@ pub(super) fn tagged_addresses(settings: &Settings) -> TextMap {
     let mut all = TextMap::from(
         [("lan", lan), ("wan", wan)].map(|(tag, it)| (tag.into(), it.to_string().into())),
     );
-    if !settings.api.legacy_responses {
-        all.extend(model::family_tags(lan, wan));
-    }
+    all.extend(model::family_tags(lan, wan));
     all.extend(settings.network.tagged_addresses.iter().map(text_pair));
     all
 }
 
 fn text_pair((name, value): (&String, &String)) -> (Text, Text) {
     (name.as_str().into(), value.as_str().into())
-}
-
-/// Decides whether HTTP clients may register script checks.
-///
-/// That amounts to shell access. Unless the operator has decided, it is allowed only with the behaviour of 0.7, and
-/// only if all listeners are local or ACLs deny by default.
-fn api_scripts(settings: &Settings) -> ApiScripts {
-    let is_local = |listener: &Listener| match listener {
-        Listener::Tcp(address) => is_loopback(address),
-        Listener::Unix(_) => true,
-    };
-    let mut listeners = settings.network.http.iter().chain(&settings.network.https);
-    let is_opt_in = settings.behavior.has(BehaviorChange::ScriptChecks);
-    let enabled = settings.local.enable_script_checks.or(is_opt_in.then_some(false));
-    if enabled.unwrap_or_else(|| listeners.all(is_local)) {
-        ApiScripts::Allowed
-    } else if enabled.is_none()
-        && settings.acl.denies_by_default()
-        && settings.local.acls_enable_scripts
-    {
-        ApiScripts::Authorized
-    } else {
-        ApiScripts::Refused
-    }
-}
-
-fn is_loopback(address: &SocketAddr) -> bool {
-    address.ip().to_canonical().is_loopback()
 }
 
 #[cfg(test)]
@@ -294,74 +250,5 @@ mod tests {
         );
         let other = unknown("web");
         assert_eq!(registration_error(&settings, &other), other);
-    }
-
-    #[test]
-    fn scripts_are_opt_in_with_1_22() {
-        for (keys, expected) in [
-            ("", (ApiScripts::Refused, false)),
-            (r#","enable_local_script_checks": true"#, (ApiScripts::Refused, true)),
-            (r#","enable_script_checks": true"#, (ApiScripts::Allowed, true)),
-            (
-                r#","enable_script_checks": true, "enable_local_script_checks": false"#,
-                (ApiScripts::Allowed, false),
-            ),
-        ] {
-            let text = format!(r#"{{"behavior_version": "1.22"{keys}}}"#);
-            let host = Host { name: "host".to_owned(), ..Host::default() };
-            let settings = validate(&decode(text.as_bytes()).unwrap(), true, &host).unwrap();
-            assert_eq!(
-                (api_scripts(&settings), settings.local.runs_file_scripts(settings.behavior)),
-                expected,
-                "{text}"
-            );
-        }
-    }
-
-    #[test]
-    fn script_checks_over_http_need_local_listeners_acls_or_opt_in() {
-        let cases = [
-            ("{}", ApiScripts::Allowed),
-            (r#"{"enable_script_checks": false}"#, ApiScripts::Refused),
-            (r#"{"enable_local_script_checks": false}"#, ApiScripts::Refused),
-            (
-                r#"{"enable_script_checks": false, "acl_datacenter": "dc1", "acl_default_policy": "deny", "acl_enforce_version_8": true}"#,
-                ApiScripts::Refused,
-            ),
-            (
-                r#"{"client_addr": "::1 10.0.0.1", "acl": {"enabled": true, "default_policy": "deny"}}"#,
-                ApiScripts::Refused,
-            ),
-            (r#"{"client_addr": "0.0.0.0"}"#, ApiScripts::Refused),
-            (r#"{"client_addr": "::"}"#, ApiScripts::Refused),
-            (r#"{"client_addr": "::1"}"#, ApiScripts::Allowed),
-            (r#"{"client_addr": "::ffff:127.0.0.1"}"#, ApiScripts::Allowed),
-            (
-                r#"{"client_addr": "0.0.0.0", "addresses": {"http": "unix:///c.sock"}}"#,
-                ApiScripts::Allowed,
-            ),
-            (
-                r#"{"addresses": {"https": "10.0.0.1"}, "ports": {"https": 8501}, "cert_file": "/c", "key_file": "/k"}"#,
-                ApiScripts::Refused,
-            ),
-            (r#"{"client_addr": "10.0.0.1", "enable_script_checks": true}"#, ApiScripts::Allowed),
-            (
-                r#"{"client_addr": "10.0.0.1", "acl_datacenter": "dc1", "acl_default_policy": "deny", "acl_enforce_version_8": true}"#,
-                ApiScripts::Authorized,
-            ),
-            (
-                r#"{"client_addr": "10.0.0.1", "acl_datacenter": "dc1", "acl_default_policy": "deny"}"#,
-                ApiScripts::Refused,
-            ),
-            (
-                r#"{"client_addr": "10.0.0.1", "acl_datacenter": "dc1", "acl_enforce_version_8": true}"#,
-                ApiScripts::Refused,
-            ),
-        ];
-        for (text, expected) in cases {
-            let host = Host { name: "host".to_owned(), ..Host::default() };
-            let settings = validate(&decode(text.as_bytes()).unwrap(), true, &host).unwrap();
-            assert_eq!(api_scripts(&settings), expected, "{text}");
-        }
     }
 }

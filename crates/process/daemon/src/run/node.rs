@@ -362,8 +362,7 @@ async fn track_servers(
 fn has_join_targets(settings: &Settings) -> bool {
     let GossipConfig { lan, discovery, .. } = &settings.gossip;
     let me = JoinAddress { host: JoinHost::Ip(lan.advertise.ip()), port: lan.advertise.port() };
-    let mut targets = lan.start_join.iter().chain(&lan.retry_join);
-    targets.any(|address| *address != me) || discovery.is_some()
+    lan.retry_join.iter().any(|address| *address != me) || discovery.is_some()
 }
 
 /// Returns the gossip tags. A client agent adds its feature level, from which its servers know its release.
@@ -373,9 +372,7 @@ fn lan_tags(
     reported: &agent::Settings,
 ) -> std::collections::BTreeMap<String, String> {
     let mut tags = identity.member(reported).tags;
-    if !settings.api.legacy_responses {
-        tags.insert(crate::release::TAG.to_owned(), identity.build.clone());
-    }
+    tags.insert(crate::release::TAG.to_owned(), identity.build.clone());
     if settings.local.runs_external_checks {
         tags.insert(api::RUNNER_TAG.to_owned(), "1".to_owned());
     }
@@ -413,7 +410,6 @@ pub(super) fn server_config(
         rpc_hold_timeout: server::Config::RPC_HOLD_TIMEOUT,
         scratch_dir,
         kv_replication: settings.server.kv_replication.clone(),
-        behavior: settings.behavior,
         autopilot: settings.server.autopilot,
         compress_threads: settings.process.cores().min(2),
         in_place: None,

@@ -41,8 +41,7 @@ impl BoundPool {
         settings: &Settings,
         mut tags: BTreeMap<String, String>,
     ) -> anyhow::Result<Self> {
-        // With the behaviour of 0.7, they would be new in the list of members, so they wait until they are needed.
-        if settings.server.enabled && settings.behavior != model::BehaviorVersion::V0_7 {
+        if settings.server.enabled {
             tags.extend(
                 server_tags(settings)
                     .into_iter()

@@ -41,8 +41,6 @@ pub(super) struct Sources {
 impl Sources {
     pub(super) fn new(settings: &Settings, lan: &Gossip, wan: Option<&Gossip>, tls: &Tls) -> Self {
         let Settings { telemetry, node, server, .. } = settings;
-        // Without the label `network`, the values of both pools would mix.
-        let wan = wan.filter(|_| telemetry.later_labels);
         Self {
             pools: wan.into_iter().chain([lan]).cloned().collect(),
             tls: tls.clone(),

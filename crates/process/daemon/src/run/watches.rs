@@ -100,8 +100,7 @@ impl Prepared {
             anyhow::Ok(PreparedWatch {
                 notices,
                 definition: definition.clone(),
-                watch: JsonWatch::new(client, definition.plan.clone())
-                    .with_legacy_fields(running.api.legacy_responses),
+                watch: JsonWatch::new(client, definition.plan.clone()),
                 invoker,
             })
         };

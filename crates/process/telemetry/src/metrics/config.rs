@@ -11,10 +11,8 @@ pub struct Telemetry {
     /// The prefix of every metric name. Default: `consul`.
     pub prefix: String,
     /// Whether to drop the second `consul` of 0.7.1's `consul.consul.*` names, and to send labels to Datadog as
-    /// tags. Default: `false`.
+    /// tags. Default: `true`.
     pub single_prefix: bool,
-    /// Whether metrics of the original have the labels that later releases added to them. Default: `false`.
-    pub later_labels: bool,
     /// Whether the host's memory, processors and disk are measured. Default: `false`.
     pub host_metrics: bool,
     /// Whether a sink whose name doesn't resolve at the start is tried again, instead of being an error. Default: `true`.
@@ -60,8 +58,7 @@ impl Default for Telemetry {
     fn default() -> Self {
         Self {
             prefix: "consul".to_owned(),
-            single_prefix: false,
-            later_labels: false,
+            single_prefix: true,
             host_metrics: false,
             retries_sinks: true,
             hostname: None,

@@ -15,15 +15,6 @@ pub(super) fn is_process_metric(key: &Key) -> bool {
     key.name().starts_with("process_")
 }
 
-/// Removes the labels that the original's metric lacks, because they would change its names and series.
-pub(super) fn without_later_labels(key: &Key) -> Option<Key> {
-    let is_later = |label: &Label| label.key() == "network" || key.name() == "consul.rpc.cross-dc";
-    key.labels().any(is_later).then(|| {
-        let kept = key.labels().filter(|label| !is_later(label)).cloned();
-        Key::from_parts(key.name().to_owned(), Vec::from_iter(kept))
-    })
-}
-
 /// The naming options, shared by all outputs.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Names {

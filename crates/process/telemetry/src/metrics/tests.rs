@@ -45,8 +45,8 @@ fn dump_shows_completed_intervals_in_the_original_format() {
     assert_eq!(registry.dump_at(at(5)), "", "the interval is not complete");
     let expected = "\
 [2016-11-22 06:33:40 +0000 UTC][G] 'consul.runtime.num_goroutines': 60.000
-[2016-11-22 06:33:40 +0000 UTC][C] 'consul.consul.rpc.query': Count: 2 Sum: 2.000 LastUpdated: 2016-11-22T06:33:42Z
-[2016-11-22 06:33:40 +0000 UTC][S] 'consul.consul.kvs.apply': Count: 2 Min: 1.000 Mean: 2.000 Max: 3.000 Stddev: 1.414 Sum: 4.000 LastUpdated: 2016-11-22T06:33:44Z
+[2016-11-22 06:33:40 +0000 UTC][C] 'consul.rpc.query': Count: 2 Sum: 2.000 LastUpdated: 2016-11-22T06:33:42Z
+[2016-11-22 06:33:40 +0000 UTC][S] 'consul.kvs.apply': Count: 2 Min: 1.000 Mean: 2.000 Max: 3.000 Stddev: 1.414 Sum: 4.000 LastUpdated: 2016-11-22T06:33:44Z
 ";
     assert_eq!(registry.dump_at(at(10)), expected);
 }
@@ -287,10 +287,10 @@ fn one_of_each(registry: &Registry) {
 }
 
 const AS_STATSD: [&str; 4] = [
-    "consul.consul.catalog.service.query.my_web_1:1.000000|c",
-    "consul.consul.kvs.apply:0.250000|ms",
-    "consul.consul.rpc.query:2.000000|c",
+    "consul.catalog.service.query.my_web_1:1.000000|c",
     "consul.host.runtime.alloc_bytes:1.500000|g",
+    "consul.kvs.apply:0.250000|ms",
+    "consul.rpc.query:2.000000|c",
 ];
 
 #[test]
@@ -312,9 +312,9 @@ fn each_sink_receives_its_own_format() {
     };
     assert_eq!(sorted(lines(&statsd, 4)), AS_STATSD);
     let expected = [
-        "consul.consul.catalog.service.query.my_web_1:1|c|#env:prod,rack_7",
-        "consul.consul.kvs.apply:0.250000|ms|#env:prod,rack_7",
-        "consul.consul.rpc.query:2|c|#env:prod,rack_7",
+        "consul.catalog.service.query:1|c|#env:prod,rack_7,service:my_web_1",
+        "consul.kvs.apply:0.250000|ms|#env:prod,rack_7",
+        "consul.rpc.query:2|c|#env:prod,rack_7",
         "consul.runtime.alloc_bytes:1.500000|g|#env:prod,rack_7",
     ];
     assert_eq!(sorted(lines(&dogstatsd, 4)), expected);
@@ -397,7 +397,7 @@ fn reconnects_to_statsite() {
     let apply = key("consul.kvs.apply");
     record(&registry, Kind::Sample, &apply, 1.0, 0);
     let first = receiver.recv_timeout(DEADLINE).unwrap();
-    assert_eq!(first, "consul.consul.kvs.apply:1.000000|ms");
+    assert_eq!(first, "consul.kvs.apply:1.000000|ms");
     // Samples are lost until the sink notices the closed connection.
     let mut number = 2.0;
     let second = loop {
@@ -410,7 +410,7 @@ fn reconnects_to_statsite() {
         number += 1.0;
         assert!(number < 5000.0);
     };
-    assert!(second.starts_with("consul.consul.kvs.apply:"), "{second}");
+    assert!(second.starts_with("consul.kvs.apply:"), "{second}");
     registry.finish();
 }
 
@@ -481,20 +481,18 @@ fn predefined_series_are_totals_without_values() {
 
 #[test]
 fn released_series_stay_beside_current_ones() {
-    for (later_labels, expected) in [(false, "{}"), (true, r#"{"network": "wan"}"#)] {
-        let registry =
-            Registry::start(&Telemetry { later_labels, ..Telemetry::default() }).unwrap();
-        record(&registry, Kind::Sample, &labelled("consul.dns.ptr_query", "node", "n1"), 1.0, 0);
-        record(&registry, Kind::Sample, &labelled("memberlist.gossip", "network", "wan"), 1.0, 0);
-        let samples = registry.snapshot_at(at(10)).samples;
-        let series =
-            Vec::from_iter(samples.iter().map(|it| format!("{} {:?}", it.name, it.labels)));
-        let gossip = format!("consul.memberlist.gossip {expected}");
-        assert_eq!(
-            series,
-            [r#"consul.dns.ptr_query {"node": "n1"}"#, "consul.dns.ptr_query.n1 {}", &gossip]
-        );
-    }
+    let registry = Registry::start(&Telemetry::default()).unwrap();
+    record(&registry, Kind::Sample, &labelled("consul.dns.ptr_query", "node", "n1"), 1.0, 0);
+    record(&registry, Kind::Sample, &labelled("memberlist.gossip", "network", "wan"), 1.0, 0);
+    let samples = registry.snapshot_at(at(10)).samples;
+    assert_eq!(
+        Vec::from_iter(samples.iter().map(|it| format!("{} {:?}", it.name, it.labels))),
+        [
+            r#"consul.dns.ptr_query {"node": "n1"}"#,
+            "consul.dns.ptr_query.n1 {}",
+            r#"consul.memberlist.gossip {"network": "wan"}"#
+        ]
+    );
 }
 
 /// The first line is that of Consul 1.7.3.

@@ -48,9 +48,6 @@ install_disk() (
   echo 'hosts: files dns' > etc/nsswitch.conf
   echo 'nameserver 127.0.0.1' > etc/resolv.conf
   ln -s /run/shared/hosts etc/hosts
-  # shellcheck source=packaging/functions.sh
-  . "$REPOSITORY/packaging/functions.sh"
-  print_behavior_file > ".$BEHAVIOR_FILE"
 )
 
 connect() {

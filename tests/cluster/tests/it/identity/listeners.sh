@@ -16,7 +16,6 @@ for ip in 127.0.0.1 ::1; do
     eventually prints '^fd00::1$' dig +short "$transport" "@$ip" -p 8600 s1.node.consul AAAA
   done
 done
-grep -q 'WARN.*ports .8300, 8301, 8302, 8501, 8600. .*dual_stack' s1.log
 # Plain HTTP stays on loopback, and an address rule sees a mapped address as IPv4.
 fails connect api 'http://[fd00::1]:8500/v1/status/leader'
 prints true api -X PUT https://127.0.0.1:8501/v1/kv/a
@@ -29,16 +28,19 @@ start c1 2 -bind=fd00::1 -serf-lan-port=9301 -client='0.0.0.0 ::' -http-port=950
 eventually prints true api -X PUT 'https://[::1]:9501/v1/kv/a'
 prints true api -X PUT https://127.0.0.1:9501/v1/kv/a
 
-# The setting keeps IPv4 alone. So does a port that is taken in IPv6.
-small=(-dev -behavior-version=1.22 -dns-port=-1 -client=0.0.0.0 -serf-wan-port=-1)
-start v4 3 "${small[@]}" -http-port=7500 -server-port=7300 -serf-lan-port=7301 -hcl='dual_stack = false'
+# An agent that advertises IPv4 opens only `::1` of IPv6, and starts even if that port is taken.
+small=(-dev -dns-port=-1 -client=0.0.0.0 -serf-wan-port=-1)
+start v4 3 "${small[@]}" -http-port=7500 -server-port=7300 -serf-lan-port=7301
 eventually prints 7300 curl -s http://127.0.0.1:7500/v1/status/leader
-fails 'connect' curl -sSg 'http://[::1]:7500/v1/status/leader'
+prints 7300 curl -sg 'http://[::1]:7500/v1/status/leader'
+fails connect curl -sSg 'http://[fd00::1]:7500/v1/status/leader'
 start v6 4 "${small[@]}" -client=::1 -http-port=6500 -server-port=5300 -serf-lan-port=5301
 eventually prints 5300 curl -sg 'http://[::1]:6500/v1/status/leader'
 start beside 5 "${small[@]}" -http-port=6500 -server-port=6300 -serf-lan-port=6301
 eventually prints 6300 curl -s http://127.0.0.1:6500/v1/status/leader
-grep -q 'listening on 0.0.0.0:6500 without IPv6' beside.log
+grep -qF 'not listening for HTTP on [::1]:6500' beside.log
+start both 6 "${small[@]}" -http-port=4500 -server-port=4300 -serf-lan-port=4301 -hcl='dual_stack = true'
+eventually prints 4300 curl -sg 'http://[fd00::1]:4500/v1/status/leader'
 
 for version in 1.0:1 1.1:1.1 2:2; do
   prints "^200 ${version#*:}" api "--http${version%:*}" -o /dev/null -w '%{http_code} %{http_version}' \

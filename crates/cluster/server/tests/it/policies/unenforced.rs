@@ -82,7 +82,7 @@ async fn a_management_token_keeps_everything_and_only_real_denials_are_reported(
     root.policy(unenforced(r#"node "n" { policy = "read" }"#)).await;
     let caller = root.with(&root.token(create(linking(&["p", "global-management"]), None)).await);
     let grant = root.0.resolve_token(caller.1.clone()).await.unwrap().grant;
-    assert!(grant.permissions(true).unwrap().allows_everything());
+    assert!(grant.permissions(true).unwrap().as_partly_enforced().unwrap().is_unlimited);
 
     let node = Node { name: "n".into(), address: "10.0.0.1".into(), ..Node::default() };
     let service = Some(Service { name: "web".into(), ..Service::default() });

@@ -64,7 +64,7 @@ async fn down_policies_decide_without_waiting() {
 async fn an_outage_is_named_and_revives_no_revoked_token() {
     const CAUSE: &str = r#"ACL datacenter "dc1" cannot be reached ("#;
     let log = testkit::Log::begin("server::access::remote");
-    let env = start([1, 1], settings()).await;
+    let env = start([1, 1], server::Acl { enforce_version_8: false, ..settings() }).await;
     delete_token(&env, "cached").await;
     sleep(TTL + SECOND).await;
     env.cut(1, 2);

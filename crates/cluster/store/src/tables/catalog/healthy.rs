@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
 use imbl::Vector;
-use model::{DualStack, Instance, Precedence, RecordType, Text};
+use model::{DualStack, Instance, RecordType, Text};
 
 use crate::budget::RowBudget;
 
@@ -88,8 +88,7 @@ impl HealthyInstances {
     }
 }
 
-/// One group for each distinct address. An instance is in one for each of its addresses with either [`Precedence`],
-/// and in one for its host name.
+/// One group for each distinct address. An instance is in one for each of its addresses, and in one for its host name.
 #[derive(Debug)]
 pub(crate) struct AddressGroups {
     /// Those of IPv4 addresses come first.
@@ -115,15 +114,11 @@ impl AddressGroups {
         let mut hosts: BTreeMap<&Text, Vec<usize>> = BTreeMap::new();
         for (position, healthy) in instances.iter().enumerate() {
             let Instance { node, service, .. } = &*healthy.instance;
-            let both =
-                Precedence::ALL.map(|it| DualStack::of_instance(node, service, prefer_wan, it));
-            for ip in both.iter().flat_map(|addresses| addresses.ips(RecordType::Any)) {
-                let positions = ips.entry(ip).or_default();
-                if positions.last() != Some(&position) {
-                    positions.push(position);
-                }
+            let addresses = DualStack::of_instance(node, service, prefer_wan);
+            for ip in addresses.ips(RecordType::Any) {
+                ips.entry(ip).or_default().push(position);
             }
-            if let Some(host) = both[0].host {
+            if let Some(host) = addresses.host {
                 hosts.entry(host).or_default().push(position);
             }
         }

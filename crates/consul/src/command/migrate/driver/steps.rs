@@ -137,8 +137,7 @@ impl Driver<'_> {
             plan: json!(plan).to_string(),
             voters: voters(plan),
             token_sha256: Ticket::hash_token(self.sides.named.token().as_bytes()),
-            behavior_version: if plan.release.starts_with("0.") { "0.7" } else { "1.22" }
-                .to_owned(),
+            behavior_version: Ticket::BEHAVIOR.to_owned(),
         };
         let name = names([server]);
         if self.hosts.can_replace() {

@@ -109,11 +109,6 @@ pub(super) fn compare(old: &Side, new: &Side, section: &mut Section) {
             .changes
             .push("acl.default_policy was not compared, since one side doesn't tell it".to_owned()),
     }
-    if new.tag("acls").is_none() {
-        section.changes.push(
-            "ACLs were not compared, since the new servers lack behavior_version 1.22".to_owned(),
-        );
-    }
 }
 
 /// Returns the gossip keys of the LAN pool; `None` if a member hasn't answered, which fails the whole list.

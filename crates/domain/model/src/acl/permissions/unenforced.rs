@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{Limits, Permissions, Rules};
-use crate::{Access, AclAction, PartlyEnforced, Resource, Restriction};
+use crate::{AclAction, PartlyEnforced, Restriction};
 
 /// Receives each rule that would deny an allowed action.
 pub type DenialObserver = Box<dyn Fn(&Restriction, AclAction<'_>) + Send + Sync>;
@@ -67,14 +67,6 @@ impl Permissions {
     /// Returns permissions whose checks decide as if all policies were enforced; `None` if they are.
     pub(crate) fn if_enforced(&self) -> Option<Self> {
         self.with_mode(Mode::Deny)
-    }
-
-    /// Checks an action that only [unlimited](Self::is_unlimited) tokens may take. Unenforced rules don't deny it.
-    pub fn allows_everything(&self) -> bool {
-        let is_writable = |resource| self.allows_prefix(resource, b"", Access::Write);
-        self.as_partly_enforced().map_or(self.is_unlimited(), |it| {
-            it.is_unlimited && Resource::ALL.into_iter().all(is_writable)
-        })
     }
 
     fn with_mode(&self, mode: Mode) -> Option<Self> {

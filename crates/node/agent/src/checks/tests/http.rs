@@ -115,7 +115,7 @@ fn page(request: &Request) -> Response {
 async fn responses_map_to_statuses() {
     use Status::{Critical, Passing, Warning};
     let target = MockServer::start(page);
-    let a = "a".repeat(4096);
+    let b = "b".repeat(4096);
     let z = "z".repeat(4096);
     // What follows `HTTP GET <url>: `
     let answered = [
@@ -131,7 +131,7 @@ async fn responses_map_to_statuses() {
         ("/old", Passing, "200 OK Output: until the end"),
         ("/chunks", Passing, "200 OK Output: onetwo"),
         ("/hints", Passing, "200 OK Output: y"),
-        ("/large", Passing, &format!("200 OK Output: {a}")),
+        ("/large", Passing, &format!("200 OK Output: {b}")),
         ("/flood", Passing, &format!("200 OK Output: {z}")),
         ("/flood/chunks", Critical, &format!("500 No Output: {z}")),
         ("/gone/body", Passing, "200 OK Output: half"),
@@ -376,20 +376,6 @@ fn acceptor(certificate: CertificateDer<'static>, key: &KeyPair) -> TlsAcceptor 
         .with_single_cert(vec![certificate], key)
         .unwrap();
     TlsAcceptor::from(Arc::new(config))
-}
-
-#[tokio::test]
-async fn with_1_22_the_output_has_the_end_of_a_page() {
-    let target = MockServer::start(page);
-    let config = Config { behavior: BehaviorVersion::V1_22, ..Config::default() };
-    for (path, letter) in [("large", "b"), ("flood", "z")] {
-        let url = format!("http://{}/{path}", target.address());
-        let expected = format!("HTTP GET {url}: 200 OK Output: {}", letter.repeat(4096));
-        assert_eq!(
-            run_check(&http(&url, 2 * DEADLINE), &config).await,
-            ProbeResult::passing(expected)
-        );
-    }
 }
 
 #[tokio::test]

@@ -65,8 +65,8 @@ async fn missing_shell_is_critical() {
 }
 
 #[tokio::test]
-async fn with_1_22_a_timeout_has_the_text_of_consul() {
-    let config = Config { behavior: BehaviorVersion::V1_22, ..config() };
+async fn a_timeout_has_the_text_of_consul() {
+    let config = config();
     let result =
         run_check(&script(list(&["sleep", "600"]), Duration::from_millis(50)), &config).await;
     assert_eq!(result, ProbeResult::critical("Timed out (50ms) running check"));
@@ -85,10 +85,10 @@ async fn long_output_keeps_its_tail() {
         let endless = run_check(&script(list(&["yes"]), time), &config()).await;
         assert_eq!(endless.status, Status::Critical);
         let text = String::from_utf8(endless.output).unwrap();
-        let killed = format!("Timed out after {time:?} and was killed");
-        assert!(text.ends_with(&killed), "{text}");
+        let killed = format!("Timed out ({time:?}) running check");
+        assert!(text.starts_with(&killed), "{text}");
         if text != killed {
-            assert!(text.starts_with("Captured 4096 of "), "{text}");
+            assert!(text.starts_with(&format!("{killed}\n\nCaptured 4096 of ")), "{text}");
             assert!(text.len() < 4200);
             return;
         }
@@ -148,7 +148,7 @@ async fn timeout_kills_the_process_group() {
         if process_tree.len() == 3 {
             assert_eq!(
                 String::from_utf8(result.output).unwrap(),
-                format!("started\nTimed out after {time:?} and was killed")
+                format!("Timed out ({time:?}) running check\n\nstarted\n")
             );
             return;
         }
@@ -235,7 +235,7 @@ async fn process_outside_the_group_cannot_delay_the_result() {
             format!("setsid sh -c 'echo $$ > {}; exec sleep 100' & sleep 100", pids.display());
         let begin = Instant::now();
         let result = run_check(&script(line(&escape), time), &config()).await;
-        let killed = format!("Timed out after {time:?} and was killed");
+        let killed = format!("Timed out ({time:?}) running check");
         assert_eq!(result.output, killed.as_bytes());
         assert!(begin.elapsed() < time + Duration::from_secs(20));
         if let [escaped] = &numbers(&pids)[..] {

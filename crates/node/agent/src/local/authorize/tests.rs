@@ -146,14 +146,13 @@ async fn every_change_needs_the_rule_of_what_it_changes() {
 }
 
 #[tokio::test]
-async fn scripts_require_an_authorized_caller() {
+async fn scripts_require_the_setting_and_an_authorized_caller() {
     let denying = holder(&[(Resource::Node, "n1", Access::Write)], Access::Deny);
     let allowing = holder(&[], Access::Write);
     let everything = Authorization::Enforced(Permissions::unlimited());
     let authorizations = [&Authorization::Unenforced, &allowing, &denying, &everything];
     for (api_scripts, expected) in [
         (ApiScripts::Allowed, [true, true, true, true]),
-        (ApiScripts::Authorized, [false, false, true, true]),
         (ApiScripts::Refused, [false, false, false, false]),
     ] {
         let state = state(api_scripts);
@@ -165,11 +164,7 @@ async fn scripts_require_an_authorized_caller() {
         let is_refused = refused == Err(LocalError::ScriptsDisabled);
         assert_eq!(is_refused, !expected[0], "{api_scripts:?}");
     }
-    // Neither the agent's default token nor any token without rights permits scripts.
-    let without_token = CheckDefinition { token: Text::default(), ..script() };
-    let refused = state(ApiScripts::Authorized).authorize(&check(without_token), &denying);
-    assert_eq!(refused, Err(LocalError::ScriptsDisabled));
     let stranger = holder(&[], Access::Deny);
-    let refused = state(ApiScripts::Authorized).authorize(&check(script()), &stranger);
+    let refused = state(ApiScripts::Allowed).authorize(&check(script()), &stranger);
     assert!(matches!(refused, Err(LocalError::Denied(_))));
 }

@@ -4,7 +4,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{BehaviorChange, Check, CheckType, SERF_HEALTH, Text};
+use model::{Check, CheckType, SERF_HEALTH, Text};
 use tokio::time::Instant;
 
 use super::validate::{deregister_after, invalid_check_type, too_many, validate_check};
@@ -29,20 +29,8 @@ impl State {
         if definition.kind.is_none() {
             return Err(invalid_check_type());
         }
-        let previous = self.previous_result(&definition);
-        let key = self.put_check(definition, Origin::Api, previous, now)?;
+        let key = self.put_check(definition, Origin::Api, PreviousResult::Kept, now)?;
         Ok(self.queue.enqueue(Item::Check(key)))
-    }
-
-    /// Decides what happens to the status of a check that a client registers again.
-    fn previous_result(&self, definition: &CheckDefinition) -> PreviousResult {
-        let id = if definition.id.is_empty() { &definition.name } else { &definition.id };
-        let old = self.checks.get(&id.to_lowercase());
-        // Programs for 0.7 may revive an expired TTL check by registering it with a status.
-        let revives = definition.status.is_some()
-            && old.is_some_and(|old| old.ttl().is_some() && old.expires.is_none())
-            && !self.behavior.has(BehaviorChange::Checks);
-        if self.is_legacy || revives { PreviousResult::Discarded } else { PreviousResult::Kept }
     }
 
     /// Deregisters a check. An unknown id is also removed from the catalog.
@@ -229,12 +217,6 @@ impl State {
         if let Some(due) = local_check.output_due {
             self.output_deadlines.insert((due, key.clone()));
         }
-        if local_check.deregister_after.is_some()
-            && local_check.check.is_critical()
-            && !self.behavior.has(BehaviorChange::Checks)
-        {
-            self.untimed.insert(key.clone());
-        }
         let service = local_check.check.service_id.to_lowercase();
         self.checks_of.insert((service, key.clone()));
         self.checks.insert(key, local_check);
@@ -259,14 +241,12 @@ impl State {
             service_name: service.map(|service| service.name.clone()).unwrap_or_default(),
             ..Check::default()
         };
-        if !self.is_legacy {
-            let fixed = if is_maintenance(&definition.id) {
-                CheckType::Maintenance
-            } else {
-                CheckType::Unspecified
-            };
-            check.set_kind(definition.kind.as_ref().map_or(fixed, CheckKind::check_type));
-        }
+        let fixed = if is_maintenance(&definition.id) {
+            CheckType::Maintenance
+        } else {
+            CheckType::Unspecified
+        };
+        check.set_kind(definition.kind.as_ref().map_or(fixed, CheckKind::check_type));
         let ttl_state = self.ttl_states.get(&definition.id.to_lowercase());
         if let Some(old) = old.filter(|_| previous == PreviousResult::Kept) {
             check.status = old.check.status.clone();
@@ -326,7 +306,6 @@ impl State {
         if let Some(due) = local_check.reap_due() {
             self.reap_deadlines.remove(&(due, key.clone()));
         }
-        self.untimed.remove(key);
         self.fallbacks.cancel(key);
         let service = local_check.check.service_id.to_lowercase();
         self.checks_of.remove(&(service, key.clone()));

@@ -175,7 +175,6 @@ impl State {
         for key in old {
             self.remove_check(&key);
         }
-        self.start_reap_timers(now);
         Ok(())
     }
 
@@ -254,13 +253,7 @@ impl State {
         }
         // The service may have failed while the agent was stopped.
         definition.status = None;
-        let is_disabled = definition.runs_scripts()
-            && match self.api_scripts {
-                ApiScripts::Allowed => false,
-                // The servers cannot be asked yet. A token was checked at the registration.
-                ApiScripts::Authorized => definition.token.is_empty(),
-                ApiScripts::Refused => true,
-            };
+        let is_disabled = definition.runs_scripts() && self.api_scripts == ApiScripts::Refused;
         let reason =
             reason.or_else(|| is_disabled.then(|| LocalError::ScriptsDisabled.to_string().into()));
         let known = self.effects.len();

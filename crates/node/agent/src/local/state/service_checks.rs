@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use model::{BehaviorChange, Check, CheckRole, DERIVED_CHECK, Service, Text};
+use model::{Check, CheckRole, DERIVED_CHECK, Service, Text};
 use tokio::time::Instant;
 
 use super::validate::validate_check;
 use super::{LocalCheck, NODE_MAINTENANCE, Origin, SERVICE_MAINTENANCE, State};
-use crate::definition::{CheckDefinition, CheckKind, ServiceDefinition, Status};
+use crate::definition::{CheckDefinition, CheckKind, ServiceDefinition};
 use crate::local::{LocalError, RegisterOptions};
 
 impl State {
@@ -34,22 +34,21 @@ impl State {
 
     /// The ids of the complete checks in a service definition.
     pub(in crate::local) fn ids_of_checks(
-        &self,
         service_id: &Text,
         checks: &[CheckDefinition],
     ) -> Vec<Text> {
         let complete = || checks.iter().filter(|check| check.kind.is_some());
         let ids = complete().zip(derived_ids(service_id, complete().count()));
-        ids.map(|(check, derived)| self.given_or(&check.id, &[&derived])).collect()
+        ids.map(|(check, derived)| given_or(&check.id, &[&derived])).collect()
     }
 
     /// Returns the check that `service:ID` or `service:ID:N` stands for if its definition gives it another id.
     ///
-    /// Releases before 0.2.0 ignored that id, so applications use the derived one. A current Consul knows only the given id.
+    /// Consul 0.7 ignores that id, so its clients send the derived one.
     pub(in crate::local) fn renamed_check(&self, derived_id: &Text) -> Option<Text> {
         let Some(CheckRole::Derived(services)) = CheckRole::of(derived_id) else { return None };
         let key = derived_id.to_lowercase();
-        if self.behavior.has(BehaviorChange::Checks) || self.checks.contains_key(&key) {
+        if self.checks.contains_key(&key) {
             return None;
         }
         services.iter().find_map(|service| {
@@ -60,48 +59,16 @@ impl State {
         })
     }
 
-    /// Removes the checks that a release before 0.2.0 has stored for this definition under derived ids. Their successors
-    /// take their status. Otherwise those would never get the heartbeats.
-    pub(super) fn supersede_derived_checks(
-        &mut self,
-        service: &Text,
-        checks: &mut [CheckDefinition],
-    ) {
-        if self.behavior.has(BehaviorChange::Checks) {
-            return;
-        }
-        let ids: BTreeSet<Text> = checks.iter().map(|check| check.id.to_lowercase()).collect();
-        for (key, check) in derived_ids(service, checks.len()).zip(checks) {
-            let old = self.checks.get(&key).filter(|old| {
-                old.origin == Origin::Api
-                    && old.kind == check.kind
-                    && old.check.service_id.to_lowercase() == *service
-            });
-            if let Some(old) = old
-                && !ids.contains(&key)
-                && !self.checks.contains_key(&check.id.to_lowercase())
-            {
-                check.status = Status::from_name(&old.check.status);
-                self.remove_check(&key);
-            }
-        }
-    }
-
-    fn given_or(&self, given: &Text, derived: &[&[u8]]) -> Text {
-        if self.is_legacy || given.is_empty() { derived.concat().into() } else { given.clone() }
-    }
-
     /// Binds the complete checks of a service definition to their service, and validates them.
     pub(super) fn bind_checks(
-        &self,
         service: &Service,
         checks: &mut [CheckDefinition],
         token: &Text,
     ) -> Result<(), LocalError> {
         let mut kinds = BTreeMap::new();
-        for (id, check) in self.ids_of_checks(&service.id, checks).into_iter().zip(checks) {
+        for (id, check) in Self::ids_of_checks(&service.id, checks).into_iter().zip(checks) {
             check.id = id;
-            check.name = self.given_or(&check.name, &[b"Service '", &service.name, b"' check"]);
+            check.name = given_or(&check.name, &[b"Service '", &service.name, b"' check"]);
             check.service_id = service.id.clone();
             check.token = token.clone();
             validate_check(check)?;
@@ -161,6 +128,10 @@ impl State {
         }
         Ok(found)
     }
+}
+
+fn given_or(given: &Text, derived: &[&[u8]]) -> Text {
+    if given.is_empty() { derived.concat().into() } else { given.clone() }
 }
 
 /// Returns the ids of a service's checks if its definition names none: `service:ID`, or `service:ID:1` and so on.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use model::{BehaviorChange, Service, Text};
+use model::{Service, Text};
 use tokio::time::Instant;
 
 use super::service_checks::keys_if_named;
@@ -105,9 +105,7 @@ impl State {
         }
         (service.create_index, service.modify_index) = (0, 0);
         if self.node.adds_family_tags() {
-            if !self.behavior.has(BehaviorChange::Dns)
-                && let Some(previous) = self.services.get(&service.id.to_lowercase())
-            {
+            if let Some(previous) = self.services.get(&service.id.to_lowercase()) {
                 service.remove_family_tags_of(&previous.service);
             }
             service.remove_family_tags();
@@ -123,7 +121,7 @@ impl State {
                 service.id
             );
         }
-        self.bind_checks(&service, &mut checks, &token)?;
+        Self::bind_checks(&service, &mut checks, &token)?;
         let key = service.id.to_lowercase();
         let new_checks =
             checks.iter().filter(|check| !self.checks.contains_key(&check.id.to_lowercase()));
@@ -134,31 +132,20 @@ impl State {
             return Err(too_many("checks"));
         }
         warn_about_dns_names(&service);
-        self.supersede_derived_checks(&key, &mut checks);
         // A registration without checks leaves the earlier ones registered.
         let defined_checks = match self.services.get(&key) {
             Some(before) if checks.is_empty() => before.defined_checks.clone(),
             _ => keys_if_named(&key, &checks),
         };
         self.insert_service(key.clone(), service, token, origin, defined_checks);
-        // The timers of checks that were critical before start now; those of new checks don't.
-        let earlier = std::mem::take(&mut self.untimed);
         let mut keys = Vec::with_capacity(checks.len());
         for check in checks {
             let old = self.checks.get(&check.id.to_lowercase());
-            let before = old.is_some();
             let kinds = old.and_then(|old| old.kind.as_ref()).zip(check.kind.as_ref());
             let resets = options.resets_changed_checks
                 && kinds.is_some_and(|(old, new)| !has_same_target(old, new));
             let previous = if resets { PreviousResult::Discarded } else { PreviousResult::Kept };
-            let put = self.insert_check(check, origin, previous, now);
-            if before && self.untimed.contains(&put) {
-                self.start_reap_timer(&put, now);
-            }
-            keys.push(put);
-        }
-        for check in earlier {
-            self.start_reap_timer(&check, now);
+            keys.push(self.insert_check(check, origin, previous, now));
         }
         Ok((key, keys))
     }

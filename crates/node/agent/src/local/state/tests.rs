@@ -184,10 +184,13 @@ fn critical() -> (String, String) {
 
 #[test]
 fn a_service_names_its_checks() {
-    let mut fixture = Fixture::with(&LocalConfig { is_legacy: true, ..config() });
-    fixture.service("one", vec![ttl("ignored")]);
+    let mut fixture = Fixture::new();
+    fixture.service("one", vec![ttl("")]);
     let incomplete = CheckDefinition::default();
-    fixture.service("two", vec![ttl(""), incomplete, tcp("x")]);
+    fixture.service(
+        "two",
+        vec![ttl(""), incomplete, CheckDefinition { name: Text::default(), ..tcp("") }],
+    );
     fixture.service("none", vec![CheckDefinition::default()]);
     assert_eq!(
         fixture.ids(),
@@ -233,32 +236,13 @@ fn reregistered_service_keeps_its_check_results() {
 
 #[test]
 fn reregistered_check_keeps_its_status_and_its_runner() {
-    for (is_legacy, expected, runs) in [(false, "passing", 0), (true, "warning", 1)] {
-        let mut fixture = Fixture::with(&LocalConfig { is_legacy, ..config() });
-        let definition = CheckDefinition { status: Some(Status::Warning), ..tcp("c") };
-        fixture.check(definition.clone());
-        fixture.report("c", Status::Passing);
-        fixture.runs();
-        fixture.check(definition);
-        assert_eq!((&*fixture.status("c"), fixture.runs().len()), (expected, runs));
-    }
-}
-
-#[test]
-fn persisted_ttl_state_is_valid_for_its_ttl() {
-    for (keeps, status) in [(true, "passing"), (false, "critical")] {
-        let data_dir = keeps.then(|| "unused".into());
-        let mut fixture = Fixture::with(&LocalConfig { data_dir, is_legacy: true, ..config() });
-        fixture.check(ttl("c"));
-        fixture.update_ttl("c", Status::Passing, "fine");
-        fixture.advance(9 * SECOND);
-        fixture.check(ttl("c"));
-        assert_eq!(fixture.status("c"), status);
-        fixture.advance(11 * SECOND);
-        assert_eq!(fixture.status("c"), "critical");
-        fixture.check(ttl("c"));
-        assert_eq!(fixture.status_and_output("c"), critical());
-    }
+    let mut fixture = Fixture::new();
+    let definition = CheckDefinition { status: Some(Status::Warning), ..tcp("c") };
+    fixture.check(definition.clone());
+    fixture.report("c", Status::Passing);
+    fixture.runs();
+    fixture.check(definition);
+    assert_eq!((&*fixture.status("c"), fixture.runs().len()), ("passing", 0));
 }
 
 #[test]
@@ -470,26 +454,13 @@ fn service_that_stays_critical_is_deregistered() {
 }
 
 #[test]
-fn the_clock_of_a_critical_check_is_started_by_any_registration_of_a_service() {
+fn a_critical_check_of_the_node_deregisters_nothing() {
     let mut fixture = Fixture::new();
-    let definition = CheckDefinition { deregister_after: 60 * SECOND, ..tcp("") };
-    fixture.service("a", vec![definition.clone()]);
+    fixture.service("a", Vec::new());
+    fixture.check(CheckDefinition { deregister_after: 60 * SECOND, ..tcp("node") });
+    fixture.report("node", Status::Critical);
     fixture.advance(600 * SECOND);
-    assert_eq!(fixture.ids().len(), 2, "the initial status starts no timer");
-    fixture.service("b", Vec::new());
-    fixture.advance(59 * SECOND);
-    assert_eq!(fixture.ids().len(), 3);
-    // Registering the service again restarts its timer.
-    fixture.service("a", vec![definition.clone()]);
-    fixture.advance(59 * SECOND);
-    assert_eq!(fixture.ids().len(), 3);
-    fixture.advance(31 * SECOND);
-    assert_eq!(fixture.ids(), ["b"]);
-    // A check of the node deregisters nothing.
-    fixture.check(CheckDefinition { id: "node".into(), ..definition });
-    fixture.service("b", Vec::new());
-    fixture.advance(600 * SECOND);
-    assert_eq!(fixture.ids().len(), 2);
+    assert_eq!(fixture.ids(), ["a", "node"]);
 }
 
 #[test]
@@ -533,8 +504,8 @@ fn a_servers_own_service_stays() {
     assert_eq!(fixture.ids(), ["consul", "service:consul"]);
     fixture.drain_queue();
     fixture.reload(Definitions::default()).unwrap();
-    assert_eq!(fixture.ids(), ["consul"]);
-    assert_eq!(fixture.state.services()[&Text::from("consul")].port, 8300);
+    assert_eq!(fixture.ids(), [""; 0]);
+    assert_eq!(fixture.state.services[&Text::from("consul")].service.port, 8300);
     assert_eq!(fixture.drain_queue(), ["consul", "-check service:consul"]);
 }
 
@@ -938,12 +909,10 @@ fn a_status_that_was_given_counts_like_a_result() {
 }
 
 #[test]
-fn persisted_scripts_run_again_only_if_authorized() {
-    for (api_scripts, expected) in [
-        (ApiScripts::Refused, ["critical", "critical"]),
-        (ApiScripts::Authorized, ["critical", "runs"]),
-        (ApiScripts::Allowed, ["runs", "runs"]),
-    ] {
+fn persisted_scripts_run_again_only_if_allowed() {
+    for (api_scripts, expected) in
+        [(ApiScripts::Refused, ["critical", "critical"]), (ApiScripts::Allowed, ["runs", "runs"])]
+    {
         let mut fixture = Fixture::with(&LocalConfig { api_scripts, ..config() });
         let with_token = CheckDefinition { token: "t".into(), ..script("lent") };
         let persisted =

@@ -85,7 +85,6 @@ impl State {
 
     /// Starts the timer of a critical check, unless it runs already.
     pub(super) fn start_reap_timer(&mut self, key: &Text, now: Instant) {
-        self.untimed.remove(key);
         let Some(local_check) = self.checks.get_mut(key) else {
             return;
         };
@@ -97,14 +96,7 @@ impl State {
         }
     }
 
-    pub(super) fn start_reap_timers(&mut self, now: Instant) {
-        for key in std::mem::take(&mut self.untimed) {
-            self.start_reap_timer(&key, now);
-        }
-    }
-
     pub(super) fn stop_reap_timer(&mut self, key: &Text) {
-        self.untimed.remove(key);
         let Some(local_check) = self.checks.get_mut(key) else {
             return;
         };

@@ -12,9 +12,8 @@ use crate::json::{Encode, object};
 pub(crate) fn status(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let (cluster, options, pretty) =
         (call.api.cluster.clone(), call.leader_options(), call.pretty());
-    let is_legacy = call.api.config.legacy_responses;
     Ok(ResponseFuture::new(async move {
-        let show = |status: &AclReplicationStatus| json(&Status { status, is_legacy }, pretty);
+        let show = |status: &AclReplicationStatus| json(status, pretty);
         match cluster.operate(operation::AclReplication, options).await {
             Ok(status) => Ok(show(&status)),
             // A datacenter with older servers doesn't replicate.
@@ -35,33 +34,22 @@ pub(crate) fn accept_loss(call: Call<'_>) -> Result<ResponseFuture, Response> {
     }))
 }
 
-struct Status<'a> {
-    status: &'a AclReplicationStatus,
-    /// Whether it lacks the fields that Consul added after 0.7.1.
-    is_legacy: bool,
-}
-
-impl Encode for Status<'_> {
+impl Encode for AclReplicationStatus {
     fn encode(&self, out: &mut Vec<u8>) {
-        let Self { status, is_legacy } = *self;
         object(out, |o| {
-            o.field("Enabled", &status.enabled)
-                .field("Running", &status.running)
-                .field("SourceDatacenter", &status.source_datacenter)
-                .field("ReplicatedIndex", &status.replicated_index)
-                .field("LastSuccess", &rfc3339(status.last_success_ms))
-                .field("LastError", &rfc3339(status.last_error_ms));
-            if !is_legacy {
+            o.field("Enabled", &self.enabled)
+                .field("Running", &self.running)
+                .field("SourceDatacenter", &self.source_datacenter)
+                .field("ReplicatedIndex", &self.replicated_index)
+                .field("LastSuccess", &rfc3339(self.last_success_ms))
+                .field("LastError", &rfc3339(self.last_error_ms))
                 // Policies, roles and tokens are copied together.
-                o.field("ReplicationType", if status.enabled { "tokens" } else { "" })
-                    .field("ReplicatedRoleIndex", &status.replicated_index)
-                    .field("ReplicatedTokenIndex", &status.replicated_index);
-            }
-            if !is_legacy || !status.last_error_message.is_empty() {
-                o.field("LastErrorMessage", &status.last_error_message);
-            }
-            if status.retained_tokens > 0 {
-                o.field("RetainedTokens", &status.retained_tokens);
+                .field("ReplicationType", if self.enabled { "tokens" } else { "" })
+                .field("ReplicatedRoleIndex", &self.replicated_index)
+                .field("ReplicatedTokenIndex", &self.replicated_index)
+                .field("LastErrorMessage", &self.last_error_message);
+            if self.retained_tokens > 0 {
+                o.field("RetainedTokens", &self.retained_tokens);
             }
         });
     }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use filter::Schema;
 use http_server::Response;
 use model::{
-    AclLink, AclOp, AclPolicy, BehaviorChange, Command, CommandResponse, Error, PolicyGet,
-    TypedRead, Uuid, parse_uuid,
+    AclLink, AclOp, AclPolicy, Command, CommandResponse, Error, PolicyGet, TypedRead, Uuid,
+    parse_uuid,
 };
 use rpc::{Cluster, ReadOptions, WriteOptions};
 
@@ -101,11 +101,8 @@ pub(super) fn write(
     let (api, options, pretty) = (call.api.clone(), call.write_options(), call.pretty());
     ResponseFuture::new(async move {
         let mut op = Box::new(decode(&collect_json(&api, call.body).await?)?);
-        let behavior = api.config.behavior;
-        op.merge_identities(behavior.has(BehaviorChange::AclRequests));
-        if behavior.has(BehaviorChange::TokenLifetime) {
-            Box::pin(super::token::check_lifetime(&api, &op, &options.token)).await?;
-        }
+        op.merge_identities();
+        Box::pin(super::token::check_lifetime(&api, &op, &options.token)).await?;
         let is_bootstrap = op.is_bootstrap();
         match execute(&api.cluster, op, options).await {
             Ok(CommandResponse::Acl(model::AclWritten::Token(token))) if is_bootstrap => {

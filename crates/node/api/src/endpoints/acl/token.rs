@@ -3,10 +3,7 @@
 use std::time::SystemTime;
 
 use http_server::Response;
-use model::{
-    Access, AclOp, BehaviorChange, Error, Resource, Text, Token, TokenGet, TokenId, TokenList,
-    TokenSelf,
-};
+use model::{Access, AclOp, Error, Resource, Text, Token, TokenGet, TokenId, TokenList, TokenSelf};
 
 use super::body::{TokenBody, read_bootstrap, read_token};
 use super::requests::{self, id_parameter, parse_id, same_id};
@@ -99,7 +96,7 @@ pub(crate) fn own(call: Call<'_>) -> Result<ResponseFuture, Response> {
 /// Lists the tokens that match all parameters.
 pub(crate) fn list(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let given = SELECTORS.into_iter().filter(|name| call.query.non_empty(name).is_some());
-    if call.api.config.behavior.has(BehaviorChange::AclRequests) && given.count() > 1 {
+    if given.count() > 1 {
         return Err(bad_request(
             "can only filter by one of policy, role, serviceName, or authMethod at a time",
         ));

@@ -68,6 +68,7 @@ impl UnknownField {
 impl CheckBody {
     /// Validates the body and converts it into a check definition.
     pub(crate) fn definition(mut self, token: Text) -> Result<CheckDefinition, Response> {
+        self.validate()?;
         // `CheckID` is the id of a check inside of a service.
         self.fields.common.check_id.clear();
         if self.fields.common.name.is_empty() {
@@ -83,8 +84,8 @@ impl CheckBody {
         Ok(check)
     }
 
-    /// Rejects the fields and combinations that only a current Consul refuses, with its texts.
-    pub(crate) fn validate_strictly(&self) -> Result<(), Response> {
+    /// Rejects unknown fields and contradictory ones, with the texts of Consul.
+    fn validate(&self) -> Result<(), Response> {
         self.unknown.reject()?;
         let CheckFields { common, kind } = &self.fields;
         let reason = if kind.interval.0 > 0 && kind.ttl.0 > 0 {
@@ -134,40 +135,23 @@ impl CheckBody {
 }
 
 impl ServiceBody {
-    /// Rejects what only a current Consul refuses, with its statuses.
-    pub(crate) fn validate_strictly(&self) -> Result<(), Response> {
+    /// Rejects unknown fields, unusable addresses and contradictory checks, with the statuses of Consul.
+    fn validate(&self) -> Result<(), Response> {
         self.unknown.reject()?;
         model::validate::service_address(&self.service).map_err(bad_request)?;
-        self.checks.iter().try_for_each(CheckBody::validate_strictly)?;
+        self.checks.iter().try_for_each(CheckBody::validate)?;
         model::validate::address_families(&self.service).map_err(internal_error)
     }
 
-    /// Validates the body and converts it into a service definition.
-    ///
-    /// Empty checks are ignored. With `is_legacy`, as in the original, so are those without a complete kind, before their
-    /// other fields are validated. They are logged.
-    pub(crate) fn definition(
-        self,
-        token: Text,
-        is_legacy: bool,
-    ) -> Result<ServiceDefinition, Response> {
+    /// Validates the body and converts it into a service definition. Empty checks are ignored.
+    pub(crate) fn definition(self, token: Text) -> Result<ServiceDefinition, Response> {
+        self.validate()?;
         if self.service.name.is_empty() {
             return Err(bad_request("Missing service name"));
         }
         self.checks.iter().try_for_each(CheckBody::reject_unsupported)?;
-        if !is_legacy {
-            self.checks.iter().try_for_each(CheckBody::reject_incomplete)?;
-        }
-        let name = &self.service.name;
-        let complete = |check: &CheckBody| {
-            let is_complete = check.fields.kind.kind().is_some();
-            if is_legacy && !is_complete && check.fields.kind != KindFields::default() {
-                tracing::warn!(
-                    "ignoring a check of service {name:?}: it needs a TTL, or an Interval and a target such as HTTP"
-                );
-            }
-            is_complete
-        };
+        self.checks.iter().try_for_each(CheckBody::reject_incomplete)?;
+        let complete = |check: &CheckBody| check.fields.kind.kind().is_some();
         let checks = self.checks.into_iter().filter(complete).map(|mut check| {
             check.fields.common.id.clear();
             check.fields.common.service_id.clear();
@@ -283,10 +267,8 @@ pub(crate) fn fuzz(bytes: &[u8]) {
     if let Ok(check) = decode(bytes, read_check) {
         let _ = check.definition(Text::default());
     }
-    for is_legacy in [false, true] {
-        if let Ok(service) = decode(bytes, read_service) {
-            let _ = service.definition(Text::default(), is_legacy);
-        }
+    if let Ok(service) = decode(bytes, read_service) {
+        let _ = service.definition(Text::default());
     }
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use agent::{Authorization, Member, MemberStatus, Membership};
 use http_server::{Response, StatusCode};
-use model::{Access, BehaviorChange, Error, Resource, operation};
+use model::{Access, Error, Resource, operation};
 use rpc::{Cluster, OperateOptions};
 use tokio::time::{sleep, timeout};
 
@@ -64,7 +64,7 @@ pub(crate) fn force_leave(call: Call<'_>) -> Result<ResponseFuture, Response> {
             let found =
                 if only_wan { Ok(None) } else { find_peer(&cluster, &node, &options).await };
             let Some(address) = found.map_err(|error| lookup_failed(&node, &error))? else {
-                return Err(unknown_member(&api, &node));
+                return Err(internal_error(format!("agent: No node found with name '{node}'")));
             };
             let removed = cluster.operate(operation::RaftRemovePeer(address), options).await;
             removed.map_err(|error| cluster_error(&error))?;
@@ -73,33 +73,19 @@ pub(crate) fn force_leave(call: Call<'_>) -> Result<ResponseFuture, Response> {
     }))
 }
 
-/// Requires `operator` write. Write access to this agent is enough only where it was in Consul 0.7.
+/// Requires `operator` write.
 async fn authorize(
     api: &Api,
     authorization: &Authorization,
     options: &OperateOptions,
 ) -> Result<(), Error> {
     let operator = |it: &Authorization| it.require(Resource::Operator, b"", Access::Write);
-    if !api.config.behavior.has(BehaviorChange::ForceLeave) {
-        let agent =
-            authorization.require(Resource::Agent, api.agent.node().as_bytes(), Access::Write);
-        return agent.or_else(|denial| operator(authorization).map_err(|_| denial));
-    }
     // Before version 8 of the rules an agent enforces nothing on its own endpoints, but `operator` rules apply.
     if matches!(authorization, Authorization::Unenforced) && !api.config.acl_datacenter.is_empty() {
         let grant = api.cluster.resolve_token(options.token.clone()).await?.grant;
         return operator(&Authorization::Enforced(grant.permissions(false)?));
     }
     operator(authorization)
-}
-
-fn unknown_member(api: &Api, node: &str) -> Response {
-    if api.config.behavior.has(BehaviorChange::ForceLeave) {
-        return internal_error(format!("agent: No node found with name '{node}'"));
-    }
-    not_found(format!(
-        "no member is named {node:?}; `consul members` lists the names, with -wan those of other datacenters"
-    ))
 }
 
 /// Whether the member returns to the alive state. One that has died unnoticed doesn't, and leaves when it is found dead.

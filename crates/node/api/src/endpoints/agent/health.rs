@@ -49,7 +49,7 @@ pub(crate) fn by_id(call: Call<'_>) -> Result<ResponseFuture, Response> {
         let health = local.await?.service_health(&id).map_err(|error| permission_denied(&error))?;
         let (code, text) = summary(health.as_slice(), || format!("ServiceId {id} not found"));
         let body = (!is_text).then(|| json(&format.show(&health), pretty));
-        Ok(respond(code, text, body, format.is_legacy))
+        Ok(respond(code, text, body))
     }))
 }
 
@@ -64,17 +64,16 @@ pub(crate) fn by_name(call: Call<'_>) -> Result<ResponseFuture, Response> {
         let rows: Vec<_> =
             services.iter().filter_map(|service| local.service_health(&service.id).ok()?).collect();
         let (code, text) = summary(&rows, || format!("ServiceName {name} Not Found"));
-        let is_legacy = format.is_legacy;
-        Ok(respond(code, text, (!is_text).then(|| format.list(rows, pretty)), is_legacy))
+        Ok(respond(code, text, (!is_text).then(|| format.list(rows, pretty))))
     }))
 }
 
 /// Responds with the JSON, or else with the text. The header repeats the text unless that has a name from the request.
-fn respond(code: StatusCode, text: String, json: Option<Response>, is_legacy: bool) -> Response {
+fn respond(code: StatusCode, text: String, json: Option<Response>) -> Response {
     let reason = if code == StatusCode::NOT_FOUND { "not found".to_owned() } else { text.clone() };
     let mut response = json.unwrap_or_else(|| Response::text(code, text));
     response.status = code;
-    if is_legacy { response } else { response.with_header("X-Consul-Reason", reason) }
+    response.with_header("X-Consul-Reason", reason)
 }
 
 fn wants_text(call: &Call<'_>) -> bool {

@@ -12,8 +12,7 @@ use crate::json::{Encode, object};
 
 /// Returns the configuration of the agent, its gossip member and its statistics.
 pub(crate) fn agent_self(call: Call<'_>) -> Result<ResponseFuture, Response> {
-    let own =
-        AgentSelf { agent: call.api.agent.clone(), is_legacy: call.api.config.legacy_responses };
+    let own = AgentSelf(call.api.agent.clone());
     let pretty = call.pretty();
     Ok(call.with_agent_access(Access::Read, async move { Ok(json(&own, pretty)) }))
 }
@@ -67,39 +66,28 @@ impl Encode for Version<'_> {
     }
 }
 
-struct AgentSelf {
-    agent: Agent,
-    is_legacy: bool,
-}
+struct AgentSelf(Agent);
 
 impl Encode for AgentSelf {
     fn encode(&self, out: &mut Vec<u8>) {
-        let (agent, is_legacy) = (&self.agent, self.is_legacy);
+        let Self(agent) = self;
         object(out, |o| {
-            o.field("Config", &Settings { agent, is_legacy });
-            if !is_legacy {
-                o.object("DebugConfig", |o| debug_config::write(agent, o));
-            }
-            o.field("Coord", &agent.membership().coordinate())
+            o.field("Config", &Settings(agent))
+                .object("DebugConfig", |o| debug_config::write(agent, o))
+                .field("Coord", &agent.membership().coordinate())
                 .field("Member", &agent.member())
-                .field("Stats", &agent.stats());
-            let settings = agent.settings();
-            if !is_legacy || !settings.node_meta.is_empty() {
-                o.field("Meta", &settings.node_meta);
-            }
+                .field("Stats", &agent.stats())
+                .field("Meta", &agent.settings().node_meta);
         });
     }
 }
 
 /// The configuration, with the field names of the original.
-struct Settings<'a> {
-    agent: &'a Agent,
-    is_legacy: bool,
-}
+struct Settings<'a>(&'a Agent);
 
 impl Encode for Settings<'_> {
     fn encode(&self, out: &mut Vec<u8>) {
-        let (identity, settings) = (self.agent.identity(), self.agent.settings());
+        let (identity, settings) = (self.0.identity(), self.0.settings());
         let (is_server, bootstrap, expect) = match identity.role {
             Role::Server(BootstrapMode::Bootstrap) => (true, true, 0),
             Role::Server(BootstrapMode::Expect(count)) => (true, false, count),
@@ -158,15 +146,10 @@ impl Encode for Settings<'_> {
                 .field("Revision", &identity.revision)
                 .field("Version", &identity.version)
                 .field("VersionPrerelease", &identity.prerelease)
-                .field("Build", &identity.build);
-            if !self.is_legacy {
-                o.field("NodeID", &identity.id)
-                    .field(
-                        "PrimaryDatacenter",
-                        debug_config::primary_datacenter(identity, &settings),
-                    )
-                    .field("BuildDate", agent::UNKNOWN_BUILD_DATE);
-            }
+                .field("Build", &identity.build)
+                .field("NodeID", &identity.id)
+                .field("PrimaryDatacenter", debug_config::primary_datacenter(identity, &settings))
+                .field("BuildDate", agent::UNKNOWN_BUILD_DATE);
         });
     }
 }

@@ -10,7 +10,7 @@ use agent::checks::OUTPUT_BYTES_DEFAULT;
 use agent::definition::{Status, Timing};
 use agent::local::{LocalError, LocalState, RegisterOptions, ServiceSync};
 use http_server::{Response, StatusCode};
-use model::{BehaviorChange, Service, Text};
+use model::{Service, Text};
 
 use crate::call::{Call, ResponseFuture, collect_json, decode_body, json, mark_filtered};
 use crate::endpoints::agent::definition::{read_check, read_service};
@@ -29,10 +29,6 @@ impl Call<'_> {
         let token = self.request_token();
         async move { Ok(local.authorized_as(authorization.await?).requested_by(token)) }
     }
-
-    fn unknown_ids(&self) -> UnknownIds {
-        UnknownIds { are_not_found: self.api.config.behavior.has(BehaviorChange::UnknownIds) }
-    }
 }
 
 /// A service in the responses of the agent.
@@ -41,9 +37,7 @@ pub(super) struct AgentService(pub(super) Arc<Service>);
 impl EncodeRow for AgentService {
     fn write_fields(&self, o: &mut Object<'_>, format: &RowFormat) {
         self.0.write_fields(o, format);
-        if !format.is_legacy {
-            o.field("Datacenter", &format.datacenter);
-        }
+        o.field("Datacenter", &format.datacenter);
     }
 }
 
@@ -83,7 +77,7 @@ struct TimedCheck(Arc<model::Check>, Option<Timing>);
 impl EncodeRow for TimedCheck {
     fn write_fields(&self, o: &mut Object<'_>, format: &RowFormat) {
         self.0.write_fields(o, format);
-        if let Some(Timing { interval, timeout }) = self.1.filter(|_| !format.is_legacy) {
+        if let Some(Timing { interval, timeout }) = self.1 {
             let shown = |span| gocompat::GoDuration::from(span).to_string();
             o.field("Interval", &shown(interval)).field("Timeout", &shown(timeout));
         }
@@ -104,10 +98,7 @@ pub(crate) fn register_service(call: Call<'_>) -> Result<ResponseFuture, Respons
         let body = collect_json(&api, call.body).await?;
         let service = decode_body(&body, read_service)?;
         drop(body);
-        if api.config.behavior.has(BehaviorChange::Registrations) {
-            service.validate_strictly()?;
-        }
-        let service = service.definition(token, api.config.legacy_responses)?;
+        let service = service.definition(token)?;
         verify_origin(&service.checks)?;
         let local = local.await?;
         let Service { id, name, .. } = &service.service;
@@ -133,29 +124,25 @@ impl Encode for ServiceSync {
 pub(crate) fn register_check(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let (api, token) = (call.api.clone(), call.request_token());
     let (local, verify_origin) = (call.local(), origin::verifier(&call));
-    let ids = call.unknown_ids();
     Ok(ResponseFuture::new(async move {
         let body = collect_json(&api, call.body).await?;
         let check = decode_body(&body, read_check)?;
         drop(body);
-        if api.config.behavior.has(BehaviorChange::Registrations) {
-            check.validate_strictly()?;
-        }
         let check = check.definition(token)?;
         verify_origin(std::slice::from_ref(&check))?;
-        ids.respond(local.await?.register_check(check).await)
+        to_response(local.await?.register_check(check).await)
     }))
 }
 
 /// Deregisters a service and its checks.
 pub(crate) fn deregister_service(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let id = Text::from(call.path_param);
-    let (local, ids) = (call.local(), call.unknown_ids());
+    let local = call.local();
     let (reports, pretty) = (call.query.has("report"), call.pretty());
     Ok(ResponseFuture::new(async move {
         let local = local.await?;
-        ids.refuse(local.require_service(&id))?;
-        let response = ids.respond(local.deregister_service(id.clone()).await)?;
+        local.require_service(&id).map_err(refusal)?;
+        let response = to_response(local.deregister_service(id.clone()).await)?;
         Ok(if reports { json(&local.service_sync(&id), pretty) } else { response })
     }))
 }
@@ -163,11 +150,11 @@ pub(crate) fn deregister_service(call: Call<'_>) -> Result<ResponseFuture, Respo
 /// Deregisters a check.
 pub(crate) fn deregister_check(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let id = Text::from(call.path_param);
-    let (local, ids) = (call.local(), call.unknown_ids());
+    let local = call.local();
     Ok(ResponseFuture::new(async move {
         let local = local.await?;
-        ids.refuse(local.require_check(&id))?;
-        ids.respond(local.deregister_check(id).await)
+        local.require_check(&id).map_err(refusal)?;
+        to_response(local.deregister_check(id).await)
     }))
 }
 
@@ -189,18 +176,18 @@ pub(crate) fn fail(call: Call<'_>) -> Result<ResponseFuture, Response> {
 fn update_ttl_check(call: &Call<'_>, status: Status) -> Result<ResponseFuture, Response> {
     let id = Text::from(call.path_param);
     let note = Text::from(call.query.get("note").unwrap_or_default());
-    let (local, ids) = (call.local(), call.unknown_ids());
+    let local = call.local();
     Ok(ResponseFuture::new(async move {
         let local = local.await?;
-        ids.refuse(local.require_check(&id))?;
-        ids.respond(local.update_ttl(id, status, note).await)
+        local.require_check(&id).map_err(refusal)?;
+        to_response(local.update_ttl(id, status, note).await)
     }))
 }
 
 /// Sets status and output of a TTL check from the body.
 pub(crate) fn update(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let (api, id) = (call.api.clone(), Text::from(call.path_param));
-    let (local, ids) = (call.local(), call.unknown_ids());
+    let local = call.local();
     Ok(ResponseFuture::new(async move {
         let body = collect_json(&api, call.body).await?;
         let CheckUpdate { status, output } = decode_body(&body, CheckUpdate::read)?;
@@ -209,9 +196,9 @@ pub(crate) fn update(call: Call<'_>) -> Result<ResponseFuture, Response> {
             return Err(bad_request(format!("Invalid check status: '{status}'")));
         };
         let local = local.await?;
-        ids.refuse(local.require_check(&id))?;
+        local.require_check(&id).map_err(refusal)?;
         let output = truncate_output(output, local.output_max(&id).unwrap_or(OUTPUT_BYTES_DEFAULT));
-        ids.respond(local.update_ttl(id, status, output).await)
+        to_response(local.update_ttl(id, status, output).await)
     }))
 }
 
@@ -228,11 +215,11 @@ pub(crate) fn node_maintenance(call: Call<'_>) -> Result<ResponseFuture, Respons
 pub(crate) fn service_maintenance(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let id = Text::from(call.required_path_param("Missing service ID")?);
     let (enable, reason, token) = read_maintenance(&call)?;
-    let (local, ids) = (call.local(), call.unknown_ids());
+    let local = call.local();
     Ok(ResponseFuture::new(async move {
         let local = local.await?;
-        ids.refuse(local.require_service(&id))?;
-        ids.respond(local.service_maintenance(id, reason, enable, token).await)
+        local.require_service(&id).map_err(refusal)?;
+        to_response(local.service_maintenance(id, reason, enable, token).await)
     }))
 }
 
@@ -253,40 +240,22 @@ fn read_maintenance(call: &Call<'_>) -> Result<(bool, Option<Text>, Text), Respo
     Ok((enable, reason, call.request_token()))
 }
 
-/// How a change responds to the id of a service or check that is not registered.
-#[derive(Clone, Copy)]
-struct UnknownIds {
-    /// See [`BehaviorChange::UnknownIds`].
-    are_not_found: bool,
-}
-
-impl UnknownIds {
-    /// Refuses an unknown id before the change, which might accept it.
-    fn refuse(self, lookup: Result<(), LocalError>) -> Result<(), Response> {
-        if self.are_not_found { self.respond(lookup).map(drop) } else { Ok(()) }
-    }
-
-    fn respond(self, outcome: Result<(), LocalError>) -> Result<Response, Response> {
-        match outcome {
-            // Clients match this text to decide whether to register again.
-            Err(LocalError::Unknown { kind, id }) if self.are_not_found => Err(not_found(format!(
-                "Unknown {kind} ID {}. Ensure that the {kind} ID is passed, not the {kind} name.",
-                gocompat::go_quoted(&id)
-            ))),
-            Err(error @ LocalError::UnknownServiceOfCheck(_)) if self.are_not_found => {
-                Err(not_found(error.to_string()))
-            }
-            outcome => to_response(outcome),
-        }
-    }
-}
-
 fn to_response(outcome: Result<(), LocalError>) -> Result<Response, Response> {
-    match outcome {
-        Ok(()) => Ok(Response::new(StatusCode::OK)),
-        Err(error @ LocalError::UnknownService(_)) => Err(not_found(error.to_string())),
-        Err(LocalError::Denied(error)) => Err(permission_denied(&error)),
-        Err(error) => Err(internal_error(error.to_string())),
+    outcome.map(|()| Response::new(StatusCode::OK)).map_err(refusal)
+}
+
+fn refusal(error: LocalError) -> Response {
+    match error {
+        // Clients match this text to decide whether to register again.
+        LocalError::Unknown { kind, id } => not_found(format!(
+            "Unknown {kind} ID {}. Ensure that the {kind} ID is passed, not the {kind} name.",
+            gocompat::go_quoted(&id)
+        )),
+        LocalError::UnknownService(_) | LocalError::UnknownServiceOfCheck(_) => {
+            not_found(error.to_string())
+        }
+        LocalError::Denied(error) => permission_denied(&error),
+        error => internal_error(error.to_string()),
     }
 }
 

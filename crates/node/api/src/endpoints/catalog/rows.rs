@@ -11,33 +11,22 @@ use crate::call::{Call, json_rows};
 use crate::json::{Encode, Envelope, Lossy, Object, object};
 
 /// What the JSON of a row depends on besides the row.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(crate) struct RowFormat {
-    /// See [`Config::legacy_responses`](crate::Config::legacy_responses).
-    pub(crate) is_legacy: bool,
     /// The datacenter that the rows come from.
     pub(crate) datacenter: Text,
-    /// Whether a node's empty `Meta` and a check's empty `ServiceTags` are `null`, as in a current Consul's transactions.
+    /// Whether a node's empty `Meta` and a check's empty `ServiceTags` are `null`, as in transactions.
     pub(crate) empty_is_null: bool,
 }
 
 impl Call<'_> {
     /// The format of the rows in the response.
     pub(crate) fn row_format(&self) -> RowFormat {
-        RowFormat {
-            is_legacy: self.api.config.legacy_responses,
-            datacenter: self.datacenter_name(),
-            empty_is_null: false,
-        }
+        RowFormat { datacenter: self.datacenter_name(), empty_is_null: false }
     }
 }
 
 impl RowFormat {
-    /// Returns the format of Consul 0.7.1, which is the shortest.
-    pub(crate) fn legacy() -> Self {
-        Self { is_legacy: true, datacenter: Text::default(), empty_is_null: false }
-    }
-
     /// Returns a row as a JSON object.
     pub(crate) fn show<'a, T: EncodeRow>(&'a self, row: &'a T) -> impl Encode {
         EncodeWith(move |out: &mut Vec<u8>| object(out, |o| row.write_fields(o, self)))
@@ -50,11 +39,6 @@ impl RowFormat {
         pretty: bool,
     ) -> Response {
         json_rows(Envelope::array(), rows, move |row, out| self.show(&row).encode(out), pretty)
-    }
-
-    /// Whether to write a field that legacy responses have only if it is set.
-    pub(super) fn shows(&self, is_empty: bool) -> bool {
-        !(self.is_legacy && is_empty)
     }
 
     /// Returns a collection, or `None` if it is written as `null`.
@@ -96,10 +80,8 @@ impl EncodeRow for Node {
     fn write_fields(&self, o: &mut Object<'_>, format: &RowFormat) {
         write_node_identity(self, o, format);
         let (meta, locality) = (self.shown_meta(), self.locality());
-        if format.shows(meta.is_empty()) {
-            o.field("Meta", &format.nullable(&*meta, meta.is_empty()));
-        }
-        if !format.is_legacy && !locality.is_empty() {
+        o.field("Meta", &format.nullable(&*meta, meta.is_empty()));
+        if !locality.is_empty() {
             o.field("Locality", &locality);
         }
         o.field("CreateIndex", &self.create_index).field("ModifyIndex", &self.modify_index);
@@ -107,14 +89,11 @@ impl EncodeRow for Node {
 }
 
 pub(super) fn write_node_identity(node: &Node, o: &mut Object<'_>, format: &RowFormat) {
-    if format.shows(node.id.is_empty()) {
-        o.field("ID", &node.id);
-    }
-    o.field("Node", &node.name).field("Address", &node.address);
-    if !format.is_legacy {
-        o.field("Datacenter", &format.datacenter);
-    }
-    o.field("TaggedAddresses", &node.tagged_addresses);
+    o.field("ID", &node.id)
+        .field("Node", &node.name)
+        .field("Address", &node.address)
+        .field("Datacenter", &format.datacenter)
+        .field("TaggedAddresses", &node.tagged_addresses);
 }
 
 impl EncodeRow for Instance {
@@ -137,6 +116,21 @@ impl EncodeRow for Check {
 }
 
 fn write_check(check: &Check, service_tags: &[Text], o: &mut Object<'_>, format: &RowFormat) {
+    write_check_result(check, o);
+    o.field("ServiceTags", &format.nullable(service_tags, service_tags.is_empty()))
+        .field("Type", &Lossy(check.kind().name()))
+        .field("Definition", check.definition())
+        .field("CreateIndex", &check.create_index)
+        .field("ModifyIndex", &check.modify_index);
+}
+
+/// Writes a check in a summary. Since the lists are long, it lacks its definition and its service's tags.
+pub(crate) fn write_short_check(check: &Check, o: &mut Object<'_>) {
+    write_check_result(check, o);
+    o.field("CreateIndex", &check.create_index).field("ModifyIndex", &check.modify_index);
+}
+
+fn write_check_result(check: &Check, o: &mut Object<'_>) {
     o.field("Node", &check.node)
         .field("CheckID", &check.check_id)
         .field("Name", &check.name)
@@ -145,12 +139,6 @@ fn write_check(check: &Check, service_tags: &[Text], o: &mut Object<'_>, format:
         .field("Output", &check.output)
         .field("ServiceID", &check.service_id)
         .field("ServiceName", &check.service_name);
-    if !format.is_legacy {
-        o.field("ServiceTags", &format.nullable(service_tags, service_tags.is_empty()))
-            .field("Type", &Lossy(check.kind().name()))
-            .field("Definition", check.definition());
-    }
-    o.field("CreateIndex", &check.create_index).field("ModifyIndex", &check.modify_index);
 }
 
 impl Encode for DefinitionValue {

@@ -69,8 +69,7 @@ fn read_service_field(
 }
 
 impl EncodeRow for Service {
-    fn write_fields(&self, o: &mut Object<'_>, format: &RowFormat) {
-        let no_tags: Option<&[Text]> = if format.is_legacy { None } else { Some(&[]) };
+    fn write_fields(&self, o: &mut Object<'_>, _: &RowFormat) {
         let Self {
             id,
             name,
@@ -85,17 +84,13 @@ impl EncodeRow for Service {
         } = self;
         o.field("ID", id)
             .field("Service", name)
-            .field("Tags", &tags.as_deref().or(no_tags))
+            .field("Tags", tags.as_deref().unwrap_or_default())
             .field("Address", address)
             .field("Port", port)
-            .field("EnableTagOverride", enable_tag_override);
-        if format.shows(meta.is_empty()) {
-            o.field("Meta", meta);
-        }
-        if !format.is_legacy {
-            let keys = ["Weights", "TaggedAddresses", "SocketPath", "Ports", "Locality"];
-            write_details(self.details(), o, keys);
-        }
+            .field("EnableTagOverride", enable_tag_override)
+            .field("Meta", meta);
+        let keys = ["Weights", "TaggedAddresses", "SocketPath", "Ports", "Locality"];
+        write_details(self.details(), o, keys);
         o.field("CreateIndex", create_index).field("ModifyIndex", modify_index);
     }
 }
@@ -138,27 +133,20 @@ impl EncodeRow for ServiceNode<'_> {
             details: _,
         } = &**service;
         write_node_identity(node, o, format);
-        let node_meta = node.shown_meta();
-        if format.shows(node_meta.is_empty()) {
-            o.field("NodeMeta", &*node_meta);
-        }
-        o.field("ServiceID", id)
+        o.field("NodeMeta", &*node.shown_meta())
+            .field("ServiceID", id)
             .field("ServiceName", name)
             .field("ServiceTags", tags.as_deref().unwrap_or_default())
-            .field("ServiceAddress", address);
-        if format.shows(meta.is_empty()) {
-            o.field("ServiceMeta", meta);
-        }
-        if !format.is_legacy {
-            let keys = [
-                "ServiceWeights",
-                "ServiceTaggedAddresses",
-                "ServiceSocketPath",
-                "ServicePorts",
-                "ServiceLocality",
-            ];
-            write_details(service.details(), o, keys);
-        }
+            .field("ServiceAddress", address)
+            .field("ServiceMeta", meta);
+        let keys = [
+            "ServiceWeights",
+            "ServiceTaggedAddresses",
+            "ServiceSocketPath",
+            "ServicePorts",
+            "ServiceLocality",
+        ];
+        write_details(service.details(), o, keys);
         o.field("ServicePort", port)
             .field("ServiceEnableTagOverride", enable_tag_override)
             .field("CreateIndex", create_index)
@@ -166,18 +154,29 @@ impl EncodeRow for ServiceNode<'_> {
     }
 }
 
-/// A service in a summary. Since the lists are long, it has only those fields of a current Consul that are set.
+/// A service in a summary. Since the lists are long, it has `Meta` and the details only if they are set.
 pub(crate) struct ShortService<'a>(pub(crate) &'a Service);
 
 impl Encode for ShortService<'_> {
     fn encode(&self, out: &mut Vec<u8>) {
+        let Self(service) = self;
         object(out, |o| {
-            self.0.write_fields(o, &RowFormat::legacy());
-            if self.0.weights() != Weights::default() {
-                o.field("Weights", &self.0.weights());
+            o.field("ID", &service.id)
+                .field("Service", &service.name)
+                .field("Tags", &service.tags)
+                .field("Address", &service.address)
+                .field("Port", &service.port)
+                .field("EnableTagOverride", &service.enable_tag_override);
+            if !service.meta.is_empty() {
+                o.field("Meta", &service.meta);
             }
-            if !self.0.tagged_addresses().is_empty() {
-                o.field("TaggedAddresses", self.0.tagged_addresses());
+            o.field("CreateIndex", &service.create_index)
+                .field("ModifyIndex", &service.modify_index);
+            if service.weights() != Weights::default() {
+                o.field("Weights", &service.weights());
+            }
+            if !service.tagged_addresses().is_empty() {
+                o.field("TaggedAddresses", service.tagged_addresses());
             }
         });
     }

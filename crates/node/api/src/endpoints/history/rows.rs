@@ -6,33 +6,20 @@ use model::history::{
     Action, Archive, Author, Change, Changes, Cursor, Gap, Image, KeyCount, Kind, Left, Reverted,
     ShownImage, Status, Withheld,
 };
-use model::{BehaviorVersion, Lane, Text};
+use model::{Lane, Text};
 
-use crate::call::{Call, json_rows};
+use crate::call::json_rows;
 use crate::endpoints::catalog::RowFormat;
 use crate::endpoints::session::write_session;
 use crate::json::{Encode, Envelope, Object, object, render, table};
 
-/// What the JSON of an image depends on besides the image.
-pub(super) struct ImageFormat {
-    rows: RowFormat,
-    behavior: BehaviorVersion,
-}
-
-impl ImageFormat {
-    pub(super) fn of(call: &Call<'_>) -> Self {
-        Self { rows: call.row_format(), behavior: call.api.config.behavior }
-    }
-}
-
 /// Returns a change as the JSON of `/v1/history/changes`, without secrets. The datacenter of a node is empty.
 pub fn render_change(change: &Change) -> Vec<u8> {
-    let rows = RowFormat { is_legacy: false, ..RowFormat::legacy() };
-    render(&Shown(change, &ImageFormat { rows, behavior: BehaviorVersion::default() }), false)
+    render(&Shown(change, &RowFormat::default()), false)
 }
 
 /// Returns the response with a page of changes. A long one is encoded in the background.
-pub(super) fn changes(page: Changes, format: ImageFormat, pretty: bool) -> Response {
+pub(super) fn changes(page: Changes, format: RowFormat, pretty: bool) -> Response {
     let restores = Vec::from_iter(page.restores.iter().map(|restore| Shown(restore, &format)));
     let envelope = Envelope::nested(b"[]", |out, changes| {
         object(out, |o| {
@@ -51,7 +38,7 @@ pub(super) fn changes(page: Changes, format: ImageFormat, pretty: bool) -> Respo
     )
 }
 
-struct Shown<'a, T>(&'a T, &'a ImageFormat);
+struct Shown<'a, T>(&'a T, &'a RowFormat);
 
 impl Encode for Shown<'_, Change> {
     fn encode(&self, out: &mut Vec<u8>) {
@@ -88,15 +75,13 @@ impl Encode for Shown<'_, ShownImage> {
 
 impl Encode for Shown<'_, Image> {
     fn encode(&self, out: &mut Vec<u8>) {
-        let ImageFormat { rows, behavior } = self.1;
+        let rows = self.1;
         match self.0 {
             Image::Kv(entry) => entry.encode(out),
             Image::Node(node) => rows.show(node).encode(out),
             Image::Service(_, service) => rows.show(service).encode(out),
             Image::Check(check) => rows.show(check).encode(out),
-            Image::Session(session) => {
-                object(out, |o| write_session(session, rows.is_legacy, *behavior, o));
-            }
+            Image::Session(session) => object(out, |o| write_session(session, o)),
             Image::Policy(policy) => policy.encode(out),
             Image::AuthMethod(method) => method.encode(out),
             Image::BindingRule(rule) => rule.encode(out),
@@ -104,7 +89,7 @@ impl Encode for Shown<'_, Image> {
             Image::Role(role) => role.encode(out),
             // A token is shown as a `ShownImage::Token`.
             Image::Token(_) => None::<bool>.encode(out),
-            Image::Query(query) => rows.show(&**query).encode(out),
+            Image::Query(query) => query.encode(out),
             Image::Autopilot(config) => config.encode(out),
             Image::Limits(budgets) => object(out, |o| {
                 o.field("Lanes", &budgets.iter().map(Budget).collect::<Vec<_>>());

@@ -6,14 +6,13 @@ use std::time::Duration;
 use gocompat::GoDuration;
 use http_server::{Response, StatusCode};
 use model::{
-    AutopilotConfig, AutopilotSet, BehaviorVersion, ClusterHealth, Command, CommandResponse,
-    ServerHealth, operation,
+    AutopilotConfig, AutopilotSet, ClusterHealth, Command, CommandResponse, ServerHealth, operation,
 };
 
 use crate::call::options::parse_u64;
 use crate::call::{Call, ResponseFuture, collect_json, json};
 use crate::endpoints::acl::replication::rfc3339;
-use crate::endpoints::operator::{Format, Shown, operate};
+use crate::endpoints::operator::{operate, server_id};
 use crate::error::{bad_request, cluster_error};
 use crate::json::{DecodeError, Encode, Object, Reader, decode, object};
 
@@ -34,7 +33,7 @@ pub(crate) fn configure(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let (api, options, pretty) = (call.api.clone(), call.write_options(), call.pretty());
     Ok(ResponseFuture::new(async move {
         let body = collect_json(&api, call.body).await?;
-        let config = decode_config(&body, api.config.behavior)
+        let config = decode_config(&body)
             .map_err(|cause| bad_request(format!("Error parsing autopilot config: {cause}")))?;
         let command = Command::AutopilotSet(Box::new(AutopilotSet { config, cas }));
         let result = api.cluster.write(command, options).await;
@@ -46,8 +45,8 @@ pub(crate) fn configure(call: Call<'_>) -> Result<ResponseFuture, Response> {
 /// Returns the health of the servers, with status 429 if one is unhealthy.
 pub(crate) fn health(call: Call<'_>) -> Result<ResponseFuture, Response> {
     Ok(with_health(&call, |health, pretty| {
-        let mut response = json(&health, pretty);
-        if !health.0.is_healthy() {
+        let mut response = json(health, pretty);
+        if !health.is_healthy() {
             response.status = StatusCode::TOO_MANY_REQUESTS;
         }
         response
@@ -56,30 +55,23 @@ pub(crate) fn health(call: Call<'_>) -> Result<ResponseFuture, Response> {
 
 /// Returns the health of the servers by id.
 pub(crate) fn state(call: Call<'_>) -> Result<ResponseFuture, Response> {
-    Ok(with_health(&call, |Shown(health, format), pretty| json(&State(health, format), pretty)))
+    Ok(with_health(&call, |health, pretty| json(&State(health), pretty)))
 }
 
-fn with_health(
-    call: &Call<'_>,
-    show: fn(Shown<'_, ClusterHealth>, bool) -> Response,
-) -> ResponseFuture {
-    let format = Format::of(call);
+fn with_health(call: &Call<'_>, show: fn(&ClusterHealth, bool) -> Response) -> ResponseFuture {
     let (cluster, options, pretty) =
         (call.api.cluster.clone(), call.leader_options(), call.pretty());
     ResponseFuture::new(async move {
         match cluster.operate(operation::AutopilotHealth, options).await {
-            Ok(health) => Ok(show(Shown(&health, format), pretty)),
+            Ok(health) => Ok(show(&health, pretty)),
             Err(error) => Err(cluster_error(&error)),
         }
     })
 }
 
 /// Decodes the rules. Missing fields have their defaults.
-pub(crate) fn decode_config(
-    body: &[u8],
-    behavior: BehaviorVersion,
-) -> Result<AutopilotConfig, DecodeError> {
-    let (mut config, mut refused) = (AutopilotConfig::defaults(behavior), None);
+pub(crate) fn decode_config(body: &[u8]) -> Result<AutopilotConfig, DecodeError> {
+    let (mut config, mut refused) = (AutopilotConfig::default(), None);
     let field = |reader: &mut Reader<'_>, name: &[u8]| {
         match name {
             b"cleanupdeadservers" => {
@@ -139,33 +131,31 @@ impl Encode for AutopilotConfig {
     }
 }
 
-impl Encode for Shown<'_, ClusterHealth> {
+impl Encode for ClusterHealth {
     fn encode(&self, out: &mut Vec<u8>) {
-        let Self(health, format) = *self;
         object(out, |o| {
-            o.field("Healthy", &health.is_healthy())
-                .field("FailureTolerance", &health.failure_tolerance())
-                .field("Servers", &format.list(&health.servers));
+            o.field("Healthy", &self.is_healthy())
+                .field("FailureTolerance", &self.failure_tolerance())
+                .field("Servers", &self.servers);
         });
     }
 }
 
-impl Encode for Shown<'_, ServerHealth> {
+impl Encode for ServerHealth {
     fn encode(&self, out: &mut Vec<u8>) {
-        let Self(health, format) = *self;
         object(out, |o| {
-            write_server(health, format, o);
-            o.field("SerfStatus", &health.serf_status)
-                .field("Leader", &health.server.leader)
-                .field("Voter", &health.server.voter);
+            write_server(self, o);
+            o.field("SerfStatus", &self.serf_status)
+                .field("Leader", &self.server.leader)
+                .field("Voter", &self.server.voter);
         });
     }
 }
 
 /// Writes the fields that `health` and `state` share. The id is that of the Raft configuration.
-fn write_server(health: &ServerHealth, format: Format, o: &mut Object<'_>) {
+fn write_server(health: &ServerHealth, o: &mut Object<'_>) {
     let last_contact = health.last_contact.map_or(GoDuration(-1), GoDuration::from);
-    o.field("ID", format.id(&health.server))
+    o.field("ID", server_id(&health.server))
         .field("Name", &health.server.node)
         .field("Address", &health.server.address)
         .field("Version", &health.version)
@@ -177,21 +167,21 @@ fn write_server(health: &ServerHealth, format: Format, o: &mut Object<'_>) {
 }
 
 /// A value in the form of `/v1/operator/autopilot/state`.
-struct State<'a, T>(&'a T, Format);
+struct State<'a, T>(&'a T);
 
 impl Encode for State<'_, ClusterHealth> {
     fn encode(&self, out: &mut Vec<u8>) {
-        let Self(health, format) = *self;
+        let Self(health) = *self;
         let servers: BTreeMap<_, _> =
-            health.servers.iter().map(|it| (format.id(&it.server), State(it, format))).collect();
-        let voters: Vec<_> = health.voters().map(|it| format.id(&it.server)).collect();
+            health.servers.iter().map(|it| (server_id(&it.server), State(it))).collect();
+        let voters: Vec<_> = health.voters().map(|it| server_id(&it.server)).collect();
         let leader = health.servers.iter().find(|it| it.server.leader);
         object(out, |o| {
             o.field("Healthy", &health.is_healthy())
                 .field("FailureTolerance", &health.failure_tolerance())
                 .field("OptimisticFailureTolerance", &health.failure_tolerance())
                 .field("Servers", &servers)
-                .field("Leader", leader.map_or("", |it| format.id(&it.server)))
+                .field("Leader", leader.map_or("", |it| server_id(&it.server)))
                 .field("Voters", &voters);
         });
     }
@@ -199,14 +189,14 @@ impl Encode for State<'_, ClusterHealth> {
 
 impl Encode for State<'_, ServerHealth> {
     fn encode(&self, out: &mut Vec<u8>) {
-        let Self(health, format) = *self;
+        let Self(health) = *self;
         let status = match (health.server.leader, health.server.voter) {
             (true, _) => "leader",
             (false, true) => "voter",
             (false, false) => "non-voter",
         };
         object(out, |o| {
-            write_server(health, format, o);
+            write_server(health, o);
             o.field("NodeStatus", &health.serf_status)
                 .field("Status", status)
                 .field("NodeType", "voter")

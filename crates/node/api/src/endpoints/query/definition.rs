@@ -4,7 +4,6 @@ use http_server::Response;
 use model::{PreparedQuery, QueryDetails, QueryService, QueryTemplate, Text, Uuid};
 
 use super::parse_id;
-use crate::endpoints::catalog::{EncodeRow, RowFormat};
 use crate::error::internal_error;
 use crate::json::{DecodeError, Encode, Object, Reader, object};
 
@@ -142,58 +141,45 @@ fn read_dns(reader: &mut Reader<'_>) -> Result<Text, DecodeError> {
     Ok(ttl)
 }
 
-impl EncodeRow for PreparedQuery {
-    fn write_fields(&self, o: &mut Object<'_>, format: &RowFormat) {
-        let Self { template, service, .. } = self;
-        o.field("ID", &self.id).field("Name", &self.name);
-        match self.session {
-            Some(session) => o.field("Session", &session),
-            None => o.field("Session", ""),
-        };
-        o.field("Token", &self.token)
-            .object("Template", |o| {
-                o.field("Type", &template.kind).field("Regexp", &template.regexp);
-                let removes = service.details().remove_empty_tags;
-                if removes || !format.is_legacy {
-                    o.field("RemoveEmptyTags", &removes);
-                }
-            })
-            .object("Service", |o| write_service(o, service, format))
-            .object("DNS", |o| {
-                o.field("TTL", &self.dns_ttl);
-            })
-            .field("CreateIndex", &self.create_index)
-            .field("ModifyIndex", &self.modify_index);
+impl Encode for PreparedQuery {
+    fn encode(&self, out: &mut Vec<u8>) {
+        object(out, |o| {
+            let Self { template, service, .. } = self;
+            o.field("ID", &self.id).field("Name", &self.name);
+            match self.session {
+                Some(session) => o.field("Session", &session),
+                None => o.field("Session", ""),
+            };
+            o.field("Token", &self.token)
+                .object("Template", |o| {
+                    o.field("Type", &template.kind)
+                        .field("Regexp", &template.regexp)
+                        .field("RemoveEmptyTags", &service.details().remove_empty_tags);
+                })
+                .object("Service", |o| write_service(o, service))
+                .object("DNS", |o| {
+                    o.field("TTL", &self.dns_ttl);
+                })
+                .field("CreateIndex", &self.create_index)
+                .field("ModifyIndex", &self.modify_index);
+        });
     }
 }
 
-fn write_service(o: &mut Object<'_>, service: &QueryService, format: &RowFormat) {
+fn write_service(o: &mut Object<'_>, service: &QueryService) {
     let QueryDetails { service_meta, ignore_check_ids, targets, .. } = service.details();
     o.field("Service", &service.service)
         .object("Failover", |o| {
             o.field("NearestN", &service.nearest_n).field("Datacenters", &service.datacenters);
             let targets = Vec::from_iter(targets.iter().map(Target));
-            write_later(o, "Targets", &targets, targets.is_empty(), format);
+            o.field("Targets", &(!targets.is_empty()).then_some(&targets));
         })
         .field("OnlyPassing", &service.only_passing)
         .field("Near", &service.near)
         .field("Tags", &service.tags);
-    write_later(o, "NodeMeta", &service.node_meta, service.node_meta.is_empty(), format);
-    write_later(o, "ServiceMeta", service_meta, service_meta.is_empty(), format);
-    write_later(o, "IgnoreCheckIDs", ignore_check_ids, ignore_check_ids.is_empty(), format);
-}
-
-/// Writes a collection that the original lacks. An empty one is `null`, and legacy responses omit it.
-fn write_later(
-    o: &mut Object<'_>,
-    name: &'static str,
-    value: &impl Encode,
-    is_empty: bool,
-    format: &RowFormat,
-) {
-    if !is_empty || !format.is_legacy {
-        o.field(name, &(!is_empty).then_some(value));
-    }
+    o.field("NodeMeta", &(!service.node_meta.is_empty()).then_some(&service.node_meta));
+    o.field("ServiceMeta", &(!service_meta.is_empty()).then_some(service_meta));
+    o.field("IgnoreCheckIDs", &(!ignore_check_ids.is_empty()).then_some(ignore_check_ids));
 }
 
 /// A datacenter in `Failover.Targets`.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use model::{BehaviorChange, BehaviorVersion, CheckLists, SERF_HEALTH, Session, Text};
+use model::{CheckLists, SERF_HEALTH, Session, Text};
 
 use crate::json::{Encode, Object, object};
 
@@ -19,23 +19,15 @@ pub(super) struct GivenChecks {
 
 impl GivenChecks {
     /// Returns [`Session::checks`] and [`Session::lists`].
-    pub(super) fn join(self, behavior: BehaviorVersion) -> (Vec<Text>, Option<CheckLists>) {
+    pub(super) fn join(self) -> (Vec<Text>, Option<CheckLists>) {
         let Self { of_any, of_node, of_services } = self;
         let serf = Text::from(SERF_HEALTH);
-        if !behavior.has(BehaviorChange::SessionChecks) {
-            let default = of_node.is_none().then_some(serf);
-            let mut checks = of_any.unwrap_or_else(|| Vec::from_iter(default));
-            let mut seen = BTreeSet::from_iter(checks.clone());
-            let further = of_node.into_iter().flatten().chain(of_services);
-            checks.extend(further.filter(|id| seen.insert(id.clone())));
-            return (checks, None);
-        }
         // An empty `Checks` is how older clients ask for a session without checks.
         let default = (!of_any.as_ref().is_some_and(Vec::is_empty)).then(|| serf.clone());
         let of_node = of_node.unwrap_or_else(|| Vec::from_iter(default));
         let repeats_default = |ids: &Vec<Text>| *ids == [serf.clone()] && of_node.contains(&serf);
         let of_any = of_any.filter(|ids| !repeats_default(ids)).unwrap_or_default();
-        // Responses can derive the usual lists, and older releases can read a session without them.
+        // Responses can derive the usual lists, so those are not stored.
         let is_usual =
             of_any.is_empty() && of_services.is_empty() && of_node.iter().all(|id| *id == serf);
         let lists = CheckLists { checks: of_any.len(), node_checks: of_node.len() };
@@ -43,45 +35,23 @@ impl GivenChecks {
     }
 }
 
-/// Writes the lists of a session.
-pub(super) fn write(
-    session: &Session,
-    is_legacy: bool,
-    behavior: BehaviorVersion,
-    o: &mut Object<'_>,
-) {
-    let is_current = behavior.has(BehaviorChange::SessionShape) && !is_legacy;
-    if is_current && let Some(lists) = session.given_lists() {
-        write_current(lists, o);
-        return;
-    }
-    let mut session = session.clone();
-    session.merge_lists();
-    let of_services: BTreeSet<&Text> =
-        session.service_checks.as_deref().into_iter().flatten().collect();
-    let of_node = session.checks.iter().filter(|id| !of_services.contains(id));
-    let of_node = Vec::from_iter(of_node.cloned());
-    let of_services = Vec::from_iter(of_services.into_iter().cloned());
-    if is_current {
-        write_current([&[], &of_node, &of_services], o);
-        return;
-    }
-    o.field("Checks", &session.checks);
-    if !is_legacy {
-        o.field("NodeChecks", &of_node).field("ServiceChecks", &service_checks(&of_services));
-    }
-}
-
-fn write_current([of_any, of_node, of_services]: [&[Text]; 3], o: &mut Object<'_>) {
-    if !of_any.is_empty() {
-        o.field("Checks", of_any);
-    }
-    o.field("NodeChecks", of_node)
-        .field("ServiceChecks", &(!of_services.is_empty()).then(|| service_checks(of_services)));
-}
-
-fn service_checks(ids: &[Text]) -> Vec<ServiceCheck<'_>> {
-    ids.iter().map(ServiceCheck).collect()
+/// Writes the lists of a session. `Checks` has all checks, since it is the only list that clients for Consul 0.7 know.
+pub(super) fn write(session: &Session, o: &mut Object<'_>) {
+    let (of_node, of_services) = match session.given_lists() {
+        Some([_, of_node, of_services]) => (Vec::from_iter(of_node), Vec::from_iter(of_services)),
+        None => {
+            let of_services: BTreeSet<&Text> =
+                session.service_checks.as_deref().into_iter().flatten().collect();
+            let of_node = session.checks.iter().filter(|id| !of_services.contains(id)).collect();
+            (of_node, Vec::from_iter(of_services))
+        }
+    };
+    let mut seen = BTreeSet::new();
+    let all = Vec::from_iter(session.checks.iter().filter(|id| seen.insert(*id)));
+    let of_services = Vec::from_iter(of_services.into_iter().map(ServiceCheck));
+    o.field("Checks", &all)
+        .field("NodeChecks", &of_node)
+        .field("ServiceChecks", &(!of_services.is_empty()).then_some(of_services));
 }
 
 struct ServiceCheck<'a>(&'a Text);
@@ -100,41 +70,45 @@ mod tests {
     use crate::endpoints::session::SessionBody;
     use crate::json::{Decode, decode};
 
-    fn read_back(body: &str, reader: BehaviorVersion) -> String {
+    fn read_back(body: &str) -> String {
         let given = decode(body.as_bytes(), SessionBody::read).unwrap().checks;
-        let (checks, lists) = given.join(BehaviorVersion::V1_22);
+        let (checks, lists) = given.join();
         let session = Session { checks, lists, ..Session::default() };
         let mut out = Vec::new();
-        object(&mut out, |o| write(&session, false, reader, o));
+        object(&mut out, |o| write(&session, o));
         String::from_utf8(out).unwrap()
     }
 
     #[test]
-    fn the_lists_read_back_as_they_were_given() {
-        let usual = r#"{"NodeChecks":["serfHealth"],"ServiceChecks":null}"#;
-        let none = r#"{"NodeChecks":[],"ServiceChecks":null}"#;
-        let all = r#"{"Checks":["a"],"NodeChecks":["b","a"],"ServiceChecks":[{"ID":"c","Namespace":""}]}"#;
+    fn checks_has_all_and_the_other_lists_read_back_as_they_were_given() {
+        let usual = r#"{"Checks":["serfHealth"],"NodeChecks":["serfHealth"],"ServiceChecks":null}"#;
+        let none = r#"{"Checks":[],"NodeChecks":[],"ServiceChecks":null}"#;
         for (body, expected) in [
             ("{}", usual),
             (r#"{"Checks":null,"NodeChecks":null}"#, usual),
             (r#"{"Checks":["serfHealth"]}"#, usual),
+            (usual, usual),
             (r#"{"Checks":[]}"#, none),
             (r#"{"NodeChecks":[]}"#, none),
-            (all, all),
+            (
+                r#"{"Checks":["a"],"NodeChecks":["b","a"],"ServiceChecks":[{"ID":"c"}]}"#,
+                r#"{"Checks":["a","b","c"],"NodeChecks":["b","a"],"ServiceChecks":[{"ID":"c","Namespace":""}]}"#,
+            ),
             (
                 r#"{"Checks":["a"]}"#,
-                r#"{"Checks":["a"],"NodeChecks":["serfHealth"],"ServiceChecks":null}"#,
+                r#"{"Checks":["a","serfHealth"],"NodeChecks":["serfHealth"],"ServiceChecks":null}"#,
             ),
             // A current Consul drops the named check in these.
-            (r#"{"Checks":[],"NodeChecks":["a"]}"#, r#"{"NodeChecks":["a"],"ServiceChecks":null}"#),
+            (
+                r#"{"Checks":[],"NodeChecks":["a"]}"#,
+                r#"{"Checks":["a"],"NodeChecks":["a"],"ServiceChecks":null}"#,
+            ),
             (
                 r#"{"Checks":["serfHealth"],"NodeChecks":[]}"#,
                 r#"{"Checks":["serfHealth"],"NodeChecks":[],"ServiceChecks":null}"#,
             ),
         ] {
-            assert_eq!(read_back(body, BehaviorVersion::V1_22), expected, "{body}");
+            assert_eq!(read_back(body), expected, "{body}");
         }
-        let earlier = read_back(all, BehaviorVersion::V0_7);
-        assert!(earlier.starts_with(r#"{"Checks":["a","b","c"],"#), "{earlier}");
     }
 }

@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use model::{ChangeTime, CheckSummary, KeySummary, NodeSummary, ServiceSummary};
 
-use crate::endpoints::catalog::{EncodeRow, RowFormat, ShortService};
+use crate::endpoints::catalog::{ShortService, write_short_check};
 use crate::json::{Encode, object};
 
 /// A row of a summary.
@@ -69,7 +69,7 @@ impl Encode for NodeSummary {
 impl Encode for CheckSummary {
     fn encode(&self, out: &mut Vec<u8>) {
         object(out, |o| {
-            self.check.write_fields(o, &RowFormat::legacy());
+            write_short_check(&self.check, o);
             if let Some(change) = &self.status_since {
                 o.field("StatusSince", &change.time);
             }

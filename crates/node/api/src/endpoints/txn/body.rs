@@ -3,7 +3,9 @@
 use std::borrow::Cow;
 
 use http_server::Response;
-use model::{CatalogRow, Check, KvOp, KvVerb, Node, Service, TXN_OPS_MAX, Text, TxnError, TxnOp};
+use model::{
+    CatalogRow, Check, KvOp, KvVerb, Node, Service, TXN_OPS_MAX, Text, TxnError, TxnOp, VALUE_MAX,
+};
 
 use super::catalog_op;
 use crate::endpoints::catalog::skip_or_refuse;
@@ -57,7 +59,7 @@ impl TxnBody {
         self.ops.push(op);
     }
 
-    /// Adds an error for each written service that only a current Consul refuses.
+    /// Adds an error for each written service whose address no client can connect to.
     pub(super) fn validate_services(&mut self) {
         for (op_index, op) in self.ops.iter().enumerate() {
             if let TxnOp::Catalog(verb, row) = op
@@ -86,14 +88,15 @@ impl TxnBody {
         Ok(keys.collect::<Option<_>>().map_or(Ops::Catalog(self.ops), Ops::Keys))
     }
 
+    /// Refuses a transaction that is too large. `length` is that of the whole body.
     pub(super) fn check_sizes(
         &self,
-        ops_max: usize,
+        length: usize,
         config: &crate::config::Config,
     ) -> Result<(), Response> {
-        if self.count > ops_max {
+        if self.count > TXN_OPS_MAX {
             return Err(too_large(format!(
-                "Transaction contains too many operations ({} > {ops_max})",
+                "Transaction contains too many operations ({} > {TXN_OPS_MAX})",
                 self.count
             )));
         }
@@ -108,7 +111,8 @@ impl TxnBody {
                 key.to_str_lossy()
             )));
         }
-        if self.size > limit && config.txn_bytes_max.is_none() {
+        // A current Consul limits the body, and 0.7.1 the values. Unless a limit is configured, either may hold.
+        if config.txn_bytes_max.is_none() && length > VALUE_MAX && self.size > limit {
             return Err(too_large(format!(
                 "Cumulative size of key data is too large ({} > {limit} bytes)",
                 self.size

@@ -1,8 +1,6 @@
 //! The decoder of operations on nodes, services and checks.
 
-use model::{
-    BehaviorChange, BehaviorVersion, CatalogRow, CatalogVerb, Check, Node, Service, Text, TxnOp,
-};
+use model::{CatalogRow, CatalogVerb, Check, Node, Service, Text, TxnOp};
 
 use super::body::{DecodedOp, Ops};
 use crate::endpoints::catalog::{read_check, read_node, read_service};
@@ -49,11 +47,9 @@ pub(super) fn read(
     Ok(Some(DecodedOp { op: TxnOp::Catalog(verb, Box::new(row)), error }))
 }
 
-/// Drops the name from reads of a node that also give its id, if that is the node's identity.
-pub(super) fn prefer_ids(mut ops: Ops, behavior: BehaviorVersion) -> Ops {
-    if let Ops::Catalog(ops) = &mut ops
-        && behavior.has(BehaviorChange::NodeIdentity)
-    {
+/// Drops the name from reads of a node that also give its id, which is the node's identity.
+pub(super) fn prefer_ids(mut ops: Ops) -> Ops {
+    if let Ops::Catalog(ops) = &mut ops {
         for op in ops {
             if let TxnOp::Catalog(CatalogVerb::Get, row) = op
                 && let CatalogRow::Node(node) = &mut **row

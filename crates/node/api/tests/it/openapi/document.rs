@@ -60,8 +60,8 @@ fn operation(endpoint: &Endpoint, components: &Value) -> Value {
     if !endpoint.rejections.is_empty() {
         operation["x-rejections"] = json!(endpoint.rejections);
     }
-    if endpoint.accepts_any_method() {
-        operation["x-any-method"] = true.into();
+    if !endpoint.other_methods().is_empty() {
+        operation["x-other-methods"] = json!(endpoint.other_methods());
     }
     operation
 }

@@ -17,9 +17,9 @@ fn table(endpoints: &[Endpoint]) -> String {
         |cells: [&str; 3]| format!("| {} |", cells[..columns].join(" | ")).replace("|  |", "| |");
     let mut rows = vec![row(["endpoint", "does", "parameters"]), row(["---"; 3])];
     for endpoint in endpoints {
-        let any = if endpoint.accepts_any_method() { " *" } else { "" };
+        let star = if endpoint.other_methods().is_empty() { "" } else { " *" };
         let addition = if endpoint.is_addition { ADDITION } else { "" };
-        let name = format!("`{} {}`{any}{addition}", endpoint.method, endpoint.path);
+        let name = format!("`{} {}`{star}{addition}", endpoint.method, endpoint.path);
         let parameters: String = endpoint.parameters.iter().map(list_item).collect();
         rows.push(row([&name, &endpoint.summary, parameters.trim_end_matches([',', ';', ' '])]));
     }

@@ -83,8 +83,9 @@ impl Endpoint {
             .unwrap_or_else(|| panic!("{} {} has no route", self.method, self.path))
     }
 
-    pub(super) fn accepts_any_method(&self) -> bool {
-        self.route().0 == "ANY"
+    /// The methods with which older clients send this write.
+    pub(super) fn other_methods(&self) -> &'static [&'static str] {
+        if self.method == "PUT" && self.route().0 == "ANY" { &["GET", "POST"] } else { &[] }
     }
 
     fn add_line(&mut self, line: &str) {

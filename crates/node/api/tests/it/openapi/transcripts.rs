@@ -38,7 +38,7 @@ impl<'a> Exchange<'a> {
         let (parameter, suffix) = split(rest, "}");
         let value = self.path.strip_prefix(prefix)?.strip_suffix(suffix)?;
         let is_match = (value.is_empty() || !parameter.is_empty())
-            && (endpoint.method == self.method || endpoint.accepts_any_method());
+            && (endpoint.method == self.method || endpoint.other_methods().contains(&self.method));
         is_match.then_some(prefix.len() + suffix.len())
     }
 

@@ -304,7 +304,7 @@ async fn replay_with_policies(release: &str) -> Replay {
 
 #[tokio::test(start_paused = true)]
 async fn calls_of_0_7_1_get_its_responses() {
-    let config = Config { behavior_of: Arc::new(|_| BehaviorVersion::V0_7), ..config() };
+    let config = Config { release_of: Arc::new(|_| HashicorpRelease::Before1_0), ..config() };
     let mut replay = Replay::new(Subject::start(config).await, "0.7.1");
     replay
         .compare(&[

@@ -15,26 +15,22 @@ const LENGTH_MAX: u64 = 128;
 
 /// Persists and returns the configured ID, or else returns the persisted one.
 ///
-/// Without either, it creates and persists a random ID if `generates` is set.
+/// Without either, it creates and persists a random ID.
 ///
 /// # Errors
 /// If the file cannot be read or written, or does not contain a UUID.
-pub(crate) fn resolve(
-    data_dir: Option<&Path>,
-    configured: Option<&str>,
-    generates: bool,
-) -> anyhow::Result<Option<String>> {
+pub(crate) fn resolve(data_dir: Option<&Path>, configured: Option<&str>) -> anyhow::Result<String> {
     let path = data_dir.map(|data_dir| data_dir.join(FILE));
     if let (Some(path), None) = (&path, configured)
         && let Some(stored) = read(path)?
     {
-        return Ok(Some(stored));
+        return Ok(stored);
     }
     let random = || uuid::Builder::from_random_bytes(rand::random()).into_uuid().to_string();
-    let id = configured.map(str::to_owned).or_else(|| generates.then(random));
+    let id = configured.map_or_else(random, str::to_owned);
     // An unchanged ID isn't written again, so that the agent also starts on a full disk.
-    if let (Some(path), Some(id)) = (&path, &id)
-        && read(path).ok().flatten().is_none_or(|stored| !stored.eq_ignore_ascii_case(id))
+    if let Some(path) = &path
+        && read(path).ok().flatten().is_none_or(|stored| !stored.eq_ignore_ascii_case(&id))
     {
         // A partial file would prevent the next start.
         replace(path, id.as_bytes(), Readers::ByUmask)
@@ -66,7 +62,7 @@ mod tests {
     #[test]
     fn a_generated_id_is_kept() {
         let dir = tempfile::tempdir().unwrap();
-        let generate = |data_dir| resolve(data_dir, None, true).unwrap().unwrap();
+        let generate = |data_dir| resolve(data_dir, None).unwrap();
         let id = generate(Some(dir.path()));
         assert_eq!(generate(Some(dir.path())), id);
         assert_ne!(generate(None), id);
@@ -77,19 +73,17 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let data_dir = Some(dir.path());
         let id = "40e4a748-2192-161a-0510-9bf59fe950b5";
-        assert_eq!(resolve(data_dir, None, false).unwrap(), None);
-        assert_eq!(resolve(data_dir, Some(id), false).unwrap().as_deref(), Some(id));
-        assert_eq!(resolve(data_dir, None, false).unwrap().as_deref(), Some(id));
+        assert_eq!(resolve(data_dir, Some(id)).unwrap(), id);
+        assert_eq!(resolve(data_dir, None).unwrap(), id);
         let utf16: Vec<u8> =
             format!("\u{feff}{id}\r\n").encode_utf16().flat_map(u16::to_le_bytes).collect();
         fs::write(dir.path().join(FILE), utf16).unwrap();
-        assert_eq!(resolve(data_dir, None, false).unwrap().as_deref(), Some(id));
+        assert_eq!(resolve(data_dir, None).unwrap(), id);
         fs::write(dir.path().join(FILE), "x".repeat(1000)).unwrap();
-        let reason = resolve(data_dir, None, false).unwrap_err().to_string();
+        let reason = resolve(data_dir, None).unwrap_err().to_string();
         assert!(
             reason.ends_with("does not contain a valid UUID; correct or remove it"),
             "{reason}"
         );
-        assert_eq!(resolve(None, None, false).unwrap(), None);
     }
 }

@@ -47,7 +47,6 @@ pub(crate) struct Guards {
     serves_without_restore: bool,
     /// In a takeover in place, the voters of the old cluster. They are this cluster's too, and its log holds its state back.
     shared_voters: Vec<SocketAddr>,
-    tags: Vec<(&'static str, &'static str)>,
     /// `None` until this server meets HashiCorp's agents.
     verdict: Mutex<Option<Exposure>>,
     pools: OnceLock<Vec<Gossip>>,
@@ -73,7 +72,6 @@ impl Guards {
                 datacenter: settings.node.datacenter.clone(),
                 timeout: ANSWER_TIMEOUT,
             },
-            tags: super::server_tags(settings),
             file,
             serves_without_restore: settings.gossip.serve_without_restore,
             shared_voters,
@@ -144,7 +142,6 @@ impl Guards {
                 ));
             }
         }
-        self.publish_tags();
         let servers =
             encounter.members.iter().filter(|it| server_address(it, &self.datacenter).is_some());
         let are_hashicorp = Vec::from_iter(servers.map(|it| it.is_hashicorp));
@@ -157,12 +154,6 @@ impl Guards {
             sleep(TAG_DELAY).await;
         }
         Ok(())
-    }
-
-    fn publish_tags(&self) {
-        for pool in self.pools() {
-            self.tags.iter().for_each(|(name, value)| pool.pin_tag(name, Some(value)));
-        }
     }
 
     /// Whether a restore, a ticket or the operator has lifted any hold.
@@ -238,15 +229,8 @@ impl Guards {
         if *self.verdict() == Some(Exposure::Held) && !self.is_released() {
             self.announce(Exposure::Held);
         }
-        let (mut next_log, mut has_tags) = (None, false);
+        let mut next_log = None;
         loop {
-            if !has_tags
-                && (self.verdict().is_some()
-                    || self.pools().iter().any(Gossip::has_hashicorp_agents))
-            {
-                self.publish_tags();
-                has_tags = true;
-            }
             let (before, has_met) = (*self.verdict(), lan.has_hashicorp_agents());
             if let Some(verdict) = Exposure::change(before, self.facts(has_met)) {
                 self.decide(verdict).await;

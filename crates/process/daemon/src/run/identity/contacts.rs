@@ -20,7 +20,7 @@ pub(super) struct Contacts {
 }
 
 impl Contacts {
-    /// Returns these servers, and then the machines in `retry_join` and `start_join`.
+    /// Returns these servers, and then the machines in `retry_join`.
     pub(super) async fn new(mut servers: Vec<String>, settings: &Settings) -> Self {
         let members = join::targets(settings).await;
         for member in &members {

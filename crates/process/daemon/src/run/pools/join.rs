@@ -1,4 +1,4 @@
-//! Joins the LAN pool through `start_join`, `retry_join` and cloud discovery.
+//! Joins the LAN pool through `retry_join` and cloud discovery.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -8,32 +8,8 @@ use config::Settings;
 use discovery::discover::Discover;
 use gossip::Gossip;
 
-use crate::run::say;
-
 /// The interval between join attempts while startup waits for other members.
 const STARTUP_JOIN_INTERVAL: Duration = Duration::from_secs(2);
-
-/// Joins the agents in `start_join` once.
-///
-/// # Errors
-/// If none of them could be reached.
-pub(crate) async fn start_join(settings: &Settings, gossip: &Gossip) -> anyhow::Result<()> {
-    if settings.gossip.lan.start_join.is_empty() {
-        return Ok(());
-    }
-    say("==> Joining cluster...");
-    let sources = Sources {
-        addresses: &settings.gossip.lan.start_join,
-        providers: &[],
-        port: settings.network.ports.serf_lan,
-        resolver: &SystemResolver,
-    };
-    let reached = join::join_once(&sources, |addresses| agent::join_through(gossip, addresses))
-        .await
-        .map_err(anyhow::Error::msg)?;
-    say(&format!("    Join completed. Synced with {reached} initial agents"));
-    Ok(())
-}
 
 /// Joins through `retry_join` and cloud discovery. Completes only if the retries are exhausted.
 pub(crate) async fn retry_join(settings: &Settings, gossip: &Gossip) -> RetriesExhausted {
@@ -57,10 +33,8 @@ pub(crate) async fn retry_join(settings: &Settings, gossip: &Gossip) -> RetriesE
 
 /// Returns the addresses that the configured join targets have now.
 pub(crate) async fn targets(settings: &Settings) -> Vec<std::net::SocketAddr> {
-    let lan = &settings.gossip.lan;
-    let addresses = [&lan.start_join[..], &lan.retry_join[..]].concat();
     let sources = Sources {
-        addresses: &addresses,
+        addresses: &settings.gossip.lan.retry_join,
         providers: &providers(settings),
         port: settings.network.ports.serf_lan,
         resolver: &SystemResolver,
@@ -78,10 +52,8 @@ pub(crate) async fn targets(settings: &Settings) -> Vec<std::net::SocketAddr> {
 
 /// Keeps trying all configured join targets, while startup waits for other members.
 pub(crate) async fn until_dropped(settings: &Settings, gossip: &Gossip) -> Infallible {
-    let lan = &settings.gossip.lan;
-    let addresses = [&lan.start_join[..], &lan.retry_join[..]].concat();
     let sources = Sources {
-        addresses: &addresses,
+        addresses: &settings.gossip.lan.retry_join,
         providers: &providers(settings),
         port: settings.network.ports.serf_lan,
         resolver: &SystemResolver,

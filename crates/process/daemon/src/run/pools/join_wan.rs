@@ -1,45 +1,32 @@
-//! Joins the WAN pool through `start_join_wan` and `retry_join_wan`.
+//! Joins the WAN pool through `retry_join_wan`.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 
-use agent::join::{self, JoinAddress, Sources, SystemResolver};
+use agent::join::{self, Sources, SystemResolver};
 use config::Settings;
 use gossip::{Gossip, Status};
 use model::member_tags::{MemberTags, ROLE, SERVER};
 
 use crate::doctor::NO_WAN_PORT;
-use crate::run::say;
-
-/// Joins the servers in `start_join_wan` once. After a failure, [`retry_join`] goes on.
-pub(crate) async fn start_join(settings: &Settings, wan: Option<&Gossip>) {
-    let sources = sources(settings, &settings.gossip.wan.start_join);
-    let Some(wan) = wan.filter(|_| !sources.addresses.is_empty()) else { return };
-    say("==> Joining -wan cluster...");
-    match join::join_once(&sources, |addresses| agent::join_through(wan, addresses)).await {
-        Ok(reached) => {
-            say(&format!("    Join -wan completed. Synced with {reached} initial agents"))
-        }
-        Err(_) => say("    Join -wan failed. The agent starts without it, and keeps trying"),
-    }
-}
 
 /// Joins through all configured addresses until that succeeds, and again whenever no other datacenter is alive.
 pub(crate) async fn retry_join(settings: &Settings, wan: Option<&Gossip>) -> Infallible {
     let pool = &settings.gossip.wan;
     let is_alone = || wan.is_none_or(|wan| live_datacenters(wan) == 1);
-    let unjoined = if is_alone() { &pool.start_join[..] } else { &[] };
-    let addresses = [unjoined, &pool.retry_join].concat();
-    if !addresses.is_empty() || !pool.providers.is_empty() {
+    if !pool.retry_join.is_empty() || !pool.providers.is_empty() {
         let providers: Vec<_> =
             pool.providers.iter().map(discovery::discover::Config::open).collect();
-        let sources = Sources { providers: &providers, ..sources(settings, &addresses) };
+        let sources = Sources {
+            addresses: &pool.retry_join,
+            providers: &providers,
+            port: settings.network.ports.serf_wan,
+            resolver: &SystemResolver,
+        };
         if let Some(wan) = wan {
             let join = |addresses| agent::join_through(wan, addresses);
             join::retry_join_wan(&sources, pool.retry.interval, join).await;
-            if !pool.retry_join.is_empty() || !providers.is_empty() {
-                super::join::rejoin_while(is_alone, &sources, pool.retry.interval, wan).await;
-            }
+            super::join::rejoin_while(is_alone, &sources, pool.retry.interval, wan).await;
         } else if settings.server.enabled {
             tracing::error!("Join -wan failed: this server has no access to {NO_WAN_PORT}");
         } else {
@@ -58,18 +45,11 @@ pub(crate) fn live_datacenters(wan: &Gossip) -> usize {
     alive.filter_map(|it| MemberTags::parse(&it.tags).datacenter).collect::<BTreeSet<_>>().len()
 }
 
-fn sources<'a>(settings: &Settings, addresses: &'a [JoinAddress]) -> Sources<'a> {
-    Sources {
-        addresses,
-        providers: &[],
-        port: settings.network.ports.serf_wan,
-        resolver: &SystemResolver,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
+
+    use agent::join::JoinAddress;
 
     use super::*;
     use crate::run::pools::BoundPool;

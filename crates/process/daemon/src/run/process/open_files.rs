@@ -5,6 +5,7 @@
 
 use std::io;
 
+use config::settings::ClientConnections;
 use rpc::ListenerConfig;
 use rustix::process::{Resource, getrlimit, setrlimit};
 
@@ -75,6 +76,18 @@ pub(crate) fn http_config(
     }
 }
 
+/// Sets the limit on the connections from one address.
+///
+/// Half of all connections is enough for a proxy or a busy watcher, and keeps one faulty client from displacing the others.
+pub(crate) fn limit_clients(config: &mut http_server::Config, limit: ClientConnections) {
+    config.client_connections_max = match limit {
+        ClientConnections::Share => Some(config.connections_max.div_ceil(2)),
+        ClientConnections::AtMost(count) => Some(count),
+        ClientConnections::Unlimited => None,
+    };
+    config.limits_loopback = limit != ClientConnections::Share;
+}
+
 /// Returns the number of open descriptors from which no listener admits a lasting connection.
 fn ceiling(open_files: usize) -> usize {
     let reserved = FILES_RESERVED + http_server::Config::RESERVES * http_reserve_size(open_files);
@@ -95,6 +108,20 @@ mod tests {
         assert_eq!(http_config(20_000, false, None).connections_max, 19_648);
         assert_eq!(http_config(20_000, true, None).connections_max, 19_536);
         assert_eq!(http_config(20_000, true, Some(100)).connections_max, 100);
+    }
+
+    #[test]
+    fn one_address_gets_half_of_the_connections_by_default() {
+        for (limit, remote, local) in [
+            (ClientConnections::Share, Some(500), None),
+            (ClientConnections::AtMost(7), Some(7), Some(7)),
+            (ClientConnections::Unlimited, None, None),
+        ] {
+            let mut config = http_config(20_000, false, Some(1000));
+            limit_clients(&mut config, limit);
+            let found = [[10, 0, 0, 1], [127, 0, 0, 1]].map(|it| config.limit_of(it.into()));
+            assert_eq!(found, [remote, local], "{limit:?}");
+        }
     }
 
     #[test]

@@ -68,8 +68,7 @@ pub(crate) fn print(settings: &Settings, node: &Node, tls: &Tls) {
 
 /// Warns about a server that has no way to find a cluster, and about unused keys.
 pub(crate) fn log_warnings(settings: &Settings, node: &Node) {
-    let has_no_join_targets = settings.gossip.lan.start_join.is_empty()
-        && settings.gossip.lan.retry_join.is_empty()
+    let has_no_join_targets = settings.gossip.lan.retry_join.is_empty()
         && settings.gossip.lan.providers.is_empty()
         && settings.gossip.discovery.is_none();
     let never_bootstraps = !settings.server.bootstrap

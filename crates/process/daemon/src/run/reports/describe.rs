@@ -77,8 +77,6 @@ pub(crate) fn api_config(settings: &Settings, tokens: &TokenStore) -> api::Confi
         acl_datacenter: settings.acl.server.datacenter.as_str().into(),
         acl_token: tokens.shared(agent::TokenKind::Default),
         response_headers: response_headers(settings),
-        legacy_responses: settings.api.legacy_responses,
-        behavior: settings.behavior,
         disable_coordinates: settings.gossip.disable_coordinates,
         translate_wan_addrs: settings.dns.translate_wan_addrs,
         seed: rand::random(),

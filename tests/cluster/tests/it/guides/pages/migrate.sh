@@ -4,7 +4,6 @@ fixtures=$REPOSITORY/fixtures/snapshots
 
 # Stands in for a server of Consul 1.7.3, with its configuration, a Raft directory and its snapshot.
 be_old_server() {
-  rm /etc/consul.d/00-behavior.hcl
   cp "$fixtures/from-1.7.3.hcl" /etc/consul.d/server.hcl
   cp "$fixtures/from-1.7.3.snap" moved.snap
   mkdir /var/lib/consul/raft
@@ -25,7 +24,6 @@ has_old_state() {
 
 # Starts a server without access control, beside a snapshot of Consul 0.7.1.
 start_beside_old_cluster() {
-  rm /etc/consul.d/00-behavior.hcl
   printf 'server = true\nbootstrap_expect = 1\n' > /etc/consul.d/server.hcl
   cp "$fixtures/full-0.7.1.snap" moved.snap
   systemctl start consul

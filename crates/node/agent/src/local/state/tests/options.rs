@@ -2,12 +2,6 @@
 
 use super::*;
 
-fn with_behavior(behavior: BehaviorVersion) -> Fixture {
-    let mut config = config();
-    config.checks.behavior = behavior;
-    Fixture::with(&config)
-}
-
 #[test]
 fn the_first_result_sets_the_status_whatever_the_thresholds() {
     use Status::{Critical, Passing, Warning};
@@ -26,22 +20,18 @@ fn the_first_result_sets_the_status_whatever_the_thresholds() {
 }
 
 #[test]
-fn only_0_7_revives_an_expired_check_by_its_registration() {
-    for (behavior, expected) in
-        [(BehaviorVersion::V0_7, "passing"), (BehaviorVersion::V1_22, "critical")]
-    {
-        let mut fixture = with_behavior(behavior);
-        let definition = CheckDefinition { status: Some(Status::Passing), ..ttl("c") };
-        fixture.check(definition.clone());
-        fixture.advance(11 * SECOND);
-        fixture.check(definition);
-        assert_eq!(fixture.status("c"), expected);
-    }
+fn a_registration_does_not_revive_an_expired_check() {
+    let mut fixture = Fixture::new();
+    let definition = CheckDefinition { status: Some(Status::Passing), ..ttl("c") };
+    fixture.check(definition.clone());
+    fixture.advance(11 * SECOND);
+    fixture.check(definition);
+    assert_eq!(fixture.status("c"), "critical");
 }
 
 #[test]
-fn with_1_22_only_a_result_starts_the_time_until_deregistration() {
-    let mut fixture = with_behavior(BehaviorVersion::V1_22);
+fn only_a_result_starts_the_time_until_deregistration() {
+    let mut fixture = Fixture::new();
     let definition = CheckDefinition { deregister_after: 60 * SECOND, ..of("a", tcp("c")) };
     fixture.service("a", vec![definition.clone()]);
     fixture.service("a", vec![definition.clone()]);
@@ -57,13 +47,14 @@ fn with_1_22_only_a_result_starts_the_time_until_deregistration() {
 }
 
 #[test]
-fn with_1_22_a_named_check_has_nothing_to_do_with_the_derived_id() {
-    let mut fixture = with_behavior(BehaviorVersion::V1_22);
+fn the_derived_id_finds_a_named_check_only_if_no_check_has_it() {
+    let mut fixture = Fixture::new();
     fixture.service("api", vec![ttl("")]);
     fixture.service("api", vec![ttl("alive")]);
     assert_eq!(fixture.ids(), ["api", "alive", "service:api"]);
-    fixture.state.deregister_check(&"service:api".into()).unwrap();
     assert_eq!(fixture.state.renamed_check(&"service:api".into()), None);
+    fixture.state.deregister_check(&"service:api".into()).unwrap();
+    assert_eq!(fixture.state.renamed_check(&"service:api".into()), Some("alive".into()));
 }
 
 #[test]
@@ -90,7 +81,7 @@ fn the_node_is_sent_before_restored_services_without_a_comparison() {
 #[test]
 fn a_hidden_own_service_is_still_synced() {
     let own_service = Some(service("consul", Vec::new()).service);
-    let state = State::new(&LocalConfig { own_service, hides_own_service: true, ..config() });
+    let state = State::new(&LocalConfig { own_service, ..config() });
     assert_eq!((state.services().len(), state.counts().services), (0, 0));
     assert!(state.queue.contains(&Item::Service("consul".into())));
 }
@@ -179,12 +170,8 @@ fn derived_ids_find_the_checks_that_a_file_has_named() {
 #[test]
 fn derived_ids_find_named_checks_from_the_api_also_after_a_restart() {
     let mut fixture = Fixture::new();
-    // As a release before 0.2.0 stored it.
-    fixture.service("api", vec![ttl("")]);
-    fixture.update_ttl("service:api", Status::Passing, "");
     fixture.service("api", vec![ttl("Alive")]);
     assert_eq!(fixture.ids(), ["api", "Alive"]);
-    assert_eq!(fixture.status("alive"), "passing");
     let defined_checks = fixture.file_changes().into_iter().filter_map(|change| match change {
         FileChange::Service { service, defined_checks, .. } => {
             Some((service.id.clone(), defined_checks))

@@ -36,15 +36,12 @@ async fn a_missing_check_type_is_sent_once_after_a_start() {
             kind
         })
     };
-    for (is_legacy, expected) in [(true, ""), (false, "ttl")] {
-        let config = LocalConfig { is_legacy, ..config() };
-        let agent = Agent::start_with(&servers, config, definitions.clone()).await.unwrap();
-        sleep(SECOND).await;
-        assert_eq!(take_kind(), expected);
-        sleep(500 * SECOND).await;
-        assert_eq!(take_kind(), "");
-        agent.kill().await;
-    }
+    let agent = Agent::start_with(&servers, config(), definitions).await.unwrap();
+    sleep(SECOND).await;
+    assert_eq!(take_kind(), "ttl");
+    sleep(500 * SECOND).await;
+    assert_eq!(take_kind(), "");
+    agent.kill().await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -19,14 +19,9 @@ fn check(body: &str) -> Result<CheckDefinition, String> {
     check.definition(Text::from("t")).map_err(text)
 }
 
-/// Decodes a service as Consul 0.7.1 does.
 fn service(body: &str) -> Result<ServiceDefinition, String> {
-    service_as(body, true)
-}
-
-fn service_as(body: &str, is_legacy: bool) -> Result<ServiceDefinition, String> {
     let service = decode(body.as_bytes(), read_service).map_err(|error| error.to_string())?;
-    service.definition(Text::from("t"), is_legacy).map_err(text)
+    service.definition(Text::from("t")).map_err(text)
 }
 
 const fn timing(interval: u64, timeout: u64) -> Timing {
@@ -62,7 +57,7 @@ fn every_field_of_a_check_in_every_spelling() {
         ..ttl_check()
     };
     for body in [
-        r#"{"ID":"i","Name":"n","Notes":"for people","ServiceID":"web-1","Status":"warning","DockerContainerID":"c","Shell":"/bin/bash","Script":"true","Interval":"10s","Timeout":"1s","DeregisterCriticalServiceAfter":"90m","SuccessBeforePassing":3,"FailuresBeforeCritical":2,"Token":"ignored","More":[{}]}"#,
+        r#"{"ID":"i","Name":"n","Notes":"for people","ServiceID":"web-1","Status":"warning","DockerContainerID":"c","Shell":"/bin/bash","Script":"true","Interval":"10s","Timeout":"1s","DeregisterCriticalServiceAfter":"90m","SuccessBeforePassing":3,"FailuresBeforeCritical":2,"Token":"ignored","More":[]}"#,
         r#"{"id":"i","NAME":"n","notes":"for people","service_id":"web-1","status":"warning","docker_container_id":"c","shell":"/bin/bash","script":"true","interval":10000000000,"timeout":1e9,"deregister_critical_service_after":5400000000000,"success_before_passing":3.9,"failures_before_critical":2}"#,
     ] {
         assert_eq!(check(body), Ok(full.clone()), "{body}");
@@ -106,8 +101,6 @@ fn kinds() {
     let run = |script| CheckKind::Script { script, timing: timing(10, 0) };
     for (fields, expected) in [
         (r#""TTL":"10s""#, CheckKind::Ttl(Duration::from_secs(10))),
-        // A TTL takes precedence over other kinds.
-        (r#""Script":"true","Interval":"10s","ttl":1e10"#, CheckKind::Ttl(Duration::from_secs(10))),
         (
             r#""HTTP":"http://a/","Interval":"10s","Timeout":"2s","TLSSkipVerify":true"#,
             CheckKind::Http {
@@ -208,9 +201,9 @@ fn services() {
             },
             vec![],
         ),
-        // `Checks` comes first. Incomplete checks are ignored, even with an invalid status.
+        // `Checks` comes first. Empty checks are ignored.
         (
-            r#"{"name":"web","check":{"ttl":"3s"},"checks":[{"TTL":"1s","ID":"i","Name":"n","ServiceID":"s","Status":"passing"},{"Status":"nonsense"},null,{"TTL":"2s","Notes":"x"}]}"#,
+            r#"{"name":"web","check":{"ttl":"3s"},"checks":[{"TTL":"1s","ID":"i","Name":"n","ServiceID":"s","Status":"passing"},{},null,{"TTL":"2s","Notes":"x"}]}"#,
             web.clone(),
             vec![
                 CheckDefinition { name: "n".into(), ..ttl_check(Some(Status::Passing), "", 1) },
@@ -283,12 +276,12 @@ fn later_fields_in_both_spellings() {
 }
 
 #[test]
-fn incomplete_checks_of_a_service_are_refused_unless_empty_or_legacy() {
+fn incomplete_checks_of_a_service_are_refused_unless_empty() {
     for (check, missing) in [
         (r#"{"HTTP":"http://a/"}"#, Some("Interval")),
         (r#"{"TCP":"a:1","Interval":"0s"}"#, Some("Interval")),
         (r#"{"Args":["true"]}"#, Some("Interval")),
-        (r#"{"HTPP":"http://a/","Interval":"1s"}"#, Some("TTL")),
+        (r#"{"Interval":"1s"}"#, Some("TTL")),
         (r#"{"Name":"alive"}"#, Some("TTL")),
         (r#"{"HTTP":"","Args":[],"Header":{},"TTL":null,"H2PingUseTLS":false}"#, None),
         ("{}", None),
@@ -296,12 +289,11 @@ fn incomplete_checks_of_a_service_are_refused_unless_empty_or_legacy() {
     ] {
         for checks in [format!(r#"],"Check":{check}"#), format!(",{check}]")] {
             let body = format!(r#"{{"Name":"n","Checks":[{{"TTL":"1s"}}{checks}}}"#);
-            let count = |is_legacy| service_as(&body, is_legacy).map(|it| it.checks.len());
-            assert_eq!(count(true), Ok(1), "{body}");
+            let count = service(&body).map(|it| it.checks.len());
             match missing {
-                None => assert_eq!(count(false), Ok(1), "{body}"),
+                None => assert_eq!(count, Ok(1), "{body}"),
                 Some(field) => {
-                    let error = count(false).unwrap_err();
+                    let error = count.unwrap_err();
                     assert!(error.starts_with(&format!("Invalid check: {field} must")), "{error}");
                 }
             }

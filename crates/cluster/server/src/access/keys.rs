@@ -1,43 +1,29 @@
-//! What a server does for a request whose sender has a later [`BehaviorVersion`].
-//!
-//! The version is that of the agent which received the request, never this server's own.
+//! The reads of keys that are denied, instead of finding nothing.
 
 use model::{
-    Access, BehaviorChange, BehaviorVersion, Command, CommandResponse, Error, KvOp, KvVerb,
-    Permissions, ReadRequest, ReadResponse, Resource, TxnError, TxnOp, TxnOutcome,
+    Access, Command, CommandResponse, Error, KvOp, KvVerb, Permissions, ReadRequest, ReadResponse,
+    Resource, TxnError, TxnOp, TxnOutcome,
 };
 use store::View;
-
-/// Returns the command for the log.
-///
-/// The state machine compares the rows, since the leader's state lacks the entries that are in flight.
-pub(crate) fn for_log(command: Command, version: BehaviorVersion) -> Command {
-    if version.has(BehaviorChange::UnchangedWrites) && command.may_repeat_rows() {
-        return Command::KeepUnchanged(Box::new(command));
-    }
-    command
-}
 
 /// Checks the further permissions of a read. `Ok(Some(response))` rejects it with that response.
 pub(crate) fn authorize_read(
     view: &View,
     request: &ReadRequest,
-    version: BehaviorVersion,
     permissions: &Permissions,
 ) -> Result<Option<ReadResponse>, Error> {
     Ok(match request {
-        ReadRequest::KvGet(read) if version.has(BehaviorChange::DeniedKeyRead) => {
+        ReadRequest::KvGet(read) => {
             let key = view.resolve_key(&read.key, permissions);
             // The read itself reports what unenforced rules would deny.
             permissions.unobserved().require(Resource::Key, &key, Access::Read)?;
             None
         }
         ReadRequest::TxnRead(read) => {
-            txn_denials(read.ops.iter().map(Some), version, permissions).map(ReadResponse::TxnRead)
+            txn_denials(read.ops.iter().map(Some), permissions).map(ReadResponse::TxnRead)
         }
         ReadRequest::CatalogTxnRead(read) => {
-            txn_denials(read.ops.iter().map(key_op), version, permissions)
-                .map(ReadResponse::CatalogTxnRead)
+            txn_denials(read.ops.iter().map(key_op), permissions).map(ReadResponse::CatalogTxnRead)
         }
         _ => None,
     })
@@ -46,15 +32,15 @@ pub(crate) fn authorize_read(
 /// Checks the further permissions of a command, and returns the response that rejects it.
 pub(crate) fn authorize_write(
     command: &Command,
-    version: BehaviorVersion,
     permissions: &Permissions,
 ) -> Option<CommandResponse> {
     match command {
         Command::Txn(ops) => {
-            txn_denials(ops.iter().map(Some), version, permissions).map(CommandResponse::Txn)
+            txn_denials(ops.iter().map(Some), permissions).map(CommandResponse::Txn)
         }
-        Command::CatalogTxn(ops) => txn_denials(ops.iter().map(key_op), version, permissions)
-            .map(CommandResponse::CatalogTxn),
+        Command::CatalogTxn(ops) => {
+            txn_denials(ops.iter().map(key_op), permissions).map(CommandResponse::CatalogTxn)
+        }
         _ => None,
     }
 }
@@ -62,12 +48,8 @@ pub(crate) fn authorize_write(
 /// Returns an error for each `check-not-exists` without write access; `None` if there is none.
 fn txn_denials<'a, R>(
     ops: impl Iterator<Item = Option<&'a KvOp>>,
-    version: BehaviorVersion,
     permissions: &Permissions,
 ) -> Option<TxnOutcome<R>> {
-    if !version.has(BehaviorChange::TxnShape) {
-        return None;
-    }
     let denial = |(op_index, op): (usize, Option<&KvOp>)| {
         let op = op.filter(|op| op.verb == KvVerb::CheckNotExists)?;
         let error = permissions.require(Resource::Key, &op.key, Access::Write).err()?;
