@@ -9,22 +9,6 @@ const agent = await Agent.start();
 await agent.setKeys({ "app/a": "1" });
 const VIEWS = ["history", "kv?key=app/a&tab=history", "kv?deleted=1", "kv?at=5", "services/consul?tab=history"];
 
-test("older agents and servers are named as the cause, and the other pages work", async (t) => {
-  const user = await visit(t, agent, "dc1/nodes");
-  for (const answer of [
-    { status: 404, body: "" },
-    { status: 500, body: "this needs all servers on release 0.4.0; s2 is older" },
-  ]) {
-    await user.page.route(/v1\/history\//, (route) => route.fulfill(answer));
-    for (const path of [...VIEWS, "backup", "overview"]) {
-      await user.open(`dc1/${path}`);
-      await user.sees("History needs a newer release", /^Live$/);
-    }
-    await user.sees("No problems");
-    await user.page.unrouteAll();
-  }
-});
-
 test("a gap is a row, and what is missing or ambiguous is explained", async (t) => {
   const user = await visit(t, agent, "dc1/nodes");
   const index = await agent.lastChange("app/a");

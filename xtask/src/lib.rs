@@ -124,8 +124,8 @@ const COMMANDS: &[Command] = &[
     #[cfg(target_os = "linux")]
     Command {
         name: "rolling",
-        operands: "PREVIOUS SECOND_PREVIOUS OLDER [--roll | --full-stop] [--binary PATH]",
-        about: "upgrade from the binaries of three releases; --roll: only roll a production cluster of the previous release here and back under writes, with a client agent of the second previous one, and then finish the upgrade; --full-stop: only upgrade a cluster of the older release with a full stop",
+        operands: "PREVIOUS OLDER [--roll | --full-stop] [--binary PATH]",
+        about: "upgrade from the binaries of two releases; --roll: only roll a production cluster of the previous release here and back under writes, finish the upgrade, and restore its points; --full-stop: only upgrade a cluster of the older release with a full stop",
         run: in_drills,
     },
     #[cfg(target_os = "linux")]

@@ -6,6 +6,7 @@
 mod changelog;
 mod commits;
 mod documents;
+mod earlier;
 mod edges;
 mod fuzzing;
 mod links;
@@ -53,6 +54,7 @@ pub(crate) fn findings(tree: &Tree, members: &[Member]) -> Vec<Finding> {
     findings.extend(manual::check(tree));
     findings.extend(changelog::check(tree));
     findings.extend(sources::check(tree));
+    findings.extend(earlier::check(tree));
     findings.extend(fuzzing::check(tree));
     findings.extend(commits::planted(tree));
     findings.extend(commits::check());

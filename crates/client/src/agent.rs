@@ -286,7 +286,7 @@ impl Client {
     }
 
     /// Like [`Self::agent_reload`], and returns the JSON that lists the definitions which the servers have not accepted.
-    /// An older agent has no such report.
+    /// HashiCorp's agents have no such report.
     ///
     /// # Errors
     /// If the request fails, or the configuration is invalid.
@@ -294,7 +294,7 @@ impl Client {
         self.send_for_report(ApiRequest::new(Method::PUT, "/v1/agent/reload")).await
     }
 
-    /// Sends a request with `?report`, which older agents ignore.
+    /// Sends a request with `?report`, which HashiCorp's agents ignore.
     pub(crate) async fn send_for_report(
         &self,
         request: ApiRequest,

@@ -40,7 +40,7 @@ impl Client {
     /// Returns the directories of the server that this client calls.
     ///
     /// # Errors
-    /// If the request fails, or the agent is no server. One before release 0.5.0 responds with 404.
+    /// If the request fails, or the agent is no server. HashiCorp's agents respond with 404.
     pub async fn takeover_directories(&self) -> Result<TakeoverDirectories, Error> {
         self.json(self.send_ok(ApiRequest::new(Method::GET, "/v1/agent/takeover")).await?).await
     }

@@ -31,7 +31,7 @@ pub struct BackupStatus {
     pub settings: BackupSettings,
     /// The last rehearsal.
     pub rehearsal: Option<LastRehearsal>,
-    /// Each server's test of each store; `None` from an agent before 0.6.0.
+    /// Each server's test of each store.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tests: Option<Vec<BackupTest>>,
 }
@@ -319,8 +319,7 @@ impl Client {
             .await
     }
 
-    /// Like [`Self::backup_sync`], and has a snapshot saved and old ones removed. An agent before 0.6.0 only syncs, which
-    /// [`BackupSynced::saved`] shows.
+    /// Like [`Self::backup_sync`], and has a snapshot saved and old ones removed.
     ///
     /// # Errors
     /// As [`Self::backup_sync`].

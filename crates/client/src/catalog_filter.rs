@@ -9,7 +9,7 @@ use crate::agent::path_segment;
 use crate::request::ApiRequest;
 use crate::{AgentService, Answer, CatalogServices, Client, Error, QueryOptions};
 
-/// The criteria for a list of the catalog. Agents before release 0.2.0 apply only `near`.
+/// The criteria for a list of the catalog.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CatalogFilter {
     /// A filter expression; empty for none.

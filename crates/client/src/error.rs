@@ -61,9 +61,7 @@ pub enum Error {
     #[error("the agent can't restore a part of a snapshot; nothing was changed")]
     NoParts,
     /// The agent has no routes for history.
-    #[error(
-        "the agent has no history, which needs release 0.4.0 or later; upgrade it, or ask another agent"
-    )]
+    #[error("the agent is one of HashiCorp's, which have no history; ask another agent")]
     NoHistory,
     /// The body of the response ended early or timed out.
     #[error("{0}")]

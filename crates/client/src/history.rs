@@ -104,7 +104,7 @@ impl Client {
     /// Counts the keys with a prefix that the record at `index` has changed, without listing them.
     ///
     /// # Errors
-    /// As [`Client::history_changes`]. The agent and all servers need release 0.5.0.
+    /// As [`Client::history_changes`].
     pub async fn history_key_count(
         &self,
         index: u64,
@@ -152,7 +152,7 @@ impl Client {
     /// Like [`Client::history_revert`], also for all changes of one token, and with all options.
     ///
     /// # Errors
-    /// As [`Client::history_changes`]. An agent before release 0.5.0 refuses what a [`RevertRequest`] can't express.
+    /// As [`Client::history_changes`].
     pub async fn history_undo(
         &self,
         undo: &UndoRequest,

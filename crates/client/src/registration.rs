@@ -30,7 +30,7 @@ pub struct NewService {
 
 /// A service to register, with the fields of a current Consul. Begin with [`Self::new`], and set what you need.
 ///
-/// Fields that keep their default aren't sent, so that an older agent accepts the rest.
+/// Fields that keep their default aren't sent, so that HashiCorp's older agents accept the rest.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 #[non_exhaustive]
@@ -204,7 +204,7 @@ impl Client {
     }
 
     /// Like [`Self::agent_service_register_json`], and returns the JSON that tells whether the servers have accepted it.
-    /// With `resets_changed_checks`, a check that gets another target loses its status. An older agent does neither.
+    /// With `resets_changed_checks`, a check that gets another target loses its status. HashiCorp's agents do neither.
     ///
     /// # Errors
     /// If the request fails or is refused.
@@ -222,7 +222,7 @@ impl Client {
     }
 
     /// Like [`Self::agent_service_deregister_as`], and returns the JSON that tells whether the servers have accepted it.
-    /// An older agent has no such report.
+    /// HashiCorp's agents have no such report.
     ///
     /// # Errors
     /// If the request fails or is refused.

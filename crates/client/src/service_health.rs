@@ -16,7 +16,6 @@ pub struct ServiceHealth {
     /// All instances.
     pub instance_count: u64,
     /// The instances that are passing or have a warning.
-    #[serde(default)]
     pub instances_healthy: u64,
     /// The instances whose checks all pass.
     pub instances_passing: u64,
@@ -101,8 +100,8 @@ impl Client {
     /// Returns the external checks that no agent runs, by reason: those of `service`, or all if that is empty.
     ///
     /// # Errors
-    /// If the request fails, or the response is not the expected one; status 404 if the agent is too old, and 501 if a
-    /// server is.
+    /// If the request fails, or the response is not the expected one; status 404 if the agent is HashiCorp's, and 501 if
+    /// the servers are.
     pub async fn health_unattended(
         &self,
         service: &str,
@@ -117,30 +116,13 @@ impl Client {
 
     /// Returns the health of each service that the token may read, sorted by name.
     ///
-    /// An agent of release 0.4.0 lacks `/v1/health/services`, and is asked for the summary of its console instead.
-    /// That responds without a leader too, which [`Meta::known_leader`](crate::Meta::known_leader) tells.
-    ///
     /// # Errors
-    /// If the request fails, or the response is not the expected one; status 404 if the agent has no such counts.
+    /// If the request fails, or the response is not the expected one; status 404 if the agent is HashiCorp's.
     pub async fn health_services(
         &self,
         options: &QueryOptions,
     ) -> Result<Answer<Vec<ServiceHealth>>, Error> {
-        let get = |path: &str| ApiRequest::new(Method::GET, path);
-        let missing = match self.read(get("/v1/health/services"), options).await {
-            Err(missing @ Error::Unexpected { code: 404, .. }) => missing,
-            response => return response,
-        };
-        let mut summary: Answer<Vec<ServiceHealth>> =
-            match self.read(get("/v1/internal/ui/services"), options).await {
-                // HashiCorp's agents count only checks there.
-                Err(Error::Decode(_)) => return Err(missing),
-                response => response?,
-            };
-        for it in &mut summary.value {
-            it.instances_healthy = it.instances_passing.saturating_add(it.instances_warning);
-        }
-        Ok(summary)
+        self.read(ApiRequest::new(Method::GET, "/v1/health/services"), options).await
     }
 
     /// Returns the checks of a service's instances and of their nodes that don't pass, with their times.

@@ -47,8 +47,6 @@ pub struct RestoreReport {
 pub struct RestoreOptions {
     /// The datacenter and token.
     pub write: WriteOptions,
-    /// Whether servers before release 0.2.0 skip the record types of later Consul releases, as newer ones always do.
-    pub skip_unknown: bool,
     /// The part to restore; `None` for everything.
     pub part: Option<RestorePart>,
 }
@@ -135,7 +133,7 @@ impl Client {
     /// Like [`Client::snapshot_restore_with_report`], but leaves out the tokens that the cluster doesn't have.
     ///
     /// # Errors
-    /// If the request fails, or the archive is refused. An agent before release 0.5.0 responds with 404, and restores nothing.
+    /// If the request fails, or the archive is refused. HashiCorp's agents respond with 404, and restore nothing.
     pub async fn snapshot_restore_keeping_deleted_tokens(
         &self,
         archive: impl TryStream<Ok = Bytes, Error = io::Error> + Send + 'static,
@@ -173,9 +171,6 @@ impl Client {
             .stream(archive);
         if let Some(index) = takeover {
             request = request.parameter("takeover", index.to_string());
-        }
-        if options.skip_unknown {
-            request = request.parameter("skip-unknown", "");
         }
         let response = self.send_ok(request).await?;
         // A whole restore has succeeded by its status; there may be no report if nothing was skipped.

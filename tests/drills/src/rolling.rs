@@ -1,9 +1,9 @@
-//! The command `rolling`: servers roll from the previous release, client agents from the two previous ones, and an older
-//! cluster upgrades with a full stop.
+//! The command `rolling`: a cluster rolls from the previous release, and an older one upgrades with a full stop.
 //!
 //! `docs/internals/testing.md` describes the steps.
 
 mod full_stop;
+mod points;
 mod requests;
 mod site;
 mod steps;
@@ -42,19 +42,17 @@ impl Program {
 
 struct Programs {
     new: Program,
-    /// The release from which servers roll.
+    /// The release from which a cluster rolls.
     previous: Program,
-    /// The oldest release whose client agents work with the new servers.
-    second_previous: Program,
-    /// A release that needs a full stop.
+    /// A release whose agents are refused, so that its cluster needs a full stop.
     older: Program,
 }
 
 pub(crate) fn rolling(mut arguments: Arguments) -> Result<()> {
     let binary = arguments.path("--binary")?;
     let (rolls, stops) = (arguments.switch("--roll"), arguments.switch("--full-stop"));
-    let [previous, second_previous, older] = &arguments.operands()?[..] else {
-        return Err(UsageError::new("three older binaries are required").into());
+    let [previous, older] = &arguments.operands()?[..] else {
+        return Err(UsageError::new("two older binaries are required").into());
     };
     if binary.is_none() && !namespace::is_inside() {
         run(&mut cargo(&["build", "-p", "consul", "--locked"]))?;
@@ -66,7 +64,6 @@ pub(crate) fn rolling(mut arguments: Arguments) -> Result<()> {
     let programs = Programs {
         new: Program::new(binary.unwrap_or_else(|| root().join("target/debug/consul")))?,
         previous: Program::new(previous)?,
-        second_previous: Program::new(second_previous)?,
         older: Program::new(older)?,
     };
     if rolls || !stops {

@@ -103,8 +103,6 @@ pub(crate) struct Cluster {
     /// The ACL settings of a cluster without a site.
     pub(crate) acl: server::Acl,
     pub(crate) history: server::HistoryConfig,
-    /// Whether the upgrade is finished from the start, unless releases are mixed.
-    pub(crate) starts_finished: bool,
     pub(crate) observer: Option<Observe>,
     /// The servers' `bootstrap_expect`.
     expected: usize,
@@ -158,7 +156,6 @@ impl Cluster {
             site: None,
             acl: server::Acl::default(),
             history: server::HistoryConfig::default(),
-            starts_finished: true,
             observer: None,
             expected: servers,
             has_gossip: rng.random_bool(0.7),
@@ -308,7 +305,6 @@ impl Cluster {
             acl: self.acl.clone(),
             history: self.history,
             level,
-            starts_finished: self.starts_finished && !self.network.has_mixed_levels(),
             ..plain_config(slot, &self.slots[slot].name, self.rng.random())
         }
     }
@@ -357,7 +353,10 @@ impl Cluster {
         self.slots[slot].storage.set_bandwidth(self.disk_bandwidth);
         let log = self.log_config(slot);
         let mut process = self.network.start_process(slot);
-        process.level = process.level.max(FeatureLevel::OLDEST_SERVER);
+        // A cluster that only the newest release has founded would refuse the previous one.
+        if self.slots[slot].incarnation == 0 {
+            process.level = self.network.oldest_level();
+        }
         let mut config = self.server_config(slot, process.level);
         let gossip = match self.start_gossip(slot).await {
             Ok(gossip) => gossip,
@@ -438,7 +437,8 @@ impl Cluster {
         slot: usize,
         archive: &[u8],
     ) -> Result<(), Box<dyn std::error::Error>> {
-        let (log, config) = (self.log_config(slot), self.server_config(slot, FeatureLevel::NEWEST));
+        let (log, config) =
+            (self.log_config(slot), self.server_config(slot, self.network.oldest_level()));
         let dependencies = Dependencies {
             disk: Arc::new(self.slots[slot].storage.attach()),
             history_disk: None,
@@ -909,7 +909,6 @@ pub(crate) fn plain_config(slot: usize, name: &str, seed: u64) -> server::Config
         kv_replication: Vec::new(),
         backup: server::BackupConfig::default(),
         autopilot: model::AutopilotConfig::default(),
-        starts_finished: false,
         level: FeatureLevel::NEWEST,
         is_cleanup_explicit: false,
         awaited_takeover: None,

@@ -33,8 +33,7 @@ use self::tcp::Tcp;
 pub(crate) use self::traffic::Traffic;
 
 /// The levels that processes draw while they are mixed.
-const LEVELS: [FeatureLevel; 3] =
-    [FeatureLevel::OLDEST_CLIENT, FeatureLevel::OLDEST_SERVER, FeatureLevel::NEWEST];
+const LEVELS: [FeatureLevel; 2] = [FeatureLevel::PREVIOUS, FeatureLevel::NEWEST];
 
 /// Returns the RPC address of a slot.
 pub(crate) fn address(slot: usize) -> String {
@@ -147,13 +146,14 @@ impl Network {
         }
     }
 
-    /// Makes each process that starts from now on one of any release, as in rolling upgrades and downgrades.
+    /// Makes each process that starts from now on one of either release, as in rolling upgrades and downgrades.
     pub(crate) fn mix_levels(&self) {
         self.state().has_mixed_levels = true;
     }
 
-    pub(crate) fn has_mixed_levels(&self) -> bool {
-        self.state().has_mixed_levels
+    /// Returns the lowest level that a process may have.
+    pub(crate) fn oldest_level(&self) -> FeatureLevel {
+        if self.state().has_mixed_levels { FeatureLevel::PREVIOUS } else { FeatureLevel::NEWEST }
     }
 
     /// Starts a process at a slot, in place of the one before.

@@ -249,7 +249,7 @@ impl World {
                 | Error::Unavailable(_)
                 | Error::Busy(_)
                 | Error::Overloaded { .. }
-                | Error::ServerTooOld(_) => CallOutcome::Refused(error),
+                | Error::Unsupported(_) => CallOutcome::Refused(error),
             },
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! Each kind has a sorted list in `fixtures/released`, with a name on each line.
 //! Tests collect the names from the code and compare them with the list.
-//! `UPDATE_RELEASED=1` adds new names to it and never removes one.
+//! `UPDATE_RELEASED=1` adds new names to it, and removes one only if the change log mentions it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -18,7 +18,9 @@ pub fn assert_released(kind: &str, today: impl IntoIterator<Item = String>) {
     let today: BTreeSet<String> = today.into_iter().collect();
     let problem = difference(&listed, &today);
     if std::env::var_os("UPDATE_RELEASED").is_some() {
-        let all: Vec<&str> = listed.union(&today).map(String::as_str).collect();
+        let log =
+            std::fs::read_to_string(root().join("CHANGELOG.md")).expect("there is a change log");
+        let all = updated(&listed, &today, &log);
         std::fs::write(&path, all.join("\n") + "\n").expect("the list can be written");
     }
     if let Some(problem) = problem {
@@ -26,12 +28,31 @@ pub fn assert_released(kind: &str, today: impl IntoIterator<Item = String>) {
     }
 }
 
+/// Returns today's names, and the listed ones whose removal the change log doesn't mention.
+fn updated<'a>(
+    listed: &'a BTreeSet<String>,
+    today: &'a BTreeSet<String>,
+    log: &str,
+) -> Vec<&'a str> {
+    let kept = listed.union(today).filter(|name| today.contains(*name) || !is_mentioned(name, log));
+    kept.map(String::as_str).collect()
+}
+
+/// Returns whether the section of the next release has the last word of a name as code.
+fn is_mentioned(name: &str, log: &str) -> bool {
+    let unreleased = log.split("\n## ").find(|it| it.starts_with("Unreleased")).unwrap_or_default();
+    let code = unreleased.split('`').skip(1).step_by(2);
+    let last = name.split(' ').next_back();
+    code.flat_map(|it| it.split([' ', '='])).any(|word| Some(word) == last)
+}
+
 /// Describes the difference between the two sets. Missing names come first: they break users.
 fn difference(listed: &BTreeSet<String>, today: &BTreeSet<String>) -> Option<String> {
     let gone: Vec<String> =
         listed.difference(today).map(|name| format!("{name} was released and is gone")).collect();
     if !gone.is_empty() {
-        return Some(gone.join("\n"));
+        let remedy = "to remove a name, mention it in CHANGELOG.md, and run this test with UPDATE_RELEASED=1";
+        return Some(format!("{}\n{remedy}", gone.join("\n")));
     }
     let new: Vec<&str> = today.difference(listed).map(String::as_str).collect();
     (!new.is_empty()).then(|| {
@@ -93,14 +114,29 @@ fn root() -> PathBuf {
 
 #[cfg(test)]
 mod tests {
-    use super::difference;
+    use super::{difference, updated};
+
+    #[test]
+    fn an_update_removes_only_what_the_next_release_mentions() {
+        let set = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
+        let listed = set(&["agent -bind", "agent -dev", "agent -gone", "agent -old", "agent -ui"]);
+        let today = set(&["agent -bind", "agent -new"]);
+        let log = "# Change log\n\n## Unreleased\n\n- `consul agent -gone=1`, `-bind`, `-ui-dir` and -dev.\n\n## 0.6.0\n\n- `-old`.";
+        assert_eq!(
+            updated(&listed, &today, log),
+            ["agent -bind", "agent -dev", "agent -new", "agent -old", "agent -ui"]
+        );
+    }
 
     #[test]
     fn removals_are_reported_before_additions() {
         let set = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
         let listed = set(&["agent -bind", "agent -dev"]);
         let report = difference(&listed, &set(&["agent -bind", "agent -new"]));
-        assert_eq!(report.as_deref(), Some("agent -dev was released and is gone"));
+        assert!(
+            report
+                .is_some_and(|it| it.starts_with("agent -dev was released and is gone\nto remove"))
+        );
         let report = difference(&listed, &set(&["agent -bind", "agent -dev", "agent -new"]));
         assert!(
             report.is_some_and(

@@ -118,13 +118,12 @@ impl<'a> Expression<'a> {
         self.build(size_max, &mut RegexBuilder::new(&self.translated))
     }
 
-    /// Compiles all that releases before 0.4.0 compile, which can take seconds. It is for decisions that servers of all
-    /// releases must share.
+    /// Compiles without a limit on work, which can take seconds. It is for applying log entries, whose outcome must never change.
     ///
     /// # Errors
     /// If the result exceeds [`PROGRAM_SIZE_MAX`].
     pub fn compile_without_work_limit(&self) -> Result<Regex, RegexpError> {
-        /// The crate's default of 250, plus the brackets that those releases don't put into classes.
+        /// The crate's default of 250, plus the brackets that the translation puts into classes.
         const NEST_LIMIT: u32 = 254;
         self.build(PROGRAM_SIZE_MAX, RegexBuilder::new(&self.translated).nest_limit(NEST_LIMIT))
     }

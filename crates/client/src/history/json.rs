@@ -77,7 +77,7 @@ pub struct Changes {
     /// The holes in the range that was read.
     #[serde(deserialize_with = "gaps")]
     pub gaps: Vec<Gap>,
-    /// The restores of whole snapshots in that range, whatever the filter. Releases before 0.5.0 name none.
+    /// The restores of whole snapshots in that range, whatever the filter.
     #[serde(default)]
     pub restores: Vec<Change>,
 }
@@ -116,7 +116,7 @@ pub struct Reverted {
     /// For a dry run, the first 100 objects.
     #[serde(default)]
     pub objects: Vec<RevertedObject>,
-    /// The skipped objects, up to 1 MiB of them. Releases before 0.5.0 name none.
+    /// The skipped objects, up to 1 MiB of them.
     #[serde(default)]
     pub left: Vec<LeftObject>,
 }

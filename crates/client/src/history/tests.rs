@@ -69,7 +69,7 @@ async fn refusals_are_typed() {
     }
 }
 
-/// Otherwise an older agent would seem to say that the key didn't exist.
+/// Otherwise an agent of HashiCorp would seem to say that the key didn't exist.
 #[tokio::test]
 async fn a_missing_key_differs_from_a_missing_route() {
     let read = HistoryKv { key: "a b".into(), recurse: false, at: Point::Time(1500) };
@@ -77,9 +77,9 @@ async fn a_missing_key_differs_from_a_missing_route() {
     let (client, target) = agent(404, &[("X-Consul-Index", "5")], "");
     assert_eq!(client.history_kv(&read, &options).await.unwrap(), Ok(Vec::new()));
     assert_eq!(*target.lock(), "/v1/history/kv/a%20b?at=1970-01-01T00%3A00%3A01.5Z");
-    let older = agent(404, &[], "").0;
-    assert!(matches!(older.history_kv(&read, &options).await, Err(Error::NoHistory)));
-    assert!(matches!(older.history_status(&options).await, Err(Error::NoHistory)));
+    let theirs = agent(404, &[], "").0;
+    assert!(matches!(theirs.history_kv(&read, &options).await, Err(Error::NoHistory)));
+    assert!(matches!(theirs.history_status(&options).await, Err(Error::NoHistory)));
 }
 
 #[tokio::test]

@@ -27,8 +27,8 @@ pub(crate) const NEW_ID_FILE: &str = "new-id";
 /// File type and format version.
 pub(crate) const MAGIC: &[u8; 8] = b"consfil1";
 
-/// The version of a file that older releases must not ignore. Its layout is the same.
-pub(crate) const MAGIC_2: &[u8; 8] = b"consfil2";
+/// The newest version. All have one layout: the later ones only make older releases refuse the directory.
+pub(crate) const MAGIC_NEWEST: &[u8; 8] = b"consfil3";
 
 /// Size of magic, checksum and length.
 const HEADER: usize = 16;
@@ -50,7 +50,7 @@ pub(crate) fn encode(content: &[u8]) -> Vec<u8> {
 /// Verifies a small file, and returns its content.
 pub(crate) fn decode(bytes: &[u8]) -> Result<&[u8], &'static str> {
     let (header, content) = bytes.split_first_chunk::<HEADER>().ok_or("the file is truncated")?;
-    if &header[..8] != MAGIC && &header[..8] != MAGIC_2 {
+    if !(&MAGIC[..]..=&MAGIC_NEWEST[..]).contains(&&header[..8]) {
         return Err("the file has another type");
     }
     let number = |at: usize| {

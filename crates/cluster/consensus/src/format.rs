@@ -10,7 +10,7 @@ use crate::log::segment;
 pub(crate) type Magic = [u8; 8];
 
 /// The formats that this release supports.
-const KNOWN: [&Magic; 3] = [segment::MAGIC, checkpoint::MAGIC, durable::MAGIC_2];
+const KNOWN: [&Magic; 3] = [segment::MAGIC, checkpoint::MAGIC, durable::MAGIC_NEWEST];
 
 /// Returns an error if a file has the format of a later release, before anything in the directory is changed.
 ///
@@ -51,7 +51,7 @@ mod tests {
     fn only_later_versions_of_known_types_are_later() {
         assert_eq!(later(b"conslog2"), Some(('2', '1')));
         assert_eq!(later(b"conschk9"), Some(('9', '1')));
-        assert_eq!(later(b"consfilA"), Some(('A', '2')));
+        assert_eq!(later(b"consfilA"), Some(('A', '3')));
         for other in [b"conslog1", b"conslog0", b"conslog\xff", b"conslig2", &[0; 8]] {
             assert_eq!(later(other), None, "{other:?}");
         }

@@ -52,13 +52,14 @@ impl SideFile {
         self.replace_bytes(durable::encode(content)).await
     }
 
-    /// Like [`Self::replace`], in a format at which the releases before 0.6.0 refuse the whole directory.
+    /// Like [`Self::replace`], in format 2 or 3. A release that lacks the format refuses the whole directory.
     ///
     /// # Errors
     /// As [`Self::replace`].
-    pub async fn replace_in_format_2(&self, content: &[u8]) -> io::Result<()> {
+    pub async fn replace_in_format(&self, format: u8, content: &[u8]) -> io::Result<()> {
         let mut bytes = durable::encode(content);
-        bytes[..durable::MAGIC_2.len()].copy_from_slice(durable::MAGIC_2);
+        bytes[durable::MAGIC.len() - 1] = b'0' + format;
+        debug_assert!(durable::decode(&bytes).is_ok(), "this release lacks format {format}");
         self.replace_bytes(bytes).await
     }
 

@@ -6,7 +6,6 @@ use std::net::SocketAddr;
 use tokio::time::Instant;
 
 use crate::rate_limit::LogThrottle;
-use crate::serf::TooOld;
 
 /// Error of decoding a received message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -72,8 +71,6 @@ pub(crate) enum SyncError {
     OtherKey,
     #[error("member name '{0}' is taken by {1}")]
     NameTaken(String, SocketAddr),
-    #[error(transparent)]
-    TooOld(TooOld),
     /// One side has refused the other. Members exchange the reason as text.
     #[error("{0}")]
     Refused(String),

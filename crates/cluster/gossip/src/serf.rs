@@ -23,7 +23,6 @@ mod sync;
 pub(crate) mod tags;
 #[cfg(test)]
 mod tests;
-mod too_old;
 mod verdicts;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -47,8 +46,6 @@ pub use self::receive::decode_any;
 use self::relocation::Relocation;
 pub(crate) use self::sync::{Join, Purpose, Vetted};
 use self::tags::Record;
-use self::too_old::Refusals;
-pub(crate) use self::too_old::TooOld;
 use self::verdicts::{Outdating, PendingDeath};
 use crate::bans::Bans;
 use crate::config::{Config, Timing};
@@ -90,8 +87,6 @@ enum Timer {
     Relocation,
     /// The time for the statement of an unknown member at this address to arrive has passed.
     Stranger(SocketAddr),
-    /// The time for the record of an agent that has closed the connection of a join has passed.
-    ClosedJoin(SocketAddr),
     /// The end of this phase of a leave.
     Leave(LeavePhase),
 }
@@ -140,7 +135,6 @@ pub(crate) struct Pool {
     unknown_syncs: RateLimit,
     /// Limits the exchanges that summaries cause. Two members that each refuse one of the other's would never stop.
     fetches: RateLimit,
-    refusals: Refusals,
     logs: Logs,
     stats: Stats,
     metrics: &'static Metrics,
@@ -222,7 +216,6 @@ impl Pool {
             unknown_replies: RateLimit::new(UNKNOWN_REPLY_INTERVAL, UNKNOWN_REPLY_BURST, now),
             fetches: RateLimit::new(Duration::from_secs(5), 1, now),
             unknown_syncs: RateLimit::new(Duration::from_secs(5), 1, now),
-            refusals: Refusals::default(),
             logs: Logs {
                 key_mismatch: throttle(),
                 own_name: throttle(),
@@ -322,7 +315,6 @@ impl Pool {
                 Timer::ReclaimName => self.reclaim_name(now),
                 Timer::Relocation => self.continue_relocation(now),
                 Timer::Stranger(to) => self.join_stranger(now, to),
-                Timer::ClosedJoin(to) => self.end_closed_joins(to, None),
                 Timer::Leave(phase) if phase == self.leave_phase => self.advance_leave(now),
                 Timer::Leave(_) => {}
             }

@@ -47,8 +47,10 @@ async fn shake_hands(
 /// Waits for the level of the server with this name. Fails if that is too old for any call.
 pub(crate) async fn require(agreement: Agreement, node: &str) -> Result<FeatureLevel, CallError> {
     let level = agreement.await.map_err(CallError::NotSent)?;
-    if level < FeatureLevel::OLDEST_SERVER {
-        return Err(CallError::NotSent(FeatureLevel::OLDEST_SERVER.lacked_by(node, true)));
+    if level < FeatureLevel::PREVIOUS {
+        return Err(CallError::not_sent(model::upgrade::too_old(format_args!(
+            "the server {node}"
+        ))));
     }
     Ok(level)
 }

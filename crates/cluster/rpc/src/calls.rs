@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use model::Error;
-use protocol::{Hop, Request, Response, ServerError};
+use protocol::{FeatureLevel, Hop, Request, Response, ServerError};
 use tokio::time::Instant;
 
 use crate::{ByteStream, Envelope, RestoreOptions, RestoreSummary, SaveOptions, SnapshotStream};
@@ -90,6 +90,12 @@ pub trait RpcClient: Send + Sync + 'static {
         request: Request,
         envelope: Envelope,
     ) -> BoxFuture<'static, Result<Response, CallError>>;
+
+    /// Asks the program that now runs at this address for its level. It fails on a client without handshakes.
+    fn level(&self, server: &ServerAddress) -> BoxFuture<'static, Result<FeatureLevel, CallError>> {
+        let error = CallError::not_sent(format!("there is no handshake with {}", server.node));
+        Box::pin(std::future::ready(Err(error)))
+    }
 
     /// Requests a snapshot from this server.
     fn save(

@@ -26,7 +26,7 @@ impl Cluster {
     async fn list<O: TypedOperation>(&self, operation: O) -> Result<Option<O::Response>, Error> {
         match self.operate(operation, OperateOptions::default()).await {
             // This agent has sent nothing. The error of a failed call would be `Error::Remote`.
-            Err(Error::NoServers | Error::Unavailable(_) | Error::ServerTooOld(_)) => Ok(None),
+            Err(Error::NoServers | Error::Unavailable(_) | Error::Unsupported(_)) => Ok(None),
             result => result.map(Some),
         }
     }

@@ -58,7 +58,7 @@ impl Failure {
     pub fn of(error: &Error) -> Self {
         match error.kind() {
             Error::Unenrolled(kind) => (*kind).into(),
-            Error::Invalid(cause) => SentFailure::Refused(cause.clone()).into(),
+            Error::Invalid(cause) => Self::Refused(cause.clone()),
             other => unavailable(other),
         }
     }
@@ -73,7 +73,7 @@ impl From<Unenrolled> for Failure {
     }
 }
 
-/// A [`Failure`] in the kinds that every release decodes.
+/// A [`Failure`] as it is sent. The kind of a refusal follows it.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum SentFailure {
     Refused(String),
@@ -84,9 +84,7 @@ enum SentFailure {
 impl From<SentFailure> for Failure {
     fn from(sent: SentFailure) -> Self {
         match sent {
-            SentFailure::Refused(cause) => {
-                protocol::hidden::reveal_unenrolled(&cause).map_or(Self::Refused(cause), Self::from)
-            }
+            SentFailure::Refused(cause) => Self::Refused(cause),
             SentFailure::Untrusted(cause) => Self::Untrusted(cause),
             SentFailure::Unavailable(cause) => Self::Unavailable(cause),
         }
@@ -270,7 +268,7 @@ pub(crate) async fn serve(
     };
     within(STEP_TIMEOUT, send(&mut stream, &outcome)).await?;
     if let Some(Error::Unenrolled(kind)) = response.as_ref().err().map(Error::kind) {
-        // An older agent has hung up by now.
+        // The outcome is the same if the agent has hung up by now.
         let _ = within(STEP_TIMEOUT, send(&mut stream, kind)).await;
     }
     Ok(outcome.map(drop))
@@ -319,21 +317,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn refusals_keep_their_kind_in_the_form_of_older_members() {
-        for (text, failure) in [
-            ("this node was revoked, or another has taken its name", Failure::Revoked),
-            ("the cluster doesn't know this node", Failure::UnknownNode),
-            ("another cause", Failure::Refused("another cause".to_owned())),
+    fn the_error_of_the_leader_decides_the_kind_of_a_failure() {
+        for (error, failure) in [
+            (Error::Unenrolled(Unenrolled::Revoked), Failure::Revoked),
+            (Error::Unenrolled(Unenrolled::Unknown), Failure::UnknownNode),
+            (Error::invalid("a cause"), Failure::Refused("a cause".to_owned())),
         ] {
-            assert_eq!(Failure::of(&Error::invalid(text).into_remote()), failure);
-            let mut bytes = Vec::new();
-            wire::compact::write_tagged(&mut bytes, &failure).unwrap();
-            let sent: SentFailure = wire::compact::from_slice_skipping(&bytes).unwrap();
-            assert_eq!(sent, SentFailure::Refused(text.to_owned()));
-            assert_eq!(wire::compact::from_slice_skipping::<Failure>(&bytes).unwrap(), failure);
+            assert_eq!(Failure::of(&error.into_remote()), failure);
         }
-        let revoked = Error::Unenrolled(Unenrolled::Revoked).into_remote();
-        assert_eq!(Failure::of(&revoked), Failure::Revoked);
         assert_eq!(Failure::of(&Error::NoLeader), unavailable("No cluster leader"));
     }
 

@@ -1,19 +1,17 @@
-//! What accompanies a request from member to member: its source, its trace and the level of its sender.
+//! What accompanies a request from member to member: its source and its trace.
 //!
-//! Within a member all are task-local, so the futures of other requests, such as blocking queries, don't grow.
+//! Within a member both are task-local, so the futures of other requests, such as blocking queries, don't grow.
 
 use std::net::IpAddr;
 
 use futures::future::BoxFuture;
-use model::Operation;
-use protocol::{Call, FeatureLevel, Source, SpanIds};
+use protocol::{Call, Source, SpanIds};
 use spans::SpanContext;
 
 use crate::{CallError, Hop, Request, Response, RpcClient, RpcHandler, ServerAddress, ServerError};
 
 tokio::task_local! {
     static SOURCE: Source;
-    static SENDER_LEVEL: FeatureLevel;
 }
 
 /// Returns the source of the running write; `None` for this agent's own writes.
@@ -31,11 +29,6 @@ pub fn with_source_sync<T>(source: Source, work: impl FnOnce() -> T) -> T {
     SOURCE.sync_scope(source, work)
 }
 
-/// Returns the level of the member that has sent the running operation on the keyring.
-pub fn sender_level() -> FeatureLevel {
-    SENDER_LEVEL.try_with(|level| *level).unwrap_or(FeatureLevel::NEWEST)
-}
-
 /// Sends a request on behalf of the running one, with its source and in its trace.
 pub fn forward(
     client: &dyn RpcClient,
@@ -44,25 +37,17 @@ pub fn forward(
     request: Request,
 ) -> BoxFuture<'static, Result<Response, CallError>> {
     let source = if request.has_source() { current_source() } else { None };
-    let envelope = Envelope { source, trace: SpanContext::current(), ..Envelope::default() };
+    let envelope = Envelope { source, trace: SpanContext::current() };
     crate::trace::call(client, server, hop, request, envelope)
 }
 
 /// The context of a request.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Envelope {
     /// The client that a write counts for.
     pub source: Option<Source>,
     /// The caller's span.
     pub trace: Option<SpanContext>,
-    /// The level of the member that sends it. It applies to one hop, and the connection tells it.
-    pub level: FeatureLevel,
-}
-
-impl Default for Envelope {
-    fn default() -> Self {
-        Self { source: None, trace: None, level: FeatureLevel::NEWEST }
-    }
 }
 
 impl Envelope {
@@ -72,11 +57,11 @@ impl Envelope {
         Call { hop, request, source: self.source, trace }
     }
 
-    /// Takes a call from a member of this level apart.
-    pub(crate) fn open(call: Call, level: FeatureLevel) -> (Self, Hop, Request) {
+    /// Takes a call apart.
+    pub(crate) fn open(call: Call) -> (Self, Hop, Request) {
         let Call { hop, request, source, trace } = call;
         let trace = trace.map(|SpanIds { trace_id, span_id }| SpanContext { trace_id, span_id });
-        (Self { source, trace, level }, hop, request)
+        (Self { source, trace }, hop, request)
     }
 
     /// Runs a received request in this context.
@@ -89,20 +74,14 @@ impl Envelope {
         hop: Hop,
         request: Request,
     ) -> BoxFuture<'static, Result<Response, ServerError>> {
-        let Self { source, trace, level } = self;
+        let Self { source, trace } = self;
         let has_source = request.has_source();
-        let is_keyring = matches!(
-            request,
-            Request::Operate(Operation::Keyring(_) | Operation::PoolKeyring { .. }, _)
-        );
         let response: BoxFuture<'static, _> = match trace {
             Some(parent) => Box::pin(parent.scope(|| handler.handle(hop, request))),
             None => handler.handle(hop, request),
         };
         if has_source {
             Box::pin(with_source(accept_source(source, sender), response))
-        } else if is_keyring {
-            Box::pin(SENDER_LEVEL.scope(level, response))
         } else {
             response
         }

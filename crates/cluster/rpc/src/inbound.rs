@@ -146,7 +146,7 @@ where
         running_bytes,
         is_crowded,
         has_request: false,
-        level: FeatureLevel::Four,
+        is_welcome: false,
         last_received: now,
         last_progress: now,
         last_written: now,
@@ -190,8 +190,8 @@ struct InboundConnection<T> {
     is_crowded: bool,
     /// Whether the peer has ever sent a request.
     has_request: bool,
-    /// The level that the peer has announced in the handshake; the lowest without one.
-    level: FeatureLevel,
+    /// Whether the peer's handshake has named a level that this server works with.
+    is_welcome: bool,
     /// When the last bytes were received.
     last_received: Instant,
     /// When the incomplete request began to arrive, or its progress was last reported.
@@ -423,16 +423,13 @@ impl<T: AsyncRead + AsyncWrite + Unpin> InboundConnection<T> {
             self.running.push(RunningRequest::new(id, future, permit));
             return;
         }
-        if is_first && let Some((level, answer)) = handshake::welcome(&message, self.shared.level) {
-            self.level = level;
+        if is_first && let Some(answer) = handshake::welcome(&message, self.shared.level) {
+            self.is_welcome = true;
             self.queue.push_message(RESPONSE, id, Bytes::from(answer));
             return;
         }
-        if self.level < FeatureLevel::OLDEST_CLIENT {
-            let (peer, through) = (self.peer, FeatureLevel::OLDEST_SERVER.release());
-            let text = format!(
-                "the agent at {peer} is too old for this server; upgrade it to release {through} first"
-            );
+        if !self.is_welcome {
+            let text = model::upgrade::too_old(format_args!("the agent at {}", self.peer));
             if is_first {
                 tracing::warn!("{text}");
             }
@@ -446,7 +443,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> InboundConnection<T> {
             Err(error) => return self.respond_with_error(id, error),
         };
         let (envelope, hop, request) = match protocol::Call::decode(&message) {
-            Ok(call) => Envelope::open(call, self.level),
+            Ok(call) => Envelope::open(call),
             Err(error) => {
                 let text = format!("cannot decode the request: {error}");
                 return self.respond_with_error(id, Error::Internal(text));

@@ -70,9 +70,7 @@ mod recorded;
 pub use calls::{CallError, DisconnectedClient, RpcClient, RpcHandler, ServerAddress};
 pub use cluster::{Backend, Cluster, ListBody, ListStream, Listed, SnapshotStream};
 pub use dialer::{Dialer, MaybeTlsStream};
-pub use envelope::{
-    Envelope, current_source, forward, sender_level, with_source, with_source_sync,
-};
+pub use envelope::{Envelope, current_source, forward, with_source, with_source_sync};
 pub use handover::{
     Admission, HashicorpConnection, HashicorpHandler, HashicorpProtocol, Reservation,
 };

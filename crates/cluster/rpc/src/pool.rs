@@ -378,8 +378,8 @@ impl Pool {
         for _ in 0..SEND_ATTEMPTS {
             let Slot { connection, agreement, .. } = self.slot(&key)?;
             let level = agreement::require(agreement, &node).await?;
-            // The server would skip the fields that it lacks, and gossip may not know of its downgrade yet.
-            call.request.level().require([(&*node, Some(level))]).map_err(ServerError::Failed)?;
+            // The server would skip the fields that it lacks.
+            call.request.level().require(&node, Some(level)).map_err(ServerError::Failed)?;
             let message = call.encode().map_err(|it| CallError::not_sent(it.to_string()))?;
             if let Some(response) = self.send(&key, &connection, message.into(), deadline, kind)? {
                 drop(call);
@@ -417,6 +417,17 @@ impl RpcClient for Pool {
     ) -> BoxFuture<'static, Result<Response, CallError>> {
         let call = Box::new(envelope.wrap(hop, request));
         Box::pin(self.clone().request(requests_key(server), server.node.as_str().into(), call))
+    }
+
+    fn level(&self, server: &ServerAddress) -> BoxFuture<'static, Result<FeatureLevel, CallError>> {
+        let (pool, key) = (self.clone(), requests_key(server));
+        // The handshake of an idle connection may be that of a program that has ended.
+        let ping = self.call(server, Hop::First, Request::Ping);
+        Box::pin(async move {
+            let pong = ping.await;
+            let level = pool.slot(&key)?.agreement.await.map_err(CallError::NotSent)?;
+            if level < FeatureLevel::PREVIOUS { Ok(level) } else { pong.map(|_| level) }
+        })
     }
 
     fn save(

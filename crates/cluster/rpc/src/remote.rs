@@ -13,7 +13,6 @@ use locks::{Mutex, MutexGuard, watch};
 use model::{
     Command, CommandResponse, Error, Operation, OperationResponse, ReadRequest, ReadResponse, Text,
 };
-use protocol::Leveled as _;
 use tokio::time::{Instant, timeout};
 
 use self::attempt::{RepeatBudget, Traits};
@@ -177,19 +176,6 @@ impl RemoteBackend {
         self.client.last_received(server).is_none_or(|at| at < time)
     }
 
-    /// Returns the server to call. Fails unless the servers have the level that the request needs.
-    fn server_for(&self, request: &Request) -> Result<ServerAddress, Error> {
-        if request.tolerates_older_servers()
-            && self.check_revoked().is_ok()
-            && let Some(server) = self.servers().first_with_level(request.level())
-        {
-            return Ok(server.clone());
-        }
-        let server = self.first()?;
-        self.servers().require_level(request.level())?;
-        Ok(server)
-    }
-
     /// Converts the error of a snapshot request, and prefers another server if this one is at fault.
     fn snapshot_error(&self, server: &ServerAddress, datacenter: &[u8], error: CallError) -> Error {
         let is_foreign = server.is_outside(datacenter);
@@ -213,7 +199,7 @@ impl RemoteBackend {
             let attempt_start = Instant::now();
             let build = || request(begun.elapsed());
             let request = build();
-            let server = self.server_for(&request).inspect_err(|_| {
+            let server = self.first().inspect_err(|_| {
                 client_metrics::count_request();
                 client_metrics::count_failure(None);
             })?;
@@ -320,7 +306,7 @@ fn is_server_fault(error: &CallError, is_foreign: bool) -> bool {
             | Error::Unavailable(_)
             | Error::Busy(_)
             | Error::NotServing(_)
-            | Error::ServerTooOld(_)
+            | Error::Unsupported(_)
             | Error::Unenrolled(_)
             | Error::Internal(_) => true,
             // Every server forwards to the same leader.

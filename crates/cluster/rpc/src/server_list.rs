@@ -6,8 +6,6 @@
 
 use std::time::Duration;
 
-use model::Error;
-use protocol::FeatureLevel;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
@@ -38,8 +36,6 @@ pub struct ServerList {
     failed: Vec<(ServerAddress, u64)>,
     /// Those of them that are in the list, because they answer.
     revived: Vec<ServerAddress>,
-    /// The protocol level of each server of the datacenter, failed ones included.
-    levels: Vec<(String, FeatureLevel)>,
     /// Whether one of the servers in the list is HashiCorp's.
     has_hashicorp: bool,
     rng: StdRng,
@@ -53,7 +49,6 @@ impl ServerList {
             ranks: Vec::new(),
             failed: Vec::new(),
             revived: Vec::new(),
-            levels: Vec::new(),
             has_hashicorp: false,
             rng: StdRng::seed_from_u64(seed),
         }
@@ -101,12 +96,7 @@ impl ServerList {
         }
     }
 
-    /// Sets the protocol levels of all servers of the datacenter, by node name.
-    pub fn set_levels(&mut self, levels: Vec<(String, FeatureLevel)>) {
-        self.levels = levels;
-    }
-
-    /// Sets whether one of the servers in the list is HashiCorp's. Those have no level.
+    /// Sets whether one of the servers in the list is HashiCorp's.
     pub fn set_has_hashicorp(&mut self, has_hashicorp: bool) {
         self.has_hashicorp = has_hashicorp;
     }
@@ -116,35 +106,9 @@ impl ServerList {
         !self.has_hashicorp
     }
 
-    /// Fails unless all servers support this level, because a server may forward the request to any other.
-    ///
-    /// # Errors
-    /// As [`FeatureLevel::require`].
-    pub fn require_level(&self, level: FeatureLevel) -> Result<(), Error> {
-        let levels = self.levels.iter();
-        level.require(levels.map(|(name, level)| (name.as_str(), Some(*level))))
-    }
-
-    /// Returns a server's level, if gossip has reported it.
-    fn level_of(&self, server: &ServerAddress) -> Option<FeatureLevel> {
-        self.levels.iter().find(|(node, _)| *node == server.node).map(|(_, level)| *level)
-    }
-
     /// The server to call; `None` if no server is known.
     pub fn first(&self) -> Option<&ServerAddress> {
         self.list.first()
-    }
-
-    /// The first server that has this level. Older servers of its rank move behind it.
-    pub(crate) fn first_with_level(&mut self, level: FeatureLevel) -> Option<&ServerAddress> {
-        let has_level =
-            |list: &Self| list.list.iter().position(|it| list.level_of(it) >= Some(level));
-        let position = has_level(self)?;
-        if position > 0 {
-            self.list.rotate_left(position);
-            self.sort();
-        }
-        self.list.get(has_level(self)?)
     }
 
     pub(crate) fn rank_of(&self, server: &ServerAddress) -> Rank {
@@ -313,7 +277,6 @@ mod tests {
     #[test]
     fn hashicorp_servers_have_no_shortcuts() {
         let mut servers = servers(&["a", "b"]);
-        servers.set_levels(vec![("a".into(), FeatureLevel::NEWEST)]);
         assert!(servers.has_shortcuts());
         servers.set_has_hashicorp(true);
         assert!(!servers.has_shortcuts());

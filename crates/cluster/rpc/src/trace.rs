@@ -83,7 +83,7 @@ fn server_error_type(error: &ServerError) -> &'static str {
         Error::Restored => "restored",
         Error::OutcomeUnknown => "outcome_unknown",
         Error::Overloaded { .. } => "rate_limited",
-        Error::Unavailable(_) | Error::Busy(_) | Error::NotServing(_) | Error::ServerTooOld(_) => {
+        Error::Unavailable(_) | Error::Busy(_) | Error::NotServing(_) | Error::Unsupported(_) => {
             "unavailable"
         }
         Error::Internal(_) | Error::Remote(_) => "internal",

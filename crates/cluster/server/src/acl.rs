@@ -3,7 +3,6 @@
 mod bootstrap;
 pub(crate) mod denial;
 pub(crate) mod login;
-pub(crate) mod older_senders;
 mod prepare;
 mod route;
 

@@ -10,7 +10,7 @@ use crate::access::refresh_tokens;
 use crate::comparison::repair;
 use crate::core::Core;
 use crate::leader::{self, MachineSignals};
-use crate::{coordinates, generation, history, levels, state_age, subscriptions, tombstones, wan};
+use crate::{coordinates, generation, history, state_age, subscriptions, tombstones, wan};
 
 /// Runs the server's background work until shutdown.
 pub(crate) async fn run(core: Arc<Core>, signals: MachineSignals, mut stop: watch::Receiver<bool>) {
@@ -27,7 +27,6 @@ pub(crate) async fn run(core: Arc<Core>, signals: MachineSignals, mut stop: watc
         biased;
         _ = stop.wait_for(|stop| *stop) => {}
         () = job(tracking_addresses) => {}
-        () = job(levels::run(local)) => {}
         () = job(crate::too_old::run(local)) => {}
         () = job(crate::trust::eviction::ban(local)) => {}
         () = job(generation::duty::run(local, leadership)) => {}

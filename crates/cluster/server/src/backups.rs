@@ -1,6 +1,6 @@
 //! Backups, as the servers see them: the settings, the memory of destinations, and the verdict. No store is touched here.
 //!
-//! The settings are in the replicated state, and once the upgrade is finished so are the destinations, their rehearsals and their
+//! The settings are in the replicated state, and so are the destinations, their rehearsals and their
 //! problems. Positions change with every upload, so they are only in memory, and `exchange.rs` spreads them with the servers' tests.
 //! Start with `memory.rs` and `verdict.rs`; `duty.rs` shows the verdict as a check.
 
@@ -109,18 +109,18 @@ fn tests(core: &Core, stores: &[String]) -> Vec<StoreTest> {
     })
 }
 
-/// Makes an operator's change outlast this server. Until the upgrade is finished, that holds as far as the others answer.
+/// Makes an operator's change outlast this server.
 async fn spread(core: &Core) -> Result<(), Error> {
     tokio::join!(biased; record(core), core.backups.save(), exchange::with_all(core)).0
 }
 
-/// Writes the leader's news to the log, once the upgrade is finished.
+/// Writes the leader's news to the log.
 async fn record(core: &Core) -> Result<(), Error> {
     let _only = core.backups.recording.lock().await;
     let rows = {
         let view = core.local.state.view();
         let new_rows = |it: &memory::Memory| it.new_rows(view.backup_rows().map(|it| &**it));
-        view.finished_level().and_then(|_| core.backups.read(new_rows))
+        core.backups.read(new_rows)
     };
     let Some(rows) = rows else { return Ok(()) };
     core.proposer.propose(model::Command::BackupRows(Box::new(rows))).await.map(drop)

@@ -2,7 +2,7 @@
 //!
 //! 1. Each server remembers its digests at recent log indexes (`history.rs`).
 //! 2. The leader asks the servers for their digests at the same indexes (`leader/comparison.rs`). It writes nothing to
-//!    the log, so older releases can still read it.
+//!    the log.
 //! 3. A server sends its report to the leader that it knows (`repair.rs`). Members that merely reach its RPC port thus
 //!    learn no digest and can't take it out of service.
 //! 4. The leader applies the majority rule (`judge.rs`), and responds to each report with a verdict.

@@ -54,8 +54,6 @@ pub struct Config {
     /// The most rows that a read, or a slice of log entries, may visit on the event loop; default
     /// [`Config::STEP_ROWS_MAX`]. Longer work is offloaded.
     pub step_rows_max: usize,
-    /// Whether a new cluster begins with its upgrade finished, if all servers have this release.
-    pub starts_finished: bool,
     /// The level that it announces. Only a simulation of an older release has another than the newest.
     pub level: FeatureLevel,
     /// Makes ids predictable, for simulations. Secrets of tokens are ids too, so production has none.

@@ -13,7 +13,7 @@
 //! | `_level` | the newest supported [`FeatureLevel`]; the first level if absent |
 //! | `_roots` | the [`RootsVersion`] on the disk of a server that has a certificate of the cluster |
 //!
-//! Tags that start with `_` are internal and hidden from users. `wan/` and `levels.rs` define further ones.
+//! Tags that start with `_` are internal and hidden from users. `wan/` defines further ones.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -25,7 +25,6 @@ use model::trust::RootsVersion;
 use protocol::FeatureLevel;
 use rpc::ServerAddress;
 
-pub(crate) use crate::levels::require as require_level;
 use crate::local::LocalServer;
 use crate::{BootstrapMode, Config};
 

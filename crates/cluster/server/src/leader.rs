@@ -170,12 +170,7 @@ async fn lead(
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
-        if is_new
-            && local.config.starts_finished
-            && let Err(error) = Box::pin(crate::upgrade::found(proposer)).await
-        {
-            tracing::info!("this new cluster begins with an unfinished upgrade: {error}");
-        }
+        Box::pin(crate::upgrade::begin(local, proposer, is_new)).await;
         Box::pin(crate::backups::found(core)).await;
         // Clients use the master token as soon as they see a leader or its node in the catalog.
         while let Err(error) = acl::ensure_tokens(local, proposer).await {

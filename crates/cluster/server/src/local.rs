@@ -16,7 +16,6 @@ use uuid::Uuid;
 
 use crate::addresses::Addresses;
 use crate::generation::Generations;
-use crate::levels::Levels;
 use crate::{BootstrapMode, Config, ReplicationToken, WallClock};
 
 /// This server as a member of its cluster. It knows no request and no duty.
@@ -37,7 +36,6 @@ pub(crate) struct LocalServer {
     pub(crate) wan: Option<Gossip>,
     /// The current addresses of the other servers.
     pub(crate) addresses: Addresses,
-    pub(crate) levels: Levels,
     pub(crate) too_old: crate::too_old::TooOld,
     pub(crate) generations: Generations,
     /// Verifies bearer tokens.

@@ -30,10 +30,7 @@ pub(crate) async fn operate(
         return Box::pin(core.datacenters.operate(hop, &operation, &options)).await;
     }
     crate::hold::check_operation(&core.local, &operation)?;
-    let needs_leader = match operation {
-        Operation::Upgrade => !crate::upgrade::answers_itself(core),
-        _ => operation.needs_leader() || source::is_remote_lookup(&operation, &options),
-    };
+    let needs_leader = operation.needs_leader() || source::is_remote_lookup(&operation, &options);
     // The members are in the log, not in the state, and help to find out why there is no leader.
     let can_answer = || core.local.has_state() || matches!(operation, Operation::RaftConfiguration);
     let is_barred = core.repair.is_quarantined() && reads_tokens(&operation);
@@ -89,8 +86,7 @@ async fn operate_local(
     let view = core.local.state.view();
     let permissions =
         core.resolver.authorize(&view, &options.token, operation.token_check()).await?;
-    access::log_denial(operation.authorize(&permissions, &view), operation.name())
-        .map_err(|error| crate::acl::older_senders::word_denial(operation, error))?;
+    access::log_denial(operation.authorize(&permissions, &view), operation.name())?;
     drop(view);
     match operation {
         Operation::Peers => {

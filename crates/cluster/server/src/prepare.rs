@@ -100,11 +100,7 @@ pub(crate) async fn prepare(local: &LocalServer, command: &mut Command) -> Resul
         | Command::AclDelete(_)
         | Command::Acl(_)
         | Command::QueryDelete(_) => Ok(()),
-        Command::FinishUpgrade(finish) => {
-            let level = protocol::FeatureLevel::NEWEST.number();
-            *finish = model::upgrade::Finish { level, is_founding: false };
-            Ok(())
-        }
+        Command::FinishUpgrade(finish) => Box::pin(crate::upgrade::prepare(local, finish)).await,
         Command::Takeover(change) => change.validate(),
         Command::Coordinates(batch) => {
             check_coordinates(batch).inspect(|()| crate::presence::hear(local, batch))

@@ -8,7 +8,6 @@ use model::{
     ApplyResult, Command, CommandResponse, Error, Lane, LogEntry, RegistrationMode, SERF_HEALTH,
     StateLookup as _,
 };
-use protocol::Leveled as _;
 use protocol::log::PendingEntry;
 
 use crate::clock::LogClock;
@@ -18,7 +17,7 @@ use crate::leadership::LeaderTracker;
 use crate::local::LocalServer;
 use crate::node_locks::NodeLocks;
 use crate::trust::eviction;
-use crate::{directory, registration, space};
+use crate::{registration, space, upgrade};
 
 /// The only way into the log, for requests and for the leader's duties.
 pub(crate) struct Proposer {
@@ -74,11 +73,7 @@ impl Proposer {
         claim: &Claim,
     ) -> Result<ApplyResult, Error> {
         crate::hold::check_phase(&self.local, |phase| phase.applies(&command))?;
-        // An older server stops at a log entry that it cannot decode.
-        directory::require_level(&self.local, command.level())?;
-        if !crate::upgrade::is_finished(&self.local) {
-            protocol::hidden::hide(&mut command);
-        }
+        upgrade::require_finished(&self.local, &command)?;
         let (mut node_lock, mut agent) = (None, None);
         if let Command::Register(registration) = command.inner_mut() {
             let is_agent = registration.mode == RegistrationMode::SkipUnchanged;

@@ -109,10 +109,6 @@ async fn replicate(
     checked.snapshot_index = checked.snapshot_index.saturating_add(margin);
     checked.verified.follows.retain(|_| !options.is_clone);
     let trust = checked.credentials.trust.clone();
-    if checked.verified.finished.is_some() {
-        // First, since the restore gives the rows the form of this cluster.
-        crate::upgrade::found(&core.proposer).await?;
-    }
     Ok((trust, restore::replicate(core, &Author::Leader, checked, None).await?))
 }
 
@@ -124,10 +120,7 @@ async fn adopt(
     snapshot_index: Index,
 ) -> Result<TrustTable, Error> {
     let (local, proposer, credentials) = (&core.local, &core.proposer, Credentials::of(&view));
-    let Header { last_index, finished, follows } = view.header();
-    if finished.is_some() {
-        crate::upgrade::found(proposer).await?;
-    }
+    let Header { last_index, follows, .. } = view.header();
     let (id, follows) =
         (local.ids.generate(), follows.filter(|_| !options.is_clone).unwrap_or_default());
     let begin = RestoreBegin { id, last_index, snapshot_index, part: None, follows };

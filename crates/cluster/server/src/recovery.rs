@@ -18,7 +18,7 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::generation::record::Files;
-use crate::generation::statement::{self, Answer};
+use crate::generation::statement;
 use crate::{BootstrapMode, Config, directory};
 
 /// The maximum file size, in bytes.
@@ -226,7 +226,7 @@ async fn find_running<'a>(
 ) -> Option<&'a Peer> {
     let others = stored.members.iter().filter(|peer| peer.id != stored.id);
     let asking = others.map(async |peer| {
-        let Answer::Given(theirs) = statement::ask(transport, peer.clone(), None).await else {
+        let Some(theirs) = statement::ask(transport, peer.clone(), None).await else {
             return None;
         };
         let is_late =

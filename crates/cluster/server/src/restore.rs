@@ -234,7 +234,7 @@ async fn abort_open_restore(proposer: &Proposer) -> bool {
         Err(Error::NoLeader
             | Error::OutcomeUnknown
             | Error::Unavailable(_)
-            | Error::ServerTooOld(_)
+            | Error::Unsupported(_)
             | Error::Overloaded { .. })
     )
 }

@@ -10,11 +10,9 @@ use std::time::Duration;
 
 use consensus::NodeId;
 use model::Error;
-use protocol::Leveled as _;
 use rpc::{CallError, Hop, Request, Response, ServerError};
 use tokio::time::Instant;
 
-use crate::directory;
 use crate::leadership::{Leader, LeaderTracker};
 
 /// Initial and maximum backoff before the same server is retried.
@@ -172,7 +170,7 @@ pub(crate) async fn forward_read(
     leader: &Leader,
     request: impl FnOnce() -> Request + Send,
 ) -> Result<ForwardOutcome, ServerError> {
-    let call = call_leader(leadership, leader, request()).map_err(ServerError::Failed)?;
+    let call = call_leader(leadership, leader, request());
     tokio::select! {
         biased;
         result = call => outcome(leadership, leader, result),
@@ -191,7 +189,7 @@ pub(crate) async fn forward_write(
     if leadership.is_leader_overdue() && !Box::pin(responds(leadership, leader)).await {
         return Ok(ForwardOutcome::NotDone);
     }
-    let call = call_leader(leadership, leader, request()).map_err(ServerError::Failed)?;
+    let call = call_leader(leadership, leader, request());
     let too_late = async {
         leadership.deposed(leader).await;
         tokio::time::sleep(leadership.local.config.rpc_hold_timeout).await;
@@ -215,15 +213,13 @@ async fn responds(leadership: &LeaderTracker, leader: &Leader) -> bool {
     }
 }
 
-/// Sends a request to the leader. Fails unless the servers support the request.
+/// Sends a request to the leader.
 pub(crate) fn call_leader(
     leadership: &LeaderTracker,
     leader: &Leader,
     request: Request,
-) -> Result<impl Future<Output = Result<Response, CallError>> + Send + use<>, Error> {
-    let (local, server) = (&leadership.local, &leader.server);
-    directory::require_level(local, request.level())?;
-    Ok(rpc::forward(&*local.rpc, server, Hop::Forwarded, request))
+) -> impl Future<Output = Result<Response, CallError>> + Send + use<> {
+    rpc::forward(&*leadership.local.rpc, &leader.server, Hop::Forwarded, request)
 }
 
 fn outcome(

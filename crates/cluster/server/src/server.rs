@@ -23,10 +23,9 @@ use crate::generation::{self, Generations, KeepError};
 use crate::handlers::{LocalBackend, MemberHandler};
 use crate::hold::Hold;
 use crate::leader::{MachineSignals, SessionTimers};
-use crate::levels::{self, Levels};
 use crate::local::{IdGenerator, LocalServer};
 use crate::machine::{Machine, Observer};
-use crate::too_old::TooOld;
+use crate::too_old::{self, TooOld};
 use crate::upgrade::{self, Marker};
 use crate::{Config, ReplicationToken, WallClock, background, directory, leave, state_age};
 
@@ -42,6 +41,9 @@ pub enum StartError {
     /// The server's gossip tags exceed the size limit.
     #[error("cannot set the gossip tags of this server: {0}")]
     Tags(gossip::TagsError),
+    /// The server with this name is in the same cluster, and runs a release that is too old.
+    #[error("{}", model::upgrade::too_old(format_args!("the server {_0}")))]
+    OlderServer(String),
 }
 
 /// A server's status, as shown by `consul info`.
@@ -169,12 +171,12 @@ impl Server {
         machine.observer = observer;
         let (marker, is_finished) =
             Marker::new(consensus::SideFile::new(Arc::clone(&disk), upgrade::FILE));
+        let was_finished = marker.exists();
         machine.marker = Some(marker);
         let repair = Repair::new(machine.digests());
         let (built, machine) = (Arc::clone(&machine.built), Box::new(machine));
         let peer_config = log.clone();
-        let levels = Levels::load(consensus::SideFile::new(Arc::clone(&disk), levels::FILE));
-        let too_old = TooOld::new(levels.too_old());
+        let too_old = TooOld::default();
         let addresses = Addresses::default();
         let backups = crate::backups::Ledger::load(&disk, state.clone());
         let transport = Arc::new(ResolvingTransport {
@@ -185,6 +187,13 @@ impl Server {
         let generation_files = generation::record::Files::new(&disk);
         let log = consensus::Config { defers_fence: gossip.is_some(), ..log };
         let consensus = Consensus::start(log, disk, machine, transport.clone()).await?;
+        if !was_finished
+            && let Some(name) = Box::pin(too_old::find(&consensus, &*rpc, &config.datacenter)).await
+        {
+            consensus.shutdown().await;
+            journal_writer.stop().await;
+            return Err(StartError::OlderServer(name));
+        }
         let generations = Generations::load(generation_files, &consensus, clock.now_ms());
         let start = if generations.was_fenced() { BootstrapMode::Join } else { start };
         if let Some(in_place) = &config.in_place {
@@ -219,7 +228,6 @@ impl Server {
             gossip,
             wan,
             addresses,
-            levels,
             too_old,
             generations,
             clock,
@@ -339,10 +347,9 @@ impl Server {
         crate::takeover::entry(&self.core.local)
     }
 
-    /// Completes when this server has applied the last step of the upgrade to this release.
+    /// Completes when this server has applied the last step of any upgrade.
     pub async fn finished_upgrade(&self) {
-        let _ = self.is_finished.clone().wait_for(|is_finished| *is_finished).await;
-        if !upgrade::is_finished(&self.core.local) {
+        if self.is_finished.clone().wait_for(|is_finished| *is_finished).await.is_err() {
             std::future::pending().await
         }
     }

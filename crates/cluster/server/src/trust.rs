@@ -52,8 +52,7 @@ pub struct TrustConfig {
     pub founding: Option<TrustChange>,
     /// The roots on this server's disk, for applicants that come before it has the cluster's state.
     pub saved_roots: Roots,
-    /// How long the token of a node that has left or failed is kept, if that node has announced level 6 in the gossip
-    /// tag `_level`.
+    /// How long the token of a node that has left or failed is kept.
     pub departed_token_ttl: Duration,
 }
 
@@ -386,7 +385,7 @@ fn laggards(local: &LocalServer, authority: &Authority) -> Vec<String> {
     let wan = wan.filter(|it| {
         it.status != Status::Left && !MemberTags::parse(&it.tags).is_in(&local.config.datacenter)
     });
-    // A server of release 0.4.0 that starts is in the pool before it announces its roots.
+    // A server that starts may be in the pool before it announces its roots.
     let wan = wan.filter(|it| {
         is_behind(it) || (announced(it).is_none() && is_in_joined_datacenter(view.trust(), it))
     });

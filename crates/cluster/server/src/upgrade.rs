@@ -1,59 +1,73 @@
-//! The last step of an upgrade: where it stands, the entry of a new cluster, and the file that keeps older releases out.
+//! The last step of an upgrade: where it stands, what waits for it, and the file that keeps older releases out.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use consensus::SideFile;
+use consensus::{NodeId, Peer, SideFile};
+use futures::future::join_all;
 use gossip::Status;
 use locks::watch;
 use model::member_tags::MemberTags;
 use model::upgrade::{self, Clients, Finish};
 use model::{Command, Error};
-use protocol::FeatureLevel;
-use rpc::Consistency;
+use protocol::{FeatureLevel, Leveled as _};
+use rpc::{Consistency, RpcClient, ServerAddress};
+use tokio::time::timeout;
 
 use crate::core::Core;
+use crate::directory::{self, ServerInfo};
 use crate::local::LocalServer;
 use crate::proposer::Proposer;
 use crate::read::ensure_consistency;
-use crate::{directory, levels};
 
 /// The name of the file in the directory of the log. Its format makes older releases refuse the directory.
 pub(crate) const FILE: &str = "upgrade";
 
-/// The gossip tag in which an agent of 0.5.0 with behaviour 1.22, or of a later release, announces its release.
-const RELEASE_TAG: &str = "release";
-
-/// The delay before the entry of a new cluster is proposed again.
+/// The delay before the entry of a new leader is proposed again.
 const RETRY: Duration = Duration::from_millis(100);
 
-/// Writes [`FILE`] once.
+/// How long the last step waits for each server to name its level.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Writes [`FILE`] once for each level.
 pub(crate) struct Marker {
     file: SideFile,
     is_finished: watch::Sender<bool>,
-    is_written: bool,
+    written: Option<FeatureLevel>,
     has_warned: bool,
 }
 
 impl Marker {
-    /// Returns it, and a channel that tells when the upgrade is finished.
+    /// Returns it, and a channel that tells when any upgrade is finished.
     pub(crate) fn new(file: SideFile) -> (Self, watch::Receiver<bool>) {
         let (is_finished, receiver) = watch::channel(false);
-        (Self { file, is_finished, is_written: false, has_warned: false }, receiver)
+        (Self { file, is_finished, written: None, has_warned: false }, receiver)
+    }
+
+    /// Returns whether an earlier run has written the file.
+    pub(crate) fn exists(&self) -> bool {
+        !matches!(self.file.read(), Ok(None))
     }
 
     /// Writes the file if an upgrade is finished. A failure is repeated at the next call.
     pub(crate) async fn follow(&mut self, finished: Option<FeatureLevel>) {
-        let Some(level) = finished.filter(|_| !self.is_written) else { return };
+        let Some(level) = finished.filter(|_| self.written < finished) else { return };
         self.is_finished.send_replace(true);
-        let content = format!("the upgrade to {} is finished\n", level.release());
-        self.is_written =
-            self.file.read().is_ok_and(|it| it.as_deref() == Some(content.as_bytes()));
-        if self.is_written {
+        let content =
+            |level: FeatureLevel| format!("the upgrade to {} is finished\n", level.release());
+        // The log is replayed at a start, which must not lower the level.
+        let found = self.file.read().ok().flatten();
+        let is_found = |it: &FeatureLevel| found.as_deref() == Some(content(*it).as_bytes());
+        self.written = FeatureLevel::ALL.into_iter().find(is_found);
+        if self.written >= finished {
             return;
         }
-        match self.file.replace_in_format_2(content.as_bytes()).await {
-            Ok(()) => self.is_written = true,
+        let format = match level {
+            FeatureLevel::Earlier | FeatureLevel::Seven => 2,
+            FeatureLevel::Eight => 3,
+        };
+        match self.file.replace_in_format(format, content(level).as_bytes()).await {
+            Ok(()) => self.written = finished,
             Err(error) if !std::mem::replace(&mut self.has_warned, true) => tracing::warn!(
                 "cannot write raft/{FILE}, which makes older releases refuse this directory: {error}; retrying"
             ),
@@ -63,8 +77,52 @@ impl Marker {
 }
 
 /// Returns whether this server has applied the last step of the upgrade to this release.
-pub(crate) fn is_finished(local: &LocalServer) -> bool {
-    local.state.view().finished_level() == Some(FeatureLevel::NEWEST)
+fn is_finished(local: &LocalServer) -> bool {
+    local.state.view().finished_level() >= Some(local.config.level)
+}
+
+/// Fails if the previous release can't read a command, while a server may still go back to it.
+pub(crate) fn require_finished(local: &LocalServer, command: &Command) -> Result<(), Error> {
+    let level = command.level();
+    if level <= FeatureLevel::PREVIOUS
+        || matches!(command, Command::FinishUpgrade(_))
+        || local.state.view().finished_level() >= Some(level)
+    {
+        return Ok(());
+    }
+    Err(Error::Invalid(format!(
+        "this needs the upgrade to {} to be finished; run: consul operator upgrade finish",
+        level.release()
+    )))
+}
+
+/// Asks these servers for their levels, and returns each with its name; `None` without an answer in time.
+pub(crate) async fn ask_levels(
+    rpc: &dyn RpcClient,
+    datacenter: &str,
+    peers: Vec<Peer>,
+    limit: Duration,
+) -> Vec<(String, Option<FeatureLevel>)> {
+    let ask = async |peer: &Peer| {
+        let address = peer.address.parse().ok()?;
+        let server =
+            ServerAddress { address, node: peer.name.clone(), datacenter: datacenter.to_owned() };
+        timeout(limit, rpc.level(&server)).await.ok()?.ok()
+    };
+    let levels = join_all(peers.iter().map(ask)).await;
+    peers.into_iter().map(|peer| peer.name).zip(levels).collect()
+}
+
+/// Gives an operator's last step its level. Fails unless each member of the Raft configuration answers with that level.
+pub(crate) async fn prepare(local: &LocalServer, finish: &mut Finish) -> Result<(), Error> {
+    let level = local.config.level;
+    *finish = Finish { level: level.number(), is_founding: false };
+    if is_finished(local) {
+        return Ok(());
+    }
+    let peers = local.peers().into_iter().map(|peer| local.addresses.resolve(peer)).collect();
+    let levels = ask_levels(&*local.rpc, &local.config.datacenter, peers, ANSWER_TIMEOUT).await;
+    levels.iter().try_for_each(|(name, theirs)| level.require(name, *theirs))
 }
 
 /// Returns whether the command finishes an upgrade that is finished.
@@ -77,59 +135,83 @@ pub(crate) async fn is_repeated(core: &Core, command: &Command) -> Result<bool, 
     Ok(is_finished(&core.local))
 }
 
-/// Makes a new cluster a finished one.
-pub(crate) async fn found(proposer: &Proposer) -> Result<(), Error> {
-    let finish = Finish { level: FeatureLevel::NEWEST.number(), is_founding: true };
-    loop {
-        match proposer.propose(Command::FinishUpgrade(finish.clone())).await {
-            Err(Error::NoLeader | Error::OutcomeUnknown) => tokio::time::sleep(RETRY).await,
-            result => return result.map(drop),
+/// Writes the entry that a new leader owes if its cluster has never finished a level.
+///
+/// A new cluster begins at this release's level if all of its servers announce that. Any other gets the previous one's.
+pub(crate) async fn begin(local: &LocalServer, proposer: &Proposer, is_new: bool) {
+    if local.state.view().finished_level() >= Some(FeatureLevel::PREVIOUS) {
+        return;
+    }
+    let own = local.config.level;
+    let is_alike =
+        || local.gossip.is_none() || other_servers(local).values().all(|it| it.level >= Some(own));
+    let level = if is_new && is_alike() { own } else { FeatureLevel::PREVIOUS };
+    let finish = Finish { level: level.number(), is_founding: is_new };
+    while let Err(error) = proposer.propose(Command::FinishUpgrade(finish.clone())).await {
+        if !matches!(error, Error::NoLeader | Error::OutcomeUnknown) {
+            return tracing::error!("cannot finish the upgrade to {}: {error}", level.release());
         }
+        tokio::time::sleep(RETRY).await;
     }
 }
 
-/// Returns whether this server reports the [`status`] in place of the leader, which may be too old for it.
-///
-/// Without a leader it may have missed the last step, so only a server that refuses others answers then.
-pub(crate) fn answers_itself(core: &Core) -> bool {
-    directory::require_level(&core.local, FeatureLevel::NEWEST).is_err()
-        && (core.leadership.knows_leader() || !core.local.too_old.is_empty())
+/// What gossip says of a server.
+struct Announced {
+    name: String,
+    level: Option<FeatureLevel>,
+    is_alive: bool,
+}
+
+/// Returns the other members of the Raft configuration, and the servers that would become one.
+fn other_servers(local: &LocalServer) -> BTreeMap<NodeId, Announced> {
+    let unlisted =
+        |peer: Peer| (peer.id, Announced { name: peer.name, level: None, is_alive: false });
+    let mut servers = BTreeMap::from_iter(local.peers().into_iter().map(unlisted));
+    let members = local.gossip.as_ref().map(directory::server_members).unwrap_or_default();
+    for member in members.iter() {
+        let server = ServerInfo::from_member(member);
+        let id = server.filter(|it| it.datacenter == local.config.datacenter).and_then(|it| it.id);
+        let Some(id) = id.filter(|id| *id != local.consensus.id()) else { continue };
+        let is_alive = member.status == Status::Alive;
+        // After a rename, the former name is listed as failed.
+        if is_alive || servers.get(&id).is_some_and(|it| it.name == member.name && !it.is_alive) {
+            let level = directory::reported_level(member);
+            servers.insert(id, Announced { name: member.name.clone(), level, is_alive });
+        }
+    }
+    servers
 }
 
 /// Returns what this server knows of the upgrade.
 pub(crate) fn status(local: &LocalServer) -> upgrade::Status {
-    let members = local.gossip.iter().flat_map(gossip::Gossip::members);
-    let alive = Vec::from_iter(members.filter(|it| {
-        it.status == Status::Alive && directory::is_agent_of(it, &local.config.datacenter)
+    let config = &local.config;
+    let release = |level: FeatureLevel| level.release().to_owned();
+    let own =
+        Announced { name: config.node_name.clone(), level: Some(config.level), is_alive: true };
+    let all = other_servers(local).into_iter().chain([(local.consensus.id(), own)]);
+    let mut servers = Vec::from_iter(all.map(|(id, it)| upgrade::Server {
+        name: it.name,
+        release: it.level.map(release),
+        is_alive: it.is_alive,
+        is_refused: local.too_old.contains(id),
     }));
-    let release_of = |name: &str, level: Option<FeatureLevel>| {
-        let member = alive.iter().find(|it| it.name == name);
-        let announced = member.and_then(|it| it.tags.get(RELEASE_TAG).cloned());
-        (announced.or(level.map(|it| it.release().to_owned())), member.is_some())
-    };
-    let own = (local.config.node_name.clone(), local.consensus.id(), Some(local.config.level));
-    let mut servers = BTreeMap::new();
-    for (name, id, level) in levels::of_others(local).into_iter().chain([own]) {
-        let (release, is_listed) = release_of(&name, level);
-        let (is_alive, is_refused) =
-            (is_listed || id == local.consensus.id(), local.too_old.contains(id));
-        servers.insert(id, upgrade::Server { name, release, is_alive, is_refused });
-    }
-    let mut servers = Vec::from_iter(servers.into_values());
     servers.sort_by(|one, other| one.name.cmp(&other.name));
 
     let mut clients = BTreeMap::<_, u64>::new();
-    for member in alive.iter().filter(|it| !MemberTags::parse(&it.tags).is_server()) {
-        let level = member.tags.get(FeatureLevel::TAG).map(|it| FeatureLevel::from_tag(Some(it)));
-        let release =
-            member.tags.get(RELEASE_TAG).map(String::as_str).or(level.map(FeatureLevel::release));
-        *clients.entry(release).or_default() += 1;
+    for member in local.gossip.iter().flat_map(gossip::Gossip::members) {
+        if member.status == Status::Alive
+            && directory::is_agent_of(&member, &config.datacenter)
+            && !MemberTags::parse(&member.tags).is_server()
+        {
+            let tag = member.tags.get(FeatureLevel::TAG).map(String::as_str);
+            let level = (!member.is_hashicorp).then(|| FeatureLevel::from_tag(tag));
+            *clients.entry(level).or_default() += 1;
+        }
     }
     let clients =
-        clients.into_iter().map(|(it, count)| Clients { release: it.map(str::to_owned), count });
-    let release = FeatureLevel::NEWEST.release().to_owned();
+        clients.into_iter().map(|(it, count)| Clients { release: it.map(release), count });
     upgrade::Status {
-        release,
+        release: release(config.level),
         is_finished: is_finished(local),
         servers,
         clients: clients.collect(),

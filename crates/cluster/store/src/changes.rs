@@ -67,8 +67,6 @@ impl ChangeKey {
     }
 
     /// Returns the key of the last partial restore that deleted keys. Other datacenters must not copy those deletions.
-    ///
-    /// It is recorded as a change because older releases load, and ignore, changes of any name.
     pub(crate) fn keys_restored() -> Self {
         Self::new(ChangeKind::Table, b"keys-restored")
     }

@@ -9,14 +9,13 @@
 //! Format 2 is written, and both are read. An unknown field is an error.
 
 use std::io::{self, BufReader, Read, Write};
-use std::sync::Arc;
 
 use model::{
     AclPolicy, AclRole, AclToken, AuthMethod, BindingRule, Check, Index, KvEntry, Node,
     NodeCoordinate, PreparedQuery, Service, Session, Text,
 };
 use protocol::Format;
-use protocol::hidden::{Echoed, HiddenType};
+use protocol::earlier::{Echoed, HiddenType};
 use serde::{Deserialize, Serialize};
 use wire::compact;
 use wire::frame::{FrameReader, FrameWriter};
@@ -229,11 +228,8 @@ fn write_acls(state: &State, out: &mut CheckpointWriter<'_>) -> io::Result<()> {
     for row in state.acls.iter() {
         out.record(kind::ACL, &**row)?;
     }
-    if state.acls.was_bootstrapped && state.finished.is_some() {
+    if state.acls.was_bootstrapped {
         out.record(kind::ACL_BOOTSTRAPPED, &true)?;
-    } else if state.acls.was_bootstrapped && !state.proves_bootstrap() {
-        let name = Echoed::Bootstrapped.to_change().map_err(io::Error::other)?;
-        out.record(kind::CHANGE, &(name, 0_u64))?;
     }
     if state.acl_replica.modify_index > 0 {
         out.record(kind::ACL_REPLICA, &state.acl_replica)?;
@@ -350,28 +346,9 @@ pub(crate) fn read(source: &mut dyn Read) -> Result<State, LoadError> {
     state.acls.was_bootstrapped |= state.proves_bootstrap();
     // An older release may have moved a value before its row.
     for value in &echoed {
-        restore_echoed(&mut state, value);
+        crate::earlier::restore_echoed(&mut state, value);
     }
     Ok(state)
-}
-
-/// Gives a value back to its row, unless an older release has replaced the row.
-fn restore_echoed(state: &mut State, value: &Echoed) {
-    match *value {
-        Echoed::Expiry { accessor, expires_ms, detail } => {
-            let token = state.acls.by_accessor(accessor).filter(|it| it.expires_ms() == expires_ms);
-            if let Some(mut token) = token.map(|token| AclToken::clone(token)) {
-                token.details.get_or_insert_default().expiry_detail = detail;
-                state.acls.insert(token);
-            }
-        }
-        Echoed::Bootstrapped => state.acls.was_bootstrapped = true,
-        Echoed::UpgradeMigrationDisabled(index) => {
-            if let Some(rules) = state.autopilot.as_mut().filter(|it| it.modify_index == index) {
-                Arc::make_mut(rules).disable_upgrade_migration = true;
-            }
-        }
-    }
 }
 
 fn row<'a, T: Deserialize<'a>>(record: &wire::msgpack::Record<'a>) -> Result<T, LoadError> {
@@ -533,6 +510,8 @@ mod tests {
         let check = Check { node: "n".into(), check_id: "c".into(), ..Check::default() };
         let detail = model::TimeDetail { offset_minutes: 120, nanos: 7 };
         let change = |name: Text| record(kind::CHANGE, &(name, 0));
+        let echoed =
+            |it: &Echoed| change([vec![254], compact::to_vec(it).unwrap()].concat().into());
         let typed = [vec![255], compact::to_vec(&(&check.node, &check.check_id, 0, 7)).unwrap()];
         let records = [
             record(kind::NODE, &Node { name: "n".into(), ..Node::default() }),
@@ -540,8 +519,8 @@ mod tests {
             record(kind::ACL, &token),
             record(kind::AUTOPILOT, &AutopilotConfig::default()),
             change(typed.concat().into()),
-            change(Echoed::Expiry { accessor, expires_ms, detail }.to_change().unwrap()),
-            change(Echoed::UpgradeMigrationDisabled(0).to_change().unwrap()),
+            echoed(&Echoed::Expiry { accessor, expires_ms, detail }),
+            echoed(&Echoed::UpgradeMigrationDisabled(0)),
         ];
         let first = read(&mut &in_format_1(&records)[..]).unwrap();
         let loaded = read(&mut &written(&first)[..]).unwrap();
@@ -549,6 +528,8 @@ mod tests {
         assert_eq!(kind, Some(&model::CheckType::Ttl));
         assert_eq!(loaded.acls.get(b"t").unwrap().details.as_ref().unwrap().expiry_detail, detail);
         assert!(loaded.autopilot.as_ref().unwrap().disable_upgrade_migration);
+        let bootstrapped = in_format_1(&[echoed(&Echoed::Bootstrapped)]);
+        assert!(read(&mut &bootstrapped[..]).unwrap().acls.was_bootstrapped);
         // A server that has applied the entries with an older release lacks the values.
         let older = read(&mut &in_format_1(&records[..4])[..]).unwrap();
         assert_eq!(View::new(0, loaded).digest(), View::new(0, older).digest());

@@ -6,7 +6,7 @@
 //!
 //! The digest omits what may differ between correct servers that have applied entries under different releases:
 //!
-//! - the modify index of a node, the standard type of a check, and what [`protocol::hidden::Echoed`] holds;
+//! - the modify index of a node, the standard type of a check, and what [`protocol::earlier::Echoed`] holds;
 //! - the indexes of the last changes, which only decide when a blocking query returns;
 //! - the secondary indexes, which are derived from the rows.
 
@@ -67,13 +67,13 @@ pub(crate) fn hash_tombstone(key: &Text, index: u64) -> u64 {
     hash_numbers([rapidhash_v3(key), index])
 }
 
-/// Hashes a node without its modify index, which release 0.0.0 raises with every registration.
+/// Hashes a node without its modify index, which earlier releases have raised with every registration.
 pub(crate) fn hash_node(node: &Node) -> u64 {
     let Node { name, address, tagged_addresses, id, meta, create_index, modify_index: _ } = node;
     hash_row(&(name, address, tagged_addresses, id, meta, create_index))
 }
 
-/// Hashes a check without a standard type, which releases before 0.2.0 drop.
+/// Hashes a check without a standard type, which earlier releases have dropped.
 pub(crate) fn hash_check(check: &Check) -> u64 {
     let Check {
         node,
@@ -88,12 +88,12 @@ pub(crate) fn hash_check(check: &Check) -> u64 {
         modify_index,
         details,
     } = check;
-    let details = details.as_ref().filter(|_| !protocol::hidden::has_standard_type(check));
+    let details = details.as_ref().filter(|_| !protocol::earlier::has_standard_type(check));
     let texts = [node, check_id, name, status, notes, output, service_id, service_name];
     hash_row(&(texts, create_index, modify_index, details))
 }
 
-/// Hashes a token without the zone of its expiration time, which releases before 0.4.0 drop.
+/// Hashes a token without the zone of its expiration time, which earlier releases have dropped.
 pub(crate) fn hash_token(token: &AclToken) -> u64 {
     token.split_expiry_detail().map_or_else(|| hash_row(token), |(plain, _)| hash_row(&plain))
 }

@@ -39,6 +39,7 @@ mod apply;
 mod changes;
 mod cost;
 mod digest;
+mod earlier;
 mod restore;
 mod state;
 mod tables;

@@ -174,7 +174,6 @@ impl AclCommand {
                 } else {
                     explain::who_can(&lookup, parsed).await?
                 };
-                explain::warn_of_older_agent(client, console).await;
                 Outcome::Message(text)
             }
         })
@@ -219,22 +218,6 @@ mod tests {
 
     use crate::command::mock_agent::{MockAgent, MockResponse};
     use crate::console::tests::consul;
-
-    #[test]
-    fn who_can_warns_of_an_agent_that_hides_unenforced_policies() {
-        const OWN: &str = r#"{"Config":{"Server":true,"Datacenter":"a","ACLDatacenter":"a"}}"#;
-        for (status, warns) in [(200, false), (400, true)] {
-            let mock = MockAgent::tcp(move |request| match &request.line {
-                line if line.contains("/agent/self") => MockResponse::ok(OWN),
-                line if line.contains("filter=Enforce") => MockResponse::status(status, "[]"),
-                _ => MockResponse { headers: &[("X-Consul-Index", "1")], ..MockResponse::ok("[]") },
-            });
-            let arguments = ["acl", "who-can", "-format=json", "acl", "read"];
-            let output = consul(&arguments, b"", &[("CONSUL_HTTP_ADDR", &mock.address)]);
-            assert_eq!(output.stdout.trim(), "[]", "{}", output.stderr);
-            assert_eq!(output.stderr.contains("older than release 0.3.0"), warns);
-        }
-    }
 
     #[test]
     fn rules_and_tokens_are_read_as_windows_saves_them() {

@@ -1,6 +1,6 @@
 //! `consul operator can-stop`.
 //!
-//! It judges by the state of autopilot, which the leader of an earlier release has too: an upgrade is when it is needed most.
+//! It judges by the state of autopilot.
 
 use std::time::Duration;
 

@@ -17,7 +17,7 @@ pub(super) const VERIFY: Syntax = Syntax {
     arguments: "",
     summary: "Check that all servers hold the same data",
     about: "Compare the states of the servers at the same log index, and name the tables that differ. Servers that \
-            don't respond or run an older release are not compared. The exit status is 2 if states differ, and 1 if \
+            don't respond are not compared. The exit status is 2 if states differ, and 1 if \
             none could be compared.",
     example: "consul operator verify",
     flags: &[output::FORMAT, http::DATACENTER, http::AGENT],

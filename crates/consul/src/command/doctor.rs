@@ -118,7 +118,7 @@ async fn ask_agent(client: &Client, sample: Duration) -> Vec<Finding> {
         Ok(Ok(findings)) => return findings,
         Ok(Err(Error::Unexpected { code: 404, .. })) => Unchecked
             .finding("agent", "the agent lacks /v1/agent/doctor")
-            .remedy("Ask an agent of release 0.2.0 or later"),
+            .remedy("Ask an agent that isn't HashiCorp's"),
         Ok(Err(error @ Error::Unexpected { code: 403, .. })) => {
             Unchecked.finding("agent", error.to_string()).remedy(
                 "Use a token that may read the agent; during an outage, use acl.tokens.agent_recovery or read the agent's log",

@@ -117,7 +117,7 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, 
         if command == "-" {
             return Err(Failure::usage("A script on standard input needs -shell=true"));
         }
-        // Agents before release 0.4.0 ignore `Args`, and would report the success of an empty command.
+        // The original ignores `Args`, and would report the success of an empty command.
         let quoted = args.iter().map(|word| wire::shell::literal(word));
         command = quoted.collect::<Vec<_>>().join(" ");
     } else if command == "-" {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, anyhow, bail};
+use anyhow::{Context as _, Result, anyhow};
 use client::{
     Answer, Client, Consistency, FailingCheck, QueryOptions, ServiceEntry, ServiceHealth, Wait,
 };
@@ -263,7 +263,7 @@ async fn no_leader(client: &Client, options: &QueryOptions, delay: Duration) -> 
 
 /// Describes the external checks that no agent runs: those of `service`, or all if that is empty.
 ///
-/// Older agents and servers have no runners, and yield nothing.
+/// HashiCorp's agents and servers have no runners, and yield nothing.
 pub(super) async fn unattended(
     client: &Client,
     options: &QueryOptions,
@@ -323,11 +323,8 @@ pub(super) async fn services(
     options: &QueryOptions,
 ) -> Result<Answer<Vec<ServiceHealth>>> {
     match client.health_services(options).await {
-        Ok(it) if !it.meta.known_leader && options.consistency != Consistency::Stale => {
-            bail!("No cluster leader")
-        }
         Err(error @ client::Error::Unexpected { code: 404, .. }) => {
-            let message = "the agent lacks /v1/health/services; upgrade it, or name a service to `consul health`";
+            let message = "the agent lacks /v1/health/services; ask another one, or name a service to `consul health`";
             Err(cause::reword(message.to_owned(), error))
         }
         response => Ok(response?),

@@ -535,8 +535,7 @@ pub(super) async fn resolve_key(
 
 /// Returns a key or prefix without its leading slash, unless stored keys start with one.
 ///
-/// Servers resolve this by themselves, but earlier releases treat the slash as a part of the key. So it is sent only if
-/// such keys exist.
+/// Our servers resolve this by themselves, but HashiCorp's don't. So the slash is sent only if such keys exist.
 pub(super) async fn stored_name<'a>(
     client: &Client,
     typed: &'a str,
@@ -795,7 +794,7 @@ mod tests {
         }
     }
 
-    /// Earlier releases stored keys with a leading slash, and their servers may serve this command.
+    /// A transaction can store a key with a leading slash.
     #[test]
     fn a_leading_slash_is_removed_unless_keys_have_one() {
         let mock = MockAgent::tcp(|received| match received.line.as_str() {

@@ -49,9 +49,8 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, 
     output::report(parsed, console, "Configuration reload triggered", &json);
     match report.as_ref().and_then(|it| Report::deserialize(it).ok()) {
         Some(report) => warn(&report, console),
-        None => console.eprintln(
-            "The agent is too old to report which definitions are not registered; see its log",
-        ),
+        None => console
+            .eprintln("The agent doesn't report which definitions are not registered; see its log"),
     }
     Ok(OK)
 }

@@ -173,7 +173,7 @@ fn from_flags(flags: RegisterFlags, check: Option<Json>) -> Result<Service> {
         "Meta": flags.meta?,
         "TaggedAddresses": addresses?,
     });
-    // Older agents refuse the field.
+    // HashiCorp's older agents refuse the field.
     if !flags.socket.is_empty() {
         body["SocketPath"] = flags.socket.into();
     }

@@ -7,6 +7,7 @@ mod configure;
 pub(super) mod convert;
 mod decode;
 mod download;
+mod earlier;
 mod encryption;
 mod inspect;
 mod list;

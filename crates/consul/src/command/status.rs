@@ -1,6 +1,6 @@
 //! `consul status`.
 //!
-//! Each part is a request of its own, so that an outage, an old agent or a missing permission hides only that part.
+//! Each part is a request of its own, so that an outage, an agent of HashiCorp or a missing permission hides only that part.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -84,7 +84,7 @@ struct Servers {
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct Release {
-    /// `None` for agents that announce none: HashiCorp's, and ours before 0.5.0.
+    /// `None` for agents that announce none, such as HashiCorp's.
     release: Option<String>,
     consul_version: String,
     servers: usize,
@@ -167,7 +167,7 @@ pub(super) fn no_server(error: &anyhow::Error) -> Option<Finding> {
 async fn ask<T>(request: impl Future<Output = Result<T, client::Error>>) -> Result<T> {
     match within(TIMEOUT, async { Ok(request.await) }).await? {
         Err(error @ client::Error::Unexpected { code: 404, .. }) => {
-            Err(cause::reword("the agent is too old to tell, or HashiCorp's".to_owned(), error))
+            Err(cause::reword("the agent is HashiCorp's, which can't tell".to_owned(), error))
         }
         response => Ok(response?),
     }
@@ -339,7 +339,7 @@ impl Report {
 impl Release {
     fn describe(&self) -> String {
         let Self { release, consul_version, servers, clients } = self;
-        let unnamed = || format!("before 0.5.0 or HashiCorp's, as Consul {consul_version}");
+        let unnamed = || format!("HashiCorp's or too old, as Consul {consul_version}");
         let name = release.clone().unwrap_or_else(unnamed);
         format!("{name} (servers: {servers}, clients: {clients})")
     }

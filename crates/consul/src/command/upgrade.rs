@@ -1,9 +1,10 @@
 //! `consul operator upgrade`.
 
 use anyhow::{Context as _, Result};
-use client::{Client, QueryOptions, UpgradeStatus};
+use client::{Client, Member, QueryOptions, UpgradeStatus};
+use model::upgrade::{PREVIOUS_RELEASE, RELEASE, too_old};
 
-use super::outcome::{Failure, OK, Status};
+use super::outcome::{FAILED, Failure, OK, Status};
 use super::table::Table;
 use super::{cause, http, output};
 use crate::console::Console;
@@ -13,8 +14,8 @@ pub(super) const STATUS: Syntax = Syntax {
     name: "operator upgrade status",
     arguments: "",
     summary: "Show the releases of the agents, and whether the upgrade is finished",
-    about: "Show the release of each server, the running client agents by release, and what finishing the upgrade would \
-            give. A failed server counts with the release that it last reported.",
+    about: "Show the release of each server, and the running client agents by release. Against servers of the previous \
+            release, fail if their own upgrade is not finished, or name each agent that this release would refuse.",
     example: "consul operator upgrade status",
     flags: &[output::FORMAT, http::DATACENTER, http::STALE, http::AGENT],
 };
@@ -23,22 +24,33 @@ pub(super) const FINISH: Syntax = Syntax {
     name: "operator upgrade finish",
     arguments: "",
     summary: "Finish the upgrade, after which no server can go back",
-    about: "Take the last step of an upgrade in one datacenter. All of its servers must have this release, failed ones \
-            included. Afterwards an older program refuses their data directories. Repeating the command changes nothing.",
+    about: "Take the last step of an upgrade in one datacenter. All of its servers must run, with this release. Afterwards \
+            an older program refuses their data directories. Repeating the command changes nothing.",
     example: "consul operator upgrade finish",
     flags: &[output::FORMAT, http::DATACENTER, http::AGENT],
 };
 
-/// What the last step gives and takes.
-const EFFECT: &str = "Finishing stores the subjects of logins and the barred gossip keys as rows of their own.\n\
-                      Afterwards no server can go back, and snapshot agents need this release.";
-
 pub(super) fn status(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     http::refuse_arguments(parsed)?;
     let client = http::client(parsed, console)?;
-    let status = http::block_on(read(&client, &http::query_options(parsed)))?;
-    output::print(parsed, console, &status, |console| print(&status, console))?;
-    Ok(OK)
+    let options = http::query_options(parsed);
+    let status = http::block_on(read(&client, &options))?;
+    let mut obstacles = Vec::new();
+    if status.release == PREVIOUS_RELEASE {
+        let members =
+            async { client.agent_members(false).await.context("Error listing the members") };
+        obstacles = find_obstacles(&status, &http::block_on(members)?, &options.datacenter);
+    }
+    output::print(parsed, console, &status, |console| {
+        print_agents(&status, console);
+        if obstacles.is_empty() {
+            print_next_step(&status, console);
+        }
+    })?;
+    for obstacle in &obstacles {
+        console.eprintln(obstacle);
+    }
+    Ok(if obstacles.is_empty() { OK } else { FAILED })
 }
 
 pub(super) fn finish(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
@@ -52,8 +64,25 @@ pub(super) fn finish(parsed: &Parsed, console: &mut Console<'_>) -> Result<Statu
             .map_err(explain)
             .context("Error finishing the upgrade")
     })?;
+    // A leader of the previous release reports success for its own upgrade.
+    let (datacenter, token) = (options.datacenter, options.token);
+    let status = http::block_on(read(
+        &client,
+        &QueryOptions { datacenter, token, ..QueryOptions::default() },
+    ))?;
+    let mut text = "The upgrade is finished.".to_owned();
+    if status.release == PREVIOUS_RELEASE {
+        if status.servers.iter().filter_map(|it| number(it.release.as_ref()?)).max()
+            > number(PREVIOUS_RELEASE)
+        {
+            return Err(Failure::new(format_args!(
+                "Error finishing the upgrade: this needs all servers on release {RELEASE}; the leader is older"
+            )));
+        }
+        text = format!("The upgrade to {PREVIOUS_RELEASE} is finished.");
+    }
     let result = serde_json::json!({ "Finished": true });
-    output::print(parsed, console, &result, |console| console.println("The upgrade is finished."))?;
+    output::print(parsed, console, &result, |console| console.println(&text))?;
     Ok(OK)
 }
 
@@ -67,16 +96,59 @@ async fn read(client: &Client, options: &QueryOptions) -> Result<UpgradeStatus> 
 
 fn explain(error: client::Error) -> anyhow::Error {
     match error {
-        client::Error::Unexpected { code: 404, .. } => cause::reword(
-            "this agent has a release before 0.6.0; ask an upgraded one".to_owned(),
-            error,
-        ),
+        client::Error::Unexpected { code: 404, .. } => cause::reword(too_old("this agent"), error),
         error => error.into(),
     }
 }
 
-fn print(status: &UpgradeStatus, console: &mut Console<'_>) {
-    let UpgradeStatus { release, finished, servers, clients } = status;
+/// Returns the first two numbers of a release.
+fn number(release: &str) -> Option<(u32, u32)> {
+    let mut parts = release.split('.').map(|it| it.parse().ok());
+    parts.next()?.zip(parts.next()?)
+}
+
+/// Returns what stands in the way of this release in a datacenter that has the previous one, a line for each.
+fn find_obstacles(status: &UpgradeStatus, members: &[Member], datacenter: &str) -> Vec<String> {
+    let is_too_old = |release: &str| number(release) < number(PREVIOUS_RELEASE);
+    let servers = status
+        .servers
+        .iter()
+        .filter(|it| it.refused || it.release.as_deref().is_some_and(is_too_old));
+    let mut lines =
+        Vec::from_iter(servers.map(|it| too_old(format_args!("The server {}", it.name))));
+
+    let tag = |member: &Member, name: &str| member.tags.get(name).cloned();
+    let clients = members.iter().filter(|it| {
+        it.status == Member::ALIVE
+            && tag(it, "role").is_some_and(|role| role != model::member_tags::SERVER)
+            && (datacenter.is_empty() || tag(it, "dc").is_some_and(|it| it == datacenter))
+    });
+    let doubtful =
+        Vec::from_iter(clients.filter(|it| tag(it, "release").is_none_or(|it| is_too_old(&it))));
+    // HashiCorp's agents stay welcome. They announce no release either, but a revision after their version.
+    let has_revision = |member: &Member| tag(member, "build").is_some_and(|it| !it.ends_with(':'));
+    let ours = doubtful.iter().filter(|it| it.tags.contains_key("release") || !has_revision(it));
+    lines.extend(ours.map(|it| too_old(format_args!("The client agent {}", it.name))));
+
+    let counted = status.clients.iter().filter(|it| it.release.as_deref().is_none_or(is_too_old));
+    let unlisted = counted.map(|it| it.count).sum::<u64>().saturating_sub(doubtful.len() as u64);
+    if unlisted > 0 {
+        lines.push(format!(
+            "Further client agents may be too old: {unlisted}. For their names, ask an agent of their datacenter with a \
+             token that may read all nodes"
+        ));
+    }
+    if !status.finished {
+        lines.push(format!(
+            "The upgrade to {PREVIOUS_RELEASE} is not finished. Once all servers have that release, run: consul operator \
+             upgrade finish"
+        ));
+    }
+    lines
+}
+
+fn print_agents(status: &UpgradeStatus, console: &mut Console<'_>) {
+    let UpgradeStatus { servers, clients, .. } = status;
     let mut table = Table::new(["Server", "Release", "Status"]);
     for server in servers {
         let state = match (server.refused, server.alive) {
@@ -88,18 +160,27 @@ fn print(status: &UpgradeStatus, console: &mut Console<'_>) {
     }
     table.print(console);
     let counts = Vec::from_iter(clients.iter().map(|it| match &it.release {
+        Some(release) if number(release).is_none() => format!("{} {release}", it.count),
         Some(release) => format!("{} of {release}", it.count),
-        None => format!("{} of an earlier release", it.count),
+        None => format!("{} of an unknown release", it.count),
     }));
     let counts = if counts.is_empty() { "none".to_owned() } else { counts.join(", ") };
     console.println(format_args!("\nClient agents: {counts}\n"));
+}
+
+fn print_next_step(status: &UpgradeStatus, console: &mut Console<'_>) {
+    let UpgradeStatus { release, finished, servers, .. } = status;
+    if release == PREVIOUS_RELEASE {
+        return console.println(format_args!(
+            "The upgrade to {release} is finished, and all agents can be upgraded to {RELEASE}."
+        ));
+    }
     if *finished {
         return console.println(format_args!("The upgrade to {release} is finished."));
     }
     console.println(format_args!(
         "The upgrade to {release} is not finished, so servers can go back one release."
     ));
-    EFFECT.lines().for_each(|line| console.println(line));
     let older = servers.iter().filter(|it| it.release.as_ref() != Some(release));
     let older = Vec::from_iter(older.map(|it| it.name.as_str()));
     if older.is_empty() {
@@ -114,32 +195,91 @@ fn print(status: &UpgradeStatus, console: &mut Console<'_>) {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
+    use super::*;
     use crate::command::mock_agent::{MockAgent, MockResponse};
 
     #[test]
     fn the_status_names_the_servers_that_hold_up_the_last_step() {
-        let body = r#"{"Release":"0.6.0","Finished":false,
-            "Servers":[{"Name":"s1","Release":"0.6.0","Alive":true},{"Name":"s2","Release":"0.5.0"}],
-            "Clients":[{"Release":"0.5.0","Count":2},{"Release":"0.6.0","Count":1}]}"#;
+        let body = r#"{"Release":"0.7.0","Finished":false,
+            "Servers":[{"Name":"s1","Release":"0.7.0","Alive":true},{"Name":"s2","Release":"0.6.0"}],
+            "Clients":[{"Release":"0.6.0","Count":2},{"Release":"0.7.0","Count":1}]}"#;
         let mock = MockAgent::tcp(move |_| MockResponse::ok(body));
         let (status, output) = mock.run("operator upgrade status", "");
         let start = "\
 Server  Release  Status
-s1      0.6.0    alive
-s2      0.5.0    not alive
+s1      0.7.0    alive
+s2      0.6.0    not alive
 
-Client agents: 2 of 0.5.0, 1 of 0.6.0
+Client agents: 2 of 0.6.0, 1 of 0.7.0
 
-The upgrade to 0.6.0 is not finished";
+The upgrade to 0.7.0 is not finished";
         assert!(status == 0 && output.starts_with(start), "{output}");
         assert!(output.ends_with("remove those that won't return: s2\n"), "{output}");
     }
 
     #[test]
-    fn finishing_is_one_request() {
-        let mock = MockAgent::tcp(|_| MockResponse::ok("true"));
-        let printed = mock.run("operator upgrade finish", "-datacenter=dc2");
-        assert_eq!(printed, (0, "The upgrade is finished.\n".to_owned()));
-        assert_eq!(mock.request_lines(), ["PUT /v1/operator/upgrade/finish?dc=dc2"]);
+    fn the_previous_release_is_checked_for_what_this_one_refuses() {
+        let member = |name: &str, build: &str, release: Option<&str>| {
+            let mut tags = json!({"role": "node", "dc": "dc1", "build": build});
+            release.into_iter().for_each(|it| tags["release"] = it.into());
+            json!({"Name": name, "Status": 1, "Tags": tags})
+        };
+        let members = json!([
+            member("unnamed", "1.8.0:", None),
+            member("older", "1.8.0:", Some("0.5")),
+            member("previous", "1.8.0:", Some("0.6.0")),
+            member("hashicorp", "1.7.3:8b4a3d95", None),
+        ]);
+        let members: Vec<Member> = serde_json::from_value(members).unwrap();
+        let status = |finished: bool, unknown: u64| -> UpgradeStatus {
+            let clients = json!([{"Count": unknown}, {"Release": "0.6.0", "Count": 1}]);
+            serde_json::from_value(
+                json!({"Release": "0.6.0", "Finished": finished, "Clients": clients}),
+            )
+            .unwrap()
+        };
+        for (status, members, starts) in [
+            (status(true, 1), &members[2..], &[][..]),
+            (status(false, 1), &members[2..], &["The upgrade to 0.6.0 is not finished"]),
+            (status(true, 2), &members[2..], &["Further client agents may be too old: 1."]),
+            (
+                status(true, 3),
+                &members,
+                &["The client agent unnamed runs", "The client agent older runs"],
+            ),
+        ] {
+            let lines = find_obstacles(&status, members, "");
+            assert_eq!(lines.len(), starts.len(), "{lines:?}");
+            assert!(
+                lines.iter().zip(starts).all(|(line, start)| line.starts_with(start)),
+                "{lines:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn finishing_says_which_upgrade_the_leader_has_finished() {
+        for (leader, other, expected) in [
+            ("0.7.0", "0.7.0", (0, "The upgrade is finished.\n")),
+            ("0.6.0", "0.6.0", (0, "The upgrade to 0.6.0 is finished.\n")),
+            (
+                "0.6.0",
+                "0.7.0",
+                (
+                    1,
+                    "Error finishing the upgrade: this needs all servers on release 0.7.0; the leader is older\n",
+                ),
+            ),
+        ] {
+            let body = json!({"Release": leader, "Servers": [{"Release": other}]}).to_string();
+            let mock = MockAgent::tcp(move |_| MockResponse::ok(body.clone()));
+            let (status, output) = mock.run("operator upgrade finish", "-datacenter=dc2");
+            assert_eq!((status, &*output), expected);
+            let requests =
+                ["PUT /v1/operator/upgrade/finish?dc=dc2", "GET /v1/operator/upgrade?dc=dc2"];
+            assert_eq!(mock.request_lines(), requests);
+        }
     }
 }

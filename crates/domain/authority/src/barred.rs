@@ -28,10 +28,6 @@ pub struct Barred {
 impl Identity {
     /// Takes the revoked servers of a grant.
     pub fn take_revoked(&mut self, grant: &Grant) {
-        // A leader of an older release may send none.
-        if grant.generation.is_none() && grant.revoked_servers.is_empty() {
-            return;
-        }
         let Barred { issuers, replaced, earlier } = &mut self.barred;
         let spared_in = |key: &Text| replaced.iter().find(|it| it.0 == *key).map(|it| &it.1);
         let revoked = self.revoked_servers.iter().filter(|it| spared_in(it).is_none());
@@ -94,7 +90,7 @@ mod tests {
             // Back in the first generation, which then replaces it too.
             ("1 2a 1", ""),
             ("1 2a 1a", "a"),
-            // A revocation counts everywhere, and so does all that an older release has barred.
+            // A revocation counts everywhere, whether or not its grant names a generation.
             ("1 2a 2A", "a"),
             ("1 2A 1", "a"),
             ("1 2A 3a", "a"),

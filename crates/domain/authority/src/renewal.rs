@@ -361,7 +361,7 @@ impl Renewal {
             Step::Apply(match self.identity().node_token() {
                 None => Proof::AutoEncrypt,
                 Some(_) if self.joins_next => Proof::JoinToken,
-                Some(token) => Proof::Key(token.clone()),
+                Some(_) => Proof::Key,
             })
         })
     }
@@ -378,7 +378,6 @@ impl Renewal {
         match answer {
             Ok(grant) => {
                 self.take_grant(*grant);
-                // A leader of an older release repeats a token that it has deleted.
                 self.problem = self.has_unknown_token().then_some(Problem::TokenUnknown);
                 self.checks.is_in_doubt |= self.problem.is_some();
             }

@@ -1,7 +1,7 @@
 //! Decides what the revocation of a node bars.
 //!
 //! That is its key, which TLS then refuses. If the key also serves something else, only its use under the node's name is
-//! barred, and the row has the hash of both. Release 0.4.0 has admitted several names with one key, and the row of another
+//! barred, and the row has the hash of both. Stored rows may have several names with one key, and the row of another
 //! datacenter has the key of that datacenter's first server.
 
 use model::Text;

@@ -188,8 +188,8 @@ mod tests {
         }
     }
 
-    /// The refusals of 0.5.0 for a server, in the order in which it met them.
-    fn refusal_of_0_5(found: Found<'_>, asked: Asked) -> &'static str {
+    /// A naive model of the refusals for a server, the first of which counts.
+    fn expected_refusal(found: Found<'_>, asked: Asked) -> &'static str {
         let Asked { init, restore, has_join_token, .. } = asked;
         let (enrolls, is_unfinished) =
             (init || has_join_token, found.is_rebuilding && !found.has_log);
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn every_combination_of_files_and_flags_is_decided_as_in_0_5() {
+    fn every_combination_of_files_and_flags_is_decided_as_in_the_model() {
         for bits in 0..1 << 11 {
             let bit = |at: u32| bits >> at & 1 == 1;
             let (is_founder, is_restored, is_clone, membership) =
@@ -230,7 +230,7 @@ mod tests {
                 has_join_token: bit(10),
                 auto_encrypt: false,
             };
-            match (decide(Path::new("d"), found, asked), refusal_of_0_5(found, asked)) {
+            match (decide(Path::new("d"), found, asked), expected_refusal(found, asked)) {
                 (Ok(start), "") => {
                     assert_eq!(start == Start::Run, bit(3) || !(bit(7) || bit(10)), "{bits:b}")
                 }

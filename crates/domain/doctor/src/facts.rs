@@ -39,7 +39,7 @@ pub struct Agent {
     pub hashicorp: Hashicorp,
     /// What the log says of it.
     pub takeover: Observed<TakeoverPhase>,
-    /// Where the upgrade stands; `None` while no server has this release.
+    /// Where the upgrade stands; `None` with HashiCorp's servers.
     pub upgrade: Option<Observed<Upgrade>>,
     /// The id of each generation that alive servers have, and their names.
     pub generations: Vec<(String, Vec<String>)>,
@@ -204,7 +204,7 @@ pub struct Report {
     pub probes: Vec<Probe>,
     /// Its disk and certificates.
     pub host: Host,
-    /// Its pings of the servers. They are not in `probes`, where release 0.2.0 would reject their kind of port.
+    /// Its pings of the servers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub pings: Vec<Probe>,
     /// A server's probes of client agents.
@@ -216,10 +216,10 @@ pub struct Report {
     /// What keeps it, or others, out of its gossip pools.
     #[serde(default, skip_serializing_if = "Pools::is_empty")]
     pub pools: Pools,
-    /// A server's journal of history; `None` before release 0.4.0, and until the server has the cluster's state.
+    /// A server's journal of history; `None` until the server has the cluster's state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub history: Option<History>,
-    /// A server's `acl.default_policy`, or `off` without ACLs; `None` before release 0.4.0.
+    /// A server's `acl.default_policy`, or `off` without ACLs; `None` on a client agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub default_policy: Option<String>,
 }
@@ -311,14 +311,14 @@ pub struct Raft {
     pub follows: Option<String>,
     /// Term and index of its last entry. The greater log is ahead (Raft paper, section 5.4.1).
     pub last_entry: (u64, u64),
-    /// Index of the last entry that it has applied; `None` before release 0.4.0.
+    /// Index of the last entry that it has applied, if that is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub applied: Option<u64>,
     /// The age of its oldest unfinished write, in milliseconds.
     pub stalled_ms: u64,
     /// Whether it refuses to vote because the tail of its log was lost.
     pub tail_lost: bool,
-    /// Its lack of disk space, if any; since release 0.4.0.
+    /// Its lack of disk space, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shortage: Option<Shortage>,
     /// Why it can't write its files again, if they have vanished. Its `shortage` is then [`Shortage::Full`].

@@ -32,7 +32,7 @@ pub struct Settings {
     pub recipients: Vec<String>,
     /// How often snapshots are saved, and how long they are kept.
     pub rules: Rules,
-    /// The stores whose URLs end with parameters. In those that 0.5.0 has recorded, a question mark is a part of the prefix.
+    /// The stores whose URLs end with parameters. In any other, a question mark is a part of the prefix.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub with_parameters: Vec<String>,
 }
@@ -160,7 +160,7 @@ pub struct DestinationReport {
     /// What that snapshot has. It counts only in the leader's own reports.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub contents: Option<Contents>,
-    /// What it can restore. An instance sends it only after a [receipt](Receipt::takes_coverage) has asked for it.
+    /// What it can restore; `None` from a standby.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub coverage: Option<Coverage>,
 }
@@ -215,7 +215,7 @@ pub struct Receipt {
     pub holders: Vec<String>,
     /// The destination that a rehearsal has found damaged since its newest snapshot.
     pub damaged: Option<String>,
-    /// Whether the leader knows [`DestinationReport::coverage`]. One of release 0.5.0 would refuse the report.
+    /// Asks for [`DestinationReport::coverage`], which agents of the previous release send only then.
     #[serde(default, skip_serializing_if = "crate::is_default")]
     pub takes_coverage: bool,
 }

@@ -54,9 +54,9 @@ pub enum Error {
         /// The budget or limit that is exhausted.
         cause: String,
     },
-    /// A server doesn't understand the request. Nothing was changed.
+    /// A server lacks what the request needs: it is HashiCorp's, or of an earlier release. Nothing was changed.
     #[error("{0}")]
-    ServerTooOld(Box<OlderServer>),
+    Unsupported(Box<OlderServer>),
     /// The phase of a takeover refuses the request. Nothing was changed.
     #[error("this cluster {}; nothing was changed", .0.description())]
     NotServing(crate::takeover::Phase),
@@ -111,21 +111,9 @@ impl Error {
         Some(Duration::from_secs((*retry_seconds).into()))
     }
 
-    /// Returns whether this is [`Error::ServerTooOld`] on any member.
-    pub fn is_server_too_old(&self) -> bool {
-        matches!(self.kind(), Self::ServerTooOld(_))
-    }
-
-    /// Makes [`Error::ServerTooOld`] name this feature instead of a release. Other errors stay as they are.
-    #[must_use]
-    pub fn for_feature(self, feature: Option<&str>) -> Self {
-        match (self.kind(), feature) {
-            (Self::ServerTooOld(older), Some(name)) if matches!(older.lacks, Lacks::Release(_)) => {
-                let lacks = Lacks::Feature(name.to_owned());
-                Self::ServerTooOld(Box::new(OlderServer { lacks, ..(**older).clone() }))
-            }
-            _ => self,
-        }
+    /// Returns whether this is [`Error::Unsupported`] on any member.
+    pub fn is_unsupported(&self) -> bool {
+        matches!(self.kind(), Self::Unsupported(_))
     }
 }
 

@@ -229,7 +229,7 @@ operations! {
         token Exists, leader true, idempotent true;
     /// Returns where a takeover stands: as the leader confirms it, or else as the receiving server knows it.
     Takeover => Takeover(Box<crate::takeover::Status>), token Exists, leader false, idempotent true;
-    /// Returns where the upgrade stands. While a server is older, the receiving server answers instead of the leader.
+    /// Returns where the upgrade stands.
     Upgrade => Upgrade(Box<crate::upgrade::Status>), token Exists, leader true, idempotent true;
 }
 

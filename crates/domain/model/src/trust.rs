@@ -202,11 +202,11 @@ pub struct BarredGossipKey {
 }
 
 impl BarredGossipKey {
-    /// The name of the revoked node as which release 0.5.0 stores it. No agent may take that name.
+    /// The name of the revoked node as which snapshots and history store it. No agent may take that name.
     pub const HOLDER: &str = "gossip:key";
 }
 
-/// Why the cluster has no node for an applicant. Agents before 0.6.0 match the texts.
+/// Why the cluster has no node for an applicant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum Unenrolled {
     /// The cluster has revoked it, or has given its name to another.

@@ -2,6 +2,20 @@
 
 use serde::{Deserialize, Serialize};
 
+/// The release whose features this program has.
+pub const RELEASE: &str = "0.7.0";
+
+/// The oldest release that works beside this program.
+pub const PREVIOUS_RELEASE: &str = "0.6.0";
+
+/// Returns the message about an agent of a release before [`PREVIOUS_RELEASE`].
+pub fn too_old(agent: impl std::fmt::Display) -> String {
+    format!(
+        "{agent} runs a release before {PREVIOUS_RELEASE}; upgrade all agents to {PREVIOUS_RELEASE} first, \
+         or stop them all and start them with {RELEASE}"
+    )
+}
+
 /// The entry that finishes an upgrade.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Finish {
@@ -29,7 +43,7 @@ pub struct Status {
 pub struct Server {
     /// Its node name.
     pub name: String,
-    /// The release that it has last reported.
+    /// The release that gossip lists it with.
     pub release: Option<String>,
     /// Whether gossip lists it as alive.
     pub is_alive: bool,
@@ -40,7 +54,7 @@ pub struct Server {
 /// The client agents of one release.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Clients {
-    /// `None` for those that announce none: HashiCorp's, and some of ours before 0.6.0.
+    /// `None` for HashiCorp's agents.
     pub release: Option<String>,
     /// Their number.
     pub count: u64,

@@ -23,7 +23,7 @@ pub(crate) fn generalize(error: Error) -> Error {
         Error::Busy(_)
         | Error::Overloaded { .. }
         | Error::NotServing(_)
-        | Error::ServerTooOld(_) => Error::Unavailable(error.to_string()),
+        | Error::Unsupported(_) => Error::Unavailable(error.to_string()),
         Error::AclsDisabled | Error::Unenrolled(_) => Error::Invalid(error.to_string()),
         Error::Remote(inner) => generalize(*inner).into_remote(),
         Error::NoLeader

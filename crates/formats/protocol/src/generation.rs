@@ -43,7 +43,7 @@ pub struct GenerationTag {
 }
 
 impl GenerationTag {
-    /// The name of the tag. Servers of releases before 0.5.0 lack it.
+    /// The name of the tag.
     pub const NAME: &str = "_gen";
 
     /// The value of the tag while a server has no generation.

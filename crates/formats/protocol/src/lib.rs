@@ -1,6 +1,6 @@
 //! What members send to each other and what servers store: the messages, their feature levels, and their formats.
 //!
-//! Fields have tags, so that a receiver skips what it doesn't know. [`hidden`] has the forms that older releases need.
+//! Fields have tags, so that a receiver skips what it doesn't know. [`earlier`] reads what earlier releases have stored.
 //! This crate turns values into bytes and back; `rpc` has the connections, and `store` the checkpoint's records.
 //!
 //! Start with [`Call`] and [`Reply`]; `docs/internals/rpc.md` tells how to add a field, a request or a kind of error.
@@ -11,12 +11,12 @@
 //! assert_eq!(Call::decode(&call.encode().unwrap()).unwrap(), call);
 //! ```
 
+pub mod earlier;
 mod failure;
 mod features;
 mod format;
 mod generation;
 pub mod handshake;
-pub mod hidden;
 mod level;
 mod lists;
 pub mod log;

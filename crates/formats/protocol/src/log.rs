@@ -4,7 +4,7 @@ use model::LogEntry;
 use model::history::Stamp;
 use wire::compact::{self, DecodeError, EncodeError};
 
-use crate::{Format, hidden};
+use crate::{Format, earlier};
 
 /// The first byte of an entry in format 1: an array of two fields.
 const FORMAT_1_START: u8 = 0x92;
@@ -64,7 +64,7 @@ impl PendingEntry {
 pub fn decode(bytes: &[u8]) -> Result<LogEntry, DecodeError> {
     let mut entry: LogEntry = compact::from_slice(bytes)?;
     if bytes.first() == Some(&FORMAT_1_START) {
-        hidden::reveal_format_1(&mut entry.command);
+        earlier::reveal_format_1(&mut entry.command);
     }
     Ok(entry)
 }

@@ -124,7 +124,8 @@ pub struct RestoreOptions {
     pub token: Text,
     /// The datacenter; empty for the local one.
     pub datacenter: Text,
-    /// Skip records of types that this program has no table for, instead of failing.
+    /// Without effect. Servers of 0.6.0 require the field.
+    #[serde(default)]
     pub skip_unknown: bool,
     /// The part to restore, and how; `None` restores everything.
     #[serde(default)]

@@ -643,8 +643,10 @@ fn operated() -> Vec<OperationResponse> {
 }
 
 fn errors() -> Vec<Error> {
-    let (name, lacks) = ("s2".to_owned(), Lacks::Release("0.2.0".to_owned()));
-    let too_old = Error::ServerTooOld(Box::new(OlderServer { name, lacks, has_reported: false }));
+    let unsupported = |lacks| {
+        let server = OlderServer { name: "s2".to_owned(), lacks, has_reported: false };
+        Error::Unsupported(Box::new(server))
+    };
     let text = || "why".to_owned();
     vec![
         Error::NoLeader,
@@ -662,8 +664,8 @@ fn errors() -> Vec<Error> {
         Error::NoLeader.into_remote(),
         Error::Busy(text()),
         Error::Overloaded { retry_seconds: 3, cause: text() },
-        too_old.clone(),
-        too_old.for_feature(Some("roles")),
+        unsupported(Lacks::Release("0.6.0".to_owned())),
+        unsupported(Lacks::Feature("roles".to_owned())),
         Error::AclsDisabled,
         Error::NotServing(model::takeover::Phase::Awaiting),
         Error::Unenrolled(model::trust::Unenrolled::Revoked),
@@ -674,7 +676,7 @@ fn error_kinds() -> Messages {
     encoded(each_variant!(Error {
         NoLeader, NoServers, NoPath, PermissionDenied, PermissionDeniedBecause, AclNotFound,
         NotFound, Invalid, Restored, OutcomeUnknown, Unavailable, Internal, Remote,
-        Busy, Overloaded, ServerTooOld, AclsDisabled, NotServing, Unenrolled,
+        Busy, Overloaded, Unsupported, AclsDisabled, NotServing, Unenrolled,
     } of errors()))
 }
 

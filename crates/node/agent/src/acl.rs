@@ -212,7 +212,7 @@ impl AclResolver {
                 | Error::Unavailable(_)
                 | Error::Busy(_)
                 | Error::Overloaded { .. }
-                | Error::ServerTooOld(_)
+                | Error::Unsupported(_)
                 | Error::Internal(_)
                 | Error::Remote(_) => inner.fallback(&digest, &error),
             },

@@ -441,7 +441,7 @@ fn is_transient(error: &Error) -> bool {
         | Error::Unavailable(_)
         | Error::Busy(_)
         | Error::Overloaded { .. }
-        | Error::ServerTooOld(_) => true,
+        | Error::Unsupported(_) => true,
         Error::NoPath
         | Error::PermissionDenied
         | Error::PermissionDeniedBecause(_)

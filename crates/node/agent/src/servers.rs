@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use gossip::{Claim, Event, Gossip, Member, Status};
 use model::member_tags::{self, DATACENTER, MemberTags, PORT, ROLE};
-use protocol::{FeatureLevel, GenerationId, GenerationTag};
+use protocol::{GenerationId, GenerationTag};
 use rpc::{CallError, Hop, RemoteBackend, Request, RpcClient, ServerAddress};
 
 use tokio::time::{Instant, sleep_until};
@@ -19,7 +19,7 @@ use crate::member_events::NEW_LEADER;
 /// The event that the leader sends after a restore.
 const RESTORED: &str = "consul:restored";
 
-/// The tag with a server's Raft id, which it publishes together with its level at the end of its start.
+/// The tag with a server's Raft id, which it publishes at the end of its start.
 const RAFT_ID: &str = "_raft";
 
 /// The most failed servers that an agent asks while no other works. Gossip remembers replaced ones for days.
@@ -82,8 +82,6 @@ pub async fn track(
             // Each call verifies the certificate too, and tells its caller what is wrong with it.
             known = usable(&claimed);
         }
-        let current = members.iter().filter(is_own).filter(|it| !is_former_name(it, &members));
-        let levels = current.filter_map(|member| level(member, &datacenter)).collect();
         let has_hashicorp = known.iter().any(|server| is_hashicorp(&gossip, server));
         let own = Vec::from_iter(members.iter().filter(is_own).cloned());
         let failed = failed_servers(&own, &datacenter);
@@ -93,7 +91,6 @@ pub async fn track(
             let mut servers = servers.servers();
             servers.set_has_hashicorp(has_hashicorp);
             servers.set_with_failed(known, failed);
-            servers.set_levels(levels);
         }
         if saved != *follower.memory() {
             saved.clone_from(follower.memory());
@@ -179,16 +176,6 @@ fn may_end_outage(event: &Event, datacenter: &str) -> bool {
     }
 }
 
-/// Returns name and feature level of a server in this datacenter. A failed server counts, because
-/// it returns with the version that it had. One that is still starting has reported no level.
-fn level(member: &Member, datacenter: &str) -> Option<(String, FeatureLevel)> {
-    let tag = |name: &str| member.tags.get(name).map(String::as_str);
-    let counts = MemberTags::parse(&member.tags).is_server_of(datacenter)
-        && member.status != Status::Left
-        && tag(RAFT_ID).or(tag(FeatureLevel::TAG)).is_some();
-    counts.then(|| (member.name.clone(), FeatureLevel::from_tag(tag(FeatureLevel::TAG))))
-}
-
 /// Whether this server is alive under another name.
 fn is_former_name(member: &Member, servers: &[Member]) -> bool {
     let id = member.tags.get(RAFT_ID).filter(|_| member.status != Status::Alive);
@@ -249,24 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_has_failed_still_has_its_level() {
-        let level = |dc: &str, tag: Option<&str>, status| {
-            let mut member = test_member("consul", dc, "8300", status);
-            let tag = tag.map(|tag| (FeatureLevel::TAG.to_owned(), tag.to_owned()));
-            member.tags.extend(tag);
-            member.tags.insert(RAFT_ID.to_owned(), "00000000000000ff".to_owned());
-            level(&member, "dc1").map(|(_, level)| level)
-        };
-        assert_eq!(level("dc1", Some("6"), Status::Alive), Some(FeatureLevel::Six));
-        assert_eq!(level("dc1", None, Status::Failed), Some(FeatureLevel::Four));
-        assert_eq!(level("dc1", None, Status::Left), None);
-        assert_eq!(level("dc2", None, Status::Alive), None);
-    }
-
-    #[test]
-    fn starting_servers_and_former_names_have_no_level() {
-        let starting = test_member("consul", "dc1", "8300", Status::Alive);
-        assert_eq!(level(&starting, "dc1"), None);
+    fn a_failed_server_whose_id_is_alive_is_a_former_name() {
         let servers = [(Status::Failed, "1"), (Status::Alive, "1"), (Status::Failed, "2")];
         let servers = servers.map(|(status, id)| {
             let mut member = test_member("consul", "dc1", "8300", status);

@@ -63,7 +63,7 @@ fn status(error: &Error) -> StatusCode {
         | Error::Unavailable(_)
         | Error::Busy(_)
         | Error::Overloaded { .. }
-        | Error::ServerTooOld(_)
+        | Error::Unsupported(_)
         | Error::Internal(_)
         | Error::Remote(_) => StatusCode::INTERNAL_SERVER_ERROR,
     }

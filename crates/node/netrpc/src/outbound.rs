@@ -122,6 +122,16 @@ impl RpcClient for Client {
         }
     }
 
+    fn level(
+        &self,
+        address: &ServerAddress,
+    ) -> BoxFuture<'static, Result<rpc::FeatureLevel, CallError>> {
+        match self.hashicorp(address) {
+            Some(server) => Box::pin(std::future::ready(Err(server.unsupported("feature levels")))),
+            None => self.own.level(address),
+        }
+    }
+
     fn save(
         &self,
         address: &ServerAddress,

@@ -42,7 +42,7 @@ impl fmt::Display for HoldReason {
 /// What a note records about a hold.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Hold {
-    /// The snapshot stays held, whatever later snapshots contain. Only release 0.4.0 records a loss in this way, which then
+    /// The snapshot stays held, whatever later snapshots contain. A loss that an old note records in this way
     /// holds all earlier snapshots too.
     Held(HoldReason),
     /// The snapshot precedes a loss, and stays held until larger and later losses take its place.
@@ -315,7 +315,7 @@ mod tests {
             ("a:100 a:95 a:70", "b.."),
             ("a:100 a:70 a:45", "lb."),
             ("a:100 a:100 a:100 a:40 a:30", ".llb."),
-            // Release 0.4.0 has recorded the hold.
+            // The note has a hold that never ends.
             ("a:10 a:100! a:3 a:300", "ll.."),
             ("a:9! a:9! a:9! a:9! a:1 a:100 a:3", "llll.l."),
             // A release covers the losses of earlier snapshots.

@@ -5,6 +5,7 @@
 //! backups, `storage` reaches directories and buckets, and `snapshots` reads the files.
 
 mod aging;
+mod earlier;
 mod encryption;
 mod expiry;
 mod fuzzing;

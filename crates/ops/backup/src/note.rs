@@ -45,7 +45,7 @@ pub struct Note {
     pub recipients: Vec<String>,
     /// For how long the store had been backed up, by a clock that doesn't jump. Earlier releases don't record it.
     pub elapsed: Option<Duration>,
-    /// The ends of the timelines that its own follows; `None` until the cluster's upgrade to 0.6.0 is finished.
+    /// The ends of the timelines that its own follows; `None` if the snapshot doesn't name them.
     pub follows: Option<Vec<TimelineEnd>>,
     /// The rank of the generation, which a rebuild must exceed.
     pub rank: Option<u64>,
@@ -150,7 +150,7 @@ struct NoteJson {
     rules: Option<RulesJson>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     held: Option<HoldReason>,
-    /// Makes the hold one that can end. Release 0.4.0 skips it, and keeps the snapshot until it is released.
+    /// Makes the hold one that can end.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     loss: Option<Loss>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -272,9 +272,8 @@ impl Note {
     /// Encodes the note as JSON.
     pub fn encode(&self) -> Vec<u8> {
         let mut summary = self.summary.clone().unwrap_or_default();
-        // 0.5.0 skips names with marks. It compares digests as texts, so capitals keep it from building an older state from here.
         if self.has_marks {
-            summary.digest.make_ascii_uppercase();
+            crate::earlier::fence_digest(&mut summary.digest);
         }
         let written = NoteJson {
             version: VERSION,
@@ -390,7 +389,7 @@ mod tests {
         let bounded = Note { hold: Some(Hold::BeforeLoss(Loss::default())), ..note.clone() };
         assert_eq!(Note::decode(&bounded.encode()).unwrap(), bounded);
         let json: serde_json::Value = serde_json::from_slice(&bounded.encode()).unwrap();
-        assert_eq!(json["Held"], "state-loss", "release 0.4.0 reads only this field");
+        assert_eq!(json["Held"], "state-loss");
         let wrong = Note {
             failure: Some("it is \"another\"".to_owned()),
             rules: Some(Rules {

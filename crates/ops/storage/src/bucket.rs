@@ -1,6 +1,7 @@
 //! A store in a bucket of any cloud.
 
 mod download;
+mod earlier;
 mod listing;
 mod parts;
 mod retry;
@@ -68,13 +69,6 @@ impl Bucket {
 
     fn path(&self, key: &str) -> Result<Path, StoreError> {
         path(&format!("{}{key}", self.root))
-    }
-
-    /// Returns the other place where an object may be: releases up to 0.5.0 percent-encoded the path of `NAME.json`.
-    fn twin(&self, key: &str) -> Option<Path> {
-        let twin = Path::from(format!("{}{key}", self.root));
-        let may_exist = self.twins.lock().as_ref().is_none_or(|listed| listed.contains(key));
-        (may_exist && key.ends_with(".json") && twin != self.path(key).ok()?).then_some(twin)
     }
 
     fn action(&self, what: &str) -> String {

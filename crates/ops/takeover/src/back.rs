@@ -48,10 +48,6 @@ fn hand_back(plan: &Plan, entry: &Entry, seen: &Observations) -> Step {
         match plan.stage {
             Stage::HandedBack | Stage::Joined | Stage::Done => {}
             Stage::Checked => return Step::Stop(Situation::Abandoned),
-            Stage::Restored if plan.id.is_empty() && seen.has_joined => {}
-            Stage::Saved | Stage::Restored if plan.id.is_empty() && !seen.has_joined => {
-                return Step::Stop(Situation::Abandoned);
-            }
             Stage::Saved | Stage::Restored => return Step::Stop(Situation::Unknown),
         }
     }

@@ -42,7 +42,7 @@ pub(crate) fn is_witnessed(plan: &Plan, log: &Log) -> bool {
 
 /// Returns what is still needed to hold the leader's present state.
 pub(crate) fn save(plan: &Plan, log: &Log) -> Option<Step> {
-    if plan.held() == log.committed {
+    if plan.snapshot_index == log.committed {
         None
     } else if log.has_applied {
         Some(Step::Save { committed: log.committed })
@@ -53,7 +53,7 @@ pub(crate) fn save(plan: &Plan, log: &Log) -> Option<Step> {
 
 /// Records that the snapshot in the operator's directory is the last state.
 pub(crate) fn seal(plan: &Plan) -> Step {
-    Step::record(plan.with(|it| (it.stage, it.servers.saved) = (Stage::Saved, plan.held())))
+    Step::record(plan.with(|it| (it.stage, it.servers.saved) = (Stage::Saved, plan.snapshot_index)))
 }
 
 /// What the old leader says about the saved state.
@@ -85,7 +85,7 @@ pub(crate) fn verdict(plan: &Plan, seen: &Observations) -> Testimony {
 ///
 /// A command trusts only its own restore, since anyone with a token can restore another snapshot.
 pub(crate) fn restore(plan: &Plan, entry: &Entry, seen: &Observations) -> Option<Step> {
-    if plan.held() == plan.servers.saved {
+    if plan.snapshot_index == plan.servers.saved {
         let is_restored = entry.is_restored && seen.run.restored == Some(plan.servers.saved);
         return (!is_restored).then_some(Step::Restore { cas: entry.index });
     }

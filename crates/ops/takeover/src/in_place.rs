@@ -88,7 +88,7 @@ fn stop_majority(plan: &Plan, seen: &Observations) -> Step {
         if !seen.run.has_read_tickets {
             // The entry begins with the ticket of our first leader, which may be older than the witness.
             Step::ReadTickets(stopped(plan).cloned().collect())
-        } else if seen.run.trusts_snapshot && plan.held() > 0 {
+        } else if seen.run.trusts_snapshot && plan.snapshot_index > 0 {
             freeze::seal(plan)
         } else {
             Step::Stop(Situation::InDoubt)

@@ -41,13 +41,9 @@ pub(crate) fn next(plan: &Plan, seen: &Observations) -> Step {
 
 /// Decides for servers whose log doesn't have this takeover. Only those that are known to be unused begin to wait.
 fn enter(plan: &Plan, entry: &Entry, seen: &Observations, running: Vec<Server>) -> Step {
-    // The servers of a takeover that 0.4.0 has begun have served since they joined.
-    let is_of_0_4 = plan.id.is_empty() && plan.stage >= Stage::Saved;
-    if seen.is_new() || (is_of_0_4 && plan.stage < Stage::Joined && !seen.has_joined) {
+    if seen.is_new() {
         Step::commit(entry, Phase::Awaiting, plan.clone())
-    } else if entry.phase == Phase::Serving
-        && (plan.stage >= Stage::Joined || (is_of_0_4 && plan.stage == Stage::Restored))
-    {
+    } else if entry.phase == Phase::Serving && plan.stage >= Stage::Joined {
         finish(plan, entry, seen, running)
     } else if plan.stage == Stage::Checked {
         Step::Stop(Situation::Begun)

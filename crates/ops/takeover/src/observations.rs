@@ -169,8 +169,6 @@ pub struct Observations {
     ///
     /// With new machines only the leader is asked for its log, and an address that one of ours has taken is [`Seen::Silent`].
     pub servers: BTreeMap<String, Seen>,
-    /// Whether our servers list a client agent or an old server. It matters only for a takeover that 0.4.0 has begun.
-    pub has_joined: bool,
     /// Whether client agents have been served since "serving", or there are none.
     pub clients_served: bool,
 }

@@ -88,7 +88,7 @@ pub struct Witness {
     pub committed: u64,
 }
 
-/// A takeover. The fields with a default are absent from the files of 0.4.0.
+/// A takeover. Stored plans may lack the fields with a default.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Plan {
     /// How far it has come.
@@ -111,7 +111,7 @@ pub struct Plan {
     pub lan: Vec<String>,
     /// The WAN addresses to join.
     pub wan: Vec<String>,
-    /// A random id. Each attempt has its own; those of 0.4.0 have none.
+    /// A random id. Each attempt has its own.
     #[serde(default)]
     pub id: String,
     /// Whether our servers take the machines of the old ones.
@@ -150,11 +150,6 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Returns the commit index of the snapshot in the operator's directory, or 0.
-    pub(crate) fn held(&self) -> u64 {
-        if self.id.is_empty() { self.servers.saved } else { self.snapshot_index }
-    }
-
     /// Returns a changed copy.
     pub(crate) fn with(&self, change: impl FnOnce(&mut Self)) -> Self {
         let mut plan = self.clone();

@@ -169,12 +169,12 @@ impl Situation {
             Self::CannotFreeze => format!(
                 "{leader} goes on without the stopped servers: they have left gracefully instead of being killed, or others were added. {again}"
             ),
-            Self::InDoubt if plan.held() == 0 && plan.is_in_place && plan.witness.is_none() => format!(
+            Self::InDoubt if plan.snapshot_index == 0 && plan.is_in_place && plan.witness.is_none() => format!(
                 "Nothing here proves that {leader} has the last state. If another command has frozen the old servers, repeat it in its directory \
                  (-dir). Or repeat this one with -run-on, or with a copy of 'takeover.json' from the server that was replaced last in its \
                  directory. Otherwise run {back}, and then begin again."
             ),
-            Self::InDoubt if plan.held() == 0 => format!(
+            Self::InDoubt if plan.snapshot_index == 0 => format!(
                 "{leader} doesn't confirm that it has the last state, and this directory has no snapshot. If a command has printed 'Frozen and \
                  saved', its directory (-dir) has one: repeat it there. Otherwise run {back}, and then begin again."
             ),

@@ -22,16 +22,16 @@ pub trait OwnServer: fmt::Debug + Send + Sync {
     /// Returns the id and the rank of its generation, once it has one.
     fn generation(&self) -> Option<(u32, u64)>;
 
-    /// Returns the recent timelines; `None` until the upgrade is finished. From then on the backup uses no key.
+    /// Returns the recent timelines; `None` until the cluster's first leader has set its level.
     fn timelines(&self) -> Option<Vec<Uuid>>;
 }
 
-/// Returns the generation; `None` if the agents are of a release without one, or the token may not read it.
+/// Returns the generation; `None` if the agents are HashiCorp's, or the token may not read it.
 pub(super) async fn read(client: &Client, settings: &Settings) -> Option<Branch> {
     Some(read_ranked(client, settings).await?.0)
 }
 
-/// Like [`read`], with the rank. Agents before 0.6.0 don't show that.
+/// Like [`read`], with the rank.
 pub(super) async fn read_ranked(
     client: &Client,
     settings: &Settings,

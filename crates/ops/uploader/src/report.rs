@@ -1,6 +1,6 @@
 //! Tells the servers about each destination, so that they notice when it stops, and learns from them what they want.
 //!
-//! Servers before 0.5.0 refuse these requests. The backup works without them.
+//! HashiCorp's agents and servers refuse these requests. The backup works without them.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -35,7 +35,7 @@ pub(super) struct Reporter<'a> {
 /// Returns the delay after a failed request.
 fn retry_delay(error: &Error) -> Duration {
     Duration::from_secs(match error {
-        // The local agent is of an earlier release.
+        // The local agent is HashiCorp's.
         Error::Unexpected { code: 404 | 405, .. } => 60,
         Error::Unexpected { .. } => 3,
         _ => 1,
@@ -116,10 +116,10 @@ impl Reporter<'_> {
     }
 
     async fn keep_reporting(&self, backup: Option<&Backup<'_>>) -> Infallible {
-        let (mut has_failed, mut damaged, mut takes_coverage) = (false, None, false);
+        let (mut has_failed, mut damaged) = (false, None);
         loop {
             let (known, changed) = self.findings.watch();
-            let report = self.report(&known, takes_coverage && known.role != Role::Standby);
+            let report = self.report(&known, known.role != Role::Standby);
             let sent = async {
                 let receipt = self.send(&report).await?;
                 if known.role == Role::Standby && self.host.is_none() {
@@ -127,9 +127,7 @@ impl Reporter<'_> {
                 }
                 Ok(receipt)
             };
-            let sent = sent.await;
-            takes_coverage = sent.as_ref().is_ok_and(|it| it.takes_coverage);
-            match sent {
+            match sent.await {
                 Ok(receipt) => {
                     let is_damaged =
                         |it: &Destination| Some(it.store.describe()) == receipt.damaged;

@@ -119,7 +119,7 @@ impl Settings {
 
     /// Returns whether the identity and the status are keys of the cluster.
     pub(super) fn uses_keys(&self) -> bool {
-        self.server.as_ref().is_none_or(|it| it.timelines().is_none())
+        self.server.is_none()
     }
 }
 

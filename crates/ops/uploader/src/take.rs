@@ -77,7 +77,7 @@ pub(super) struct SnapshotOrigin {
     pub(super) history: Option<HistoryPlace>,
     /// The ends that its timeline follows, if the snapshot names them.
     pub(super) follows: Option<Vec<model::history::TimelineEnd>>,
-    /// Whether the cluster's upgrade to 0.6.0 is finished.
+    /// Whether the snapshot names a finished level, which those of HashiCorp's servers don't.
     pub(super) is_finished: bool,
     /// The prefixes of the keys that its timeline doesn't record, as far as they are known.
     pub(super) exclude_prefixes: Vec<String>,

@@ -10,6 +10,7 @@ pub mod allocator;
 pub mod client_env;
 pub mod console;
 pub mod doctor;
+mod earlier;
 pub mod release;
 pub mod run;
 pub mod signals;

@@ -9,11 +9,12 @@ use harness::{Agent, AgentSpec, Cluster, ClusterConfig, TIMEOUT, check_whole};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use super::points::Points;
 use super::{Program, Programs, SERVERS, alive_members, call, get, hosts, items, retry, text};
 use crate::issuer;
 use crate::writer::{PREFIX, Writer};
 
-/// The position of the client agent that always runs the second previous release. The one before it rolls with the servers.
+/// The position of the client agent that always runs the previous release. The one before it rolls with the servers.
 pub(super) const OLD_CLIENT: usize = SERVERS + 1;
 
 /// The file of an agent's gossip keys, within its data directory.
@@ -30,14 +31,15 @@ pub(super) struct Site {
     writers: Vec<Writer>,
     /// The keys that stopped writers have written.
     pub(super) acknowledged: Vec<String>,
+    /// The states after each restart and each check.
+    points: Points,
     store: TempDir,
 }
 
 impl Site {
     pub(super) fn start(programs: &Programs) -> Result<Self> {
         let store = TempDir::with_prefix("store-")?;
-        let mut paths = vec![programs.previous.path.clone(); OLD_CLIENT];
-        paths.push(programs.second_previous.path.clone());
+        let paths = vec![programs.previous.path.clone(); OLD_CLIENT + 1];
         let config = ClusterConfig::servers(SERVERS)
             .clients(2)
             .on_hosts(hosts(5))
@@ -49,8 +51,17 @@ impl Site {
             agent.spec.settings.remove("join_token");
         }
         let remote = join(&cluster, &programs.previous, "remote", &json!({"NewDatacenter": "dc2"}));
-        let (revoked, logins, writers, acknowledged) = Default::default();
-        let site = Self { remote: remote?, cluster, revoked, logins, writers, acknowledged, store };
+        let (revoked, logins, writers, acknowledged, points) = Default::default();
+        let site = Self {
+            remote: remote?,
+            cluster,
+            revoked,
+            logins,
+            writers,
+            acknowledged,
+            points,
+            store,
+        };
         std::fs::rename(
             site.cluster.agents[0].data_dir().join("recovery.key"),
             site.recovery_key(),
@@ -123,17 +134,13 @@ impl Site {
         let agent = &mut self.cluster.agents[at];
         agent.stop()?;
         agent.spec.program.clone_from(&program.path);
-        self.start_and_wait(at)
-    }
-
-    fn start_and_wait(&mut self, at: usize) -> Result<()> {
-        let agent = &mut self.cluster.agents[at];
         agent.try_start()?;
         agent.wait_until_answers("PUT", "/v1/kv/ready")?;
         if agent.spec.is_server {
             agent.wait_until_answers("GET", "/v1/agent/ready")?;
         }
-        retry("the cluster is whole", || check_whole(&self.cluster.agents))
+        retry("the cluster is whole", || check_whole(&self.cluster.agents))?;
+        self.points.record(&self.cluster.agents[at])
     }
 
     /// Makes a server the leader.
@@ -163,9 +170,7 @@ impl Site {
         let key = gossip_keys(&agent)?.swap_remove(0);
         let client = &self.cluster.agents[OLD_CLIENT];
         call(client, "DELETE", &format!("/v1/operator/authority/node/{name}"), &Value::Null)?;
-        // An agent of 0.4.0 can't fetch the new gossip key, and the replacement would wait for it. So it gets the key by hand.
-        self.cluster.agents[OLD_CLIENT].stop()?;
-        let others = &self.cluster.agents[..OLD_CLIENT];
+        let others = &self.cluster.agents;
         retry(&format!("{name} has lost its lock and the gossip key"), || {
             ensure!(
                 text(&get(&others[SERVERS], &lock)?[0]["Session"]).is_empty(),
@@ -178,10 +183,6 @@ impl Site {
             }
             Ok(())
         })?;
-        let [from, to] =
-            [SERVERS, OLD_CLIENT].map(|at| self.cluster.agents[at].data_dir().join(KEYRING));
-        std::fs::copy(from, to)?;
-        self.start_and_wait(OLD_CLIENT)?;
         agent.kill();
         self.revoked.push((agent, key));
         Ok(())
@@ -207,8 +208,19 @@ impl Site {
             retry("a write to the other datacenter", || call(agent, "PUT", &path, &value))?;
             ensure!(get(agent, &path)? == value, "{value} doesn't read its write to {datacenter}");
         }
+        self.points.record(&self.cluster.agents[0])?;
+        self.sync_backup()
+    }
+
+    fn sync_backup(&self) -> Result<()> {
         retry("the backup has all writes", || self.cluster.agents[0].run_ok(&["snapshot", "sync"]))
             .map(drop)
+    }
+
+    /// Checks that the backup restores each recorded point, and returns their number.
+    pub(super) fn restore_points(&self) -> Result<usize> {
+        self.sync_backup()?;
+        self.points.check(&self.cluster.agents[0], self.store.path(), &self.recovery_key())
     }
 
     /// Logs in at each client agent. Then the token of every login so far writes there, and history must name its subject.
@@ -273,9 +285,7 @@ impl Site {
 
     /// Loses all servers, rebuilds the first from the backup, and waits until the client agents have returned to it.
     pub(super) fn rebuild(&mut self) -> Result<()> {
-        retry("the backup has all writes", || {
-            self.cluster.agents[0].run_ok(&["snapshot", "sync"])
-        })?;
+        self.sync_backup()?;
         self.cluster.agents[..SERVERS].iter_mut().for_each(Agent::kill);
         let flags = vec![
             format!("-restore={}", self.store.path().display()),

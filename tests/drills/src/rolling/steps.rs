@@ -9,7 +9,7 @@ use harness::{Exit, Rng};
 
 use super::requests::{Responses, compare, sweep};
 use super::site::{OLD_CLIENT, Site};
-use super::{Programs, SERVERS, get, items, retry, step};
+use super::{Program, Programs, SERVERS, get, items, retry, step};
 
 const STATUS: [&str; 3] = ["operator", "upgrade", "status"];
 const FINISH: [&str; 3] = ["operator", "upgrade", "finish"];
@@ -23,6 +23,7 @@ pub(super) fn run(programs: &Programs) -> Result<()> {
     drill.site.cluster.keep_files(true);
     let outcome = step("there and back", || drill.there_and_back())
         .and_then(|()| step("finish", || drill.finish()))
+        .and_then(|()| step("points", || drill.points()))
         .and_then(|()| step("no way back", || drill.no_way_back()));
     let cluster = &mut drill.site.cluster;
     cluster.keep_files(outcome.is_err());
@@ -38,7 +39,7 @@ struct Drill<'a> {
 
 impl Drill<'_> {
     fn there_and_back(&mut self) -> Result<String> {
-        let Programs { new, previous, second_previous, .. } = self.programs;
+        let Programs { new, previous, .. } = self.programs;
         self.site.start_writers();
         self.site.join_and_revoke(previous)?;
         self.site.check()?;
@@ -68,16 +69,15 @@ impl Drill<'_> {
         self.site.check()?;
         self.site.stop_writers()?;
         Ok(format!(
-            "{} to {} and back, beside a client agent of {}; finish was refused while a server was old; {} writes, none lost",
+            "{} to {} and back; finish was refused while a server was old; {} writes, none lost",
             previous.release,
             new.release,
-            second_previous.release,
             self.site.acknowledged.len()
         ))
     }
 
     fn finish(&mut self) -> Result<String> {
-        let Programs { new, second_previous, .. } = self.programs;
+        let Programs { new, previous, .. } = self.programs;
         self.site.start_writers();
         (0..OLD_CLIENT).try_for_each(|at| self.site.restart(at, new))?;
         self.expect_finished(false)?;
@@ -101,13 +101,20 @@ impl Drill<'_> {
         self.expect_finished(true)?;
 
         self.compare_responses()?;
-        self.site.join_and_revoke(second_previous)?;
+        self.site.join_and_revoke(previous)?;
         self.site.check()?;
         self.site.stop_writers()?;
         Ok(format!(
             "the leader was killed {delay:.0?} into the first command, which exited with {}; all servers have finished; {} writes, none lost",
             first.code,
             self.site.acknowledged.len()
+        ))
+    }
+
+    fn points(&self) -> Result<String> {
+        let count = self.site.restore_points()?;
+        Ok(format!(
+            "the backup restores all {count} states from before, during and after the upgrade"
         ))
     }
 
@@ -156,18 +163,17 @@ impl Drill<'_> {
 
     /// Waits until each running server says from its own state whether the upgrade is finished, and counts the old client agent.
     fn expect_finished(&self, is_finished: bool) -> Result<()> {
-        let new = &self.programs.new;
+        let Programs { new, previous, .. } = self.programs;
         for server in
             self.site.cluster.running().into_iter().map(|at| &self.site.cluster.agents[at])
         {
             retry(&format!("{} says that finished is {is_finished}", server.spec.name), || {
                 let status = get(server, "/v1/operator/upgrade?stale")?;
-                let has = |list, release: Option<&str>| {
-                    items(&status[list]).iter().any(|it| it["Release"].as_str() == release)
+                let has = |list, program: &Program| {
+                    items(&status[list]).iter().any(|it| it["Release"] == program.release)
                 };
                 ensure!(status["Finished"] == is_finished, "{status}");
-                // A client agent of 0.4.0 announces no release.
-                ensure!(has("Servers", Some(&new.release)) && has("Clients", None), "{status}");
+                ensure!(has("Servers", new) && has("Clients", previous), "{status}");
                 Ok(())
             })?;
         }

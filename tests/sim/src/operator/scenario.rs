@@ -60,7 +60,6 @@ pub fn run_operator(plan: Plan) -> Result<OperatorReport, Box<Failure>> {
 
 async fn run_scenario(mut sim: Simulation) -> Result<OperatorReport, Violation> {
     sim.cluster = sim.cluster.with_gossip();
-    sim.cluster.starts_finished = false;
     sim.cluster.acl.datacenter = "dc1".to_owned();
     sim.cluster.acl.master_token = MASTER_TOKEN.to_owned();
     let (canaries, states) = (Canaries::new(&sim.world), States::new(&sim.world));

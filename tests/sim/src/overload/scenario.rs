@@ -111,8 +111,7 @@ async fn wait_until_stable(sim: &mut Simulation, operator: &mut Client) -> Resul
         }
         sleep(Duration::from_millis(500)).await;
         sim.cluster.reconcile_members().await;
-        // A server that is behind needs spare bandwidth to catch up. A budget is refused until the
-        // leader knows the release of each server.
+        // A server that is behind needs spare bandwidth to catch up.
         let is_limited =
             operator.write(Kind::Operator, limits(Some(bulk::BUDGETS.start))).await.is_some();
         let term = sim.world.leader().map(|leader| leader.server.status().log.term);

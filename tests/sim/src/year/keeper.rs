@@ -149,14 +149,14 @@ impl Keeper {
             Step::Found => {
                 self.tasks.spawn(async { Some(Event::Founded(true)) });
             }
-            Step::Apply(Proof::Key(token)) => {
+            Step::Apply(Proof::Key) => {
                 let trusted = self.renewal.identity().roots.trusted().iter();
                 let roots = Vec::from_iter(trusted.map(|it| authority::hash(&it.certificate)));
                 let draw = self.rng.random_range(0..3);
                 self.tasks.spawn(async move {
                     let contacts =
                         Contacts { datacenter: agent.host.datacenter, roots: &roots, draw };
-                    Some(Box::pin(renew(&fleet, &agent, contacts, token)).await)
+                    Some(Box::pin(renew(&fleet, &agent, contacts)).await)
                 });
             }
             // No cluster of a year forgets a node.
@@ -254,9 +254,10 @@ fn keys_tag(lan: &Gossip) -> Option<String> {
 }
 
 /// Applies by the agent's key, and compares the answer with what the operator has done.
-async fn renew(fleet: &Fleet, agent: &Agent, contacts: Contacts<'_>, token: TokenId) -> Event {
+async fn renew(fleet: &Fleet, agent: &Agent, contacts: Contacts<'_>) -> Event {
     let (host, was_revoked) = (&*agent.host, agent.host.is_revoked());
-    let answer = enrollment::apply(fleet, host, contacts, Credential::Renewal(token)).await;
+    let answer =
+        enrollment::apply(fleet, host, contacts, Credential::Renewal(TokenId::default())).await;
     let report = |property, what: String| {
         fleet.world.report_violation(Violation::new(property, format!("{} {what}", host.name)));
     };

@@ -5,7 +5,6 @@ use wire::msgpack::Decoder;
 use super::envelope::{STREAM_HEADER_SIZE, read_compressed};
 use super::message::kind;
 use super::state::Header;
-use super::too_old;
 use crate::error::DecodeError;
 use crate::network::EXCHANGE_SIZE_MAX;
 
@@ -59,12 +58,6 @@ impl Framing {
         let (first, rest) = bytes.split_first().ok_or(DecodeError::Short)?;
         let mut decoder = Decoder::new(rest);
         let (maps, tail) = match *first {
-            // Its first five bytes tell a ping from a request in the former format.
-            kind::PING if rest.len() < 4 => return Err(DecodeError::Short),
-            kind::PING if too_old::request_frame(bytes).is_some() => {
-                let tail = u32::from_be_bytes([0, rest[0], rest[1], rest[2]]).into();
-                return Ok(Self { at: 4, maps: 0, tail });
-            }
             kind::ENCRYPTED => {
                 let tail =
                     u32::from_be_bytes(*rest.first_chunk().ok_or(DecodeError::Short)?).into();

@@ -81,7 +81,7 @@ impl Pool {
             if claim.incarnation >= self.local.incarnation {
                 self.announce(claim.incarnation);
             }
-            // Older releases accept the new address only after a failure at the former one, and datagrams get lost.
+            // HashiCorp's agents accept the new address only after a failure at the former one, and datagrams get lost.
             self.schedule_reclaim(now);
             return true;
         }

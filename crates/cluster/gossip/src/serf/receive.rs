@@ -8,7 +8,7 @@ use super::envelope::{Envelope, split};
 use super::message::{Message, kind};
 use super::state::State;
 use super::tags::Record;
-use super::{Framing, Pool, queries, too_old};
+use super::{Framing, Pool, queries};
 use crate::config::Config;
 use crate::error::DecodeError;
 use crate::id::Id;
@@ -18,14 +18,10 @@ impl Pool {
     pub(crate) fn handle_incoming(&mut self, now: Instant, arrival: Incoming) {
         match arrival {
             _ if self.is_withdrawn => {}
-            Incoming::Datagram { from, bytes } if bytes.first() == Some(&too_old::MAGIC) => {
-                self.refuse_datagram(now, from, &bytes)
-            }
             Incoming::Datagram { from, bytes } => self.handle_datagram(now, from, &bytes),
-            Incoming::Request { from, bytes, reply } => match too_old::request_frame(&bytes) {
-                Some(frame) => self.refuse_request(now, from, frame),
-                None => self.handle_request(now, from, &bytes, reply, None),
-            },
+            Incoming::Request { from, bytes, reply } => {
+                self.handle_request(now, from, &bytes, reply, None)
+            }
         }
     }
 
@@ -109,7 +105,7 @@ impl Pool {
     }
 }
 
-/// Decodes bytes without encryption as a datagram, as the content of a connection, and as a record of the former format. For the fuzzer.
+/// Decodes bytes without encryption as a datagram, and as the content of a connection. For the fuzzer.
 pub fn decode_any(bytes: &[u8]) {
     let envelope = Envelope::new(&Config::new("a", SocketAddr::from(([0; 4], 0)), ""));
     let content = envelope.unwrap_datagram(bytes).unwrap_or_default();
@@ -122,7 +118,6 @@ pub fn decode_any(bytes: &[u8]) {
             _ => {}
         }
     }
-    let _ = too_old::read_record(bytes);
     let mut framing = Framing::default();
     let _ = framing.length(&bytes[..bytes.len() / 2]).and_then(|_| framing.length(bytes));
     if let Ok([kind::STATE, rest @ ..]) = envelope.unwrap_stream(bytes).as_deref() {

@@ -190,7 +190,7 @@ impl Pool {
                 tracing::debug!(%to, %reason, "a gossip request failed")
             }
             (result, Purpose::Look(join) | Purpose::Trial(join) | Purpose::Join(join)) => {
-                self.finish_join(now, join, result)
+                self.outputs.push(Output::Joined(join, result));
             }
         }
     }

@@ -15,10 +15,7 @@ use crate::published::Profile;
 const MAGIC: u8 = 0xff;
 
 /// The tag that only our agents have. Its value is the label of their pool.
-pub(super) const OURS: &str = "_serf";
-
-/// The tag of an agent of 0.4.0 or 0.5.0 that knows a member of an older release. It is not published.
-const KNOWS_OLDER: &str = "_legacy";
+const OURS: &str = "_serf";
 
 /// What a member says about itself, with the tags that are not published.
 #[derive(Debug, Clone)]
@@ -32,7 +29,6 @@ impl Record {
     pub(super) fn of(alive: &Alive<'_>) -> (Self, Option<String>) {
         let mut tags = decode(alive.meta).unwrap_or_default();
         let label = tags.remove(OURS);
-        tags.remove(KNOWS_OLDER);
         let [min, max, current, serf @ ..] = alive.versions;
         let profile = Profile {
             name: alive.name.to_owned(),

@@ -10,5 +10,4 @@ mod large;
 mod membership;
 mod pool;
 mod sockets;
-mod too_old;
 mod wan;

@@ -1,7 +1,6 @@
 use std::collections::VecDeque;
 
 use model::{KvGet, KvOp, KvVerb, Text};
-use protocol::FeatureLevel;
 
 use super::*;
 use crate::{DisconnectedClient, Envelope, Meta};
@@ -215,21 +214,6 @@ async fn rebalancing_puts_a_live_server_first() {
     let before = remote.servers().all().to_vec();
     remote.shuffle().await;
     assert_eq!(remote.servers().all(), before);
-}
-
-#[tokio::test(start_paused = true)]
-async fn requests_unsupported_by_older_servers_are_not_sent() {
-    let script = ScriptedClient::default().then(Duration::ZERO, Outcome::Done);
-    let remote = remote(&script, &["a", "b"]);
-    let levels = vec![("a".to_owned(), FeatureLevel::Six), ("b".to_owned(), FeatureLevel::Seven)];
-    remote.servers().set_levels(levels);
-    let finish = model::Command::FinishUpgrade(model::upgrade::Finish::default());
-    let refused = remote.write(finish, WriteOptions::default()).await.unwrap_err().to_string();
-    assert_eq!(refused, "this needs all servers on release 0.6.0; a is older");
-    assert!(script.asked().is_empty());
-    // One upgraded server suffices for the status.
-    remote.operate(Operation::Upgrade, OperateOptions::default()).await.unwrap();
-    assert_eq!(names(script.asked()), ["b"]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -17,7 +17,7 @@ impl RemoteBackend {
         if let CallError::Server(ServerError::Failed(error)) = error
             && matches!(
                 error.kind(),
-                Error::NoPath | Error::Unavailable(_) | Error::Busy(_) | Error::ServerTooOld(_)
+                Error::NoPath | Error::Unavailable(_) | Error::Busy(_) | Error::Unsupported(_)
             )
         {
             self.unreachable.send_replace(Text::from(datacenter));

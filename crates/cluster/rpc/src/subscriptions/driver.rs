@@ -176,7 +176,7 @@ impl Driver {
                     }
                 }
                 Ok(_) => Err(unexpected_response()),
-                Err(error) if error.is_server_too_old() => Ok(None),
+                Err(error) if error.is_unsupported() => Ok(None),
                 Err(error) => Err(error),
             };
             Answer { number, sent, is_poll: waits, base, result }
@@ -286,7 +286,7 @@ fn is_outage(error: &Error) -> bool {
         | Error::NotFound(_)
         | Error::Invalid(_)
         | Error::Restored
-        | Error::ServerTooOld(_)
+        | Error::Unsupported(_)
         | Error::Remote(_) => false,
     }
 }

@@ -22,6 +22,6 @@ async fn the_context_of_a_request_reaches_the_server() {
         with_source(sent.clone(), span.scope(|| call)).await.unwrap();
         let received = listening.member.0.envelope.lock().clone();
         let (source, trace) = (source.cloned(), Some(span));
-        assert_eq!(received, Envelope { source, trace, ..Envelope::default() });
+        assert_eq!(received, Envelope { source, trace });
     }
 }

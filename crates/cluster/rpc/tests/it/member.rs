@@ -74,7 +74,7 @@ impl RpcHandler for Member {
         let echo = Arc::clone(&self.0);
         Box::pin(async move {
             let (source, trace) = (rpc::current_source(), spans::SpanContext::current());
-            *echo.envelope.lock() = rpc::Envelope { source, trace, level: rpc::sender_level() };
+            *echo.envelope.lock() = rpc::Envelope { source, trace };
             match request {
                 Request::Read(ReadRequest::KvGet(KvGet { key }), options) => {
                     if options.index > 0 {

@@ -8,6 +8,9 @@ use tokio::net::{TcpListener, TcpStream};
 
 use crate::member::{Listening, pool, put, server};
 
+const ADVICE: &str = "runs a release before 0.6.0; upgrade all agents to 0.6.0 first, or stop them all and start them \
+                      with 0.7.0";
+
 async fn send(stream: &mut TcpStream, kind: Kind, id: u32, payload: &[u8]) {
     let mut bytes = Vec::new();
     frame::append(&mut bytes, Frame { kind, id, payload });
@@ -25,8 +28,8 @@ async fn receive(stream: &mut TcpStream) -> Option<(u32, Vec<u8>)> {
 
 #[tokio::test]
 async fn a_server_before_the_previous_release_gets_no_call() {
-    // The answers of 0.3.2 and of 0.4.0.
-    for answer in [&b"\x81\xa2Ok\xa4Ping"[..], b"\x81\xa5level\x05"] {
+    // The answers of a release without a handshake, and of one with it.
+    for answer in [&b"\x81\xa2Ok\xa4Ping"[..], b"\x81\xa5level\x06"] {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (pool, server) = (pool(), server(listener.local_addr().unwrap()));
         let serving = tokio::spawn(async move {
@@ -39,24 +42,47 @@ async fn a_server_before_the_previous_release_gets_no_call() {
         });
         let error = pool.call(&server, Hop::First, put("k", vec![1])).await.unwrap_err();
         let CallError::NotSent(error) = error else { panic!("{error}") };
-        let expected = format!("this needs all servers on release 0.5.0; {} is older", server.node);
+        let expected = format!("the server {} {ADVICE}", server.node);
         assert_eq!(error.to_string(), expected);
+        assert_eq!(pool.level(&server).await.unwrap(), FeatureLevel::Earlier);
         pool.shutdown().await;
         assert_eq!(serving.await.unwrap(), None);
     }
 }
 
 #[tokio::test]
-async fn a_caller_without_a_handshake_learns_which_release_to_go_through() {
+async fn a_caller_before_the_previous_release_learns_the_step_to_take() {
     let listening = Listening::start().await;
-    let mut stream = TcpStream::connect(listening.server.address).await.unwrap();
-    stream.write_all(&[4, 1]).await.unwrap();
-    for id in [1, 2] {
-        send(&mut stream, Kind::Request, id, b"\x92\xa5First\xa4Ping").await;
-        let (_, answer) = receive(&mut stream).await.unwrap();
-        let answer: Result<(), ServerError> = wire::compact::from_slice(&answer).unwrap();
-        let expected =
-            "the agent at 127.0.0.1 is too old for this server; upgrade it to release 0.5.0 first";
-        assert_eq!(answer.unwrap_err().to_string(), expected);
+    let ping = b"\x92\xa5First\xa4Ping";
+    for first in [&ping[..], &handshake::hello(FeatureLevel::Earlier)] {
+        let mut stream = TcpStream::connect(listening.server.address).await.unwrap();
+        stream.write_all(&[4, 1]).await.unwrap();
+        for (id, message) in [(1, first), (2, ping)] {
+            send(&mut stream, Kind::Request, id, message).await;
+            let (_, answer) = receive(&mut stream).await.unwrap();
+            let answer: Result<(), ServerError> = wire::compact::from_slice(&answer).unwrap();
+            assert_eq!(answer.unwrap_err().to_string(), format!("the agent at 127.0.0.1 {ADVICE}"));
+        }
     }
+}
+
+#[tokio::test]
+async fn a_server_of_the_previous_release_gets_no_call_above_its_level() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (pool, server) = (pool(), server(listener.local_addr().unwrap()));
+    let serving = tokio::spawn(async move {
+        let (mut stream, _) = listener.accept().await.unwrap();
+        stream.read_u16().await.unwrap();
+        let (id, _) = receive(&mut stream).await.unwrap();
+        send(&mut stream, Kind::Response, id, b"\x81\xa5level\x07").await;
+        receive(&mut stream).await
+    });
+    let finish = model::Command::FinishUpgrade(model::upgrade::Finish::default());
+    let request = rpc::Request::Write(finish, rpc::WriteOptions::default());
+    let error = pool.call(&server, Hop::First, request).await.unwrap_err();
+    let CallError::Server(error) = error else { panic!("{error}") };
+    let expected = format!("this needs all servers on release 0.7.0; {} is older", server.node);
+    assert_eq!(error.to_string(), expected);
+    pool.shutdown().await;
+    assert_eq!(serving.await.unwrap(), None);
 }

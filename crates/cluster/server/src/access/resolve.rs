@@ -230,7 +230,7 @@ async fn ask_leader(
     let Some(leader) = leader else { return Err(unanswered) };
     let operation = Operation::ResolveRules(Text::default());
     let options = OperateOptions { token: token.clone(), ..OperateOptions::default() };
-    let call = call_leader(&resolver.leadership, &leader, Request::Operate(operation, options))?;
+    let call = call_leader(&resolver.leadership, &leader, Request::Operate(operation, options));
     match tokio::time::timeout(LEADER_TIMEOUT, call).await {
         Ok(Ok(Response::Operate(OperationResponse::Policy(resolved)))) => {
             Resolved::from_response(&resolver.local, *resolved)

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use acl::templates::Template;
 use model::{
-    ANONYMOUS, AclOp, AclPolicy, AclRole, Command, Error, Privileges, Text, Token, TokenDetails,
-    TokenId, Uuid, parse_uuid,
+    AclOp, AclPolicy, AclRole, Command, Error, Privileges, Text, Token, TokenDetails, TokenId,
+    Uuid, parse_uuid,
 };
 
 use super::{BOOTSTRAP_TOKEN_NAME, bootstrap, login};
@@ -93,15 +93,12 @@ fn bootstrap_token(secret: TokenId) -> Token {
     Token { secret, description: BOOTSTRAP_TOKEN_NAME.into(), details, ..Token::default() }
 }
 
-/// Deletes a legacy token with the legacy command, so that the servers can still be downgraded.
+/// Refuses to delete the caller's own token.
 fn deletion(local: &LocalServer, accessor: Uuid, caller: &Text) -> Result<Command, Error> {
     let view = local.state.view();
     if let Some(token) = view.token_by_accessor(accessor) {
         let error = "Deletion of the request's authorization token is not permitted";
         ensure(token.id != *caller, error)?;
-        if token.details.is_none() && token.id != ANONYMOUS {
-            return Ok(Command::AclDelete(TokenId(token.id.clone())));
-        }
     }
     Ok(Command::Acl(Box::new(AclOp::TokenDelete(accessor))))
 }
@@ -240,7 +237,7 @@ async fn prepare_policy(local: &LocalServer, policy: &mut AclPolicy) -> Result<(
     if has_new_rules {
         check_comments(policy.rules.clone()).await?;
     }
-    // A redundant value would keep the servers from being downgraded.
+    // The default isn't stored, so that equal policies have equal rows.
     if policy.is_enforced() && !is_unenforced(local, policy.id) {
         policy.enforce = None;
     }

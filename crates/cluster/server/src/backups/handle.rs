@@ -74,7 +74,7 @@ pub struct BackupFounding {
     pub is_rebuild: bool,
     /// The store that it was rebuilt from, unless that was a single snapshot.
     pub restored_from: Option<String>,
-    /// Whether its stores can have parameters. In a plan of 0.5.0, a question mark is a part of the prefix.
+    /// Whether its stores can have parameters. If not, a question mark is a part of the prefix.
     pub knows_parameters: bool,
     /// The settings of the lost cluster, if they are not those in the restored state.
     pub inherited: Option<Settings>,
@@ -137,7 +137,7 @@ impl Backups {
         self.0.local.generations.ranked()
     }
 
-    /// Returns the ends of the cluster's recent timelines; `None` until the upgrade is finished.
+    /// Returns the ends of the cluster's recent timelines; `None` until a leader has recorded a finished level.
     pub fn timeline_ends(&self) -> Option<Vec<model::history::TimelineEnd>> {
         self.0.local.state.view().timeline_ends()
     }

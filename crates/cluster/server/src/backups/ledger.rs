@@ -1,6 +1,6 @@
 //! One server's memory of backups, and what only the running process knows.
 //!
-//! The memory outlasts a restart in the rows of the log, and until the upgrade is finished in a file.
+//! The destinations outlast a restart in the rows of the log, and the servers' own entries in a file.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -84,17 +84,17 @@ impl Ledger {
 
     /// Writes the file, if the memory has changed.
     pub(crate) async fn save(&self) {
+        // Until the log has the destinations, the file may have those that an earlier release has kept there.
+        if self.state.view().backup_rows().is_none() {
+            return;
+        }
         let mut saved = self.saved.lock().await;
-        let mut memory = self.read(Memory::clone);
+        let mut memory = self.read(Memory::without_rows);
         // They may be long, and a server repeats its tests when it starts. Any whole copy outweighs what is left.
         for entry in memory.servers.values_mut() {
             (entry.version, entry.failures, entry.tested) = Default::default();
         }
-        let is_unused = memory.is_empty();
-        if self.state.view().backup_rows().is_some() {
-            memory = memory.without_rows();
-        }
-        if memory == *saved || is_unused {
+        if memory == *saved {
             return;
         }
         let mut bytes = Vec::new();

@@ -172,8 +172,8 @@ impl Memory {
     }
 
     /// Returns it without what the log has.
-    pub(super) fn without_rows(self) -> Self {
-        Self { servers: self.servers, test: self.test, ..Self::default() }
+    pub(super) fn without_rows(&self) -> Self {
+        Self { servers: self.servers.clone(), test: self.test, ..Self::default() }
     }
 
     /// Returns the other destinations of single snapshots whose names differ from this key only in numbers, such as a date.
@@ -321,7 +321,7 @@ impl Memory {
 
     /// Returns why the last rehearsal has failed, if that was of this destination, and no snapshot has repaired it since.
     pub(super) fn damage<'a>(&'a self, key: &str, entry: &'a Destination) -> Option<&'a str> {
-        // A leader of release 0.5.0 keeps only the last rehearsal of all.
+        // An earlier release may have kept only the last rehearsal of all.
         let last = self.rehearsal.as_ref().filter(|it| it.store == entry.name(key));
         let (time_ms, why) = match last {
             Some(it) if !it.has_wrong_key => (it.time_ms, it.failure.as_deref()?),

@@ -18,7 +18,7 @@ use crate::read::ensure_consistency;
 const STORES_MAX: usize = 8;
 const RECIPIENTS_MAX: usize = 32;
 
-/// Applies an operator's change. One that leaves the settings as they are writes no entry, which would prevent a downgrade.
+/// Applies an operator's change. One that leaves the settings as they are writes no entry.
 pub(super) async fn configure(core: &Core, change: &Change, author: &Author) -> Result<(), Error> {
     let _only = core.backups.configuring.lock().await;
     ensure_consistency(core, Consistency::Consistent).await?;

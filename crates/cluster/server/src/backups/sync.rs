@@ -113,7 +113,7 @@ fn lacking(core: &Core, Wanted { number, index, snapshot }: Wanted) -> Vec<Strin
         let has_it = |(id, stored)| Some(id) == timeline && stored >= index;
         let behind = memory.live().filter(|(key, it)| {
             let is_damaged = it.needs_base || memory.damage(key, it).is_some();
-            // Snapshot agents before 0.5.0 report only positions.
+            // A destination may be known by its position alone, before its first report.
             let is_unaudited = it.interval_ms > 0 && !numbers.contains(&it.audit.sync);
             let is_unsaved = snapshot > 0 && !numbers.contains(&it.audit.snapshot);
             it.is_continuous()

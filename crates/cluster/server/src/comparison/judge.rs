@@ -165,7 +165,7 @@ mod tests {
             };
             let server =
                 RaftServer { leader: id == 0, voter: !has("learner"), ..RaftServer::default() };
-            let report = if has("older") { Err(NotCompared::OlderRelease) } else { Ok(report) };
+            let report = if has("silent") { Err(NotCompared::NoResponse) } else { Ok(report) };
             Participant { id, server, report }
         };
         (0..).zip(text.split(' ')).map(parse).collect()
@@ -180,16 +180,16 @@ mod tests {
             ("b a a", "quarantined, equal, equal", &[]),
             ("a b c", "no majority, no majority, no majority", &[]),
             ("a a b b", "no majority, no majority, no majority, no majority", &[]),
-            ("a b older", "no majority, no majority, not compared", &[]),
-            ("a a older", "equal, equal, not compared", &[]),
-            ("a older older", "not compared, not compared, not compared", &[]),
+            ("a b silent", "no majority, no majority, not compared", &[]),
+            ("a a silent", "equal, equal, not compared", &[]),
+            ("a silent silent", "not compared, not compared, not compared", &[]),
             ("a a b+version", "equal, equal, not compared", &[]),
             ("a b a+version", "no majority, no majority, not compared", &[]),
             ("a b a+learner", "no majority, no majority, no majority", &[]),
             ("a b+learner", "equal, quarantined", &[1]),
             ("a a b+rebuilt", "equal, equal, differs again", &[]),
             ("a a a+quarantined", "equal, equal, equal", &[]),
-            ("a older b+quarantined", "no majority, not compared, quarantined", &[]),
+            ("a silent b+quarantined", "no majority, not compared, quarantined", &[]),
             ("a a a b c", "equal, equal, equal, quarantined, quarantined", &[3, 4]),
             ("a a a b+rebuilding c", "equal, equal, equal, rebuilding, quarantined", &[]),
             ("b a a a c", "quarantined, equal, equal, equal, quarantined", &[]),

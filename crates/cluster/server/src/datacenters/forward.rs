@@ -7,8 +7,6 @@ use std::time::Duration;
 use model::{
     Command, CommandResponse, Error, Operation, OperationResponse, ReadRequest, ReadResponse, Text,
 };
-use protocol::FeatureLevel;
-use protocol::Leveled as _;
 use rpc::{
     CallError, Consistency, Hop, OperateOptions, ReadOptions, Request, Response, ServerError,
     WithMeta, WriteOptions,
@@ -55,11 +53,7 @@ impl Datacenters {
             Request::Read(request.clone(), ReadOptions { wait, ..options.clone() })
         };
         let mut routing = WanRequest::new(self, hop, &options.datacenter, needs_leader)?;
-        match routing
-            .call(FeatureLevel::OLDEST_SERVER, attempt)
-            .await
-            .map_err(ServerError::Failed)?
-        {
+        match routing.call(attempt).await.map_err(ServerError::Failed)? {
             Response::Read(result) => Ok(result),
             _ => Err(unexpected_response()),
         }
@@ -74,7 +68,7 @@ impl Datacenters {
     ) -> Result<CommandResponse, ServerError> {
         let attempt = || Request::Write(command.clone(), options.clone());
         let mut routing = WanRequest::new(self, hop, &options.datacenter, true)?;
-        match routing.call(command.level(), attempt).await.map_err(ServerError::Failed)? {
+        match routing.call(attempt).await.map_err(ServerError::Failed)? {
             Response::Write(reply) => Ok(reply),
             _ => Err(unexpected_response()),
         }
@@ -90,7 +84,7 @@ impl Datacenters {
         let needs_leader = !options.stale && operation.needs_leader();
         let attempt = || Request::Operate(operation.clone(), options.clone());
         let mut routing = WanRequest::new(self, hop, &options.datacenter, needs_leader)?;
-        match routing.call(operation.level(), attempt).await.map_err(ServerError::Failed)? {
+        match routing.call(attempt).await.map_err(ServerError::Failed)? {
             Response::Operate(outcome) => Ok(outcome),
             _ => Err(unexpected_response()),
         }
@@ -148,13 +142,9 @@ impl<'a> WanRequest<'a> {
         Ok(Self { datacenters, datacenter, needs_leader, tried: Vec::new(), last_error: None })
     }
 
-    async fn call(
-        &mut self,
-        level: FeatureLevel,
-        attempt: impl Fn() -> Request + Sync,
-    ) -> Result<Response, Error> {
+    async fn call(&mut self, attempt: impl Fn() -> Request + Sync) -> Result<Response, Error> {
         loop {
-            let (path, _demand) = self.next_path(level).await?;
+            let (path, _demand) = self.next_path().await?;
             let (rpc, server) = (&*self.datacenters.local.rpc, &path.server);
             let request = attempt();
             let is_idempotent = request.is_idempotent();
@@ -187,10 +177,7 @@ impl<'a> WanRequest<'a> {
     }
 
     /// Returns the best path that was not tried yet. It is probed for as long as the guard lives.
-    pub(super) async fn next_path(
-        &mut self,
-        level: FeatureLevel,
-    ) -> Result<(Arc<Path>, DemandGuard), Error> {
+    pub(super) async fn next_path(&mut self) -> Result<(Arc<Path>, DemandGuard), Error> {
         let mut table = Table::current(self.datacenters);
         if !table.by_name.contains_key(self.datacenter) {
             let shown = Box::pin(await_certificate(&self.datacenters.local, self.datacenter));
@@ -198,7 +185,6 @@ impl<'a> WanRequest<'a> {
             table = Table::current(self.datacenters);
         }
         let datacenter = table.by_name.get(self.datacenter).ok_or(Error::NoPath)?;
-        datacenter.require_level(level)?;
         let demand = datacenter.demand.begin();
         let deadline = Instant::now() + FIRST_PROBE_WAIT;
         loop {

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use model::Error;
-use protocol::FeatureLevel;
 use rpc::{
     ByteStream, CallError, CheckedSender, Hop, RestoreOptions, RestoreSummary, SaveOptions,
     ServerError, SnapshotStream, StreamError, byte_stream,
@@ -22,8 +21,7 @@ impl Datacenters {
     ) -> Result<SnapshotStream, ServerError> {
         let mut routing = WanRequest::new(self, hop, &options.datacenter, !options.stale)?;
         loop {
-            let (path, demand) =
-                routing.next_path(FeatureLevel::OLDEST_SERVER).await.map_err(snapshot_error)?;
+            let (path, demand) = routing.next_path().await.map_err(snapshot_error)?;
             match path
                 .unless_silent(self.local.rpc.save(&path.server, Hop::Wan, options.clone()))
                 .await
@@ -47,8 +45,7 @@ impl Datacenters {
         archive: ByteStream,
     ) -> Result<RestoreSummary, ServerError> {
         let mut routing = WanRequest::new(self, hop, &options.datacenter, true)?;
-        let (path, _demand) =
-            routing.next_path(FeatureLevel::OLDEST_SERVER).await.map_err(snapshot_error)?;
+        let (path, _demand) = routing.next_path().await.map_err(snapshot_error)?;
         let call = self.local.rpc.restore(&path.server, Hop::Wan, options.clone(), archive);
         path.unless_silent(call).await.map_err(|error| {
         let error = match error {

@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use gossip::{Member, Status};
-use model::{Error, Text};
-use protocol::FeatureLevel;
+use model::Text;
 
 use super::Datacenters;
 use super::lock;
@@ -32,8 +31,6 @@ pub(super) struct Datacenter {
 /// A server of another datacenter.
 pub(super) struct RemoteServer {
     pub(super) path: Arc<Path>,
-    /// `None` while it is starting.
-    level: Option<FeatureLevel>,
     /// Whether gossip has declared it failed.
     pub(super) is_failed: bool,
 }
@@ -69,7 +66,6 @@ impl Table {
             let path = paths.find(|path| path.server == address).cloned();
             datacenter.servers.push(RemoteServer {
                 path: path.unwrap_or_else(|| Path::new(address, Arc::clone(&datacenter.demand))),
-                level: directory::reported_level(member),
                 is_failed: member.status == Status::Failed,
             });
         }
@@ -86,12 +82,5 @@ impl Datacenter {
     pub(super) fn is_alive(&self) -> bool {
         let is_up = |path: &Arc<Path>| matches!(path.health(), Health::Up(_));
         self.servers.iter().any(|server| !server.is_failed) || self.paths().any(is_up)
-    }
-
-    /// Fails unless all of its servers in the WAN pool support `level`. The receiving server checks
-    /// the others before it forwards a request.
-    pub(super) fn require_level(&self, level: FeatureLevel) -> Result<(), Error> {
-        let started = self.servers.iter().filter(|it| it.level.is_some());
-        level.require(started.map(|it| (it.path.server.node.as_str(), it.level)))
     }
 }

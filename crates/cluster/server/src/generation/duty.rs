@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::generations_in;
 use super::judge::{self, Evidence, Heard, Relation};
 use super::lineage::{self, Cause, Generation};
-use super::statement::{self, Answer, Statement};
+use super::statement::{self, Statement};
 use crate::addresses::server_changed;
 use crate::directory::{self, ServerInfo};
 use crate::leadership::LeaderTracker;
@@ -117,22 +117,17 @@ impl Duty<'_> {
         Statement::of(self.local, self.leadership)
     }
 
-    /// Exchanges statements with these servers, and returns the ids of those that run an older release.
-    async fn ask(&self, peers: Vec<Peer>, own: &Statement) -> Vec<NodeId> {
+    /// Exchanges statements with these servers.
+    async fn ask(&self, peers: Vec<Peer>, own: &Statement) {
         let local = self.local;
         let asking = peers.into_iter().map(async |peer| {
-            let (id, asked) = (peer.id, Instant::now());
-            match statement::ask(&*local.transport, peer, Some(own)).await {
-                Answer::Given(theirs) => {
-                    let heard = Heard::response(*theirs, local.clock.now_ms(), asked.elapsed());
-                    local.generations.hear(heard);
-                }
-                Answer::OlderRelease => return Some(id),
-                Answer::None => {}
+            let asked = Instant::now();
+            if let Some(theirs) = statement::ask(&*local.transport, peer, Some(own)).await {
+                let heard = Heard::response(theirs, local.clock.now_ms(), asked.elapsed());
+                local.generations.hear(heard);
             }
-            None
         });
-        join_all(asking).await.into_iter().flatten().collect()
+        join_all(asking).await;
     }
 
     /// Returns the alive servers whose tag differs from this one's, and the one that has refused it. Usually there is none.
@@ -163,10 +158,7 @@ impl Duty<'_> {
         let refused_by = self.local.consensus.take_recovery_witness();
         let strangers = self.strangers(refused_by);
         if !strangers.is_empty() {
-            let older = self.ask(strangers, &self.statement()).await;
-            if refused_by.is_some_and(|id| older.contains(&id)) {
-                return Some(FenceCause::Recovered);
-            }
+            self.ask(strangers, &self.statement()).await;
         }
         let news = Vec::from_iter(
             generations

@@ -1,7 +1,7 @@
 //! What servers tell each other about their generations.
 //!
 //! Statements travel on the connection of the log. Where servers have certificates, both of its ends have shown one, whereas
-//! any member with the gossip key can forge a tag. Servers of releases before 0.5.0 refuse them as malformed.
+//! any member with the gossip key can forge a tag.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -43,29 +43,20 @@ pub(crate) struct Statement {
     pub(super) yields_to: Option<GenerationId>,
 }
 
-/// The result of a request for a statement.
-pub(crate) enum Answer {
-    Given(Box<Statement>),
-    /// The server's release has no generations.
-    OlderRelease,
-    None,
-}
-
 /// Returns whether a message on the connection of the log asks for a statement.
 pub(crate) fn is_request(message: &[u8]) -> bool {
     message.starts_with(PREFIX)
 }
 
 /// Asks a server for its statement, and gives it this server's if that is running.
-pub(crate) async fn ask(transport: &dyn Transport, peer: Peer, own: Option<&Statement>) -> Answer {
+pub(crate) async fn ask(
+    transport: &dyn Transport,
+    peer: Peer,
+    own: Option<&Statement>,
+) -> Option<Statement> {
     let request = own.map_or(Bytes::from_static(PREFIX), Statement::encode);
-    match tokio::time::timeout(TIMEOUT, transport.call(peer, request)).await {
-        Ok(Ok(response)) if !response.starts_with(PREFIX) => Answer::OlderRelease,
-        Ok(Ok(response)) => {
-            Statement::decode(&response).map_or(Answer::None, |it| Answer::Given(Box::new(it)))
-        }
-        Ok(Err(_)) | Err(_) => Answer::None,
-    }
+    let response = tokio::time::timeout(TIMEOUT, transport.call(peer, request)).await.ok()?.ok()?;
+    Statement::decode(&response)
 }
 
 impl Statement {

@@ -99,8 +99,8 @@ impl Archives {
                 continue;
             }
             if let Some(leader) = leadership.leader() {
-                let call = |request| call_leader(leadership, &leader, request).ok();
-                let calls: Vec<_> = requests.into_iter().filter_map(call).collect();
+                let call = |request| call_leader(leadership, &leader, request);
+                let calls: Vec<_> = requests.into_iter().map(call).collect();
                 // The next repetition makes up for a failure.
                 let _ = timeout(REPEAT_INTERVAL, join_all(calls)).await;
             }

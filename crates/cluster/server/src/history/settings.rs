@@ -99,7 +99,7 @@ fn changes_state(settings: &Configure, state: Option<&HistoryState>) -> Result<b
 pub(crate) async fn start_timeline(local: &LocalServer, proposer: &Proposer) -> Result<(), Error> {
     let Some(settings) = owed_timeline(local) else { return Ok(()) };
     let timeline = local.ids.generate();
-    let op = match settings.new_timeline && crate::upgrade::is_finished(local) {
+    let op = match settings.new_timeline {
         true => HistoryOp::Recover(timeline),
         false => HistoryOp::Configure(Configure { timeline, ..settings }),
     };

@@ -541,7 +541,6 @@ mod tests {
             trust: crate::TrustConfig::default(),
             backup: crate::BackupConfig::default(),
             step_rows_max: Config::STEP_ROWS_MAX,
-            starts_finished: false,
             level: rpc::FeatureLevel::NEWEST,
             seed: Some(1),
         }

@@ -1,16 +1,15 @@
 //! Lets the tokens of departed nodes expire.
 //!
 //! When a node leaves or fails, its token gets an expiration time, and loses it when the node returns. So the deadline is in
-//! the log, and outlasts both this leader and gossip's memory of the node and its release.
+//! the log, and outlasts both this leader and gossip's memory of the node.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use authority::tokens;
-use gossip::{Event, Gossip, Member, Status};
+use gossip::{Event, Gossip, Status};
 use model::trust::{TrustChange, TrustRow};
 use model::{Error, Index};
-use protocol::FeatureLevel;
 use store::WatchSet;
 
 use super::commit;
@@ -29,7 +28,7 @@ pub(crate) async fn run(core: &Core) {
     let Some(gossip) = local.gossip.as_ref().filter(|_| local.config.trust.is_enrolled) else {
         return std::future::pending().await;
     };
-    let (mut events, mut fetchers) = (gossip.subscribe(), BTreeSet::new());
+    let (mut events, mut listed) = (gossip.subscribe(), BTreeSet::new());
     // The index of the tokens that were last examined, unless a member has changed since.
     let (mut examined, mut last_error): (Option<Index>, _) = (None, None);
     loop {
@@ -41,7 +40,7 @@ pub(crate) async fn run(core: &Core) {
         if examined == Some(index) {
             continue;
         }
-        let error = Box::pin(examine(core, gossip, &mut fetchers)).await.err();
+        let error = Box::pin(examine(core, gossip, &mut listed)).await.err();
         if let Some(error) = error.as_ref().filter(|_| error != last_error) {
             tracing::warn!("cannot update the tokens of departed nodes: {error}");
         }
@@ -50,18 +49,8 @@ pub(crate) async fn run(core: &Core) {
     }
 }
 
-/// Returns whether a member's release gets a new token when its own is gone.
-fn can_fetch(member: &Member) -> bool {
-    let level = member.tags.get(FeatureLevel::TAG).map(String::as_str);
-    FeatureLevel::from_tag(level) >= FeatureLevel::Six
-}
-
-/// Sets and removes expiration times. `fetchers` has the nodes that could fetch a token when gossip last listed them.
-async fn examine(
-    core: &Core,
-    gossip: &Gossip,
-    fetchers: &mut BTreeSet<String>,
-) -> Result<(), Error> {
+/// Sets and removes expiration times. `listed` has the nodes that gossip has listed, or whose tokens expire already.
+async fn examine(core: &Core, gossip: &Gossip, listed: &mut BTreeSet<String>) -> Result<(), Error> {
     let local = &*core.local;
     let (table, peers) = (local.state.view().trust().clone(), local.peers());
     let ttl_ms = u64::try_from(local.config.trust.departed_token_ttl.as_millis());
@@ -73,17 +62,15 @@ async fn examine(
         for &node in nodes {
             let token = view.token(&node.token.0);
             let Some(token) = token.filter(|_| view.trust().node(&node.node) == Some(node)) else {
-                fetchers.remove(&node.node);
+                listed.remove(&node.node);
                 continue;
             };
             let (members, expires) =
                 (gossip.members_named(&node.node), token.expires_ms().is_some());
-            if !members.iter().all(can_fetch) {
-                fetchers.remove(&node.node);
-            } else if expires || !members.is_empty() {
-                fetchers.insert(node.node.clone());
+            if expires || !members.is_empty() {
+                listed.insert(node.node.clone());
             }
-            let should_expire = fetchers.contains(&node.node)
+            let should_expire = listed.contains(&node.node)
                 && members.iter().all(|it| matches!(it.status, Status::Left | Status::Failed))
                 && peers.iter().all(|it| !it.name.eq_ignore_ascii_case(&node.node))
                 && tokens::is_unedited(token, node, &local.config.datacenter);
@@ -102,6 +89,6 @@ async fn examine(
             commit(core, &Author::Leader, change).await?;
         }
     }
-    fetchers.retain(|name| table.node(name).is_some());
+    listed.retain(|name| table.node(name).is_some());
     Ok(())
 }

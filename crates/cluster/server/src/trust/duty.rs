@@ -195,7 +195,7 @@ pub(super) fn current_settings(local: &LocalServer, stored: &ClusterSettings) ->
     if let Some(primary) = primary.filter(|it| !it.is_empty()) {
         settings.primary_wan = primary;
     }
-    if let Some(wan) = local.wan.as_ref().filter(|_| crate::upgrade::is_finished(local)) {
+    if let Some(wan) = &local.wan {
         let table = local.state.view().trust().clone();
         let joined = table.nodes_with_prefix(DATACENTER_PREFIX).filter_map(datacenter_of);
         let others = joined.chain([&*stored.primary_datacenter]);

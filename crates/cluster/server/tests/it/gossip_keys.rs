@@ -198,7 +198,7 @@ async fn a_revocation_in_any_datacenter_replaces_the_key_of_all() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_barred_key_is_a_row_of_its_own_once_the_upgrade_is_finished() {
+async fn a_barred_key_is_a_row_of_its_own() {
     let env = start(&[1], enroll).await;
     let rows = || {
         let table = env.dc(1).servers[&11].trust();
@@ -208,8 +208,6 @@ async fn a_barred_key_is_a_row_of_its_own_once_the_upgrade_is_finished() {
     };
     revoke(&env, 11, "a").await;
     renew(&env, &[11]).await;
-    assert_eq!(rows(), (1, false));
-    crate::upgrade::finish(env.dc(1), 11).await.unwrap();
     assert_eq!(rows(), (0, true));
     revoke(&env, 11, "b").await;
     renew(&env, &[11]).await;

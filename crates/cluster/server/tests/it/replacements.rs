@@ -11,17 +11,10 @@ use rpc::{Consistency, Hop, Request, RpcClient as _, ServerAddress};
 use server::BootstrapMode;
 use tokio::time::sleep;
 
-use crate::members::advertise_level;
 use crate::servers::{TestServers, address, peer, server_config};
 use crate::setup::set;
 
 const SECOND: Duration = Duration::from_secs(1);
-
-/// Returns the releases of the servers, as one of them knows them.
-async fn releases(env: &TestServers, via: NodeId) -> Vec<Option<String>> {
-    let status = env.operate(via, operation::Upgrade, true).await.unwrap();
-    status.servers.into_iter().map(|it| it.release).collect()
-}
 
 async fn set_cleanup(env: &TestServers, via: NodeId, is_on: bool) -> Result<(), Error> {
     let config = AutopilotConfig { cleanup_dead_servers: is_on, ..AutopilotConfig::default() };
@@ -64,41 +57,15 @@ async fn serf_health(env: &TestServers, via: NodeId, id: NodeId) -> Text {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_majority_remembers_the_level_and_the_name_of_an_absent_server() {
+async fn a_majority_remembers_the_name_of_an_absent_server() {
     let mut env = TestServers::expecting(3).await;
     power_failure(&mut env, &[1, 2]).await;
-    for via in [1, 2] {
-        assert_eq!(releases(&env, via).await[2].as_deref(), Some("0.6.0"));
-    }
     let found = env.operate(1, operation::RaftConfiguration, false).await.unwrap();
     assert_eq!(found.servers[2].node, "server-3");
     for seconds in [30, 150] {
         sleep(SECOND * seconds).await;
         assert_eq!(serf_health(&env, 1, 3).await, "critical");
     }
-
-    // A server that has never met it learns its level from the others.
-    set_cleanup(&env, 1, false).await.unwrap();
-    start(&mut env, 4).await;
-    env.voters(4).await;
-    assert_eq!(releases(&env, 4).await[2].as_deref(), Some("0.6.0"));
-
-    // It gets no further than gossip in its start.
-    env.start_gossip(&server_config(3), 3).await;
-    let tags = [("role", "consul"), ("dc", "dc1"), ("port", "8300")];
-    env.pool[&3].set_tags(tags.map(|(name, value)| (name.into(), value.into())).into()).unwrap();
-    env.join(3).await;
-    sleep(SECOND).await;
-    crate::upgrade::finish(&env, 1).await.unwrap();
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_downgrade_is_remembered() {
-    let mut env = TestServers::expecting(3).await;
-    advertise_level(&env, 3, Some("6")).await;
-    power_failure(&mut env, &[1, 2]).await;
-    let error = crate::upgrade::finish(&env, 1).await.unwrap_err().to_string();
-    assert!(error.ends_with("server-3 is older"), "{error}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -11,8 +11,8 @@ use locks::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use rpc::{
-    ByteStream, CallError, Envelope, Hop, Request, Response, RestoreOptions, RestoreSummary,
-    RpcClient, RpcHandler, SaveOptions, ServerAddress, SnapshotStream,
+    ByteStream, CallError, Envelope, FeatureLevel, Hop, Request, Response, RestoreOptions,
+    RestoreSummary, RpcClient, RpcHandler, SaveOptions, ServerAddress, SnapshotStream,
 };
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
@@ -35,6 +35,8 @@ struct State {
     delay_max: Duration,
     /// How many calls reached each server, by caller and server.
     reached: BTreeMap<(SocketAddr, SocketAddr), u64>,
+    /// What each server answers in a handshake.
+    levels: BTreeMap<SocketAddr, FeatureLevel>,
 }
 
 #[derive(Clone)]
@@ -55,6 +57,7 @@ impl RpcNetwork {
             loss: 0.0,
             delay_max: Duration::from_millis(2),
             reached: BTreeMap::new(),
+            levels: BTreeMap::new(),
         })))
     }
 
@@ -66,6 +69,10 @@ impl RpcNetwork {
     pub(crate) fn connect(&self, address: SocketAddr, handler: Arc<dyn RpcHandler>) {
         let gone = Arc::new(Notify::new());
         self.0.lock().endpoints.insert(address, Endpoint { handler, gone });
+    }
+
+    pub(crate) fn set_level(&self, address: SocketAddr, level: FeatureLevel) {
+        self.0.lock().levels.insert(address, level);
     }
 
     /// Returns the server at `to`, if `from` reaches it.
@@ -213,6 +220,12 @@ impl RpcClient for SimRpcClient {
         Box::pin(rpc_network.deliver(from, to, move |handler| {
             envelope.dispatch(from.ip(), &*handler, hop, request)
         }))
+    }
+
+    fn level(&self, server: &ServerAddress) -> BoxFuture<'static, Result<FeatureLevel, CallError>> {
+        let (rpc_network, to) = (self.rpc_network.clone(), server.address);
+        let ping = self.call(server, Hop::First, Request::Ping);
+        Box::pin(async move { ping.await.map(|_| rpc_network.0.lock().levels[&to]) })
     }
 
     fn last_received(&self, _: &ServerAddress) -> Option<Instant> {

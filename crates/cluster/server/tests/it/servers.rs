@@ -124,7 +124,6 @@ pub(crate) fn server_config(id: NodeId) -> server::Config {
         seed: Some(id),
         snapshot_execution: SnapshotExecution::InPlace,
         step_rows_max: server::Config::STEP_ROWS_MAX,
-        starts_finished: false,
         level: rpc::FeatureLevel::NEWEST,
         ..setup::config(&peer(id).name)
     }
@@ -308,6 +307,7 @@ impl TestServers {
         start: BootstrapMode,
     ) {
         let at = self.at[&id];
+        self.rpc_network.set_level(at, config.level);
         let gossip = self.pool.get(&id).cloned();
         let raft_id = self.id(id);
         let trace = self.trace.clone();

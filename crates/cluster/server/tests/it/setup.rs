@@ -41,7 +41,6 @@ pub(crate) fn config(node: &str) -> Config {
         trust: server::TrustConfig::default(),
         backup: server::BackupConfig::default(),
         step_rows_max: Config::STEP_ROWS_MAX,
-        starts_finished: false,
         level: rpc::FeatureLevel::NEWEST,
         seed: Some(7),
     }

@@ -16,7 +16,7 @@ use crate::setup::set;
 
 const SETTLED: Duration = Duration::from_secs(5);
 
-pub(crate) async fn finish(env: &TestServers, via: NodeId) -> Result<(), Error> {
+async fn finish(env: &TestServers, via: NodeId) -> Result<(), Error> {
     env.write(via, Command::FinishUpgrade(Finish::default())).await.map(drop)
 }
 
@@ -29,25 +29,44 @@ async fn has_key(env: &TestServers, id: NodeId, key: &str) -> bool {
     found.unwrap().response.is_some()
 }
 
-#[tokio::test(start_paused = true)]
-async fn finishing_needs_every_server_and_writes_one_entry() {
-    let mut env = TestServers::expecting(3).await;
-    let (leader, older) = (env.leader().await, env.follower().await);
-    advertise_level(&env, older, Some("6")).await;
-    let refused = format!("this needs all servers on release 0.6.0; {} is older", peer(older).name);
-    for via in (1..=3).filter(|id| *id != older) {
-        assert_eq!(finish(&env, via).await.unwrap_err().to_string(), refused);
+/// Starts a server of this level from its disk.
+async fn run_at(env: &mut TestServers, id: NodeId, level: FeatureLevel) {
+    let config = Config { level, ..server_config(id) };
+    Box::pin(env.run_with_config(config, id, BootstrapMode::Expect(3))).await;
+    env.join(id).await;
+}
+
+/// Founds a cluster whose third server has this level.
+async fn founded_with(third: FeatureLevel) -> TestServers {
+    let mut env = TestServers::pool(1);
+    for (id, level) in [(1, FeatureLevel::NEWEST), (2, FeatureLevel::NEWEST), (3, third)] {
+        run_at(&mut env, id, level).await;
     }
-    // A failed server may return with its release.
+    env.voters(3).await;
+    sleep(SETTLED).await;
+    env
+}
+
+#[tokio::test(start_paused = true)]
+async fn finishing_needs_an_answer_of_every_server_and_writes_one_entry() {
+    let (mut env, older) = (founded_with(FeatureLevel::PREVIOUS).await, 3);
     env.kill(older).await;
     sleep(SETTLED * 6).await;
-    assert_eq!(finish(&env, leader).await.unwrap_err().to_string(), refused);
-    let listed = status(&env, leader).await.servers;
-    let listed = listed.iter().find(|it| it.name == peer(older).name).unwrap();
-    assert_eq!((listed.release.as_deref(), listed.is_alive), (Some("0.5.0"), false));
+    let leader = env.leader().await;
+    let refused = |reason| format!("this needs all servers on release 0.7.0; server-3 {reason}");
+    let error = finish(&env, leader).await.unwrap_err().to_string();
+    assert_eq!(error, refused("has not reported its release yet"));
+    let listed = status(&env, leader).await.servers.remove(2);
+    assert_eq!((listed.release.as_deref(), listed.is_alive), (Some("0.6.0"), false));
 
-    env.run(older).await;
-    env.join(older).await;
+    run_at(&mut env, older, FeatureLevel::PREVIOUS).await;
+    sleep(SETTLED).await;
+    // The answer counts, and not what gossip says.
+    advertise_level(&env, older, Some("8")).await;
+    assert_eq!(finish(&env, leader).await.unwrap_err().to_string(), refused("is older"));
+
+    env.kill(older).await;
+    run_at(&mut env, older, FeatureLevel::NEWEST).await;
     sleep(SETTLED).await;
     assert!(!status(&env, leader).await.is_finished, "nothing finishes by itself");
     let writes = || env.servers[&leader].lane_usage()[Lane::Consensus as usize].writes;
@@ -58,6 +77,9 @@ async fn finishing_needs_every_server_and_writes_one_entry() {
     }
     env.servers[&older].consensus().checkpoint().await.unwrap();
     env.kill(older).await;
+    sleep(SETTLED).await;
+    // A repetition asks nobody.
+    finish(&env, leader).await.unwrap();
     env.run(older).await;
     env.join(older).await;
     sleep(SETTLED).await;
@@ -67,63 +89,50 @@ async fn finishing_needs_every_server_and_writes_one_entry() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cluster_starts_finished_if_only_this_release_founds_it() {
-    for (third, is_finished) in [(FeatureLevel::NEWEST, true), (FeatureLevel::Six, false)] {
-        let mut env = TestServers::pool(1);
-        for (id, level) in [(1, FeatureLevel::NEWEST), (2, FeatureLevel::NEWEST), (3, third)] {
-            let starts_finished = level == FeatureLevel::NEWEST;
-            let config = Config { starts_finished, level, ..server_config(id) };
-            Box::pin(env.run_with_config(config, id, BootstrapMode::Expect(3))).await;
-            env.join(id).await;
-        }
-        env.voters(3).await;
-        sleep(SETTLED).await;
+async fn a_cluster_that_only_this_release_founds_needs_no_last_step() {
+    for (third, is_finished) in [(FeatureLevel::NEWEST, true), (FeatureLevel::PREVIOUS, false)] {
+        let env = founded_with(third).await;
         assert_eq!(status(&env, 1).await.is_finished, is_finished);
+        assert!(status(&env, 3).await.is_finished, "each has the level of its oldest server");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_cluster_that_has_run_is_not_finished_by_a_start_or_a_restore() {
     let finished = TestServers::start(1).await;
-    finish(&finished, 1).await.unwrap();
     let saved = finished.cluster(1).save(SaveOptions::default()).await.unwrap();
 
-    let mut env = TestServers::start(1).await;
-    env.write(1, set("k", "v")).await.unwrap();
-    env.kill(1).await;
-    let config = Config { starts_finished: true, ..server_config(1) };
-    env.run_with_config(config, 1, BootstrapMode::Bootstrap).await;
-    env.leader().await;
+    let mut env = TestServers::empty(1);
+    for level in [FeatureLevel::PREVIOUS, FeatureLevel::NEWEST] {
+        let config = Config { level, ..server_config(1) };
+        Box::pin(env.run_with_config(config, 1, BootstrapMode::Bootstrap)).await;
+        env.leader().await;
+        env.write(1, set("k", "v")).await.unwrap();
+        if level == FeatureLevel::PREVIOUS {
+            env.kill(1).await;
+        }
+    }
     env.cluster(1).restore(Default::default(), saved.archive).await.unwrap();
     assert!(!status(&env, 1).await.is_finished);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_server_that_is_too_old_gets_no_entry_until_it_is_upgraded() {
-    for (is_finished, level, advice) in [
-        (false, "5", "upgrade all servers to 0.5.0 first"),
-        (true, "6", "the upgrade to 0.6.0 is finished"),
-    ] {
-        let log = testkit::Log::begin("server");
-        let env = TestServers::expecting(3).await;
-        let (leader, older) = (env.leader().await, env.follower().await);
-        if is_finished {
-            finish(&env, leader).await.unwrap();
-        }
-        advertise_level(&env, older, Some(level)).await;
-        sleep(SETTLED).await;
-        env.write(leader, set("k", "v")).await.unwrap();
-        sleep(SETTLED).await;
-        assert!(!has_key(&env, older, "k").await);
-        let name = peer(older).name;
-        assert!(
-            log.count(&format!("{name:?} is too old, and takes no part in Raft: {advice}")) > 0
-        );
-        let refused = status(&env, leader).await.servers.into_iter().filter(|it| it.is_refused);
-        assert_eq!(Vec::from_iter(refused.map(|it| it.name)), [name]);
+    let log = testkit::Log::begin("server");
+    let env = TestServers::expecting(3).await;
+    let (leader, older) = (env.leader().await, env.follower().await);
+    advertise_level(&env, older, Some("7")).await;
+    sleep(SETTLED).await;
+    env.write(leader, set("k", "v")).await.unwrap();
+    sleep(SETTLED).await;
+    assert!(!has_key(&env, older, "k").await);
+    let name = peer(older).name;
+    let advice = format!("the upgrade to 0.7.0 is finished; start {name} with that release");
+    assert!(log.count(&advice) > 0);
+    let refused = status(&env, leader).await.servers.into_iter().filter(|it| it.is_refused);
+    assert_eq!(Vec::from_iter(refused.map(|it| it.name)), [name]);
 
-        advertise_level(&env, older, Some("7")).await;
-        sleep(SETTLED).await;
-        assert!(has_key(&env, older, "k").await);
-    }
+    advertise_level(&env, older, Some("8")).await;
+    sleep(SETTLED).await;
+    assert!(has_key(&env, older, "k").await);
 }

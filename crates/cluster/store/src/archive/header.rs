@@ -1,4 +1,4 @@
-//! The object before the records. The original and releases before 0.6.0 read only its first field.
+//! The object before the records. The original reads only its first field.
 
 use model::Index;
 use model::history::TimelineEnd;

@@ -154,7 +154,7 @@ impl RecordFilter {
             Record::AclPolicy(policy) if model::AclPolicy::find_built_in(policy.id).is_none() => {
                 let problem = match acl::policy::parse(&policy.rules).map(|it| it.unknown) {
                     Ok(None) if policy.is_enforced() => return,
-                    Ok(None) => "is not enforced, except by releases before 0.3.0".to_owned(),
+                    Ok(None) => "is not enforced".to_owned(),
                     Ok(Some(cause)) => format!("has a rule without effect: {cause}"),
                     Err(cause) => format!("is invalid, so its tokens are rejected: {cause}"),
                 };

@@ -132,10 +132,12 @@ impl State {
             RowKey::BindingRule(id) => {
                 definitions.binding_rule(*id).cloned().map(Image::BindingRule)
             }
-            RowKey::Trust(name) => self.trust.get(name).cloned().map(|mut row| {
-                protocol::hidden::hide_trust_row(&mut row);
-                Image::Trust(row)
-            }),
+            RowKey::Trust(name) => self
+                .trust
+                .get(name)
+                .cloned()
+                .map(crate::tables::trust::recorded_form)
+                .map(Image::Trust),
             RowKey::Autopilot => self.autopilot.clone().map(Image::Autopilot),
             RowKey::Limits => {
                 Some(Image::Limits(Lane::ALL.into_iter().zip(self.lane_limits).collect()))

@@ -3,6 +3,8 @@
 //! Snapshots contain the replicated tokens but not this record, so the original can restore them. Any write of a global
 //! object other than by replication resets the record, because the tables may no longer match the source.
 
+use std::sync::Arc;
+
 use imbl::OrdMap;
 use model::{
     AclChange, AclKey, AclObject, AclPolicy, AclReplicate, AclRole, AclToken, AclVersion,
@@ -79,10 +81,7 @@ impl View {
         self.stored_acl_definitions()
             .chain(methods.map(AclObject::AuthMethod))
             .chain(rules.map(AclObject::BindingRule))
-            .chain(global.cloned().map(|mut token| {
-                protocol::hidden::hide_token(&mut token);
-                AclObject::Token(token)
-            }))
+            .chain(global.cloned().map(plain_token).map(AclObject::Token))
     }
 
     /// Returns the stored policies and roles.
@@ -187,4 +186,15 @@ impl Applier<'_> {
     fn has_own_method(&self, name: &[u8]) -> bool {
         self.state.acl_definitions.auth_method(name).is_some_and(|method| !method.is_global)
     }
+}
+
+/// Returns a token as other datacenters get it: without the spelling of its accessor, and without the subject of its
+/// login, which its description has too.
+pub(crate) fn plain_token(mut token: Arc<AclToken>) -> Arc<AclToken> {
+    if token.details.as_ref().is_some_and(|it| !it.subject.is_empty() || it.capitals != 0) {
+        let details = Arc::make_mut(&mut token).details.get_or_insert_default();
+        details.subject = model::Text::default();
+        details.capitals = 0;
+    }
+    token
 }

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use imbl::OrdMap;
-use model::trust::{Authority, ClusterSettings, Enrollment, JoinToken, TrustChange, TrustRow};
+use model::trust::{
+    Authority, BarredGossipKey, ClusterSettings, Enrollment, JoinToken, TrustChange, TrustRow,
+};
 use model::{AclToken, Text, TokenId};
 
 use super::acl::Acls;
@@ -194,5 +196,37 @@ impl Applier<'_> {
             self.put_token(AclToken { create_index: self.index, ..token });
         }
         true
+    }
+}
+
+/// Returns a row as snapshots and history have it. There a barred gossip key is a revoked node with a reserved name.
+pub(crate) fn recorded_form(row: Arc<TrustRow>) -> Arc<TrustRow> {
+    let TrustRow::BarredGossipKey(BarredGossipKey { hash, barred_ms }) = &*row else { return row };
+    Arc::new(TrustRow::Revoked(Enrollment {
+        node: BarredGossipKey::HOLDER.to_owned(),
+        key_hash: hash.clone(),
+        enrolled_ms: *barred_ms,
+        ..Enrollment::default()
+    }))
+}
+
+/// Returns the barred gossip key whose [`recorded_form`] this is, if any.
+pub(crate) fn barred_key_in(row: &TrustRow) -> Option<TrustRow> {
+    let TrustRow::Revoked(it) = row else { return None };
+    let key = || BarredGossipKey { hash: it.key_hash.clone(), barred_ms: it.enrolled_ms };
+    (it.node == BarredGossipKey::HOLDER).then(|| TrustRow::BarredGossipKey(key()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_barred_gossip_key_keeps_its_name_and_content() {
+        let key = TrustRow::BarredGossipKey(BarredGossipKey { hash: "h".into(), barred_ms: 5 });
+        let row = recorded_form(Arc::new(key.clone()));
+        assert!(matches!(&*row, TrustRow::Revoked(it) if it.node == "gossip:key"), "{row:?}");
+        assert_eq!((row.name(), barred_key_in(&row)), (key.name(), Some(key)));
+        assert_eq!(barred_key_in(&TrustRow::Revoked(Enrollment::default())), None);
     }
 }

@@ -1,11 +1,9 @@
-//! Whether the upgrade is finished, and the form that rows have accordingly.
-
-use std::sync::Arc;
+//! Whether the upgrade is finished.
 
 use model::CommandResponse;
 use model::history::{Kind, RowChange, Slot};
 use model::upgrade::Finish;
-use protocol::{FeatureLevel, hidden};
+use protocol::FeatureLevel;
 
 use crate::apply::Applier;
 use crate::state::State;
@@ -21,23 +19,11 @@ impl View {
 impl State {
     /// Gives the rows that have come from elsewhere the form of this cluster.
     pub(crate) fn adapt_rows(&mut self, finished: Option<FeatureLevel>) {
-        if finished.is_some() {
-            let keys = self.trust.iter().filter_map(|row| hidden::reveal_trust_row(row));
-            Vec::from_iter(keys).into_iter().for_each(|row| self.trust.insert(row.into()));
-            return;
+        if finished.is_none() {
+            return crate::earlier::remove_later_fields(self);
         }
-        // A server of the release before has skipped those fields of the same records.
-        for mut row in Vec::from_iter(self.trust.iter().cloned()) {
-            hidden::hide_trust_fields(&mut row);
-            self.trust.insert(row);
-        }
-        for token in Vec::from_iter(self.acls.iter().cloned()) {
-            let mut plain = Arc::clone(&token);
-            hidden::hide_token(&mut plain);
-            if !Arc::ptr_eq(&plain, &token) {
-                self.acls.insert(Arc::unwrap_or_clone(plain));
-            }
-        }
+        let keys = self.trust.iter().filter_map(|row| super::trust::barred_key_in(row));
+        Vec::from_iter(keys).into_iter().for_each(|row| self.trust.insert(row.into()));
     }
 }
 
@@ -55,8 +41,7 @@ impl Applier<'_> {
     }
 }
 
-/// Returns the change by which history records the end of an upgrade. It has no image, so client agents of every release
-/// decode it.
+/// Returns the change by which history records the end of an upgrade. It has no image.
 fn change(level: FeatureLevel) -> RowChange {
     let name = format!("upgrade/{}", level.release()).into();
     RowChange { kind: Kind::Operator, name, before: Slot::Absent, after: Slot::Absent }

@@ -5,7 +5,7 @@ mod sources;
 
 use acl::{Action, Defaults, Verdict};
 use anyhow::{Context as _, Result, ensure};
-use client::{AclKind, AclObject, Client, QueryOptions};
+use client::{AclKind, AclObject, QueryOptions};
 use model::{ANONYMOUS, ANONYMOUS_ACCESSOR, Access, Resource, Text, Uuid};
 use serde::Serialize;
 use serde_json::Value;
@@ -15,7 +15,6 @@ use super::lookup::{Lookup, id_of};
 use crate::command::kv;
 use crate::command::output::{to_json, wants_json};
 use crate::command::table::Table;
-use crate::console::Console;
 use crate::flags::Parsed;
 
 /// The verdict for one token.
@@ -101,18 +100,6 @@ pub(super) async fn who_can(lookup: &Lookup<'_>, parsed: &Parsed) -> Result<Stri
         table.row([&it.accessor, &it.description, &reason]);
     }
     Ok(table.to_string())
-}
-
-/// Warns if the agent shows every policy as enforced. Such an agent doesn't know the field in a filter either.
-pub(super) async fn warn_of_older_agent(client: &Client, console: &mut Console<'_>) {
-    let parameters = [("filter", "Enforce==false"), ("stale", "")];
-    let listed = client.document("/v1/acl/policies", &parameters).await;
-    if matches!(listed, Err(client::Error::Unexpected { code: 400, .. })) {
-        console.eprintln(
-            "Warning: this agent is older than release 0.3.0 and shows all policies as enforced, so tokens may \
-             allow more; set -http-addr to a newer agent",
-        );
-    }
 }
 
 /// Returns whether these arguments name an action.

@@ -25,7 +25,7 @@ const SAMPLE_MAX: Duration = Duration::from_secs(5);
 
 const LOG_BYTES_MAX: usize = 32 << 20;
 
-/// The document that agents before release 0.3.2 lack.
+/// The document that HashiCorp's agents lack.
 const CONFIGURATION: &str = "configuration.json";
 
 type Parameters = &'static [(&'static str, &'static str)];
@@ -156,7 +156,7 @@ async fn sample_stacks(client: &Client, plan: &Plan, stacks: &mut Stacks) -> Res
         let sample = format!("{}us", (until - Instant::now()).as_micros());
         match with_timeout(client.document("/v1/agent/profile", &[("sample", &sample)])).await {
             Ok(body) => stacks.add(&String::from_utf8_lossy(&body)),
-            // Agents before release 0.3.0 have only the metrics.
+            // HashiCorp's agents have only the metrics.
             Err(error) if is_unknown_endpoint(&error) => break,
             Err(error) => return Err(error),
         }

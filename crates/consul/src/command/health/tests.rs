@@ -126,23 +126,12 @@ fn waiting_outlasts_an_outage_and_blocks_on_the_index() {
 }
 
 #[test]
-fn an_older_agent_is_asked_for_its_summary() {
-    let mut summary = json!([service("web", 1, 0)]);
-    summary[0].as_object_mut().unwrap().remove("InstancesHealthy");
-    let leaderless = MockResponse::ok(summary.to_string());
-    for (response, arguments, status, expected) in [
-        (ok(&summary), "", 0, "web      passing  1/1"),
-        (leaderless.clone(), "", 1, "No cluster leader"),
-        (leaderless, "-stale", 0, "1/1"),
-        (ok(&json!([{"Name": "web", "ChecksPassing": 1}])), "", 1, "lacks /v1/health/services"),
-    ] {
-        let mock = MockAgent::tcp(move |request| {
-            let is_summary = request.line.contains("/v1/internal/ui/services");
-            if is_summary { response.clone() } else { MockResponse::status(404, "") }
-        });
-        let printed = run(&mock, arguments);
-        assert!(printed.status == status && printed.text().contains(expected), "{printed:?}");
-    }
+fn an_agent_of_hashicorp_has_no_list_of_all_services() {
+    let printed = run(&MockAgent::tcp(|_| MockResponse::status(404, "")), "");
+    assert!(
+        printed.status == 1 && printed.text().contains("lacks /v1/health/services"),
+        "{printed:?}"
+    );
 }
 
 #[test]

@@ -236,7 +236,7 @@ async fn read_servers(
         omits_values: !is_json && !shows_diff && filter.conditions.kinds == [Kind::Kv],
         limit: u32::try_from(limit.saturating_add(1)).unwrap_or(u32::MAX),
     };
-    let mut can_count = !is_json && !shows_diff;
+    let can_count = !is_json && !shows_diff;
     loop {
         request.limit = request.limit.min(HistoryChanges::LIMIT_MAX);
         let page =
@@ -250,16 +250,14 @@ async fn read_servers(
         request.before = Some(Position::Cursor(page.cursor));
         request.limit = request.limit.saturating_mul(10);
         let Some(index) = large else { continue };
-        // A row needs only the number of the other keys. If older servers can't tell it, the pages go on.
+        // A row needs only the number of the other keys.
         let prefix = filter.conditions.prefix.to_str_lossy();
-        if let Ok(Ok(count)) = client.history_key_count(index, &prefix, options).await {
-            if let Some(row) = listing.rows.last_mut().filter(|row| row.index() == index) {
-                row.complete_keys(&count);
-            }
-            request.before = Some(Position::Point(Point::Index(index)));
-        } else {
-            can_count = false;
+        let count = client.history_key_count(index, &prefix, options).await;
+        let count = explain::outcome(count, filter::NEEDS)?;
+        if let Some(row) = listing.rows.last_mut().filter(|row| row.index() == index) {
+            row.complete_keys(&count);
         }
+        request.before = Some(Position::Point(Point::Index(index)));
     }
 }
 

@@ -17,8 +17,7 @@ use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 
 const REMAINS: &str = "Warning: the current version stays. If it has leaked, replace it and purge again.\n\
-    Running servers remove the purged versions from their Raft log and checkpoints within a minute; servers before release \
-    0.5.0 keep them until these are replaced.";
+    Running servers remove the purged versions from their Raft log and checkpoints within a minute.";
 
 const OTHER_COPIES: &str = "Other rules, held snapshots, a backup that stops and a bucket that keeps deleted objects change \
     that date. Snapshots that were saved by hand keep the versions for good.";
@@ -94,31 +93,24 @@ async fn backups(client: &Client, parsed: &Parsed) -> Vec<String> {
         let until = Rules::defaults(is_continuous).until(now);
         format!("{subject} may keep them {until}, with the default retention.")
     };
-    // Servers before release 0.5.0 know only continuous backups.
-    if let Ok(status) = client.backup_status(&http::query_options(parsed)).await
-        && !status.destinations.is_empty()
-    {
-        let line = |it: &BackupDestination| {
-            let subject = format!("The backup {}", escape::field(&it.name));
-            if it.store.is_empty() {
-                return by_default(&subject, it.continuous);
-            }
-            format!("{subject} may keep them {}.", rules_of_servers(&status.settings).until(now))
-        };
-        return status.destinations.iter().map(line).collect();
-    }
-    match client.history_status(&http::query_options(parsed)).await {
-        Ok(status) if status.archives.is_empty() => {
-            vec![by_default("No continuous backup is reported. A snapshot agent", false)]
-        }
-        Ok(status) => {
-            let names = status.archives.iter().map(|it| escape::bytes(&it.position.destination));
-            names.map(|name| by_default(&format!("The backup {name}"), true)).collect()
-        }
+    let status = match client.backup_status(&http::query_options(parsed)).await {
+        Ok(status) => status,
         Err(error) => {
-            vec![by_default(&format!("The backups are unknown ({error}). A continuous one"), true)]
+            let subject = format!("The backups are unknown ({error}). A continuous one");
+            return vec![by_default(&subject, true)];
         }
+    };
+    if status.destinations.is_empty() {
+        return vec![by_default("No continuous backup is reported. A snapshot agent", false)];
     }
+    let line = |it: &BackupDestination| {
+        let subject = format!("The backup {}", escape::field(&it.name));
+        if it.store.is_empty() {
+            return by_default(&subject, it.continuous);
+        }
+        format!("{subject} may keep them {}.", rules_of_servers(&status.settings).until(now))
+    };
+    status.destinations.iter().map(line).collect()
 }
 
 /// Returns the rules of the servers' own backup.

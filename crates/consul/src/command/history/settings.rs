@@ -36,9 +36,8 @@ pub(in crate::command) const ENABLE: Syntax = Syntax {
     name: "history enable",
     arguments: "",
     summary: "Start recording changes, or set the excluded keys",
-    about: "Record all changes from now on. All servers must run release 0.4.0 or later, and can't return to an earlier \
-            release afterwards. Other exclusions start a new timeline: what came before stays listed, but can't be undone \
-            or read with -at.",
+    about: "Record all changes from now on. Other exclusions start a new timeline: what came before stays listed, but \
+            can't be undone or read with -at.",
     example: "consul history enable\n\
               consul history enable -exclude-prefix=vault/ -exclude-prefix=locks/",
     flags: &[EnableFlags::TABLE, output::FORMAT, http::AGENT, http::DATACENTER],
@@ -142,9 +141,6 @@ pub(in crate::command) async fn enable(
                 console,
                 format_args!("Enabled history at index {index}; excluded: {excluded}"),
             );
-            console.eprintln(
-                "Warning: these servers can't be downgraded to a release before 0.4.0 any more.",
-            );
         }
         Some(before) if before.id == timeline.id => {
             output::say(
@@ -206,10 +202,6 @@ async fn configure(
 ) -> Result<(Status, Status)> {
     let failed = |error| explain::failure(error, NEEDS_MANAGEMENT);
     let before = client.history_status(&http::query_options(parsed)).await.map_err(failed)?;
-    // Even this write would be in a format that older servers can't read.
-    if before.timeline.is_none() && change.enabled == Some(false) {
-        return Ok((before.clone(), before));
-    }
     let after = client.history_configure(change, &http::write_options(parsed)).await;
     Ok((before, after.map_err(failed)?))
 }

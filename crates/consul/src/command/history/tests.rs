@@ -252,39 +252,28 @@ fn a_restore_is_one_row_in_its_place_under_every_filter() {
 }
 
 #[test]
-fn the_keys_of_a_large_record_are_counted_unless_the_agent_is_older() {
+fn the_keys_of_a_large_record_are_counted() {
     let deleted = |n| change(9, "delete", "kv", &format!("app/z/{n}"));
-    let older = || change(4, "create", "kv", "app/x");
     let count = json!({"Created": 0, "Changed": 1, "Deleted": 199_999, "First": "app/a"});
-    for (response, rest, before, expected) in [
-        ((200, count), vec![older()], "9".to_owned(), "delete,update  kv app/ (200000 keys)"),
-        (
-            (404, json!("")),
-            vec![deleted(1000), older()],
-            cursor(9),
-            "delete  kv app/z/ (1001 keys)",
-        ),
-    ] {
-        let mock = agent([page((0..1000).map(deleted), 9, true), response, page(rest, 4, false)]);
-        let printed = run(&mock, "history list -prefix=app/ -limit=0").stdout;
-        let rows = Vec::from_iter(printed.lines().skip(1));
-        assert!(rows.len() == 2 && rows[0].ends_with(expected), "{printed}");
-        let requests = mock.request_lines();
-        assert_eq!(requests[1], "GET /v1/history/count/9?prefix=app%2F");
-        assert!(requests[2].contains(&format!("before={before}&")), "{requests:?}");
-    }
+    let rest = page([change(4, "create", "kv", "app/x")], 4, false);
+    let mock = agent([page((0..1000).map(deleted), 9, true), (200, count), rest]);
+    let printed = run(&mock, "history list -prefix=app/ -limit=0").stdout;
+    let rows = Vec::from_iter(printed.lines().skip(1));
+    assert!(
+        rows.len() == 2 && rows[0].ends_with("delete,update  kv app/ (200000 keys)"),
+        "{printed}"
+    );
+    let requests = mock.request_lines();
+    assert_eq!(requests[1], "GET /v1/history/count/9?prefix=app%2F");
+    assert!(requests[2].contains("before=9&"), "{requests:?}");
 }
 
 #[test]
 fn a_purge_says_until_when_each_backup_keeps_the_value() {
-    let (code, mut body) = status(Some(1));
-    body["Archives"] = json!([{
-        "Destination": "s3://b/prod", "Timeline": body["Timeline"], "LagSeconds": 0,
-        "Index": 9, "Time": "", "FirstIndex": 4, "FirstTime": "",
-    }]);
     let known = page([change(9, "update", "kv", "a")], 9, false);
-    let older = [(200, json!(true)), known.clone(), (404, json!("")), (code, body)];
-    let printed = run(&agent(older), "history purge a");
+    let of_agent = json!({"Destinations": [{"Name": "s3://b/prod", "Continuous": true}]});
+    let printed =
+        run(&agent([(200, json!(true)), known.clone(), (200, of_agent)]), "history purge a");
     assert!(printed.stderr.contains("The backup s3://b/prod may keep them until 2"), "{printed:?}");
 
     // The servers know their own rules, and `-retain=0` keeps everything.
@@ -345,7 +334,7 @@ fn each_refusal_says_what_to_do() {
     };
     for (line, response, expected) in [
         ("history list", conflict("disabled"), "'consul history enable'"),
-        ("history list", (404, json!("")), "needs release 0.4.0"),
+        ("history list", (404, json!("")), "one of HashiCorp's"),
         ("history list -since=-1h", gone("expired"), "it begins after index 7"),
         (
             "history undo 7",

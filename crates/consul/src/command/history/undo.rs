@@ -163,12 +163,6 @@ fn reverse(
             }
         };
         let result = client.history_undo(&request, &http::write_options(parsed)).await;
-        if matches!(
-            (&result, &request.scope),
-            (Err(client::Error::NoHistory), UndoScope::Author { .. })
-        ) {
-            bail!("Error! -author needs release 0.5.0 or later on the agent and on all servers.");
-        }
         let mut reverted = explain::undo_outcome(result, needs, &request.scope)?;
         for index in earlier.iter().rev() {
             request.scope = UndoScope::Record(*index);
@@ -276,9 +270,6 @@ fn print_left(Reverted { skipped, left, .. }: &Reverted, console: &mut Console<'
     }
     match skipped.saturating_sub(left.len() as u64) {
         0 => {}
-        rest if left.is_empty() => console.eprintln(format_args!(
-            "Skipped {rest} objects; an agent or a server before release 0.5.0 doesn't name them."
-        )),
         rest => console.println(format_args!("Left {rest} more")),
     }
 }

@@ -166,8 +166,7 @@ async fn find(
 async fn check_used(driver: &Driver<'_>, plan: &Plan) -> Result<()> {
     let ours = &driver.sides.named;
     let is_used = match plan.stage {
-        Stage::Checked | Stage::Saved => false,
-        Stage::Restored => observe::has_joined(plan, ours).await?,
+        Stage::Checked | Stage::Saved | Stage::Restored => false,
         Stage::Joined | Stage::Done | Stage::HandedBack => true,
     };
     ensure!(

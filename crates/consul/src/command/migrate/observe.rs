@@ -1,7 +1,7 @@
 //! Looks at the servers of both sides, and tells the state machine what they answer.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
@@ -244,12 +244,6 @@ impl<'a> Sides<'a> {
         } else {
             freeze::peers(&self.named).await.map_err(|it| refusal(it, NEW, "-token-file"))?
         };
-        if plan.id.is_empty()
-            && matches!(plan.stage, Stage::Saved | Stage::Restored)
-            && status.is_some()
-        {
-            seen.has_joined = has_joined(plan, &self.named).await?;
-        }
         // Without our servers, nothing follows from the old ones that is worth a false alarm.
         if !is_moving && status.is_none() {
             return Ok(None);
@@ -297,8 +291,7 @@ pub(super) fn no_entry(error: client::Error) -> anyhow::Error {
     if !matches!(error, client::Error::Unexpected { code: 404, .. }) {
         return refusal(error, NEW, "-token-file");
     }
-    let message = "Error: -http-addr names one of HashiCorp's agents, or one of ours before release 0.5.0, which is too old for this command. Name one of \
-                   our servers; upgrade them all first, or use the command of their release";
+    let message = "Error: -http-addr names one of HashiCorp's agents; name one of our servers";
     cause::reword(message.to_owned(), error)
 }
 
@@ -427,27 +420,4 @@ fn has_no_clients(plan: &Plan, members: &[Member]) -> bool {
         return plan.lan.len() <= 1;
     }
     clients.all(|it| ![Member::ALIVE, Member::FAILED].contains(&it.status))
-}
-
-/// Whether agents can have used the new servers of a takeover that has no entry in their log.
-pub(super) async fn has_joined(plan: &Plan, server: &Client) -> Result<bool> {
-    let failed = |error| refusal(error, NEW, "-token-file");
-    let members = server.agent_members(false).await.map_err(failed)?;
-    let is_old = |member: &Member| {
-        let is_contact =
-            |it: SocketAddr| member.addr.parse() == Ok(it.ip()) && member.port == it.port();
-        plan.servers.all().any(|old| old.name == member.name)
-            || plan.lan.iter().flat_map(|it| it.parse()).any(is_contact)
-    };
-    if members.iter().any(|it| is_client(it) || is_old(it)) {
-        return Ok(true);
-    }
-    // One that has just restarted lists too few members to tell.
-    let peers = freeze::peers(server).await.map_err(failed)?;
-    if !peers.iter().all(|peer| members.iter().any(|it| it.name == peer.name)) {
-        bail!(
-            "Error: the new server is still learning its members; start those that are down, and wait a moment"
-        );
-    }
-    Ok(false)
 }

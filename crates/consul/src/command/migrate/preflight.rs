@@ -93,7 +93,7 @@ pub(super) async fn new_machines(from: &Client, to: &Client) -> Result<Checked> 
     settings::compare_new_servers(&new, to, &mut section).await;
     state::demand_empty(occupant.as_ref(), (&old, &new), &mut section);
     tokens::check(from, &old, &[&new.node], "-from-token-file", &mut section).await;
-    connections::try_all(to, (&old, &new), &new_peers, &mut section).await?;
+    connections::try_all(to, &old, &new_peers, &mut section).await?;
     if let Some(primary) = old.primary() {
         section.changes.push(format!(
             "changes of tokens in {primary} arrive only after a restart of the new servers with that primary_datacenter"
@@ -155,7 +155,7 @@ pub(super) async fn replaced(ours: &Client, old_leader: &Client) -> Result<Secti
         address: address.to_string(),
         ..client::RaftServer::default()
     };
-    connections::try_all(ours, (&old, &new), &[own], &mut section).await?;
+    connections::try_all(ours, &old, &[own], &mut section).await?;
     Ok(section)
 }
 

@@ -724,7 +724,7 @@ fn servers_without_the_entry_go_back_only_if_they_were_used() {
     set("Done");
     expect(&scene.run("back", OLD[0], &[]), 1, &["502"]);
     scene.world.lock().hosts[0].listen();
-    expect(&scene.run("back", OLD[0], &[]), 1, &["one of HashiCorp's", "too old"]);
+    expect(&scene.run("back", OLD[0], &[]), 1, &["one of HashiCorp's"]);
     scene.world.lock().hosts[0].port = None;
     expect(&scene.run("back", NEW, &[]), 0, &["Wrote"]);
 }

@@ -167,11 +167,9 @@ pub(in crate::command) async fn require_expectations(client: &Client) -> Result<
         }
     };
     // HashiCorp's agents have no `Build`.
-    let numbers = version["Build"].as_str().unwrap_or_default().split('.').take(2);
-    let release: Vec<u32> = numbers.map_while(|number| number.parse().ok()).collect();
-    if release.as_slice() < [0, 5].as_slice() {
+    if version["Build"].as_str().is_none_or(str::is_empty) {
         bail!(
-            "The agent is too old for checks that expect statuses or a text, which need release 0.5.0; nothing was registered"
+            "HashiCorp's agents have no checks that expect statuses or a text; nothing was registered"
         );
     }
     Ok(())
@@ -189,7 +187,7 @@ mod tests {
 
     #[test]
     fn flags_define_a_check() {
-        let mock = agent("0.5.0");
+        let mock = agent("0.6.0");
         for (flags, expected) in [
             ("-check-http=http://h/up", json!({"HTTP": "http://h/up", "Interval": "10s"})),
             (
@@ -214,7 +212,7 @@ mod tests {
 
     #[test]
     fn flags_without_effect_are_refused() {
-        let mock = agent("0.5.0");
+        let mock = agent("0.6.0");
         for (flags, reason) in [
             ("-check-http=/health", "needs a whole URL"),
             ("-check-http=/health", "needs a whole URL"),
@@ -238,13 +236,11 @@ mod tests {
     }
 
     #[test]
-    fn an_older_agent_gets_no_expectations() {
-        for build in ["0.4.0", ""] {
-            let mock = agent(build);
-            let flags = "-name=web -check-http=http://h -check-expected-text=up";
-            let (status, text) = mock.run("services register", flags);
-            assert!(status == 1 && text.contains("too old"), "{text}");
-            assert_eq!(mock.request_lines(), ["GET /v1/agent/version"]);
-        }
+    fn an_agent_of_hashicorp_gets_no_expectations() {
+        let mock = agent("");
+        let flags = "-name=web -check-http=http://h -check-expected-text=up";
+        let (status, text) = mock.run("services register", flags);
+        assert!(status == 1 && text.contains("nothing was registered"), "{text}");
+        assert_eq!(mock.request_lines(), ["GET /v1/agent/version"]);
     }
 }

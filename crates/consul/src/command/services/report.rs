@@ -6,7 +6,7 @@ use telemetry::escape;
 
 use crate::console::Console;
 
-/// The response to `?report`. Older agents send none.
+/// The response to `?report`. HashiCorp's agents send none.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Report {
@@ -41,7 +41,7 @@ pub(super) fn of_registration(
     match Report::read(response) {
         Some(report) => report.warn(name, "registered", console),
         None if has_check_flags => console.eprintln(
-            "Warning: the agent is too old to reset a check. If this one had another target before, it keeps that status until its next result.",
+            "Warning: the agent can't reset a check. If this one had another target before, it keeps that status until its next result.",
         ),
         None => {}
     }
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn a_check_of_flags_is_reset_unless_the_agent_is_too_old() {
+    fn a_check_of_flags_is_reset_unless_the_agent_is_of_hashicorp() {
         for body in [r#"{"Accepted":true,"Error":null}"#, ""] {
             let mock = MockAgent::tcp(move |_| MockResponse::ok(body));
             let address = format!("-http-addr={}", mock.address);
@@ -91,7 +91,10 @@ mod tests {
                 b"",
                 &[],
             );
-            assert_eq!((printed.status, printed.stderr.contains("too old")), (0, body.is_empty()));
+            assert_eq!(
+                (printed.status, printed.stderr.contains("can't reset")),
+                (0, body.is_empty())
+            );
             assert!(mock.request_lines()[0].contains("reset-changed-checks="));
         }
     }

@@ -139,12 +139,7 @@ pub(in crate::command) fn configure(
         let options = http::write_options(parsed);
         // An empty change needs the same token as the real one.
         let before = client.backup_configure(&BackupChange::default(), &options).await;
-        let BackupStatus { settings: before, tests, .. } =
-            before.context("Error configuring the backup")?;
-        ensure!(
-            tests.is_some() || !change.add.iter().any(|it| model::backup::has_parameters(it)),
-            "Parameters in a URL need the agent and all servers on release 0.6.0"
-        );
+        let before = before.context("Error configuring the backup")?.settings;
         let is_first = before.stores.is_empty() && !change.add.is_empty();
         ensure!(
             !is_first || change.recipients.is_some() || !before.recipients.is_empty(),

@@ -151,8 +151,6 @@ fn summary(part: Option<&RestorePart>, objects: ObjectFlags, point: Option<&str>
 flags! {
     /// Flags of `snapshot restore`.
     struct RestoreFlags {
-        /// Make servers before release 0.2.0 skip the record types of later Consul releases, as newer servers always do.
-        skip_unknown: bool,
         /// Leave out the snapshot's tokens that the cluster doesn't have, such as one that was deleted after a leak.
         keep_deleted_tokens: bool,
     }
@@ -168,7 +166,7 @@ pub(in crate::command) const RESTORE: Syntax = Syntax {
          valid again, and are listed. After the loss of all servers of a cluster that -init has made, use \
          'consul setup restore' instead.\n\nWith -only, -skip or -kv-prefix, restore only a \
          part of the snapshot, in one atomic change. Locks are released if their sessions aren't restored too, and \
-         sessions need their nodes. Older servers reject partial restores.\n\n\
+         sessions need their nodes. HashiCorp's servers reject partial restores.\n\n\
          In place of FILE, name a store as for 'consul snapshot list', followed by latest or by the name of a snapshot. \
          With the snapshot agent's configuration files or storage flags, the store may be omitted.\n\n\
          With -at, restore the state at that point of the store's continuous backup, as 'consul snapshot build' makes it. \
@@ -219,11 +217,8 @@ pub(in crate::command) fn restore(
         part.as_ref().map(|part| Vec::from_iter(part.sections().iter().map(|it| it.name())));
     let mut json = json!({"Parts": parts, "Point": found.point()});
     let (client, datacenter) = stores::connect(parsed, console)?;
-    let options = RestoreOptions {
-        write: WriteOptions { datacenter, ..WriteOptions::default() },
-        skip_unknown: RestoreFlags::read(parsed).skip_unknown,
-        part,
-    };
+    let options =
+        RestoreOptions { write: WriteOptions { datacenter, ..WriteOptions::default() }, part };
     let progress = ProgressMeter::new("Sending", None, console);
     let Source { reader, size } = Source::of(found, identities.as_ref(), console)?;
     progress.set_total(size);
@@ -267,7 +262,7 @@ fn restore_from(
         }
         match client.snapshot_restore_keeping_deleted_tokens(body, options).await {
             Err(client::Error::Unexpected { code: 404, .. }) => Err(anyhow!(
-                "Error restoring snapshot: the agent is too old for -keep-deleted-tokens; nothing was changed"
+                "Error restoring snapshot: HashiCorp's agents lack -keep-deleted-tokens; nothing was changed"
             )),
             restored => restored.context("Error restoring snapshot"),
         }

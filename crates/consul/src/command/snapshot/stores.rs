@@ -5,14 +5,12 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use backup::history::{At, Changes, ReadError, Timelines};
-use backup::location::InvalidLocation;
 use backup::stores::{self, Store, StoreError, StoreSettings, Timeouts};
 use backup::{Depth, Listed, Location, Name, Survey, find_holds, location};
 use client::Client;
-use daemon::snapshot_agent::StorageSettings;
 
 use super::agent::{FILES, has_storage_settings, storage_settings};
-use super::point;
+use super::{earlier, point};
 use crate::command::{cause, http};
 use crate::console::Console;
 use crate::flags::Parsed;
@@ -46,7 +44,8 @@ pub(super) fn list_to(
     let storage = storage_settings(parsed, console)?;
     if let Some(text) = argument {
         let url = location::parse_store(text, &storage.env_lookup());
-        let url = url.or_else(|why| literal(text, &why, depth, &storage, console).ok_or(why));
+        let url =
+            url.or_else(|why| earlier::literal(text, &why, depth, &storage, console).ok_or(why));
         let url = url.map_err(|why| anyhow!("Error: {why}"))?;
         let (settings, fallback) = storage.complete(url).context("Error")?;
         let listing = read(settings, depth, console);
@@ -70,21 +69,6 @@ pub(super) fn list_to(
     }
     errors.iter().for_each(|error| console.eprintln(format_args!("Skipping a store. {error:#}")));
     Ok(listings)
-}
-
-/// Returns the store with a question mark in its prefix, if an earlier release has saved to one of that name.
-fn literal(
-    text: &str,
-    error: &InvalidLocation,
-    depth: Depth,
-    storage: &StorageSettings,
-    console: &Console<'_>,
-) -> Option<StoreSettings> {
-    let url = location::parse_store(&format!("{text}?"), &storage.env_lookup())
-        .ok()
-        .filter(|_| !error.has_secret)?;
-    let listing = read(storage.complete(url.clone()).ok()?.0, depth, console).ok()?;
-    (!listing.survey.snapshots.is_empty()).then_some(url)
 }
 
 /// Lists the timelines of the stores that [`list`] finds, with all their objects.
@@ -185,7 +169,11 @@ pub(super) fn open(settings: &StoreSettings, console: &Console<'_>) -> Result<Bo
     store.map_err(|reason| anyhow!("Error: {reason}"))
 }
 
-fn read(settings: StoreSettings, depth: Depth, console: &Console<'_>) -> Result<Listing> {
+pub(super) fn read(
+    settings: StoreSettings,
+    depth: Depth,
+    console: &Console<'_>,
+) -> Result<Listing> {
     let store = open(&settings, console)?;
     if let StoreSettings::Local(folder) = &settings {
         // The store treats a missing directory as empty, but here it is probably a typo.

@@ -1,6 +1,6 @@
 //! `consul snapshot sync`.
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 use client::Client;
 use model::backup::Request;
 use serde_json::json;
@@ -44,10 +44,6 @@ pub(in crate::command) async fn sync(
         false => client.backup_sync(timeout, &options).await,
     };
     let synced = synced.context("Error waiting for the backup")?;
-    ensure!(
-        synced.saved == saves,
-        "No snapshot was saved: -snapshot needs an agent of release 0.6.0"
-    );
     for warning in &synced.warnings {
         let warning = console.escape(warning);
         console.eprintln(format_args!("Warning: {warning}"));

@@ -174,12 +174,12 @@ fn restores_from_a_file_or_standard_input() {
     let archive = fs::read(&path).unwrap();
     let printed = run(&mock, &["restore", path.to_str().unwrap()], b"");
     assert_eq!((printed.stdout.as_str(), printed.status), ("Restored snapshot\n", 0));
-    let printed = run(&mock, &["restore", "-skip-unknown", "-datacenter=d", "-"], &archive);
+    let printed = run(&mock, &["restore", "-datacenter=d", "-"], &archive);
     assert_eq!((printed.stdout.as_str(), printed.status), ("Restored snapshot\n", 0));
     let received = mock.requests();
     assert!(received.iter().all(|received| received.body == archive));
     assert_eq!(received[0].line, "PUT /v1/snapshot");
-    assert_eq!(received[1].line, "PUT /v1/snapshot?dc=d&skip-unknown=");
+    assert_eq!(received[1].line, "PUT /v1/snapshot?dc=d");
 }
 
 #[test]

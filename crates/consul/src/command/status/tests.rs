@@ -4,7 +4,7 @@ use crate::command::mock_agent::{MockAgent, MockResponse};
 use crate::console::tests::{Output, consul};
 
 fn member(name: &str, role: &str, status: u8) -> Value {
-    let tags = json!({"role": role, "build": "1.8.0:", "release": "0.5.0"});
+    let tags = json!({"role": role, "build": "1.8.0:", "release": "0.6.0"});
     json!({"Name": name, "Status": status, "Tags": tags})
 }
 
@@ -52,7 +52,7 @@ fn a_sound_cluster_takes_seven_lines() {
     let expected = "\
 Leader:             s1 (10.0.0.1:8300)
 Failure tolerance:  1 (voters: 3)
-Releases:           0.5.0 (servers: 1, clients: 1)
+Releases:           0.6.0 (servers: 1, clients: 1)
 Backup:             ok
 Services:           1 (0 down, 0 degraded)
 

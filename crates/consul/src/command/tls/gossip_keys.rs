@@ -21,9 +21,6 @@ const POLL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The most members that are named for each datacenter.
 const NAMES_MAX: usize = 10;
 
-const OLDER_RELEASE: &str = "The node may still know the gossip key: the leader or this agent has an older release, which \
-    neither replaces it nor reports on it. Repeat this command after the upgrade";
-
 /// Returns a sentence on who lacks the new key. Names come from gossip, so their control characters are escaped.
 pub(super) fn waiting(status: &Value) -> String {
     let mut parts = Vec::new();
@@ -66,20 +63,11 @@ pub(super) async fn report(
         // An election doesn't end the replacement.
         let read = timeout(POLL_TIMEOUT, http::read_json::<Value>(client, parsed, PATH, None));
         if let Ok(Ok(status)) = read.await {
-            match status["GossipKey"]["Replacing"].as_bool() {
-                Some(false) => {
-                    output::say(parsed, console, "Replaced the gossip key");
-                    return Ok(true);
-                }
-                Some(true) => {
-                    outcome =
-                        format!("{}. It continues; see 'consul tls status'", waiting(&status));
-                }
-                None => {
-                    OLDER_RELEASE.clone_into(&mut outcome);
-                    break;
-                }
+            if status["GossipKey"]["Replacing"] == false {
+                output::say(parsed, console, "Replaced the gossip key");
+                return Ok(true);
             }
+            outcome = format!("{}. It continues; see 'consul tls status'", waiting(&status));
         }
         if began.elapsed() >= wait.unwrap_or(WAIT_DEFAULT) {
             break;

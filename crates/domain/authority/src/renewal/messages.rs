@@ -90,8 +90,8 @@ pub enum Step {
 /// What an application presents beside the signature of the agent's key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Proof {
-    /// The node's last token, which only leaders of older releases compare.
-    Key(TokenId),
+    /// Nothing, since the cluster knows the key.
+    Key,
     /// The join token that the agent has now. Without one, the answer is [`Denial::UnknownNode`].
     JoinToken,
     /// The agent token.
@@ -172,9 +172,7 @@ pub enum Problem {
     )]
     UnknownNode(Option<String>),
     /// The leader has handed out a token that doesn't work.
-    #[error(
-        "the servers don't know its ACL token, and have sent no other; servers of 0.4.0 can't replace one"
-    )]
+    #[error("the servers don't know its ACL token, and have sent no other")]
     TokenUnknown,
     /// A server's copy of the authority is damaged.
     #[error("cannot sign with this server's authority: {0}")]

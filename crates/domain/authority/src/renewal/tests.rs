@@ -70,7 +70,7 @@ impl Rig {
             Step::Use => "use",
             Step::Save(_) => "save",
             Step::Found => "found",
-            Step::Apply(Proof::Key(_)) => "renew",
+            Step::Apply(Proof::Key) => "renew",
             Step::Apply(Proof::JoinToken) => "join",
             Step::Apply(Proof::AutoEncrypt) => "auto_encrypt",
             Step::CheckTokens(_) => "check",

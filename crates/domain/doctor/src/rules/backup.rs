@@ -28,9 +28,9 @@ pub(super) fn check(observed: &Observed<Backup>) -> Vec<Finding> {
             });
             return destinations.chain(servers).collect();
         }
-        Err(reason) => Unchecked.finding(CHECK, format!("backups: {reason}")).remedy(
-            "This needs a leader, servers of release 0.5.0, and a token with `operator` read",
-        ),
+        Err(reason) => Unchecked
+            .finding(CHECK, format!("backups: {reason}"))
+            .remedy("This needs a leader, and a token with `operator` read"),
     };
     vec![finding]
 }

@@ -12,9 +12,7 @@ pub(super) fn check(observed: &Observed<Vec<ComparedState>>) -> Vec<Finding> {
             vec![
                 Unchecked
                     .finding("state", format!("equality of the servers' data: {reason}"))
-                    .remedy(
-                        "This needs a leader of release 0.4.0, and a token with `operator` read",
-                    ),
+                    .remedy("This needs a leader, and a token with `operator` read"),
             ]
         }
     }

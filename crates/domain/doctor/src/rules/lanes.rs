@@ -9,9 +9,11 @@ pub(super) fn check(observed: &Observed<Vec<Lane>>) -> Vec<Finding> {
     match observed {
         Ok(lanes) => lanes.iter().filter(|it| it.budget > 0).filter_map(budget).collect(),
         Err(reason) => {
-            vec![Unchecked.finding("lane", format!("budgets of writes: {reason}")).remedy(
-                "This needs a leader, servers of release 0.3.0, and a token with `operator` read",
-            )]
+            vec![
+                Unchecked
+                    .finding("lane", format!("budgets of writes: {reason}"))
+                    .remedy("This needs a leader, and a token with `operator` read"),
+            ]
         }
     }
 }

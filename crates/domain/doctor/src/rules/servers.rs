@@ -90,7 +90,7 @@ pub(super) fn availability(facts: &Agent) -> Vec<Finding> {
             (_, Err(reason)) if !facts.gets_no_reports => {
                 let message =
                     format!("vote, log, disk, clock and certificates of {name}: {reason}");
-                let remedy = format!("Run `consul doctor` on {name}, with release 0.2.0 or later");
+                let remedy = format!("Run `consul doctor` on {name}");
                 findings.push(Unchecked.finding("server", message).remedy(remedy));
             }
             _ => {}

@@ -196,8 +196,8 @@ fn states_that_differ_are_named_with_their_tables() {
         ),
         (|it| state(it, StateStatus::NoMajority), "no majority of the voters agrees"),
         (
-            |it| state(it, StateStatus::NotCompared("older release")),
-            "s1 was not compared: older release",
+            |it| state(it, StateStatus::NotCompared("no response")),
+            "s1 was not compared: no response",
         ),
     ];
     assert_first(&healthy(), &cases);

@@ -65,7 +65,7 @@ fn unattended(observed: &Observed<UnattendedChecks>) -> Vec<Finding> {
         Ok(checks) => checks,
         Err(reason) => {
             let message = format!("whether anything runs the checks of external nodes: {reason}");
-            let remedy = "Try again when there is a leader, and all servers are upgraded";
+            let remedy = "Try again when there is a leader";
             return vec![Unchecked.finding("services", message).remedy(remedy)];
         }
     };

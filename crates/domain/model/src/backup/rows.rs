@@ -48,7 +48,7 @@ pub struct Destination {
     pub is_removed: bool,
     /// The description that the leader's engine gives its store; `None` for the destination of a snapshot agent.
     pub own_name: Option<String>,
-    /// Zero until a daemon has reported it. Agents before 0.5.0 report only positions.
+    /// Zero until a daemon has reported it.
     pub interval_ms: u64,
     /// The least time between two uploads of changes; zero without them.
     pub flush_ms: u64,

@@ -6,8 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Node, Text, TextMap};
 
-// A node's locality is stored under reserved keys of its metadata, which every release stores. A field of its own would
-// prevent a downgrade of all clusters that have the setting `locality`, which earlier releases accept and ignore.
+// A node's locality is stored under these reserved keys of its metadata.
 const REGION_KEY: &str = "consul-locality-region";
 const ZONE_KEY: &str = "consul-locality-zone";
 

@@ -49,21 +49,6 @@ impl UndoRequest {
     pub fn new(scope: UndoScope) -> Self {
         Self { scope, force: false, skip_changed: false, dry_run: false }
     }
-
-    /// Returns the same request in the form that servers of level 5 take, if that can express it.
-    pub fn to_revert(&self) -> Option<RevertRequest> {
-        let Self { ref scope, force, skip_changed, dry_run } = *self;
-        let target = match *scope {
-            UndoScope::Record(index) if !skip_changed => RevertTarget::Record { index, force },
-            UndoScope::Keys { ref key, recurse, at, merge } if !force => {
-                RevertTarget::Keys { key: key.clone(), recurse, at, merge }
-            }
-            UndoScope::Record(_) | UndoScope::Author { .. } | UndoScope::Keys { .. } => {
-                return None;
-            }
-        };
-        Some(RevertRequest { target, dry_run })
-    }
 }
 
 impl From<&RevertRequest> for UndoRequest {

@@ -125,8 +125,6 @@ impl StateStatus {
 /// Why a server was not compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NotCompared {
-    /// Its release has no digest.
-    OlderRelease,
     /// Its digest has another version than the leader's.
     OtherVersion,
     /// It did not report in time.
@@ -141,7 +139,6 @@ impl NotCompared {
     /// Returns the reason in words.
     pub fn reason(self) -> &'static str {
         match self {
-            Self::OlderRelease => "older release",
             Self::OtherVersion => "other version of the digest",
             Self::NoResponse => "no response",
             Self::OtherIndex => "not at the leader's index",

@@ -105,7 +105,7 @@ pub struct SignedRequest {
 pub enum Credential {
     /// The secret of a join token.
     JoinToken(Secret),
-    /// The key with which the node has joined. Only leaders before release 0.5.0 also compare its token.
+    /// The key with which the node has joined.
     Renewal(TokenId),
     /// An ACL token that may write the node, with `auto_encrypt`.
     AutoEncrypt(TokenId),

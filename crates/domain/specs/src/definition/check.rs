@@ -464,7 +464,7 @@ impl KindFields {
             expected_text,
         } = self;
         if method == "GET" {
-            // Such a check keeps the file and the digest that older releases gave it.
+            // It is the default, so naming it changes neither the check's file nor its digest.
             method.clear();
         }
         let request = Box::new(HttpRequest {

@@ -27,6 +27,6 @@ pub(super) fn verdict() -> RepairOrder {
 pub(super) fn result() -> StateComparison {
     let server =
         |status| ComparedServer { server: RaftServer::default(), status, tables: Vec::new() };
-    let statuses = [StateStatus::Equal, StateStatus::NotCompared(NotCompared::OlderRelease)];
+    let statuses = [StateStatus::Equal, StateStatus::NotCompared(NotCompared::NoResponse)];
     StateComparison { log_index: 4, servers: statuses.map(server).into() }
 }

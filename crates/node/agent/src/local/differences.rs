@@ -132,7 +132,7 @@ pub(super) fn is_same_check(state: &State, local_check: &LocalCheck, remote: &Ch
     let local = &local_check.check;
     // A deferred output must not be sent early because of a comparison.
     let is_output_synced = local_check.output_due.is_some() || local.output == remote.output;
-    // Older servers drop the type, so a missing one is sent only once.
+    // HashiCorp's older servers drop the type, so a missing one is sent only once.
     let is_kind_synced =
         local.kind() == remote.kind() || (remote.kind().name().is_empty() && state.was_compared);
     local.check_id == remote.check_id

@@ -327,7 +327,7 @@ struct ServiceFile<'a> {
     service: ServiceShape,
     #[serde(skip_deserializing)]
     source: Cow<'a, str>,
-    /// Releases before 0.4.0 ignore it.
+    /// Consul ignores it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     defined_checks: Vec<String>,
 }

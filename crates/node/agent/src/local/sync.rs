@@ -59,7 +59,7 @@ impl Outcome {
                 | Error::Invalid(_)
                 | Error::Unenrolled(_)
                 | Error::AclsDisabled
-                | Error::ServerTooOld(_) => Self::Rejected,
+                | Error::Unsupported(_) => Self::Rejected,
                 Error::NoLeader
                 | Error::NoServers
                 | Error::NoPath

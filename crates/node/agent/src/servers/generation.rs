@@ -119,7 +119,7 @@ impl Follower {
 
     /// Whether the agent may use a server with this generation.
     ///
-    /// A server without one is new or of an older release, and might serve any of the `alive` ones.
+    /// A server without one is new or HashiCorp's, and might serve any of the `alive` ones.
     pub(super) fn accepts(&self, server: Option<GenerationTag>, alive: &[GenerationTag]) -> bool {
         let is_own = |it: &GenerationTag| self.memory.current.is_none_or(|own| own.id == it.id);
         server.map_or_else(|| alive.iter().all(is_own), |it| is_own(&it))

@@ -176,11 +176,7 @@ fn reverse(
     let (cluster, options, pretty) =
         (call.api.cluster.clone(), call.leader_options(), call.pretty());
     Ok(ResponseFuture::new(async move {
-        // Older servers know only the first of these.
-        let result = match request.to_revert() {
-            Some(revert) => cluster.operate(operation::Revert(Box::new(revert)), options).await,
-            None => cluster.operate(operation::Undo(Box::new(request)), options).await,
-        };
+        let result = cluster.operate(operation::Undo(Box::new(request)), options).await;
         Ok(match *result.map_err(|error| history_error(&error))? {
             Ok(reverted) => json(&reverted, pretty),
             Err(refused) => refusal::response(&refused, pretty),

@@ -58,7 +58,7 @@ pub(crate) fn restore(call: Call<'_>) -> Result<ResponseFuture, Response> {
 
 /// Restores a part of the snapshot in the body.
 ///
-/// This has its own path, which the original and older agents reject. With a parameter of [`restore`] they would restore
+/// This has its own path, which HashiCorp's agents reject. With a parameter of [`restore`] they would restore
 /// everything.
 pub(crate) fn restore_part(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let part = part(&call)?;
@@ -67,7 +67,7 @@ pub(crate) fn restore_part(call: Call<'_>) -> Result<ResponseFuture, Response> {
 
 /// Restores the snapshot in the body, or a part of it, without the tokens that the cluster doesn't have.
 ///
-/// This has its own path, because older agents would ignore a parameter and revive the tokens.
+/// This has its own path, because HashiCorp's agents would ignore a parameter and revive the tokens.
 pub(crate) fn restore_keeping_deleted_tokens(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let part = optional_part(&call)?;
     restore_archive(call, part, true)
@@ -99,7 +99,7 @@ fn restore_archive(
 ) -> Result<ResponseFuture, Response> {
     let options = RestoreOptions { keeps_deleted_tokens, ..restore_options(&call, part)? };
     // The response to a partial restore has a body, which confirms that only a part was restored.
-    let has_body = options.skip_unknown || options.part.is_some() || keeps_deleted_tokens;
+    let has_body = options.part.is_some() || keeps_deleted_tokens;
     let (cluster, pretty) = (call.api.cluster.clone(), call.pretty());
     Ok(ResponseFuture::new(async move {
         let restored = upload(&cluster, options, call.body).await?;
@@ -119,20 +119,11 @@ pub(crate) fn restore_options(
         return Err(internal_error("stale not allowed for restore"));
     }
     let (token, datacenter) = (call.token(), call.datacenter());
-    let skip_unknown = call.query.has("skip-unknown");
     let source = rpc::current_source();
     let invalid = || bad_request("takeover must be the ModifyIndex of /v1/operator/takeover");
     let takeover =
         call.query.get("takeover").map(|text| parse_u64(text).ok_or_else(invalid)).transpose()?;
-    Ok(RestoreOptions {
-        token,
-        datacenter,
-        skip_unknown,
-        part,
-        source,
-        takeover,
-        ..RestoreOptions::default()
-    })
+    Ok(RestoreOptions { token, datacenter, part, source, takeover, ..RestoreOptions::default() })
 }
 
 /// Streams the archive in the body to the servers.

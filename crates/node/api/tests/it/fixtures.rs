@@ -227,7 +227,7 @@ fn error(name: &str) -> Error {
         "restored" => Error::Restored,
         "handed-back" => Error::NotServing(model::takeover::Phase::HandedBack),
         "unknown" => Error::OutcomeUnknown,
-        "too-old" => Error::ServerTooOld(Box::new(model::OlderServer {
+        "too-old" => Error::Unsupported(Box::new(model::OlderServer {
             name: "s2".to_owned(),
             lacks: model::Lacks::Release(text),
             has_reported: true,
@@ -801,7 +801,7 @@ fn comparison() -> OperationResponse {
     };
     let servers = vec![
         server(1, StateStatus::Quarantined, vec!["keys".to_owned()]),
-        server(2, StateStatus::NotCompared(NotCompared::OlderRelease), Vec::new()),
+        server(2, StateStatus::NotCompared(NotCompared::NoResponse), Vec::new()),
     ];
     OperationResponse::StateComparison(StateComparison { log_index: 40, servers })
 }

@@ -287,10 +287,9 @@ fn describe_request(received: &ReceivedRequest) -> String {
             from(&options.token, &options.datacenter)
         ),
         ReceivedRequest::Restore(options, archive) => format!(
-            "RestoreOptions {{ token: \"{}\", datacenter: \"{}\", skip_unknown: {}{}{}{} }} {archive:?}",
+            "RestoreOptions {{ token: \"{}\", datacenter: \"{}\"{}{}{} }} {archive:?}",
             options.token,
             options.datacenter,
-            options.skip_unknown,
             if options.dry_run { ", dry_run: true" } else { "" },
             if options.keeps_deleted_tokens { ", keeps_deleted_tokens: true" } else { "" },
             match &options.part {

@@ -17,7 +17,7 @@ const POINTER_SIZE: usize = 2;
 
 /// Returns the host names that the answer refers to: all for SRV, otherwise one if no instance has an IP address.
 ///
-/// A name with a CNAME record has no other records (RFC 2181, section 10.1).
+/// A name with a CNAME record has no other records (RFC 2181, section 10.1). HashiCorp's servers select both kinds.
 pub(crate) fn host_names(
     query: Query<'_>,
     instances: &ServiceEndpoints,

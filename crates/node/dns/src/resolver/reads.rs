@@ -1,4 +1,4 @@
-//! The resolver's reads from the catalog: consistency, deadlines, older servers, and checks for empty non-terminals.
+//! The resolver's reads from the catalog: consistency, deadlines, and checks for empty non-terminals.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -44,10 +44,7 @@ impl Scope<'_> {
 const TOKEN_WARNING_INTERVAL: std::time::Duration = std::time::Duration::from_secs(600);
 
 fn log_error(error: &Error) {
-    // The caller repeats the read in a form that older servers understand.
-    if !error.is_server_too_old() {
-        tracing::warn!("cannot read from the catalog for a DNS request: {error}");
-    }
+    tracing::warn!("cannot read from the catalog for a DNS request: {error}");
 }
 
 impl Resolver {
@@ -243,7 +240,7 @@ impl Resolver {
 
 /// Whether nodes may be readable although a [`ReverseLookup`] failed. Before version 8 of the ACLs, they need no token.
 fn leaves_nodes_readable(error: &Error) -> bool {
-    error.is_server_too_old() || *error.kind() == Error::AclNotFound
+    *error.kind() == Error::AclNotFound
 }
 
 /// Whether a name ends with a dot and `suffix`, which must be in lower case.

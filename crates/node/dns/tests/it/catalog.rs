@@ -7,10 +7,10 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use locks::Mutex;
 use model::{
-    AddressOwner, Command, CommandResponse, DualStack, Endpoint, Error, ExecuteOptions, Lacks,
-    NodeLookup, OlderServer, Operation, OperationResponse, PreparedQuery, QueryExecute,
-    QueryInstances, QueryResult, ReadRequest, ReadResponse, RecordType, ResultDetail, Service,
-    ServiceEndpoints, ServiceLookup, Text, TextMap, parse_address,
+    AddressOwner, Command, CommandResponse, DualStack, Endpoint, Error, ExecuteOptions, NodeLookup,
+    Operation, OperationResponse, PreparedQuery, QueryExecute, QueryInstances, QueryResult,
+    ReadRequest, ReadResponse, RecordType, ResultDetail, Service, ServiceEndpoints, ServiceLookup,
+    Text, TextMap, parse_address,
 };
 use rpc::{
     Backend, ByteStream, Cluster, Meta, OperateOptions, ReadOptions, RestoreOptions,
@@ -29,8 +29,6 @@ pub(crate) struct State {
     pub(crate) last_contact: Duration,
     /// Whether all reads fail.
     pub(crate) is_down: bool,
-    /// Whether a server is below level 5.
-    pub(crate) is_old: bool,
     /// Whether reads are pending when first polled.
     pub(crate) is_slow: bool,
     /// How long reads take. Only tests with `start_paused` may set it.
@@ -126,15 +124,6 @@ impl State {
             && !["dc1", "dc2"].iter().any(|dc| options.datacenter == *dc)
         {
             return Err(Error::NoPath);
-        }
-        let is_new = matches!(question, ReadRequest::ReverseLookup(_));
-        if self.is_old && is_new {
-            let (name, lacks) = ("s1".to_owned(), Lacks::Release("0.4.0".to_owned()));
-            return Err(Error::ServerTooOld(Box::new(OlderServer {
-                name,
-                lacks,
-                has_reported: true,
-            })));
         }
         Ok(match question {
             ReadRequest::ReverseLookup(range) => {

@@ -205,28 +205,3 @@ async fn only_prepared_queries_depend_on_the_client() {
     assert_eq!(Vec::from_iter(clients), ["10.1.2.0", "fd00:1::", "127.0.0.1"]);
     server.stop().await;
 }
-
-#[tokio::test]
-async fn older_servers_give_the_older_answers() {
-    let catalog = Catalog::default();
-    catalog.node("n", "10.0.0.1").service("n", "web", "10.0.1.1", 80).query("q", "web", "", "");
-    catalog.state().is_old = true;
-    let server = TestServer::new(&catalog, Config::default());
-    let transcript = "
-        ? q.query.consul A
-        noerror qr aa rd
-        q.query.consul. 0 A 10.0.1.1
-
-        ? 1.0.0.10.in-addr.arpa PTR
-        noerror qr aa rd
-        1.0.0.10.in-addr.arpa. 0 PTR n.node.dc1.consul.
-
-        ? 0.0.10.in-addr.arpa NS
-        noerror qr aa rd
-
-        ? 1.1.0.10.in-addr.arpa PTR
-        servfail qr rd ra
-    ";
-    check(&server, transcript).await;
-    server.stop().await;
-}

@@ -1,4 +1,4 @@
-//! Settings of later releases: a second domain, SOA times, TTLs by prefix, limits, the behaviour version and reloads.
+//! Settings of later releases: a second domain, SOA times, TTLs by prefix, limits and reloads.
 
 use std::time::Duration;
 

@@ -16,11 +16,6 @@ pub(super) async fn fire(call: Call<'_>, request: EventFireRequest) -> Reply {
     let UserEvent { id, payload, filters, .. } =
         decode(&payload).map_err(|it| Error::Invalid(format!("invalid event: {it}")))?;
     let event = NewEvent { name, payload, filters, id: non_empty(id) };
-    let fire = |event| call.operate(Operation::FireEvent(Box::new(event)), &options);
-    match fire(event.clone()).await {
-        // Those servers make an id of their own.
-        Err(error) if error.is_server_too_old() => fire(NewEvent { id: None, ..event }).await?,
-        result => result?,
-    };
+    call.operate(Operation::FireEvent(Box::new(event)), &options).await?;
     Ok(encode(&Meta::default()))
 }

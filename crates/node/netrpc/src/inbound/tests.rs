@@ -90,7 +90,6 @@ impl Subject {
             in_place: None,
             snapshot_execution: server::SnapshotExecution::InPlace,
             step_rows_max: server::Config::STEP_ROWS_MAX,
-            starts_finished: false,
             level: rpc::FeatureLevel::NEWEST,
             seed: Some(32),
         };

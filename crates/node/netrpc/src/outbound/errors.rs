@@ -41,14 +41,14 @@ pub(super) fn kind(error: &CallError) -> Option<&Error> {
 
 /// Returns whether the server lacks the method.
 pub(super) fn is_unsupported(error: &CallError) -> bool {
-    kind(error).is_some_and(Error::is_server_too_old)
+    kind(error).is_some_and(Error::is_unsupported)
 }
 
 /// Returns the error for a feature, in the plural, that the server lacks.
 pub(super) fn unsupported(server: &ServerAddress, feature: &str) -> CallError {
     let name = format!("the HashiCorp server {}", server.node);
     let older = OlderServer { name, lacks: Lacks::Feature(feature.to_owned()), has_reported: true };
-    failed(Error::ServerTooOld(Box::new(older)))
+    failed(Error::Unsupported(Box::new(older)))
 }
 
 /// The request may have been executed.

@@ -313,7 +313,7 @@ async fn what_the_server_lacks_is_named() {
     let error = peer.operate(Operation::Limits, vec![]).await.unwrap_err();
     let expected =
         "limits of lanes need all servers on this release; the HashiCorp server s1 is older";
-    assert_eq!((error.is_server_too_old(), &*error.to_string()), (true, expected));
+    assert_eq!((error.is_unsupported(), &*error.to_string()), (true, expected));
     let script = vec![missing("Operator.ServerHealth")];
     let error = peer.operate(Operation::AutopilotHealth, script).await.unwrap_err();
     assert!(error.to_string().starts_with("calls of Operator.ServerHealth need"), "{error}");

@@ -76,7 +76,6 @@ async function probe(dc, signal) {
     if (data.Checks.length) return { status, label: plural(data.Checks.length, "failing check") };
     return isFiltered ? { label: "No visible problems" } : { status: "passing", label: "No problems" };
   } catch (error) {
-    if (messageOf(error).includes("needs all servers on")) return { label: "Older release" };
     return { label: hasStatus(error, 403) ? "Permission denied" : "Unreachable" };
   }
 }

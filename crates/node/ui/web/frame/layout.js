@@ -140,8 +140,6 @@ function describe(page, error) {
   const message = messageOf(error);
   if (hasStatus(error, UNREACHABLE))
     return ["Can't reach the agent. Retrying…", "Check that the agent is running and reachable from this machine."];
-  if (message.includes("needs all servers on"))
-    return ["This page is available once all servers are upgraded.", message];
   if (page.dc !== identity.dc && /No path to datacenter|failed to get conn/.test(message))
     return [`Can't reach datacenter ${page.dc}. Retrying…`, message];
   return [message.includes("No cluster leader") ? "No leader: writes fail." : "The agent returned an error.", message];

@@ -35,13 +35,9 @@ export function refusalOf(error) {
   }
 }
 
-/** Returns whether an older release is the cause of an error. @param {unknown} error */
-export const isUnsupported = (error) => hasStatus(error, 404) || messageOf(error).includes("needs all servers on");
-
 /** Returns whether an error is an answer about history, and no outage. @param {unknown} error */
 const isRefusal = (error) =>
-  isUnsupported(error) ||
-  (error instanceof ApiError && [400, 403, 409, 410].includes(error.status) && !isUnknownToken(error));
+  error instanceof ApiError && [400, 403, 409, 410].includes(error.status) && !isUnknownToken(error);
 
 export class Feed {
   /** Null while loading, and after a refusal. @type {List | null} */
@@ -144,9 +140,9 @@ export class Feed {
     const method = this.options.isMain && !query.after ? "readList" : "read";
     const { data, index } = await this.page[method]("history/changes", all, { signal, timeout: WAIT_SECONDS * 1500 });
     const answer =
-      /** @type {{ Changes: Change[], Cursor: string, More: boolean, Gaps: Gap[], Restores?: Change[] }} */ (data);
+      /** @type {{ Changes: Change[], Cursor: string, More: boolean, Gaps: Gap[], Restores: Change[] }} */ (data);
     // A restore has replaced the objects of every filter, so it is a record of every list.
-    const restores = (answer.Restores ?? []).filter(({ Index }) => !answer.Changes.some((it) => it.Index === Index));
+    const restores = answer.Restores.filter(({ Index }) => !answer.Changes.some((it) => it.Index === Index));
     const Changes = [...answer.Changes, ...restores];
     if (restores.length) Changes.sort((a, b) => b.Index - a.Index);
     return { ...answer, Changes, index, isFull: answer.More && answer.Changes.length >= FULL_CHANGES_MIN };

@@ -293,7 +293,7 @@ impl<F: FnMut(Event)> Builder<'_, F> {
 
     /// Replays again without the objects that lead away from the point. Returns `None` if that doesn't reach it either.
     ///
-    /// Marks show a fork to the plan. Stores of 0.5.0 have forks too, which only the records show.
+    /// Marks show a fork to the plan. In a store without marks, only the records do.
     async fn replay_around_fork(&mut self, base: &Base) -> Result<Option<Built>, BuildError> {
         let mut forks = Vec::new();
         while let Some(fork) = self.fork.take().filter(|_| forks.len() < FORKS_MAX) {

@@ -22,7 +22,7 @@ pub struct ChangeName {
     pub after: Index,
     /// The index of its last record; above `after`.
     pub last: Index,
-    /// The times of the records `after` and `last`; `None` in the names that 0.5.0 reads.
+    /// The times of the records `after` and `last`; `None` in a name without marks.
     pub times: Option<(u64, u64)>,
     /// Whether it is encrypted.
     pub encrypted: bool,

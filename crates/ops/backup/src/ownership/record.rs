@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use crate::Rules;
 use crate::note::{VERSION, read_id, write_id};
+use crate::{Rules, earlier};
 
 /// The name of an owner record: `owner-<number>-<random>.json`. It sorts behind the snapshots, so their listing has it too.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -108,13 +108,10 @@ pub struct OwnerRecord {
     pub(super) branches: Vec<Entry>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) choice: Option<Choice>,
-    /// Whether the store may have names with marks. It is written as a last entry with [`FENCE`].
+    /// Whether the store may have names with marks. It is written as a last entry with [`earlier::FENCE`].
     #[serde(skip)]
     pub(super) has_marks: bool,
 }
-
-/// An interval that 0.5.0 can't parse, and shows in its error. It then refuses `latest`, and removes nothing.
-const FENCE: &str = "this store needs release 0.6.0 or later";
 
 /// What is recorded of one cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -169,9 +166,7 @@ impl OwnerRecord {
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut text = if self.has_marks {
             let mut json = json!(self);
-            let end = End { snapshot: 0, index: 0 };
-            let fence = json!({"Generation": UNNAMED, "Rules": {"Interval": FENCE}, "End": end});
-            json["Branches"].as_array_mut().into_iter().for_each(|it| it.push(fence.clone()));
+            earlier::add_fence(&mut json, UNNAMED);
             serde_json::to_vec_pretty(&json)
         } else {
             serde_json::to_vec_pretty(self)
@@ -183,9 +178,8 @@ impl OwnerRecord {
 
     pub(crate) fn decode(text: &[u8]) -> Result<Self, serde_json::Error> {
         let mut json: Value = serde_json::from_slice(text)?;
-        let branches = json.get_mut("Branches").and_then(Value::as_array_mut);
-        let fence = branches.and_then(|all| all.pop_if(|it| it["Rules"]["Interval"] == FENCE));
-        Ok(Self { has_marks: fence.is_some(), ..serde_json::from_value(json)? })
+        let has_marks = earlier::take_fence(&mut json);
+        Ok(Self { has_marks, ..serde_json::from_value(json)? })
     }
 
     /// Returns whether this was the newest timeline of a cluster that had not ended.
@@ -217,9 +211,9 @@ mod tests {
         assert_eq!(String::from_utf8(record.encode()).unwrap(), shown);
         let fenced = OwnerRecord { has_marks: true, ..record };
         assert_eq!(OwnerRecord::decode(&fenced.encode()).unwrap(), fenced);
-        // As 0.5.0 reads it.
+        // As a reader without marks sees it.
         let error = serde_json::from_slice::<OwnerRecord>(&fenced.encode()).unwrap_err();
-        assert!(error.to_string().contains(FENCE), "{error}");
+        assert!(error.to_string().contains(earlier::FENCE), "{error}");
     }
 
     #[test]

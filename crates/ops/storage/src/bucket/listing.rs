@@ -3,11 +3,10 @@
 //! Amazon, Google and Azure list in that order, so a listing can begin behind a key and end early. Others, such as Storj, list in
 //! the order of encrypted names, and `start-after` then skips at random. So it is sent only to a service that has shown its order.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use object_store::list::{PaginatedListOptions, PaginatedListResult};
-use object_store::path::Path;
 use tokio::time::timeout;
 
 use super::Bucket;
@@ -32,27 +31,7 @@ pub(super) enum Order {
 }
 
 impl Bucket {
-    /// Lists the objects, with those that belong to them from the [twin folder](Self::twin).
-    pub(super) async fn list_with_twins(&self, query: &Query) -> Result<Vec<Entry>, StoreError> {
-        let mut found = self.list_below(&self.root, query).await?;
-        let twin = format!("{}/", Path::from(self.root.as_str()));
-        let has_none = self.twins.lock().as_ref().is_some_and(BTreeSet::is_empty);
-        if query.folder.is_empty() && !self.root.is_empty() && twin != self.root && !has_none {
-            let mut twins = match self.list_below(&twin, query).await {
-                Err(StoreError::AccessDenied { .. }) => BTreeMap::new(),
-                listed => listed?,
-            };
-            twins.retain(|key, _| {
-                key.strip_suffix(".json").is_some_and(|it| found.contains_key(it))
-            });
-            *self.twins.lock() = Some(twins.keys().cloned().collect());
-            twins.append(&mut found);
-            found = twins;
-        }
-        Ok(found.into_values().take(query.limit).collect())
-    }
-
-    async fn list_below(
+    pub(super) async fn list_below(
         &self,
         root: &str,
         query: &Query,

@@ -47,44 +47,39 @@ fn statistics_are_read_or_refused() {
 }
 
 #[test]
-fn a_takeover_that_0_4_has_begun_goes_on_and_never_restores_over_used_servers() {
-    let next = |stage, has_joined| {
+fn servers_without_an_entry_are_never_restored_over() {
+    let next = |stage| {
         let plan: Plan = serde_json::from_str(&PLAN.replace("STAGE", stage)).unwrap();
         let leader = Seen::Old(Log::parse(&statistics()).unwrap());
         let seen = Observations {
             entry: Some(Entry { phase: Phase::Serving, index: 0, is_restored: false, plan: None }),
             servers: [("a".to_owned(), leader), ("b".to_owned(), Seen::Silent)].into(),
-            has_joined,
             ..Observations::default()
         };
         takeover::next(&plan, &seen)
     };
     for stage in ["Saved", "Restored"] {
-        assert!(matches!(next(stage, false), Step::Commit { phase: Phase::Awaiting, cas: 0, .. }));
+        assert_eq!(next(stage), Step::Stop(Situation::Unknown));
     }
-    assert_eq!(next("Checked", false), Step::Stop(Situation::Begun));
-    assert_eq!(next("Saved", true), Step::Stop(Situation::Unknown));
-    assert_eq!(next("Restored", true), Step::Join);
-    assert_eq!(next("Joined", true), Step::Finish);
-    assert_eq!(next("Done", true), Step::Stop(Situation::Unfenced));
-    assert_eq!(next("HandedBack", true), Step::Check);
+    assert_eq!(next("Checked"), Step::Stop(Situation::Begun));
+    assert_eq!(next("Joined"), Step::Finish);
+    assert_eq!(next("Done"), Step::Stop(Situation::Unfenced));
+    assert_eq!(next("HandedBack"), Step::Check);
 }
 
 #[test]
 fn servers_without_an_entry_hand_back_only_if_they_were_used() {
-    for (stage, has_joined, expected) in [
-        ("Checked", true, Step::Stop(Situation::Abandoned)),
-        ("Saved", true, Step::Stop(Situation::Unknown)),
-        ("Restored", false, Step::Stop(Situation::Abandoned)),
-        ("Restored", true, Step::CheckBack),
-        ("Done", false, Step::CheckBack),
+    for (stage, expected) in [
+        ("Checked", Step::Stop(Situation::Abandoned)),
+        ("Saved", Step::Stop(Situation::Unknown)),
+        ("Restored", Step::Stop(Situation::Unknown)),
+        ("Done", Step::CheckBack),
     ] {
         let plan: Plan = serde_json::from_str(&PLAN.replace("STAGE", stage)).unwrap();
         let seen = Observations {
             run: Run::new(Goal::Back, 1),
             entry: Some(Entry { phase: Phase::Serving, index: 0, is_restored: false, plan: None }),
             servers: ["a", "b"].map(|id| (id.to_owned(), Seen::Silent)).into(),
-            has_joined,
             clients_served: false,
         };
         assert_eq!(takeover::next(&plan, &seen), expected, "{stage}");

@@ -84,7 +84,6 @@ impl Command {
             run: self.run.clone(),
             entry: leader.map(|it| Entry::clone(&it.entry)),
             servers: (0..world.voters).map(|it| (server(it).id, world.look(it, plan))).collect(),
-            has_joined: false,
             clients_served: world.writer == Some(Program::Ours),
         };
         let step = takeover::next(plan, &seen);

@@ -70,7 +70,7 @@ struct State {
     denied_keys: &'static [&'static str],
     /// While history is enabled, snapshots have its keys.
     history: Option<Journal>,
-    /// The generation of the servers; without one they are of an earlier release.
+    /// The generation of the servers; without one they are HashiCorp's.
     generation: Option<u32>,
     /// The last report of any instance.
     report: Value,

@@ -72,7 +72,7 @@ pub fn diagnose_report(bytes: &[u8]) -> Vec<Finding> {
 mod tests {
     use super::*;
 
-    /// A response of release 0.2.0.
+    /// A response without the optional fields.
     const RECORDED: &str = concat!(
         r#"{"node":"a","collected_ms":[1,2],"raft":{"id":7,"membership":{"is_leader":false,"#,
         r#""voters":[{"id":7,"name":"a","address":"10.0.0.1:8300"}],"learners":[8]},"term":3,"#,
@@ -88,8 +88,8 @@ mod tests {
         assert_eq!(encode(&decode(RECORDED.as_bytes()).unwrap()), RECORDED);
     }
 
-    /// A response of release 0.3.0 with the fields that it adds.
-    const RECORDED_LEVEL_4: &str = concat!(
+    /// A response with optional fields.
+    const RECORDED_WITH_PINGS: &str = concat!(
         r#"{"node":"b","collected_ms":[1,2],"raft":null,"probes":[],"host":{"disk":null,"tls":null},"#,
         r#""pings":[{"to":"a","port":"GossipUdp","address":"10.0.0.1:8301","error":"lost"}],"#,
         r#""clients":{"alive":9,"probes":[]},"#,
@@ -97,9 +97,9 @@ mod tests {
     );
 
     #[test]
-    fn reports_of_both_levels_are_judged_together() {
-        assert_eq!(encode(&decode(RECORDED_LEVEL_4.as_bytes()).unwrap()), RECORDED_LEVEL_4);
-        let findings = diagnose_report(format!("{RECORDED}\n{RECORDED_LEVEL_4}").as_bytes());
+    fn reports_of_several_agents_are_judged_together() {
+        assert_eq!(encode(&decode(RECORDED_WITH_PINGS.as_bytes()).unwrap()), RECORDED_WITH_PINGS);
+        let findings = diagnose_report(format!("{RECORDED}\n{RECORDED_WITH_PINGS}").as_bytes());
         for text in ["a has 0 MiB free", "b cannot reach the UDP gossip port of a", "dc2 responds"]
         {
             assert!(findings.iter().any(|it| it.message.contains(text)), "{text}: {findings:#?}");

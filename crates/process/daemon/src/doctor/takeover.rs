@@ -11,8 +11,8 @@ pub(super) async fn collect(cluster: &Cluster, token: Text) -> Observed<Takeover
     let options = OperateOptions { token, ..OperateOptions::default() };
     let phase = async {
         match cluster.operate(operation::Takeover, options).await {
-            // Such servers could not have applied an entry.
-            Err(error) if error.is_server_too_old() => Ok(Phase::Serving),
+            // HashiCorp's servers have no such entry.
+            Err(error) if error.is_unsupported() => Ok(Phase::Serving),
             status => status.map(|it| it.entry.phase),
         }
     };

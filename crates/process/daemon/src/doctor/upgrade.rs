@@ -6,13 +6,13 @@ use rpc::{Cluster, OperateOptions};
 
 use super::timeout::bounded;
 
-/// Returns `None` while no server has this release.
+/// Returns `None` if the servers are HashiCorp's.
 pub(super) async fn collect(cluster: &Cluster, token: Text) -> Option<Observed<Upgrade>> {
     // A server that refuses the others has no leader.
     let options = OperateOptions { token, stale: true, ..OperateOptions::default() };
     let status = async {
         match cluster.operate(operation::Upgrade, options).await {
-            Err(error) if error.is_server_too_old() => Ok(None),
+            Err(error) if error.is_unsupported() => Ok(None),
             status => status.map(Some),
         }
     };

@@ -41,7 +41,7 @@ fn now_ms() -> u64 {
 pub fn has_log(dir: &Path) -> bool {
     let log = std::fs::read_dir(dir.join(super::node::LOG_DIR));
     log.is_ok_and(|mut files| files.next().is_some())
-        && !staging::has_partial_log(dir)
+        && !crate::earlier::has_partial_log(dir)
         && !crate::doctor::has_unused_log(dir)
 }
 

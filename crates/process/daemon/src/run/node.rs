@@ -417,7 +417,6 @@ pub(super) fn server_config(
         awaited_takeover: None,
         snapshot_execution: server::SnapshotExecution::OnAThread,
         step_rows_max: server::Config::STEP_ROWS_MAX,
-        starts_finished: true,
         level: rpc::FeatureLevel::NEWEST,
         seed: None,
     }

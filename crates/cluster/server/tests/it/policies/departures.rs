@@ -9,7 +9,7 @@ use model::trust::{
     Application, ClusterSettings, Credential, Enrollment, TrustRequest, TrustResponse,
 };
 use model::{AclOp, Command, Token, TokenId, TokenList, operation};
-use rpc::{FeatureLevel, OperateOptions};
+use rpc::OperateOptions;
 use server::{BootstrapMode, TrustConfig};
 use tokio::time::{Instant, sleep};
 
@@ -23,7 +23,7 @@ const TTL: Duration = Duration::from_secs(300);
 /// Long enough for gossip to notice a failure, and for the leader to act on it.
 const NOTICED: Duration = Duration::from_secs(60);
 
-const NAMES: [&str; 5] = ["alive", "gone", "back", "edited", "older"];
+const NAMES: [&str; 4] = ["alive", "gone", "back", "edited"];
 
 /// Returns the settings of a server whose cluster has the nodes [`NAMES`], all with one key.
 fn founder(key: &PrivateKey) -> server::Config {
@@ -68,8 +68,7 @@ async fn client_agent(env: &TestServers, name: &str, id: u64) -> Gossip {
     (config.timing, config.seed) = (gossip::Timing::local(), id);
     let endpoint = env.net.as_ref().unwrap().endpoint(pool_address(id));
     let member = Gossip::start(config, endpoint).await.unwrap();
-    let level = (name != "older").then_some((FeatureLevel::TAG, "6"));
-    let tags = [("role", "node"), ("dc", "dc1")].into_iter().chain(level);
+    let tags = [("role", "node"), ("dc", "dc1")].into_iter();
     member.set_tags(tags.map(|(tag, value)| (tag.to_owned(), value.to_owned())).collect()).unwrap();
     member.join(&[pool_address(1)], false).await;
     member
@@ -99,7 +98,7 @@ async fn renew(root: &Caller, name: &str, key: &PrivateKey) -> TokenId {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_unedited_tokens_of_departed_nodes_that_can_fetch_another_expire() {
+async fn only_unedited_tokens_of_departed_nodes_expire() {
     let (mut env, config) = (TestServers::pool(1), founder(&PrivateKey::generate()));
     env.clock = Arc::new(PausedClock(Instant::now()));
     let root = run(&mut env, &config).await;

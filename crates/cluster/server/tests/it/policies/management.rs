@@ -205,8 +205,7 @@ async fn recursive_reads_need_list_if_configured() {
 #[tokio::test(start_paused = true)]
 async fn the_tokens_of_consul_1_4_work_after_a_restore() {
     let (_server, root) = start(settings()).await;
-    let options =
-        RestoreOptions { token: "root".into(), skip_unknown: true, ..RestoreOptions::default() };
+    let options = RestoreOptions { token: "root".into(), ..RestoreOptions::default() };
     root.0.restore(options, stream(fixture("from-1.4.0.snap"))).await.unwrap();
     let mut rights = Vec::new();
     for token in root.read(TokenList).await.unwrap() {

@@ -113,7 +113,7 @@ fn incoming<'a>(old: &'a Side, server: &RaftServer) -> Vec<Need<'a>> {
 /// Makes `server` try its own connections to the old side, and those of clients to each of `new_servers`.
 pub(super) async fn try_all(
     server: &Client,
-    (old, new): (&Side, &Side),
+    old: &Side,
     new_servers: &[RaftServer],
     section: &mut Section,
 ) -> Result<()> {
@@ -122,17 +122,8 @@ pub(super) async fn try_all(
     needs.retain(|it| !it.targets.is_empty());
     let attempts = Vec::from_iter(needs.iter().map(|it| it.failures(server)));
     let tried = futures::stream::iter(attempts).buffered(TRIALS_MAX);
-    let failures: Vec<_> = match tried.try_collect().await {
-        Ok(failures) => failures,
-        Err(client::Error::Unexpected { code: 404, .. }) => {
-            section.missing.push(format!(
-                "the release of {} is too old to try its connections; give the new servers that of this command",
-                new.node
-            ));
-            return Ok(());
-        }
-        Err(error) => return Err(freeze::refusal(error, NEW, "-token-file")),
-    };
+    let failures: Vec<_> =
+        tried.try_collect().await.map_err(|error| freeze::refusal(error, NEW, "-token-file"))?;
     for (Need { targets, subject, remedy, .. }, failures) in needs.into_iter().zip(failures) {
         match failures.first() {
             None => section.works.push(subject),

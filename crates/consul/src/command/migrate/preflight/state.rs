@@ -143,8 +143,7 @@ pub(super) async fn of_target(to: &Client) -> Result<Option<Census>> {
     }
     match to.takeover(&QueryOptions::default()).await {
         Ok(it) if it.confirmed && it.phase == TakeoverPhase::Awaiting => Ok(None),
-        // The trial of connections says that this release is too old.
-        Ok(_) | Err(client::Error::Unexpected { code: 404, .. }) => Ok(Some(state.census)),
+        Ok(_) => Ok(Some(state.census)),
         Err(error) => Err(freeze::refusal(error, NEW, "-token-file")),
     }
 }

@@ -72,7 +72,7 @@ impl Agent {
                 json!({"MinQuorum": 3, "LastContactThreshold": "1s", "ServerStabilizationTime": "7s", "RedundancyZoneTag": "az", "ModifyIndex": 4})
             }
             "PUT /v1/operator/autopilot/configuration" => json!(true),
-            "POST /v1/agent/takeover/trial" if self.failing != "all" => {
+            "POST /v1/agent/takeover/trial" => {
                 let fails = line.contains(self.failing);
                 json!({"Connected": !fails, "Error": if fails { "refused" } else { "" }})
             }
@@ -150,7 +150,7 @@ fn each_kind_of_connection_is_tried() {
 
 #[test]
 fn what_would_cut_clients_off_or_erase_a_cluster_cannot_be_accepted() {
-    let cases: [(Change, &str); 11] = [
+    let cases: [(Change, &str); 10] = [
         (
             |old, new| {
                 old.own["DebugConfig"]["AutoEncryptAllowTLS"] = true.into();
@@ -161,7 +161,6 @@ fn what_would_cut_clients_off_or_erase_a_cluster_cannot_be_accepted() {
         (|_, new| new.failing = "kind=tls", "with TLS fails at 10.0.0.11:8300: refused"),
         (|_, new| new.failing = "10.0.0.21", "gossip with the clients fails"),
         (|_, new| new.failing = "kind=rpc", "a call to the old leader fails"),
-        (|_, new| new.failing = "all", "is too old"),
         (|_, new| new.snapshot = "full-0.7.1", "would erase it: it has keys ("),
         (|_, new| (new.snapshot, new.phase) = ("full-0.7.1", "handed-back"), "would erase it"),
         (

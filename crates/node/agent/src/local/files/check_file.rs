@@ -3,8 +3,7 @@
 //! | reader | what it needs |
 //! | --- | --- |
 //! | Consul 1.7 and later | no unknown field in `ChkType`, and a valid definition (`CheckType.UnmarshalJSON`, `Validate`) |
-//! | Consul 1.1 to 1.6 | a script in `ScriptArgs` |
-//! | releases before 0.4.0 | a script in `Args` or `Script` |
+//! | Consul 1.1 and later | a script in `ScriptArgs` |
 //! | the original | a script in `Script`, which later releases of Consul refuse |
 //!
 //! Each of them drops a check that it can't use and keeps the service, which then looks healthy.

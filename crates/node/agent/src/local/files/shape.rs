@@ -19,14 +19,14 @@ use crate::definition::{
     ServiceFields, Slot, unsupported_field_error,
 };
 
-/// The TTL of the kinds that releases before 0.2.0 lack. After a downgrade such a check is an expired
+/// The TTL of the kinds that the original lacks. On the way back from a takeover such a check is an expired
 /// TTL check. Without it the file would be invalid, and the service healthy for lack of a check.
 pub(super) const EXPIRED_TTL: GoDuration = GoDuration(-1);
 
 /// The fields of a service in the original.
 const SERVICE_ORDER: &[&str] = &["ID", "Service", "Tags", "Address", "Port", "EnableTagOverride"];
 
-/// The fields of a check in the original, and [`ARGS`]. Only digests have the first one.
+/// The fields of a check in the original, and [`ARGS`]. Only digests have the first two.
 const CHECK_ORDER: &[&str] = &[
     "Script",
     ARGS,
@@ -70,7 +70,7 @@ pub(super) struct KindShape {
 }
 
 impl KindShape {
-    /// Converts a kind as earlier releases stored it, so that their results remain valid.
+    /// Converts a kind for its digest. Stored results have that, so this form must not change.
     pub(super) fn for_digest(kind: &CheckKind) -> Self {
         let mut fields = CheckFields { kind: kind.clone().into(), ..CheckFields::default() };
         if !kind.is_in_original() {
@@ -164,10 +164,12 @@ impl Serialize for ServiceShape {
 impl Serialize for KindShape {
     fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
         let mut map = out.serialize_map(None)?;
-        let order = &CHECK_ORDER[usize::from(!self.is_for_digest)..];
-        write_fields(&mut map, self.fields.clone().slots(), order)?;
-        if let Some(args) = self.fields.kind.args.as_ref().filter(|_| !self.is_for_digest) {
-            map.serialize_entry(SCRIPT_ARGS, args)?;
+        let mut fields = self.fields.clone();
+        let args = fields.kind.args.take_if(|_| !self.is_for_digest);
+        let order = if self.is_for_digest { CHECK_ORDER } else { &CHECK_ORDER[2..] };
+        write_fields(&mut map, fields.slots(), order)?;
+        if let Some(args) = args {
+            map.serialize_entry(SCRIPT_ARGS, &args)?;
         }
         map.end()
     }

@@ -19,7 +19,7 @@ pub(crate) fn put(call: Call<'_>) -> Result<ResponseFuture, Response> {
     if call.path_param.is_empty() {
         return Ok(requests::write(call, |body| {
             let policy = decode_body(body, AclPolicy::read)?;
-            // Older servers can't decode the field, and `true` is its default.
+            // `true` is the default, which isn't stored.
             Ok(AclOp::PolicyCreate(AclPolicy {
                 enforce: policy.enforce.filter(|it| !it),
                 ..policy

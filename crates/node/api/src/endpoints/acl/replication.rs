@@ -16,8 +16,6 @@ pub(crate) fn status(call: Call<'_>) -> Result<ResponseFuture, Response> {
         let show = |status: &AclReplicationStatus| json(status, pretty);
         match cluster.operate(operation::AclReplication, options).await {
             Ok(status) => Ok(show(&status)),
-            // A datacenter with older servers doesn't replicate.
-            Err(error) if error.is_server_too_old() => Ok(show(&AclReplicationStatus::default())),
             Err(error) => Err(cluster_error(&error)),
         }
     }))

@@ -4,11 +4,7 @@ use std::sync::Arc;
 
 use filter::Schema;
 use http_server::Response;
-use model::{
-    AclLink, AclOp, AclPolicy, Command, CommandResponse, Error, PolicyGet, TypedRead, Uuid,
-    parse_uuid,
-};
-use rpc::{Cluster, ReadOptions, WriteOptions};
+use model::{AclLink, AclOp, Command, CommandResponse, Error, TypedRead, Uuid, parse_uuid};
 
 use super::rows::Bootstrapped;
 use crate::call::{Call, ResponseFuture, collect_json, json, with_meta};
@@ -104,7 +100,7 @@ pub(super) fn write(
         op.merge_identities();
         Box::pin(super::token::check_lifetime(&api, &op, &options.token)).await?;
         let is_bootstrap = op.is_bootstrap();
-        match execute(&api.cluster, op, options).await {
+        match api.cluster.write(Command::Acl(op), options).await {
             Ok(CommandResponse::Acl(model::AclWritten::Token(token))) if is_bootstrap => {
                 Ok(json(&Bootstrapped(&token), pretty))
             }
@@ -113,31 +109,6 @@ pub(super) fn write(
             Err(error) => Err(acl_error(&error)),
         }
     })
-}
-
-/// Sends a change. If older servers can't take an update with `"Enforce": true`, and it is redundant, it is left out.
-async fn execute(
-    cluster: &Cluster,
-    op: Box<AclOp>,
-    options: WriteOptions,
-) -> Result<CommandResponse, Error> {
-    let plain = match &*op {
-        AclOp::PolicyUpdate(it) if it.enforce == Some(true) => {
-            Some(AclPolicy { enforce: None, ..it.clone() })
-        }
-        _ => None,
-    };
-    let result = cluster.write(Command::Acl(op), options.clone()).await;
-    let Some(plain) = plain.filter(|_| result.as_ref().is_err_and(Error::is_server_too_old)) else {
-        return result;
-    };
-    let (token, datacenter) = (options.token.clone(), options.datacenter.clone());
-    let read_options = ReadOptions { token, datacenter, ..ReadOptions::default() };
-    let stored = cluster.read(PolicyGet(AclLink::by_id(plain.id)), read_options).await?.response;
-    if stored.is_some_and(|policy| !policy.is_enforced()) {
-        return result;
-    }
-    cluster.write(Command::Acl(Box::new(AclOp::PolicyUpdate(plain))), options).await
 }
 
 /// Deletes the object whose id is the path parameter.

@@ -35,13 +35,13 @@ pub(crate) fn metrics(call: Call<'_>) -> Result<ResponseFuture, Response> {
     }))
 }
 
-/// Whether an `Accept` header is that of a scraper. A current Consul knows the text format as version 0.4.0.
+/// Whether an `Accept` header is that of a scraper. Only those name a version of the text format.
 fn accepts_prometheus(header: &[u8]) -> bool {
     String::from_utf8_lossy(header).to_ascii_lowercase().split(',').any(|range| {
         let mut parts = range.split(';').map(str::trim);
         match parts.next() {
             Some("application/openmetrics-text") => true,
-            Some("text/plain") => parts.any(|it| matches!(it, "version=0.0.4" | "version=0.4.0")),
+            Some("text/plain") => parts.any(|it| it.starts_with("version=")),
             _ => false,
         }
     })
@@ -270,7 +270,7 @@ mod tests {
         for (header, expected) in [
             ("Application/OpenMetrics-Text;version=1.0.0,*/*;q=0.1", true),
             ("application/vnd.google.protobuf;q=0.7, text/plain; version=0.0.4;q=0.3", true),
-            ("text/plain;version=0.4.0", true),
+            ("text/plain;version=1.0.0", true),
             ("application/json, text/plain, */*", false),
         ] {
             assert_eq!(accepts_prometheus(header.as_bytes()), expected, "{header}");

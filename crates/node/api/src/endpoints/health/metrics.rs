@@ -61,7 +61,7 @@ pub(crate) fn metrics(call: Call<'_>) -> Result<ResponseFuture, Response> {
         let (first, is_filtered) = match scrape.totals().await {
             Ok(found) => found,
             Err(error) if is_refusal(&error) => {
-                return Err(cluster_error(&error.for_feature(Some("metrics of health"))));
+                return Err(cluster_error(&error));
             }
             Err(error) => return Ok(response.with_body(series::up(Some(&error)))),
         };
@@ -119,7 +119,7 @@ fn is_refusal(error: &Error) -> bool {
         Error::PermissionDenied
             | Error::PermissionDeniedBecause(_)
             | Error::AclNotFound
-            | Error::ServerTooOld(_)
+            | Error::Unsupported(_)
     )
 }
 

@@ -65,7 +65,7 @@ pub(crate) fn services(call: Call<'_>) -> Result<ResponseFuture, Response> {
     }))
 }
 
-/// Reads the rows. The summary, which visits every instance, has the nodes, and is all that older servers offer.
+/// Reads the rows. The summary, which visits every instance, has the nodes.
 async fn read(
     cluster: &Cluster,
     request: HealthServices,
@@ -73,12 +73,8 @@ async fn read(
     options: ReadOptions,
 ) -> Result<WithMeta<Summary<Row>>, Error> {
     if !with_nodes {
-        let has_fallback = request.node_meta.is_empty();
-        match cluster.read(request, options.clone()).await {
-            Ok(found) => return Ok(to_rows(found, |health| Row { health, nodes: None })),
-            Err(error) if error.is_server_too_old() && has_fallback => {}
-            Err(error) => return Err(error.for_feature(Some("counts by ?node-meta"))),
-        }
+        let found = cluster.read(request, options).await?;
+        return Ok(to_rows(found, |health| Row { health, nodes: None }));
     }
     Ok(to_rows(cluster.read(ServiceSummaries, options).await?, |summary| {
         let ServiceSummary { name, nodes, tags, instances, failing_check, failing_nodes, .. } =

@@ -31,9 +31,9 @@ pub(crate) fn unattended(call: Call<'_>) -> Result<ResponseFuture, Response> {
     }))
 }
 
-/// Older servers have no runners, which a status of its own tells from an outage.
+/// HashiCorp's servers have no runners, which a status of its own tells from an outage.
 fn failure(error: &Error) -> Response {
-    if error.is_server_too_old() {
+    if error.is_unsupported() {
         Response::text(StatusCode::NOT_IMPLEMENTED, error.to_string())
     } else {
         cluster_error(error)

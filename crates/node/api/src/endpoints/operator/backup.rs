@@ -86,7 +86,7 @@ async fn send(
 /// Tells servers that have no backups, such as HashiCorp's, from those that fail.
 fn refusal(error: &model::Error) -> Response {
     match error.kind() {
-        model::Error::ServerTooOld(server) if server.has_reported => {
+        model::Error::Unsupported(server) if server.has_reported => {
             Response::text(http_server::StatusCode::NOT_IMPLEMENTED, error.to_string())
         }
         _ => history_error(error),

@@ -12,7 +12,7 @@ use crate::json::{Encode, object, table};
 
 /// Compares the snapshot in the body, or a part of it, with the state of the cluster.
 ///
-/// This has its own path, because older agents would ignore a parameter and restore the snapshot.
+/// This has its own path, because HashiCorp's agents would ignore a parameter and restore the snapshot.
 pub(crate) fn compare(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let part = optional_part(&call)?;
     let options = RestoreOptions { dry_run: true, ..restore_options(&call, part)? };

@@ -128,8 +128,7 @@ async fn the_authority_of_a_snapshot_goes_on_signing() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../fixtures/snapshots/from-1.7.3.snap");
     let (sender, archive) = rpc::byte_stream();
     let send = async move { sender.send(Ok(std::fs::read(path).unwrap().into())).await };
-    let options =
-        RestoreOptions { token: ROOT.into(), skip_unknown: true, ..RestoreOptions::default() };
+    let options = RestoreOptions { token: ROOT.into(), ..RestoreOptions::default() };
     tokio::join!(subject.cluster.restore(options, archive), send).0.unwrap();
     let signed = subject.call("AutoEncrypt.Sign", request(AGENT, "localhost")).await;
     let roots = &signed["ConnectCARoots"];

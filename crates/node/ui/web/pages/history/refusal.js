@@ -3,7 +3,7 @@
 import { command, emptyState } from "../../components/controls.js";
 import { signInActions } from "../../components/sign-in.js";
 import { hasStatus, messageOf } from "../../lib/api.js";
-import { isUnsupported, refusalOf } from "../../lib/feed.js";
+import { refusalOf } from "../../lib/feed.js";
 import { shellQuote } from "../../lib/format.js";
 import { identity } from "../../lib/identity.js";
 
@@ -34,8 +34,6 @@ export function explain(error) {
     const detail = messageOf(error).replace(/^.*?Permission denied(: )?/, "");
     return ["Permission denied", detail ? `This ${detail.replace(/^(?!requires)/, "is refused: ")}` : ""];
   }
-  if (isUnsupported(error))
-    return ["History needs a newer release", `Upgrade this agent and all servers. (${messageOf(error)})`];
   return ["The request failed", Message ?? messageOf(error)];
 }
 

@@ -16,7 +16,7 @@ const ORIGINAL_STATE: [&str; 4] = [
     "raft.db",
     // From 1.15 on.
     "wal",
-    // Before 0.5.1.
+    // In its first releases.
     "mdb",
     "snapshots",
 ];

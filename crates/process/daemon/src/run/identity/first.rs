@@ -123,7 +123,7 @@ fn decide(
     // Reading a log takes time.
     let is_decisive =
         identity.is_none_or(|it| it.membership.is_none()) && (wanted.enrolls() || is_rebuilding);
-    let is_secured = secured::is_secured(dir) && !staging::has_partial_log(dir);
+    let is_secured = secured::is_secured(dir) && !crate::earlier::has_partial_log(dir);
     let found = Found { identity, has_log: is_decisive && has_log(dir), is_secured, is_rebuilding };
     Ok(start::decide(dir, found, asked)?)
 }

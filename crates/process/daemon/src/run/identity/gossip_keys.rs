@@ -6,7 +6,6 @@ use anyhow::{Context as _, Result};
 use authority::gossip_keys::{self, ASKER_TAG, TAG, WANTED_TAG};
 use gossip::{Gossip, Keyring, Member};
 use model::trust::Membership;
-use rpc::FeatureLevel;
 use server::{keys_of, replace_keys};
 
 /// Writes the keyring file of an agent that has none.
@@ -61,18 +60,14 @@ pub(super) struct Stage {
 
 /// Tells the leader which stage of a replacement this agent has. Call it in each round.
 ///
-/// Servers use tags, and so do client agents while a server of 0.5.0 may lead. The others get what to report.
+/// Servers use a tag. Client agents get what to report.
 pub(super) fn announce(lan: &Gossip, is_server: bool, servers: &[Member]) -> Option<Stage> {
-    let takes_reports = |it: &Member| {
-        FeatureLevel::from_tag(it.tags.get(FeatureLevel::TAG).map(String::as_str))
-            >= FeatureLevel::Seven
-    };
-    let (own, reports) = (tag(lan), !is_server && servers.iter().all(takes_reports));
-    let shown = own.as_ref().filter(|_| !reports);
+    let own = tag(lan);
+    let shown = own.as_ref().filter(|_| is_server);
     if lan.local().tags.get(TAG) != shown {
         lan.pin_tag(TAG, shown.map(String::as_str));
     }
     let asker = |name| servers.iter().filter_map(|it| it.tags.get(name)).max().cloned();
     let askers = [own.as_ref().and(asker(ASKER_TAG)), asker(authority::roots::ASKER_TAG)];
-    reports.then(|| Stage { keys: own.unwrap_or_default(), askers })
+    (!is_server).then(|| Stage { keys: own.unwrap_or_default(), askers })
 }

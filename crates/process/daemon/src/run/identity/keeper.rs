@@ -450,7 +450,7 @@ impl Context {
     ) -> Result<Grant, Denial> {
         let Self { key, settings, .. } = self;
         let credential = match proof {
-            Proof::Key(token) => Credential::Renewal(token),
+            Proof::Key => Credential::Renewal(model::TokenId::default()),
             Proof::JoinToken => Credential::JoinToken(self.join_token().await?),
             Proof::AutoEncrypt => {
                 let (revoked, token) = (&identity.revoked_servers, self.agent_token.get());

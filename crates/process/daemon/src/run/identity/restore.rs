@@ -126,8 +126,6 @@ pub(super) async fn start(
     data_dir::create_private(&dir.join("scratch"))?;
     let mut config = server_config(settings, dir.join("scratch"), identity);
     config.acl = server::Acl::default();
-    // The snapshot decides.
-    config.starts_finished = false;
     let dependencies = Dependencies {
         disk: Arc::new(RealDisk::open(&dir.join(LOG_DIR))?),
         history_disk: open_history(dir, settings),

@@ -15,7 +15,7 @@ use server::{Server, TrustTable};
 
 use super::write_private;
 
-/// The file is in `raft/`, so that it is copied and removed with the log. Older releases ignore it.
+/// The file is in `raft/`, so that it is copied and removed with the log.
 const FILE: &str = "raft/security";
 const SECURED: &str = "secured";
 const OPEN: &str = "open";

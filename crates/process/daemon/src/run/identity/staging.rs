@@ -11,20 +11,13 @@ use authority::directory::Directory;
 use config::Settings;
 
 use super::has_log;
+use crate::earlier;
 use crate::run::data_dir;
 use crate::run::node::{HISTORY_DIR, LOG_DIR};
 
 /// Its name during the work, and after the commit.
 const STAGING: &str = "rebuilding";
 const COMMITTED: &str = "rebuilt";
-
-/// The files in `identity/` with which 0.5.0 says that a rebuild has begun, and that the log belongs to it.
-const INTENDED: &str = "rebuild-intended";
-const RESTORING: &str = "restoring";
-
-fn marker(dir: &Path, name: &str) -> PathBuf {
-    Directory::of(dir).path().join(name)
-}
 
 /// Records that a rebuild begins, unless the data directory has a cluster. Call it before any step that can fail.
 ///
@@ -41,12 +34,7 @@ pub fn intend_rebuild(settings: &Settings) -> Result<()> {
 
 /// Returns whether a rebuild has begun here.
 pub(super) fn is_begun(dir: &Path) -> bool {
-    [dir.join(STAGING), marker(dir, INTENDED), marker(dir, RESTORING)].iter().any(|it| it.exists())
-}
-
-/// Returns whether the log is that of a rebuild of 0.5.0 that has not ended.
-pub(super) fn has_partial_log(dir: &Path) -> bool {
-    marker(dir, RESTORING).exists()
+    dir.join(STAGING).exists() || earlier::rebuild_markers(dir).iter().any(|it| it.exists())
 }
 
 /// Returns the folder, without what an earlier attempt has left there.
@@ -85,9 +73,8 @@ pub(super) fn complete(dir: &Path) -> Result<()> {
 
 /// Removes what says that a rebuild has begun, once the agent has an identity.
 pub(super) fn forget(dir: &Path) -> Result<()> {
-    [dir.join(STAGING), marker(dir, INTENDED), marker(dir, RESTORING)]
-        .iter()
-        .try_for_each(|it| remove(it))
+    remove(&dir.join(STAGING))?;
+    earlier::rebuild_markers(dir).iter().try_for_each(|it| remove(it))
 }
 
 /// Removes a file or a folder, if it exists.

@@ -65,8 +65,7 @@ fn consul_can_read_every_kind_that_it_has() {
         }
         let is_positive = |name: &str| fields[name].as_i64().unwrap() > 0;
         assert_ne!(is_positive("TTL"), is_positive("Interval"), "{file}");
-        assert_eq!(fields["Args"].is_array(), written.runs_scripts(), "{file}");
-        assert_eq!(fields["Args"], fields["ScriptArgs"]);
+        assert_eq!(fields["ScriptArgs"].is_array(), written.runs_scripts(), "{file}");
         assert_eq!(file["chktype"]["TTL"] == -1, written.runs_scripts(), "{file}");
         assert_eq!(file["Source"], "remote");
         assert_eq!(parse_check(&bytes).unwrap().1.reason, "", "{file}");
@@ -79,7 +78,7 @@ fn a_command_line_is_stored_as_a_list_that_does_the_same() {
     let kind = CheckKind::Script { script: Script::Shell("echo 'a  b'; exit 7".into()), timing };
     let bytes = check_json(&check("c"), &definition("c", Some(kind)));
     let file: Value = serde_json::from_slice(&bytes).unwrap();
-    let args: Vec<String> = serde_json::from_value(file["ChkType"]["Args"].clone()).unwrap();
+    let args: Vec<String> = serde_json::from_value(file["ChkType"]["ScriptArgs"].clone()).unwrap();
     let mut command = std::process::Command::new(&args[0]);
     let done = command.args(&args[1..]).env_remove("SHELL").output().unwrap();
     assert_eq!((done.status.code(), &*done.stdout), (Some(7), &b"a  b\n"[..]));

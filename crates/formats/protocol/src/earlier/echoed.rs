@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use model::{AclChange, AclObject, AclOp, Command, Index, Text, TimeDetail, TokenDetails, Uuid};
+use model::{AclChange, AclObject, AclOp, Command, Index, TimeDetail, TokenDetails, Uuid};
 use serde::{Deserialize, Serialize};
-use wire::compact::{self, EncodeError};
+use wire::compact;
 
 /// The first two bytes of a create index that holds a value. The store overwrites the create indexes of commands.
 const MARK: u8 = 255;
@@ -66,20 +66,11 @@ pub enum Echoed {
     },
     /// The rules of autopilot with this modify index have [`model::AutopilotConfig::disable_upgrade_migration`].
     UpgradeMigrationDisabled(Index),
-    /// The ACLs were bootstrapped, although no token is left. Format 2 has it here too, until the upgrade is finished.
+    /// The ACLs were bootstrapped, although no token is left. Format 2 has it here too, up to release 0.6.0.
     Bootstrapped,
 }
 
 impl Echoed {
-    /// Returns the name of the change that holds it.
-    ///
-    /// # Errors
-    /// If a value can't be encoded.
-    pub fn to_change(&self) -> Result<Text, EncodeError> {
-        let mut name = vec![PREFIX];
-        compact::append(&mut name, self).map(|()| name.into())
-    }
-
     /// Returns the value that the name of a change holds, if any.
     pub fn from_change(name: &[u8]) -> Option<Self> {
         compact::from_slice(name.strip_prefix(&[PREFIX])?).ok()

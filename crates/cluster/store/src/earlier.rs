@@ -1,0 +1,65 @@
+//! Readers of what earlier releases have stored: their checkpoints, their snapshots, and restores in their logs.
+
+use std::sync::Arc;
+
+use model::AclToken;
+use model::trust::{ClusterSettings, Enrollment, TrustRow};
+use protocol::earlier::Echoed;
+
+use crate::state::State;
+use crate::tables::acl_replica::plain_token;
+
+/// The field of a record of the authority in which 0.6.0 has a row with fields that 0.5.0 lacks. It replaces `Row`.
+pub(crate) const FULL_TRUST_ROW: &str = "Full";
+
+/// Gives a value back to its row, unless an older release has replaced the row.
+pub(crate) fn restore_echoed(state: &mut State, value: &Echoed) {
+    match *value {
+        Echoed::Expiry { accessor, expires_ms, detail } => {
+            let token = state.acls.by_accessor(accessor).filter(|it| it.expires_ms() == expires_ms);
+            if let Some(mut token) = token.map(|token| AclToken::clone(token)) {
+                token.details.get_or_insert_default().expiry_detail = detail;
+                state.acls.insert(token);
+            }
+        }
+        Echoed::Bootstrapped => state.acls.was_bootstrapped = true,
+        Echoed::UpgradeMigrationDisabled(index) => {
+            if let Some(rules) = state.autopilot.as_mut().filter(|it| it.modify_index == index) {
+                Arc::make_mut(rules).disable_upgrade_migration = true;
+            }
+        }
+    }
+}
+
+/// Removes the fields that 0.5.0 lacks from restored rows, for a restore that the log has before any finished upgrade.
+///
+/// A server of 0.5.0 has skipped them in the same records, and all servers must get the same state.
+pub(crate) fn remove_later_fields(state: &mut State) {
+    for row in Vec::from_iter(state.trust.iter().filter_map(|row| without_later_fields(row))) {
+        state.trust.insert(row.into());
+    }
+    for token in Vec::from_iter(state.acls.iter().cloned()) {
+        let plain = plain_token(Arc::clone(&token));
+        if !Arc::ptr_eq(&plain, &token) {
+            state.acls.insert(Arc::unwrap_or_clone(plain));
+        }
+    }
+}
+
+fn without_later_fields(row: &TrustRow) -> Option<TrustRow> {
+    match row {
+        TrustRow::Revoked(it) => {
+            Some(TrustRow::Revoked(Enrollment { is_replaced: false, ..it.clone() }))
+        }
+        TrustRow::Cluster(it) => {
+            let (backup, datacenters, addresses) = Default::default();
+            Some(TrustRow::Cluster(ClusterSettings {
+                backup,
+                datacenters,
+                addresses,
+                ..it.clone()
+            }))
+        }
+        _ => None,
+    }
+}
