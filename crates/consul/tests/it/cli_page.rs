@@ -29,6 +29,8 @@ Flags may follow the arguments, as in `consul kv get app/ -recurse`. The word `-
 A word that is valid as an argument stays an argument, so `consul kv put k -cas` stores the value `-cas`.
 The commands `exec`, `lock` and `watch` run a program, and pass all words after its name to that program.
 
+An empty flag or argument is an error if it selects a source or a part, since it usually comes from a variable that isn't set. For the default, leave the flag out. For all keys, pass `/`.
+
 ## Output and exit status
 
 The exit status is 0 when the command has succeeded, and 1 when it has failed. It is 2 in the cases that the command's description lists.
