@@ -22,6 +22,18 @@ fn own_files(agent: &Agent) -> [Vec<u8>; 9] {
     OWN_FILES.map(|name| fs::read(agent.data_dir().join(name)).expect(name))
 }
 
+/// Forms a cluster of one server, and waits until that has dropped the founding change from its identity, so that its own files
+/// no longer change.
+fn settled_server() -> Cluster {
+    let cluster = Cluster::form(&ClusterConfig::servers(1));
+    let path = cluster.agents[0].data_dir().join("identity/state");
+    wait_until(TIMEOUT, "the founding change is dropped", || {
+        let has_change = String::from_utf8_lossy(&fs::read(&path).unwrap()).contains("new_tokens");
+        if has_change { Err("the identity still has it") } else { Ok(()) }
+    });
+    cluster
+}
+
 /// Removes a file or a directory, in which the server may create a file meanwhile.
 fn remove(path: &Path) {
     wait_until(TIMEOUT, "the files are removed", || {
@@ -61,7 +73,7 @@ fn the_only_server_starts_as_itself_with_every_acknowledged_write() {
         ("log", |data| remove(&data.join("raft"))),
         ("identity", |data| remove(&data.join("identity"))),
     ];
-    let mut cluster = Cluster::form(&ClusterConfig::servers(1));
+    let mut cluster = settled_server();
     for (name, lose) in losses {
         let server = &cluster.agents[0];
         put(server, "before");
@@ -97,7 +109,7 @@ fn the_only_server_writes_its_files_again_before_it_exits() {
             server.terminate();
         }),
     ];
-    let mut cluster = Cluster::form(&ClusterConfig::servers(1));
+    let mut cluster = settled_server();
     for (name, stop) in stops {
         let server = &mut cluster.agents[0];
         put(server, name);
