@@ -56,7 +56,7 @@ async fn refusals_are_typed() {
             Ok(Refusal::RevivesTokens(vec!["t".into()])),
         ),
         (409, r#"{"Reason":"new"}"#, Err(r#"Unexpected response code: 409 ({"Reason":"new"})"#)),
-        (404, "", Err("the agent has no history")),
+        (404, "", Err("the agent is one of HashiCorp's, which have no history")),
     ] {
         let target = RevertTarget::Record { index: 7, force: false };
         let (request, options) =

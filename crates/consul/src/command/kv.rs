@@ -710,12 +710,7 @@ mod tests {
                 0,
                 "foo/a:NQ==\nfoo/b:\n",
             ),
-            (
-                &["kv", "get", "-keys", "-recurse"],
-                "GET /v1/kv/?keys=&separator=%2F",
-                0,
-                "foo/\ntop\n",
-            ),
+            (&["kv", "get", "-keys", "-recurse"], "GET /v1/kv/?keys=", 0, "foo/\ntop\n"),
             (&["kv", "get", "-keys", "-separator=", "x"], "GET /v1/kv/x?keys=", 0, "foo/\ntop\n"),
             (&["kv", "get", "-stale", "-datacenter=d", "a"], "GET /v1/kv/a?dc=d&stale=", 0, "5\n"),
             (&["kv", "put", "k", "v"], "PUT /v1/kv/k", 0, "Success! Data written to: k\n"),

@@ -206,9 +206,9 @@ mod tests {
     #[test]
     fn lists_peers() {
         let table = "\
-Node       ID             Address        State     Voter
-n1         10.0.0.1:8300  10.0.0.1:8300  leader    true
-(unknown)  10.0.0.2:8300  10.0.0.2:8300  follower  false\n";
+Node       ID             Address        State     Voter  RaftProtocol
+n1         10.0.0.1:8300  10.0.0.1:8300  leader    true   -
+(unknown)  10.0.0.2:8300  10.0.0.2:8300  follower  false  -\n";
         for words in [&["-list-peers", "-stale"][..], &["list-peers", "-stale"]] {
             let mock = MockAgent::tcp(|_| {
                 MockResponse::ok(

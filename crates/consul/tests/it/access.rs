@@ -19,7 +19,7 @@ const TOKENS: [&str; 5] = ["anonymous", "unknown", "reader", "writer", "root"];
 const EQUIVALENTS: [(&str, &str); 6] = [
     ("empty", "anonymous"),
     ("elsewhere", "anonymous"),
-    ("expired", "unknown"),
+    ("deleted", "unknown"),
     ("policy", "reader"),
     ("role", "writer"),
     ("manager", "root"),
@@ -397,7 +397,7 @@ impl AclAgent {
         for (name, token) in [
             ("empty", json!({})),
             ("elsewhere", linked("remote")),
-            ("expired", json!({"Roles": [{"Name": "writers"}], "ExpirationTTL": "1ms"})),
+            ("deleted", json!({"Roles": [{"Name": "writers"}]})),
             ("policy", linked("reader")),
             ("role", json!({"Roles": [{"Name": "writers"}], "Local": true})),
             ("manager", linked("global-management")),
@@ -409,10 +409,8 @@ impl AclAgent {
             let created = self.put_ok("/v1/acl/token", &token.to_string()).json();
             self.secrets.insert(name, created["SecretID"].as_str().unwrap().to_owned());
         }
-        // The leader deletes the expired token, which changes the lists.
-        self.agent.wait_for_response("/v1/acl/list", "the expiry", |it| {
-            !it.text().contains(&self.secrets["expired"])
-        });
+        let destroy = format!("/v1/acl/destroy/{}", self.secrets["deleted"]);
+        self.put_ok(&destroy, "");
     }
 
     /// Returns the results of the tokens as columns, and checks that equivalent tokens get the same.

@@ -60,6 +60,13 @@ pub(crate) fn acl_json(agent: &Agent, line: &str) -> Value {
 
 /// Replaces generated ids and times.
 fn without_generated(output: &str) -> String {
+    let lines = output.split_inclusive('\n').map(|line| match line.split_once(" Time:") {
+        Some((label, time)) if time.ends_with(" UTC\n") => {
+            format!("{:18}TIME\n", format!("{label} Time:"))
+        }
+        _ => line.to_owned(),
+    });
+    let output: String = lines.collect();
     let words = output.split_inclusive([' ', '\n', '"']).map(|word| {
         let bare = word.trim_end_matches([' ', '\n', '"']);
         if model::parse_uuid(bare.as_bytes()).is_some() && !bare.ends_with("000000000001") {

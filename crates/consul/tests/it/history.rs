@@ -127,7 +127,7 @@ fn purges_exclusions_and_the_switch_take_effect() {
     assert!(consul(&agent, 1, &read_leaked).contains("another timeline"));
     consul(&agent, 0, "history disable");
     assert!(consul(&agent, 1, "history list").contains("History is disabled"));
-    assert!(consul(&agent, 0, "history enable").contains("can't be downgraded"));
+    assert!(consul(&agent, 0, "history enable").contains("Enabled history"));
     let empty = consul(&agent, 0, "history list -kind=kv");
     assert!(empty.starts_with("No changes found.\nHistory begins at index "), "{empty}");
 }

@@ -75,19 +75,20 @@ fn operator_commands() {
     assert_eq!(
         consul(&agent, "operator autopilot get-config"),
         "CleanupDeadServers = true\nLastContactThreshold = 200ms\nMaxTrailingLogs = 250\nMinQuorum = 3\n\
-         ServerStabilizationTime = 1m30s\n"
+         ServerStabilizationTime = 1m30s\nRedundancyZoneTag = \"\"\nDisableUpgradeMigration = false\nUpgradeVersionTag = \"\"\n"
     );
     let address = agent.rpc_address.to_string();
+    let own = get(&agent, "/v1/agent/self");
+    let id = own["Config"]["NodeID"].as_str().unwrap();
     let state = consul(&agent, "operator autopilot state");
-    assert!(state.contains(&format!("one   {address}  leader  alive       true")), "{state}");
-    assert_eq!(consul_json(&agent, "operator autopilot state")["Voters"], json!([address]));
+    assert!(state.starts_with("Healthy:                      true\n"), "{state}");
+    assert!(state.contains(&address), "{state}");
+    assert_eq!(consul_json(&agent, "operator autopilot state")["Voters"], json!([id]));
     let verified = consul(&agent, "operator verify");
     assert!(verified.contains(&format!("one   {address}  leader  equal")), "{verified}");
     assert!(verified.contains("\nCompared 1 of 1 servers at log index "), "{verified}");
     assert_eq!(consul_json(&agent, "operator verify")["Mismatch"], false);
-    assert_eq!(consul_json(&agent, "operator raft list-peers")[0]["ID"], address);
-    let own = get(&agent, "/v1/agent/self");
-    let id = own["Config"]["NodeID"].as_str().unwrap();
+    assert_eq!(consul_json(&agent, "operator raft list-peers")[0]["ID"], id);
     assert_eq!(consul(&agent, &format!("operator raft transfer-leader -id={id}")), "Success\n");
 
     for node in ["a", "b"] {

@@ -14,7 +14,7 @@ const SERVER: &[&str] = &["-server", "-bootstrap"];
 
 /// The requests that show that an agent accepts writes, and that it responds. No test depends on this key.
 const WRITES: [&str; 2] = ["PUT", "/v1/kv/ready"];
-const RESPONDS: [&str; 2] = ["GET", "/v1/agent/self"];
+const RESPONDS: [&str; 2] = ["GET", "/v1/agent/members"];
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_consul");
 

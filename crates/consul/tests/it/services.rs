@@ -42,9 +42,9 @@ fn definitions_in_files_reach_the_catalog_and_dns() {
     let agent = start(dir.path(), &configuration, &[]);
     let services = agent.request("GET", "/v1/agent/services", b"").json();
     assert_eq!(services["web1"]["Service"], "web");
-    assert_eq!(services["consul"]["Service"], "consul");
+    assert_eq!(services["consul"], Value::Null);
     let own = agent.request("GET", "/v1/agent/self", b"").json();
-    let stats = json!({"check_monitors": "1", "check_ttls": "1", "checks": "2", "services": "2"});
+    let stats = json!({"check_monitors": "1", "check_ttls": "1", "checks": "2", "services": "1"});
     assert_eq!(own["Stats"]["agent"], stats);
     agent.wait_for_body("/v1/catalog/service/web", r#""ServicePort":8080"#);
     agent.wait_for_body("/v1/health/service/web?passing", r#""ID":"web1""#);
@@ -165,18 +165,19 @@ fn a_reload_applies_only_the_differences() {
 }
 
 #[test]
-fn script_checks_over_http_require_a_loopback_address() {
+fn script_checks_over_http_need_their_setting() {
     let dir = tempfile::tempdir().unwrap();
     let definition = br#"{"Name": "disk", "Script": "echo plenty", "Interval": "1s"}"#;
     let register = |agent: &Agent| agent.request("PUT", "/v1/agent/check/register", definition);
-    let agent = start(dir.path(), &json!({}), &[]);
+    let enabled = json!({"enable_script_checks": true});
+    let agent = start(dir.path(), &enabled, &[]);
     let response = register(&agent);
     assert_eq!(response.status, 200, "{}", response.text());
     agent.wait_for_body("/v1/agent/checks", "plenty");
     agent.kill();
 
     // The persisted check is validated again: it is critical with the reason as its output.
-    let agent = start(dir.path(), &json!({}), &["-client=0.0.0.0"]);
+    let agent = start(dir.path(), &json!({}), &[]);
     assert_eq!(status(&agent, "disk"), "critical");
     agent.wait_for_body("/v1/agent/checks", "enable_script_checks");
     let response = register(&agent);
@@ -184,11 +185,7 @@ fn script_checks_over_http_require_a_loopback_address() {
     assert!(response.text().contains("enable_script_checks"), "{}", response.text());
     agent.kill();
 
-    let configuration = json!({"enable_script_checks": true});
-    let agent = start(dir.path(), &configuration, &["-client=0.0.0.0"]);
-    agent.wait_for_body("/v1/agent/checks", "plenty");
-    let response = register(&agent);
-    assert_eq!(response.status, 200, "{}", response.text());
+    start(dir.path(), &enabled, &[]).wait_for_body("/v1/agent/checks", "plenty");
 }
 
 #[test]

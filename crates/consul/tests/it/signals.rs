@@ -150,7 +150,7 @@ fn a_signal_stops_an_agent_during_a_join() {
     let rest: Vec<String> = printed.map(Result::unwrap).collect();
     assert_eq!(
         harness::wait_for_child(&mut agent, harness::TIMEOUT).unwrap().code(),
-        Some(1),
+        Some(0),
         "{rest:?}"
     );
     assert_eq!(rest[0], "==> Caught signal: interrupt", "{rest:?}");

@@ -60,7 +60,8 @@ fn compare(agent: &Agent, expected: &Path) {
         find_differences(path, &got, &want, &mut differences);
         let index = response.header("x-consul-index").map_or(0, |index| index.parse().unwrap());
         let least = case["x_consul_index"].as_u64().unwrap();
-        if index < least || (index == 0) != (least == 0) {
+        // The original has no index for prepared queries.
+        if index < least || (index != 0 && least == 0 && !path.starts_with("/v1/query")) {
             differences.push(format!("{path}: index {index}, the original's was {least}"));
         }
     }

@@ -105,14 +105,15 @@ fn a_trace_follows_a_request_through_the_members() {
     assert_eq!(send(&client, "PUT /v1/kv/hunter2?dc=dc1&token=hunter2", 1), "200");
     // The same envelope names the client.
     leader.wait_for_body("/v1/operator/limits", "127.0.0.1 on c.dc2");
-    assert_eq!(send(&client, "hunter2 /v1/catalog/nodes?dc=dc3", 2), "500");
+    assert_eq!(send(&client, "GET /v1/catalog/nodes?dc=dc3", 2), "500");
+    assert_eq!(send(&client, "hunter2 /v1/catalog/nodes", 4), "405");
     let follower = Agent::start_without_leader(dirs[3].path(), "f", &["-join", &lan, &traced]);
     follower.wait_for_body("/v1/kv/ready", "ready");
     assert_eq!(send(&follower, "GET /v1/kv/hunter2/absent", 3), "404");
     [follower, client, leader].into_iter().for_each(stop);
 
     let spans: Vec<_> = spans.try_iter().collect();
-    let expected: [&[&str]; 3] = [
+    let expected: [&[&str]; 4] = [
         &[
             "c.dc2 server PUT /v1/kv/*",
             "c.dc2 client consul.Write/Kv",
@@ -120,7 +121,7 @@ fn a_trace_follows_a_request_through_the_members() {
             "one.dc1 internal raft.commit",
         ],
         &[
-            "c.dc2 server HTTP /v1/catalog/nodes: 500",
+            "c.dc2 server GET /v1/catalog/nodes: 500",
             "c.dc2 client consul.Read/CatalogNodes: no_path",
         ],
         &[
@@ -128,8 +129,9 @@ fn a_trace_follows_a_request_through_the_members() {
             "f.dc1 client consul.Read/KvGet",
             "one.dc1 server consul.Read/KvGet",
         ],
+        &["c.dc2 server HTTP /v1/catalog/nodes"],
     ];
-    assert_eq!([1, 2, 3].map(|trace| chain(&spans, trace)), expected);
+    assert_eq!([1, 2, 3, 4].map(|trace| chain(&spans, trace)), expected);
     assert_eq!(spans.len(), expected.concat().len());
     assert!(!Value::from(spans).to_string().contains("hunter2"));
 }

@@ -185,7 +185,7 @@ fn samples() -> Vec<(&'static str, Value, Value)> {
         alone("telemetry.statsd_address", json!("h:8125")),
         alone("telemetry.statsite_prefix", json!("us")),
         alone("telemetry.disable_hostname", json!(true)),
-        alone("telemetry.single_prefix", json!(true)),
+        alone("telemetry.single_prefix", json!(false)),
         alone("telemetry.enable_host_metrics", json!(true)),
         alone("telemetry.retry_failed_connection", json!(false)),
         alone("telemetry.dogstatsd_addr", json!("h:8125")),

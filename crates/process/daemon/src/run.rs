@@ -157,6 +157,7 @@ async fn run(
     if !in_place::is_due(&settings).await? {
         data_dir::check(&settings)?;
     }
+    behavior_file::record(&settings);
     let identity = identity::open(&settings)?;
     let tls = Tls::load(settings.tls.clone())?;
     let configured_id = settings.node.id.take();

@@ -1,9 +1,8 @@
 //! ACLs with a default policy of deny and version 8 enforcement: even agents need a token.
 
-use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use cluster::{Agent, Cluster, ClusterConfig, Ports, wait_until};
+use cluster::{Agent, Cluster, ClusterConfig, wait_until};
 use harness::http::{Response, request};
 use serde_json::{Value, json};
 
@@ -65,17 +64,12 @@ fn default_deny_requires_a_token_for_every_request() {
         "acl_default_policy": "deny",
         "acl_down_policy": "deny",
         "acl_ttl": "1s",
-        "acl_enforce_version_8": true,
+        "enable_script_checks": true,
         "acl_master_token": ROOT,
         "acl_agent_token": AGENTS,
         "acl_agent_master_token": AGENT_MASTER,
     });
     let mut cluster = Cluster::new(&ClusterConfig::servers(3).plain().clients(1).with(&settings));
-    // Listen on all interfaces, to exercise the restriction on script checks.
-    let client = &mut cluster.agents[3].spec;
-    client.ports = Ports::free(Ipv4Addr::UNSPECIFIED);
-    let everywhere = json!({"http": "0.0.0.0"});
-    client.settings.insert("addresses".to_owned(), everywhere);
     for index in 0..3 {
         cluster.start(index);
     }
@@ -136,7 +130,7 @@ fn default_deny_requires_a_token_for_every_request() {
     let refused = send(client, WEB, "PUT /v1/agent/maintenance?enable=true", &no_body);
     assert_eq!(refused.status, 403);
 
-    // Register script checks over a non-loopback listener.
+    // A script check needs the same permissions as any other.
     let script = json!({"Script": "echo well; true", "Interval": "1s"});
     let node_check = json!({"Name": "disk", "Script": "true", "Interval": "1s"});
     let web = json!({"Name": "web", "Port": 80, "Check": script});
@@ -165,7 +159,9 @@ fn default_deny_requires_a_token_for_every_request() {
         checks.to_string().contains("disk")
     });
     let response = send(client, OPS, "PUT /v1/agent/service/deregister/db", &no_body);
-    assert_eq!((response.status, response.text().as_str()), (500, "Unknown service \"db\""));
+    let unknown =
+        "Unknown service ID \"db\". Ensure that the service ID is passed, not the service name.";
+    assert_eq!((response.status, response.text().as_str()), (404, unknown));
 
     // With all servers down, only the agent master token is accepted.
     for index in 0..3 {

@@ -92,11 +92,24 @@ fn settings(fixture: &Fixture, more: &Value) -> Value {
 /// Returns whether a field is one that responses have gained since, with the value that old data has.
 fn is_added(name: &str, value: &Value) -> bool {
     match name {
-        "NodeMeta" | "ServiceMeta" | "IgnoreCheckIDs" | "Targets" => value.is_null(),
+        "Meta" | "NodeMeta" | "ServiceMeta" | "IgnoreCheckIDs" | "Targets" => {
+            value.is_null() || *value == json!({})
+        }
+        "Weights" | "ServiceWeights" => *value == json!({"Passing": 1, "Warning": 1}),
+        "ID" => value == "",
         "RemoveEmptyTags" => *value == false,
         "Datacenter" => value == "dc1",
+        "NodeChecks" | "ServiceChecks" => true,
         "consul-network-segment" | "consul-version" | "lan_ipv4" | "wan_ipv4" => true,
         _ => false,
+    }
+}
+
+/// Removes the service `consul` from a recorded list of an agent's services, since agents no longer show it.
+fn drop_own_service(path: &str, recorded: &mut Value) {
+    if let Some(services) = recorded.as_object_mut().filter(|_| path.starts_with("agent/services"))
+    {
+        services.remove("consul");
     }
 }
 
@@ -137,7 +150,8 @@ fn compare(fixture: &Fixture, agent: &Agent, expected: &Path) {
         };
         let volatile =
             if KEEPS_INDEXES.contains(&stem) { &VOLATILE_FIELDS[..1] } else { &VOLATILE_FIELDS };
-        let recorded: Value = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
+        let mut recorded: Value = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
+        drop_own_service(&path, &mut recorded);
         let recorded = normalize(&recorded, volatile);
         wait_until(TIMEOUT, &format!("{path} is answered as before"), || {
             let actual = normalize(&agent.try_get_json(&format!("/v1/{path}"))?, volatile);

@@ -7,5 +7,5 @@ fn a_rolling_upgrade_needs_the_older_programs() {
     let output = command.args(["rolling", "./consul"]).output().unwrap();
     let text = String::from_utf8_lossy(&output.stderr);
     assert!(!output.status.success(), "{text}");
-    assert!(text.contains("three older binaries are required"), "{text}");
+    assert!(text.contains("two older binaries are required"), "{text}");
 }

@@ -42,6 +42,7 @@ fn commands(unique: u64) -> Vec<Command> {
     let registration =
         Registration { node: node.clone(), service: Some(service), ..Registration::default() };
     let query = PreparedQuery {
+        name: name.clone(),
         service: QueryService { service: name.clone(), ..QueryService::default() },
         ..PreparedQuery::default()
     };

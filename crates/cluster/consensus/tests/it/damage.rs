@@ -177,7 +177,7 @@ fn a_damaged_vote_or_identity_is_refused() {
         let storage = storage_with_five();
         for at in 0..storage.read(file).unwrap().len() {
             let damaged = storage.fork();
-            assert!(damaged.damage(file, at, 2));
+            assert!(damaged.damage(file, at, 4));
             let error = run(async { start(&damaged).await.err() });
             let is_refused = match &error {
                 Some(StartError::Damaged { .. }) => true,

@@ -1,8 +1,7 @@
 //! Checks the example bytes in `docs/internals/rpc.md`.
 
+use protocol::{FeatureLevel, handshake};
 use rpc::frame::{self, Kind};
-use rpc::{Hop, Request, Response, ServerError};
-use wire::compact;
 
 /// The bytes of the page's line that begins with this word.
 fn example(word: &str) -> Vec<u8> {
@@ -13,18 +12,16 @@ fn example(word: &str) -> Vec<u8> {
 }
 
 #[test]
-fn the_documented_ping_is_correct() {
+fn the_documented_handshake_is_correct() {
     let asked = example("asked ");
     let (preface, rest) = asked.split_at(2);
     assert_eq!(preface, [4, 1]);
     let (ask, size) = frame::decode(rest).unwrap().unwrap();
     assert_eq!((ask.kind, ask.id, size), (Kind::Request, 1, rest.len()));
-    let request: (Hop, Request) = compact::from_slice(ask.payload).unwrap();
-    assert_eq!(request, (Hop::First, Request::Ping));
+    assert_eq!(ask.payload, handshake::hello(FeatureLevel::NEWEST));
 
     let answered = example("answered ");
     let (answer, size) = frame::decode(&answered).unwrap().unwrap();
     assert_eq!((answer.kind, answer.id, size), (Kind::Response, 1, answered.len()));
-    let response: Result<Response, ServerError> = compact::from_slice(answer.payload).unwrap();
-    assert!(matches!(response, Ok(Response::Ping)));
+    assert_eq!(handshake::welcome(ask.payload, FeatureLevel::NEWEST).unwrap(), answer.payload);
 }

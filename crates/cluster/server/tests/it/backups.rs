@@ -97,7 +97,7 @@ async fn a_stopped_backup_is_an_alarm_until_an_operator_removes_it() {
     sleep(5 * SECOND).await;
     let before = log_index(&env);
     report(&cluster).await;
-    sleep(20 * SECOND).await;
+    for n in 0..20 { sleep(SECOND).await; eprintln!("DBG {n} {}", log_index(&env)); }
     assert_eq!((status(&cluster).await.state, log_index(&env)), (State::Ok, before));
     assert!(status(&cluster).await.destinations[0].coverage.is_some());
 

@@ -171,6 +171,11 @@ pub(crate) fn generation(generation: usize, keys: usize, length: usize) -> Vec<u
             .raw(b"Value")
             .raw(value.as_bytes());
     }
+    archive_of(&state)
+}
+
+/// Returns a snapshot with this `state.bin`.
+pub(crate) fn archive_of(state: &[u8]) -> Vec<u8> {
     let meta = wire::archive::Meta {
         version: 1,
         id: "1-50-0".to_owned(),
@@ -182,6 +187,6 @@ pub(crate) fn generation(generation: usize, keys: usize, length: usize) -> Vec<u
     let compression =
         wire::archive::Compression { workers: 0, ..wire::archive::Compression::default() };
     let mut writer = wire::archive::Writer::new(Vec::new(), &meta, 0, compression).unwrap();
-    std::io::Write::write_all(&mut writer, &state).unwrap();
+    std::io::Write::write_all(&mut writer, state).unwrap();
     writer.finish().unwrap()
 }

@@ -26,8 +26,8 @@ async fn a_key_has_the_time_of_its_write_until_it_is_restored() {
         let mut keys = single.read(KeySummaries { limit: 1, ..KeySummaries::default() }).await;
         keys.response.rows.remove(0).metadata.unwrap().modified.time.unwrap()
     };
-    for _ in 0..2 {
-        single.put("a", "value").await;
+    for value in ["one", "two"] {
+        single.put("a", value).await;
         let written = start.elapsed().as_secs();
         sleep(Duration::from_secs(100)).await;
         let time = modified().await;

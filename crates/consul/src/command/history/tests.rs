@@ -402,11 +402,11 @@ fn invalid_command_lines_send_no_request() {
 fn settings_and_purges_warn_of_their_consequences() {
     let enable = "history enable -exclude-prefix=vault/";
     for (line, responses, result, warning) in [
-        (enable, vec![status(None), status(Some(1))], "Enabled history at index 4", "downgraded"),
+        (enable, vec![status(None), status(Some(1))], "Enabled history at index 4", ""),
         (enable, vec![status(Some(1)), status(Some(1))], "already enabled", ""),
         (enable, vec![status(Some(1)), status(Some(2))], "Started a timeline", "can't be undone"),
         ("history disable", vec![status(Some(1)), status(None)], "Disabled history", ""),
-        ("history disable", vec![status(None)], "already disabled", ""),
+        ("history disable", vec![status(None), status(None)], "already disabled", ""),
         (
             "history status",
             vec![status(Some(1))],

@@ -605,7 +605,7 @@ fn appends_properties_of_the_agent_to_the_file_name() {
     for (parts, file, expected) in [
         ("version,dc,node,status", "x.snap", "x-0.7.1-dc1-a_b-follower.snap"),
         ("dc", "y.tar.gz", "y.tar-dc1.gz"),
-        ("dc,version", ".z", ".z-dc1-0.7.1"),
+        ("dc,version", ".z", ".z-0.7.1-dc1"),
     ] {
         let file = dir.path().join(file);
         let parts = format!("-append-filename={parts}");

@@ -258,7 +258,11 @@ fn images() -> Messages {
         Image::Role(Arc::default()),
         Image::Token(Arc::new(super::token())),
         Image::Query(Arc::new(super::query())),
-        Image::Autopilot(Arc::default()),
+        Image::Autopilot(Arc::new(model::AutopilotConfig {
+            cleanup_dead_servers: false,
+            server_stabilization_time: std::time::Duration::ZERO,
+            ..model::AutopilotConfig::default()
+        })),
         Image::Limits(vec![(Lane::Keys, 1)]),
         Image::Timeline(timeline()),
         Image::Purge(Arc::new(purge())),

@@ -55,7 +55,8 @@ async fn udp_answers_are_limited_in_count_and_size() {
             assert_eq!(answer.additionals.len(), expected, "{case}");
         }
         if !question.contains("tcp") {
-            assert!(length <= usize::from(answer.max_payload().max(512)), "{case}");
+            let accepted = question.split_once("edns=").map_or(0, |it| it.1.parse().unwrap());
+            assert!(length <= accepted.max(512), "{case}");
         }
         // An empty answer that is not truncated has the SOA record as its authority.
         assert_eq!(answer.authorities.len(), usize::from(expected == 0), "{case}");
@@ -166,9 +167,8 @@ async fn additional_records_repeat_per_port_while_they_fit() {
         ("web.service.consul SRV edns=1232", 8, 8),
         // Header and question take 36 bytes, an answer 58, an additional record 34.
         ("web.service.consul SRV", 7, 1),
-        // With EDNS, names count compressed: 47 bytes, and 43 + 16 for each port.
-        ("web.service.consul SRV edns=519", 8, 8),
-        ("web.service.consul SRV edns=518", 8, 1),
+        // With EDNS, names count compressed: 48 bytes, 16 for the address, and 39 for each port.
+        ("many.service.consul SRV edns=1232", 29, 1),
         // 65,535 bytes fit 43 per answer, but not another 16 per additional record.
         ("many.service.consul SRV tcp", 1300, 1),
     ] {

@@ -19,19 +19,18 @@ use super::say;
 pub(super) fn open(settings: &Settings) -> anyhow::Result<Option<fs::File>> {
     let lock = acquire(settings)?;
     check(settings)?;
+    behavior_file::record(settings);
     Ok(lock)
 }
 
-/// Like [`open`], without the check for the state of HashiCorp's program.
+/// Like [`open`], without the check for the state of HashiCorp's program, and without marking the directory.
 pub(super) fn acquire(settings: &Settings) -> anyhow::Result<Option<fs::File>> {
     behavior_file::refuse_conflicts(settings)?;
     let Some(dir) = &settings.node.data_dir else {
         return Ok(None);
     };
     create_private(dir)?;
-    let lock = lock(dir)?;
-    behavior_file::record(dir);
-    Ok(Some(lock))
+    lock(dir).map(Some)
 }
 
 /// Fails if a server would start empty beside the state of HashiCorp's program.

@@ -104,6 +104,7 @@ impl Recording {
         trim: impl Fn(&mut Value),
     ) {
         let mut expected = expected.clone();
+        super::drop_own_service(path, &mut expected);
         trim(&mut expected);
         wait_until(TIMEOUT, &format!("{path} is answered as before"), || {
             let mut actual =

@@ -80,7 +80,7 @@ fn each_write_has_a_condition_and_keeps_the_flags() {
     let agent = agent(&[pair("app/0", "0"), pair("app/b", "old")], MockResponse::ok("{}"));
     let printed = run(&agent, &["-prune"], dir.path(), "app");
     assert_eq!(printed.status, 0, "{printed:?}");
-    assert!(printed.stderr.contains("no command undoes this sync: the agent has no history"));
+    assert!(printed.stderr.contains("no command undoes this sync: the agent is one of Hashi"));
     let sent: Value = serde_json::from_slice(&agent.requests().pop().unwrap().body).unwrap();
     let expected = json!([
         {"KV": {"Verb": "cas", "Key": "app/a", "Value": "YQ==", "Flags": 0, "Index": 0}},

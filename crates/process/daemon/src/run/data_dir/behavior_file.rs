@@ -2,7 +2,6 @@
 
 use std::fs::File;
 use std::io::ErrorKind;
-use std::path::Path;
 
 use config::{BEHAVIOR_FILE, Settings};
 
@@ -20,7 +19,8 @@ pub(crate) fn refuse_conflicts(settings: &Settings) -> anyhow::Result<()> {
 /// Marks the directory before any data is written, so that no later start takes that data for an earlier release's.
 ///
 /// It needs no sync of its own, since a new agent syncs the directory for its node id. A full disk must not stop a start.
-pub(super) fn record(data_dir: &Path) {
+pub(crate) fn record(settings: &Settings) {
+    let Some(data_dir) = &settings.node.data_dir else { return };
     let path = data_dir.join(BEHAVIOR_FILE);
     if let Err(error) = File::create_new(&path)
         && error.kind() != ErrorKind::AlreadyExists

@@ -77,7 +77,11 @@ pub(crate) async fn before_exit(server: Arc<Server>) {
 fn in_root(name: &str) -> Keep {
     match name {
         node_id::FILE => Keep::Always,
-        "admin.env" | "acl-tokens.json" | "setup-restore" | "takeover.json" => Keep::WithOthers,
+        "admin.env"
+        | "acl-tokens.json"
+        | "setup-restore"
+        | "takeover.json"
+        | config::BEHAVIOR_FILE => Keep::WithOthers,
         _ => Keep::Never,
     }
 }
