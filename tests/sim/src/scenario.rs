@@ -166,7 +166,7 @@ impl Simulation {
         kinds: &[Fault],
         end: Instant,
     ) -> Result<Instant, Violation> {
-        Nemesis::default().run(&mut self.cluster, kinds, end).await;
+        Box::pin(Nemesis::default().run(&mut self.cluster, kinds, end)).await;
         self.cluster.heal().await;
         self.world.with(|state| state.faults_are_over = true);
         let healed_at = Instant::now();

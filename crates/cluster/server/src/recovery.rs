@@ -226,9 +226,7 @@ async fn find_running<'a>(
 ) -> Option<&'a Peer> {
     let others = stored.members.iter().filter(|peer| peer.id != stored.id);
     let asking = others.map(async |peer| {
-        let Some(theirs) = statement::ask(transport, peer.clone(), None).await else {
-            return None;
-        };
+        let theirs = statement::ask(transport, peer.clone(), None).await?;
         let is_late =
             theirs.generation.is_some_and(|it| generations.is_late_for(&it, listed, stored));
         (theirs.id == peer.id && theirs.leader.is_some() && !is_late).then_some(peer)

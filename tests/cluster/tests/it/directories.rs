@@ -20,6 +20,8 @@ struct Fixture {
     archive: &'static str,
     /// The number of recorded responses.
     responses: usize,
+    /// Whether its nodes have ids. If not, each agent draws one now.
+    has_node_ids: bool,
     /// The settings of its agents, as JSON.
     settings: &'static str,
 }
@@ -27,12 +29,14 @@ struct Fixture {
 const RELEASE_0_0_0: Fixture = Fixture {
     archive: "format-1.tar.gz",
     responses: 11,
+    has_node_ids: false,
     settings: r#"{"acl_datacenter": "dc1", "acl_master_token": "root", "acl_default_policy": "allow"}"#,
 };
 
 const RELEASE_0_3_2: Fixture = Fixture {
     archive: "format-1-576b59b.tar.gz",
     responses: 19,
+    has_node_ids: true,
     settings: r#"{"primary_datacenter": "dc1", "acl": {"enabled": true, "default_policy": "deny",
         "enable_token_persistence": true, "tokens": {"initial_management": "root", "agent": "root"}}}"#,
 };
@@ -96,11 +100,14 @@ fn is_added(name: &str, value: &Value) -> bool {
             value.is_null() || *value == json!({})
         }
         "Weights" | "ServiceWeights" => *value == json!({"Passing": 1, "Warning": 1}),
-        "ID" => value == "",
         "RemoveEmptyTags" => *value == false,
         "Datacenter" => value == "dc1",
-        "NodeChecks" | "ServiceChecks" => true,
-        "consul-network-segment" | "consul-version" | "lan_ipv4" | "wan_ipv4" => true,
+        "NodeChecks"
+        | "ServiceChecks"
+        | "consul-network-segment"
+        | "consul-version"
+        | "lan_ipv4"
+        | "wan_ipv4" => true,
         _ => false,
     }
 }
@@ -113,17 +120,25 @@ fn drop_own_service(path: &str, recorded: &mut Value) {
     }
 }
 
+/// Stands for the `ID` of a node among the volatile fields.
+const NODE_ID: &str = "Node.ID";
+
 /// Removes the volatile and the added fields from a response, and sorts its lists.
 fn normalize(response: &Value, volatile: &[&str]) -> Value {
     match response {
         Value::Object(fields) => {
             // The `consul` service has a different port in this run.
             let is_consul = fields.get("Service") == Some(&json!("consul"));
-            let is_volatile =
-                |name: &str| volatile.contains(&name) || (is_consul && name == "Port");
-            let kept =
-                fields.iter().filter(|(name, value)| !is_volatile(name) && !is_added(name, value));
-            kept.map(|(name, value)| (name.clone(), normalize(value, volatile)))
+            let is_node = fields.contains_key("Node") && fields.contains_key("Address");
+            let is_volatile = |name: &str| {
+                volatile.contains(&name)
+                    || (is_consul && name == "Port")
+                    || (is_node && name == "ID" && volatile.contains(&NODE_ID))
+            };
+            fields
+                .iter()
+                .map(|(name, value)| (name.clone(), normalize(value, volatile)))
+                .filter(|(name, value)| !is_volatile(name) && !is_added(name, value))
                 .collect::<serde_json::Map<_, _>>()
                 .into()
         }
@@ -150,6 +165,7 @@ fn compare(fixture: &Fixture, agent: &Agent, expected: &Path) {
         };
         let volatile =
             if KEEPS_INDEXES.contains(&stem) { &VOLATILE_FIELDS[..1] } else { &VOLATILE_FIELDS };
+        let volatile = &[volatile, if fixture.has_node_ids { &[] } else { &[NODE_ID] }].concat();
         let mut recorded: Value = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
         drop_own_service(&path, &mut recorded);
         let recorded = normalize(&recorded, volatile);
@@ -158,8 +174,12 @@ fn compare(fixture: &Fixture, agent: &Agent, expected: &Path) {
             if actual == recorded {
                 return Ok(());
             }
-            let brief = |value: &Value| value.to_string().chars().take(400).collect::<String>();
-            Err(format!("was {}\nis {}\n{}", brief(&recorded), brief(&actual), agent.log()))
+            let (was, is) = (recorded.to_string(), actual.to_string());
+            let same = was.chars().zip(is.chars()).take_while(|(was, is)| was == is).count();
+            let brief = |text: &str| {
+                String::from_iter(text.chars().skip(same.saturating_sub(100)).take(400))
+            };
+            Err(format!("was {}\nis {}\n{}", brief(&was), brief(&is), agent.log()))
         });
     }
 }

@@ -64,7 +64,7 @@ impl Operator<'_> {
     async fn disturb_servers(&mut self) -> Result<(), Violation> {
         let (from, end) = (self.federation.now(), self.federation.deadline(2_000..10_000));
         self.cluster.note_recoveries();
-        Nemesis::default().run(self.cluster, SERVER_FAULTS, end).await;
+        Box::pin(Nemesis::default().run(self.cluster, SERVER_FAULTS, end)).await;
         self.recover().await?;
         self.federation.record_outage(self.datacenter, from);
         Ok(())

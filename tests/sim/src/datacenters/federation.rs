@@ -123,11 +123,7 @@ impl Federation {
 }
 
 pub(super) fn write_options(datacenter: Datacenter) -> WriteOptions {
-    WriteOptions {
-        token: Text::from(MASTER_TOKEN),
-        datacenter: Text::from(name(datacenter)),
-        ..WriteOptions::default()
-    }
+    WriteOptions { token: Text::from(MASTER_TOKEN), datacenter: Text::from(name(datacenter)) }
 }
 
 pub(super) fn read_options(datacenter: Datacenter) -> ReadOptions {

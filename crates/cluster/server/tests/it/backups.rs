@@ -92,12 +92,14 @@ async fn a_stopped_backup_is_an_alarm_until_an_operator_removes_it() {
     let mut env = three_servers().await;
     let cluster = env.cluster(env.follower().await);
     assert_eq!(status(&cluster).await.state, State::None);
+    // The second report shows that the destination is in use, which is the last news for the log.
+    report(&cluster).await;
     report(&cluster).await;
     let log_index = |env: &TestServers| env.servers[&1].state_digest().0;
     sleep(5 * SECOND).await;
     let before = log_index(&env);
     report(&cluster).await;
-    for n in 0..20 { sleep(SECOND).await; eprintln!("DBG {n} {}", log_index(&env)); }
+    sleep(20 * SECOND).await;
     assert_eq!((status(&cluster).await.state, log_index(&env)), (State::Ok, before));
     assert!(status(&cluster).await.destinations[0].coverage.is_some());
 

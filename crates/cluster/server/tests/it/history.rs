@@ -155,7 +155,7 @@ impl Client {
 
     async fn write(&self, command: Command) -> Result<CommandResponse, Error> {
         let ReadOptions { token, datacenter, .. } = self.options.clone();
-        self.cluster.write(command, WriteOptions { token, datacenter, ..Default::default() }).await
+        self.cluster.write(command, WriteOptions { token, datacenter }).await
     }
 
     /// Executes a command, and returns the index of the newest record.
