@@ -20,8 +20,8 @@ struct Fixture {
     archive: &'static str,
     /// The number of recorded responses.
     responses: usize,
-    /// Whether its nodes have ids. If not, each agent draws one now.
-    has_node_ids: bool,
+    /// The fields that its responses lack, and whose values agents work out or draw.
+    lacks: &'static [&'static str],
     /// The settings of its agents, as JSON.
     settings: &'static str,
 }
@@ -29,14 +29,23 @@ struct Fixture {
 const RELEASE_0_0_0: Fixture = Fixture {
     archive: "format-1.tar.gz",
     responses: 11,
-    has_node_ids: false,
+    lacks: &[
+        NODE_ID,
+        "Definition",
+        "Type",
+        "ServiceTags",
+        "ServiceTaggedAddresses",
+        "TaggedAddresses",
+        "Weights",
+        "ServiceWeights",
+    ],
     settings: r#"{"acl_datacenter": "dc1", "acl_master_token": "root", "acl_default_policy": "allow"}"#,
 };
 
 const RELEASE_0_3_2: Fixture = Fixture {
     archive: "format-1-576b59b.tar.gz",
     responses: 19,
-    has_node_ids: true,
+    lacks: &[],
     settings: r#"{"primary_datacenter": "dc1", "acl": {"enabled": true, "default_policy": "deny",
         "enable_token_persistence": true, "tokens": {"initial_management": "root", "agent": "root"}}}"#,
 };
@@ -99,7 +108,6 @@ fn is_added(name: &str, value: &Value) -> bool {
         "Meta" | "NodeMeta" | "ServiceMeta" | "IgnoreCheckIDs" | "Targets" => {
             value.is_null() || *value == json!({})
         }
-        "Weights" | "ServiceWeights" => *value == json!({"Passing": 1, "Warning": 1}),
         "RemoveEmptyTags" => *value == false,
         "Datacenter" => value == "dc1",
         "NodeChecks"
@@ -165,8 +173,10 @@ fn compare(fixture: &Fixture, agent: &Agent, expected: &Path) {
         };
         let volatile =
             if KEEPS_INDEXES.contains(&stem) { &VOLATILE_FIELDS[..1] } else { &VOLATILE_FIELDS };
-        let volatile = &[volatile, if fixture.has_node_ids { &[] } else { &[NODE_ID] }].concat();
-        let mut recorded: Value = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
+        let text = std::fs::read_to_string(&file).unwrap();
+        let lacking = fixture.lacks.iter().filter(|name| !text.contains(&format!("\"{name}\"")));
+        let volatile = &Vec::from_iter(volatile.iter().chain(lacking).copied());
+        let mut recorded: Value = serde_json::from_str(&text).unwrap();
         drop_own_service(&path, &mut recorded);
         let recorded = normalize(&recorded, volatile);
         wait_until(TIMEOUT, &format!("{path} is answered as before"), || {
