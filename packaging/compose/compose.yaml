@@ -12,8 +12,13 @@
 #
 #   admin operator can-stop s2 -wait=5m && docker compose restart s2
 #
+# A join token admits one agent, within an hour. An agent that has lost its volume needs a new one, as s2 does here:
+#
+#   admin join-token create -server -uses=1 -node=s2 -address=s1 -address=s2 -address=s3 |
+#     docker compose run --rm -T --no-deps tokens dash -c 'read -r token && echo "$token" > /consul/config/s2'
+#
 # After the loss of all servers' volumes, put recovery.key into the folder `restore`, readable for user 100, and restart s1.
-# Remove it when s1 is ready (docs/guides/recover.md).
+# When s1 is ready, remove the key, and run `docker compose up tokens` (docs/guides/recover.md).
 name: consul
 
 x-agent: &agent
@@ -33,8 +38,8 @@ services:
       - |
         if [ -s /consul/restore/recovery.key ]; then
           set -- -init -restore=/consul/backups -identity=/consul/restore/recovery.key
-        elif [ -s /consul/tokens/token ]; then
-          set -- -join-token-file=/consul/tokens/token
+        elif [ -e /consul/tokens/s2 ] || [ -e /consul/tokens/token ]; then
+          set -- -join-token-file=/consul/tokens/s1
         else
           set -- -init -backup-encrypt-to="$$RECIPIENT"
         fi
@@ -42,7 +47,7 @@ services:
     volumes: ["s1:/consul/data", "server-token:/consul/tokens:ro", "backups:/consul/backups", "./restore:/consul/restore:ro"]
 
   # Writes the join tokens, for which the others wait. It is repeated until s1 is ready.
-  # They stay valid, so that an agent which has lost its volume joins again.
+  # It writes them again only after s1 has rebuilt the cluster.
   tokens:
     image: consul-rs:0.7.0
     restart: on-failure
@@ -52,22 +57,23 @@ services:
       - -ec
       - |
         write() {
-          [ ! -s "$$1/token" ] || return 0
+          if [ -s "$$1" ] && ! [ /consul/data/admin.env -nt "$$1" ]; then return; fi
           . /consul/data/admin.env
-          consul join-token create "$$2" -ttl=87600h -address=s1 -address=s2 -address=s3 > "$$1/token"
+          consul join-token create -uses=1 $$2 -address=s1 -address=s2 -address=s3 > "$$1"
         }
-        write /consul/config -server
-        write /consul/tokens -node=client
+        write /consul/config/s2 "-server -node=s2"
+        write /consul/config/s3 "-server -node=s3"
+        write /consul/tokens/token -node=client
     volumes: ["s1:/consul/data:ro", "server-token:/consul/config", "client-token:/consul/tokens"]
 
   s2:
     <<: *agent
-    command: agent -server -join-token-file=/consul/tokens/token -node=s2 -backup=/consul/backups
+    command: agent -server -join-token-file=/consul/tokens/s2 -node=s2 -backup=/consul/backups
     volumes: ["s2:/consul/data", "server-token:/consul/tokens:ro", "backups:/consul/backups"]
 
   s3:
     <<: *agent
-    command: agent -server -join-token-file=/consul/tokens/token -node=s3 -backup=/consul/backups
+    command: agent -server -join-token-file=/consul/tokens/s3 -node=s3 -backup=/consul/backups
     volumes: ["s3:/consul/data", "server-token:/consul/tokens:ro", "backups:/consul/backups"]
 
   client:

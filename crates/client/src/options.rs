@@ -82,6 +82,8 @@ pub struct Meta {
     pub known_leader: bool,
     /// The time since that server last heard from its leader.
     pub last_contact: Duration,
+    /// Whether access control may have hidden a part of the result.
+    pub is_filtered: bool,
 }
 
 impl<T> Answer<T> {
@@ -125,6 +127,7 @@ impl Meta {
             index: number("x-consul-index"),
             known_leader: text("x-consul-knownleader") == Some("true"),
             last_contact: Duration::from_millis(number("x-consul-lastcontact")),
+            is_filtered: text("x-consul-results-filtered-by-acls") == Some("true"),
         }
     }
 }

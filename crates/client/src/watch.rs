@@ -112,7 +112,14 @@ impl Client {
         index: u64,
         hash: &str,
     ) -> Result<(Answer<Option<T>>, String), Error> {
-        let response = self.send(plan.request(index, hash)?).await?;
+        let mut response = self.send(plan.request(index, hash)?).await?;
+        if matches!(plan.kind, Kind::KeyPrefix(_))
+            && response.status() == StatusCode::NOT_FOUND
+            && Self::meta(&response).is_filtered
+        {
+            // A handler must not take keys that its token can't see for deleted ones.
+            response = self.send(plan.request(0, "")?.parameter("readable", "")).await?;
+        }
         let meta = Self::meta(&response);
         let hash = response.headers().get("x-consul-contenthash").and_then(|it| it.to_str().ok());
         let hash = hash.unwrap_or_default().to_owned();

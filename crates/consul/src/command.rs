@@ -701,7 +701,7 @@ mod tests {
             ("rtt", &[&flag, "a", "b"]),
             ("services deregister", &[&flag, "-id=a"]),
             ("services register", &[&flag, "-name=a"]),
-            ("setup init", &["-address=no name"]),
+            ("setup init", &["-no-backup", "-address=no name"]),
             ("setup join", &["/nonexistent"]),
             ("setup restore", &[]),
             ("snapshot agent", &["-config-file=/nonexistent.json"]),

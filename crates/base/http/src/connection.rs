@@ -95,6 +95,7 @@ pub(crate) fn run<S: Service, T: AsyncRead + AsyncWrite + Unpin>(
     stream: T,
     peer: Option<SocketAddr>,
     reset: fn(&T),
+    is_tls: bool,
 ) -> impl Future<Output = ()> {
     let notified = Arc::clone(&shutdown.notify).notified_owned();
     let mut connection = Connection {
@@ -109,12 +110,14 @@ pub(crate) fn run<S: Service, T: AsyncRead + AsyncWrite + Unpin>(
         half_closed: false,
         probe_bytes: 0,
         is_download: false,
+        is_tls,
     };
     async move {
         let mut notified = pin!(notified);
         // Registers the task to be woken at shutdown. The flag in `connection.shutdown` tells why it was woken.
         poll_fn(|cx| Poll::Ready(notified.as_mut().poll(cx).is_ready())).await;
-        while let Some(exchange) = connection.next_request().await {
+        while let Some(mut exchange) = connection.next_request().await {
+            exchange.request.is_tls = connection.is_tls;
             if !connection.respond(exchange).await {
                 break;
             }
@@ -140,7 +143,7 @@ pub(crate) fn run_tls<S: Service>(
         if stream.get_ref().1.alpn_protocol() == Some(b"h2") {
             http2::run(server, shutdown, stream, peer).await;
         } else {
-            run(server, shutdown, stream, Some(peer), |it| reset_tcp(it.get_ref().0)).await;
+            run(server, shutdown, stream, Some(peer), |it| reset_tcp(it.get_ref().0), true).await;
         }
     }
 }
@@ -190,6 +193,7 @@ struct Connection<S: Service, T> {
     probe_bytes: u8,
     /// Whether the current response is a [download](Response::into_download).
     is_download: bool,
+    is_tls: bool,
     deadline: Deadline,
 }
 
@@ -887,7 +891,7 @@ mod tests {
         let service = |_: Request| ServiceResponse::Ready(Response::new(StatusCode::OK));
         let server = Server::new(service, Config::default());
         let future =
-            run(server.connection_guard(), Arc::default(), tokio::io::empty(), None, |_| {});
+            run(server.connection_guard(), Arc::default(), tokio::io::empty(), None, |_| {}, false);
         let size = size_of_val(&future);
         assert!(size <= 768, "{size} bytes");
     }
@@ -958,7 +962,15 @@ mod tests {
             let service = |_: Request| ServiceResponse::Ready(Response::new(StatusCode::OK));
             let server = Server::new(service, Config::default());
             let begun = tokio::time::Instant::now();
-            run(server.connection_guard(), Arc::default(), HungStream(request), None, |_| {}).await;
+            run(
+                server.connection_guard(),
+                Arc::default(),
+                HungStream(request),
+                None,
+                |_| {},
+                false,
+            )
+            .await;
             assert!(begun.elapsed() <= 2 * LINGER, "{:?}", begun.elapsed());
         }
     }

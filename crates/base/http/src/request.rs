@@ -23,6 +23,7 @@ pub struct Request {
     /// The name of the headers that count as absent.
     hidden: Option<&'static str>,
     peer: Option<SocketAddr>,
+    pub(crate) is_tls: bool,
     body: Body,
 }
 
@@ -57,6 +58,7 @@ impl Request {
             headers: head.headers,
             hidden: None,
             peer,
+            is_tls: false,
             body,
         }
     }
@@ -97,6 +99,11 @@ impl Request {
     /// The address of the client; `None` on a unix socket.
     pub fn peer(&self) -> Option<SocketAddr> {
         self.peer
+    }
+
+    /// Whether it has arrived over HTTPS.
+    pub fn is_tls(&self) -> bool {
+        self.is_tls
     }
 
     /// The body.

@@ -113,7 +113,7 @@ impl<S: Service> Server<S> {
     where
         T: AsyncRead + AsyncWrite + Unpin,
     {
-        connection::run(self.connection_guard(), Arc::default(), stream, peer, |_| {}).await;
+        connection::run(self.connection_guard(), Arc::default(), stream, peer, |_| {}, false).await;
     }
 
     pub(crate) fn connection_guard(self: &Arc<Self>) -> ConnectionGuard<S> {
@@ -164,14 +164,21 @@ impl<S: Service> Server<S> {
                 spawn(
                     into,
                     permit,
-                    connection::run(guard, signal, stream, Some(peer), connection::reset_tcp),
+                    connection::run(
+                        guard,
+                        signal,
+                        stream,
+                        Some(peer),
+                        connection::reset_tcp,
+                        false,
+                    ),
                 );
             }
             Accepted::Tls(stream, peer, incoming) => {
                 spawn(into, permit, connection::run_tls(guard, signal, stream, peer, incoming));
             }
             Accepted::Unix(stream) => {
-                spawn(into, permit, connection::run(guard, signal, stream, None, |_| {}));
+                spawn(into, permit, connection::run(guard, signal, stream, None, |_| {}, false));
             }
         }
     }

@@ -54,9 +54,14 @@ fn rest_of_line<'a>(text: &'a str, error: &serde_json::Error) -> Option<&'a str>
 pub fn ignored_part(text: &str) -> Option<String> {
     let error = serde_json::from_str::<UniqueKeys>(text).err()?;
     Some(if error.is_data() {
-        error.to_string()
+        format!(
+            "{error}; merge its values, and list several services or checks in \"services\" or \"checks\""
+        )
     } else {
-        format!("the text after the first JSON value, from line {}", error.line())
+        format!(
+            "text follows the first JSON value at line {}; merge it, or move it to another file",
+            error.line()
+        )
     })
 }
 
@@ -80,7 +85,7 @@ impl<'de> Visitor<'de> for UniqueKeys {
         let mut seen = BTreeSet::new();
         while let Some(key) = map.next_key::<String>()? {
             if let Some(key) = seen.replace(key) {
-                let message = format!("the earlier value of {key:?}, which is repeated");
+                let message = format!("the key {key:?} is repeated");
                 return Err(de::Error::custom(message));
             }
             map.next_value::<Self>()?;
@@ -144,8 +149,8 @@ mod tests {
     fn repeated_keys_and_text_after_the_end_are_found() {
         assert_eq!(ignored_part(r#"{"a": [{"a": null}, {"a": true}, -1, 1, 0.5, "a"]} "#), None);
         let found = ignored_part("[{\"a\": 1,\n\"a\": 2}]").unwrap();
-        assert!(found.contains("of \"a\", which is repeated at line 2"), "{found}");
+        assert!(found.contains("the key \"a\" is repeated at line 2"), "{found}");
         let found = ignored_part("{}\n\n{}").unwrap();
-        assert_eq!(found, "the text after the first JSON value, from line 3");
+        assert!(found.starts_with("text follows the first JSON value at line 3;"), "{found}");
     }
 }

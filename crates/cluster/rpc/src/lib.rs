@@ -63,6 +63,7 @@ pub mod frame;
 mod agreement;
 mod preface;
 mod profile;
+mod proof;
 
 #[cfg(test)]
 mod recorded;
@@ -78,6 +79,7 @@ pub use inbound::RequestPermit;
 pub use listener::{Listener, ListenerConfig};
 pub use liveness::{Delivery, Tracked};
 pub use pool::{Pool, PoolConfig};
+pub use proof::KeyProof;
 pub use protocol::{
     Consistency, FeatureLevel, Hop, Meta, OperateOptions, ReadOptions, Request, Response,
     RestoreOptions, RestoreSummary, SaveOptions, ServerError, SnapshotHistory, Source, WithMeta,

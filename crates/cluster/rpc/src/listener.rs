@@ -23,7 +23,8 @@ use crate::frame::ByteBudget;
 use crate::handover::{Admission, HashicorpConnection, HashicorpHandler, HashicorpProtocol};
 use crate::inbound::{self, Shared};
 use crate::limits::{Budgets, ConnectionPermit, LimitReached, SourceLimits};
-use crate::preface::{ENROLLMENT, Protocol, TLS};
+use crate::preface::{ENROLLMENT, PROOF, Protocol, TLS};
+use crate::proof::KeyProof;
 use crate::revoked::{self, OnlyGeneration};
 use crate::{FeatureLevel, RpcHandler, enrollment, snapshots};
 
@@ -94,6 +95,7 @@ pub struct Listener {
     config: ListenerConfig,
     raft_runtime: Option<Handle>,
     hashicorp: Option<HashicorpHandler>,
+    proof: Option<KeyProof>,
 }
 
 impl fmt::Debug for Listener {
@@ -121,7 +123,7 @@ impl Listener {
         config: ListenerConfig,
     ) -> io::Result<Self> {
         let socket = TcpListener::from_std(sockets::tcp(address, families, BACKLOG, |_| Ok(()))?)?;
-        Ok(Self { socket, config, raft_runtime: None, hashicorp: None })
+        Ok(Self { socket, config, raft_runtime: None, hashicorp: None, proof: None })
     }
 
     /// Moves the connections for Raft messages to this runtime after their handshake.
@@ -134,6 +136,12 @@ impl Listener {
     #[must_use]
     pub fn with_hashicorp(self, handler: HashicorpHandler) -> Self {
         Self { hashicorp: Some(handler), ..self }
+    }
+
+    /// Answers callers that prove the gossip key, and refuses Raft messages of the others once `proof` is required.
+    #[must_use]
+    pub fn with_proof(self, proof: Option<KeyProof>) -> Self {
+        Self { proof, ..self }
     }
 
     /// Returns the address, with the selected port.
@@ -170,7 +178,7 @@ impl Listener {
         tls: Option<Tls>,
         mut stop: BoxFuture<'static, ()>,
     ) {
-        let Self { socket, config, raft_runtime, hashicorp } = self;
+        let Self { socket, config, raft_runtime, hashicorp, proof } = self;
         let handler = Arc::new(ConnectionHandler {
             shared: Arc::new(Shared::new(&config)),
             preface_timeout: config.preface_timeout,
@@ -178,6 +186,7 @@ impl Listener {
             rpc_handler,
             tls,
             hashicorp,
+            proof,
             last_rejection: Mutex::default(),
             raft_callers: Mutex::default(),
             applicants: enrollment::Pace::default(),
@@ -275,6 +284,7 @@ struct ConnectionHandler {
     preface_timeout: Duration,
     raft_runtime: Option<Handle>,
     hashicorp: Option<HashicorpHandler>,
+    proof: Option<KeyProof>,
     /// HashiCorp's servers whose Raft messages were logged.
     raft_callers: Mutex<BTreeSet<IpAddr>>,
     /// The last warning about a connection, with its time.
@@ -429,6 +439,12 @@ impl ConnectionHandler {
         permit: &ConnectionPermit,
         is_crowded: bool,
     ) -> Result<String, Rejected> {
+        let is_proved = first == PROOF;
+        let first = match &self.proof {
+            Some(proof) if is_proved => Box::pin(self.accept_proof(proof, &mut stream)).await?,
+            None if is_proved => return Ok("this server has no gossip key to prove".to_owned()),
+            Some(_) | None => first,
+        };
         if let Some(protocol) = HashicorpProtocol::from_first(first) {
             return self.hand_over(stream, protocol, None, permit).await;
         }
@@ -449,6 +465,38 @@ impl ConnectionHandler {
                 "Raft requires a server certificate, because verify_server_hostname is set".into(),
             );
         }
+        let refused = async {
+            match self.proof.as_ref().filter(|_| protocol == Protocol::Raft && !is_proved) {
+                Some(proof) => Box::pin(proof.required()).await,
+                None => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            biased;
+            () = refused => Err("Raft requires a proof of the gossip key".into()),
+            ended = self.serve_protocol(stream, protocol, permit, is_crowded) => ended,
+        }
+    }
+
+    /// Verifies the caller's proof of the gossip key, and returns the byte after it.
+    async fn accept_proof(
+        &self,
+        proof: &KeyProof,
+        stream: &mut MaybeTlsStream,
+    ) -> Result<u8, Rejected> {
+        let accepted = timeout(self.preface_timeout, proof.accept(stream)).await;
+        let accepted = accepted.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+        accepted.map_err(|error| format!("it has not proved the gossip key: {error}"))?;
+        Ok(self.read_byte(stream).await?.ok_or("it has sent nothing after its proof")?)
+    }
+
+    async fn serve_protocol(
+        &self,
+        mut stream: MaybeTlsStream,
+        protocol: Protocol,
+        permit: &ConnectionPermit,
+        is_crowded: bool,
+    ) -> Result<String, Rejected> {
         if protocol == Protocol::Raft {
             metrics::counter!("consul.rpc.raft_handoff").increment(1);
         }

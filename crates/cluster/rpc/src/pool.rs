@@ -19,6 +19,7 @@ use crate::agreement::{self, Agreement};
 use crate::dialer::Dialer;
 use crate::outbound::{self, CallKind, Connection, ResponseFuture, SendError};
 use crate::preface::Protocol;
+use crate::proof::KeyProof;
 use crate::{
     ByteStream, CallError, Connect, Envelope, Hop, Request, Response, RestoreOptions,
     RestoreSummary, RpcClient, SaveOptions, ServerAddress, ServerError, SnapshotStream, snapshots,
@@ -85,6 +86,7 @@ struct Inner {
     runtime: Handle,
     requests_runtime: Handle,
     slots: Mutex<Slots>,
+    proof: std::sync::OnceLock<KeyProof>,
 }
 
 #[derive(Debug, Default)]
@@ -160,7 +162,17 @@ impl Pool {
             runtime: Handle::current(),
             requests_runtime: runtime,
             slots: Mutex::default(),
+            proof: std::sync::OnceLock::new(),
         }))
+    }
+
+    /// Begins the connections for Raft messages with this proof, if there is one. Only the first proof counts.
+    #[must_use]
+    pub fn with_proof(self, proof: Option<KeyProof>) -> Self {
+        if let Some(proof) = proof {
+            self.0.proof.get_or_init(|| proof);
+        }
+        self
     }
 
     /// Sends a Raft message to the server at this address, and returns its response.
@@ -301,11 +313,7 @@ impl Pool {
             slots.by_server.retain(|_, slot| slot.connection.closed().is_none());
         }
         let connection = Connection::new(key.protocol);
-        let task = self.drive(
-            Arc::clone(&connection),
-            key.address,
-            key.datacenter.to_str_lossy().into_owned(),
-        );
+        let task = self.drive(Arc::clone(&connection), key);
         let task = scheduler::profile::label("rpc client", task);
         // Removes finished tasks.
         while slots.tasks.try_join_next().is_some() {}
@@ -334,14 +342,19 @@ impl Pool {
     fn drive(
         &self,
         connection: Arc<Connection>,
-        address: SocketAddr,
-        datacenter: String,
-    ) -> impl Future<Output = ()> + Send + 'static {
+        key: &SlotKey,
+    ) -> impl Future<Output = ()> + Send + 'static + use<> {
+        let (address, datacenter) = (key.address, key.datacenter.to_str_lossy().into_owned());
+        let proof = self.0.proof.get().filter(|_| key.protocol == Protocol::Raft).cloned();
+        let connect_timeout = self.0.config.connect_timeout;
         let connector = Arc::clone(&self.0.connector);
         let idle_timeout = self.0.config.idle_timeout;
         let pool = Arc::downgrade(&self.0);
         async move {
-            let dial = connector.connect(address, &datacenter);
+            let dial: BoxFuture<'_, _> = match &proof {
+                Some(proof) => Box::pin(proof.connect(&*connector, address, connect_timeout)),
+                None => connector.connect(address, &datacenter),
+            };
             let on_death = move || {
                 if let Some(pool) = pool.upgrade() {
                     Self(pool).verify_all();

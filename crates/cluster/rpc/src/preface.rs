@@ -12,6 +12,9 @@ pub(crate) const TLS: u8 = 3;
 /// The first byte of a connection for [enrollment](crate::enrollment); TLS follows.
 pub(crate) const ENROLLMENT: u8 = b'E';
 
+/// The first byte of the [proof of the gossip key](crate::proof), after which the connection begins again.
+pub(crate) const PROOF: u8 = b'K';
+
 /// What a connection carries. The numbers are the original's, the formats are our own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Protocol {

@@ -181,6 +181,18 @@ pub(crate) fn lacking(core: &Core, index: model::Index, time_ms: u64) -> Vec<Str
     })
 }
 
+/// Returns the name of a destination that gets the changes between snapshots, if there is one.
+pub(crate) fn first_continuous(core: &Core) -> Option<String> {
+    let own = core.local.state.view().backup().and_then(|it| it.stores.first().cloned());
+    own.or_else(|| {
+        core.backups.read(|memory| {
+            let (key, entry) =
+                memory.live().find(|(_, it)| it.own_name.is_none() && it.is_continuous())?;
+            Some(entry.name(key).to_owned())
+        })
+    })
+}
+
 /// Returns whether there is or was a backup. Without one, no timer runs and no message is sent.
 fn is_in_use(core: &Core) -> bool {
     core.local.state.view().backup().is_some() || !core.backups.read(memory::Memory::is_empty)

@@ -10,7 +10,7 @@ use journal::{Journal, WriterTask};
 use locks::watch;
 use model::Error;
 use model::takeover::{Entry, Phase};
-use rpc::{Cluster, RpcClient, RpcHandler};
+use rpc::{Cluster, FeatureLevel, RpcClient, RpcHandler};
 use store::Store;
 use tokio::sync::{Mutex, Notify};
 use tokio::task::JoinHandle;
@@ -108,7 +108,9 @@ pub struct Server {
     shutdown: watch::Sender<bool>,
     duties: Mutex<Option<JoinHandle<()>>>,
     journal_writer: WriterTask,
-    is_finished: watch::Receiver<bool>,
+    finished: watch::Receiver<Option<FeatureLevel>>,
+    /// The finished level that an earlier run has applied.
+    finished_before: Option<FeatureLevel>,
 }
 
 impl std::fmt::Debug for Server {
@@ -169,9 +171,9 @@ impl Server {
             journal.clone(),
         );
         machine.observer = observer;
-        let (marker, is_finished) =
+        let (marker, finished) =
             Marker::new(consensus::SideFile::new(Arc::clone(&disk), upgrade::FILE));
-        let was_finished = marker.exists();
+        let (was_finished, finished_before) = (marker.exists(), marker.recorded());
         machine.marker = Some(marker);
         let repair = Repair::new(machine.digests());
         let (built, machine) = (Arc::clone(&machine.built), Box::new(machine));
@@ -247,7 +249,14 @@ impl Server {
             "server",
             background::run(Arc::clone(&core), signals, stop),
         ));
-        Ok(Self { core, shutdown, duties: Mutex::new(Some(duties)), journal_writer, is_finished })
+        Ok(Self {
+            core,
+            shutdown,
+            duties: Mutex::new(Some(duties)),
+            journal_writer,
+            finished,
+            finished_before,
+        })
     }
 
     /// Returns the handle for in-process requests to this server.
@@ -349,7 +358,15 @@ impl Server {
 
     /// Completes when this server has applied the last step of any upgrade.
     pub async fn finished_upgrade(&self) {
-        if self.is_finished.clone().wait_for(|is_finished| *is_finished).await.is_err() {
+        if self.finished.clone().wait_for(Option::is_some).await.is_err() {
+            std::future::pending().await
+        }
+    }
+
+    /// Completes when the upgrade to this level is finished; at once if an earlier run has seen that.
+    pub async fn finished_level(&self, level: FeatureLevel) {
+        let is_reached = |it: &Option<FeatureLevel>| (*it).max(self.finished_before) >= Some(level);
+        if self.finished.clone().wait_for(is_reached).await.is_err() {
             std::future::pending().await
         }
     }

@@ -32,16 +32,22 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 /// Writes [`FILE`] once for each level.
 pub(crate) struct Marker {
     file: SideFile,
-    is_finished: watch::Sender<bool>,
+    finished: watch::Sender<Option<FeatureLevel>>,
     written: Option<FeatureLevel>,
     has_warned: bool,
 }
 
 impl Marker {
-    /// Returns it, and a channel that tells when any upgrade is finished.
-    pub(crate) fn new(file: SideFile) -> (Self, watch::Receiver<bool>) {
-        let (is_finished, receiver) = watch::channel(false);
-        (Self { file, is_finished, written: None, has_warned: false }, receiver)
+    /// Returns it, and a channel with the finished level that this run has applied.
+    pub(crate) fn new(file: SideFile) -> (Self, watch::Receiver<Option<FeatureLevel>>) {
+        let (finished, receiver) = watch::channel(None);
+        (Self { file, finished, written: None, has_warned: false }, receiver)
+    }
+
+    /// Returns the level in the file.
+    pub(crate) fn recorded(&self) -> Option<FeatureLevel> {
+        let found = self.file.read().ok().flatten()?;
+        FeatureLevel::ALL.into_iter().find(|it| *found == *content(*it).as_bytes())
     }
 
     /// Returns whether an earlier run has written the file.
@@ -52,13 +58,9 @@ impl Marker {
     /// Writes the file if an upgrade is finished. A failure is repeated at the next call.
     pub(crate) async fn follow(&mut self, finished: Option<FeatureLevel>) {
         let Some(level) = finished.filter(|_| self.written < finished) else { return };
-        self.is_finished.send_replace(true);
-        let content =
-            |level: FeatureLevel| format!("the upgrade to {} is finished\n", level.release());
         // The log is replayed at a start, which must not lower the level.
-        let found = self.file.read().ok().flatten();
-        let is_found = |it: &FeatureLevel| found.as_deref() == Some(content(*it).as_bytes());
-        self.written = FeatureLevel::ALL.into_iter().find(is_found);
+        self.written = self.recorded();
+        self.finished.send_replace(finished.max(self.written));
         if self.written >= finished {
             return;
         }
@@ -74,6 +76,10 @@ impl Marker {
             Err(_) => {}
         }
     }
+}
+
+fn content(level: FeatureLevel) -> String {
+    format!("the upgrade to {} is finished\n", level.release())
 }
 
 /// Returns whether this server has applied the last step of the upgrade to this release.

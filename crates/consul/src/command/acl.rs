@@ -220,6 +220,20 @@ mod tests {
     use crate::console::tests::consul;
 
     #[test]
+    fn an_empty_file_of_rules_writes_nothing() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, " \n").unwrap();
+        let mock = MockAgent::tcp(|_| MockResponse::ok(r#"{"ID":"1","Name":"p","Rules":"r"}"#));
+        for command in ["acl policy create", "acl policy update"] {
+            for source in [format!("@{}", file.path().display()), "-".to_owned()] {
+                let (status, text) = mock.run(command, &format!("-name=p -rules={source}"));
+                assert!(status == 1 && text.contains("is empty, so nothing was changed"), "{text}");
+            }
+        }
+        assert!(mock.request_lines().iter().all(|line| line.starts_with("GET ")));
+    }
+
+    #[test]
     fn rules_and_tokens_are_read_as_windows_saves_them() {
         let mock = MockAgent::tcp(|_| MockResponse::ok("{}"));
         let file = tempfile::NamedTempFile::new().unwrap();

@@ -2,12 +2,12 @@
 
 use std::path::PathBuf;
 
-use anyhow::{Context as _, Result, anyhow, ensure};
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 
 use super::outcome::{Failure, Status};
 use crate::console::Console;
 use crate::flags::fields::{self, Each};
-use crate::flags::{Flag, Ordered, Parsed, Syntax, flags};
+use crate::flags::{Flag, Ordered, Parsed, Syntax, Value, flags};
 use config::{Arguments, Document, Host, Settings, keys};
 use daemon::run::StoreUse;
 
@@ -259,7 +259,9 @@ fn load_failure(problem: &anyhow::Error, parsed: &Parsed) -> Failure {
         "Add -data-dir=<path> to store the agent's state there, or -dev to run a server in memory.";
     let FileFlags { config_file, config_dir, .. } = FileFlags::read(parsed);
     let message = format!("==> {problem:#}");
-    if !config_file.is_empty() || !config_dir.is_empty() {
+    if !parsed.arguments.is_empty() {
+        Failure::usage(message)
+    } else if !config_file.is_empty() || !config_dir.is_empty() {
         Failure::new(message)
     } else if DataDirFlag::read(parsed).data_dir.is_none() && !ModeFlags::read(parsed).dev {
         Failure::usage(format!("{message}\n{ADVICE}"))
@@ -341,22 +343,30 @@ fn start(
 
 fn load(parsed: &Parsed, join_token: Option<&str>) -> Result<(Settings, Arguments)> {
     const JOIN_TOKEN: &str = keys::known("join_token");
+    refuse_stray_words(parsed)?;
     let mut arguments = arguments(parsed)?;
     if let Some(token) =
         join_token.filter(|it| !it.is_empty() && arguments.flags.get(JOIN_TOKEN).is_none())
     {
         arguments.flags.set_text(JOIN_TOKEN, token).map_err(|it| anyhow!("{it}"))?;
     }
-    if !parsed.arguments.is_empty() {
-        // The words are not shown: they may be secrets, or flags with secrets.
-        let count = parsed.arguments.len();
-        arguments.warnings.push(format!(
-            "the last {count} word(s) of the command line are ignored, from the first that is no flag; write a switch as \
-             -name or -name=false"
-        ));
-    }
     let settings = config::load(arguments.clone(), &Host::detect());
     Ok((settings.map_err(|problem| anyhow!("{problem}"))?, arguments))
+}
+
+/// Fails at a word that is no flag, since it would end the flags. Only its place is shown, as it may be a secret.
+pub(super) fn refuse_stray_words(parsed: &Parsed) -> Result<()> {
+    let Some(word) = parsed.arguments.first() else { return Ok(()) };
+    let Some((flag, _)) = parsed.given_flags().last() else {
+        bail!("the first word after the command is no flag; write flags as -name=value");
+    };
+    let is_switch = SYNTAX.find(flag).is_some_and(|it| matches!(it.value(), Value::Switch(_)));
+    if is_switch && gocompat::strconv::parse_bool(word).is_some() {
+        bail!("the word after -{flag} is no flag; write -{flag}={word}");
+    }
+    bail!(
+        "the word after -{flag} is no flag; write flags as -name=value, and quote a value that has spaces"
+    )
 }
 
 /// Converts the flags of [`FILES`].
@@ -418,7 +428,7 @@ mod tests {
     fn flags_set_configuration_keys() {
         let all = "-dev -node=n -datacenter=DC2 -bind=10.1.1.1 -client 0.0.0.0 -http-port=81 -log-level=err \
                    -pid-file=/run/c.pid -join=a -join b -retry-interval 5s -dns-port=-1 -node-meta=rack:7 \
-                   -check_output_max_size=99 -allow-write-http-from=10.0.0.0/8 extra";
+                   -check_output_max_size=99 -allow-write-http-from=10.0.0.0/8";
         let settings = settings(all).unwrap();
         assert!(settings.node.dev);
         assert_eq!(settings.node.name, "n");
@@ -433,7 +443,18 @@ mod tests {
         assert_eq!(settings.gossip.lan.retry.interval.as_secs(), 5);
         assert_eq!(settings.local.check_output_max_size, 99);
         assert_eq!(settings.diagnostics.no_effect, [""; 0]);
-        assert!(settings.diagnostics.warnings.iter().any(|it| it.starts_with("the last 1 word")));
+    }
+
+    #[test]
+    fn a_stray_word_is_an_error_that_shows_only_its_place() {
+        for (line, reason) in [
+            ("-dev -ui true -encrypt=s3cret", "the word after -ui is no flag; write -ui=true"),
+            ("-dev -node=a s3cret", "the word after -node is no flag;"),
+            ("s3cret -dev", "the first word after the command is no flag;"),
+        ] {
+            let error = settings(line).unwrap_err();
+            assert!(error.starts_with(reason) && !error.contains("s3cret"), "{error}");
+        }
     }
 
     #[test]

@@ -56,6 +56,7 @@ pub(super) const VALIDATE: Syntax = Syntax {
 const INVALID: &str = "Config validation failed";
 
 pub(super) fn test(parsed: &Parsed, _: &mut Console<'_>) -> Result<Status, Failure> {
+    agent::refuse_stray_words(parsed).map_err(Failure::usage)?;
     let arguments = agent::file_arguments(parsed).map_err(Failure::usage)?;
     if arguments.sources.is_empty() && arguments.hcl.is_empty() {
         let message = "Must specify config using -config-file or -config-dir";

@@ -22,7 +22,6 @@ const FREE_FLAGS: &[&str] = &[
     "log-level",
     "reason",
     "rpc-addr",
-    "rules",
     "separator",
     "tls-server-name",
     "token",
@@ -31,6 +30,7 @@ const FREE_FLAGS: &[&str] = &[
 /// The flags that may be empty in one command.
 const FREE_FLAGS_OF: &[(&str, &[&str])] = &[
     ("acl binding-rule update", &["selector"]),
+    ("acl policy create", &["rules"]),
     ("acl token create", &["accessor", "secret"]),
     ("agent", &["dc"]),
     ("history enable", &["exclude-prefix"]),
@@ -112,6 +112,7 @@ mod tests {
             "setup restore -identity= /store",
             "setup restore -at= /store",
             "setup init -backup=",
+            "acl policy update -name=p -rules=",
             "setup join ''",
             "agent -dev -restore=",
             "agent -dev -backup=",

@@ -138,7 +138,7 @@ mod tests {
         for (line, status, headers, body, notice) in [
             ("catalog services", 200, FILTERED, "{}", Some(NoToken)),
             ("catalog services -token=t", 200, FILTERED, r#"{"web":[]}"#, Some(Filtered)),
-            ("kv export -token=t", 404, FILTERED, "", Some(Filtered)),
+            ("kv export -allow-partial -token=t", 404, FILTERED, "", Some(Filtered)),
             ("watch -type=nodes -token=t", 200, FILTERED, "[]", Some(Filtered)),
             ("watch -type=event", 200, DENY, "[]", Some(EmptyWithoutToken)),
             ("kv get -recurse", 404, DENY, "", Some(EmptyWithoutToken)),

@@ -46,14 +46,22 @@ pub(super) const DELETE: Syntax = Syntax {
     flags: &[DeleteFlags::TABLE, output::FORMAT, http::AGENT, http::DATACENTER, http::STALE],
 };
 
+flags! {
+    /// The flag of the commands that need all keys with a prefix.
+    struct PartialFlag {
+        /// Go on although access control may hide keys with the prefix from the token.
+        allow_partial: bool,
+    }
+}
+
 pub(super) const EXPORT: Syntax = Syntax {
     name: "kv export",
     arguments: "[PREFIX]",
     summary: "Export part of the KV tree in JSON format",
     about: "Print all keys that start with PREFIX, with their values and flags, as a JSON array for kv import. Without \
-            PREFIX, print all keys. Locks aren't exported.",
+            PREFIX, print all keys. Locks aren't exported. It fails if the token may not read all of PREFIX.",
     example: "consul kv export config/ > config.json",
-    flags: &[output::ONLY_JSON, http::AGENT, http::DATACENTER, http::STALE],
+    flags: &[PartialFlag::TABLE, output::ONLY_JSON, http::AGENT, http::DATACENTER, http::STALE],
 };
 
 flags! {
@@ -358,11 +366,7 @@ pub(super) fn export(parsed: &Parsed, console: &mut Console<'_>) -> Result<Statu
     }
     with_client(parsed, console, async |client, console| {
         let prefix = &resolve_key(client, parsed, true).await?;
-        let pairs = client
-            .kv_list(prefix, &http::query_options(parsed))
-            .await
-            .context(http::QUERY_ERROR)?
-            .value;
+        let pairs = list_whole(client, prefix, parsed).await?;
         let mut first = true;
         let begun = if pairs.is_empty() { "[]\n" } else { "[" };
         console.write(begun.as_bytes()).map_err(|error| output_error(&error))?;
@@ -382,6 +386,21 @@ pub(super) fn export(parsed: &Parsed, console: &mut Console<'_>) -> Result<Statu
         }
         console.write(b"\n]\n").map_err(|error| output_error(&error))
     })
+}
+
+/// Returns the keys with a prefix. Without `-allow-partial`, it fails if the token may not read all of them.
+async fn list_whole(client: &Client, prefix: &str, parsed: &Parsed) -> Result<Vec<KvPair>> {
+    let listed = client.kv_list(prefix, &http::query_options(parsed)).await;
+    let listed = listed.context(http::QUERY_ERROR)?;
+    if listed.meta.is_filtered && !PartialFlag::read(parsed).allow_partial {
+        let is_folder = prefix.is_empty() || prefix.ends_with('/');
+        let slash = if is_folder { "" } else { "end the prefix with a slash if it is a folder, " };
+        bail!(
+            "Error! The token may not read all keys with the prefix {prefix:?}, so nothing was written\n\
+             Grant read on all of them, {slash}or add -allow-partial."
+        );
+    }
+    Ok(listed.value)
 }
 
 pub(super) fn import(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {

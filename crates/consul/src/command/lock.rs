@@ -36,8 +36,8 @@ flags! {
         shell: bool = true,
         /// Number of failed checks of the lock in a row, a second apart, before it counts as lost.
         monitor_retry: i64 as "count" = 3,
-        /// Exit with 2 if the child exits with another status than 0.
-        child_exit_code: bool,
+        /// Exit with 2 if the child exits with another status than 0. With false, its status is ignored.
+        child_exit_code: bool = true,
         /// Print each step.
         verbose: bool,
     }
@@ -53,8 +53,7 @@ pub(super) const SYNTAX: Syntax = Syntax {
             If the lock is lost or this command is interrupted, CHILD and its descendants receive SIGTERM, and SIGKILL \
             5 s later; daemons that CHILD has detached keep running. The same happens if this command is killed. The \
             environment of CHILD contains CONSUL_LOCK_HELD=true.\n\n\
-            The exit status is 0 whatever the status of CHILD, unless -child-exit-code is given, and 1 if the lock \
-            can't be acquired.",
+            The exit status is 2 if CHILD fails or loses the lock, and 1 if the lock can't be acquired.",
     example: "consul lock service/backup ./backup.sh\nconsul lock -n=5 -timeout=10s service/import \"./import.sh --all\"",
     flags: &[LockFlags::TABLE, http::AGENT, long_running::LOGIN, http::DATACENTER],
 };
@@ -65,7 +64,7 @@ const KEY: &str = ".lock";
 /// Time between SIGTERM and SIGKILL for a child.
 const GRACE: Duration = Duration::from_secs(5);
 
-/// Exit status for a failed child with `-child-exit-code`.
+/// Exit status for a failed child.
 const CHILD_FAILED: Status = Status(2);
 
 /// The parsed command line.
@@ -297,10 +296,11 @@ impl LockCommand {
                 self.terminate_child(&mut child, console).await
             }
             StopCause::LockLost => {
-                // The exit status doesn't show this.
                 console.eprintln("The lock was lost; stopping the child");
                 self.log_verbose(console, "Lock lost, killing child");
-                self.terminate_child(&mut child, console).await
+                // Its work was cut short, even if it exits with 0.
+                self.terminate_child(&mut child, console).await;
+                false
             }
         }
     }

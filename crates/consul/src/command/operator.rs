@@ -56,6 +56,9 @@ pub(super) fn raft(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status,
     if flags.remove_peer && (flags.list_peers || word.is_some_and(|word| word != "remove-peer")) {
         return Err(failure("-remove-peer cannot be combined with another action"));
     }
+    if !flags.address.is_empty() && !flags.id.is_empty() && flags.address != flags.id {
+        return Err(failure("cannot give both an address and id"));
+    }
     let action = match word {
         Some("list-peers") => Action::List,
         Some("remove-peer") => Action::Remove,
@@ -155,10 +158,7 @@ async fn list(client: &Client, parsed: &Parsed, console: &mut Console<'_>) -> Re
 
 async fn remove(client: &Client, parsed: &Parsed, console: &mut Console<'_>) -> Result<()> {
     let peer = peer(parsed).context("an address is required for the peer to remove")?;
-    let RaftFlags { address, id, .. } = RaftFlags::read(parsed);
-    if !id.is_empty() && id != peer {
-        console.eprintln("Warning: -id has no effect beside -address");
-    }
+    let address = RaftFlags::read(parsed).address;
     client.raft_remove_peer(&peer, &http::write_options(parsed)).await?;
     let kind = if address.is_empty() { "id" } else { "address" };
     output::report(
@@ -201,6 +201,13 @@ mod tests {
             let printed = consul(&[&["operator", "raft"], flags].concat(), b"", &[]);
             assert!(printed.status == 1 && printed.error().contains("action"), "{flags:?}");
         }
+    }
+
+    #[test]
+    fn two_names_of_a_peer_are_refused() {
+        let printed =
+            consul(&["operator", "raft", "remove-peer", "-address=a:1", "-id=b"], b"", &[]);
+        assert!(printed.status == 1 && printed.error().contains("both"), "{printed:?}");
     }
 
     #[test]

@@ -16,7 +16,7 @@ pub(super) const SYNTAX: Syntax = Syntax {
     about: "Tell a running agent to reload its configuration files. Settings that need a restart are listed in its log. \
             If the new configuration is invalid, the agent keeps the old one.\n\n\
             Services and checks that the servers have not accepted are listed on standard error, each with the token \
-            setting that it needs. They don't change the exit status, and the agent keeps trying to register them.",
+            setting that it needs. The command fails if the servers have rejected one.",
     example: "consul reload",
     flags: &[output::FORMAT, http::AGENT, http::RPC],
 };
@@ -47,19 +47,26 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, 
     })?;
     let json = json!({"Reloaded": true, "Registration": report});
     output::report(parsed, console, "Configuration reload triggered", &json);
-    match report.as_ref().and_then(|it| Report::deserialize(it).ok()) {
-        Some(report) => warn(&report, console),
-        None => console
-            .eprintln("The agent doesn't report which definitions are not registered; see its log"),
+    let Some(report) = report.as_ref().and_then(|it| Report::deserialize(it).ok()) else {
+        console
+            .eprintln("The agent doesn't report which definitions are not registered; see its log");
+        return Ok(OK);
+    };
+    list_unregistered(&report, console);
+    if report.unregistered.iter().any(|it| it.error.is_some()) {
+        return Err(Failure::new(
+            "Error: the configuration is reloaded, but the servers have rejected some of its definitions",
+        ));
     }
     Ok(OK)
 }
 
-fn warn(report: &Report, console: &mut Console<'_>) {
+fn list_unregistered(report: &Report, console: &mut Console<'_>) {
     for Unregistered { kind, id, service_name, error, token_setting } in &report.unregistered {
         let reason =
             error.as_deref().unwrap_or("no server has taken it yet; the agent keeps trying");
-        console.eprintln(format_args!("Warning: {kind} {id:?} is not registered: {reason}"));
+        let label = if error.is_some() { "Error" } else { "Warning" };
+        console.eprintln(format_args!("{label}: {kind} {id:?} is not registered: {reason}"));
         let Some(setting) = token_setting else { continue };
         let subject = if service_name.is_empty() {
             "this node".to_owned()
@@ -106,7 +113,10 @@ mod tests {
             {"Kind": "service", "ID": "db", "ServiceName": "db", "Error": null, "TokenSetting": null}]}"#;
         let mock = MockAgent::tcp(move |_| MockResponse::ok(report));
         let printed = consul(&["reload", &format!("-http-addr={}", mock.address)], b"", &[]);
-        assert_eq!((printed.status, printed.text()), (0, "Configuration reload triggered\n"));
+        assert_eq!(
+            (printed.status, printed.stdout.as_str()),
+            (1, "Configuration reload triggered\n")
+        );
         for line in [
             "service \"web1\" is not registered: Permission denied\n  Set acl.tokens.config_file_service_registration to",
             "consul acl set-agent-token config_file_service_registration TOKEN",

@@ -46,7 +46,7 @@ pub(super) const REGISTER: Syntax = Syntax {
     about: "Register the service and the check that the flags define, or the services of configuration files in HCL or \
             JSON with their checks. The agent keeps them across restarts. A token in a definition takes precedence over \
             -token. A check of the flags that gets another target is critical until its first result.\n\n\
-            A change that the servers have not accepted gets a warning on standard error, and leaves the exit status 0.",
+            It fails if the servers reject the change. While no server answers, it warns, and the agent keeps trying.",
     example: "consul services register -name=web -port=8080 -meta=v=2\n\
               consul services register -name=web -port=8080 -check-http=http://localhost:8080/health\n\
               consul services register -external -name=db -address=db.example.com -port=5432 -check-tcp=db.example.com:5432\n\
@@ -74,7 +74,7 @@ pub(super) const DEREGISTER: Syntax = Syntax {
     summary: "Deregister services from the agent",
     about: "Deregister the service with -id, or the services of configuration files, with their checks. A service of the \
             agent's own configuration returns at its next reload.\n\n\
-            A change that the servers have not accepted gets a warning on standard error, and leaves the exit status 0.",
+            It fails if the servers reject the change. While no server answers, it warns, and the agent keeps trying.",
     example: "consul services deregister -id=web\nconsul services deregister -external -id=db\nconsul services deregister web.hcl",
     flags: &[DeregisterFlags::TABLE, ExternalFlags::TABLE, output::FORMAT, http::AGENT],
 };
@@ -120,8 +120,8 @@ pub(super) fn register(parsed: &Parsed, console: &mut Console<'_>) -> Result<Sta
             } else {
                 let sent =
                     client.agent_service_register_with_report(&body, &token, has_check_flags).await;
-                sent.map(|it| report::of_registration(it, &name, has_check_flags, console))
-                    .map_err(Into::into)
+                sent.map_err(Into::into)
+                    .and_then(|it| report::of_registration(it, &name, has_check_flags, console))
             };
             result.with_context(|| format!("Error registering service {name:?}"))?;
             output::say(parsed, console, format!("Registered service: {name}"));
@@ -148,8 +148,8 @@ pub(super) fn deregister(parsed: &Parsed, console: &mut Console<'_>) -> Result<S
                 external::deregister(client, &id).await
             } else {
                 let sent = client.agent_service_deregister_with_report(&id, &token).await;
-                sent.map(|it| report::of_deregistration(it, &id, console))
-                    .map_err(external::suggest)
+                sent.map_err(external::suggest)
+                    .and_then(|it| report::of_deregistration(it, &id, console))
             };
             result.with_context(|| format!("Error deregistering service {id:?}"))?;
             output::say(parsed, console, format!("Deregistered service: {id}"));
@@ -217,7 +217,7 @@ fn from_definition((written, decoded): (&Map<String, Json>, &ServiceDefinition))
             service.tags.iter().flatten().map(ToString::to_string).collect(),
         );
     }
-    // Reading the file has warned about the others.
+    // The others are those of files alone, or of missing features.
     body.retain(|name, _| {
         let mut fields = ServiceFields::default();
         let is_field = fields.slots().any(|(field, _)| field.has_key(name.as_bytes()));

@@ -31,6 +31,8 @@ flags! {
     struct InitFlags {
         /// Store for the backup: a URL, or a directory that all servers have mounted.
         backup: Vec<String> as "store",
+        /// Make the cluster without a backup, so that nothing survives the loss of its servers.
+        no_backup: bool,
     }
 
     /// The flag that names the servers.
@@ -98,9 +100,15 @@ const KEY_BYTES_MAX: u64 = 1 << 20;
 
 pub(super) fn init(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     super::http::refuse_arguments(parsed)?;
-    let stores = Vec::from_iter(
-        InitFlags::read(parsed).backup.iter().map(|it| daemon::run::normalize_store(it)),
-    );
+    let InitFlags { backup, no_backup } = InitFlags::read(parsed);
+    if backup.is_empty() != no_backup {
+        return Err(Failure::usage(if no_backup {
+            "Error: -backup and -no-backup exclude each other"
+        } else {
+            "Error: without a backup, nothing survives the loss of the servers. Name a store with -backup, or add -no-backup"
+        }));
+    }
+    let stores = Vec::from_iter(backup.iter().map(|it| daemon::run::normalize_store(it)));
     let mut role = Role { is_server: true, addresses: addresses(parsed)?, stores: stores.clone() };
     let machine = Machine::new(parsed, &role, console)?;
     if let Some(identity) = machine.identity()? {
@@ -131,9 +139,7 @@ pub(super) fn init(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status,
             .agent(&role, "check-writes", &flags)
             .run()
             .with_context(|| machine.about_stores())?;
-        if stores.is_empty() {
-            console.eprintln("Warning: without -backup, nothing survives the loss of the servers");
-        } else {
+        if !stores.is_empty() {
             let key = Identities::generate();
             let text = key.to_file(jiff::Timestamp::now());
             secrets::leave(secrets::RECOVERY_KEY, text.expose_secret(), console)?;
@@ -304,7 +310,7 @@ fn finish(machine: &Machine, role: &mut Role, console: &mut Console<'_>) -> Resu
     if member.cluster.datacenter == member.cluster.primary_datacenter && !identity.is_restored {
         console.println("Add a client agent:");
         console.println(
-            "  . ./admin.env; consul join-token create | ssh HOST sudo consul setup join -",
+            "  . ./admin.env; consul join-token create -uses=1 | ssh HOST sudo consul setup join -",
         );
     }
     Ok(())

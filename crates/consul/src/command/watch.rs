@@ -117,6 +117,11 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, 
                 Err(client::Failure { why: why @ Error::Unexpected { code: 400, .. }, .. }) => {
                     return Err(why).context(http::QUERY_ERROR);
                 }
+                Err(client::Failure { why: why @ Error::Unexpected { code: 403, .. }, .. })
+                    if command.is_empty() =>
+                {
+                    return Err(why).context(http::QUERY_ERROR);
+                }
                 Err(failure) => {
                     let now = jiff::Zoned::now().strftime("%Y/%m/%d %H:%M:%S").to_string();
                     console.eprintln(format_args!("{now} consul.watch: {failure}"));

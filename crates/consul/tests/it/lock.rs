@@ -230,7 +230,7 @@ fn a_lost_lock_terminates_the_child() {
         running.prints("Child terminated");
         let ended = running.ended();
         let out = lines(&["Cleanup succeeded", "The lock was lost; stopping the child"]);
-        assert_eq!(ended, Ended { status: Some(0), out });
+        assert_eq!(ended, Ended { status: Some(2), out });
     }
 }
 
@@ -238,7 +238,7 @@ fn a_lost_lock_terminates_the_child() {
 fn a_signal_terminates_the_child_and_releases_the_lock() {
     let dir = tempfile::tempdir().unwrap();
     let agent = Agent::start(dir.path());
-    for (signal, flags) in [(Signal::TERM, &[][..]), (Signal::INT, &["-child-exit-code"])] {
+    for (signal, flags) in [(Signal::TERM, &[][..]), (Signal::INT, &["-child-exit-code=false"])] {
         let words = [flags, &["p", "echo in; exec sleep 600"]].concat();
         let mut running = Running::start(&agent, &words);
         running.prints("in");
@@ -251,7 +251,7 @@ fn a_signal_terminates_the_child_and_releases_the_lock() {
         assert_eq!(ended, Ended { status: Some(1), out: lines(&[refused]) });
 
         running.signal(signal);
-        let status = if flags.is_empty() { 0 } else { 2 };
+        let status = if flags.is_empty() { 2 } else { 0 };
         assert_eq!(running.ended(), Ended { status: Some(status), out: Vec::new() });
         assert_eq!(key(&agent, "p/.lock"), json!(null));
         assert_eq!(sessions(&agent), [json!(null); 0]);
@@ -275,7 +275,7 @@ fn a_child_that_ignores_sigterm_is_killed() {
     running.prints("Child did not exit after grace period of 5s");
     assert!(signaled.elapsed().as_secs() >= 5 && signaled.elapsed() < TIMEOUT);
     running.prints(&format!("Killing child pid {pid}"));
-    assert_eq!(running.ended(), Ended { status: Some(0), out: lines(&["Cleanup succeeded"]) });
+    assert_eq!(running.ended(), Ended { status: Some(2), out: lines(&["Cleanup succeeded"]) });
     assert_eq!(key(&agent, "p/.lock"), json!(null));
 }
 
@@ -315,7 +315,7 @@ fn all_descendants_end_with_the_command() {
         running.signal(signal);
         let is_orderly = !matches!(signal, Signal::KILL | Signal::USR1);
         let ended = running.ended();
-        assert_eq!(ended.status, is_orderly.then_some(0), "{signal:?}");
+        assert_eq!(ended.status, is_orderly.then_some(2), "{signal:?}");
         for process in others {
             // The lock is released only after all of them have exited.
             assert!(!is_orderly || !is_alive(process), "{signal:?}: {process}");
@@ -363,10 +363,11 @@ fn exit_statuses() {
     let terminated = terminated.each_ref().map(String::as_str);
     let killed = killed.each_ref().map(String::as_str);
     for (words, status, printed) in [
-        (&["p", "exit 3"][..], 0, &failed[..]),
+        (&["p", "exit 3"][..], 2, &failed[..]),
+        (&["-child-exit-code=false", "p", "exit 3"], 0, &failed),
         (&["-child-exit-code", "p", "exit 3"], 2, &failed),
-        (&["p", "kill -TERM $$"], 0, &terminated),
-        (&["p", "kill -KILL $$"], 0, &killed),
+        (&["p", "kill -TERM $$"], 2, &terminated),
+        (&["p", "kill -KILL $$"], 2, &killed),
         (&["-child-exit-code", "p", "exit 0"], 0, &[]),
         (&["-shell=false", "-timeout=0s", "p", "printf", "%s\n", "$a b", "-v"], 0, &["$a b", "-v"]),
         (&["-try=10s", "p/q", "read line;", "echo \"[$line]\""], 0, &["[]"]),

@@ -11,6 +11,7 @@ mod crash;
 mod dashboard;
 mod data_dirs;
 mod debug;
+mod deny;
 mod dns_client;
 mod doctor;
 mod entrypoint;

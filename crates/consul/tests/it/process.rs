@@ -82,6 +82,12 @@ impl Agent {
         Self::spawn(dir, spec(node, &[&contact], flags)).until(WRITES)
     }
 
+    /// Starts a client agent that joins `server`, and waits until it responds.
+    pub(crate) fn start_client_without_writes(dir: &Path, node: &str, server: &Self) -> Self {
+        let contact = format!("-join={}", server.inner.spec.serf());
+        Self::spawn(dir, spec(node, &[&contact], &[])).until(RESPONDS)
+    }
+
     /// Starts a server that fails to start; returns its exit status and its output.
     pub(crate) fn start_failing(dir: &Path) -> (Option<i32>, String) {
         Self::spawn(dir, spec("one", SERVER, &[])).wait_for_exit()

@@ -282,6 +282,30 @@ fn the_log_names_each_watch_from_which_acls_hide_results() {
 }
 
 #[test]
+fn a_prefix_of_which_the_token_may_read_nothing_is_an_error_and_no_value() {
+    let dir = tempfile::tempdir().unwrap();
+    let acl = r#"-hcl=acl { enabled = true default_policy = "deny" tokens { master = "root" default = "root" } }"#;
+    let agent = Agent::start_without_leader(dir.path(), "one", &["-bootstrap", acl]);
+    let token = json!({"ID": "part", "Rules": r#"key "app/public/" { policy = "read" }"#});
+    harness::wait_until(TIMEOUT, "a leader", || {
+        let done = watch(&agent, &["-type=services"]).wait_with_output().unwrap();
+        done.status.success().then_some(()).ok_or_else(|| agent.log())
+    });
+    agent.request_ok("PUT", "/v1/acl/create", token.to_string().as_bytes());
+    agent.request_ok("PUT", "/v1/kv/app/private/a", b"1");
+    let once = |prefix| {
+        let flags = ["-type=keyprefix", prefix, "-token=part"];
+        printed(&watch(&agent, &flags).wait_with_output().unwrap())
+    };
+    let (status, output, errors) = once("-prefix=app/private/");
+    assert_eq!((status, output.as_str()), (Some(1), ""));
+    assert!(errors.contains("Permission denied"), "{errors}");
+    // The part that it may read is really empty.
+    let (status, output, _) = once("-prefix=app/");
+    assert_eq!((status, output.as_str()), (Some(0), "null\n"));
+}
+
+#[test]
 fn the_command_prints_the_value_or_runs_a_program() {
     let dir = tempfile::tempdir().unwrap();
     let agent = Agent::start(dir.path());

@@ -1,6 +1,7 @@
 //! The catalog: nodes and the services on them.
 
 pub(crate) mod check_details;
+pub(crate) mod credentials;
 pub(crate) mod dual_stack;
 pub mod external;
 pub(crate) mod family_tags;

@@ -64,6 +64,7 @@ pub use acl::{
     TokenCheck, TokenId, TokenKind,
 };
 pub use catalog::check_details::{CheckDetails, CheckType};
+pub use catalog::credentials::url_without_credentials;
 pub use catalog::dual_stack::DualStack;
 pub use catalog::external;
 pub use catalog::family_tags::family_tags;

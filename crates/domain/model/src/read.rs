@@ -163,7 +163,7 @@ read_requests! {
 
 /// Implements [`Row`] for rows whose visibility depends on a service and on the node that it runs on.
 macro_rules! rows_of_services {
-    ($($row:ty: $name:ident => $service:expr, on $node:expr;)*) => {
+    ($($row:ty: $name:ident => $service:expr, on $node:expr $(, $redact:path)?;)*) => {
         $(impl Row for $row {
             fn is_visible(&self, permissions: &Permissions) -> bool {
                 let $name = self;
@@ -171,13 +171,17 @@ macro_rules! rows_of_services {
                 sees_service(permissions, $service)
                     && node.is_none_or(|node| permissions.allows(Resource::Node, node, Access::Read))
             }
+
+            $(fn redact(&mut self, permissions: &Permissions) {
+                $redact(self, permissions);
+            })?
         })*
     };
 }
 
 rows_of_services! {
-    Arc<Instance>: it => &it.service.name, on Some(&it.node.name);
-    Arc<Check>: it => &it.service_name, on Some(&it.node);
+    Arc<Instance>: it => &it.service.name, on Some(&it.node.name), Instance::redact;
+    Arc<Check>: it => &it.service_name, on Some(&it.node), Check::redact;
     Endpoint: it => &it.service.name, on Some(&it.node.name);
     AddressOwner: it => &it.service, on Some(&it.node);
     Arc<Service>: it => &it.name, on None; // the requested node is checked separately

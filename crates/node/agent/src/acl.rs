@@ -102,7 +102,20 @@ impl fmt::Debug for Config {
 
 /// Resolves ACL tokens for the agent's own endpoints. Clones share the cache.
 #[derive(Clone)]
-pub struct AclResolver(Option<Arc<Inner>>);
+pub struct AclResolver(Option<Arc<Inner>>, Option<Announcements>);
+
+/// What a client agent's servers announce about their access control.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ServerAcls {
+    /// They have none, or no server is known.
+    Disabled,
+    /// They have it, without `acl_enforce_version_8`.
+    BeforeVersion8,
+    /// They enforce all rules.
+    Enforced,
+}
+
+type Announcements = Arc<dyn Fn() -> ServerAcls + Send + Sync>;
 
 struct Inner {
     cluster: Cluster,
@@ -148,7 +161,7 @@ impl CachedToken {
 impl AclResolver {
     /// A resolver that allows every request, for agents without `acl_enforce_version_8`.
     pub fn unenforced() -> Self {
-        Self(None)
+        Self(None, None)
     }
 
     /// A resolver that enforces the permissions that the servers grant to a token.
@@ -156,15 +169,29 @@ impl AclResolver {
         let mut rng = StdRng::seed_from_u64(config.seed);
         let secret: [u8; 32] = rng.random();
         let key = hmac::Key::new(hmac::HMAC_SHA256, &secret);
-        Self(Some(Arc::new(Inner {
-            cluster,
-            key,
-            master_token: config.agent_master_token,
-            master_permissions: master_permissions(config.node),
-            down_policy: config.down_policy,
-            cache: Mutex::new(Cache::default()),
-            denial_log: DenialLog::default(),
-        })))
+        Self(
+            Some(Arc::new(Inner {
+                cluster,
+                key,
+                master_token: config.agent_master_token,
+                master_permissions: master_permissions(config.node),
+                down_policy: config.down_policy,
+                cache: Mutex::new(Cache::default()),
+                denial_log: DenialLog::default(),
+            })),
+            None,
+        )
+    }
+
+    /// Enforces permissions only while the servers announce that they do. So a cluster without ACLs needs no server for it.
+    #[must_use]
+    pub fn following(self, announced: impl Fn() -> ServerAcls + Send + Sync + 'static) -> Self {
+        Self(self.0, Some(Arc::new(announced)))
+    }
+
+    /// Returns what the servers announce; `None` if the agent's own settings decide.
+    pub fn followed(&self) -> Option<ServerAcls> {
+        self.1.as_ref().map(|announced| announced())
     }
 
     /// Returns the authorization for a token. An empty token stands for the anonymous one.
@@ -173,7 +200,8 @@ impl AclResolver {
     /// [`Error::AclNotFound`] if the servers know no such token, and other errors with which they
     /// refuse it.
     pub async fn resolve(&self, token: &Text) -> Result<Authorization, Error> {
-        let Some(inner) = &self.0 else {
+        let is_enforced = self.followed().is_none_or(|it| it == ServerAcls::Enforced);
+        let Some(inner) = self.0.as_ref().filter(|_| is_enforced) else {
             return Ok(Authorization::Unenforced);
         };
         let digest = hmac::sign(&inner.key, token).as_ref().to_vec();

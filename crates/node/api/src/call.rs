@@ -21,6 +21,7 @@ mod datacenter;
 pub(crate) mod lists;
 mod near;
 pub(crate) mod options;
+pub(crate) mod parameters;
 pub(crate) mod query_string;
 pub(crate) mod selection;
 pub(crate) mod translate;

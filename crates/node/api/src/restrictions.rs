@@ -16,6 +16,10 @@ pub struct Restrictions {
     pub block_endpoints: Vec<String>,
     /// The networks from which writes are accepted; empty for all clients.
     pub allow_write_from: Vec<IpNet>,
+    /// Further names under which requests without a token are served.
+    pub allowed_hosts: Vec<String>,
+    /// Whether no other machine reaches plain HTTP, so that no program needs a foreign name.
+    pub is_loopback_only: bool,
 }
 
 impl Restrictions {

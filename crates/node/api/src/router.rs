@@ -12,8 +12,7 @@ use rpc::Source;
 use tokio::sync::Semaphore;
 
 use crate::call::query_string::QueryString;
-use crate::call::{Call, ResponseFuture, blocking, unsupported};
-use crate::config::Config;
+use crate::call::{Call, ResponseFuture, blocking, parameters, unsupported};
 use crate::endpoints::{history, ui};
 use crate::gzip::Compressor;
 use crate::path::{clean_path, is_literal, redirect};
@@ -23,6 +22,7 @@ use crate::state::Api;
 mod bearer;
 pub(crate) mod cross_site;
 mod headers;
+pub(crate) mod host;
 mod latency;
 mod methods;
 mod missing;
@@ -126,13 +126,14 @@ impl Router {
         };
         let route = &ROUTES[index];
         let timer = self.latencies.timer(index, request.method(), began);
-        let response = if let Some(text) = disabled_message(&self.api.config, &path) {
+        let response = if let Some(text) = disabled_message(&self.api, &path) {
             Response::text(StatusCode::UNAUTHORIZED, text).into()
         } else {
             let writes = !matches!(route.policy, Read);
             let respond = || {
                 let query = QueryString::parse(request.query())?.with_alias("dc", "datacenter");
                 let call = Call { api: &self.api, request: &request, path_param, query, body };
+                host::check(&call)?;
                 restrictions.check_writer(&request, writes)?;
                 if writes {
                     self.check_site(&request)?;
@@ -140,6 +141,7 @@ impl Router {
                 unsupported::check(&call, &path)?;
                 match route.policy {
                     Write | Stream => {
+                        parameters::check(&call.query, route.endpoint())?;
                         rpc::with_source_sync(self.source(&request), || route.call(call))
                     }
                     Read => route.call(call),
@@ -226,12 +228,12 @@ impl Router {
 }
 
 /// The text of the 401 response if the feature of this path is disabled.
-fn disabled_message(config: &Config, path: &[u8]) -> Option<&'static str> {
+fn disabled_message(api: &Api, path: &[u8]) -> Option<&'static str> {
     const ACL_PATHS: [&[u8]; 3] = [b"/v1/acl/", b"/v1/internal/acl/", b"/v1/agent/token/"];
-    if config.acl_datacenter.is_empty() && ACL_PATHS.iter().any(|it| path.starts_with(it)) {
+    if ACL_PATHS.iter().any(|it| path.starts_with(it)) && !api.has_acls() {
         return Some(crate::error::ACLS_DISABLED);
     }
-    if config.disable_coordinates && path.starts_with(b"/v1/coordinate/") {
+    if api.config.disable_coordinates && path.starts_with(b"/v1/coordinate/") {
         return Some("Coordinate support disabled");
     }
     None

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use agent::Agent;
+use agent::acl::ServerAcls;
 use http_server::Response;
 use model::Text;
 use rpc::{Cluster, Selector};
@@ -42,5 +43,19 @@ impl Api {
             logged_parameters: Default::default(),
             config,
         }
+    }
+}
+
+impl Api {
+    /// Whether access control is on, by this agent's settings or by those of the servers that it follows.
+    pub(crate) fn has_acls(&self) -> bool {
+        !self.config.acl_datacenter.is_empty()
+            || self.agent.acl().followed() > Some(ServerAcls::Disabled)
+    }
+
+    /// Whether the rules for nodes, sessions and agents apply.
+    pub(crate) fn enforces_version_8(&self) -> bool {
+        self.agent.settings().acl_enforce_version_8
+            || self.agent.acl().followed() == Some(ServerAcls::Enforced)
     }
 }

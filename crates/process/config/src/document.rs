@@ -2,6 +2,7 @@
 
 pub(crate) mod decoder;
 mod messages;
+mod rules;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -55,8 +56,6 @@ pub(crate) enum InvalidDuration {
 
 /// Decodes one configuration file in JSON.
 ///
-/// As in the original, text after the first JSON value is ignored.
-///
 /// # Errors
 /// If the file is invalid. Unknown keys and wrong types have the original's messages.
 pub fn decode(bytes: &[u8]) -> Result<Document, DecodeError> {
@@ -89,7 +88,10 @@ pub(super) fn inspect(
 
 fn read(parsed: &Parsed) -> Result<Decoder, DecodeError> {
     match &parsed.root {
-        Value::Object(root) => Ok(Decoder::read(&KEYS, "", root.clone())),
+        Value::Object(root) => match rules::first_rule(root) {
+            Some(name) => Err(DecodeError::Rules(name.to_owned())),
+            None => Ok(Decoder::read(&KEYS, "", root.clone())),
+        },
         other => Err(DecodeError::NotAnObject(messages::go_type(other))),
     }
 }
@@ -224,11 +226,9 @@ mod tests {
     }
 
     #[test]
-    fn reads_keys_in_any_case_and_ignores_what_follows() {
+    fn reads_keys_in_any_case() {
         assert_eq!(
-            decoded(
-                r#"{"SERVER": true, "Ports": {"HTTP": 81.0}, "encrypt": null} {"server": 7} x"#
-            ),
+            decoded(r#"{"SERVER": true, "Ports": {"HTTP": 81.0}, "encrypt": null}"#),
             [("ports.http", json!(81)), ("server", json!(true))]
         );
         assert_eq!(

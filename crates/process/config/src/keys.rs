@@ -208,6 +208,8 @@ declare! {
         /// paths with one of these prefixes respond 403; to hide data use [ACLs](../guides/acl.md), since other endpoints
         /// may return it too
         http_config_block_endpoints "http_config.block_endpoints": List => restart!(api.limits.block_endpoints), secret;
+        /// further host names under which [requests without a token](http-api.md#requests-from-browsers) are served
+        http_config_allowed_hosts "http_config.allowed_hosts": List => restart!(api.limits.allowed_hosts);
         /// networks that may write; other clients and unix sockets get 403, also where a `GET` would write; default all
         http_config_allow_write_http_from "http_config.allow_write_http_from": List
             => restart!(api.limits.allow_write_from);
@@ -295,6 +297,8 @@ declare! {
         acl_policy_ttl "acl.policy_ttl": Duration => Like("acl_ttl"), takes_zero;
         /// replaces `acl_ttl` if it is shorter
         acl_role_ttl "acl.role_ttl": Duration => Like("acl_ttl"), takes_zero;
+        /// let a server with the policy `deny` start without a gossip key or `verify_incoming`
+        acl_allow_open_ports "acl.allow_open_ports": Bool = "false" => restart!(acl.allows_open_ports);
         /// recursive reads of keys need `list` access to the prefix
         acl_enable_key_list_policy "acl.enable_key_list_policy": Bool = "false"
             => restart!(acl.server.enable_key_list_policy);

@@ -174,19 +174,21 @@ fn a_review_reports_every_key_of_every_file() {
 }
 
 #[test]
-fn unknown_keys_of_definitions_are_warnings_in_json_and_errors_in_hcl() {
-    let text = r#"{"data_dir": "/d", "service": {"name": "a",
-        "prot": 80}, "check": {"name": "c", "ttl": "1s",
-        "comment": "x"}}"#;
-    let (dir, sources) = directory(&[("a.json", text)]);
-    let file = dir.path().join("a.json").display().to_string();
-    let expected = [
-        format!("'prot' in a definition; did you mean port? (service.prot in {file}, line 2)"),
-        format!("'comment' in a definition; remove it (check.comment in {file}, line 3)"),
-    ]
-    .map(|text| format!("ignoring unknown key {text}"));
-    let settings = load(Arguments { sources, ..Arguments::default() }, &host()).unwrap();
-    assert_eq!(settings.diagnostics.warnings, expected);
+fn unknown_keys_of_definitions_are_errors() {
+    for (field, reason) in [
+        (r#""prot": 80"#, "unknown key 'prot' in a definition; did you mean port? (service.prot"),
+        (r#""healthcheck": {}"#, "did you mean check? (service.healthcheck"),
+        (r#""comment": "x""#, "'comment' in a definition; remove it"),
+        (r#""check": {"ttl": "1s", "intervall": "1s"}"#, "did you mean interval?"),
+        (r#""Port": 1, "port": 2"#, "is repeated in a definition"),
+        (r#""weights": 3"#, "'weights' must be an object"),
+    ] {
+        let text = format!("{{\"data_dir\": \"/d\", \"service\": {{\"name\": \"a\",\n{field}}}}}");
+        let (_dir, sources) = directory(&[("a.json", &text)]);
+        let error = load(Arguments { sources, ..Arguments::default() }, &host()).unwrap_err();
+        let error = error.to_string();
+        assert!(error.contains(reason) && error.ends_with("a.json, line 2)"), "{error}");
+    }
 
     let text = r#"service { name = "a" prot = 80 }"#;
     assert!(from_hcl(text).unwrap_err().starts_with("unknown key 'prot'"));
@@ -201,7 +203,7 @@ fn an_incomplete_check_of_a_service_is_an_error() {
     assert!(error.starts_with("a service's check needs a ttl, or an interval"), "{error}");
     assert!(error.contains("(service.check in "), "{error}");
     from_hcl(r#"service { name = "a" check {} }"#).unwrap();
-    let text = r#"{"data_dir": "d", "service": {"name": "a", "check": {"tcp": "a:1", "intervall": "1s"}}}"#;
+    let text = r#"{"data_dir": "d", "service": {"name": "a", "check": {"tcp": "a:1"}}}"#;
     let (_dir, sources) = directory(&[("a.json", text)]);
     let error = load(Arguments { sources, ..Arguments::default() }, &host()).unwrap_err();
     assert!(error.to_string().starts_with("a service's check needs a ttl"), "{error}");
@@ -331,9 +333,12 @@ fn the_wildcard_of_ipv4_opens_ipv6_only_on_request() {
 
 #[test]
 fn no_file_of_a_directory_is_skipped_for_its_keys() {
-    for text in [r#"key "app/" { policy = "write" }"#, "acls { enabled = true }"] {
+    for (text, reason) in [
+        (r#"key "app/" { policy = "write" }"#, "this file has ACL rules"),
+        ("acls { enabled = true }", "Config has invalid keys"),
+    ] {
         let (_dir, sources) = directory(&[("a.hcl", text)]);
         let error = read_services(&sources, &mut Vec::new()).unwrap_err();
-        assert!(error.to_string().contains("a.hcl': Config has invalid keys"), "{error}");
+        assert!(error.to_string().contains(&format!("a.hcl': {reason}")), "{error}");
     }
 }

@@ -23,6 +23,7 @@ pub mod keys;
 mod later_tests;
 mod location;
 mod merge;
+mod open_ports;
 mod redact;
 #[cfg(test)]
 mod reference;
@@ -50,6 +51,7 @@ pub use earlier::BEHAVIOR_FILE;
 pub use field::Field;
 pub use host::Host;
 pub use location::Problem;
+pub use open_ports::{LAN_KEYRING_FILE, OpenPorts, refuse_open_ports};
 pub use reload::{Changes, Live, differences};
 pub use review::{FileReview, Finding, KeyTreatment, Review, review};
 pub use settings::{ClientAddr, EncryptKey, Listener, Pool, Settings};

@@ -136,7 +136,6 @@ fn review_as(sources: &[PathBuf], host: &Host, is_server: bool) -> (Review, bool
         }
     }
     loaded.merge();
-    review.warnings.append(&mut loaded.ignored_keys);
     let written = loaded.document.clone();
     let names_role = written.get(SERVER).is_some();
     if !names_role && is_server {
@@ -148,11 +147,12 @@ fn review_as(sources: &[PathBuf], host: &Host, is_server: bool) -> (Review, bool
     if let Some(settings) = &settings {
         let (errors, changes) = conflicts::of_migration(&written, settings);
         review.errors.extend(errors);
+        review.errors.extend(crate::refuse_open_ports(settings).err().map(|it| it.to_string()));
         review.defaults.extend(changes);
     }
     for (index, (parsed, (document, accepted))) in loaded.files.iter().zip(contents).enumerate() {
         let findings = &mut review.files[index].findings;
-        findings.extend(definition_findings(parsed, &document, parsed.is_hcl()));
+        findings.extend(definition_findings(parsed, &document));
         if settings.as_ref().is_some_and(|it| !it.local.runs_file_scripts) {
             let scripts = definitions::script_checks(&document).take(PROBLEMS_MAX);
             findings.extend(
@@ -175,12 +175,12 @@ fn review_as(sources: &[PathBuf], host: &Host, is_server: bool) -> (Review, bool
     (review, names_role)
 }
 
-/// Returns the findings about the fields of a file's services and checks. With `is_strict`, unknown keys are errors.
-fn definition_findings(parsed: &Parsed, document: &Document, is_strict: bool) -> Vec<Finding> {
-    let unknown = if is_strict { KeyTreatment::Invalid } else { KeyTreatment::NoEffect };
+/// Returns the findings about the fields of a file's services and checks.
+fn definition_findings(parsed: &Parsed, document: &Document) -> Vec<Finding> {
     let classes = [
-        (definitions::unknown_keys(document), unknown, ""),
+        (definitions::unknown_keys(document), KeyTreatment::Invalid, ""),
         (definitions::unusable_fields(document), KeyTreatment::Invalid, ""),
+        (definitions::scope_fields(document), KeyTreatment::Invalid, ""),
         (definitions::mesh_fields(document), KeyTreatment::Refused, "the agent ignores "),
         (definitions::fields_without_effect(document), KeyTreatment::NoEffect, ""),
     ];

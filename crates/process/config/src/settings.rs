@@ -125,7 +125,8 @@ pub fn validate(document: &Document, dev: bool, host: &Host) -> Result<Settings,
     let backup = backup::read(values, server.enabled, &mut warnings);
     let network = network::read(values, dev, host, &mut warnings)?;
     let process = process::read(values, dev, server.enabled)?;
-    let acl = acl::read(values, &node.datacenter, server.enabled, &mut warnings)?;
+    let acl =
+        acl::read(values, &node.datacenter, server.enabled, identity.enrolls(), &mut warnings)?;
     let dns = dns::read(values, &node, &acl.token, &mut warnings)?;
     let has_https = !network.https.is_empty();
     let tls = tls::read(values, &node.datacenter, &dns.domain, server.enabled, has_https)?;

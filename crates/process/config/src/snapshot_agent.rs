@@ -145,7 +145,6 @@ pub fn read_files(sources: &[Source<'_>]) -> Result<Files, Error> {
             has_section = true;
             all.values.extend(file.values);
             all.destinations.extend(file.destinations);
-            all.warnings.extend(file.warnings.iter().map(|it| format!("{}: {it}", path.display())));
         }
     }
     if !sources.is_empty() && !has_section {

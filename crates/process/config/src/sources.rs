@@ -30,18 +30,13 @@ pub(super) struct Loaded {
     pub(super) enrolled: Option<enrolled::Enrolled>,
     /// The files and flags that are not merged yet.
     layers: Vec<Document>,
-    /// Unknown keys and unusable fields of definitions in HCL.
+    /// Unknown keys and unusable fields of definitions.
     refused_keys: Vec<Problem>,
-    /// Warnings about unknown keys and other ignored parts of files.
-    pub(super) ignored_keys: Vec<String>,
 }
 
 impl Loaded {
     /// Adds a file after those that were read before.
     pub(super) fn add(&mut self, path: &Path, parsed: Parsed, document: Document) {
-        if let Some(part) = parsed.ignored_part() {
-            self.ignored_keys.push(format!("{}: ignoring {part}", path.display()));
-        }
         self.layers.push(document);
         self.files.add(path, parsed);
     }
@@ -72,18 +67,18 @@ impl Loaded {
         let document = document::check(&parsed).map_err(in_file(path))?;
         let unknown = definitions::unknown_keys(&document);
         let unusable = definitions::unusable_fields(&document);
+        let scoped = definitions::scope_fields(&document);
         let mesh = definitions::mesh_fields(&document);
         let is_hcl = parsed.is_hcl();
         self.add(path, parsed, document);
         let explain = |problem: &Problem| self.files.explain(problem, &Document::new());
         self.warnings.extend(mesh.iter().map(|it| format!("ignoring {}", explain(it))));
+        self.refused_keys.extend([unknown, unusable].concat());
         if is_hcl {
-            self.refused_keys.extend([unknown, unusable].concat());
+            self.refused_keys.extend(scoped);
         } else {
-            for (problems, what) in [(unknown, "ignoring"), (unusable, "ignoring a field:")] {
-                self.ignored_keys
-                    .extend(problems.iter().map(|it| format!("{what} {}", explain(it))));
-            }
+            self.warnings
+                .extend(scoped.iter().map(|it| format!("ignoring a field: {}", explain(it))));
         }
         Ok(())
     }
@@ -114,7 +109,6 @@ pub(super) fn read(arguments: &Arguments) -> Result<Loaded, ConfigError> {
     }
     loaded.add_identity()?;
     loaded.merge();
-    loaded.warnings.append(&mut loaded.ignored_keys);
     match loaded.refused_keys.first() {
         Some(problem) => Err(ConfigError::Invalid(loaded.files.explain(problem, &arguments.flags))),
         None => Ok(loaded),

@@ -11,7 +11,7 @@ use super::{DecodeError, hcl};
 /// The syntax of a configuration file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Format {
-    /// JSON. As in the original, text after the first value is ignored.
+    /// JSON.
     Json,
     /// HCL 1, which includes JSON.
     Hcl,
@@ -55,22 +55,13 @@ pub(super) struct Parsed {
 }
 
 impl Parsed {
+    /// Parses a file. A part that would have no effect, such as a repeated key of JSON, is an error.
     pub(super) fn new(bytes: &[u8], format: Format) -> Result<Self, DecodeError> {
-        Self::read(bytes, format, |text| {
-            serde_json::Deserializer::from_str(text).into_iter().next()
-        })
+        let parsed = Self::read(bytes, format)?;
+        parsed.ignored_part().map_or(Ok(parsed), |part| Err(DecodeError::Syntax(part)))
     }
 
-    /// Like [`Self::new`], but text after the first JSON value is an error.
-    pub(super) fn without_trailing_text(bytes: &[u8], format: Format) -> Result<Self, DecodeError> {
-        Self::read(bytes, format, |text| Some(serde_json::from_str(text)))
-    }
-
-    fn read(
-        bytes: &[u8],
-        format: Format,
-        read_json: fn(&str) -> Option<serde_json::Result<Value>>,
-    ) -> Result<Self, DecodeError> {
+    fn read(bytes: &[u8], format: Format) -> Result<Self, DecodeError> {
         let text = wire::text::decode(bytes).map_err(syntax_error)?;
         // A script in a heredoc would fail with CRLF.
         let text = wire::text::with_line_feeds(&text).replace("\r\n", "\n");
@@ -84,7 +75,8 @@ impl Parsed {
         if let Some(excess) = wire::json::excess(&text) {
             return Err(DecodeError::Syntax(excess));
         }
-        match read_json(&text).ok_or(DecodeError::Empty)? {
+        let first = serde_json::Deserializer::from_str(&text).into_iter().next();
+        match first.ok_or(DecodeError::Empty)? {
             Ok(root) => Ok(Self { root, text, hcl: None }),
             // The JSON that HCL includes may have a comma after the last element.
             Err(error) => (format == Format::Hcl)
@@ -99,13 +91,13 @@ impl Parsed {
     }
 
     /// Describes the first part of the file that has no effect.
-    pub(super) fn ignored_part(&self) -> Option<String> {
+    fn ignored_part(&self) -> Option<String> {
         if !self.is_hcl() {
             return wire::json::ignored_part(&self.text);
         }
         let line = wire::hcl::hidden_by_comment(self.text.as_bytes())?.line;
         Some(format!(
-            "the text after a CR in the comment in line {line}; convert the line ends to LF"
+            "the comment in line {line} hides the text after a CR; convert the line ends to LF"
         ))
     }
 
@@ -138,11 +130,11 @@ mod tests {
     }
 
     #[test]
-    fn a_setting_that_a_comment_hides_is_reported() {
-        let ignored =
-            |text: &str| Parsed::new(text.as_bytes(), Format::Hcl).unwrap().ignored_part();
-        assert_eq!(ignored("ui = true\r# TLS\rverify_incoming = true\r"), None);
-        assert!(ignored("ui = true\n# TLS\rverify_incoming = true\r").unwrap().contains("line 2"));
+    fn a_setting_that_a_comment_hides_is_an_error() {
+        let parse = |text: &str| Parsed::new(text.as_bytes(), Format::Hcl);
+        parse("ui = true\r# TLS\rverify_incoming = true\r").unwrap();
+        let error = parse("ui = true\n# TLS\rverify_incoming = true\r").unwrap_err();
+        assert!(error.to_string().contains("line 2"), "{error}");
     }
 
     #[test]
@@ -163,14 +155,14 @@ mod tests {
     }
 
     #[test]
-    fn a_dropped_service_causes_a_warning() {
-        let file = tempfile::NamedTempFile::new().unwrap();
-        for between in [",", "} {"] {
+    fn a_repeated_key_and_a_second_object_are_errors() {
+        let repeated = "the key \"service\" is repeated at line 2";
+        for (between, reason) in [(",\n", repeated), ("}\n{", "first JSON value at line 2")] {
             let text = [r#"{"service": {"name": "a"}"#, r#""service": {"name": "b"}}"#];
-            std::fs::write(&file, text.join(between)).unwrap();
-            let mut warnings = Vec::new();
-            let read = crate::read_services(&[file.path().to_owned()], &mut warnings);
-            assert_eq!((read.unwrap().1.len(), warnings.len()), (1, 1), "{warnings:?}");
+            for format in [Format::Json, Format::Hcl] {
+                let error = Parsed::new(text.join(between).as_bytes(), format).unwrap_err();
+                assert!(error.to_string().contains(reason), "{error}");
+            }
         }
     }
 }

@@ -17,6 +17,7 @@ mod components;
 pub(crate) mod data_dir;
 pub(crate) mod hashicorp;
 mod identity;
+pub(crate) mod key_proof;
 mod listeners;
 mod local;
 mod main_loop;
@@ -131,6 +132,7 @@ pub fn agent(settings: Settings, arguments: &Arguments) -> anyhow::Result<u8> {
 /// The reason why the agent would not start.
 pub fn check(settings: &Settings) -> anyhow::Result<()> {
     behavior_file::refuse_conflicts(settings)?;
+    config::refuse_open_ports(settings)?;
     let mut tls = settings.tls.clone();
     if settings.identity.auto_encrypt && tls.cert_file.is_none() {
         // It gets that certificate at its start.

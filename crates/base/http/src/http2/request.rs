@@ -56,10 +56,13 @@ pub(super) fn convert(
         Body::empty()
     };
     let buffered = body.length().and_then(|it| u32::try_from(it).ok()).unwrap_or(u32::MAX);
+    let expects_continue = has_body && head.expects_continue;
+    let mut request = Request::from_head(head, &text, Some(peer), body);
+    request.is_tls = true;
     Ok(Received {
         bytes: STREAM_BYTES + text.len() + buffered.min(STREAM_WINDOW) as usize,
-        expects_continue: has_body && head.expects_continue,
-        request: Request::from_head(head, &text, Some(peer), body),
+        expects_continue,
+        request,
     })
 }
 

@@ -9,6 +9,7 @@ mod faults;
 mod liveness;
 mod member;
 mod older;
+mod proof;
 mod snapshots;
 mod suite;
 mod urgent;

@@ -195,6 +195,10 @@ impl Listening {
 
     pub(crate) async fn start_with(config: ListenerConfig, tls: Option<Tls>) -> Self {
         let listener = Listener::bind("127.0.0.1:0".parse().unwrap(), config).await.unwrap();
+        Self::serve(listener, tls)
+    }
+
+    pub(crate) fn serve(listener: Listener, tls: Option<Tls>) -> Self {
         let member = Member::default();
         let server = server(listener.local_address().unwrap());
         let (stop, stopped) = oneshot::channel::<()>();

@@ -213,7 +213,7 @@ impl<'a> Viewer<'a> {
             // A new output is no new version, but the former output was replaced all the same.
             (Image::Check(row), Some(Image::Check(current))) if row.output != current.output => {
                 let row = Arc::new(Check { output: Text::default(), ..Check::clone(row) });
-                (Some(ShownImage::Row(Image::Check(row))), Some(Withheld::Acl))
+                (Some(self.redact(&Image::Check(row))), Some(Withheld::Acl))
             }
             (_, Some(_)) => (Some(self.redact(image)), None),
         }
@@ -221,10 +221,14 @@ impl<'a> Viewer<'a> {
 
     /// Removes the secrets, and the accessor of a token if it would help the caller to guess one.
     fn redact(&self, image: &Image) -> ShownImage {
-        ShownImage::new(image, |row| {
+        let mut shown = ShownImage::new(image, |row| {
             let mut token = self.view.show_token(row);
             token.redact(&self.unobserved);
             token
-        })
+        });
+        if let ShownImage::Row(Image::Check(check)) = &mut shown {
+            check.redact(&self.unobserved);
+        }
+        shown
     }
 }

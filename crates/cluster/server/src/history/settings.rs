@@ -63,7 +63,7 @@ fn prepare_purge(purge: &mut Purge) -> Result<(), Error> {
     Ok(())
 }
 
-/// Returns the response to a prepared command that would change nothing.
+/// Returns the response to a prepared command that would change nothing. It fails if the command would end a backup.
 pub(crate) async fn skip_unchanged(
     core: &Core,
     op: &HistoryOp,
@@ -76,7 +76,19 @@ pub(crate) async fn skip_unchanged(
         HistoryOp::Configure(settings) => changes_state(settings, state)?,
         HistoryOp::Purge(_) | HistoryOp::Revert(_) | HistoryOp::Recover(_) => state.is_some(),
     };
+    if changes && matches!(op, HistoryOp::Configure(it) if it.enabled == Some(false)) {
+        refuse_while_backed_up(core)?;
+    }
     Ok((!changes).then_some(CommandResponse::Applied(state.is_some())))
+}
+
+fn refuse_while_backed_up(core: &Core) -> Result<(), Error> {
+    let Some(name) = crate::backups::first_continuous(core) else { return Ok(()) };
+    Err(Error::Invalid(format!(
+        "the continuous backup to {name} is made of history, and would end with it; to give that backup up, stop its \
+         snapshot agent if it has one, and run: consul snapshot configure -remove={}",
+        wire::shell::quote(&name)
+    )))
 }
 
 fn changes_state(settings: &Configure, state: Option<&HistoryState>) -> Result<bool, Error> {

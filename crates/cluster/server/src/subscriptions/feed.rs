@@ -46,6 +46,8 @@ pub(super) struct Found {
     pub(super) is_empty: bool,
     /// Each spelling of the service's name that the feed of one service has ever had in a row.
     pub(super) services: Arc<Vec<Text>>,
+    /// Whether the feed has ever had a check with credentials, which its changes may still contain.
+    pub(super) has_credentials: bool,
     pub(super) view: View,
     pub(super) watch: Arc<WatchSet>,
     /// Keeps the feed while its subscriber waits.
@@ -61,6 +63,7 @@ struct State {
     /// `None` once it has exceeded a limit.
     list: Option<Published>,
     services: Arc<Vec<Text>>,
+    has_credentials: bool,
     /// `None` unless the list is the result of that read.
     read: Option<Read>,
     /// Its part of the memory of all feeds, and their sum.
@@ -93,7 +96,15 @@ impl Feed {
     pub(super) fn new(query: &ListQuery, permissions: Permissions, sum: Arc<AtomicUsize>) -> Self {
         let (request, list) = (query.clone().into(), Some(Published::new(query)));
         let services = Arc::default();
-        let state = State { request, permissions, list, services, read: None, memory: (0, sum) };
+        let state = State {
+            request,
+            permissions,
+            list,
+            services,
+            has_credentials: false,
+            read: None,
+            memory: (0, sum),
+        };
         Self(Arc::new(Mutex::new(state)))
     }
 
@@ -175,6 +186,7 @@ impl Feed {
             is_filtered: read.is_filtered,
             is_empty: list.rows().count() == 0,
             services: Arc::clone(&state.services),
+            has_credentials: state.has_credentials,
             view,
             watch: Arc::clone(&read.basis.watch),
             listener: self,
@@ -210,6 +222,7 @@ impl State {
             let rows = request.query.rows(found.response).filter(|it| it.count() <= effort.rows);
             let rows = rows.ok_or(TooLarge)?;
             note_services(&mut self.services, &request.query, &rows)?;
+            self.has_credentials |= has_credentials(&rows);
             list.replace(rows, effort.bytes)?;
             self.read = basis.take().map(|basis| Read { index, recency, is_filtered, basis });
         }
@@ -237,6 +250,16 @@ impl State {
 impl Drop for State {
     fn drop(&mut self) {
         self.memory.1.fetch_sub(self.memory.0, Relaxed);
+    }
+}
+
+fn has_credentials(rows: &Rows) -> bool {
+    match rows {
+        Rows::Instances(rows) => {
+            rows.iter().flat_map(|it| &it.checks).any(|it| it.has_credentials())
+        }
+        Rows::Checks(rows) => rows.iter().any(|it| it.has_credentials()),
+        Rows::Nodes(_) | Rows::Services(_) | Rows::Entries(_) | Rows::Keys(_) => false,
     }
 }
 

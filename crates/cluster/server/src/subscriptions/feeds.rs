@@ -68,6 +68,8 @@ impl Feeds {
                 return Reading::Declined;
             };
             match feed.read(local, request, acl_index).await {
+                // Only those who may write a check see its credentials.
+                Reading::Found(found) if found.has_credentials && !permissions.is_unlimited() => {}
                 // Lookups ignore the case of a service's name, and rules don't.
                 Reading::Found(found)
                     if !found.services.iter().all(|it| reads(permissions, it)) => {}

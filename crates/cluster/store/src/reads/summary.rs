@@ -55,7 +55,9 @@ impl<'a> Scan<'a> {
 
     fn check(&self, check: &Arc<Check>) -> CheckSummary {
         let since = || LastChange::at(self.catalog.status_index(check));
-        CheckSummary { check: Arc::clone(check), status_since: (!check.is_passing()).then(since) }
+        let mut shown = Arc::clone(check);
+        shown.redact(self.permissions);
+        CheckSummary { check: shown, status_since: (!check.is_passing()).then(since) }
     }
 
     fn checks<'r>(&self, checks: impl Iterator<Item = &'r Arc<Check>>) -> Vec<CheckSummary> {

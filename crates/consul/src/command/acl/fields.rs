@@ -174,10 +174,14 @@ fn read_rules(value: &str, console: &mut Console<'_>) -> Result<String> {
     read_text(value, console)
 }
 
-/// Reads the value of a flag: a text, `@FILE` or `-`.
+/// Reads the value of a flag: a text, `@FILE` or `-`. An empty file is an error, since a failed template leaves one.
 pub(super) fn read_text(value: &str, console: &mut Console<'_>) -> Result<String> {
     let bytes = read_argument(value, FILE_BYTES_MAX, console)?;
     let text = wire::text::decode(&bytes).with_context(|| format!("reading {value}"))?;
+    let source = if value == "-" { Some("standard input") } else { value.strip_prefix('@') };
+    if let Some(source) = source.filter(|_| text.trim().is_empty()) {
+        bail!("{source} is empty, so nothing was changed");
+    }
     Ok(wire::text::with_line_feeds(&text))
 }
 

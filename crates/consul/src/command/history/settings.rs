@@ -1,6 +1,6 @@
 //! `consul history status`, `enable` and `disable`.
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, bail};
 use client::Client;
 use client::history::{Archive, Configure, RecordId, Status, Timeline};
 use model::Text;
@@ -17,7 +17,8 @@ use crate::flags::{Parsed, Syntax, flags};
 flags! {
     /// Flags of `history enable`.
     struct EnableFlags {
-        /// Do not record the keys that start with this prefix. The flags replace the list; an empty one clears it.
+        /// Do not record the keys that start with this prefix. Name those that are excluded already too; an empty
+        /// flag drops them.
         exclude_prefix: Vec<String> as "prefix",
     }
 }
@@ -47,8 +48,8 @@ pub(in crate::command) const DISABLE: Syntax = Syntax {
     name: "history disable",
     arguments: "",
     summary: "Stop recording changes, and erase history",
-    about: "Stop recording changes, and erase the history of all servers for good. Continuous backup stops; what it has \
-            stored stays.",
+    about: "Stop recording changes, and erase the history of all servers for good. It is refused while a continuous \
+            backup depends on history.",
     example: "consul history disable",
     flags: &[output::FORMAT, http::AGENT, http::DATACENTER],
 };
@@ -122,13 +123,15 @@ pub(in crate::command) async fn enable(
     console: &mut Console<'_>,
 ) -> Result<()> {
     let given = EnableFlags::read(parsed).exclude_prefix;
-    let exclude_prefixes = match &given[..] {
-        [] => None,
-        [only] if only.is_empty() => Some(Vec::new()),
-        all => Some(all.iter().map(|prefix| Text::from(kv::strip_slash(prefix))).collect()),
-    };
+    let named = given.iter().filter(|prefix| !prefix.is_empty());
+    let named = Vec::from_iter(named.map(|prefix| Text::from(kv::strip_slash(prefix))));
+    let before = read_status(client, parsed).await?;
+    if !given.is_empty() && named.len() == given.len() {
+        refuse_dropping(&before, &named)?;
+    }
+    let exclude_prefixes = (!given.is_empty()).then_some(named);
     let change = Configure { enabled: Some(true), exclude_prefixes, ..Configure::default() };
-    let (before, after) = configure(client, parsed, &change).await?;
+    let after = configure(client, parsed, &change).await?;
     let timeline = after.timeline.context("Error! Another client has disabled history again")?;
     let (index, excluded) = (timeline.first_index, prefixes(&timeline.exclude_prefixes));
     let exclusions = Vec::from_iter(timeline.exclude_prefixes.iter().map(ToString::to_string));
@@ -149,7 +152,7 @@ pub(in crate::command) async fn enable(
                 format_args!("History is already enabled; excluded: {excluded}"),
             );
         }
-        Some(before) => {
+        Some(_) => {
             output::say(
                 parsed,
                 console,
@@ -159,15 +162,22 @@ pub(in crate::command) async fn enable(
                 "Earlier changes stay listed, but can't be undone. 'consul history purge -recurse PREFIX' removes the \
                  recorded values of excluded keys.",
             );
-            let mut dropped = before.exclude_prefixes.clone();
-            dropped.retain(|prefix| !timeline.excludes(prefix));
-            if !dropped.is_empty() {
-                console.eprintln(format_args!(
-                    "Warning: the flags replace the list, so these prefixes are recorded again: {}",
-                    prefixes(&dropped)
-                ));
-            }
         }
+    }
+    Ok(())
+}
+
+/// Fails if keys that are excluded, perhaps because they are secret, would be recorded again.
+fn refuse_dropping(status: &Status, named: &[Text]) -> Result<()> {
+    let excluded = status.timeline.iter().flat_map(|it| &it.exclude_prefixes);
+    let dropped = excluded.filter(|old| !named.iter().any(|new| old.starts_with(new)));
+    let dropped = Vec::from_iter(dropped.cloned());
+    if !dropped.is_empty() {
+        bail!(
+            "Error! These prefixes would be recorded again: {}\n\
+             Name them too, or add an empty -exclude-prefix= to drop them.",
+            prefixes(&dropped)
+        );
     }
     Ok(())
 }
@@ -178,7 +188,8 @@ pub(in crate::command) async fn disable(
     console: &mut Console<'_>,
 ) -> Result<()> {
     let change = Configure { enabled: Some(false), ..Configure::default() };
-    let (before, _) = configure(client, parsed, &change).await?;
+    let before = read_status(client, parsed).await?;
+    configure(client, parsed, &change).await?;
     output::say(
         parsed,
         console,
@@ -188,20 +199,16 @@ pub(in crate::command) async fn disable(
         },
     );
     output::conclude(parsed, console, &json!({"Enabled": false}));
-    if !before.archives.is_empty() {
-        console.eprintln("Warning: continuous backup stops until history is enabled again.");
-    }
     Ok(())
 }
 
-/// Changes the settings, and returns the status before and afterwards.
-async fn configure(
-    client: &Client,
-    parsed: &Parsed,
-    change: &Configure,
-) -> Result<(Status, Status)> {
-    let failed = |error| explain::failure(error, NEEDS_MANAGEMENT);
-    let before = client.history_status(&http::query_options(parsed)).await.map_err(failed)?;
-    let after = client.history_configure(change, &http::write_options(parsed)).await;
-    Ok((before, after.map_err(failed)?))
+async fn read_status(client: &Client, parsed: &Parsed) -> Result<Status> {
+    let status = client.history_status(&http::query_options(parsed)).await;
+    status.map_err(|error| explain::failure(error, NEEDS_MANAGEMENT))
+}
+
+/// Changes the settings, and returns the new status.
+async fn configure(client: &Client, parsed: &Parsed, change: &Configure) -> Result<Status> {
+    let status = client.history_configure(change, &http::write_options(parsed)).await;
+    status.map_err(|error| explain::failure(error, NEEDS_MANAGEMENT))
 }

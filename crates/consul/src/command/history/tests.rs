@@ -297,14 +297,30 @@ fn warns_of_what_exclusions_and_a_missing_recurse_leave_out() {
     for (line, responses, warning) in [
         ("history undo 7", vec![reverted(1), excluding(1, "vault/")], "history excludes vault/"),
         ("kv revert -at=7 app/", vec![reverted(0)], "add -recurse"),
-        (
-            "history enable -exclude-prefix=hot/",
-            vec![excluding(1, "vault/"), excluding(2, "hot/")],
-            "recorded again: vault/",
-        ),
     ] {
         let printed = run(&agent(responses), line);
         assert!(printed.status == 0 && printed.stderr.contains(warning), "{line}: {printed:?}");
+    }
+}
+
+#[test]
+fn an_exclusion_is_dropped_only_on_purpose() {
+    for (flags, expected) in [
+        ("-exclude-prefix=hot/", 1),
+        ("-exclude-prefix=hot/ -exclude-prefix=vault", 0),
+        ("-exclude-prefix=hot/ -exclude-prefix=", 0),
+        ("-exclude-prefix=", 0),
+    ] {
+        let (code, mut before) = status(Some(1));
+        before["ExcludePrefixes"] = json!(["vault/"]);
+        let mock = agent([(code, before), status(Some(2))]);
+        let printed = run(&mock, &format!("history enable {flags}"));
+        let is_refused = printed.stderr.contains("recorded again: vault/");
+        let is_written = mock.request_lines().iter().any(|line| line.starts_with("PUT"));
+        assert_eq!(
+            (printed.status, is_refused, is_written),
+            (expected, expected == 1, expected == 0)
+        );
     }
 }
 

@@ -52,7 +52,13 @@ pub(in crate::command) const SYNC: Syntax = Syntax {
             all keys.",
     example: "consul kv sync -dry-run -prune ./config app/\n\
               consul kv sync -prune ./config app/",
-    flags: &[SyncFlags::TABLE, output::FORMAT, http::AGENT, http::DATACENTER],
+    flags: &[
+        SyncFlags::TABLE,
+        super::PartialFlag::TABLE,
+        output::FORMAT,
+        http::AGENT,
+        http::DATACENTER,
+    ],
 };
 
 pub(in crate::command) fn sync(
@@ -79,8 +85,7 @@ pub(in crate::command) fn sync(
     }
     let client = http::client(parsed, console)?.with_retry_timeout(RETRY_TIMEOUT);
     let status = http::block_on(async {
-        let stored = client.kv_list(&prefix, &http::query_options(parsed)).await;
-        let mut stored = stored.context(http::QUERY_ERROR)?.value;
+        let mut stored = super::list_whole(&client, &prefix, parsed).await?;
         stored.retain(|pair| !excluded.has(&pair.key));
         for (_, pattern) in exclude.iter().enumerate().filter(|(at, _)| !excluded.is_used(*at)) {
             console

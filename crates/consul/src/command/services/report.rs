@@ -1,5 +1,6 @@
-//! The warnings of `consul services` about a change that the agent has made, and the servers have not accepted.
+//! What `consul services` says about a change that the agent has made, and the servers have not accepted.
 
+use anyhow::{Result, bail};
 use serde::Deserialize;
 use serde_json::Value as Json;
 use telemetry::escape;
@@ -19,16 +20,20 @@ impl Report {
         serde_json::from_value(response?).ok()
     }
 
-    fn warn(&self, service: &str, change: &str, console: &mut Console<'_>) {
-        if self.accepted {
-            return;
+    /// Fails if the servers have rejected the change, and warns if none has answered yet.
+    fn judge(&self, service: &str, change: &str, console: &mut Console<'_>) -> Result<()> {
+        match &self.error {
+            _ if self.accepted => {}
+            Some(reason) => bail!(
+                "the servers have rejected it, so it is {change} only at the agent: {}",
+                escape::field(reason)
+            ),
+            None => console.eprintln(format_args!(
+                "Warning: service {service:?} is {change} at the agent, but not in the catalog: no server has taken it \
+                 yet; the agent keeps trying"
+            )),
         }
-        let reason =
-            self.error.as_deref().unwrap_or("no server has taken it yet; the agent keeps trying");
-        console.eprintln(format_args!(
-            "Warning: service {service:?} is {change} at the agent, but not in the catalog: {}",
-            escape::field(reason)
-        ));
+        Ok(())
     }
 }
 
@@ -37,20 +42,23 @@ pub(super) fn of_registration(
     name: &str,
     has_check_flags: bool,
     console: &mut Console<'_>,
-) {
+) -> Result<()> {
     match Report::read(response) {
-        Some(report) => report.warn(name, "registered", console),
+        Some(report) => return report.judge(name, "registered", console),
         None if has_check_flags => console.eprintln(
             "Warning: the agent can't reset a check. If this one had another target before, it keeps that status until its next result.",
         ),
         None => {}
     }
+    Ok(())
 }
 
-pub(super) fn of_deregistration(response: Option<Json>, id: &str, console: &mut Console<'_>) {
-    if let Some(report) = Report::read(response) {
-        report.warn(id, "deregistered", console);
-    }
+pub(super) fn of_deregistration(
+    response: Option<Json>,
+    id: &str,
+    console: &mut Console<'_>,
+) -> Result<()> {
+    Report::read(response).map_or(Ok(()), |report| report.judge(id, "deregistered", console))
 }
 
 #[cfg(test)]
@@ -59,9 +67,9 @@ mod tests {
     use crate::console::tests::consul;
 
     #[test]
-    fn a_change_that_the_catalog_lacks_gets_a_warning_and_stays_a_success() {
+    fn a_rejected_change_fails_and_a_pending_one_gets_a_warning() {
         for (body, warning) in [
-            (r#"{"Accepted":false,"Error":"ACL not found"}"#, "not in the catalog: ACL not found"),
+            (r#"{"Accepted":false,"Error":"ACL not found"}"#, "only at the agent: ACL not found"),
             (r#"{"Accepted":false,"Error":null}"#, "the agent keeps trying"),
             (r#"{"Accepted":true,"Error":null}"#, ""),
             ("", ""),
@@ -73,7 +81,8 @@ mod tests {
                 ("deregister", "-id=web", "Deregistered service: web\n"),
             ] {
                 let printed = consul(&["services", verb, &address, flag], b"", &[]);
-                assert_eq!((printed.status, printed.stdout.as_str()), (0, result));
+                let expected = if body.contains("ACL") { (1, "") } else { (0, result) };
+                assert_eq!((printed.status, printed.stdout.as_str()), expected);
                 assert!(printed.stderr.contains(warning), "{printed:?}");
                 assert_eq!(printed.stderr.is_empty(), warning.is_empty(), "{printed:?}");
             }

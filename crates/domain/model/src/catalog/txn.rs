@@ -137,6 +137,12 @@ impl Row for TxnRow {
             Self::Check(check) => check.is_visible(permissions),
         }
     }
+
+    fn redact(&mut self, permissions: &Permissions) {
+        if let Self::Check(check) = self {
+            check.redact(permissions);
+        }
+    }
 }
 
 impl Filter for CatalogTxnOutcome {

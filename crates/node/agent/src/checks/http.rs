@@ -133,7 +133,7 @@ impl Http {
     ) -> Self {
         Self {
             url: Url::parse(url),
-            redacted_url: url::redacted(url).into_owned(),
+            redacted_url: url::redacted(url),
             request: request.clone(),
             timeout: network_timeout(timing),
             user_agent: HeaderValue::from_str(&config.user_agent)
@@ -253,7 +253,7 @@ impl Http {
                 Ok(next) => return Some(next),
                 Err(error) => error,
             };
-            let shown = String::from_utf8_lossy(location);
+            let shown = url::redacted(&String::from_utf8_lossy(location));
             not_followed = Some(format!("redirect to {shown} is not followed: {error}"));
         }
         let phrase = match response.extensions().get::<ReasonPhrase>() {

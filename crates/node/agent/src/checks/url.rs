@@ -151,25 +151,9 @@ impl Url {
     }
 }
 
-/// Returns the URL as written, with `xxxxx` in place of a password.
-///
-/// In an invalid URL the start of the host is unknown. There, everything before the last `@` is
-/// redacted.
-pub(super) fn redacted(text: &str) -> Cow<'_, str> {
-    let start = text.find("//").map_or(0, |slashes| slashes + 2);
-    let (scheme, rest) = text.split_at(start);
-    if Url::parse(text).is_err() {
-        return match rest.rsplit_once('@') {
-            Some((_, host_port)) => Cow::Owned(format!("{scheme}xxxxx@{host_port}")),
-            None => Cow::Borrowed(text),
-        };
-    }
-    let end = rest.find(['/', '?', '#']).unwrap_or(rest.len());
-    let user = rest[..end].rsplit_once('@');
-    match user.and_then(|(user, _)| user.split_once(':').zip(Some(user.len()))) {
-        Some(((name, _), length)) => Cow::Owned(format!("{scheme}{name}:xxxxx{}", &rest[length..])),
-        None => Cow::Borrowed(text),
-    }
+/// Returns the URL without its credentials, since all who may read a check see its output.
+pub(super) fn redacted(text: &str) -> String {
+    model::url_without_credentials(text, Url::parse(text).is_ok())
 }
 
 /// Removes the fragment and surrounding blanks.
@@ -416,11 +400,12 @@ mod tests {
         let credentials = (b"user".to_vec(), b"se:cr@et".to_vec());
         assert_eq!(url.credentials, Some(credentials));
         for (text, seen) in [
-            ("http://user:se%3Acret@host/?a=b@c", "http://user:xxxxx@host/?a=b@c"),
-            ("http://user:a@b@host?c", "http://user:xxxxx@host?c"),
-            ("HTTP://user@Host", "HTTP://user@Host"),
+            ("http://user:se%3Acret@host/?a=b@c", "http://user:xxxxx@host/?xxxxx"),
+            ("http://user:a@b@host?c", "http://user:xxxxx@host?xxxxx"),
+            ("HTTP://key@Host", "HTTP://xxxxx@Host"),
+            ("/moved?key=secret", "/moved?xxxxx"),
             ("http://host/a:b@c", "http://host/a:b@c"),
-            ("htp://user:secret@host/?a=b", "htp://xxxxx@host/?a=b"),
+            ("htp://user:secret@host/?a=b", "htp://xxxxx@host/?xxxxx"),
             ("http://user:sec/r@et@ho st/", "http://xxxxx@ho st/"),
             ("user:secret@host", "xxxxx@host"),
             ("http://", "http://"),

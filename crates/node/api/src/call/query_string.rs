@@ -91,6 +91,11 @@ impl<'a> QueryString<'a> {
         self.get(name).is_some()
     }
 
+    /// Whether a switch is present, and its value is not one that means false.
+    pub(crate) fn is_on(&self, name: &str) -> bool {
+        self.get(name).is_some_and(|value| !super::unsupported::is_false(value))
+    }
+
     /// Encodes the parameters, sorted by name.
     pub(crate) fn sorted(&self) -> String {
         let mut parameters: Vec<_> = self.0.iter().collect();

@@ -1,6 +1,6 @@
 //! Parameters and headers that a current Consul acts on and this program doesn't.
 //!
-//! They are refused by name, unless the response is correct without them. Names that no Consul knows are ignored.
+//! They are refused by name, unless the response is correct without them. `parameters.rs` is about names that no Consul knows.
 
 use std::sync::atomic::Ordering;
 

@@ -26,6 +26,7 @@ use crate::call::{
     Call, ResponseFuture, collect_json, decode_body, decode_optional_body, json, json_list,
     read_error, with_meta,
 };
+use crate::endpoints::catalog::fields::refuse_unknown;
 use crate::endpoints::session::CreatedId;
 use crate::error::{bad_request, cluster_error, not_found};
 use crate::json::{Decode, decode, ignore, table};
@@ -136,6 +137,7 @@ table!(Encode, Decode for AclToken {
     rules = "Rules",
     create_index = "CreateIndex" read(ignore),
     modify_index = "ModifyIndex" read(ignore),
+    _ => refuse_unknown,
 });
 
 pub(crate) fn fuzz(bytes: &[u8]) {

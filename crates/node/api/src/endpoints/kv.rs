@@ -5,7 +5,10 @@ mod page;
 use std::future::ready;
 
 use http_server::{Body, Response, StatusCode};
-use model::{Command, CommandResponse, KvEntry, KvGet, KvKeys, KvList, KvOp, KvVerb, Text};
+use model::{
+    Access, Command, CommandResponse, Error, KvEntry, KvGet, KvKeys, KvList, KvOp, KvVerb,
+    Resource, Text,
+};
 use rpc::{ListBody, Meta, WithMeta};
 
 use crate::call::lists::json_array;
@@ -13,25 +16,61 @@ use crate::call::options::parse_u64;
 use crate::call::{Call, ResponseFuture, json, with_meta};
 use crate::error::{bad_request, body_error, cluster_error, internal_error};
 use crate::json::{Base64, Encode, Lossy, object};
+use crate::state::Api;
 
 pub(crate) const MISSING_KEY: &str = "Missing key name";
 
 /// Returns an entry, with `?recurse` all entries with a prefix, or with `?keys` their keys.
 pub(crate) fn get(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    if !call.query.is_on("readable") {
+        return read(&call);
+    }
+    let (api, prefix) = (call.api.clone(), Text::from(call.path_param));
+    let (token, datacenter, response) = (call.token(), call.datacenter(), read(&call)?);
+    Ok(ResponseFuture::new(async move {
+        let response = match response {
+            ResponseFuture::Ready(response) => response,
+            ResponseFuture::Pending(response) => response.await,
+        };
+        if response.status == StatusCode::NOT_FOUND {
+            require_some(&api, token, datacenter, &prefix)
+                .await
+                .map_err(|it| cluster_error(&it))?;
+        }
+        Ok(response)
+    }))
+}
+
+/// Fails if the rules of a token let it read no key with this prefix. That tells nothing about the keys that exist.
+async fn require_some(
+    api: &Api,
+    token: Text,
+    datacenter: Text,
+    prefix: &[u8],
+) -> Result<(), Error> {
+    let permissions =
+        super::acl::authorize::grant(api, token, datacenter).await?.permissions(true)?;
+    if permissions.allows_some(Resource::Key, prefix, Access::Read) {
+        return Ok(());
+    }
+    permissions.require_prefix(Resource::Key, prefix, Access::Read)
+}
+
+fn read(call: &Call<'_>) -> Result<ResponseFuture, Response> {
     let options = call.read_options()?;
-    if page::is_requested(&call) {
-        return page::get(&call, options);
+    if page::is_requested(call) {
+        return page::get(call, options);
     }
     let pretty = call.pretty();
     let key = Text::from(call.path_param);
-    if call.query.has("keys") {
-        let request = KvKeys { prefix: key, separator: separator(&call) };
+    if call.query.is_on("keys") {
+        let request = KvKeys { prefix: key, separator: separator(call) };
         let everything = request.prefix.is_empty();
         let show = move |keys| ready(Ok(list_or_not_found(keys, everything, pretty)));
         let read = call.list_read(&options).respond((request, options), cluster_error, show);
         return Ok(ResponseFuture::new(read));
     }
-    if call.query.has("recurse") {
+    if call.query.is_on("recurse") {
         let request = KvList { prefix: key };
         let show = move |entries| ready(Ok(list_or_not_found(entries, false, pretty)));
         let read = call.list_read(&options).respond((request, options), cluster_error, show);
@@ -41,7 +80,7 @@ pub(crate) fn get(call: Call<'_>) -> Result<ResponseFuture, Response> {
         return Err(bad_request(MISSING_KEY));
     }
     let cluster = call.read_cluster();
-    let is_raw = call.query.has("raw");
+    let is_raw = call.query.is_on("raw");
     Ok(ResponseFuture::new(async move {
         let result = cluster.read(KvGet { key }, options).await;
         // Unlike the errors of other reads, these have no `X-Consul-Index`.
@@ -108,8 +147,8 @@ pub(crate) fn put(call: Call<'_>) -> Result<ResponseFuture, Response> {
 /// Deletes a key, with `?cas` only if its index matches, or with `?recurse` all keys with a prefix.
 pub(crate) fn delete(call: Call<'_>) -> Result<ResponseFuture, Response> {
     call.read_options()?;
-    reject_conflicting(&call, &["recurse", "cas"])?;
-    let verb = if call.query.has("recurse") {
+    let verb = if call.query.is_on("recurse") {
+        reject_conflicting(&call, &["recurse", "cas"])?;
         KvVerb::DeleteTree
     } else {
         call.required_path_param(MISSING_KEY)?;

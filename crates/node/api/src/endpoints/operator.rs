@@ -7,6 +7,7 @@ use model::{KeyringPool, KeyringVerb, RaftConfiguration, RaftServer, TypedOperat
 use rpc::OperateOptions;
 
 use crate::call::{Call, ResponseFuture, collect_json, decode_body, json};
+use crate::endpoints::catalog::fields::refuse_unknown;
 use crate::error::{bad_request, cluster_error, internal_error};
 use crate::json::{DecodeError, Encode, Reader, decode, object};
 
@@ -194,7 +195,7 @@ fn read_key(reader: &mut Reader<'_>) -> Result<String, DecodeError> {
     reader.object(|reader, name| {
         match name {
             b"key" => key = reader.text()?.unwrap_or_default().to_string(),
-            _ => reader.skip()?,
+            _ => refuse_unknown(reader, name)?,
         }
         Ok(())
     })?;

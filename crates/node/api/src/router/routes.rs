@@ -288,7 +288,7 @@ pub fn endpoints() -> impl Iterator<Item = (&'static str, &'static str)> {
 }
 
 impl Route {
-    fn endpoint(&self) -> (&'static str, &'static str) {
+    pub(super) fn endpoint(&self) -> (&'static str, &'static str) {
         let method = match self.verb {
             Any => "ANY",
             Get => "GET",

@@ -189,7 +189,9 @@ fn no_field_of_a_request_is_gone() {
 pub(crate) fn parameters_and_headers() -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     for (file, code) in released::code("api") {
-        for call in [".get(", ".has(", ".non_empty(", ".all(", "text_or(", "parse_number(&call,"] {
+        for call in
+            [".get(", ".has(", ".is_on(", ".non_empty(", ".all(", "text_or(", "parse_number(&call,"]
+        {
             for name in code.split(call).skip(1).filter_map(quoted) {
                 names.insert(format!("{} ?{name}", subject(&file)));
             }

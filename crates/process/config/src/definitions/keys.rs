@@ -1,5 +1,6 @@
 //! The keys of service and check definitions: which are known, and which are refused.
 
+use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
 use serde_json::{Map, Value};
@@ -66,9 +67,14 @@ pub(crate) fn unknown_keys(document: &Document) -> Vec<Problem> {
     in_services.chain(in_checks).take(UNKNOWN_MAX).collect()
 }
 
-/// Returns the fields of later releases that can't be used.
+/// Returns the fields whose objects are invalid.
 pub(crate) fn unusable_fields(document: &Document) -> Vec<Problem> {
     in_definitions(document, |it, _| it.unusable_fields().collect()).take(UNKNOWN_MAX).collect()
+}
+
+/// Returns the fields that name another namespace or partition than the only one.
+pub(crate) fn scope_fields(document: &Document) -> Vec<Problem> {
+    in_definitions(document, |it, _| it.scope_fields().collect()).take(UNKNOWN_MAX).collect()
 }
 
 /// Returns the fields of the service mesh, without which definitions are registered.
@@ -102,14 +108,22 @@ pub(super) fn in_definitions(
     })
 }
 
-/// Returns a problem for each key of the object but the known ones.
+/// Returns a problem for each key of the object that is unknown, or that repeats another in a different spelling.
 fn unknown_in(object: &Value, known: Known) -> impl Iterator<Item = Problem> {
-    let is_known = move |key: &str| known.iter().any(|name| letters(name).eq(letters(key)));
+    let mut seen = BTreeSet::new();
     let keys = unwrapped(object).as_object().into_iter().flat_map(Map::keys);
-    keys.filter(move |key| !is_known(key)).map(move |key| {
+    keys.filter_map(move |key| {
+        let written = String::from_iter(letters(key));
+        if known.iter().any(|name| letters(name).eq(written.chars())) {
+            let reason = || format!("the key '{key}' is repeated in a definition; remove one");
+            return (!seen.insert(written)).then(|| problem(key, reason()));
+        }
+        // As in `healthcheck` or `service_name`.
+        let ending = known.iter().filter(|name| written.ends_with(**name));
         let remedy = nearest(&key.to_ascii_lowercase(), known.iter().copied())
+            .or(ending.max_by_key(|name| name.len()).copied())
             .map_or_else(|| "remove it".to_owned(), |name| format!("did you mean {name}?"));
-        problem(key, format!("unknown key '{key}' in a definition; {remedy}"))
+        Some(problem(key, format!("unknown key '{key}' in a definition; {remedy}")))
     })
 }
 
@@ -162,15 +176,15 @@ impl<'a> Definition<'a> {
         })
     }
 
+    fn scope_fields(self) -> impl Iterator<Item = Problem> {
+        let is_scope =
+            |key| matches!(&*letters(key).collect::<String>(), "namespace" | "partition");
+        let set = self.0.iter().filter(|(_, value)| is_set(value) && *value != "default");
+        set.filter(move |(key, _)| is_scope(key))
+            .map(|(key, _)| problem(key, format!("a definition's '{key}' can only be \"default\"")))
+    }
+
     fn unusable_fields(self) -> impl Iterator<Item = Problem> {
-        let unsupported =
-            self.0.iter().filter(|(_, value)| is_set(value)).filter_map(|(key, value)| {
-                let reason = match letters(key).collect::<String>().as_str() {
-                    "namespace" | "partition" if value != "default" => "can only be \"default\"",
-                    _ => return None,
-                };
-                Some(problem(key, format!("a definition's '{key}' {reason}")))
-            });
         let invalid = [
             self.meta("meta").err(),
             self.weights("weights").err(),
@@ -178,7 +192,7 @@ impl<'a> Definition<'a> {
             self.ports("ports").err(),
             self.locality("locality").err(),
         ];
-        unsupported.chain(invalid.into_iter().flatten())
+        invalid.into_iter().flatten()
     }
 
     /// The checks of a service with their locations, in the original's order: `checks`, then `check`.

@@ -13,7 +13,9 @@ fn read(mut service: Value) -> Result<ServiceDefinition, String> {
     let list = [service];
     let mut document = Document::new();
     document.insert("services", json!(list));
-    let problem = unusable_fields(&document).pop().or_else(|| unknown_keys(&document).pop());
+    let problem = [unusable_fields, scope_fields, unknown_keys]
+        .into_iter()
+        .find_map(|find| find(&document).pop());
     let read = problem.map_or_else(|| services(&list, &mut Vec::new()), Err);
     read.map(|mut services| services.remove(0)).map_err(|problem| problem.why)
 }
@@ -129,12 +131,10 @@ fn reads_dotted_meta_keys_and_quoted_numbers() {
 }
 
 #[test]
-fn a_service_is_registered_without_fields_that_cannot_be_used() {
+fn a_service_is_registered_without_the_fields_of_missing_features() {
     for (name, text) in [
         ("a.json", r#"{"service": {"name": "a", "kind": "frontend"}}"#),
         ("a.hcl", r#"service { name = "a" connect { sidecar_service {} } }"#),
-        ("a.json", r#"{"service": {"name": "a", "meta": {"a b": ""}}}"#),
-        ("a.json", r#"{"service": {"name": "a", "weights": {"passing": 0}}}"#),
         ("a.json", r#"{"service": {"name": "a", "namespace": "shop"}}"#),
     ] {
         let dir = tempfile::tempdir().unwrap();

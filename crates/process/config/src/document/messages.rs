@@ -21,6 +21,11 @@ pub enum DecodeError {
     /// The top-level value is not an object.
     #[error("expected a map, got '{0}'")]
     NotAnObject(&'static str),
+    /// The file is a policy, with a rule under this key.
+    #[error(
+        "this file has ACL rules ({0}) instead of settings; move it out of the configuration, and pass it to 'consul acl policy create'"
+    )]
+    Rules(String),
     /// Values of the wrong type, one line each.
     #[error("{} error(s) decoding:\n\n{}", .0.len(), bullets(.0))]
     Types(Vec<String>),

@@ -99,7 +99,11 @@ fn of_role(values: &Values<'_>, settings: &Settings) -> Vec<Condition> {
         (!is_server, "bootstrap autopilot.* performance.raft_multiplier session_ttl_min", SERVERS),
         (!is_server, "history.*", SERVERS),
         (!is_server, "ports.server ports.serf_wan advertise_addrs.rpc", SERVERS),
-        (!is_server, "acl_replication_token acl.enable_key_list_policy", SERVERS),
+        (
+            !is_server,
+            "acl_replication_token acl.enable_key_list_policy acl.allow_open_ports",
+            SERVERS,
+        ),
         (!is_server, ACL_SOURCE, SERVERS),
         (!is_server, WAN, SERVERS),
         (settings.network.ports.serf_wan == 0, WAN, "the WAN pool is disabled"),
@@ -112,7 +116,8 @@ fn of_role(values: &Values<'_>, settings: &Settings) -> Vec<Condition> {
         ),
         (!acl.is_enabled(), ACL_SOURCE, "ACLs are disabled"),
         (
-            !acl.is_enabled() && (is_server || !acl.enforce_version_8),
+            !acl.is_enabled()
+                && (is_server || !(acl.enforce_version_8 || settings.acl.follows_servers)),
             "acl_replication_token acl.enable_key_list_policy acl_down_policy acl_agent_master_token",
             "ACLs are disabled",
         ),

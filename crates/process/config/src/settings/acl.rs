@@ -26,6 +26,10 @@ pub struct AclConfig {
     pub file_registration_token: String,
     /// Whether tokens that are set over HTTP survive a restart.
     pub persist_tokens: bool,
+    /// Whether a server that denies by default may admit any machine.
+    pub allows_open_ports: bool,
+    /// Whether this is a client agent that enforces ACLs if its servers do, because no key of its own decides that.
+    pub follows_servers: bool,
 }
 
 impl AclConfig {
@@ -45,7 +49,8 @@ impl AclConfig {
     pub fn with_tokens_of(&self, other: &Self) -> Self {
         let replication_token = other.server.replication_token.clone();
         let server = specs::Acl { replication_token, ..self.server.clone() };
-        Self { server, persist_tokens: self.persist_tokens, ..other.clone() }
+        let Self { persist_tokens, allows_open_ports, follows_servers, .. } = *self;
+        Self { server, persist_tokens, allows_open_ports, follows_servers, ..other.clone() }
     }
 }
 
@@ -60,6 +65,7 @@ pub(super) fn read(
     values: &Values<'_>,
     own_datacenter: &str,
     server: bool,
+    enrolls: bool,
     warnings: &mut Vec<String>,
 ) -> Result<AclConfig, Problem> {
     let (default, down) = (values.acl_default_policy, values.acl_down_policy);
@@ -72,6 +78,13 @@ pub(super) fn read(
             .ok_or_else(|| down.problem(format!("Unsupported down ACL policy: {policy}")))?,
     };
     let datacenter = datacenter(values, own_datacenter)?;
+    // The identity that an agent is about to get enables access control.
+    let is_decided = !datacenter.is_empty() || values.acl_enabled.is_set() || enrolls;
+    if default_policy == DefaultPolicy::Deny && !is_decided {
+        return Err(default.problem(
+            "the default policy \"deny\" would deny nothing, because access control is off; set acl.enabled = true",
+        ));
+    }
     let version_8 = values.acl_enforce_version_8;
     // Its default applies only where access control is enabled.
     let version_8 = version_8.get() && (version_8.is_set() || !datacenter.is_empty());
@@ -103,6 +116,8 @@ pub(super) fn read(
         }
     }
     Ok(AclConfig {
+        allows_open_ports: values.acl_allow_open_ports.get(),
+        follows_servers: !(server || is_decided || values.acl_enforce_version_8.is_set()),
         server: config,
         token: values.acl_token.get().to_owned(),
         agent_token: values.acl_agent_token.get().to_owned(),

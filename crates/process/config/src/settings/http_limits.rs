@@ -33,6 +33,8 @@ pub struct HttpLimits {
     pub block_endpoints: Vec<String>,
     /// The networks from which writes are accepted; empty for all clients.
     pub allow_write_from: Vec<IpNet>,
+    /// Further host names of this agent.
+    pub allowed_hosts: Vec<String>,
     /// The largest value of a key.
     pub value_bytes_max: usize,
     /// The largest body of a transaction.
@@ -56,6 +58,7 @@ pub(super) fn read(values: &Values<'_>, warnings: &mut Vec<String>) -> Result<Ht
         },
         block_endpoints: blocked_paths(values)?,
         allow_write_from: writers(values)?,
+        allowed_hosts: hosts(values)?,
         value_bytes_max: values.limits_kv_max_value_size.size_limit(VALUE_BYTES_MAX, warnings)?,
         txn_bytes_max: Some(values.limits_txn_max_req_len.size_limit(TXN_BYTES_MAX, warnings)?)
             .filter(|size| *size != 0),
@@ -64,6 +67,19 @@ pub(super) fn read(values: &Values<'_>, warnings: &mut Vec<String>) -> Result<Ht
         discovery_max_stale: values.discovery_max_stale.non_zero().given(),
         use_cache: values.http_config_use_cache.get(),
     })
+}
+
+fn hosts(values: &Values<'_>) -> Result<Vec<String>, Problem> {
+    let hosts = values.http_config_allowed_hosts;
+    let is_name =
+        |it: &str| it.bytes().all(|it| it.is_ascii_alphanumeric() || b"-._".contains(&it));
+    if let Some(host) = hosts.strings().find(|it| !is_name(it)) {
+        return Err(hosts.problem(format!(
+            "{}: {host:?} must be a whole name, without a scheme or port",
+            hosts.path
+        )));
+    }
+    Ok(hosts.strings().map(|it| it.trim_end_matches('.').to_owned()).collect())
 }
 
 fn blocked_paths(values: &Values<'_>) -> Result<Vec<String>, Problem> {

@@ -595,7 +595,12 @@ fn access_control() {
     assert_eq!((settings.acl.token, settings.acl.agent_token), ("t".into(), "a".into()));
 
     // A server warns about ACL keys that have no effect without `acl_datacenter`.
-    let open = r#"{"acl_master_token": "root", "acl_default_policy": "deny", "acl_enforce_version_8": true}"#;
+    let error =
+        parse(r#"{"data_dir": "/x", "acl": {"default_policy": "deny"}}"#, false).unwrap_err();
+    assert!(error.ends_with("set acl.enabled = true"), "{error}");
+    server(r#"{"init": true, "acl": {"default_policy": "deny"}}"#).unwrap();
+    let open = r#"{"acl_master_token": "root", "acl_default_policy": "deny", "acl_enforce_version_8": true,
+        "acl": {"enabled": false}}"#;
     let settings = server(open).unwrap();
     assert!(!settings.acl.server.is_enabled());
     assert_eq!(settings.diagnostics.warnings.len(), 3, "{:?}", settings.diagnostics.warnings);

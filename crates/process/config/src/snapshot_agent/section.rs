@@ -40,7 +40,7 @@ pub enum SectionError {
 /// # Errors
 /// The first problem.
 pub fn decode(bytes: &[u8], format: Format) -> Result<Option<Files>, SectionError> {
-    let parsed = Parsed::without_trailing_text(bytes, format)?;
+    let parsed = Parsed::new(bytes, format)?;
     let root = parsed.root.as_object().ok_or(SectionError::NotAnObject(json_type(&parsed.root)))?;
     let section = match root.get(ROOT) {
         Some(Value::Object(section)) => section,
@@ -48,7 +48,6 @@ pub fn decode(bytes: &[u8], format: Format) -> Result<Option<Files>, SectionErro
         None => return Ok(None),
     };
     let mut files = Files::default();
-    files.warnings.extend(parsed.ignored_part().map(|part| format!("ignoring {part}")));
     for (name, value) in section.clone() {
         if name.eq_ignore_ascii_case(DESTINATIONS) {
             destinations(value, &mut files.destinations)?;

@@ -70,10 +70,13 @@ fn decodes_every_type() {
 #[test]
 fn errors_name_the_key() {
     let cases = [
-        ("", "EOF while parsing a value at line 1 column 0"),
+        ("", "EOF"),
         ("# a", "expected value at line 1 column 1: JSON has no comments"),
         ("[]", "expected an object, found an array"),
-        (r#"{"snapshot_agent": {}} x"#, "trailing characters at line 1 column 24"),
+        (
+            r#"{"snapshot_agent": {}} x"#,
+            "text follows the first JSON value at line 1; merge it, or move it to another file",
+        ),
         (r#"{"snapshot_agent": []}"#, "snapshot_agent: expected an object, found an array"),
         (
             r#"{"snapshot_agent": {"tokem": "x"}}"#,

@@ -45,6 +45,7 @@ pub(crate) struct Reporter {
     /// A server's default policy, as in its report.
     default_policy: Option<String>,
     tls: Tls,
+    proof: Option<rpc::KeyProof>,
     /// The TLS settings as of the last reload.
     tls_config: Mutex<tls::Config>,
     /// What keeps the agent's certificate or tokens from being current.
@@ -94,6 +95,7 @@ impl Reporter {
             unserved: server.map(server::Server::unserved),
             default_policy: server.map(|_| policy.to_owned()),
             tls: tls.clone(),
+            proof: crate::run::key_proof::of(settings, gossip),
             tls_config: Mutex::new(settings.tls.clone()),
             renewal_problems: Mutex::default(),
             permits: Semaphore::new(REPORTS_MAX),
@@ -145,6 +147,7 @@ impl Reporter {
     /// Returns a pool without connections. Open ones would hide a new firewall rule or an expired certificate.
     fn new_pool(&self) -> Pool {
         Pool::new(PoolConfig::default(), Some(self.tls.clone()), &self.datacenter)
+            .with_proof(self.proof.clone())
     }
 
     pub(crate) fn hashicorp(&self) -> doctor::facts::Hashicorp {

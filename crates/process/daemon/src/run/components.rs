@@ -82,7 +82,7 @@ impl Components {
             stats: Box::new(stats::collector(&node, settings, &local)),
             metrics: Box::new(process.metrics.clone()),
             local,
-            acl: local::acl_resolver(settings, &tokens, &node.cluster),
+            acl: local::acl_resolver(settings, &tokens, &node),
             events: events.clone(),
         };
         let agent = Agent::new(identity, reported, parts);

@@ -26,6 +26,7 @@ pub(super) fn open(settings: &Settings) -> anyhow::Result<Option<fs::File>> {
 /// Like [`open`], without the check for the state of HashiCorp's program, and without marking the directory.
 pub(super) fn acquire(settings: &Settings) -> anyhow::Result<Option<fs::File>> {
     behavior_file::refuse_conflicts(settings)?;
+    config::refuse_open_ports(settings)?;
     let Some(dir) = &settings.node.data_dir else {
         return Ok(None);
     };

@@ -82,9 +82,17 @@ pub(super) fn client(
     netrpc::Client::new(Arc::new(pool.clone()), config, workers)
 }
 
-/// Returns the tags from which HashiCorp's agents learn how to call a server.
+/// The tag of a server that is `0` unless it has access control.
+pub(super) const ACLS_TAG: &str = "acls";
+
+/// The tag of a server that has access control without `acl_enforce_version_8`.
+pub(super) const BEFORE_VERSION_8_TAG: &str = "_acl7";
+
+/// Returns the tags from which client agents, also those of HashiCorp, learn how to call a server.
 pub(super) fn server_tags(settings: &Settings) -> Vec<(&'static str, &'static str)> {
-    let acls = ("acls", if settings.acl.server.datacenter.is_empty() { "0" } else { "1" });
+    let acl = &settings.acl.server;
+    let acls = (ACLS_TAG, if acl.is_enabled() { "1" } else { "0" });
+    let older = (acl.is_enabled() && !acl.enforce_version_8).then_some((BEFORE_VERSION_8_TAG, "1"));
     let has_authority = settings.tls.ca_file.is_some() || settings.tls.ca_path.is_some();
-    [acls].into_iter().chain(has_authority.then_some(("use_tls", "1"))).collect()
+    [acls].into_iter().chain(older).chain(has_authority.then_some(("use_tls", "1"))).collect()
 }

@@ -1,17 +1,19 @@
 //! Configures and runs the local state: this node's services and checks.
 
+use agent::acl::ServerAcls;
 use agent::{
     AclResolver, ApiScripts, Identity, LocalConfig, LocalError, LocalState, LocalStateTask,
     RemoteExecConfig, TokenKind, acl,
 };
 use config::Settings;
 use locks::watch;
+use model::member_tags::{ROLE, SERVER};
 use model::{Service, Text, TextMap};
-use rpc::Cluster;
 use tls::Tls;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
+use super::hashicorp::{ACLS_TAG, BEFORE_VERSION_8_TAG};
 use super::node::Node;
 use super::threads::tasks::{ended, spawn_until, until};
 use super::tokens::TokenStore;
@@ -170,13 +172,9 @@ pub(super) fn start_external_checks(
 }
 
 /// Builds the ACL resolver for the endpoints that the agent answers itself.
-pub(super) fn acl_resolver(
-    settings: &Settings,
-    tokens: &TokenStore,
-    cluster: &Cluster,
-) -> AclResolver {
+pub(super) fn acl_resolver(settings: &Settings, tokens: &TokenStore, node: &Node) -> AclResolver {
     let acl = &settings.acl;
-    if !acl.server.enforce_version_8 {
+    if !acl.server.enforce_version_8 && !acl.follows_servers {
         return AclResolver::unenforced();
     }
     let config = acl::Config {
@@ -185,7 +183,23 @@ pub(super) fn acl_resolver(
         agent_master_token: tokens.shared(TokenKind::AgentRecovery),
         seed: rand::random(),
     };
-    AclResolver::enforced(config, cluster.clone())
+    let (resolver, gossip) =
+        (AclResolver::enforced(config, node.cluster.clone()), node.gossip.clone());
+    if acl.follows_servers { resolver.following(move || announced_acls(&gossip)) } else { resolver }
+}
+
+/// Returns the strictest announcement of the living servers, or of all known ones during an outage.
+fn announced_acls(gossip: &gossip::Gossip) -> ServerAcls {
+    let servers = gossip.members_tagged(ROLE, SERVER);
+    let announced = servers.iter().map(|server| {
+        let acls = match server.tags.get(ACLS_TAG).map(String::as_str) {
+            None | Some("0") => ServerAcls::Disabled,
+            Some(_) if server.tags.contains_key(BEFORE_VERSION_8_TAG) => ServerAcls::BeforeVersion8,
+            Some(_) => ServerAcls::Enforced,
+        };
+        (server.status == gossip::Status::Alive, acls)
+    });
+    announced.max().map_or(ServerAcls::Disabled, |(_, acls)| acls)
 }
 
 /// Builds the configuration of remote execution.

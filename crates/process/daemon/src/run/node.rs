@@ -30,7 +30,7 @@ use super::reports::outage::{self, Outage};
 use super::runtime_metrics::{self, CountingHandler};
 use super::threads::tasks::{spawn_until, until};
 use super::tokens::{Replacements, TokenStore};
-use super::{data_dir, hashicorp, say};
+use super::{data_dir, hashicorp, key_proof, say};
 use crate::doctor::Reporter;
 
 /// This agent as a cluster member: gossip, RPC and, on a server, Raft.
@@ -135,12 +135,14 @@ impl Node {
             None => None,
         };
 
+        let proof = key_proof::of(settings, &gossip);
         let pool = Pool::with_requests_on(
             workers.clone(),
             PoolConfig { source: source_address(settings), ..PoolConfig::default() },
             Some(tls.clone()),
             &settings.node.datacenter,
-        );
+        )
+        .with_proof(proof.clone());
         let pools = Vec::from_iter([&gossip].into_iter().chain(&wan).cloned());
         guards.attach_pools(pools.clone());
         let token = tokens.shared(TokenKind::Replication);
@@ -165,6 +167,8 @@ impl Node {
                 start_server(settings, identity, place.as_ref(), &gossip, wan.clone(), peers)
                     .await?;
             let server = Arc::new(server);
+            let requiring = key_proof::require(settings, proof.as_ref(), &server);
+            tasks.extend(requiring.map(|task| spawn_until(&stopped, task)));
             if let Some(place) = place {
                 tasks.push(spawn_until(&stopped, place.record_service(Arc::clone(&server))));
             }
@@ -200,8 +204,11 @@ impl Node {
             let track = |pool: &Gossip| spawn_until(&stopped, callers.clone().track(pool.clone()));
             tasks.extend(wan.iter().chain([&gossip]).map(track));
             let theirs = hashicorp::handler(settings, tls, &server, callers, is_held);
-            let serving =
-                listener.with_hashicorp(theirs).serve(counted, Some(tls.clone()), until(&stopped));
+            let serving = listener.with_hashicorp(theirs).with_proof(proof).serve(
+                counted,
+                Some(tls.clone()),
+                until(&stopped),
+            );
             tasks.push(workers.spawn(serving));
             tasks.push(spawn_until(&stopped, guards.watch(Arc::downgrade(&server))));
             tasks.push(spawn_until(

@@ -19,7 +19,7 @@ use super::hashicorp::server_tags;
 use super::say;
 
 /// The gossip files in the data directory, named as in the original.
-pub(super) const LAN_KEYRING_FILE: &str = "serf/local.keyring";
+pub(super) const LAN_KEYRING_FILE: &str = config::LAN_KEYRING_FILE;
 const LAN_MEMBERS_FILE: &str = "serf/local.snapshot";
 pub(super) const WAN_KEYRING_FILE: &str = "serf/remote.keyring";
 const WAN_MEMBERS_FILE: &str = "serf/remote.snapshot";

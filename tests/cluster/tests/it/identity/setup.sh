@@ -36,10 +36,12 @@ interrupted() {
 }
 
 place s1 1
-fails "doesn't resolve" consul setup init "${flags[@]}" -address=s1.invalid
+fails 'with -backup, or add -no-backup' consul setup init "${flags[@]}"
+fails 'exclude each other' consul setup init "${flags[@]}" -no-backup -backup="$PWD/store"
+fails "doesn't resolve" consul setup init "${flags[@]}" -no-backup -address=s1.invalid
 prints '^retry_join = ' consul setup init "${flags[@]}" -dry-run -backup="$PWD/store" "${servers[@]}"
 echo '# mine' > s1.d/setup.hcl
-fails 'give it another name' consul setup init "${flags[@]}"
+fails 'give it another name' consul setup init "${flags[@]}" -no-backup
 rm s1.d/setup.hcl
 [ "$(echo ./*)" = ./s1.d ]
 
@@ -71,6 +73,7 @@ consul join-token create | consul setup join "${flags[@]}" -
 boot c1
 eventually voters 3
 eventually resolves 5 c1.node.consul
+fails 'continuous backup' consul history disable
 consul kv put kept yes
 eventually consul snapshot sync
 

@@ -64,6 +64,8 @@ fn the_services_survive_restarts_new_addresses_and_the_loss_of_volumes() {
         names.iter().for_each(|name| project.up(name));
         project.site.read_token("s1");
         check_cluster(&mut project.site, "client", writes, "created");
+        let tokens = project.site.until("client", "consul join-token list");
+        assert!(!tokens.contains("any"), "a join token has no limit: {tokens}");
 
         for server in SERVERS {
             project.site.until("client", &format!("consul operator can-stop {server}"));
@@ -78,6 +80,9 @@ fn the_services_survive_restarts_new_addresses_and_the_loss_of_volumes() {
 
         project.site.kill("s1");
         project.site.lose_volume("s1");
+        let create = "consul join-token create -server -uses=1 -node=s1 -address=s2 -address=s3";
+        let token = project.site.until("client", create);
+        fs::write(project.site.volume("server-token").join("s1"), token).unwrap();
         project.up("s1");
         project.site.until("s1", "consul kv get created && consul operator can-stop s2");
         check_cluster(&mut project.site, "client", writes, "replaced");
@@ -91,6 +96,7 @@ fn the_services_survive_restarts_new_addresses_and_the_loss_of_volumes() {
         SERVERS.iter().for_each(|server| project.up(server));
         project.site.read_token("s1");
         fs::remove_file(file).unwrap();
+        project.up("tokens");
         check_cluster(&mut project.site, "client", writes, "rebuilt");
     });
 }

@@ -196,3 +196,27 @@ fn what_is_excluded_is_neither_written_nor_pruned() {
     assert_eq!(printed.stderr, "Warning: -exclude=app/x matches no file and no key\n");
     assert!(printed.stdout.starts_with(expected), "{printed:?}");
 }
+
+#[test]
+fn a_partly_hidden_prefix_is_neither_exported_nor_synced() {
+    use crate::command::mock_agent::{MockAgent, MockResponse};
+
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::write(dir.path().join("new"), "1").unwrap();
+    let mock = MockAgent::tcp(|_| MockResponse {
+        headers: &[("X-Consul-Results-Filtered-By-ACLs", "true")],
+        ..MockResponse::ok(r#"[{"Key":"app/public","Value":"MQ=="}]"#)
+    });
+    let sync = format!("-prune {} app/", dir.path().display());
+    for (command, words, partial) in [("kv export", "app/", 0), ("kv sync", &sync, 2)] {
+        let (status, text) = mock.run(command, words);
+        assert!(
+            status == 1 && text.contains("-allow-partial") && !text.contains("public"),
+            "{text}"
+        );
+        let dry_run = if partial == 2 { "-dry-run " } else { "" };
+        let (status, text) = mock.run(command, &format!("-allow-partial {dry_run}{words}"));
+        assert!(status == partial && text.contains("app/public"), "{text}");
+    }
+    assert!(mock.request_lines().iter().all(|line| line.starts_with("GET ")));
+}

@@ -27,6 +27,9 @@ const REFUSED: [(&[&str], &str); 3] = [
     (&["SerfAllowedCIDRsWAN"], "serf_wan_allowed_cidrs"),
 ];
 
+/// What lets any machine join a cluster and read its secrets.
+const OPEN_PORTS: &str = "denies by default without a gossip key or verify_incoming";
+
 /// Names the releases of HashiCorp's agents, and those that were not run.
 pub(super) fn name_releases(old: &Side, section: &mut Section) {
     // Our agents announce a release of HashiCorp's in `build`, and their own in `release`.
@@ -54,6 +57,11 @@ pub(super) fn check_features(old: &Side, section: &mut Section) {
             section.missing.push(format!("{use_}, which the new servers lack"));
         }
     }
+    if old.has_open_ports() {
+        section.changes.push(format!(
+            "our servers need acl.allow_open_ports, because the cluster {OPEN_PORTS}"
+        ));
+    }
     if old.uses(&["GRPCPort"]) == Some(true) {
         section.changes.push("the new servers have no gRPC port, which dataplanes use".to_owned());
     }
@@ -78,6 +86,11 @@ pub(super) fn check_in_place(server: &Side, section: &mut Section) {
     if server.verifies_incoming() == Some(true) && server.verifies_outgoing() == Some(false) {
         section.missing.push(format!(
             "{node} has verify_incoming without verify_outgoing, with which this program doesn't start"
+        ));
+    }
+    if server.has_open_ports() {
+        section.missing.push(format!(
+            "{node} {OPEN_PORTS}, with which this program doesn't start; give the cluster a gossip key first"
         ));
     }
     if server.text(&["DataDir"]).is_none() {

@@ -78,6 +78,17 @@ impl Side {
         self.own["Stats"]["serf_lan"]["encrypted"] == "true"
     }
 
+    /// Whether it denies by default, but lets any other machine join.
+    pub(super) fn has_open_ports(&self) -> bool {
+        let bind = self.text(&["BindAddr"]).and_then(|it| it.parse::<IpAddr>().ok());
+        let has_key = self.is_encrypted() && self.uses(&["EncryptVerifyIncoming"]) != Some(false);
+        self.text(&["ACLDefaultPolicy"]) == Some("deny")
+            && self.tag("acls") != Some("0")
+            && bind.is_some_and(|it| !it.is_loopback())
+            && !has_key
+            && self.verifies_incoming() != Some(true)
+    }
+
     /// Returns its release, such as `1.14.7`; empty if it doesn't tell.
     pub(super) fn release(&self) -> &str {
         self.text(&["Version"]).unwrap_or_default()

@@ -5,6 +5,7 @@ use http_server::{Response, StatusCode};
 use model::{Access, Error, Resource, Text, TokenId};
 
 use crate::call::{Call, ResponseFuture, collect_json, decode_body};
+use crate::endpoints::catalog::fields::refuse_unknown;
 use crate::error::permission_denied;
 use crate::error::{bad_request, internal_error, not_found};
 use crate::json::{Decode, DecodeError, Reader};
@@ -52,7 +53,7 @@ pub(super) fn read_token(reader: &mut Reader<'_>) -> Result<Text, DecodeError> {
     let mut token = Text::default();
     reader.object(|reader, name| match name {
         b"token" => token.decode(reader),
-        _ => reader.skip(),
+        _ => refuse_unknown(reader, name),
     })?;
     Ok(token)
 }

@@ -11,7 +11,7 @@ use model::{AclOp, AuthMethod, AuthMethodGet, AuthMethodList, ConfigValue, Text}
 use super::body::read_ttl;
 use super::requests;
 use crate::call::{Call, ResponseFuture, decode_body, json_list};
-use crate::endpoints::catalog::fields::skip_or_refuse;
+use crate::endpoints::catalog::fields::skip_listed;
 use crate::error::bad_request;
 use crate::json::{
     Decode, DecodeError, Encode, EncodeFields, Object, Reader, ignore, object, omit, omit_empty,
@@ -66,8 +66,12 @@ table!(EncodeFields, Decode for AuthMethod {
     create_index = "CreateIndex" read(ignore),
     modify_index = "ModifyIndex" read(ignore),
     config = "Config" read(read_config) write(omit),
-    _ => skip_or_refuse,
+    _ => skip_enterprise,
 });
+
+fn skip_enterprise(reader: &mut Reader<'_>, name: &[u8]) -> Result<(), DecodeError> {
+    skip_listed(reader, name, "namespacerules tokennameformat")
+}
 
 fn read_max_ttl(reader: &mut Reader<'_>) -> Result<Duration, DecodeError> {
     read_ttl(reader).map(Option::unwrap_or_default)

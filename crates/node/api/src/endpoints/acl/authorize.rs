@@ -35,7 +35,7 @@ pub(crate) fn authorize(call: Call<'_>) -> Result<ResponseFuture, Response> {
     Ok(ResponseFuture::new(async move {
         let mut actions = decode_body(&collect_json(&api, call.body).await?, read_objects)?;
         acl::check_question_count(actions.len()).map_err(bad_request)?;
-        let version_8 = api.agent.settings().acl_enforce_version_8;
+        let version_8 = api.enforces_version_8();
         let permissions = (grant(&api, token, datacenter).await)
             .and_then(|grant| grant.permissions(version_8))
             .map_err(|error| acl_error(&error))?;
@@ -47,7 +47,8 @@ pub(crate) fn authorize(call: Call<'_>) -> Result<ResponseFuture, Response> {
     }))
 }
 
-async fn grant(api: &Api, token: Text, datacenter: Text) -> Result<Grant, Error> {
+/// Asks the servers what a token may do in a datacenter.
+pub(crate) async fn grant(api: &Api, token: Text, datacenter: Text) -> Result<Grant, Error> {
     if datacenter.is_empty() || datacenter.as_bytes() == api.agent.datacenter().as_bytes() {
         return Ok(api.cluster.resolve_token(token).await?.grant);
     }

@@ -7,7 +7,7 @@ use super::body::read_variables;
 use super::requests::{self, parse_id, same_id};
 use super::rows::write_variables;
 use crate::call::{Call, ResponseFuture, decode_body, json_list};
-use crate::endpoints::catalog::fields::skip_or_refuse;
+use crate::endpoints::catalog::fields::refuse_unknown;
 use crate::json::{Decode, ignore, table};
 
 const KIND: &str = "binding rule";
@@ -50,5 +50,5 @@ table!(Encode, Decode for BindingRule {
     bind_variable = "BindVars" read(read_variables) write(write_variables),
     create_index = "CreateIndex" read(ignore),
     modify_index = "ModifyIndex" read(ignore),
-    _ => skip_or_refuse,
+    _ => refuse_unknown,
 });

@@ -9,7 +9,7 @@ use sha2::{Digest, Sha256};
 
 use super::body::{read_objects, read_variables};
 use super::time;
-use crate::endpoints::catalog::fields::skip_or_refuse;
+use crate::endpoints::catalog::fields::{refuse_unknown, skip_listed, skip_only_listed};
 use crate::json::{
     Base64, DecodeError, Encode, EncodeFields, Lossy, Object, Reader, ignore, object, omit,
     omit_empty, table,
@@ -91,8 +91,12 @@ table!(EncodeFields, Decode for AclPolicy {
     datacenters = "Datacenters" write(omit_empty),
     enforce = "Enforce" write(omit_unless_false),
     rules = "Rules" write(omit),
-    _ => skip_or_refuse,
+    _ => skip_in_policy,
 });
+
+fn skip_in_policy(reader: &mut Reader<'_>, name: &[u8]) -> Result<(), DecodeError> {
+    skip_only_listed(reader, name, "")
+}
 
 fn omit_unless_false(o: &mut Object<'_>, key: &'static str, flag: &Option<bool>) {
     if *flag == Some(false) {
@@ -161,22 +165,29 @@ table!(EncodeFields, Decode for Privileges {
     service_identities = "ServiceIdentities" read(read_objects) write(omit_empty),
     node_identities = "NodeIdentities" read(read_objects) write(omit_empty),
     templates = "TemplatedPolicies" read(read_templates) write(omit_empty),
-    _ => skip_or_refuse,
+    _ => skip_in_token_or_role,
 });
+
+fn skip_in_token_or_role(reader: &mut Reader<'_>, name: &[u8]) -> Result<(), DecodeError> {
+    skip_listed(reader, name, "id name createtime legacy authmethodnamespace")
+}
 
 table!(Encode, Decode for AclLink {
     id = "ID",
     name = "Name",
+    _ => refuse_unknown,
 });
 
 table!(Encode, Decode for ServiceIdentity {
     name = "ServiceName",
     datacenters = "Datacenters" write(omit_empty),
+    _ => refuse_unknown,
 });
 
 table!(Encode, Decode for NodeIdentity {
     name = "NodeName",
     datacenter = "Datacenter",
+    _ => refuse_unknown,
 });
 
 table!(Encode, Decode for TemplatedPolicy {
@@ -184,6 +195,7 @@ table!(Encode, Decode for TemplatedPolicy {
     template = "TemplateName",
     name = "TemplateVariables" read(read_variables) write(write_variables),
     datacenters = "Datacenters" write(omit_empty),
+    _ => refuse_unknown,
 });
 
 /// Decodes templated policies, and gives each the id of its template.

@@ -58,7 +58,7 @@ async fn defaults(api: &Api) -> Result<Defaults, Error> {
         // The anonymous token manages everything, or is not there yet.
         _ => DefaultPolicy::parse(&settings.acl_default_policy).unwrap_or_default().access(),
     };
-    Ok(Defaults { access, version_8: settings.acl_enforce_version_8 })
+    Ok(Defaults { access, version_8: api.enforces_version_8() })
 }
 
 /// A token with all that it links.

@@ -25,7 +25,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 pub(crate) fn force_leave(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let (agent, cluster) = (call.api.agent.clone(), call.api.cluster.clone());
     let node = String::from_utf8_lossy(call.path_param).into_owned();
-    let (prunes, only_wan) = (call.query.has("prune"), call.query.has("wan"));
+    let (prunes, only_wan) = (call.query.is_on("prune"), call.query.is_on("wan"));
     let options = OperateOptions { token: call.token(), ..OperateOptions::default() };
     let (api, authorization) = (call.api.clone(), call.authorization());
     Ok(ResponseFuture::new(async move {
@@ -81,7 +81,7 @@ async fn authorize(
 ) -> Result<(), Error> {
     let operator = |it: &Authorization| it.require(Resource::Operator, b"", Access::Write);
     // Before version 8 of the rules an agent enforces nothing on its own endpoints, but `operator` rules apply.
-    if matches!(authorization, Authorization::Unenforced) && !api.config.acl_datacenter.is_empty() {
+    if matches!(authorization, Authorization::Unenforced) && api.has_acls() {
         let grant = api.cluster.resolve_token(options.token.clone()).await?.grant;
         return operator(&Authorization::Enforced(grant.permissions(false)?));
     }

@@ -13,6 +13,7 @@ use http_server::{Request, Response};
 
 use crate::call::Call;
 use crate::error::forbidden;
+use crate::router::host::{is_external_name, own_names};
 
 /// Returns a function that refuses the checks which the sender of this request may not register.
 pub(crate) fn verifier(
@@ -34,7 +35,7 @@ pub(crate) fn check_origin(call: &Call<'_>) -> Option<Response> {
     let agent = &call.api.agent;
     let settings = agent.settings();
     let sender = RequestSource::of(call.request);
-    let text = sender.rejection(&[agent.node()], &settings.domain)?;
+    let text = sender.rejection(&Vec::from_iter(own_names(call.api)), &settings.domain)?;
     Some(forbidden(text))
 }
 
@@ -73,7 +74,7 @@ impl<'a> RequestSource<'a> {
         }
         // Other programs than browsers send no `Origin` and may use any host name for a remote agent.
         let may_be_browser = self.origin.is_some() || self.is_on_loopback;
-        if may_be_browser && is_external_name(self.host, names, domain) {
+        if may_be_browser && is_external_name(self.host, names.iter().copied(), domain) {
             let host = String::from_utf8_lossy(self.host);
             return Some(format!(
                 "a check with a script is not taken by the name {host:?}, which may be that of a web page; ask by the agent's address, as localhost or by its node name"
@@ -87,39 +88,6 @@ impl<'a> RequestSource<'a> {
 fn is_same_origin(origin: &[u8], host: &[u8]) -> bool {
     let after_scheme = memchr::memmem::find(origin, b"://").map(|at| &origin[at + 3..]);
     after_scheme.is_some_and(|authority| authority.eq_ignore_ascii_case(host))
-}
-
-/// Whether the host is a domain name that somebody else may own.
-fn is_external_name(host: &[u8], names: &[&str], domain: &str) -> bool {
-    // Host names are ASCII; browsers send nothing else.
-    let Ok(host) = std::str::from_utf8(host) else {
-        return false;
-    };
-    let name = match host.rsplit_once(':') {
-        Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
-        _ => host,
-    };
-    let bare = name.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
-    if bare.unwrap_or(name).parse::<IpAddr>().is_ok() {
-        return false;
-    }
-    let name = name.strip_suffix('.').unwrap_or(name);
-    let domain = domain.strip_suffix('.').unwrap_or(domain);
-    // A name without a dot isn't a public domain. Some programs send the path of a unix socket here.
-    let is_registrable = name.contains('.') && !name.contains('/') && !name.contains('%');
-    is_registrable
-        && !is_in_domain(name, "localhost")
-        && (domain.is_empty() || !is_in_domain(name, domain))
-        && !names.iter().any(|own| own.eq_ignore_ascii_case(name))
-}
-
-/// Whether the name is the domain `end` or in it.
-fn is_in_domain(name: &str, end: &str) -> bool {
-    let Some(at) = name.len().checked_sub(end.len()) else {
-        return false;
-    };
-    let (before, tail) = name.as_bytes().split_at(at);
-    tail.eq_ignore_ascii_case(end.as_bytes()) && matches!(before.last(), None | Some(b'.'))
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use crate::json::{Encode, object};
 /// Reloads the configuration. With `?report`, it also waits for the registration of the definitions.
 pub(crate) fn reload(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let agent = call.api.agent.clone();
-    let (reports, pretty) = (call.query.has("report"), call.pretty());
+    let (reports, pretty) = (call.query.is_on("report"), call.pretty());
     Ok(call.with_agent_access(Access::Write, async move {
         agent.reload().await.map_err(|error| internal_error(error.to_string()))?;
         if !reports {

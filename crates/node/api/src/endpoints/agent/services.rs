@@ -88,12 +88,11 @@ impl EncodeRow for TimedCheck {
 pub(crate) fn register_service(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let (api, token) = (call.api.clone(), call.request_token());
     let (local, verify_origin) = (call.local(), origin::verifier(&call));
-    let is_true = |it: &[u8]| it.is_empty() || it.eq_ignore_ascii_case(b"true");
     let options = RegisterOptions {
-        replaces_checks: call.query.get("replace-existing-checks").is_some_and(is_true),
-        resets_changed_checks: call.query.get("reset-changed-checks").is_some_and(is_true),
+        replaces_checks: call.query.is_on("replace-existing-checks"),
+        resets_changed_checks: call.query.is_on("reset-changed-checks"),
     };
-    let (reports, pretty) = (call.query.has("report"), call.pretty());
+    let (reports, pretty) = (call.query.is_on("report"), call.pretty());
     Ok(ResponseFuture::new(async move {
         let body = collect_json(&api, call.body).await?;
         let service = decode_body(&body, read_service)?;
@@ -138,7 +137,7 @@ pub(crate) fn register_check(call: Call<'_>) -> Result<ResponseFuture, Response>
 pub(crate) fn deregister_service(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let id = Text::from(call.path_param);
     let local = call.local();
-    let (reports, pretty) = (call.query.has("report"), call.pretty());
+    let (reports, pretty) = (call.query.is_on("report"), call.pretty());
     Ok(ResponseFuture::new(async move {
         let local = local.await?;
         local.require_service(&id).map_err(refusal)?;

@@ -5,7 +5,7 @@ use model::{
     RegistrationMode, Service, Text,
 };
 
-use super::fields::{read_definition, skip_or_refuse};
+use super::fields::{read_definition, skip_listed, skip_only_listed};
 use super::service::read_service;
 use crate::json::{Decode, DecodeError, Reader};
 
@@ -82,7 +82,7 @@ fn read_node_field(
         b"address" => node.address = reader.text()?.unwrap_or_default(),
         b"taggedaddresses" => node.tagged_addresses = reader.pairs()?,
         b"id" => node.id = reader.text()?.unwrap_or_default(),
-        _ => skip_or_refuse(reader, name)?,
+        _ => skip_listed(reader, name, "datacenter")?,
     }
     Ok(())
 }
@@ -105,7 +105,7 @@ pub(crate) fn read_check(reader: &mut Reader<'_>) -> Result<Option<Check>, Decod
             }
             b"definition" => return read_definition(reader).map(|it| check.set_definition(it)),
             b"modifyindex" => return reader.u64().map(|it| check.modify_index = it.unwrap_or(0)),
-            _ => return skip_or_refuse(reader, name),
+            _ => return skip_listed(reader, name, "servicetags exposedport interval timeout"),
         };
         *field = reader.text()?.unwrap_or_default();
         Ok(())
@@ -130,7 +130,7 @@ pub(super) fn read_deregistration(
             b"node" => node = reader.text()?,
             b"serviceid" => service = reader.text()?.unwrap_or_default(),
             b"checkid" => check = reader.text()?.unwrap_or_default(),
-            _ => skip_or_refuse(reader, name)?,
+            _ => skip_only_listed(reader, name, "address")?,
         }
         Ok(())
     })?;

@@ -12,8 +12,9 @@ use model::{
 use crate::json::{Decode, DecodeError, Encode, Reader, object, omit_empty, table};
 
 const NO_MESH: &str = "the service mesh is not supported; remove this field";
+const UNKNOWN: &str = "unknown field; correct or remove it";
 
-/// Skips an unknown field of a service, unless it asks for something unsupported.
+/// Skips a further field of a service, unless it is unknown or asks for something unsupported.
 pub(crate) fn skip_or_refuse_in_service(
     reader: &mut Reader<'_>,
     name: &[u8],
@@ -30,9 +31,47 @@ pub(crate) fn skip_or_refuse_in_service(
                 _ => refuse_if_set(reader, NO_MESH),
             })?;
         }
-        _ => skip_or_refuse(reader, name)?,
+        _ => skip_listed(reader, name, "contenthash datacenter ai locallyregisteredassidecar")?,
     }
     Ok(())
+}
+
+/// The fields that HashiCorp's clients add to any object, or send back as they have read them.
+const ECHOED: &str =
+    "createindex modifyindex raftindex hash writerequest token namespace partition peername";
+
+/// Refuses an unknown field of an object that deletes or replaces, which would do something else without that field.
+///
+/// It passes without a value, since typed clients send all fields of their release.
+pub(crate) fn refuse_unknown(reader: &mut Reader<'_>, name: &[u8]) -> Result<(), DecodeError> {
+    skip_listed(reader, name, "")
+}
+
+/// Like [`refuse_unknown`], but also skips the fields in `ignored`, which are between spaces.
+pub(crate) fn skip_listed(
+    reader: &mut Reader<'_>,
+    name: &[u8],
+    ignored: &str,
+) -> Result<(), DecodeError> {
+    if is_listed(name, ignored) {
+        skip_or_refuse(reader, name)
+    } else {
+        refuse_if_set(reader, UNKNOWN)
+    }
+}
+
+/// Like [`skip_listed`], for an object in which `false`, 0 or an empty text mean something else than a missing field.
+pub(crate) fn skip_only_listed(
+    reader: &mut Reader<'_>,
+    name: &[u8],
+    ignored: &str,
+) -> Result<(), DecodeError> {
+    refuse_if(!is_listed(name, ignored), UNKNOWN)?;
+    skip_or_refuse(reader, name)
+}
+
+fn is_listed(name: &[u8], ignored: &str) -> bool {
+    ECHOED.split(' ').chain(ignored.split_whitespace()).any(|it| it.as_bytes() == name)
 }
 
 /// Skips an unknown field, unless it places the object in a namespace, partition or peer.
@@ -69,6 +108,7 @@ pub(crate) fn read_meta(reader: &mut Reader<'_>) -> Result<TextMap, DecodeError>
 table!(Encode, Decode for ServiceAddress {
     address = "Address",
     port = "Port",
+    _ => refuse_unknown,
 });
 
 pub(crate) fn read_addresses(reader: &mut Reader<'_>) -> Result<ServiceAddresses, DecodeError> {
@@ -88,7 +128,7 @@ pub(crate) fn read_weights(reader: &mut Reader<'_>) -> Result<Weights, DecodeErr
     reader.object(|reader, name| match name {
         b"passing" => reader.i64().map(|weight| passing = weight),
         b"warning" => reader.i64().map(|weight| warning = weight),
-        _ => reader.skip(),
+        _ => refuse_unknown(reader, name),
     })?;
     Weights::new(passing.unwrap_or(0), warning.unwrap_or(0)).map_err(DecodeError::Value)
 }
@@ -97,6 +137,7 @@ table!(Encode, Decode for ServicePort {
     name = "Name",
     port = "Port",
     is_default = "Default",
+    _ => refuse_unknown,
 });
 
 pub(crate) fn read_ports(reader: &mut Reader<'_>) -> Result<Vec<ServicePort>, DecodeError> {
@@ -114,6 +155,7 @@ pub(crate) fn read_ports(reader: &mut Reader<'_>) -> Result<Vec<ServicePort>, De
 table!(Encode, Decode for Locality {
     region = "Region" write(omit_empty),
     zone = "Zone" write(omit_empty),
+    _ => refuse_unknown,
 });
 
 pub(crate) fn read_service_locality(reader: &mut Reader<'_>) -> Result<Locality, DecodeError> {
@@ -153,7 +195,7 @@ pub(super) fn read_definition(reader: &mut Reader<'_>) -> Result<StoredDefinitio
         let mut fields = DEFINITION_FIELDS.into_iter();
         let Some((name, kind)) = fields.find(|(it, _)| it.as_bytes().eq_ignore_ascii_case(name))
         else {
-            return reader.skip();
+            return refuse_unknown(reader, name);
         };
         let value = match kind {
             DefinitionType::Text => reader.text()?.map(DefinitionValue::Text),

@@ -1,6 +1,6 @@
 //! The query parameters of history.
 //!
-//! Unlike other endpoints, these refuse what they don't know: a misspelled `dry-run` would write, and a misspelled `after`
+//! Unlike other reads, these too refuse what they don't know: a misspelled `dry-run` would write, and a misspelled `after`
 //! would hide a gap.
 
 use std::fmt::Display;
@@ -48,11 +48,7 @@ impl<'a> Parameters<'a> {
             // Index 0 asks for nothing.
             let is_general = GENERAL.iter().any(is_named) || (name == b"index" && value == b"0");
             if !is_general && !known.iter().any(is_named) {
-                let (name, known) = (name.escape_ascii(), known.join(", "));
-                let known = if known.is_empty() { "none of its own" } else { &known };
-                let text =
-                    format!("Unknown query parameter \"{name}\": this endpoint takes {known}");
-                return Err(bad_request(text));
+                return Err(crate::call::parameters::unknown(name, known));
             }
         }
         match known.iter().find(|it| !REPEATABLE.contains(it) && query.all(it).count() > 1) {

@@ -19,9 +19,9 @@ pub(super) fn is_requested(call: &Call<'_>) -> bool {
 
 /// Returns a page of the entries or keys with a prefix. A header has the `page-after` of the next page, if there is one.
 pub(super) fn get(call: &Call<'_>, options: ReadOptions) -> Result<ResponseFuture, Response> {
-    let form = if call.query.has("keys") {
+    let form = if call.query.is_on("keys") {
         KvRowForm::Keys(super::separator(call))
-    } else if call.query.has("recurse") {
+    } else if call.query.is_on("recurse") {
         KvRowForm::Entries
     } else {
         return Err(bad_request("page-size and page-after need ?recurse or ?keys"));

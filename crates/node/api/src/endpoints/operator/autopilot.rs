@@ -12,6 +12,7 @@ use model::{
 use crate::call::options::parse_u64;
 use crate::call::{Call, ResponseFuture, collect_json, json};
 use crate::endpoints::acl::replication::rfc3339;
+use crate::endpoints::catalog::fields::skip_only_listed;
 use crate::endpoints::operator::{operate, server_id};
 use crate::error::{bad_request, cluster_error};
 use crate::json::{DecodeError, Encode, Object, Reader, decode, object};
@@ -89,9 +90,10 @@ pub(crate) fn decode_config(body: &[u8]) -> Result<AutopilotConfig, DecodeError>
                 read_duration(reader, &mut config.server_stabilization_time)?
             }
             _ => {
-                let is_set = reader.skip_is_set()?;
-                let is_named = |field: &&str| name.eq_ignore_ascii_case(field.as_bytes());
-                refused = refused.or(UNSUPPORTED.into_iter().find(is_named).filter(|_| is_set));
+                match UNSUPPORTED.into_iter().find(|it| name.eq_ignore_ascii_case(it.as_bytes())) {
+                    Some(field) => refused = refused.or(reader.skip_is_set()?.then_some(field)),
+                    None => skip_only_listed(reader, name, "")?,
+                }
             }
         }
         Ok(())

@@ -4,6 +4,7 @@ use http_server::Response;
 use model::{PreparedQuery, QueryDetails, QueryService, QueryTemplate, Text, Uuid};
 
 use super::parse_id;
+use crate::endpoints::catalog::fields::refuse_unknown;
 use crate::error::internal_error;
 use crate::json::{DecodeError, Encode, Object, Reader, object};
 
@@ -28,7 +29,7 @@ impl QueryBody {
                 b"template" => query.template = read_template(reader, &mut details)?,
                 b"service" => query.service = read_service(reader, &mut details)?,
                 b"dns" => query.dns_ttl = read_dns(reader)?,
-                _ => reader.skip()?,
+                _ => refuse_unknown(reader, name)?,
             }
             Ok(())
         })?;
@@ -52,10 +53,10 @@ impl QueryBody {
 /// Fields of later releases that change the result of a query and aren't supported.
 const UNSUPPORTED_FIELDS: &[&[u8]] = &[b"connect", b"peer", b"samenessgroup"];
 
-/// Skips an unknown field. An unsupported field that is set is an error.
+/// Skips a further field. One that is set is an error if it is unknown or unsupported.
 fn skip_unknown(reader: &mut Reader<'_>, name: &[u8]) -> Result<(), DecodeError> {
     if !UNSUPPORTED_FIELDS.contains(&name) {
-        return crate::endpoints::catalog::skip_or_refuse(reader, name);
+        return refuse_unknown(reader, name);
     }
     if reader.skip_is_set()? {
         return Err(DecodeError::Value("belongs to later releases and isn't supported".to_owned()));
@@ -134,7 +135,7 @@ fn read_dns(reader: &mut Reader<'_>) -> Result<Text, DecodeError> {
     reader.object(|reader, name| {
         match name {
             b"ttl" => ttl = reader.text()?.unwrap_or_default(),
-            _ => reader.skip()?,
+            _ => refuse_unknown(reader, name)?,
         }
         Ok(())
     })?;
@@ -208,7 +209,7 @@ mod tests {
             ),
             // Clients also send unset fields.
             (
-                r#""Service":{"ServiceMeta":null,"Connect":false,"IgnoreCheckIDs":[],"Failover":{"Targets":null},"Other":1}"#,
+                r#""Service":{"ServiceMeta":null,"Connect":false,"IgnoreCheckIDs":[],"Failover":{"Targets":null},"Other":null}"#,
                 "",
             ),
         ] {

@@ -8,7 +8,7 @@ use model::{
 };
 
 use super::catalog_op;
-use crate::endpoints::catalog::skip_or_refuse;
+use crate::endpoints::catalog::fields::{refuse_unknown, skip_listed};
 use crate::error::too_large;
 use crate::json::{DecodeError, Reader};
 
@@ -141,7 +141,7 @@ fn read_op(reader: &mut Reader<'_>) -> Result<Option<DecodedOp>, DecodeError> {
                 service = catalog_op::read(reader, row)?;
             }
             b"check" => check = catalog_op::read(reader, CatalogRow::Check(Check::default()))?,
-            _ => reader.skip()?,
+            _ => refuse_unknown(reader, name)?,
         }
         Ok(())
     })?;
@@ -168,7 +168,7 @@ fn read_key_op(reader: &mut Reader<'_>) -> Result<Option<DecodedOp>, DecodeError
             b"flags" => flags = reader.u64()?.unwrap_or(0),
             b"index" => index = reader.u64()?.unwrap_or(0),
             b"session" => session = reader.text()?,
-            _ => skip_or_refuse(reader, name)?,
+            _ => skip_listed(reader, name, "lockindex")?,
         }
         Ok(())
     })?;

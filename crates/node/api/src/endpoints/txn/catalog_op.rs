@@ -3,6 +3,7 @@
 use model::{CatalogRow, CatalogVerb, Check, Node, Service, Text, TxnOp};
 
 use super::body::{DecodedOp, Ops};
+use crate::endpoints::catalog::fields::refuse_unknown;
 use crate::endpoints::catalog::{read_check, read_node, read_service};
 use crate::json::{DecodeError, Reader};
 
@@ -24,7 +25,7 @@ pub(super) fn read(
             (b"check", CatalogRow::Check(check)) => {
                 *check = read_check(reader)?.unwrap_or_default()
             }
-            _ => reader.skip()?,
+            _ => refuse_unknown(reader, name)?,
         }
         Ok(())
     })?;

@@ -94,6 +94,11 @@ pub(crate) fn api_limits(settings: &Settings) -> api::Config {
         restrictions: api::Restrictions {
             block_endpoints: limits.block_endpoints.clone(),
             allow_write_from: limits.allow_write_from.clone(),
+            allowed_hosts: limits.allowed_hosts.clone(),
+            is_loopback_only: settings.network.http.iter().all(|listener| match listener {
+                config::Listener::Tcp(address) => address.ip().to_canonical().is_loopback(),
+                config::Listener::Unix(_) => true,
+            }),
         },
         value_bytes_max: limits.value_bytes_max,
         txn_bytes_max: limits.txn_bytes_max,
