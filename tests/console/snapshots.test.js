@@ -1,10 +1,10 @@
 /** Restores, and the guards before them. */
 
 import assert from "node:assert/strict";
-import { truncateSync, writeFileSync } from "node:fs";
+import { readFileSync, truncateSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
-import { Agent, until } from "./support/agent.js";
+import { ACL_SETTINGS, Agent, MASTER_TOKEN, until } from "./support/agent.js";
 import { visit } from "./support/user.js";
 
 const agent = await Agent.start();
@@ -61,6 +61,35 @@ test("nothing is restored without an intact, current backup and a current previe
   await confirmRestore(user);
   await user.sees("changed since the preview", "- unseen");
   assert.equal(await agent.value("precious"), "kept");
+});
+
+test("a redacted file and a deleted token need consent", async (t) => {
+  const own = await Agent.start(ACL_SETTINGS);
+  const leaked = await own.put("acl/token", { Description: "leaked" });
+  await own.setKeys({ theme: "old" });
+  const bytes = await own.snapshot();
+  writeFileSync(join(own.folder, "night.snap"), bytes);
+  await own.shell("consul snapshot redact night.snap ticket.snap");
+  await own.request("DELETE", `acl/token/${leaked.AccessorID}`);
+  await own.setKeys({ theme: "new" });
+  const user = await visit(t, own, "dc1/backup");
+  await user.signIn(MASTER_TOKEN);
+
+  await user.upload(CHOOSE, "ticket.snap", readFileSync(join(own.folder, "ticket.snap")));
+  await user.sees("probably the wrong file: the snapshot is redacted");
+  await user.fill("Type dc1 to restore", "dc1");
+  assert.ok(await user.control("Back up and restore").isDisabled());
+  await user.click(user.page.getByLabel("Restore it anyway"));
+  await until(() => user.control("Back up and restore").isEnabled());
+  await user.click("Cancel");
+
+  await user.upload(CHOOSE, "night.snap", bytes);
+  await user.sees(`${leaked.AccessorID} leaked`);
+  await user.click(user.page.getByLabel("Make these tokens valid again"));
+  await user.sees("Permissions change too");
+  await confirmRestore(user);
+  await user.sees("Restored night.snap");
+  assert.equal((await own.get(`acl/token/${leaked.AccessorID}`)).Description, "leaked");
 });
 
 test("damaged, encrypted and oversized files are refused", async (t) => {

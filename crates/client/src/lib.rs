@@ -114,7 +114,9 @@ pub use semaphore::{HeldSlot, SEMAPHORE_FLAGS, Semaphore, SemaphoreOptions};
 pub use service_health::{CheckName, FailingCheck, ServiceHealth, StatusSince, UnattendedChecks};
 pub use session::{NewSession, Session, SessionBehavior, SessionEnd, SessionEntry};
 pub use session_lock::{LockError, Loss};
-pub use snapshot::{RestoreOptions, RestoreReport, Skipped, SnapshotDownload};
+pub use snapshot::{
+    DeletedToken, RestoreOptions, RestoreReport, RestoreReview, Skipped, SnapshotDownload,
+};
 pub use takeover::TakeoverStatus;
 pub use tls::Tls;
 pub use token_source::{Denial, TokenSource};

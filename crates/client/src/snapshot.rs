@@ -37,9 +37,32 @@ pub struct Skipped {
 pub struct RestoreReport {
     /// The records that were left out.
     pub skipped: Vec<Skipped>,
-    /// The objects that were left out or behave differently, such as deleted tokens that are valid again.
+    /// The objects that were left out or behave differently, such as tokens that stay deleted.
     #[serde(default)]
     pub warnings: Vec<String>,
+}
+
+/// What the servers have found in a snapshot that needs a decision.
+#[derive(Debug, Clone, Default, PartialEq, Eq, serde::Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+#[non_exhaustive]
+pub struct RestoreReview {
+    /// Why its restore needs [`RestoreOptions::foreign`].
+    pub objection: Option<String>,
+    /// The first of the tokens that need [`RestoreOptions::revive_deleted_tokens`].
+    pub deleted_tokens: Vec<DeletedToken>,
+}
+
+/// A token of a snapshot that the cluster has deleted.
+#[derive(Debug, Clone, PartialEq, Eq, serde::Deserialize)]
+#[non_exhaustive]
+pub struct DeletedToken {
+    /// Its accessor.
+    #[serde(rename = "AccessorID")]
+    pub accessor: String,
+    /// The beginning of its description.
+    #[serde(rename = "Description")]
+    pub description: String,
 }
 
 /// Options of a restore.
@@ -49,6 +72,23 @@ pub struct RestoreOptions {
     pub write: WriteOptions,
     /// The part to restore; `None` for everything.
     pub part: Option<RestorePart>,
+    /// Restore the snapshot even if it is redacted, or from another cluster or datacenter. Otherwise that gets status 409.
+    pub foreign: bool,
+    /// Make its tokens valid again even if the cluster has deleted them.
+    pub revive_deleted_tokens: bool,
+}
+
+/// Returns the request that sends an archive to this path.
+fn upload(
+    path: &'static str,
+    archive: impl TryStream<Ok = Bytes, Error = io::Error> + Send + 'static,
+    options: &RestoreOptions,
+) -> Result<ApiRequest, Error> {
+    let mut own = options.part.as_ref().map(parameters).transpose()?.unwrap_or_default();
+    own.extend(options.foreign.then(|| ("foreign", String::new())));
+    own.extend(options.revive_deleted_tokens.then(|| ("revive-deleted-tokens", String::new())));
+    let request = ApiRequest::new(Method::PUT, path).parameters(options.write.parameters());
+    Ok(request.parameters(own).token(&options.write.token).stream(archive))
 }
 
 /// The query parameters that describe a part.
@@ -142,6 +182,18 @@ impl Client {
         self.restore_at("/v1/snapshot/keep-deleted-tokens", archive, options, None).await
     }
 
+    /// Asks the servers about an archive, and changes nothing.
+    ///
+    /// # Errors
+    /// If the request fails, or the archive is invalid or too large to be compared. HashiCorp's agents respond with 404.
+    pub async fn snapshot_review(
+        &self,
+        archive: impl TryStream<Ok = Bytes, Error = io::Error> + Send + 'static,
+        options: &RestoreOptions,
+    ) -> Result<RestoreReview, Error> {
+        self.json(self.send_ok(upload("/v1/snapshot/compare", archive, options)?).await?).await
+    }
+
     /// Restores a whole archive, if the cluster awaits a takeover whose [`modify_index`](crate::TakeoverStatus::modify_index)
     /// is `cas`. Read that from the same agent: one without [`Client::takeover`] ignores the condition.
     ///
@@ -163,12 +215,7 @@ impl Client {
         options: &RestoreOptions,
         takeover: Option<u64>,
     ) -> Result<RestoreReport, Error> {
-        let of_part = options.part.as_ref().map(parameters).transpose()?.unwrap_or_default();
-        let mut request = ApiRequest::new(Method::PUT, path)
-            .parameters(options.write.parameters())
-            .parameters(of_part)
-            .token(&options.write.token)
-            .stream(archive);
+        let mut request = upload(path, archive, options)?;
         if let Some(index) = takeover {
             request = request.parameter("takeover", index.to_string());
         }

@@ -320,7 +320,7 @@ impl Cluster {
         self.slots[slot].storage.crash_after(u64::MAX, consensus::sim::Crash::Killed);
         self.slots[slot].storage.set_sync_delay_max(Duration::from_millis(3));
         for _ in 0..2 {
-            match self.try_start(slot).await {
+            match Box::pin(self.try_start(slot)).await {
                 Ok(()) => return,
                 Err(StartError::Log(LogError::Damaged { file, offset, .. }))
                     if self.slots[slot].is_degraded =>
@@ -914,6 +914,7 @@ pub(crate) fn plain_config(slot: usize, name: &str, seed: u64) -> server::Config
         awaited_takeover: None,
         compress_threads: 1,
         in_place: None,
+        is_dev: false,
         snapshot_execution: SnapshotExecution::InPlace,
         step_rows_max: step_rows_max(slot),
         seed: Some(seed),

@@ -245,6 +245,7 @@ impl World {
                 | Error::NotFound(_)
                 | Error::Invalid(_)
                 | Error::Unenrolled(_)
+                | Error::Conflict(_)
                 | Error::AclsDisabled
                 | Error::Unavailable(_)
                 | Error::Busy(_)

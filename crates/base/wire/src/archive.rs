@@ -6,6 +6,7 @@
 
 mod gzip;
 mod meta;
+mod mistaken;
 pub mod pipe;
 mod reader;
 mod sums;
@@ -14,6 +15,7 @@ mod writer;
 
 pub use gzip::GzipError;
 pub use meta::{Configuration, Meta, MetaError, RestoreError, Server, Suffrage};
+pub use mistaken::Mistaken;
 pub use reader::{ArchiveError, Contents, unpack, verify};
 pub use sums::SumsError;
 pub use tar::TarError;

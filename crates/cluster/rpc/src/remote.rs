@@ -311,6 +311,7 @@ fn is_server_fault(error: &CallError, is_foreign: bool) -> bool {
             | Error::Internal(_) => true,
             // Every server forwards to the same leader.
             Error::Overloaded { .. }
+            | Error::Conflict(_)
             | Error::AclsDisabled
             | Error::NoServers
             | Error::NoPath

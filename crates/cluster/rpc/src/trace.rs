@@ -79,7 +79,9 @@ fn server_error_type(error: &ServerError) -> &'static str {
         Error::PermissionDenied | Error::PermissionDeniedBecause(_) => "permission_denied",
         Error::AclNotFound => "acl_not_found",
         Error::NotFound(_) => "not_found",
-        Error::Invalid(_) | Error::Unenrolled(_) | Error::AclsDisabled => "invalid",
+        Error::Invalid(_) | Error::Conflict(_) | Error::Unenrolled(_) | Error::AclsDisabled => {
+            "invalid"
+        }
         Error::Restored => "restored",
         Error::OutcomeUnknown => "outcome_unknown",
         Error::Overloaded { .. } => "rate_limited",

@@ -49,6 +49,8 @@ pub struct Config {
     pub compress_threads: usize,
     /// What it knows from its ticket, if it has taken the place of one of HashiCorp's servers.
     pub in_place: Option<crate::InPlace>,
+    /// Whether it runs with `-dev`, and so restores any snapshot.
+    pub is_dev: bool,
     /// How snapshots are verified and written.
     pub snapshot_execution: SnapshotExecution,
     /// The most rows that a read, or a slice of log entries, may visit on the event loop; default

@@ -1,18 +1,18 @@
 //! The restore with which a first server begins, before any other agent can see it.
 
-use std::collections::BTreeSet;
+use std::io::BufReader;
 use std::sync::Arc;
 use std::time::Duration;
 
 use locks::Mutex;
 use model::{Command, Error, Index, RestoreBegin, RestoreCommit, Text, TokenId, TokenKind};
 use rpc::{ByteStream, RestoreSummary};
-use store::archive::{Credentials, Header, Revision};
+use store::archive::{Header, Loader, UnknownRecords};
 use store::{TrustTable, View};
 
 use crate::core::Core;
 use crate::history::Author;
-use crate::restore::{self, Reviser};
+use crate::restore::{self, Exact, READ_SIZE, VerifiedArchive};
 
 /// How often a rebuild looks whether its log is gone.
 const ERASE_POLL: Duration = Duration::from_millis(2);
@@ -32,34 +32,13 @@ pub enum RebuildSource {
 /// How a first server departs from its snapshot.
 #[derive(Debug, Clone, Default)]
 pub struct RebuildOptions {
-    /// The secrets of the tokens to leave out.
-    pub deleted_tokens: BTreeSet<TokenId>,
-    /// Whether the server begins another cluster. It then gets neither the snapshot's authority nor the tokens that this has
-    /// issued, and begins no generation that follows the snapshot's.
+    /// Whether the server begins another cluster. It then gets a [copy](View::to_copy) of the state, and begins no
+    /// generation that follows the snapshot's.
     pub is_clone: bool,
-    /// The prefix of the keys to leave out.
-    pub omitted_keys: Option<Text>,
+    /// The prefixes of the keys that such a copy leaves out.
+    pub skipped_prefixes: Vec<Text>,
     /// The lowest rank of the new generation, whatever the clock says.
     pub rank_min: u64,
-}
-
-impl Reviser for RebuildOptions {
-    fn revise(&mut self, snapshot: &Credentials) -> Revision {
-        let mut omitted_tokens = self.deleted_tokens.clone();
-        if self.is_clone {
-            let first = snapshot.trust.cluster().map(|it| &it.management_token);
-            omitted_tokens.extend(snapshot.trust.nodes().map(|it| &it.token).chain(first).cloned());
-            let dns = snapshot.tokens.iter().filter(|token| {
-                token
-                    .details
-                    .as_ref()
-                    .is_some_and(|it| it.accessor == authority::tokens::DNS_ACCESSOR)
-            });
-            omitted_tokens.extend(dns.map(|it| TokenId(it.id.clone())));
-        }
-        let (omits_authority, omitted_keys) = (self.is_clone, self.omitted_keys.clone());
-        Revision { omitted_tokens, omits_authority, omitted_keys, added_token: None }
-    }
 }
 
 /// The result of a rebuild.
@@ -81,10 +60,20 @@ pub(crate) async fn rebuild(
     let RebuildOptions { is_clone, rank_min, .. } = options;
     let (trust, summary) = match source {
         RebuildSource::Archive(archive, margin) => {
-            replicate(core, options, archive, margin).await?
+            let (mut checked, Exact) =
+                restore::verify_revised(&core.local, None, archive, Exact).await?;
+            checked.snapshot_index = checked.snapshot_index.saturating_add(margin);
+            if is_clone {
+                let (index, summary) =
+                    (checked.snapshot_index, restore::summarize(&checked.verified));
+                (adopt(core, &options, load(checked)?, index).await?, summary)
+            } else {
+                let trust = checked.verified.provenance.trust.clone();
+                (trust, restore::replicate(core, &Author::Leader, checked, None).await?)
+            }
         }
         RebuildSource::Built(view, index) => {
-            (adopt(core, options, view, index).await?, RestoreSummary::default())
+            (adopt(core, &options, view, index).await?, RestoreSummary::default())
         }
     };
     if !is_clone {
@@ -98,34 +87,31 @@ pub(crate) async fn rebuild(
     Ok(Rebuilt { trust, has_first_token, summary })
 }
 
-async fn replicate(
-    core: &Core,
-    options: RebuildOptions,
-    archive: ByteStream,
-    margin: Index,
-) -> Result<(TrustTable, RestoreSummary), Error> {
-    let (mut checked, options) =
-        restore::verify_revised(&core.local, None, archive, options).await?;
-    checked.snapshot_index = checked.snapshot_index.saturating_add(margin);
-    checked.verified.follows.retain(|_| !options.is_clone);
-    let trust = checked.credentials.trust.clone();
-    Ok((trust, restore::replicate(core, &Author::Leader, checked, None).await?))
+/// Loads the state of an archive. It blocks, which delays nobody, since the server is alone and has no listener.
+fn load(checked: VerifiedArchive) -> Result<View, Error> {
+    let state = BufReader::with_capacity(READ_SIZE, checked.state);
+    let loaded = store::archive::load(state, UnknownRecords::Skip, None).map(Loader::into_view);
+    loaded.map_err(|error| {
+        Error::Internal(format!("cannot read the checked snapshot again: {error}"))
+    })
 }
 
 /// Commits a restore whose state is in memory, and replaces the log, which lacks that state, by a checkpoint.
 async fn adopt(
     core: &Core,
-    mut options: RebuildOptions,
-    view: View,
+    options: &RebuildOptions,
+    mut view: View,
     snapshot_index: Index,
 ) -> Result<TrustTable, Error> {
-    let (local, proposer, credentials) = (&core.local, &core.proposer, Credentials::of(&view));
+    let (local, proposer, trust) = (&core.local, &core.proposer, view.trust().clone());
+    if options.is_clone {
+        view = view.to_copy(&options.skipped_prefixes, &mut || local.ids.generate())?;
+    }
     let Header { last_index, follows, .. } = view.header();
-    let (id, follows) =
-        (local.ids.generate(), follows.filter(|_| !options.is_clone).unwrap_or_default());
+    let (id, follows) = (local.ids.generate(), follows.unwrap_or_default());
     let begin = RestoreBegin { id, last_index, snapshot_index, part: None, follows };
     proposer.propose(Command::RestoreBegin(begin)).await?;
-    *local.built.lock() = Some(options.revise(&credentials).apply(&view));
+    *local.built.lock() = Some(view);
     let commit = RestoreCommit { id, chunks: 0, hash: wire::sha256::Hasher::default().finish() };
     proposer.propose(Command::RestoreCommit(commit)).await?;
     crate::leader::ensure_tokens(local, proposer).await?;
@@ -135,7 +121,7 @@ async fn adopt(
     while !local.consensus.erase_step(committed).await.map_err(failed)? {
         tokio::time::sleep(ERASE_POLL).await;
     }
-    Ok(credentials.trust)
+    Ok(trust)
 }
 
 fn manages(view: &View, secret: &TokenId) -> bool {

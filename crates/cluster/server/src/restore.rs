@@ -133,16 +133,17 @@ pub(crate) async fn replicate(
             Err(error) => verified.warnings.push(format!("the authority is left out: {error}")),
         }
     }
-    if let Some(first) = of_access.first() {
+    if let Some(first) = of_access.warnings.first() {
         tracing::warn!("restore: {first}");
     }
     let mut summary = summarize(&verified);
-    summary.warnings.splice(0..0, of_access);
+    summary.warnings.splice(0..0, of_access.warnings);
+    summary.deleted_tokens = of_access.deleted_tokens;
     Ok(summary)
 }
 
 /// Logs and returns what a restore leaves out.
-fn summarize(verified: &Verified) -> RestoreSummary {
+pub(crate) fn summarize(verified: &Verified) -> RestoreSummary {
     let mut skipped = Vec::new();
     for (kind, tally) in &verified.skipped {
         tracing::warn!("not restored: {} records of type {}", tally.count, TypeName(*kind));
@@ -151,13 +152,22 @@ fn summarize(verified: &Verified) -> RestoreSummary {
     if let [first, more @ ..] = &verified.warnings[..] {
         tracing::warn!("restore: {first} ({} more in 'consul snapshot inspect')", more.len());
     }
-    RestoreSummary { skipped, preview: None, warnings: verified.warnings.clone() }
+    RestoreSummary { skipped, warnings: verified.warnings.clone(), ..RestoreSummary::default() }
 }
 
 /// Decides from the credentials of a snapshot how its restore departs from it.
 pub(crate) trait Reviser: Send + 'static {
-    /// Runs off the event loop.
-    fn revise(&mut self, snapshot: &Credentials) -> Revision;
+    /// Runs off the event loop. An error refuses the snapshot.
+    fn revise(&mut self, snapshot: &Credentials) -> Result<Revision, Error>;
+}
+
+/// The reviser of a restore that takes its snapshot as it is.
+pub(crate) struct Exact;
+
+impl Reviser for Exact {
+    fn revise(&mut self, _: &Credentials) -> Result<Revision, Error> {
+        Ok(Revision::default())
+    }
 }
 
 /// Receives and verifies an archive, and compares its tokens with those of the cluster.
@@ -239,7 +249,7 @@ async fn abort_open_restore(proposer: &Proposer) -> bool {
     )
 }
 
-/// Proposes a restore: begin, chunks, commit. Returns the warnings of the review.
+/// Proposes a restore: begin, chunks, commit. Returns the summary of the review.
 ///
 /// If it breaks off before the commit, nothing has changed.
 async fn send(
@@ -248,7 +258,7 @@ async fn send(
     id: Uuid,
     checked: VerifiedArchive,
     review: Option<Review>,
-) -> Result<Vec<String>, Error> {
+) -> Result<RestoreSummary, Error> {
     let VerifiedArchive { state, snapshot_index, verified, part, credentials, takeover } = checked;
     let proposer = &core.proposer;
     let (last_index, follows) = (verified.last_index, verified.follows);
@@ -287,14 +297,14 @@ async fn send(
     while let Some(proposed) = sent.next().await {
         proposed.map_err(interrupted)?;
     }
-    let warnings = match review {
+    let of_access = match review {
         Some(review) => review.conclude(credentials).await?,
-        None => Vec::new(),
+        None => RestoreSummary::default(),
     };
     // The state machines compare both with what they were sent, so a file that changed in between changes nothing.
     let commit = RestoreCommit { id, chunks: verified.chunks, hash: verified.hash };
     match proposer.propose_for(author, Command::RestoreCommit(commit)).await {
-        Ok(_) => Ok(warnings),
+        Ok(_) => Ok(of_access),
         Err(Error::OutcomeUnknown) => Err(unknown_outcome()),
         Err(error) => Err(interrupted(error)),
     }
@@ -340,7 +350,7 @@ pub(crate) struct VerifiedArchive {
     pub(crate) verified: Verified,
     /// The part to restore; `None` for everything.
     pub(crate) part: Option<RestorePart>,
-    /// The tokens and the authority in the part, before any revision.
+    /// The tokens in the part, before any revision.
     pub(crate) credentials: Arc<Credentials>,
     /// The index of the awaited takeover that it is for.
     pub(crate) takeover: Option<Index>,
@@ -387,7 +397,8 @@ fn verify(
     let of_part = || check(&mut BufReader::with_capacity(READ_SIZE, &mut state), part.as_ref());
     let mut verified = whole.unwrap_or_else(of_part).map_err(refusal)?;
     state.rewind().map_err(failed)?;
-    let revision = reviser.revise(&credentials);
+    credentials.provenance = verified.provenance.clone();
+    let revision = reviser.revise(&credentials)?;
     if revision != Revision::default() {
         state = revised(scratch, state, &revision).map_err(failed)?;
         let reader = BufReader::with_capacity(READ_SIZE, &mut state);

@@ -18,7 +18,7 @@ pub(crate) async fn preview(
     archive: ByteStream,
 ) -> Result<RestoreSummary, Error> {
     let permit = core.snapshots.admit_preview()?;
-    let (VerifiedArchive { state, verified, part, .. }, _) =
+    let (VerifiedArchive { state, verified, part, .. }, review) =
         verify_upload(&core.local, options, archive).await?;
     // The upload may have outlasted this server's leadership.
     ensure_consistency(core, Consistency::Consistent).await?;
@@ -40,5 +40,5 @@ pub(crate) async fn preview(
             .map_err(|_| Error::Internal("the comparison of the snapshot panicked".to_owned()))?,
         SnapshotExecution::InPlace => compare(),
     };
-    Ok(RestoreSummary { preview: Some(changes?), ..RestoreSummary::default() })
+    Ok(RestoreSummary { preview: Some(changes?), ..review.into_preview() })
 }

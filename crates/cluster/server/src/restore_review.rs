@@ -1,12 +1,13 @@
-//! What a restore does to access: the tokens that it revives, and the authority that it doesn't bring back.
+//! Compares a snapshot with the running cluster: whether it is the wrong file, and which of its tokens stay deleted.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use model::{AclToken, Error, Index, Text, TokenId};
+use model::takeover::Phase;
+use model::{Error, Index, Text};
+use rpc::RestoreSummary;
 use scheduler::{Priority, offload};
-use store::archive::{AbsentTokens, Credentials, Revision};
-use store::{StoreReader, TrustTable, View, WatchSet};
+use store::archive::{Credentials, Revision, TokenReview, TokenRule};
+use store::{StoreReader, View, WatchSet};
 
 use crate::local::LocalServer;
 use crate::restore::Reviser;
@@ -16,119 +17,108 @@ const OTHER_AUTHORITY: &str = "the snapshot is from another cluster that -init h
     its authority nor its gossip key, so the agents of that cluster can't join this one. If its servers are lost, stop these \
     servers, and start one on an empty data directory with 'consul agent -server -init -restore=BACKUP'";
 
-/// The comparison of a snapshot's credentials with those of the running cluster.
+/// The comparison of a snapshot with the running cluster.
 pub(crate) struct Review {
     state: StoreReader,
     now_ms: u64,
-    /// Whether tokens have any effect, or the operator has asked about them.
-    concerns_tokens: bool,
-    /// With `keeps_deleted_tokens`, the secret of the request's token.
-    keeper: Option<Text>,
-    /// The snapshot's tokens that the authority has replaced since. They are always left out.
-    replaced: BTreeSet<TokenId>,
-    absent: AbsentTokens,
-    /// The index of the ACLs at which `absent` was computed.
+    /// `None` for a takeover, whose restore is exact.
+    rule: Option<TokenRule>,
+    /// The name of this datacenter; `None` if it takes any snapshot.
+    datacenter: Option<Text>,
+    /// Whether an objection only gets reported.
+    tolerates_objection: bool,
+    is_whole: bool,
+    /// The secret of the request's token.
+    caller: Text,
+    objection: Option<String>,
+    tokens: TokenReview,
+    /// The index of the ACLs at which `tokens` was computed.
     acl_index: Index,
 }
 
 impl Review {
     pub(crate) fn new(local: &LocalServer, options: &rpc::RestoreOptions) -> Self {
+        let rule =
+            TokenRule::of_flags(options.revives_deleted_tokens, options.keeps_deleted_tokens);
+        let is_takeover = local.hold.phase() == Phase::Awaiting;
+        let takes_anything = is_takeover || local.config.is_dev;
         Self {
             state: local.state.clone(),
             now_ms: local.clock.now_ms(),
-            concerns_tokens: !local.config.acl.datacenter.is_empty()
-                || options.keeps_deleted_tokens,
-            keeper: options.keeps_deleted_tokens.then(|| options.token.clone()),
-            replaced: BTreeSet::new(),
-            absent: AbsentTokens::default(),
+            rule: Some(rule).filter(|it| !is_takeover || *it == TokenRule::OmitAll),
+            datacenter: (!takes_anything).then(|| local.config.datacenter.as_str().into()),
+            tolerates_objection: options.foreign || options.dry_run,
+            is_whole: options.part.is_none(),
+            caller: options.token.clone(),
+            objection: None,
+            tokens: TokenReview::default(),
             acl_index: 0,
         }
     }
 
-    fn compare(&mut self, snapshot: &Credentials, live: &View) {
+    fn compare_tokens(&mut self, snapshot: &Credentials, live: &View) {
         self.acl_index = live.acl_index(&mut WatchSet::disabled());
-        // A cluster that has never had a token has deleted none.
-        if self.concerns_tokens && live.is_bootstrapped() {
-            // The commit leaves out the tokens of revoked nodes.
-            let revoked = BTreeSet::from_iter(live.trust().revoked().map(|it| &it.token.0));
-            let mut tokens = snapshot.tokens.iter().filter(|it| {
-                !revoked.contains(&it.id) && !self.replaced.contains(&TokenId(it.id.clone()))
-            });
-            self.absent = live.absent_tokens(&mut tokens, self.now_ms);
+        if let Some(rule) = self.rule {
+            self.tokens = live.review_tokens(snapshot, rule, self.now_ms);
         }
     }
 
-    /// Returns the warnings of the restore. It is called before the commit, since tokens may have been deleted meanwhile.
+    /// Returns what a dry run reports beside the changes.
+    pub(crate) fn into_preview(self) -> RestoreSummary {
+        let (deleted_tokens, objection) = (self.tokens.listed(), self.objection);
+        RestoreSummary { deleted_tokens, objection, ..RestoreSummary::default() }
+    }
+
+    /// Returns what the restore reports about access. It is called before the commit, since tokens may have been deleted meanwhile.
     ///
     /// # Errors
     /// If such a token has to stay deleted, and its record is in the log already.
     pub(crate) async fn conclude(
         mut self,
         snapshot: Arc<Credentials>,
-    ) -> Result<Vec<String>, Error> {
+    ) -> Result<RestoreSummary, Error> {
         let live = self.state.view();
-        let mut warnings = Vec::new();
-        if snapshot.trust.cluster().is_some()
-            && first_root(&snapshot.trust) != first_root(live.trust())
-        {
-            warnings.push(OTHER_AUTHORITY.to_owned());
-        }
         if snapshot.tokens.is_empty() || live.acl_index(&mut WatchSet::disabled()) == self.acl_index
         {
-            warnings.extend(self.absent.warnings(self.keeper.is_some()));
-            return Ok(warnings);
+            return Ok(self.summary(&snapshot, &live));
         }
         let compare_again = move || {
-            let omitted: BTreeSet<TokenId> = self.absent.secrets();
-            self.compare(&snapshot, &live);
-            if self.keeper.is_some() && self.absent.secrets() != omitted {
+            let omitted = self.tokens.omitted();
+            self.compare_tokens(&snapshot, &live);
+            if self.tokens.omitted() != omitted {
                 return Err(Error::Unavailable(
                     "a token of the snapshot was deleted or created during the restore; nothing was changed, repeat it".to_owned(),
                 ));
             }
-            warnings.extend(self.absent.warnings(self.keeper.is_some()));
-            Ok(warnings)
+            Ok(self.summary(&snapshot, &live))
         };
         offload(Priority::Normal, compare_again).await
+    }
+
+    fn summary(&self, snapshot: &Credentials, live: &View) -> RestoreSummary {
+        let saved = &snapshot.provenance.trust;
+        let is_other =
+            self.is_whole && saved.cluster().is_some() && !saved.shares_authority(live.trust());
+        let mut warnings = Vec::from_iter(is_other.then(|| OTHER_AUTHORITY.to_owned()));
+        warnings.extend(self.tokens.warnings());
+        let stay_deleted = self.rule != Some(TokenRule::Revive);
+        let deleted_tokens = if stay_deleted { self.tokens.listed() } else { Vec::new() };
+        RestoreSummary { warnings, deleted_tokens, ..RestoreSummary::default() }
     }
 }
 
 impl Reviser for Review {
-    /// Compares the snapshot with the current state, and returns what keeps the deleted tokens deleted, if that is wanted.
-    fn revise(&mut self, snapshot: &Credentials) -> Revision {
+    /// Refuses a snapshot that is known to be wrong, and returns what keeps the deleted tokens deleted.
+    fn revise(&mut self, snapshot: &Credentials) -> Result<Revision, Error> {
         let live = self.state.view();
-        self.replaced = replaced_tokens(&snapshot.trust, live.trust());
-        self.compare(snapshot, &live);
-        let mut omitted_tokens = self.replaced.clone();
-        let Some(secret) = &self.keeper else {
-            return Revision { omitted_tokens, ..Revision::default() };
-        };
-        omitted_tokens.extend(self.absent.secrets());
-        // The request's token may be the successor of the snapshot's only management token.
-        let is_needed =
-            !omitted_tokens.is_empty() && snapshot.tokens.iter().all(|it| it.id != *secret);
-        let added_token = live.token(secret).filter(|_| is_needed).map(|it| AclToken::clone(it));
-        Revision { omitted_tokens, added_token, ..Revision::default() }
+        self.objection =
+            self.datacenter.as_ref().and_then(|it| live.objection(it, &snapshot.provenance));
+        if let Some(why) = self.objection.as_ref().filter(|_| !self.tolerates_objection) {
+            return Err(Error::Conflict(format!(
+                "{why}. Nothing was changed; if this is the right file and the right cluster, add -foreign (over HTTP, ?foreign)"
+            )));
+        }
+        self.compare_tokens(snapshot, &live);
+        Ok(self.tokens.revision(snapshot, live.token(&self.caller).map(|it| &**it)))
     }
-}
-
-/// Returns the tokens that this datacenter's authority had issued at the time of a snapshot, and no longer names.
-///
-/// A revocation names only a node's last token, so a restore would otherwise revive an earlier one.
-fn replaced_tokens(saved: &TrustTable, live: &TrustTable) -> BTreeSet<TokenId> {
-    let clusters = saved.cluster().zip(live.cluster());
-    let Some((before, now)) = clusters.filter(|(before, now)| {
-        before.datacenter == now.datacenter && first_root(saved) == first_root(live)
-    }) else {
-        return BTreeSet::new();
-    };
-    let named = live.nodes().chain(live.revoked()).map(|it| &it.token);
-    let named = BTreeSet::from_iter(named.chain([&now.management_token]));
-    let issued = saved.nodes().map(|it| &it.token).chain([&before.management_token]);
-    issued.filter(|it| !named.contains(it)).cloned().collect()
-}
-
-/// Returns the root with which an authority began. Rotations keep it.
-fn first_root(table: &TrustTable) -> Option<&Text> {
-    table.authority()?.roots.all.first().map(|root| &root.certificate)
 }

@@ -69,7 +69,7 @@ async fn save_local(core: &Core, options: &SaveOptions) -> Result<SnapshotStream
     let job = ArchiveJob {
         mtime: core.local.clock.now_ms() / 1000,
         meta: archive_meta(&core.local, &view),
-        view,
+        view: view.saved_in(&core.local.config.datacenter),
     };
     let meta = read::meta(core, age, job.meta.index);
     let (sender, archive) = byte_stream();

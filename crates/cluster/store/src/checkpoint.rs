@@ -27,6 +27,7 @@ use crate::tables::Table;
 use crate::tables::catalog::CatalogRows;
 use crate::tables::kv::SortedKeys;
 use crate::tables::lock_delay::Delay;
+use crate::tables::removed_tokens::RemovedTokens;
 use crate::view::View;
 
 /// The name of the format, at the start of the header.
@@ -68,6 +69,7 @@ mod kind {
     pub(super) const ACL_BOOTSTRAPPED: u8 = 31;
     pub(super) const FOLLOWS: u8 = 32;
     pub(super) const BACKUP_ROWS: u8 = 33;
+    pub(super) const REMOVED_TOKENS: u8 = 34;
     pub(super) const END: u8 = 255;
 }
 
@@ -230,6 +232,9 @@ fn write_acls(state: &State, out: &mut CheckpointWriter<'_>) -> io::Result<()> {
     }
     if state.acls.was_bootstrapped {
         out.record(kind::ACL_BOOTSTRAPPED, &true)?;
+    }
+    if !state.removed_tokens.is_empty() {
+        out.record(kind::REMOVED_TOKENS, &Text::from(state.removed_tokens.encode()))?;
     }
     if state.acl_replica.modify_index > 0 {
         out.record(kind::ACL_REPLICA, &state.acl_replica)?;
@@ -395,6 +400,7 @@ fn insert(
         kind::AUTH_METHOD => state.acl_definitions.insert(row::<AuthMethod>(record)?),
         kind::BINDING_RULE => state.acl_definitions.insert(row::<BindingRule>(record)?),
         kind::TRUST => state.trust.insert(row(record)?),
+        kind::REMOVED_TOKENS => state.removed_tokens = RemovedTokens::decode(&row::<Text>(record)?),
         kind::ACL_REPLICA => state.acl_replica = row(record)?,
         kind::ACL_RETAINED => {
             let (key, retention) = row(record)?;

@@ -30,6 +30,10 @@ impl RowSum {
         self.0 = self.0.wrapping_add(hash);
     }
 
+    pub(crate) fn value(self) -> u64 {
+        self.0
+    }
+
     /// Subtracts the hash of a row, if there was one.
     pub(crate) fn subtract(&mut self, hash: impl Into<Option<u64>>) {
         self.0 = self.0.wrapping_sub(hash.into().unwrap_or(0));
@@ -229,6 +233,7 @@ fn settings(state: &State) -> RowSum {
     if let Some(rows) = &state.backup_rows {
         sum.add(hash_row(rows));
     }
+    sum.add(state.removed_tokens.digest());
     if let Some(entry) = &state.takeover {
         sum.add(hash_row(entry));
     }

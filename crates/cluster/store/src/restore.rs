@@ -145,6 +145,12 @@ impl OpenRestore {
         state.clock_ms = live.clock_ms;
         state.index_offset = index - live.log_index;
         state.restore_index = index;
+        // A rebuild has no table of its own yet, and takes that of its backup.
+        let removed =
+            if live.removed_tokens.is_empty() { &state } else { live }.removed_tokens.clone();
+        state.succeed_tokens(&live.acls, removed, index);
+        state.note_unrecorded(self.archive_index);
+        state.saved_in = None;
         state.keep_takeover(live, self.snapshot_index);
         Ok(RestoredState::State(state))
     }

@@ -16,6 +16,7 @@ use crate::tables::kv::Kv;
 use crate::tables::kv_replication::Replicas;
 use crate::tables::lock_delay::LockDelays;
 use crate::tables::query::Queries;
+use crate::tables::removed_tokens::RemovedTokens;
 use crate::tables::session::Sessions;
 use crate::tables::tombstone::Tombstones;
 use crate::tables::trust::TrustTable;
@@ -52,6 +53,9 @@ pub(crate) struct State {
     pub(crate) acls: Acls,
     pub(crate) acl_definitions: Arc<AclDefinitions>,
     pub(crate) acl_replica: AclReplica,
+    pub(crate) removed_tokens: RemovedTokens,
+    /// The datacenter that a snapshot of this state names. The state of a running server has none.
+    pub(crate) saved_in: Option<model::Text>,
     pub(crate) trust: TrustTable,
     pub(crate) coordinates: Coordinates,
     pub(crate) queries: Queries,

@@ -21,6 +21,7 @@ mod lanes;
 pub(crate) mod lock_delay;
 mod op_error;
 pub(crate) mod query;
+pub(crate) mod removed_tokens;
 mod rows;
 pub(crate) mod session;
 mod takeover;

@@ -52,16 +52,20 @@ flags! {
     struct RestoreFlags {
         /// With -init, bring back a lost cluster from this snapshot, or from the newest state in this store.
         restore: String as "snapshot",
-        /// Make a copy with -restore, which has its own authority, gossip key and management token, and never meets the
-        /// original.
+        /// Make a copy with -restore, which has its own authority, gossip key and secrets of tokens, none of the
+        /// original's nodes, and no store.
         clone: bool,
+        /// With -clone, leave out the keys with this prefix.
+        skip_prefix: Vec<String> as "prefix",
         /// Identity file to decrypt the snapshot of -restore with.
         identity: Vec<String> as "file",
         /// Restore the store of -restore to this point: an index, a time with its zone, an age such as -1d, or latest.
         at: Option<String> as "point",
         /// Restore this timeline of the store; the first characters of its id suffice.
         timeline: Option<String> as "id",
-        /// With -at, leave out the tokens that were deleted after the point.
+        /// With -at, make the tokens valid again that were deleted after the point.
+        revive_deleted_tokens: bool,
+        /// With -at, leave out all tokens that the newest state lacks, and fail if that can't be built.
         keep_deleted_tokens: bool,
         /// With -at, keep the stores and recipients that were added to the backup after the point.
         keep_later_settings: bool,
@@ -276,9 +280,11 @@ impl RestoreFlags {
         let Self {
             restore,
             clone,
+            skip_prefix,
             identity,
             at,
             timeline,
+            revive_deleted_tokens,
             keep_deleted_tokens,
             keep_later_settings,
         } = self;
@@ -289,10 +295,17 @@ impl RestoreFlags {
             "-identity, -clone, -at, -timeline and -keep-deleted-tokens need -restore"
         );
         ensure!(at.is_some() || !keep_later_settings, "-keep-later-settings needs -at");
+        ensure!(at.is_some() || !revive_deleted_tokens, "-revive-deleted-tokens needs -at");
+        ensure!(
+            !(*revive_deleted_tokens && *keep_deleted_tokens),
+            "-revive-deleted-tokens excludes -keep-deleted-tokens"
+        );
+        ensure!(*clone || skip_prefix.is_empty(), "-skip-prefix needs -clone");
         let words = identity.iter().map(|file| format!("-identity={file}"));
         Ok(words
             .chain(at.map(|point| format!("-at={point}")))
             .chain(timeline.as_ref().map(|id| format!("-timeline={id}")))
+            .chain(revive_deleted_tokens.then(|| "-revive-deleted-tokens".to_owned()))
             .chain(keep_deleted_tokens.then(|| "-keep-deleted-tokens".to_owned()))
             .collect())
     }
@@ -328,7 +341,8 @@ fn start(
     let mut fetch = |file: &mut std::fs::File| {
         super::snapshot::fetch_for_agent(restore, selector.clone(), successor, file, console)
     };
-    let source = daemon::run::Restore { source: &mut fetch, clone: flags.clone };
+    let skipped_prefixes = Vec::from_iter(flags.skip_prefix.iter().map(|it| it.as_str().into()));
+    let source = daemon::run::Restore { source: &mut fetch, clone: flags.clone, skipped_prefixes };
     let source = (!restore.is_empty()).then_some(source);
     if daemon::run::prepare(&settings, source, backup)? {
         settings = config::load(arguments.clone(), &Host::detect())?;
@@ -478,6 +492,12 @@ mod tests {
         assert_eq!(chosen, "-identity=a -identity=b -at=latest -timeline=0b");
         for alone in ["-identity=a", "-clone", "-at=1", "-timeline=0b", "-keep-deleted-tokens"] {
             assert!(selector(alone).unwrap_err().to_string().ends_with("need -restore"));
+        }
+        for (line, error) in [
+            ("-restore=s -skip-prefix=a", "-skip-prefix needs -clone"),
+            ("-restore=s -revive-deleted-tokens", "-revive-deleted-tokens needs -at"),
+        ] {
+            assert_eq!(selector(line).unwrap_err().to_string(), error);
         }
     }
 

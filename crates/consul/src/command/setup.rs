@@ -49,10 +49,17 @@ flags! {
         at: Option<String> as "point",
         /// Restore this timeline of the store; the first characters of its id suffice.
         timeline: Option<String> as "id",
-        /// With -at, leave out the tokens that were deleted after the point.
+        /// With -at, make the tokens valid again that were deleted after the point.
+        revive_deleted_tokens: bool,
+        /// With -at, leave out all tokens that the newest state lacks, and fail if that can't be built.
         keep_deleted_tokens: bool,
         /// With -at, keep the stores and recipients that were added to the backup after the point.
         keep_later_settings: bool,
+        /// Make a copy, which has its own authority, gossip key and secrets of tokens, none of the original's nodes, and no
+        /// store.
+        clone: bool,
+        /// With -clone, leave out the keys with this prefix.
+        skip_prefix: Vec<String> as "prefix",
     }
 }
 
@@ -83,9 +90,10 @@ pub(super) const RESTORE: Syntax = Syntax {
     arguments: "STORE",
     summary: "Rebuild a lost cluster, with this machine as its first server",
     about: "Check this machine, rebuild the cluster from its backup, write setup.hcl, start the service, and wait until it \
-            is ready. The addresses and the stores come from the backup.\n\n\
+            is ready. The addresses and the stores come from the backup, unless -clone makes a copy for staging.\n\n\
             The working directory gets admin.env, and server.token for the other servers.",
-    example: "consul setup restore -identity=recovery.key /mnt/backups",
+    example: "consul setup restore -identity=recovery.key /mnt/backups\n\
+              consul setup restore -clone -skip-prefix=secrets/ -identity=recovery.key /mnt/backups",
     flags: &[RestoreFlags::TABLE, AddressFlag::TABLE, MachineFlags::TABLE],
 };
 
@@ -198,13 +206,28 @@ pub(super) fn restore(parsed: &Parsed, console: &mut Console<'_>) -> Result<Stat
     let [store] = &parsed.arguments[..] else {
         return Err(Failure::usage("Expected the store of the backup"));
     };
-    let RestoreFlags { identity, at, timeline, keep_deleted_tokens, keep_later_settings } =
-        RestoreFlags::read(parsed);
+    let RestoreFlags {
+        identity,
+        at,
+        timeline,
+        revive_deleted_tokens,
+        keep_deleted_tokens,
+        keep_later_settings,
+        clone,
+        skip_prefix,
+    } = RestoreFlags::read(parsed);
+    if !clone && !skip_prefix.is_empty() {
+        return Err(Failure::usage("-skip-prefix needs -clone"));
+    }
+    let mut of_copy = Vec::from_iter(clone.then(|| "-clone".to_owned()));
+    of_copy.extend(skip_prefix.iter().map(|it| format!("-skip-prefix={it}")));
     let store = daemon::run::normalize_store(store);
     let mut role = Role { is_server: true, addresses: addresses(parsed)?, stores: Vec::new() };
     let machine = Machine::new(parsed, &role, console)?;
-    let (wish, wish_file) =
-        (format!("{:?}\n", (&store, &at, &timeline)), machine.data_dir.join(WISH_FILE));
+    let (wish, wish_file) = (
+        format!("{:?}\n{}", (&store, &at, &timeline), of_copy.join(" ")),
+        machine.data_dir.join(WISH_FILE),
+    );
     if machine.identity()?.is_some() {
         let is_same = std::fs::read(&wish_file).is_ok_and(|it| it == wish.as_bytes());
         // The backup may have gone on elsewhere since this server has stopped.
@@ -242,13 +265,16 @@ pub(super) fn restore(parsed: &Parsed, console: &mut Console<'_>) -> Result<Stat
             machine.child(&[&rehearse[..], &flags, &[store]].concat()).with_input(keys).run()?;
             return Ok(machine.show(&role, console));
         }
-        if Path::new(&store).is_dir() {
+        // A copy only reads the store.
+        if !clone && Path::new(&store).is_dir() {
             machine
                 .agent(&role, "check-writes", &[format!("-backup={store}")])
                 .run()
                 .with_context(|| machine.about_stores())?;
         }
         flags.extend(["-init".to_owned(), format!("-restore={store}")]);
+        flags.extend(of_copy);
+        flags.extend(revive_deleted_tokens.then(|| "-revive-deleted-tokens".to_owned()));
         flags.extend(keep_deleted_tokens.then(|| "-keep-deleted-tokens".to_owned()));
         flags.extend(keep_later_settings.then(|| "-keep-later-settings".to_owned()));
         machine.create_data_dir()?;

@@ -4,6 +4,7 @@ pub(super) mod agent;
 mod build;
 mod compare;
 mod configure;
+mod consent;
 pub(super) mod convert;
 mod decode;
 mod download;
@@ -23,6 +24,7 @@ mod status;
 mod stores;
 mod sync;
 mod timelines;
+mod wrong_key;
 
 pub(super) use build::{BUILD, build};
 pub(super) use compare::{DIFF, VERIFY, diff, verify};

@@ -240,6 +240,11 @@ fn edge_cases_are_accepted_or_rejected_like_in_the_original() {
                 let start = "failed to read snapshot file: failed to decode snapshot metadata: ";
                 assert!(text.starts_with(start), "{text}");
             }
+            // These also say what the file is.
+            "reject-plain-tar" | "reject-dot-slash-names" => {
+                let original = observed["put_body"].as_str().unwrap();
+                assert!(text.starts_with(&format!("{original}: this is a snapshot")), "{text}");
+            }
             _ if kind == "reject" => {
                 assert_eq!(text, observed["put_body"].as_str().unwrap(), "{name}")
             }

@@ -7,8 +7,7 @@ use model::{
     TokenId, Uuid,
 };
 
-/// The accessor of the global token with which servers pass their agents' DNS queries to other datacenters.
-pub const DNS_ACCESSOR: Uuid = Uuid::from_u128(0x7d1c_52a0_93e4_4b6f_8a35_0000_0000_0053);
+pub use model::trust::DNS_ACCESSOR;
 
 /// The prefix of the names under which other datacenters are enrolled.
 pub const DATACENTER_PREFIX: &str = "datacenter:";

@@ -66,6 +66,9 @@ pub enum Error {
     /// The cluster has no node for an agent that asks for a certificate.
     #[error("{0}")]
     Unenrolled(crate::trust::Unenrolled),
+    /// The request would do harm in the present state, and the text names what permits it. Nothing was changed.
+    #[error("{0}")]
+    Conflict(String),
     /// The server has failed or is shutting down.
     #[error("{0}")]
     Internal(String),

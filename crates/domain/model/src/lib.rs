@@ -135,7 +135,7 @@ pub use restore::part::{
     PART_PREFIX_LEN_MAX, PART_PREFIXES_MAX, PartError, PartParams, RestoreMode, RestorePart,
     Section,
 };
-pub use restore::preview::{ChangedNames, RestoreChanges};
+pub use restore::preview::{ChangedNames, DeletedToken, RestoreChanges};
 pub use restore::{
     RESTORE_CHUNK_MAX, RESTORE_OPEN_MAX_MS, RESTORE_RECORD_MAX, RestoreBegin, RestoreChunk,
     RestoreCommit,

@@ -217,6 +217,9 @@ pub enum Unenrolled {
     Unknown,
 }
 
+/// The accessor of the global token with which servers pass their agents' DNS queries to other datacenters.
+pub const DNS_ACCESSOR: Uuid = Uuid::from_u128(0x7d1c_52a0_93e4_4b6f_8a35_0000_0000_0053);
+
 /// A row of the table of the authority.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TrustRow {

@@ -142,6 +142,12 @@ pub struct RestoreOptions {
     /// Restore only while the cluster awaits a takeover whose entry has this index.
     #[serde(default, skip_serializing_if = "model::is_default")]
     pub takeover: Option<Index>,
+    /// Restore even a snapshot that is redacted, or of another cluster. A leader of 0.6.0 always does.
+    #[serde(default, skip_serializing_if = "model::is_default")]
+    pub foreign: bool,
+    /// Restore the tokens that the cluster has deleted, too. A leader of 0.6.0 always does.
+    #[serde(default, skip_serializing_if = "model::is_default")]
+    pub revives_deleted_tokens: bool,
 }
 
 /// Metadata of a response, as in the `X-Consul-*` headers.
@@ -189,6 +195,12 @@ pub struct RestoreSummary {
     /// The objects that were left out or will behave differently, such as tokens that are valid again.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
+    /// The first tokens that stay deleted. A dry run also has them if they would be revived.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub deleted_tokens: Vec<model::DeletedToken>,
+    /// Why the restore of a dry run needs [`RestoreOptions::foreign`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub objection: Option<String>,
 }
 
 /// Implements `Debug` without the token, because debug output ends up in logs.
@@ -209,6 +221,6 @@ shown_without_token! {
     ReadOptions { datacenter, consistency, index, wait, accepts_pages }
     WriteOptions { datacenter }
     SaveOptions { datacenter, stale }
-    RestoreOptions { datacenter, skip_unknown, part, dry_run, keeps_deleted_tokens, takeover; without source }
+    RestoreOptions { datacenter, skip_unknown, part, dry_run, keeps_deleted_tokens, takeover, foreign, revives_deleted_tokens; without source }
     OperateOptions { datacenter, stale }
 }

@@ -669,6 +669,7 @@ fn errors() -> Vec<Error> {
         Error::AclsDisabled,
         Error::NotServing(model::takeover::Phase::Awaiting),
         Error::Unenrolled(model::trust::Unenrolled::Revoked),
+        Error::Conflict("why".to_owned()),
     ]
 }
 
@@ -676,7 +677,7 @@ fn error_kinds() -> Messages {
     encoded(each_variant!(Error {
         NoLeader, NoServers, NoPath, PermissionDenied, PermissionDeniedBecause, AclNotFound,
         NotFound, Invalid, Restored, OutcomeUnknown, Unavailable, Internal, Remote,
-        Busy, Overloaded, Unsupported, AclsDisabled, NotServing, Unenrolled,
+        Busy, Overloaded, Unsupported, AclsDisabled, NotServing, Unenrolled, Conflict,
     } of errors()))
 }
 
@@ -752,7 +753,11 @@ fn snapshots() -> Messages {
         source: None,
         keeps_deleted_tokens: false,
         takeover: None,
+        foreign: false,
+        revives_deleted_tokens: false,
     };
+    let consenting =
+        RestoreOptions { foreign: true, revives_deleted_tokens: true, ..restore.clone() };
     let restore_part = RestoreOptions { part: Some(part()), ..restore.clone() };
     let dry_run = RestoreOptions { dry_run: true, ..restore.clone() };
     let of_takeover = RestoreOptions { takeover: Some(7), ..restore.clone() };
@@ -762,6 +767,7 @@ fn snapshots() -> Messages {
         SnapshotRequest::Restore(Hop::Forwarded, restore_part),
         SnapshotRequest::Restore(Hop::First, dry_run),
         SnapshotRequest::Restore(Hop::First, of_takeover),
+        SnapshotRequest::Restore(Hop::First, consenting),
     ];
     let saved: Result<Saved, ServerError> = Ok(Saved::new(Meta::default(), None));
     let restored: Result<RestoreSummary, ServerError> =

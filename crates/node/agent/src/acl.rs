@@ -220,6 +220,7 @@ impl AclResolver {
                 | Error::NotFound(_)
                 | Error::Invalid(_)
                 | Error::Unenrolled(_)
+                | Error::Conflict(_)
                 | Error::AclsDisabled => {
                     let mut cache = inner.cache();
                     cache.tokens.remove(&digest);

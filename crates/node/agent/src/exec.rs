@@ -449,6 +449,7 @@ fn is_transient(error: &Error) -> bool {
         | Error::NotFound(_)
         | Error::Invalid(_)
         | Error::Unenrolled(_)
+        | Error::Conflict(_)
         | Error::AclsDisabled
         | Error::Internal(_)
         | Error::Remote(_) => false,

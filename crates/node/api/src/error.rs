@@ -10,6 +10,9 @@ pub(crate) fn cluster_error(error: &Error) -> Response {
     match error.retry_after() {
         Some(delay) => Response::text(StatusCode::TOO_MANY_REQUESTS, error.kind().to_string())
             .with_header("Retry-After", delay.as_secs()),
+        None if matches!(error.kind(), Error::Conflict(_)) => {
+            Response::text(status(error), error.kind().to_string())
+        }
         None => Response::text(status(error), error.to_string()),
     }
 }
@@ -49,6 +52,7 @@ fn status(error: &Error) -> StatusCode {
         Error::PermissionDenied | Error::PermissionDeniedBecause(_) | Error::AclNotFound => {
             StatusCode::FORBIDDEN
         }
+        Error::Conflict(_) => StatusCode::CONFLICT,
         // The original responds 500 to every error of its servers, and clients retry after it.
         Error::NoLeader
         | Error::NoServers

@@ -22,8 +22,14 @@ pub enum DecodeError {
     Write(#[from] io::Error),
 }
 
-/// The maximum nesting depth of records; the original's have four levels.
+/// The depth up to which a record is decoded; the original's have four levels.
 const DEPTH_MAX: usize = 32;
+
+/// What stands for a value that lies deeper. A restore ignores it.
+const TOO_DEEP: &str = "(nested too deeply)";
+
+/// The maximum depth of the key of a map. Each key within a key doubles the escapes of its text.
+const KEY_DEPTH_MAX: usize = 3;
 
 /// Writes a line of JSON for each record of an archive: `{"Data":{…},"Type":"KVS"}`.
 ///
@@ -64,6 +70,8 @@ fn unwrap_config_entry<'a>(record: &wire::msgpack::Record<'a>) -> Option<Decoder
     let bytes = Decoder::new(record.bytes).bytes().ok().filter(|_| record.kind == CONFIG_ENTRY)?;
     let mut inner = Decoder::new(bytes);
     inner.raw().ok()?;
+    // A restore skips such a record, whatever its string contains.
+    Decoder::new(&bytes[inner.position()..]).skip().ok()?;
     Some(inner)
 }
 
@@ -84,14 +92,20 @@ fn value(input: &mut Decoder<'_>, is_key: bool, depth: usize) -> Result<Value, S
         0xd0..=0xd3 | 0xe0..=0xff => json!(input.int().map_err(SnapshotError::state)?),
         0x00..=0x7f | 0xcc..=0xcf => json!(input.uint().map_err(SnapshotError::state)?),
         0x80..=0x9f | 0xdc..=0xdf => {
-            let deeper = (depth.checked_sub(1))
-                .ok_or_else(|| SnapshotError::state("a record is nested too deeply"))?;
+            let Some(deeper) = depth.checked_sub(1) else {
+                input.skip().map_err(SnapshotError::state)?;
+                return Ok(json!(TOO_DEEP));
+            };
             match input.shape().map_err(SnapshotError::state)? {
                 None => Value::Null,
                 Some(Shape::Map(count)) => {
                     let mut fields = Map::new();
                     for _ in 0..count {
-                        let name = lossy(input.raw().map_err(SnapshotError::state)?);
+                        // JSON has only texts as keys.
+                        let name = match value(input, false, deeper.min(KEY_DEPTH_MAX))? {
+                            Value::String(name) => name,
+                            other => other.to_string(),
+                        };
                         let is_bytes = is_key && depth == DEPTH_MAX && name == "Value";
                         let is_raw = matches!(input.peek(), Some(0xa0..=0xbf | 0xd9..=0xdb));
                         let value = if is_bytes && is_raw {
@@ -168,12 +182,15 @@ mod tests {
             (b"\x93\x01\xff\xcf\xff\xff\xff\xff\xff\xff\xff\xff", json!([1, -1, u64::MAX])),
             (b"\x92\xcb\x3f\xf8\0\0\0\0\0\0\xc3", json!([1.5, true])),
             (b"\x92\xc4\x01x\xd4\x01x", json!(["eA==", null])),
+            (b"\x82\x81\xa1a\x01\xc3\x07\xc2", json!({"{\"a\":1}": true, "7": false})),
         ] {
             let found = value(&mut Decoder::new(bytes), true, DEPTH_MAX);
             assert_eq!(found.unwrap(), expected, "{bytes:x?}");
         }
         let deep = [0x91; 1000];
         assert!(value(&mut Decoder::new(&deep), true, DEPTH_MAX).is_err());
+        let whole = value(&mut Decoder::new(b"\x91\x91\x91\x01"), true, 2);
+        assert_eq!(whole.unwrap(), json!([[TOO_DEEP]]));
         for cut in [&b""[..], b"\x81", b"\x81\xa1a", b"\xa5a", b"\xdf\xff\xff\xff\xff"] {
             assert!(value(&mut Decoder::new(cut), true, DEPTH_MAX).is_err());
         }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::io::Read;
 
 use store::archive::{
-    Header, Item, ItemVisitor, Loader, Record, StateError, TypeName, UnknownRecords, Verified,
-    verify_each,
+    Credentials, Header, Item, ItemVisitor, Loader, Record, StateError, TypeName, UnknownRecords,
+    Verified, verify_each,
 };
 use store::diff::Fingerprints;
 use wire::archive::{Contents, Meta};
@@ -13,6 +13,9 @@ use wire::archive::{Contents, Meta};
 use crate::fingerprints::{DigestBuilder, digest_of};
 use crate::items::{SnapshotError, read_with_header};
 use crate::pipe::{PipeReader, unpack};
+
+/// The warning for a redacted snapshot.
+pub(crate) const REDACTED: &str = "the snapshot is redacted, so its values and tokens are made up";
 
 /// A digest of a snapshot's state. It is the same for any two archives of the same state, whatever the order of their records.
 ///
@@ -79,6 +82,8 @@ pub struct Verification {
     pub skipped: BTreeMap<TypeName, u64>,
     /// The objects that are left out, or that behave differently afterwards.
     pub warnings: Vec<String>,
+    /// Its tokens, and where it comes from.
+    pub credentials: Credentials,
 }
 
 /// Loads an archive into an empty store, as a restore does, and returns the digest of the result.
@@ -108,12 +113,13 @@ pub fn verify_with(
     let (contents, loaded) = unpack(input, |state| load_verified(state, each));
     let Contents { meta, state_size } = contents?;
     meta.check_restorable(state_size).map_err(SnapshotError::state)?;
-    let (verified, digest) = loaded.map_err(SnapshotError::state)?;
+    let (verified, digest, credentials) = loaded.map_err(SnapshotError::state)?;
     let skipped = verified.skipped.into_iter().map(|(kind, stats)| (TypeName(kind), stats.count));
     Ok(Verification {
         loaded: SnapshotDigest { meta, state_size, digest },
         skipped: skipped.collect(),
         warnings: verified.warnings,
+        credentials: Credentials { provenance: verified.provenance, ..credentials },
     })
 }
 
@@ -142,16 +148,17 @@ fn digest_of_view(view: &store::View) -> Digest {
     })
 }
 
-/// Returns the result of the verification, and the digest of the store that loaded the records.
+/// Returns the result of the verification, the digest of the store that loaded the records, and the tokens.
 fn load_verified(
     state: &mut PipeReader,
     mut each: impl FnMut(Item<'_>),
-) -> Result<(Verified, Digest), StateError> {
+) -> Result<(Verified, Digest, Credentials), StateError> {
     // The digest doesn't depend on the index that the catalog gets.
     let mut loader = Loader::new(1);
     let mut visitor = ItemVisitor::default();
-    let mut received = Fingerprints::default();
+    let (mut received, mut credentials) = (Fingerprints::default(), Credentials::default());
     let mut verified = verify_each(state, UnknownRecords::Skip, None, |kind, object| {
+        credentials.note(kind, object);
         loader.add_with(kind, object, |record| {
             visitor.visit_record(record, &mut |item| {
                 each(item);
@@ -166,7 +173,10 @@ fn load_verified(
             "a restore loads another state than the records describe (digest {digest} instead of {received})"
         ));
     }
-    Ok((verified, digest))
+    if verified.provenance.is_redacted {
+        verified.warnings.push(REDACTED.to_owned());
+    }
+    Ok((verified, digest, credentials))
 }
 
 #[cfg(test)]

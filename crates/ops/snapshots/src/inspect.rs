@@ -108,7 +108,12 @@ fn sorted(tallies: impl IntoIterator<Item = Usage>) -> Vec<Usage> {
 fn verify_state(mut state: PipeReader) -> Result<Vec<String>, StateError> {
     let verdict = store::archive::verify(&mut state, UnknownRecords::Skip);
     state.drain();
-    verdict.map(|verified| verified.warnings)
+    verdict.map(|mut verified| {
+        verified
+            .warnings
+            .extend(verified.provenance.is_redacted.then(|| crate::digest::REDACTED.to_owned()));
+        verified.warnings
+    })
 }
 
 #[derive(Debug)]

@@ -3,8 +3,8 @@
 use std::io::Read;
 
 use store::archive::{
-    self, Header, InvalidRecord, Item, ItemVisitor, RecordFilter, RecordPosition, RecordValidator,
-    StateError,
+    self, Header, InvalidRecord, Item, ItemVisitor, Provenance, ProvenanceReader, RecordFilter,
+    RecordPosition, RecordValidator, StateError,
 };
 use wire::archive::{ArchiveError, Contents, Meta};
 use wire::msgpack::{Record, RecordReader};
@@ -65,7 +65,7 @@ pub(crate) fn for_each_record(
     read_with_header(input, each).map(|(contents, _)| contents)
 }
 
-/// Like [`for_each_record`], and returns the header too.
+/// Like [`for_each_record`], and returns the header too, with what the records add to it.
 pub(crate) fn read_with_header(
     input: impl Read,
     mut each: impl FnMut(archive::Record<'_>) + Send,
@@ -80,6 +80,7 @@ fn read_records(
 ) -> Result<Header, SnapshotError> {
     let mut reader = RecordReader::open(state).map_err(SnapshotError::state)?;
     let header = Header::decode(reader.header()).unwrap_or_default();
+    let mut provenance = ProvenanceReader::new(&header);
     let mut rules = RecordValidator::default();
     let mut filter = RecordFilter::default();
     while let Some(record) = reader.next_record().map_err(SnapshotError::state)? {
@@ -87,9 +88,12 @@ fn read_records(
             continue;
         }
         let validated = rules.validate(record.kind, record.bytes);
-        each(validated.map_err(|refusal| rejection(&record, refusal))?);
+        let validated = validated.map_err(|refusal| rejection(&record, refusal))?;
+        provenance.note(&validated, record.bytes);
+        each(validated);
     }
-    Ok(header)
+    let Provenance { is_redacted, datacenter, .. } = provenance.finish();
+    Ok(Header { datacenter, is_redacted, ..header })
 }
 
 /// Describes why a restore would reject a record, with the record's position.

@@ -4,35 +4,43 @@ use std::fmt::Display;
 use std::io::Read;
 
 use model::RestorePart;
+use store::View;
 use store::archive::{Loader, UnknownRecords, load, resolve_source, resolve_target};
 use store::diff::{Difference, diff_views};
 
 use crate::items::SnapshotError;
 use crate::pipe::unpack;
 
-/// Computes what restoring a part of `snapshot` would change in `current`, a snapshot of the current state.
+/// Computes what restoring a part of `snapshot` would change in the state `before`.
 ///
 /// It performs the restore on a state in memory, so the result includes its side effects: locks, sessions that end with their
-/// node or checks, and rejections. Memory use is that of `current` and the part.
+/// node or checks, and rejections. It needs memory for the part.
 /// Lock delays aren't part of a snapshot, so they are ignored.
 ///
 /// `snapshot` is called for each pass over the archive.
 ///
 /// # Errors
-/// If one of the snapshots is invalid or can't be read, and [`SnapshotError::RestoreRejected`] if the restore would be rejected.
+/// If the snapshot is invalid or can't be read, and [`SnapshotError::RestoreRejected`] if the restore would be rejected.
 pub fn diff_part<R: Read>(
-    current: impl Read,
+    before: &View,
     snapshot: impl Fn() -> Result<R, SnapshotError>,
     part: &RestorePart,
 ) -> Result<Difference, SnapshotError> {
-    let before = load_archive(current, None)?.into_view();
-    let part = resolve_target(&before, part).map_err(rejection)?;
+    let part = resolve_target(before, part).map_err(rejection)?;
     let (contents, part) = unpack(snapshot()?, |state| resolve_source(state, &part));
     contents?;
     let part = part.map_err(rejection)?;
-    let after = load_archive(snapshot()?, Some(&part))?.restore_onto(&before, &part);
+    let after = load_archive(snapshot()?, Some(&part))?.restore_onto(before, &part);
     let after = after.map_err(rejection)?;
-    Ok(diff_views(&before, &after))
+    Ok(diff_views(before, &after))
+}
+
+/// Loads the state of a snapshot.
+///
+/// # Errors
+/// If it is invalid or can't be read.
+pub fn load_state(input: impl Read) -> Result<View, SnapshotError> {
+    load_archive(input, None).map(Loader::into_view)
 }
 
 fn rejection(error: impl Display) -> SnapshotError {
@@ -91,7 +99,11 @@ mod tests {
                         Section::Kv => &[ItemKind::Key],
                         Section::Queries => &[ItemKind::Query],
                     };
-                    let found = match diff_part(&present[..], || Ok(&wanted[..]), &only) {
+                    let found = match diff_part(
+                        &load_state(&present[..]).unwrap(),
+                        || Ok(&wanted[..]),
+                        &only,
+                    ) {
                         Ok(found) => found,
                         Err(SnapshotError::RestoreRejected(error)) => {
                             let is_empty = error.contains("nothing in the selected parts");
@@ -130,7 +142,7 @@ mod tests {
                         assert!(found.changes.keys().all(|it| subjects.contains(it)));
                     }
                     let merged = diff_part(
-                        &present[..],
+                        &load_state(&present[..]).unwrap(),
                         || Ok(&wanted[..]),
                         &part(&[section], RestoreMode::Merge),
                     );
@@ -160,7 +172,8 @@ mod tests {
             archive_of(&[key("a/1", "x"), key("a/2", "x"), key("b/1", "x"), key("c", "x")]);
         let wanted = archive_of(&[key("a/1", "y"), key("a/3", "y"), key("c", "y")]);
         let changes_of = |part: RestorePart| {
-            let found = diff_part(&present[..], || Ok(&wanted[..]), &part).unwrap();
+            let found =
+                diff_part(&load_state(&present[..]).unwrap(), || Ok(&wanted[..]), &part).unwrap();
             keys(&found)
                 .into_iter()
                 .map(|(name, change)| format!("{name} {change:?}"))
@@ -184,18 +197,24 @@ mod tests {
             ["b/1 Changed", "b/3 Added"]
         );
         let missing = of_keys("b/", None, RestoreMode::Replace);
-        let reason = diff_part(&present[..], || Ok(&wanted[..]), &missing).unwrap_err();
+        let reason = diff_part(&load_state(&present[..]).unwrap(), || Ok(&wanted[..]), &missing)
+            .unwrap_err();
         assert!(reason.to_string().contains("no key with the prefix \"b/\""), "{reason}");
         let broken = &wanted[..wanted.len() - 1];
-        diff_part(&present[..], || Ok(broken), &of_keys("a/", None, RestoreMode::Merge))
-            .unwrap_err();
+        diff_part(
+            &load_state(&present[..]).unwrap(),
+            || Ok(broken),
+            &of_keys("a/", None, RestoreMode::Merge),
+        )
+        .unwrap_err();
     }
 
     #[test]
     fn a_prefix_keeps_its_slash_if_keys_have_it() {
         let (present, wanted) = (archive_of(&[]), archive_of(&[key("/a/1", "x"), key("a/2", "x")]));
         let part = of_keys("/a/", None, RestoreMode::Replace);
-        let found = diff_part(&present[..], || Ok(&wanted[..]), &part).unwrap();
+        let found =
+            diff_part(&load_state(&present[..]).unwrap(), || Ok(&wanted[..]), &part).unwrap();
         assert_eq!(keys(&found), [("/a/1", Change::Added)]);
     }
 
@@ -208,7 +227,8 @@ mod tests {
         });
         let (present, wanted) = (archive_of(&[]), archive_of(&[session]));
         let only = part(&[Section::Sessions], RestoreMode::Merge);
-        let reason = diff_part(&present[..], || Ok(&wanted[..]), &only).unwrap_err();
+        let reason =
+            diff_part(&load_state(&present[..]).unwrap(), || Ok(&wanted[..]), &only).unwrap_err();
         assert_eq!(
             reason.to_string(),
             "the restore would be rejected: session 00000000-0000-0000-0000-000000000001 on node \"nowhere\" can't be \

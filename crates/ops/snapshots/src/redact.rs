@@ -11,7 +11,7 @@
 //!
 //! Replacements are hashes with a random salt that is discarded, so secrets can't be guessed by trying, and equal values have
 //! different replacements in different files.
-//! The result is a valid snapshot: it can be inspected, compared and restored.
+//! The result is a valid snapshot: it can be inspected and compared. Its header has a mark, by which a cluster with data refuses it.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufWriter, Read, Write};
@@ -19,7 +19,7 @@ use std::io::{self, BufWriter, Read, Write};
 use model::{ANONYMOUS, AclToken, Check, DefinitionValue, KvParts, Text, TextMap, Uuid};
 use rand::Rng;
 use sha2::{Digest, Sha256};
-use store::archive::{Record, RecordFilter, RecordValidator};
+use store::archive::{Header, Record, RecordFilter, RecordValidator};
 use wire::archive::{Contents, Meta};
 use wire::msgpack::RecordReader;
 use zeroize::Zeroizing;
@@ -69,8 +69,11 @@ fn rewrite(state: &mut PipeReader, mut out: impl Write) -> Result<BTreeMap<u8, u
     let mut rules = RecordValidator::default();
     let mut redactor = Redactor::new();
     let mut omitted = BTreeMap::new();
-    out.write_all(reader.header())?;
     let mut bytes = Vec::new();
+    let header = Header::decode(reader.header()).map_err(SnapshotError::state)?;
+    // Guesses of a secret could be tested against the hashes of deleted tokens.
+    Header { is_redacted: true, removed_tokens: Text::default(), ..header }.encode(&mut bytes);
+    out.write_all(&bytes)?;
     let mut filter = RecordFilter::default();
     while let Some(record) = reader.next_record().map_err(SnapshotError::state)? {
         if !filter.keeps(&record).map_err(SnapshotError::state)? {

@@ -43,6 +43,8 @@ pub fn select(
         let is_wanted = match &record {
             Record::Kv(entry) => keys.remove(entry.key),
             Record::Acl(token) => accessors.remove(&View::accessor_of(token)),
+            // The servers know their own snapshots by it, and restore it with no part.
+            Record::Trust(_) => true,
             _ => false,
         };
         if is_wanted {

@@ -3,6 +3,7 @@
 use std::io::{self, BufReader, Read, Write};
 
 use super::gzip::{self, GzipError};
+use super::mistaken::{Head, Mistaken};
 use super::sums::{self, SumsError};
 use super::tar::{Files, TarError};
 use super::{META, META_SIZE_MAX, Meta, MetaError, STATE, SUMS, SUMS_SIZE_MAX};
@@ -56,6 +57,9 @@ pub enum ArchiveError {
     /// The hashes don't match.
     #[error("failed to read snapshot file: failed checking integrity of snapshot: {0}")]
     Sums(#[from] SumsError),
+    /// One of these errors, in a file that is recognized as something else.
+    #[error("{0}: {1}")]
+    Mistaken(Box<Self>, Mistaken),
 }
 
 /// Reads and verifies an archive: writes its state to `state`, and returns the metadata.
@@ -64,8 +68,35 @@ pub enum ArchiveError {
 /// On success all hashes match, and there are no other files in the archive and no data after it.
 /// The state may be far larger than the archive, so `state` has to limit its size.
 pub fn unpack(input: impl Read, state: &mut impl Write) -> Result<Contents, ArchiveError> {
+    let (mut of_file, mut of_content) = (Vec::new(), Vec::new());
+    let mut input = Head { input, seen: &mut of_file };
+    unpack_files(&mut input, &mut of_content, state).map_err(|error| {
+        let mistaken = match &error {
+            ArchiveError::Gzip(GzipError::Header | GzipError::TruncatedHeader) => {
+                Mistaken::of_file(input.complete())
+            }
+            ArchiveError::Tar(TarError::Header | TarError::Truncated) => {
+                Mistaken::of_content(&of_content)
+            }
+            ArchiveError::UnexpectedFile(name) => Mistaken::of_name(name),
+            _ => None,
+        };
+        match mistaken {
+            Some(what) => ArchiveError::Mistaken(Box::new(error), what),
+            None => error,
+        }
+    })
+}
+
+/// Does the work of [`unpack`], and leaves the first bytes within the gzip layer in `seen`.
+fn unpack_files(
+    input: impl Read,
+    seen: &mut Vec<u8>,
+    state: &mut impl Write,
+) -> Result<Contents, ArchiveError> {
     let input = BufReader::with_capacity(READ_SIZE, input);
-    let mut files = Files::new(gzip::Decoder::open(input).map_err(gzip_error)?);
+    let mut files =
+        Files::new(Head { input: gzip::Decoder::open(input).map_err(gzip_error)?, seen });
     let mut meta = None;
     let mut sums = None;
     let mut state_hash = None;

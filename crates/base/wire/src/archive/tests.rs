@@ -110,7 +110,16 @@ fn edge_files_are_judged_as_by_the_original() {
             name if name.starts_with("reject-") => observed["put_body"].as_str().unwrap(),
             _ => "",
         };
-        assert_eq!(restorable.err().unwrap_or_default(), expected, "{name}");
+        let explanation = match name.as_str() {
+            "reject-plain-tar" => format!(": {}", Mistaken::Unpacked),
+            "reject-dot-slash-names" => format!(": {}", Mistaken::Repacked),
+            _ => String::new(),
+        };
+        assert_eq!(
+            restorable.err().unwrap_or_default(),
+            format!("{expected}{explanation}"),
+            "{name}"
+        );
         // Archives that can't be restored can still be inspected, as in the original.
         let inspected = verify(&bytes[..]).is_ok();
         let stricter =
@@ -278,6 +287,38 @@ fn tars_of_other_tools_are_read() {
 }
 
 #[test]
+fn a_file_that_is_mistaken_for_a_snapshot_is_named() {
+    let plain = [files().concat(), tar::END.to_vec()].concat();
+    let snapshot = gzip(&plain);
+    let packed = |name: &str| [file(name, &snapshot), tar::END.to_vec()].concat();
+    let page = b"\n<html>502 Bad Gateway</html>\n".repeat(100);
+    for (bytes, expected) in [
+        (plain.clone(), Some(Mistaken::Unpacked)),
+        (gzip(&snapshot), Some(Mistaken::CompressedTwice)),
+        (packed("night.snap"), Some(Mistaken::Packed("tar"))),
+        (gzip(&packed("backups/night.snap")), Some(Mistaken::Packed("tar"))),
+        ([b"PK\x03\x04", &snapshot[..]].concat(), Some(Mistaken::Packed("zip"))),
+        (gzip(&header("./", 0, |block| block[156] = b'5')), Some(Mistaken::Repacked)),
+        (gzip(&header(STATE, 5, |block| block[345] = b'd')), Some(Mistaken::Repacked)),
+        (b"\x81\xa9LastIndex\x44".to_vec(), Some(Mistaken::Member)),
+        (b"age-encryption.org/v1\n".to_vec(), Some(Mistaken::Encrypted)),
+        (gzip(b"age-encryption.org/v1\n"), Some(Mistaken::Packed("gzip"))),
+        (gzip(&page), Some(Mistaken::Page)),
+        (page, Some(Mistaken::Page)),
+        (b"Forbidden".to_vec(), Some(Mistaken::Response)),
+        (b"rpc error: Permission denied".to_vec(), Some(Mistaken::Response)),
+        (b"some notes of an operator".to_vec(), None),
+        (snapshot[..40].to_vec(), None),
+    ] {
+        // The first read may return only a few bytes.
+        let (first, rest) = bytes.split_at(bytes.len().min(12));
+        let error = verify(std::io::Read::chain(first, rest)).unwrap_err();
+        let found = if let ArchiveError::Mistaken(_, what) = &error { Some(*what) } else { None };
+        assert_eq!(found, expected, "{error}");
+    }
+}
+
+#[test]
 fn unexpected_tar_entries_are_rejected() {
     const FILE: &str = "failed to read snapshot file: ";
     const BAD_HEADER: &str = "failed reading snapshot: archive/tar: invalid tar header";
@@ -291,17 +332,7 @@ fn unexpected_tar_entries_are_rejected() {
         ("state twice", with([&state[..], &state].concat()), "file \"state.bin\" appears twice"),
         ("metadata twice", with([&meta[..], &state].concat()), "file \"meta.json\" appears twice"),
         ("sums twice", with([&state[..], &sums].concat()), "file \"SHA256SUMS\" appears twice"),
-        (
-            "a directory",
-            with([&header("./", 0, |block| block[156] = b'5')[..], &state].concat()),
-            "unexpected file \"./\" in snapshot",
-        ),
         ("a link", with(header(STATE, 5, |block| block[156] = b'2')), STATE_HASH),
-        (
-            "a prefix",
-            with(header(STATE, 5, |block| block[345] = b'd')),
-            "unexpected file \"d/state.bin\" in snapshot",
-        ),
         (
             "metadata without end",
             with(file(META, &long)),

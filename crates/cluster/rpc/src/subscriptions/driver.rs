@@ -282,6 +282,7 @@ fn is_outage(error: &Error) -> bool {
         | Error::PermissionDeniedBecause(_)
         | Error::AclNotFound
         | Error::Unenrolled(_)
+        | Error::Conflict(_)
         | Error::AclsDisabled
         | Error::NotFound(_)
         | Error::Invalid(_)

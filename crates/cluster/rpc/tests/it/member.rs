@@ -167,7 +167,7 @@ impl RpcHandler for Member {
             Ok(RestoreSummary {
                 skipped: vec![("bytes".to_owned(), size)],
                 preview,
-                warnings: Vec::new(),
+                ..RestoreSummary::default()
             })
         })
     }

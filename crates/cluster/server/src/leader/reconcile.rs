@@ -537,6 +537,7 @@ mod tests {
             awaited_takeover: None,
             compress_threads: 1,
             in_place: None,
+            is_dev: false,
             snapshot_execution: crate::SnapshotExecution::InPlace,
             trust: crate::TrustConfig::default(),
             backup: crate::BackupConfig::default(),

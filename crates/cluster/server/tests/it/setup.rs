@@ -37,6 +37,7 @@ pub(crate) fn config(node: &str) -> Config {
         awaited_takeover: None,
         compress_threads: 1,
         in_place: None,
+        is_dev: false,
         snapshot_execution: server::SnapshotExecution::OnAThread,
         trust: server::TrustConfig::default(),
         backup: server::BackupConfig::default(),

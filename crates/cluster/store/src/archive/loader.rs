@@ -14,6 +14,7 @@ use crate::tables::Table;
 use crate::tables::catalog::CatalogRows;
 use crate::tables::kv::SortedKeys;
 use crate::tables::lock_delay::LockDelays;
+use crate::tables::removed_tokens::RemovedTokens;
 use crate::view::View;
 use crate::watch::ChangeSet;
 
@@ -55,6 +56,8 @@ impl Loader {
     pub(super) fn of(header: super::Header) -> Self {
         let mut loader = Self::new(header.last_index.min(super::INDEX_MAX));
         loader.state.finished = header.finished;
+        loader.state.removed_tokens = RemovedTokens::decode(&header.removed_tokens);
+        loader.state.saved_in = header.datacenter;
         loader.state.follow(&header.follows.unwrap_or_default());
         loader
     }

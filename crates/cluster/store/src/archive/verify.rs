@@ -15,6 +15,7 @@ use super::invalid_record::{InvalidRecord, RowError};
 use super::kind::RecordKind;
 use super::loader::Loader;
 use super::part::convert_record;
+use super::provenance::{Provenance, ProvenanceReader};
 use super::validator::{INDEX_MAX, RecordValidator};
 
 /// The treatment of records whose type was introduced in newer releases.
@@ -65,6 +66,8 @@ pub struct Verified {
     pub warnings: Vec<String>,
     /// The skipped records of the mesh's authority.
     pub mesh_authority: super::MeshAuthority,
+    /// Where the whole snapshot comes from, even if only a part of it is restored.
+    pub provenance: Provenance,
 }
 
 /// Validates all records like a [`Loader`](super::Loader).
@@ -101,7 +104,9 @@ pub fn verify_each(
 ) -> Result<Verified, StateError> {
     let mut reader = RecordReader::open(state)?;
     let header = reader.header();
-    let Header { last_index, finished, follows } = Header::decode(header)?;
+    let decoded = Header::decode(header)?;
+    let mut provenance = ProvenanceReader::new(&decoded);
+    let Header { last_index, finished, follows, .. } = decoded;
     let mut verified = Verified {
         last_index,
         header_bytes: header.len() as u64,
@@ -113,6 +118,7 @@ pub fn verify_each(
         follows: follows.unwrap_or_default(),
         warnings: Vec::new(),
         mesh_authority: super::MeshAuthority::default(),
+        provenance: Provenance::default(),
     };
     if verified.last_index > INDEX_MAX {
         let index = verified.last_index;
@@ -134,6 +140,7 @@ pub fn verify_each(
         }
         let validated = rules.validate(record.kind, record.bytes);
         let validated = validated.map_err(|refusal| refused(&record, refusal))?;
+        provenance.note(&validated, record.bytes);
         let object = convert_record(part, kind, record.bytes, &mut room);
         let Some(object) = object.map_err(|refusal| refused(&record, refusal))? else {
             continue;
@@ -153,6 +160,8 @@ pub fn verify_each(
     }
     verified.hash = hash.finish();
     verified.warnings = filter.into_warnings();
+    verified.provenance =
+        Provenance { mesh_root: verified.mesh_authority.active_root(), ..provenance.finish() };
     Ok(verified)
 }
 

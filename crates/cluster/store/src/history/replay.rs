@@ -11,6 +11,7 @@ use super::digest::hash_image;
 use crate::state::State;
 use crate::tables::acl_accessor::accessor;
 use crate::tables::catalog::CatalogRows;
+use crate::tables::removed_tokens::Removal;
 use crate::tables::{Table, upgrade};
 use crate::view::View;
 
@@ -71,6 +72,8 @@ impl Replay {
             indexes: base.indexes,
             finished: base.finished,
             follows: Arc::clone(&base.follows),
+            removed_tokens: base.removed_tokens.clone(),
+            saved_in: base.saved_in.clone(),
             kv: base.kv.clone(),
             kv_replicas: base.kv_replicas.clone(),
             tombstones: base.tombstones.clone(),
@@ -96,8 +99,22 @@ impl Replay {
                 return Err(ReplayError::Mismatch { index, kind, name });
             }
             self.state.indexes.raise(table, record.index);
+            self.note_token(record, change);
         }
         Ok(())
+    }
+
+    /// Records how a token has gone, as the servers do.
+    fn note_token(&mut self, record: &Record, change: &RowChange) {
+        match (change.before.image(), &change.after) {
+            (_, Slot::Present(Image::Token(token))) => self.state.removed_tokens.forget(&token.id),
+            (Some(Image::Token(token)), Slot::Absent) if record.operation != "token.expire" => {
+                let is_restore = record.operation == "restore";
+                let removal = if is_restore { Removal::ByRestore } else { Removal::Deleted };
+                self.state.note_removal(&token.id, removal, record.index);
+            }
+            _ => {}
+        }
     }
 
     /// Applies a change. Returns whether the row had the version that it replaces.

@@ -18,6 +18,7 @@ use crate::state::State;
 use crate::tables::Table;
 use crate::tables::acl_accessor::accessor;
 use crate::tables::acl_replica::AclReplica;
+use crate::tables::removed_tokens::Removal;
 use crate::view::View;
 
 /// The tokens, by id.
@@ -164,7 +165,8 @@ impl Applier<'_> {
             let removed: Vec<Text> =
                 rows.filter(|id| *id != ANONYMOUS && loaded.get(id).is_none()).collect();
             for id in removed {
-                self.remove_token(&id);
+                self.drop_token(&id);
+                self.state.note_removal(&id, Removal::ByRestore, self.index);
             }
         }
         for token in loaded.iter() {
@@ -209,6 +211,7 @@ impl Applier<'_> {
         let is_local = token.is_local() && self.state.acls.get(&id).is_none_or(|it| it.is_local());
         self.will_write(RowKey::Token(TokenId(id.clone())));
         self.state.acls.insert(token);
+        self.state.removed_tokens.forget(&id);
         self.touch_acls(is_local);
         self.notify(ChangeKind::Acl, &id);
     }
@@ -230,12 +233,20 @@ impl Applier<'_> {
         Ok(CommandResponse::Nothing)
     }
 
+    /// Deletes a token, so that no restore brings it back by accident.
     pub(super) fn remove_token(&mut self, id: &Text) {
-        self.will_write(RowKey::Token(TokenId(id.clone())));
-        if let Some(token) = self.state.acls.remove(id) {
-            self.touch_acls(token.is_local());
-            self.record_change(ChangeKind::Acl, id);
-            self.record_deletion();
+        if self.drop_token(id) {
+            self.state.note_removal(id, Removal::Deleted, self.index);
         }
+    }
+
+    /// Removes the row of a token, and returns whether there was one.
+    pub(super) fn drop_token(&mut self, id: &Text) -> bool {
+        self.will_write(RowKey::Token(TokenId(id.clone())));
+        let Some(token) = self.state.acls.remove(id) else { return false };
+        self.touch_acls(token.is_local());
+        self.record_change(ChangeKind::Acl, id);
+        self.record_deletion();
+        true
     }
 }

@@ -169,7 +169,7 @@ impl Applier<'_> {
         let due = self.state.acls.expiring(is_local).take_while(|(at_ms, _)| *at_ms <= now_ms);
         let ids: Vec<Text> = due.take(EXPIRED_MAX).map(|(_, row)| row.id.clone()).collect();
         for id in ids {
-            self.remove_token(&id);
+            self.drop_token(&id);
         }
     }
 }

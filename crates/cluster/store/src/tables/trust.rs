@@ -15,7 +15,7 @@ use crate::history::RowKey;
 use crate::view::View;
 
 /// The rows of the authority, by name.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TrustTable {
     rows: OrdMap<Text, Arc<TrustRow>>,
     /// The digest of the rows.
@@ -54,6 +54,12 @@ impl TrustTable {
             return None;
         };
         Some(row)
+    }
+
+    /// Returns whether both have an authority that began with the same root. Rotations keep that.
+    pub fn shares_authority(&self, other: &Self) -> bool {
+        let roots = [self, other].map(|it| Some(&it.authority()?.roots.all.first()?.certificate));
+        roots[0].is_some() && roots[0] == roots[1]
     }
 
     /// Returns the settings of a cluster that `-init` has made.
@@ -127,7 +133,7 @@ impl TrustTable {
     }
 
     /// Returns the secrets of the tokens that this authority has issued.
-    fn issued(&self) -> impl Iterator<Item = &TokenId> {
+    pub(crate) fn issued(&self) -> impl Iterator<Item = &TokenId> {
         let first = self.cluster().map(|cluster| &cluster.management_token);
         self.nodes().map(|node| &node.token).chain(first)
     }

@@ -35,6 +35,7 @@ impl Applier<'_> {
             self.state.adapt_rows(Some(level));
             if !finish.is_founding {
                 self.recorder.note(change(level));
+                self.state.note_unrecorded(self.index);
             }
         }
         CommandResponse::Nothing

@@ -154,7 +154,11 @@ pub(in crate::command) fn diff(
     let identities = source::identities(parsed, console)?;
     let fetch = |word: &str, console: &mut Console<'_>| {
         let Some(store) = store else {
-            return SnapshotCopy::fetch(&source::location(word, console)?, console);
+            return SnapshotCopy::fetch(
+                &source::location(word, console)?,
+                identities.as_ref(),
+                console,
+            );
         };
         let built = point::build_named(store, word, parsed, console)?;
         console.eprintln(format_args!("Built {}", point::describe(&built)));
@@ -184,7 +188,7 @@ pub(super) fn dry_run(
     let identities = source::identities(parsed, console)?;
     let identities = identities.as_ref();
     let wanted = match super::restore::find(file, false, parsed, console)? {
-        Found::Stored(location) => SnapshotCopy::fetch(&location, console)?,
+        Found::Stored(location) => SnapshotCopy::fetch(&location, identities, console)?,
         Found::Built(file, point) => {
             point.iter().for_each(|point| console.eprintln(format_args!("Built {point}")));
             SnapshotCopy::from_file(file)
@@ -200,20 +204,15 @@ pub(super) fn dry_run(
     let present = live_snapshot(&client, &leader, console);
     stores::disconnect(&client, console);
     let present = present?;
-    let mut difference = match part {
+    let state = present.open(identities).and_then(snapshots::load_state).map_err(would_fail)?;
+    let snapshot = (wanted, &verification.credentials);
+    let wanted = super::consent::foresee(&state, snapshot, (part, identities), parsed, console)?;
+    let difference = match part {
         None => compare(&present, &wanted, identities)?,
-        Some(part) => present
-            .open(identities)
-            .and_then(|present| snapshots::diff_part(present, || wanted.open(identities), part))
-            .map_err(would_fail)?,
-    };
-    if super::restore::keeps_deleted_tokens(parsed) {
-        difference.unlisted.remove(&(ItemKind::Token, Change::Added));
-        if let Some(tokens) = difference.changes.get_mut(&ItemKind::Token) {
-            tokens.retain(|_, change| *change != Change::Added);
+        Some(part) => {
+            snapshots::diff_part(&state, || wanted.open(identities), part).map_err(would_fail)?
         }
-        difference.changes.retain(|_, changes| !changes.is_empty());
-    }
+    };
     Ok(print_difference(&difference, as_json, (flags.names, part.is_some()), console))
 }
 

@@ -30,7 +30,8 @@ pub(in crate::command) fn decode(
 ) -> Result<Status, Failure> {
     let file = file_argument(parsed).map_err(Failure::usage)?;
     let identities = source::identities(parsed, console)?;
-    let held = SnapshotCopy::fetch(&source::location(file, console)?, console)?;
+    let held =
+        SnapshotCopy::fetch(&source::location(file, console)?, identities.as_ref(), console)?;
     let refused = |why: &dyn std::fmt::Display| anyhow!("Error decoding snapshot: {why}");
     let open = || held.open(identities.as_ref()).map_err(|why| refused(&why));
     // Verify the whole snapshot before printing anything.

@@ -15,7 +15,7 @@ use daemon::snapshot_agent::store_arguments;
 use model::history::Point;
 use snapshots::seal::DecryptionError;
 
-use super::{printable, source, stores, timelines};
+use super::{printable, source, stores, timelines, wrong_key};
 use crate::command::http;
 use crate::command::progress::ProgressMeter;
 use crate::console::Console;
@@ -272,7 +272,7 @@ fn read_listed<T>(
 ) -> Result<T> {
     let identities = source::identities(parsed, console)?;
     let (settings, timelines) = most_recent_store(stores, console)?;
-    let store = stores::open(&settings, console)?;
+    let (store, environment) = (stores::open(&settings, console)?, console.env_lookup());
     let source = Source {
         store: &*store,
         timelines: &timelines,
@@ -298,7 +298,9 @@ fn read_listed<T>(
                 Unrestorable { store: settings, why: why.to_string(), has_wrong_key: false }.into()
             }
             BuildError::Identity(why @ DecryptionError::WrongIdentity) => {
-                Unrestorable { store: settings, why: why.to_string(), has_wrong_key: true }.into()
+                let keys = wrong_key::of_store(&settings, identities.as_ref(), &environment);
+                Unrestorable { store: settings, why: format!("{why}{keys}"), has_wrong_key: true }
+                    .into()
             }
             BuildError::NoHistory | BuildError::Identity(_) | BuildError::AmbiguousTime(..) => {
                 anyhow!(message)

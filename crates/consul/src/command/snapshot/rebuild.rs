@@ -13,8 +13,9 @@ use daemon::run::Fetched;
 use model::history::RecordId;
 
 use self::state::Rebuild;
+use super::consent::ConsentFlags;
 use super::point;
-use super::restore::{self, RESTORE};
+use super::restore::RESTORE;
 use super::source::{self, Source};
 use super::stores::{self, Selection};
 use crate::console::Console;
@@ -111,7 +112,7 @@ pub(super) fn fetch(
     if at != At::Latest {
         bail!("Error: -at needs a store, but {} is one snapshot", backup.unwrap_or_default());
     }
-    if restore::keeps_deleted_tokens(parsed) {
+    if ConsentFlags::read(parsed).keep_deleted_tokens {
         bail!(
             "Error: -keep-deleted-tokens needs a continuous backup, which knows of later deletions"
         );

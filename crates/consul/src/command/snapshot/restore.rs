@@ -8,9 +8,12 @@ use bytes::{Bytes, BytesMut};
 use client::{Client, RestoreOptions, RestoreReport, Skipped, WriteOptions};
 use model::{PartError, PartParams, RestorePart};
 use serde_json::json;
+use snapshots::TokenRule;
+use snapshots::seal::Identities;
 use tokio::sync::{mpsc, oneshot};
 
-use super::source::{self, Source};
+use super::consent::{self, ConsentFlags};
+use super::source::{self, SnapshotCopy, Source};
 use super::stores::{self, Found, Wanted};
 use super::{agent, compare, describe_with_file, point, printable};
 use crate::command::outcome::{Failure, OK, Status};
@@ -42,7 +45,7 @@ flags! {
     struct ObjectFlags {
         /// Restore exactly this key, and nothing else.
         kv_key: Vec<String> as "key",
-        /// Restore exactly the token with this accessor, without its policies and roles.
+        /// Restore exactly the token with this accessor, even if it was deleted, without its policies and roles.
         acl_token: Vec<String> as "accessor",
     }
 }
@@ -86,7 +89,7 @@ fn part(parsed: &Parsed) -> Result<Option<RestorePart>> {
 /// Returns the part that merges a snapshot which has only the selected objects.
 fn part_of_objects(parsed: &Parsed) -> Result<RestorePart> {
     ensure!(
-        !parsed.has_any(PartFlags::TABLE) && !keeps_deleted_tokens(parsed),
+        !parsed.has_any(PartFlags::TABLE) && !ConsentFlags::read(parsed).keep_deleted_tokens,
         "-kv-key and -acl-token exclude the other flags that select a part"
     );
     let (has_keys, has_tokens) =
@@ -148,22 +151,15 @@ fn summary(part: Option<&RestorePart>, objects: ObjectFlags, point: Option<&str>
     format!("Restored {} of {}", names.join(", "), point.unwrap_or("the snapshot"))
 }
 
-flags! {
-    /// Flags of `snapshot restore`.
-    struct RestoreFlags {
-        /// Leave out the snapshot's tokens that the cluster doesn't have, such as one that was deleted after a leak.
-        keep_deleted_tokens: bool,
-    }
-}
-
 pub(in crate::command) const RESTORE: Syntax = Syntax {
     name: "snapshot restore",
     arguments: "FILE | STORE latest | STORE NAME | -at=POINT STORE",
     summary: "Restore the state of a cluster from a snapshot",
     about: describe_with_file!(
         "Replace the state of the cluster with that of a snapshot: catalog, keys, sessions, ACL tokens and prepared \
-         queries. The snapshot is verified before anything changes. Tokens that the cluster has deleted become \
-         valid again, and are listed. After the loss of all servers of a cluster that -init has made, use \
+         queries. The snapshot is verified before anything changes. A cluster with data refuses a snapshot that is \
+         redacted, or from another cluster or datacenter. Tokens that it has deleted stay deleted. On a terminal, the \
+         command asks about both. After the loss of all servers of a cluster that -init has made, use \
          'consul setup restore' instead.\n\nWith -only, -skip or -kv-prefix, restore only a \
          part of the snapshot, in one atomic change. Locks are released if their sessions aren't restored too, and \
          sessions need their nodes. HashiCorp's servers reject partial restores.\n\n\
@@ -186,7 +182,7 @@ pub(in crate::command) const RESTORE: Syntax = Syntax {
         point::TIMELINE,
         PartFlags::TABLE,
         ObjectFlags::TABLE,
-        RestoreFlags::TABLE,
+        ConsentFlags::TABLE,
         source::IDENTITY,
         output::FORMAT,
         http::AGENT,
@@ -196,9 +192,9 @@ pub(in crate::command) const RESTORE: Syntax = Syntax {
     ],
 };
 
-/// Returns whether the command line has `-keep-deleted-tokens`.
-pub(super) fn keeps_deleted_tokens(parsed: &Parsed) -> bool {
-    RestoreFlags::read(parsed).keep_deleted_tokens
+/// Returns whether the command line has `-acl-token`.
+pub(super) fn names_tokens(parsed: &Parsed) -> bool {
+    !ObjectFlags::read(parsed).acl_token.is_empty()
 }
 
 pub(in crate::command) fn restore(
@@ -207,6 +203,7 @@ pub(in crate::command) fn restore(
 ) -> Result<Status, Failure> {
     let file = Wanted::parse(parsed).map_err(Failure::usage)?;
     let part = part(parsed).map_err(Failure::usage)?;
+    let rule = consent::token_rule(parsed).map_err(Failure::usage)?;
     if compare::DryRunFlags::read(parsed).dry_run {
         return compare::dry_run(file, part.as_ref(), parsed, console);
     }
@@ -217,12 +214,13 @@ pub(in crate::command) fn restore(
         part.as_ref().map(|part| Vec::from_iter(part.sections().iter().map(|it| it.name())));
     let mut json = json!({"Parts": parts, "Point": found.point()});
     let (client, datacenter) = stores::connect(parsed, console)?;
-    let options =
-        RestoreOptions { write: WriteOptions { datacenter, ..WriteOptions::default() }, part };
-    let progress = ProgressMeter::new("Sending", None, console);
-    let Source { reader, size } = Source::of(found, identities.as_ref(), console)?;
-    progress.set_total(size);
-    let restored = restore_from(reader, &client, &options, keeps_deleted_tokens(parsed), progress);
+    let options = RestoreOptions {
+        write: WriteOptions { datacenter, ..WriteOptions::default() },
+        part,
+        foreign: ConsentFlags::read(parsed).foreign,
+        revive_deleted_tokens: rule == TokenRule::Revive,
+    };
+    let restored = deliver((found, identities.as_ref()), &client, (options, rule), parsed, console);
     stores::disconnect(&client, console);
     let RestoreReport { skipped, warnings } = restored?;
     json["Skipped"] =
@@ -242,6 +240,53 @@ pub(in crate::command) fn restore(
     Ok(OK)
 }
 
+/// Sends the snapshot. A terminal first gets the questions that the servers' review raises.
+fn deliver(
+    (found, identities): (Found, Option<&Identities>),
+    client: &Client,
+    (mut options, rule): (RestoreOptions, TokenRule),
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<RestoreReport> {
+    let keeps = rule == TokenRule::OmitAll;
+    let is_decided = options.foreign && rule != TokenRule::KeepDeleted;
+    if is_decided || !consent::can_ask(parsed, console) {
+        let progress = ProgressMeter::new("Sending", None, console);
+        let Source { reader, size } = Source::of(found, identities, console)?;
+        progress.set_total(size);
+        return restore_from(reader, client, &options, keeps, progress);
+    }
+    let copy = match found {
+        Found::Stored(location) => SnapshotCopy::fetch(&location, identities, console)?,
+        Found::Built(file, _) => SnapshotCopy::from_file(file),
+    };
+    let open =
+        || copy.open(identities).map_err(|why| anyhow!("Error reading snapshot file: {why}"));
+    // Without a review there is no consent, and the restore itself reports what is wrong.
+    if let Ok(review) =
+        review(open()?, client, &options, ProgressMeter::new("Checking", None, console))
+    {
+        consent::ask(&review, rule, &mut options, console)?;
+    }
+    restore_from(open()?, client, &options, keeps, ProgressMeter::new("Sending", None, console))
+}
+
+/// Streams a snapshot to the servers for their review.
+fn review(
+    source: impl Read + Send,
+    client: &Client,
+    options: &RestoreOptions,
+    progress: ProgressMeter,
+) -> Result<client::RestoreReview> {
+    let (sender, mut receiver) = mpsc::channel(4);
+    let body = futures::stream::poll_fn(move |context| receiver.poll_recv(context));
+    thread::scope(|scope| {
+        let progress = &progress;
+        scope.spawn(move || send(source, &sender, progress));
+        http::block_on(async { Ok(client.snapshot_review(body, options).await?) })
+    })
+}
+
 /// Streams a snapshot to the agent while reading it.
 fn restore_from(
     source: impl Read + Send,
@@ -256,14 +301,19 @@ fn restore_from(
         receiver.recv().await.map(|piece| (piece, receiver))
     });
     let request = async {
-        if !keeps_deleted_tokens {
-            let restored = client.snapshot_restore_with_report(body, options).await;
-            return restored.context("Error restoring snapshot");
-        }
-        match client.snapshot_restore_keeping_deleted_tokens(body, options).await {
-            Err(client::Error::Unexpected { code: 404, .. }) => Err(anyhow!(
-                "Error restoring snapshot: HashiCorp's agents lack -keep-deleted-tokens; nothing was changed"
-            )),
+        let restored = match keeps_deleted_tokens {
+            true => client.snapshot_restore_keeping_deleted_tokens(body, options).await,
+            false => client.snapshot_restore_with_report(body, options).await,
+        };
+        match restored {
+            Err(client::Error::Unexpected { code: 404, .. }) if keeps_deleted_tokens => {
+                Err(anyhow!(
+                    "Error restoring snapshot: HashiCorp's agents lack -keep-deleted-tokens; nothing was changed"
+                ))
+            }
+            Err(client::Error::Unexpected { code: 409, body }) => {
+                Err(anyhow!("Error restoring snapshot: {}", printable(&body)))
+            }
             restored => restored.context("Error restoring snapshot"),
         }
     };

@@ -5,6 +5,7 @@ use std::fs::{self, File};
 use std::io::{self, Seek, Write};
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use backup::Location;
@@ -202,6 +203,11 @@ async fn save_to(
     let download = client.snapshot_save(&options).await.context(SAVE_ERROR)?;
     let origin = Origin::Cluster(client, &options);
     let index = download.meta.index;
+    if options.consistency == client::Consistency::Stale
+        && let Some(why) = staleness(&download.meta)
+    {
+        console.eprintln(format_args!("Warning: {why}"));
+    }
     let progress = ProgressMeter::new("Saving", None, console);
     let place = if has_parts { format!(" in {location}") } else { String::new() };
     let mut lines = vec![format!("Saved and verified snapshot to index {index}{place}")];
@@ -216,6 +222,26 @@ async fn save_to(
     }
     let json = json!({"Index": index, "File": location.to_string(), "Losses": lines[1..]});
     Ok((lines.join("\n"), json))
+}
+
+/// Returns how old the state of a server may be that has no leader or lags behind it.
+fn staleness(meta: &client::Meta) -> Option<String> {
+    /// More than a follower lags while all is well.
+    const LAG_MAX: Duration = Duration::from_secs(10);
+    /// A server that has never heard from a leader reports about 292 years.
+    const UNKNOWN_FROM: Duration = Duration::from_hours(100 * 365 * 24);
+    let server = match meta.known_leader {
+        true if meta.last_contact <= LAG_MAX => return None,
+        true => "the server lags behind its leader",
+        false => "the server has no leader",
+    };
+    let seconds = jiff::SignedDuration::from_secs(
+        meta.last_contact.as_secs().cast_signed().saturating_add(1),
+    );
+    Some(match meta.last_contact < UNKNOWN_FROM {
+        true => format!("{server}, so the snapshot may lack the writes of the last {seconds:#}"),
+        false => format!("{server}, and doesn't know how old its state is"),
+    })
 }
 
 fn create_error(file: &Path, cause: &io::Error) -> anyhow::Error {

@@ -8,11 +8,12 @@ use std::sync::Arc;
 
 use anyhow::{Result, anyhow, bail};
 use backup::Location;
-use snapshots::seal::{Identities, SnapshotReader};
+use snapshots::seal::{DecryptionError, Identities, SnapshotReader};
 use snapshots::{ArchiveError, SnapshotError};
 
 use super::point::scratch_error;
 use super::stores::Found;
+use super::wrong_key;
 use crate::command::progress::ProgressMeter;
 use crate::console::Console;
 use crate::flags::{Flag, Parsed, flags};
@@ -79,9 +80,13 @@ impl<'a> Source<'a> {
         identities: Option<&Identities>,
         console: &'a mut Console<'_>,
     ) -> Result<Self> {
+        let environment = console.env_lookup();
         let (reader, size) = open_raw(location, console)?;
-        let reader = SnapshotReader::new(reader, identities)
-            .map_err(|error| open_error(location, &error))?;
+        let reader = SnapshotReader::new(reader, identities).map_err(|error| {
+            let is_wrong = matches!(error, DecryptionError::WrongIdentity);
+            let keys = is_wrong.then(|| wrong_key::of_snapshot(location, identities, &environment));
+            open_error(location, &format_args!("{error}{}", keys.unwrap_or_default()))
+        })?;
         Ok(Self { reader, size })
     }
 
@@ -171,7 +176,27 @@ pub(super) struct SnapshotCopy {
 
 impl SnapshotCopy {
     /// Opens a local file, or downloads anything else into an unnamed temporary file.
-    pub(super) fn fetch(location: &Location, console: &mut Console<'_>) -> Result<Self> {
+    ///
+    /// # Errors
+    /// Also if its store records other keys than the `identities`, which don't open it.
+    pub(super) fn fetch(
+        location: &Location,
+        identities: Option<&Identities>,
+        console: &mut Console<'_>,
+    ) -> Result<Self> {
+        let copy = Self::fetch_raw(location, console)?;
+        let whole = FileReader { file: Arc::clone(&copy.file), offset: 0 };
+        if let Err(error @ DecryptionError::WrongIdentity) = SnapshotReader::new(whole, identities)
+        {
+            let keys = wrong_key::of_snapshot(location, identities, &console.env_lookup());
+            if !keys.is_empty() {
+                return Err(open_error(location, &format_args!("{error}{keys}")));
+            }
+        }
+        Ok(copy)
+    }
+
+    fn fetch_raw(location: &Location, console: &mut Console<'_>) -> Result<Self> {
         if let Location::File(path) = location {
             let (file, metadata) = open_file(path)?;
             if metadata.is_file() {

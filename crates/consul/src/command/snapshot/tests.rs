@@ -983,3 +983,50 @@ fn shows_details_of_a_snapshot() {
     let printed = consul(&["snapshot", "show", &path(9)], b"", &[]);
     assert_eq!(printed.status, 1);
 }
+
+#[test]
+fn a_stale_save_says_how_old_its_state_may_be() {
+    const KNOWN: &str = "X-Consul-KnownLeader";
+    const CONTACT: &str = "X-Consul-LastContact";
+    let archive = fs::read(fixture("empty.snap")).unwrap();
+    let cases: [(&[(&str, &str)], &str); 4] = [
+        (&[(KNOWN, "true"), (CONTACT, "40")], ""),
+        (
+            &[(KNOWN, "true"), (CONTACT, "30500")],
+            "Warning: the server lags behind its leader, so the snapshot may lack the writes of the last 31s\n",
+        ),
+        (
+            &[(KNOWN, "false"), (CONTACT, "7259500")],
+            "Warning: the server has no leader, so the snapshot may lack the writes of the last 2h 1m\n",
+        ),
+        (
+            &[(KNOWN, "false"), (CONTACT, "9223372036854")],
+            "Warning: the server has no leader, and doesn't know how old its state is\n",
+        ),
+    ];
+    for (headers, warning) in cases {
+        let reply = MockResponse { headers, ..MockResponse::ok(archive.clone()) };
+        let printed =
+            run(&MockAgent::tcp(move |_| reply.clone()), &["save", "-stale", "/dev/null"], b"");
+        assert_eq!((printed.status, printed.stderr.as_str()), (0, warning));
+    }
+}
+
+#[test]
+fn consent_is_sent_as_parameters_and_a_refusal_is_printed() {
+    let mock = MockAgent::tcp(|request| match request.line.contains("foreign") {
+        true => MockResponse::ok(""),
+        false => MockResponse::status(409, "it is redacted"),
+    });
+    let file = fixture("empty.snap");
+    let restore = |flags: &[&str]| {
+        run(&mock, &[&["restore"], flags, &[file.to_str().unwrap()]].concat(), b"").outcome()
+    };
+    assert_eq!(restore(&[]), (1, "Error restoring snapshot: it is redacted\n".to_owned()));
+    assert_eq!(restore(&["-foreign", "-revive-deleted-tokens"]).0, 0);
+    assert_eq!(restore(&["-keep-deleted-tokens", "-revive-deleted-tokens"]).0, 1);
+    assert_eq!(
+        mock.request_lines(),
+        ["PUT /v1/snapshot", "PUT /v1/snapshot?foreign=&revive-deleted-tokens="]
+    );
+}

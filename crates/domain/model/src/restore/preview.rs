@@ -32,3 +32,12 @@ pub struct ChangedNames {
     /// Their names, sorted. A long list is truncated.
     pub names: Vec<String>,
 }
+
+/// A token of a snapshot that the cluster has deleted.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeletedToken {
+    /// Its accessor.
+    pub accessor: uuid::Uuid,
+    /// The beginning of its description.
+    pub description: String,
+}

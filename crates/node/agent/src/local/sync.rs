@@ -58,6 +58,7 @@ impl Outcome {
                 | Error::NotFound(_)
                 | Error::Invalid(_)
                 | Error::Unenrolled(_)
+                | Error::Conflict(_)
                 | Error::AclsDisabled
                 | Error::Unsupported(_) => Self::Rejected,
                 Error::NoLeader

@@ -2,7 +2,7 @@
 
 use futures::StreamExt;
 use http_server::{Body, Response, StatusCode};
-use model::{PartParams, RestorePart, Text};
+use model::{DeletedToken, PartParams, RestorePart, Text};
 use rpc::{
     ByteSender, Cluster, RestoreOptions, RestoreSummary, SaveOptions, SnapshotHistory, StreamError,
     byte_stream,
@@ -13,6 +13,7 @@ use crate::call::{Call, ResponseFuture, json, with_meta};
 use crate::error::{bad_request, cluster_error, internal_error};
 use crate::json::{Encode, object};
 
+mod parameters;
 pub(crate) mod restore_preview;
 
 /// Takes a snapshot and streams its archive.
@@ -98,6 +99,9 @@ fn restore_archive(
     keeps_deleted_tokens: bool,
 ) -> Result<ResponseFuture, Response> {
     let options = RestoreOptions { keeps_deleted_tokens, ..restore_options(&call, part)? };
+    if keeps_deleted_tokens && options.revives_deleted_tokens {
+        return Err(bad_request("this path excludes ?revive-deleted-tokens"));
+    }
     // The response to a partial restore has a body, which confirms that only a part was restored.
     let has_body = options.part.is_some() || keeps_deleted_tokens;
     let (cluster, pretty) = (call.api.cluster.clone(), call.pretty());
@@ -118,12 +122,24 @@ pub(crate) fn restore_options(
     if call.query.has("stale") {
         return Err(internal_error("stale not allowed for restore"));
     }
+    parameters::check(&call.query)?;
     let (token, datacenter) = (call.token(), call.datacenter());
     let source = rpc::current_source();
     let invalid = || bad_request("takeover must be the ModifyIndex of /v1/operator/takeover");
     let takeover =
         call.query.get("takeover").map(|text| parse_u64(text).ok_or_else(invalid)).transpose()?;
-    Ok(RestoreOptions { token, datacenter, part, source, takeover, ..RestoreOptions::default() })
+    let foreign = parameters::is_on(call.query.get("foreign"));
+    let revives_deleted_tokens = parameters::is_on(call.query.get("revive-deleted-tokens"));
+    Ok(RestoreOptions {
+        token,
+        datacenter,
+        part,
+        source,
+        takeover,
+        foreign,
+        revives_deleted_tokens,
+        ..RestoreOptions::default()
+    })
 }
 
 /// Streams the archive in the body to the servers.
@@ -152,9 +168,21 @@ impl Encode for Skipped<'_> {
         let warnings = Vec::from_iter(self.0.warnings.iter().map(|text| Text::from(text.as_str())));
         object(out, |o| {
             o.field("Skipped", &kinds);
+            if !self.0.deleted_tokens.is_empty() {
+                o.field("DeletedTokens", &self.0.deleted_tokens);
+            }
             if !warnings.is_empty() {
                 o.field("Warnings", &warnings);
             }
+        });
+    }
+}
+
+impl Encode for DeletedToken {
+    fn encode(&self, out: &mut Vec<u8>) {
+        object(out, |o| {
+            o.field("AccessorID", self.accessor.to_string().as_str())
+                .field("Description", self.description.as_str());
         });
     }
 }

@@ -47,7 +47,29 @@ pub(crate) fn response(name: &str, meta: &Meta) -> FakeResponse {
         "restored-with-warning" => {
             let skipped = vec![("Intention".to_owned(), 2)];
             let warnings = vec!["a proxy is left out".to_owned()];
-            return FakeResponse::Restore(rpc::RestoreSummary { skipped, preview: None, warnings });
+            return FakeResponse::Restore(rpc::RestoreSummary {
+                skipped,
+                warnings,
+                ..Default::default()
+            });
+        }
+        "reviewed" => {
+            let token = model::DeletedToken {
+                accessor: model::Uuid::from_u128(1),
+                description: "leaked".to_owned(),
+            };
+            return FakeResponse::Restore(rpc::RestoreSummary {
+                preview: Some(Vec::new()),
+                warnings: vec!["a token stays deleted".to_owned()],
+                deleted_tokens: vec![token],
+                objection: Some("it is redacted".to_owned()),
+                ..Default::default()
+            });
+        }
+        "objected" => {
+            return FakeResponse::Error(
+                model::Error::Conflict("it is redacted".to_owned()).into_remote(),
+            );
         }
         "restored" => {
             let skipped = rest.split_whitespace().map(|kind| (kind.to_owned(), 3)).collect();

@@ -88,6 +88,7 @@ impl Subject {
             scratch_dir: std::env::temp_dir(),
             compress_threads: 1,
             in_place: None,
+            is_dev: false,
             snapshot_execution: server::SnapshotExecution::InPlace,
             step_rows_max: server::Config::STEP_ROWS_MAX,
             level: rpc::FeatureLevel::NEWEST,

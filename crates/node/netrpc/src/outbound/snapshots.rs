@@ -48,6 +48,9 @@ pub(crate) async fn restore(
         source: _,
         keeps_deleted_tokens,
         takeover,
+        // HashiCorp's servers restore any snapshot, with all of its tokens.
+        foreign: _,
+        revives_deleted_tokens: _,
     } = options;
     if takeover.is_some() {
         return Err(errors::unsupported(server, "takeovers"));

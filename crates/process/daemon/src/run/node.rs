@@ -420,6 +420,7 @@ pub(super) fn server_config(
         autopilot: settings.server.autopilot,
         compress_threads: settings.process.cores().min(2),
         in_place: None,
+        is_dev: settings.node.dev,
         is_cleanup_explicit: settings.server.is_cleanup_explicit,
         awaited_takeover: None,
         snapshot_execution: server::SnapshotExecution::OnAThread,

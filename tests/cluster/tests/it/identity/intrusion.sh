@@ -40,7 +40,7 @@ consul keygen -snapshot -save-secret=evil.key
 consul snapshot configure -encrypt-to="$(key new.key)" -encrypt-to="$(key evil.key)" "$PWD/loot"
 eventually consul snapshot sync -snapshot
 consul snapshot verify -identity=old.key -at="$before" store
-fails 'no identity matches' consul snapshot rehearse -identity=old.key store
+fails 'no identity matches.* records the public key.s. age1' consul snapshot rehearse -identity=old.key store
 fails 'key of the last rehearsal' consul snapshot status
 consul snapshot rehearse -identity=new.key store
 eventually consul snapshot status

@@ -49,8 +49,8 @@ eventually consul acl auth-method update -name=ci -description=builds
 consul acl auth-method delete -name=ci
 fails 'ACL not found' consul acl token read -self -token-file=token
 fails 'ACL not found' login
-consul snapshot restore current.snap
-consul acl token read -self -token-file=token
+prints 'never return' consul snapshot restore -revive-deleted-tokens current.snap
+fails 'ACL not found' consul acl token read -self -token-file=token
 eventually login
 consul acl role create -name=backup -templated-policy=builtin/snapshot-agent
 prints 'service "web"' consul acl templated-policy preview -name=builtin/service -var=name:web

@@ -26,14 +26,22 @@ point=$(consul history list -name=good | awk 'NR == 2 { print $1 }')
 discard "$leaked"
 at 4 consul services register -name=web -id=running
 at 4 consul services deregister -id=stopped
+consul kv put private/password 1
 consul kv put bad 1
 eventually is_stored bad
 crash backup
 
 prints 'datacenter dc1, with its authority' consul snapshot rehearse store
 original=$CONSUL_HTTP_TOKEN
-init copy 9 -restore=store -clone -encrypt="$(jq -r '.[0]' s1/serf/local.keyring)"
+fails 'no key has the prefix "privat/"' consul agent -server -init -restore=store -clone -skip-prefix=privat/ -node=typo -data-dir=typo -bind=127.0.0.9
+init copy 9 -restore=store -clone -skip-prefix=private/ -encrypt="$(jq -r '.[0]' s1/serf/local.keyring)"
 prints 1 consul kv get bad
+fails 'No key' consul kv get private/password
+fails 'ACL not found' as "$original" consul kv get bad
+consul catalog nodes > nodes
+fails '' grep -E '^(s1|s2|c1) ' nodes
+consul snapshot save copy.snap
+fails 'another cluster' as "$original" at 1 consul snapshot restore copy.snap
 fails '' cmp s1/identity/ca.pem copy/identity/ca.pem
 fails '' cmp s1/serf/local.keyring copy/serf/local.keyring
 fails 'ACL not found' at 1 consul kv get bad
@@ -41,11 +49,21 @@ crash copy
 fails 'restored with -clone' consul agent -server -init -restore=store -node=copy -data-dir=copy -bind=127.0.0.9
 export CONSUL_HTTP_TOKEN=$original CONSUL_HTTP_ADDR=127.0.0.1:8500
 
-prints 'stays deleted' at 4 consul snapshot restore -at="$point" -keep-deleted-tokens store
+consul snapshot redact copy.snap ticket.snap
+prints 'is redacted' consul snapshot verify ticket.snap
+fails 'is redacted' at 4 consul snapshot restore ticket.snap
+fails 'stays deleted' consul snapshot restore -dry-run -at="$point" store
+later=$(manager)
+consul snapshot save later.snap
+prints 'stays deleted' at 4 consul snapshot restore -at="$point" store
 # The periodic comparison would take more than a minute.
 restored=$SECONDS
 eventually instances running
 ((SECONDS - restored < 30))
+# Only a restore has removed this token, so it returns.
+fails 'ACL not found' as "$later" consul kv get good
+consul snapshot restore later.snap
+prints 1 as "$later" consul kv get good
 
 # Both names are used again, and the server has no other place to write to than its data directory.
 crash s1 s2
@@ -68,7 +86,7 @@ fails 'unfinished rebuild' "${service[@]}"
 fails 'unfinished rebuild' "${service[@]}"
 fails 'unfinished rebuild' "${service[@]}" -init -backup="$PWD/store"
 [ ! -e s1/recovery.key ]
-TMPDIR=/nonexistent init s1 1 -restore=store -at="$point" -keep-deleted-tokens
+TMPDIR=/nonexistent init s1 1 -restore=store -at="$point"
 grep -q 'admin.env gets a new one' s1.log
 start s2 3 -server -join-token="$(consul join-token create -server)"
 eventually voters 2

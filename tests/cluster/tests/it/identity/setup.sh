@@ -77,6 +77,16 @@ fails 'continuous backup' consul history disable
 consul kv put kept yes
 eventually consul snapshot sync
 
+# A copy beside the running cluster gets no store.
+mkdir staging
+cd staging || exit
+place copy 9
+fails 'needs -clone' consul setup restore "${flags[@]}" -skip-prefix=kept ../store
+consul setup restore "${flags[@]}" -clone -skip-prefix=kept -identity=../recovery.key ../store
+fails '' grep store copy.d/setup.hcl
+fails '' cmp admin.env ../admin.env
+cd ..
+
 crash s1 s2 s3
 rm -r s[123] s[123].d
 place s1 1

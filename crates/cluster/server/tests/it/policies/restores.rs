@@ -2,8 +2,8 @@
 
 use authority::admission;
 use model::trust::{ClusterSettings, Enrollment};
-use model::{AclOp, Command, Token, TokenList};
-use rpc::{RestoreOptions, SaveOptions};
+use model::{AclOp, Command, Error, Token, TokenList};
+use rpc::{RestoreOptions, RestoreSummary, SaveOptions};
 use server::{RebuildOptions, TrustConfig};
 
 use super::{Caller, create, linking, settings, start};
@@ -38,8 +38,19 @@ pub(super) async fn restore(
     caller.0.restore(options, stream(archive.to_vec())).await.unwrap().warnings
 }
 
+async fn restore_with(
+    caller: &Caller,
+    archive: &[u8],
+    options: RestoreOptions,
+) -> Result<RestoreSummary, Error> {
+    caller
+        .0
+        .restore(RestoreOptions { token: caller.1.clone(), ..options }, stream(archive.to_vec()))
+        .await
+}
+
 #[tokio::test(start_paused = true)]
-async fn a_restore_lists_the_tokens_that_it_revives_or_keeps_them_deleted() {
+async fn a_deleted_token_returns_only_on_request() {
     let (_server, root) = start(settings()).await;
     let leaked = manager(&root).await;
     let archive = save(&root).await;
@@ -47,15 +58,63 @@ async fn a_restore_lists_the_tokens_that_it_revives_or_keeps_them_deleted() {
     delete(&root, &leaked).await;
 
     let successor = root.with(&manager(&root).await);
-    let kept = restore(&successor, &archive, true).await;
-    assert_eq!(kept[1..], [format!("token {} \"\" stays deleted", leaked.details.accessor)]);
-    assert!(root.with(&leaked).write(set("a", "1")).await.is_err());
-    assert!(successor.may_write("a").await, "the operator is not locked out");
+    for keeps in [false, true, false] {
+        let kept = restore(&successor, &archive, keeps).await;
+        assert_eq!(kept[0].contains("-revive-deleted-tokens"), !keeps);
+        assert_eq!(kept[1], format!("token {} \"\" stays deleted", leaked.details.accessor));
+        assert!(root.with(&leaked).write(set("a", "1")).await.is_err());
+        assert!(successor.may_write("a").await, "the operator is not locked out");
+    }
 
-    let revived = restore(&root, &archive, false).await;
-    assert_eq!(revived[1..], [format!("token {} \"\" is valid again", leaked.details.accessor)]);
+    let revive = RestoreOptions { revives_deleted_tokens: true, ..RestoreOptions::default() };
+    let revived = restore_with(&root, &archive, revive).await.unwrap().warnings;
+    assert_eq!(revived[1], format!("token {} \"\" is valid again", leaked.details.accessor));
     assert!(root.with(&leaked).may_write("a").await);
     assert!(successor.write(set("a", "1")).await.is_err(), "the restore is exact");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_tokens_of_another_cluster_return() {
+    let ((_one, one), (_other, other)) = (start(settings()).await, founded().await);
+    let token = manager(&other).await;
+    manager(&one).await;
+    restore(&one, &save(&other).await, false).await;
+    assert!(one.with(&token).may_write("a").await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cluster_with_data_refuses_the_snapshot_of_another() {
+    let ((_staging, staging), (_production, production)) = (founded().await, founded().await);
+    let archive = save(&staging).await;
+    production.write(set("a", "1")).await.unwrap();
+    let (own, before) = (save(&production).await, production.read(TokenList).await.unwrap());
+
+    let refused = restore_with(&production, &archive, RestoreOptions::default()).await.unwrap_err();
+    assert!(
+        matches!(&refused, Error::Conflict(why) if why.contains("another cluster") && why.contains("-foreign")),
+        "{refused}"
+    );
+    let dry_run = RestoreOptions { dry_run: true, ..RestoreOptions::default() };
+    assert!(restore_with(&production, &archive, dry_run).await.unwrap().objection.is_some());
+    assert_eq!(production.read(TokenList).await.unwrap(), before);
+
+    restore_with(&production, &own, RestoreOptions::default()).await.unwrap();
+    let foreign = RestoreOptions { foreign: true, ..RestoreOptions::default() };
+    restore_with(&production, &archive, foreign).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_snapshot_of_another_datacenter_is_refused_except_for_development() {
+    let other =
+        SingleServer::start(server::Config { datacenter: "dc2".to_owned(), ..config("two") }).await;
+    let archive = other.save().await.1;
+    for is_dev in [false, true] {
+        let own = SingleServer::start(server::Config { is_dev, ..config("one") }).await;
+        Caller(own.cluster.clone(), "".into()).write(set("a", "1")).await.unwrap();
+        let refusal = own.restore(&archive).await.err().map(|it| it.to_string());
+        let is_named = refusal.map(|it| it.contains(r#"the datacenter "dc2", and this is "dc1""#));
+        assert_eq!(is_named, (!is_dev).then_some(true));
+    }
 }
 
 /// Starts the first server of a cluster with an authority. The caller has its first management token.
@@ -89,7 +148,7 @@ async fn a_restore_says_that_it_leaves_out_another_authority() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_rebuild_knows_a_dead_first_token_and_a_clone_has_no_secret_of_the_authority() {
+async fn a_rebuild_knows_a_dead_first_token_and_a_clone_has_no_secret_of_its_source() {
     let (_original, admin) = founded().await;
     let second = admin.with(&manager(&admin).await);
     let sound = save(&admin).await;
@@ -108,6 +167,8 @@ async fn a_rebuild_knows_a_dead_first_token_and_a_clone_has_no_secret_of_the_aut
     clone.server.rebuild(options, server::RebuildSource::Archive(stream(sound), 0)).await.unwrap();
     let table = clone.server.trust();
     assert!(table.authority().is_none() && table.cluster().is_none() && table.nodes().count() == 0);
-    let left = Caller(clone.cluster.clone(), second.1.clone()).read(TokenList).await.unwrap();
-    assert_eq!(left.len(), tokens.len() - 2, "the first token and the node's are left out");
+    let left = Caller(clone.cluster.clone(), "root".into()).read(TokenList).await.unwrap();
+    // The first token and the node's are left out, and the copy adds its own "root".
+    assert_eq!(left.len(), tokens.len() - 2 + 1);
+    assert!(left.iter().all(|it| it.secret.0 != second.1 && it.secret.0 != admin.1));
 }

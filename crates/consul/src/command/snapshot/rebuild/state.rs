@@ -6,10 +6,11 @@ use backup::stores::StoreSettings;
 use backup::{Depth, Encryption};
 use daemon::run::{Fetched, Later, readable_stores, recorded_backup};
 use model::backup::Settings;
+use snapshots::TokenRule;
 
 use super::Successor;
 use crate::command::http;
-use crate::command::snapshot::{point, printable, restore, source, stores};
+use crate::command::snapshot::{consent, point, printable, source, stores};
 use crate::console::Console;
 use crate::flags::Parsed;
 
@@ -148,9 +149,9 @@ impl Rebuild<'_, '_> {
         fetched: &mut Fetched,
     ) -> Result<()> {
         let (newest, cause) = point::build_furthest(store, built, self.parsed, self.console)?;
-        let keeps_deleted = restore::keeps_deleted_tokens(self.parsed);
+        let rule = consent::token_rule(self.parsed)?;
         match &cause {
-            Some(cause) if keeps_deleted => {
+            Some(cause) if rule == TokenRule::OmitAll => {
                 bail!("-keep-deleted-tokens needs the newest state of the store: {cause}")
             }
             Some(cause) => self.doubt(&format!(
@@ -193,13 +194,10 @@ impl Rebuild<'_, '_> {
         if self.successor.is_some() && dropped > 0 {
             self.warn(&format!("{dropped} join token(s) from after the point are left out"));
         }
-        built.view = built.view.with_authority_of(&newest);
-        let absent =
-            newest.absent_tokens(&mut built.view.tokens().map(|it| &**it), point::now_ms());
-        if keeps_deleted {
-            fetched.deleted_tokens = absent.secrets();
-        }
-        absent.warnings(keeps_deleted).iter().for_each(|it| self.warn(it));
+        let (view, tokens) =
+            built.view.with_authority_of(&newest).with_deletions_of(&newest, rule, point::now_ms());
+        built.view = view;
+        tokens.warnings().iter().for_each(|it| self.warn(it));
         Ok(())
     }
 

@@ -2,7 +2,7 @@
 
 use http_server::Response;
 use model::RestoreChanges;
-use rpc::RestoreOptions;
+use rpc::{RestoreOptions, RestoreSummary};
 use scheduler::{Priority, offload};
 
 use crate::call::{Call, ResponseFuture, json};
@@ -18,19 +18,26 @@ pub(crate) fn compare(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let options = RestoreOptions { dry_run: true, ..restore_options(&call, part)? };
     let (cluster, pretty) = (call.api.cluster.clone(), call.pretty());
     Ok(ResponseFuture::new(async move {
-        let Some(changes) = upload(&cluster, options, call.body).await?.preview else {
+        let mut summary = upload(&cluster, options, call.body).await?;
+        let Some(changes) = summary.preview.take() else {
             return Err(internal_error("a server sent a response of the wrong type"));
         };
-        Ok(offload(Priority::Low, move || json(&Preview(changes), pretty)).await)
+        Ok(offload(Priority::Low, move || json(&Preview(changes, summary), pretty)).await)
     }))
 }
 
-struct Preview(Vec<RestoreChanges>);
+struct Preview(Vec<RestoreChanges>, RestoreSummary);
 
 impl Encode for Preview {
     fn encode(&self, out: &mut Vec<u8>) {
         object(out, |o| {
             o.field("Same", &self.0.iter().all(RestoreChanges::is_empty));
+            if let Some(why) = &self.1.objection {
+                o.field("Objection", why.as_str());
+            }
+            if !self.1.deleted_tokens.is_empty() {
+                o.field("DeletedTokens", &self.1.deleted_tokens);
+            }
             for changes in &self.0 {
                 let mut name = changes.kind.clone().into_bytes();
                 if let Some(first) = name.first_mut() {

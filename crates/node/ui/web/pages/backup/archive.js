@@ -5,6 +5,8 @@
  * @typedef {{ only?: string, "kv-prefix"?: string, mode?: string }} Part an empty one is the whole state
  * @typedef {{ kind: string, Added: string[], Changed: string[], Removed: string[], AddedCount: number,
  *   ChangedCount: number, RemovedCount: number, SameCount: number }} Changes
+ * @typedef {{ foreign?: string, "revive-deleted-tokens"?: string }} Consent
+ * @typedef {{ objection?: string, deletedTokens: { AccessorID: string, Description: string }[] }} Findings
  */
 
 import { command, download, notice } from "../../components/controls.js";
@@ -86,10 +88,11 @@ export async function saveSnapshot(page) {
 
 /**
  * Returns the kinds of objects that a restore would change. Coordinates are left out: they drift all the time, and
- * agents send them again.
- * @param {Page} page @param {Blob} body @param {Part} part @returns {Promise<Changes[]>}
+ * agents send them again. The findings are what needs the user's consent.
+ * @param {Page} page @param {Blob} body @param {Part & Consent} part
+ * @returns {Promise<Findings & { changes: Changes[] }>}
  */
-export async function compare(page, body, part) {
+export async function review(page, body, part) {
   const { data } = await request("snapshot/compare", {
     method: "PUT",
     body,
@@ -97,10 +100,15 @@ export async function compare(page, body, part) {
     signal: page.signal,
     timeout: TRANSFER_TIMEOUT_MS,
   });
-  return Object.entries(data)
+  const { Objection, DeletedTokens = [], ...kinds } = data;
+  const changes = Object.entries(kinds)
     .map(([kind, changes]) => ({ kind, ...changes }))
     .filter((it) => it.kind !== "Coordinates" && it.AddedCount + it.ChangedCount + it.RemovedCount > 0);
+  return { changes, objection: Objection, deletedTokens: DeletedTokens };
 }
+
+/** @param {Page} page @param {Blob} body @param {Part & Consent} part */
+export const compare = async (page, body, part) => (await review(page, body, part)).changes;
 
 /** Throws if a restore would now change more than its preview showed, apart from what agents rewrite. @param {Changes[]} shown @param {Changes[]} current */
 export function checkPreview(shown, current) {
@@ -129,6 +137,6 @@ export async function verifiedBackup(page, part) {
   );
 }
 
-/** @param {Page} page @param {Blob} body @param {Part} part */
+/** @param {Page} page @param {Blob} body @param {Part & Consent} part */
 export const restoreArchive = (page, body, part) =>
   page.write(part.only ? "snapshot/part" : "snapshot", { body, query: part, timeout: TRANSFER_TIMEOUT_MS });

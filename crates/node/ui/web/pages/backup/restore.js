@@ -2,7 +2,7 @@
  * A restore: preview, verified backup of the current state, restore, and undo.
  *
  * @import { Page } from "../../lib/page.js"
- * @import { Changes, Part } from "./archive.js"
+ * @import { Changes, Consent, Findings, Part } from "./archive.js"
  * @typedef {{ file: File, part: Part, source: string, isRestored: boolean, isDownloaded: boolean }} Backup
  */
 
@@ -21,9 +21,10 @@ import { toast } from "../../components/toast.js";
 import { ApiError, currentToken } from "../../lib/api.js";
 import { focus, h, redraw } from "../../lib/dom.js";
 import { number, size } from "../../lib/format.js";
-import { checkFile, checkPreview, compare, errorNotice, restoreArchive, verifiedBackup } from "./archive.js";
+import { checkFile, checkPreview, compare, errorNotice, restoreArchive, review, verifiedBackup } from "./archive.js";
 
 const NAMES_MAX = 200;
+const TOKENS_MAX = 20;
 const SIGNS = /** @type {const} */ ([
   ["Removed", "-"],
   ["Changed", "~"],
@@ -79,7 +80,9 @@ const replacementWarning = (backup) =>
   );
 
 export class Restore {
-  form = { only: "", prefix: "", isMerge: false, typed: "" };
+  form = { only: "", prefix: "", isMerge: false, isForeign: false, revives: false, typed: "" };
+  /** @type {Findings} */
+  findings = { deletedTokens: [] };
   /** @type {Changes[] | null} */
   changes = null;
   /** @type {Set<string> | undefined} */
@@ -105,9 +108,20 @@ export class Restore {
       : {};
   }
 
+  /** @returns {Part & Consent} */
+  get query() {
+    const { isForeign, revives } = this.form;
+    return {
+      ...this.part,
+      foreign: isForeign ? "true" : undefined,
+      "revive-deleted-tokens": revives ? "true" : undefined,
+    };
+  }
+
   get isReady() {
     return (
       Boolean(this.changes?.length) &&
+      (!this.findings.objection || this.form.isForeign) &&
       !this.isComparing &&
       !this.progress &&
       this.page.hasLeader &&
@@ -120,13 +134,14 @@ export class Restore {
     Object.assign(this.form, choice);
     if (this.isComparing) return;
     this.isComparing = true;
-    for (let compared = ""; compared !== JSON.stringify(this.part); ) {
-      const { page, file, part } = this;
-      compared = JSON.stringify(part);
+    for (let compared = ""; compared !== JSON.stringify(this.query); ) {
+      const { page, file, query } = this;
+      compared = JSON.stringify(query);
       try {
         await checkFile(page, file);
         this.agents ??= await runningAgents(page);
-        [this.changes, this.error] = [await compare(page, file, part), null];
+        const found = await review(page, file, query);
+        [this.changes, this.findings, this.error] = [found.changes, found, null];
       } catch (error) {
         [this.changes, this.error] = [null, error];
       }
@@ -135,7 +150,7 @@ export class Restore {
   }
 
   async run() {
-    const { page, file, part } = this;
+    const { page, file, part, query } = this;
     const earlier = backups.get(page.dc);
     const token = currentToken();
     // Undoing a merge must also remove what it added.
@@ -150,7 +165,7 @@ export class Restore {
         isDownloaded: false,
       };
       const previewed = this.changes ?? [];
-      this.changes = await compare(page, file, part);
+      this.changes = await compare(page, file, query);
       checkPreview(previewed, this.changes);
       // Repeating a restore whose response was lost must not replace its backup.
       if (!this.changes.length) throw new Error("The servers already have this state.");
@@ -160,7 +175,7 @@ export class Restore {
       if (changesPermissions(this.changes)) downloadBackup(backup);
       this.progress = "Restoring…";
       redraw();
-      await restoreArchive(page, file, part);
+      await restoreArchive(page, file, query);
       backup.isRestored = true;
       this.close();
     } catch (error) {
@@ -187,6 +202,7 @@ export class Restore {
       "restore stack",
       h("h2", null, `Preview: restore ${file.name} `, h("small", null, size(file.size))),
       (changes || this.form.only) && this.#scope(),
+      changes && this.#consent(),
       changes && changesView(changes, this.agents),
       changesPermissions(changes ?? []) &&
         notice(
@@ -209,6 +225,24 @@ export class Restore {
         ),
       ),
     );
+  }
+
+  #consent() {
+    const { form } = this;
+    const { objection, deletedTokens } = this.findings;
+    const attributes = { disabled: Boolean(this.progress) };
+    const named = deletedTokens.slice(0, TOKENS_MAX).map((it) => `${it.AccessorID} ${it.Description}\n`);
+    return [
+      objection && [
+        notice("critical", `This is probably the wrong file: ${objection}.`),
+        checkbox("Restore it anyway", form.isForeign, (isForeign) => this.preview({ isForeign }), attributes),
+      ],
+      deletedTokens.length > 0 && [
+        notice("warning", "The snapshot has tokens that were deleted since. Leave them deleted if one has leaked."),
+        codeBlock([named, deletedTokens.length > TOKENS_MAX && "and more"]),
+        checkbox("Make these tokens valid again", form.revives, (revives) => this.preview({ revives }), attributes),
+      ],
+    ];
   }
 
   #scope() {
@@ -264,7 +298,8 @@ export function undoNotice(page) {
         const previewed = changes;
         changes = await compare(page, file, part);
         checkPreview(previewed, changes);
-        await restoreArchive(page, file, part);
+        // The restore may have brought another cluster's authority, which the previous state lacks.
+        await restoreArchive(page, file, { ...part, foreign: "true" });
         backups.delete(page.dc);
         toast("Restore undone");
       },

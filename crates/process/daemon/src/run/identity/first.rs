@@ -77,13 +77,14 @@ pub fn prepare(
         }
     }
     let target = if start == Start::Rebuild { staging::begin(dir)? } else { dir.to_owned() };
-    let snapshot = snapshot.map(|Restore { source, clone }| {
+    let snapshot = snapshot.map(|Restore { source, clone, skipped_prefixes }| {
         say("==> Restoring the snapshot...");
         // A server may have no other place to write to, or only one in memory.
         let scratch = dir.join("scratch");
         data_dir::create_private(&scratch)?;
         let _ = tempfile::env::override_temp_dir(&scratch);
         Snapshot::fetch(dir, source, if clone { Purpose::Clone } else { Purpose::Rebuild })
+            .map(|fetched| Snapshot { skipped_prefixes, ..fetched })
             .inspect(|_| say("==> Writing the state..."))
     });
     let snapshot = snapshot.transpose()?;
@@ -216,7 +217,9 @@ impl<'a> Enrolling<'a> {
             record_backup()?;
             let cluster = self.new_cluster(rebuilt.trust.cluster());
             self.found(authority::roots::rotate(None, now_ms())?, (cluster, Vec::new()), true)?;
-            say("    This is a clone: it has its own authority, gossip key and management token");
+            say(
+                "    This is a clone: it has its own authority and gossip key, and new secrets for all tokens",
+            );
         } else if let Some((authority, cluster)) =
             rebuilt.trust.authority().zip(rebuilt.trust.cluster())
         {

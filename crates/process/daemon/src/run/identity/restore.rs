@@ -1,6 +1,5 @@
 //! `-init -restore`: fills an empty data directory from a snapshot, before any other agent can see this server.
 
-use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{ErrorKind, Read as _, Seek as _};
 use std::path::Path;
@@ -12,7 +11,7 @@ use authority::certificates::role_name;
 use authority::directory::Identity;
 use config::Settings;
 use consensus::{Disk as _, RealDisk};
-use model::{Index, TokenId};
+use model::{Index, Text};
 use rpc::enrollment::{Connection, Expected};
 use rpc::{DisconnectedClient, StreamError};
 use server::{
@@ -33,9 +32,6 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(60);
 
 const RELEASE_POLL: Duration = Duration::from_millis(5);
 
-/// The keys in which the snapshot agent has its lock, its status, and the id by which a store knows the cluster.
-const SNAPSHOT_AGENT_KEYS: &str = "consul-snapshot/";
-
 /// Builds a state, or else writes a decrypted snapshot into the file.
 pub type SnapshotSource<'a> = &'a mut dyn FnMut(&mut File) -> Result<Fetched>;
 
@@ -44,8 +40,6 @@ pub type SnapshotSource<'a> = &'a mut dyn FnMut(&mut File) -> Result<Fetched>;
 pub struct Fetched {
     /// The state of a continuous backup, and an index far above all that the lost cluster is known to have had.
     pub built: Option<(View, Index)>,
-    /// The secrets of its tokens that have to stay deleted.
-    pub deleted_tokens: BTreeSet<TokenId>,
     /// The highest rank of a generation that the backup has recorded.
     pub rank: u64,
     /// The settings of the backup, if the snapshot is of an earlier point than the newest.
@@ -58,6 +52,8 @@ pub struct Restore<'a> {
     pub source: SnapshotSource<'a>,
     /// Whether the data begins another cluster, instead of bringing back the lost one.
     pub clone: bool,
+    /// The prefixes of the keys that such a copy leaves out.
+    pub skipped_prefixes: Vec<Text>,
 }
 
 impl std::fmt::Debug for Restore<'_> {
@@ -79,9 +75,10 @@ pub(super) enum Purpose {
 
 /// A snapshot that is ready to be restored.
 pub(super) struct Snapshot {
-    file: File,
+    pub(super) file: File,
     pub(super) fetched: Fetched,
     pub(super) purpose: Purpose,
+    pub(super) skipped_prefixes: Vec<Text>,
 }
 
 impl Snapshot {
@@ -90,7 +87,7 @@ impl Snapshot {
         let mut file = tempfile::tempfile_in(dir)?;
         let fetched = source(&mut file)?;
         file.rewind()?;
-        Ok(Self { file, fetched, purpose })
+        Ok(Self { file, fetched, purpose, skipped_prefixes: Vec::new() })
     }
 }
 
@@ -165,13 +162,11 @@ async fn wait_for_release(log_dir: &Path) -> std::io::Result<()> {
 }
 
 async fn load(settings: &Settings, dir: &Path, snapshot: Snapshot) -> Result<Rebuilt> {
-    let Snapshot { file, fetched, purpose } = snapshot;
-    let is_clone = purpose == Purpose::Clone;
+    let Snapshot { file, fetched, purpose, skipped_prefixes } = snapshot;
     let options = RebuildOptions {
-        deleted_tokens: fetched.deleted_tokens,
-        is_clone,
+        is_clone: purpose == Purpose::Clone,
+        skipped_prefixes,
         rank_min: fetched.rank.saturating_add(1),
-        omitted_keys: is_clone.then(|| SNAPSHOT_AGENT_KEYS.into()),
     };
     let server = start(settings, dir, None).await?;
     let source = match fetched.built {
