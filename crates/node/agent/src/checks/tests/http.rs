@@ -152,7 +152,8 @@ async fn responses_map_to_statuses() {
     ];
     for (path, status, output) in answered {
         let url = format!("http://{}{path}", target.address());
-        let expected = (status, format!("HTTP GET {url}: {output}"));
+        let shown = url.replace("?q= #part", "?xxxxx");
+        let expected = (status, format!("HTTP GET {shown}: {output}"));
         assert_eq!(result_and_output(&url, Duration::ZERO).await, expected);
     }
     // Buffers take some data, but nothing reads endlessly.
@@ -264,7 +265,8 @@ async fn paths_arrive_as_they_were_written() {
     ] {
         let url = format!("HTTP://{authority}{path}");
         let (status, text) = result_and_output(&url, Duration::ZERO).await;
-        assert_eq!(text, format!("HTTP GET {url}: 200 OK Output: "));
+        let shown = url.find(['?', '#']).map_or(url.clone(), |at| format!("{}xxxxx", &url[..=at]));
+        assert_eq!(text, format!("HTTP GET {shown}: 200 OK Output: "));
         assert_eq!(status, Status::Passing);
         let head = target.requests().pop().unwrap().head.to_lowercase();
         assert!(head.starts_with(&format!("get {} http/1.1\r\n", expected.to_lowercase())));
