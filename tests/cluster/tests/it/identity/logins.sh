@@ -49,7 +49,7 @@ eventually consul acl auth-method update -name=ci -description=builds
 consul acl auth-method delete -name=ci
 fails 'ACL not found' consul acl token read -self -token-file=token
 fails 'ACL not found' login
-prints 'never return' consul snapshot restore -revive-deleted-tokens current.snap
+prints 'never return' consul snapshot restore -foreign -revive-deleted-tokens current.snap
 fails 'ACL not found' consul acl token read -self -token-file=token
 eventually login
 consul acl role create -name=backup -templated-policy=builtin/snapshot-agent
