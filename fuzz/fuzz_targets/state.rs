@@ -44,7 +44,7 @@ fn restore_and_save(bytes: &[u8], unknown: UnknownRecords) -> Option<Vec<u8>> {
         sequence += 1;
     }
     assert_eq!(sequence, verified.chunks);
-    let commit = RestoreCommit { id, chunks: verified.chunks, hash: verified.hash };
+    let commit = RestoreCommit { id, chunks: verified.chunks, hash: verified.hash, terms: None };
     apply(Command::RestoreCommit(commit)).ok()?;
     store.publish();
     let view = store.freeze();

@@ -55,6 +55,27 @@ test("the list continues across a restore, whose past can't be undone", async (t
   await user.sees("This is before the current timeline");
 });
 
+test("a large loss is shown until the restore is undone or acknowledged", async (t) => {
+  const own = await Agent.start();
+  await own.setKeys({ early: "1" });
+  const early = await own.snapshot();
+  await own.setKeys(Object.fromEntries(Array.from({ length: 120 }, (_, at) => [`many/${at}`, "x"])));
+  await own.request("PUT", "snapshot", early);
+  await own.setKeys({ later: "1" });
+  const user = await visit(t, own, "dc1/overview");
+  await user.sees("has removed 120 of 121 keys");
+  await user.click("Show the restore", "Undo restore…");
+  await user.sees("It discards 1 later write.");
+  await user.click("Undo restore");
+  await user.sees("Restore undone");
+  assert.equal(await own.value("many/7"), "x");
+
+  await own.request("PUT", "snapshot", early);
+  await user.go("dc1/overview");
+  await user.click("Acknowledge");
+  await until(async () => !(await own.get("history/status")).Losses);
+});
+
 test("excluded keys are not mistaken for unchanged ones", async (t) => {
   await agent.put("history/config", { ExcludePrefixes: ["hot/"] });
   await agent.setKeys({ "hot/a": "1" });

@@ -29,10 +29,10 @@ test("neither a restore nor its undo changes a key that wasn't in the preview", 
   await user.sees("changed since the preview", "~ swap/b");
   await confirm();
   await user.click("Undo restore…");
-  await user.sees("Restore the previous state?");
+  await user.sees("It discards 0 later writes.");
   await agent.setKeys({ "swap/late": "kept" });
   await user.click("Undo restore");
-  await user.sees("changed since the preview", "- swap/late");
+  await user.sees("The preview was out of date", "- swap/late");
   assert.equal(await agent.value("swap/late"), "kept");
 });
 

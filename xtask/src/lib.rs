@@ -93,7 +93,7 @@ const COMMANDS: &[Command] = &[
     },
     Command {
         name: "sim",
-        operands: "[SEED…] [--agents | --locks | --backups | --datacenters | --overload | --operator | --history | --subscriptions | --year | --liveness | --crowd [--size AGENTS]] [--seeds N | --cpu-minutes M] [--from SEED] [--seconds S] [--all | --ci [--binary PATH]]",
+        operands: "[SEED…] [--agents | --locks | --backups | --datacenters | --overload | --operator | --history | --restores | --subscriptions | --year | --liveness | --crowd [--size AGENTS]] [--seeds N | --cpu-minutes M] [--from SEED] [--seconds S] [--all | --ci [--binary PATH]]",
         about: "simulate whole clusters: the given seeds with their traces, or N new seeds, or as many as take M minutes of CPU (default 6); --from: begin at this seed; --all: share M (default 540) among all scenarios; --ci: the seeds of CI, with --binary in a simulation that is already built; --agents: clusters with client agents, --locks: with clients that take locks, --backups: with snapshot agents, --datacenters: three datacenters, --overload: bulk writers beside sessions, --operator: disasters and their repair, --history: journals, undo and continuous backup, --subscriptions: the lists that agents keep, --year: a year of two secure datacenters, --liveness: progress beside permanent faults, --crowd: large clusters of agents, with times",
         run: sim::sim,
     },

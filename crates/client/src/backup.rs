@@ -92,6 +92,9 @@ pub struct BackupDestination {
     pub contents: Option<BackupContents>,
     /// The last failure of one of the servers' stores.
     pub last_failure: Option<BackupFailure>,
+    /// Which of its snapshots are held because the cluster has lost most of its data since, and what to do.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub loss: String,
 }
 
 /// What a snapshot has.
@@ -241,6 +244,9 @@ fn destination(part: &DestinationReport) -> Value {
         let spans = Vec::from_iter(it.spans.iter().map(span));
         json["Coverage"] =
             json!({"Snapshots": it.snapshots, "Spans": spans, "Partial": it.is_partial});
+        if !it.loss.is_empty() {
+            json["Coverage"]["Loss"] = json!(it.loss);
+        }
     }
     json
 }

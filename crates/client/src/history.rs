@@ -24,6 +24,7 @@
 //! ```
 
 mod json;
+mod restores;
 #[cfg(test)]
 mod tests;
 
@@ -41,8 +42,9 @@ pub use json::{Author, Change, Changes, KeyCount, LeftObject, Reverted, Reverted
 pub use model::history::{
     Archive, ArchivePosition, ChangeFilter, Configure, Cursor, Export, Gap, HistoryChanges,
     HistoryExport, HistoryKv, Kind, Missing, MissingReason, Origin, Point, Position, RecordId,
-    Refusal, RevertRequest, RevertTarget, Timeline, UndoRequest, UndoScope,
+    Refusal, RestoreChoices, RevertRequest, RevertTarget, Timeline, UndoRequest, UndoScope,
 };
+pub use restores::{KeptRestore, KindChanges, Overview, RestoreUndone};
 
 /// The servers' answer to a valid and permitted request: its result, or why history can't serve it (409 and 410).
 pub type Outcome<T> = Result<T, Refusal>;
@@ -174,6 +176,8 @@ impl Client {
             ("force", flag(undo.force)),
             ("skip-changed", flag(skips)),
             ("dry-run", flag(undo.dry_run)),
+            ("revive-deleted-tokens", flag(undo.restore.revives_deleted_tokens)),
+            ("no-undo", flag(undo.restore.no_undo)),
         ];
         self.history_json(request.parameters(given(switches))).await
     }
@@ -211,9 +215,8 @@ impl Client {
         &self,
         options: &QueryOptions,
     ) -> Result<(Status, Option<(String, String)>), Error> {
-        let mut body = self.status_body(read_request("/v1/history/status", options)).await?;
-        let warning = body.warning.take().zip(body.remedy.take());
-        Ok((body.into_status()?, warning))
+        let overview = self.history_overview(options).await?;
+        Ok((overview.status, overview.warning))
     }
 
     /// Changes the settings of history, and returns the status. The fields that the leader sets have no effect.

@@ -40,6 +40,15 @@ pub struct RestoreReport {
     /// The objects that were left out or behave differently, such as tokens that stay deleted.
     #[serde(default)]
     pub warnings: Vec<String>,
+    /// Its index; 0 if the cluster had no data, or the servers don't report it.
+    #[serde(default)]
+    pub index: u64,
+    /// The kinds of objects that it has changed, if it has an index.
+    #[serde(default)]
+    pub changes: Vec<crate::history::KindChanges>,
+    /// Whether [`Client::history_undo`] of its index takes it back.
+    #[serde(default)]
+    pub can_undo: bool,
 }
 
 /// What the servers have found in a snapshot that needs a decision.
@@ -72,6 +81,8 @@ pub struct RestoreOptions {
     pub write: WriteOptions,
     /// The part to restore; `None` for everything.
     pub part: Option<RestorePart>,
+    /// Whether the servers don't keep the replaced state, so that the restore of everything is final.
+    pub no_undo: bool,
     /// Restore the snapshot even if it is redacted, or from another cluster or datacenter. Otherwise that gets status 409.
     pub foreign: bool,
     /// Make its tokens valid again even if the cluster has deleted them.
@@ -85,6 +96,7 @@ fn upload(
     options: &RestoreOptions,
 ) -> Result<ApiRequest, Error> {
     let mut own = options.part.as_ref().map(parameters).transpose()?.unwrap_or_default();
+    own.extend(options.no_undo.then(|| ("no-undo", String::new())));
     own.extend(options.foreign.then(|| ("foreign", String::new())));
     own.extend(options.revive_deleted_tokens.then(|| ("revive-deleted-tokens", String::new())));
     let request = ApiRequest::new(Method::PUT, path).parameters(options.write.parameters());

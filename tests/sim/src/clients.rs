@@ -322,6 +322,7 @@ impl Client {
                 | CommandResponse::Id(_)
                 | CommandResponse::Txn(_)
                 | CommandResponse::Reverted(_)
+                | CommandResponse::Restored(_)
                 | CommandResponse::Acl(_)
                 | CommandResponse::CatalogTxn(_),
             ) => {

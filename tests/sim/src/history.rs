@@ -254,4 +254,6 @@ pub struct History {
     pub canaries: Vec<Canary>,
     /// The canaries that exist at the end.
     pub kept: std::collections::BTreeSet<u64>,
+    /// Whether a restore gives changed keys a new index, as it does once the upgrade is finished.
+    pub restores_renew_indexes: bool,
 }

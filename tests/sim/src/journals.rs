@@ -14,7 +14,7 @@ mod copy;
 mod disasters;
 mod feed;
 mod past;
-mod rows;
+pub(crate) mod rows;
 mod scenario;
 mod shown;
 mod stores;

@@ -13,6 +13,7 @@
 //! [`run_backups`] for snapshot agents, [`run_datacenters`] for several datacenters,
 //! [`run_overload`] for bulk writes beside sessions, [`run_operator`] for disasters,
 //! [`run_history`] for journals and continuous backup, [`run_subscriptions`] for the lists that agents keep,
+//! [`run_restores`] for restores and their undos,
 //! [`run_year`] for a year of two secure datacenters, and [`run_liveness`] for progress beside permanent faults.
 //! A new fault goes into `faults.rs`; a new property is a function in [`check`].
 //!
@@ -36,6 +37,7 @@ mod logs;
 mod network;
 mod operator;
 mod overload;
+mod restores;
 mod scenario;
 mod site;
 mod subscriptions;
@@ -51,6 +53,7 @@ pub use liveness::{LivenessReport, run_liveness};
 pub use locks::{LocksReport, run_locks};
 pub use operator::{OperatorReport, run_operator};
 pub use overload::{OverloadReport, run_overload};
+pub use restores::{RestoresReport, run_restores};
 pub use scenario::{Failure, Plan, Report, RunSummary, run};
 pub use subscriptions::{SubscriptionsReport, run_subscriptions};
 pub use year::{YearReport, run_year};

@@ -16,10 +16,10 @@ use locks::Mutex;
 use rustix::time::{ClockId, clock_gettime};
 use simulation::{
     Failure, Plan, run, run_agents, run_backups, run_crowd, run_datacenters, run_history,
-    run_liveness, run_locks, run_operator, run_overload, run_subscriptions, run_year,
+    run_liveness, run_locks, run_operator, run_overload, run_restores, run_subscriptions, run_year,
 };
 
-const USAGE: &str = "usage: simulation FROM TO [--agents | --locks | --backups | --datacenters | --overload | --operator | --history | --subscriptions | --year | --liveness | --crowd AGENTS] [--seconds S] [--cpu-seconds C] [--threads N] [--trace] [--twice EVERY]";
+const USAGE: &str = "usage: simulation FROM TO [--agents | --locks | --backups | --datacenters | --overload | --operator | --history | --restores | --subscriptions | --year | --liveness | --crowd AGENTS] [--seconds S] [--cpu-seconds C] [--threads N] [--trace] [--twice EVERY]";
 
 /// The scenario to run. Each has independent seeds.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -40,6 +40,8 @@ enum Kind {
     Operator,
     /// Clients change everything and read its history, beside continuous backups.
     History,
+    /// An operator restores snapshots, and takes that back.
+    Restores,
     /// Readers at agents share subscriptions.
     Subscriptions,
     /// Two secure datacenters go through a year.
@@ -88,6 +90,7 @@ fn parse_arguments() -> Option<Arguments> {
             "--overload" => arguments.kind = Kind::Overload,
             "--operator" => arguments.kind = Kind::Operator,
             "--history" => arguments.kind = Kind::History,
+            "--restores" => arguments.kind = Kind::Restores,
             "--subscriptions" => arguments.kind = Kind::Subscriptions,
             "--year" => arguments.kind = Kind::Year,
             "--liveness" => arguments.kind = Kind::Liveness,
@@ -177,7 +180,7 @@ fn print_summary(kind: Kind, total: &Total) {
                 total.delay.as_secs_f64()
             );
         }
-        Kind::History | Kind::Subscriptions | Kind::Year => {
+        Kind::History | Kind::Restores | Kind::Subscriptions | Kind::Year => {
             let cases = total.cases.iter().map(|(case, count)| format!("{count} × {case}"));
             println!("cases: {}", cases.collect::<Vec<_>>().join(", "));
         }
@@ -339,6 +342,12 @@ fn simulate(kind: Kind, plan: Plan) -> Result<RunResult, Box<Failure>> {
         }
         Kind::History => {
             let report = run_history(plan)?;
+            let common =
+                result(format!("{report:?}"), report.summary.simulated, report.summary.hash);
+            RunResult { cases: report.cases, ..common }
+        }
+        Kind::Restores => {
+            let report = run_restores(plan)?;
             let common =
                 result(format!("{report:?}"), report.summary.simulated, report.summary.hash);
             RunResult { cases: report.cases, ..common }

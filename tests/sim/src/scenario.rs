@@ -4,6 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use consensus::sim::Trace;
+use futures::FutureExt as _;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tokio::task::JoinSet;
@@ -227,8 +228,11 @@ async fn run_scenario(mut sim: Simulation) -> Result<Report, Violation> {
     for handle in world.with(|state| state.handles.clone()).values() {
         kept = clients::sample(&world, handle).await.map(|listed| listed.canaries).or(kept);
     }
+    let is_finished =
+        world.leader().is_some_and(|it| it.server.finished_upgrade().now_or_never().is_some());
     let summary = sim.end().await?;
     let mut history = world.take_history();
+    history.restores_renew_indexes = is_finished;
     history.kept = kept.unwrap_or_default().into_iter().collect();
     check::check(&history, restored)?;
     let unanswered = history

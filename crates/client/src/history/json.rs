@@ -119,6 +119,9 @@ pub struct Reverted {
     /// The skipped objects, up to 1 MiB of them.
     #[serde(default)]
     pub left: Vec<LeftObject>,
+    /// Set if a whole restore is undone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore: Option<super::RestoreUndone>,
 }
 
 /// An object that an undo or a revert has skipped.
@@ -185,6 +188,8 @@ pub(super) struct StatusBody {
     archives: Vec<ArchiveBody>,
     pub(super) warning: Option<String>,
     pub(super) remedy: Option<String>,
+    #[serde(default)]
+    pub(super) restores: Vec<super::KeptRestore>,
 }
 
 #[derive(Deserialize)]

@@ -205,6 +205,11 @@ impl Consensus {
         self.log().space().local()
     }
 
+    /// Returns the free bytes on the disk of this server, besides the reserve; `None` if they are unknown.
+    pub fn free_bytes(&self) -> Option<u64> {
+        self.log().space().disk.free_bytes()
+    }
+
     /// Returns the cause if this server stores nothing because its files have vanished.
     pub fn lost_files(&self) -> Option<String> {
         self.log().space().lost_files()

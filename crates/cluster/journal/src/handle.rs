@@ -65,6 +65,8 @@ pub(crate) struct Current {
     pub(crate) queue: Queue,
     pub(crate) layout: Arc<Layout>,
     pub(crate) limits: Limits,
+    /// The limits before those of a journal in memory were applied.
+    configured: Limits,
     pub(crate) checkpoint_bytes: u64,
     pub(crate) reach: crate::reach::Reach,
     /// The number of requests for a sync.
@@ -119,6 +121,7 @@ impl Journal {
 
     /// Replaces the limits. A journal in memory keeps at most [`Limits::MEMORY_BYTES_MAX`].
     pub fn set_limits(&self, mut limits: Limits) {
+        self.shared.current().configured = limits;
         if self.shared.disk.is_volatile() {
             limits.max_bytes = limits.max_bytes.min(Limits::MEMORY_BYTES_MAX);
         }
@@ -128,6 +131,11 @@ impl Journal {
         }
         drop(current);
         self.shared.wake.notify_one();
+    }
+
+    /// Returns the limits that were set last.
+    pub fn configured_limits(&self) -> Limits {
+        self.shared.current().configured
     }
 
     /// Sets the size of the newest checkpoint, for which the journal leaves space.
@@ -216,6 +224,11 @@ impl Journal {
     /// Returns the warning of [`Reader::cut_short`] for the published state.
     pub fn cut_short(&self) -> Option<model::history::CutShort> {
         self.reader(&self.shared.store.view())?.cut_short()
+    }
+
+    /// Returns the large losses that the published state reports at this time.
+    pub fn losses(&self, now_ms: u64) -> Vec<model::history::Loss> {
+        self.shared.store.view().losses(now_ms)
     }
 
     /// Returns a watch of the newest record's index, which is 0 while history is disabled.

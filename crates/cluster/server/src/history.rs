@@ -10,6 +10,7 @@ mod changes;
 mod erase;
 mod export;
 mod feed;
+pub(crate) mod kept;
 mod lookup;
 mod past;
 mod read;

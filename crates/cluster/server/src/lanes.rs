@@ -68,7 +68,12 @@ impl Claim {
             Command::CatalogTxn(ops) => ops.len(),
             Command::History(op) => match &**op {
                 HistoryOp::Revert(revert) => revert.rows.len(),
-                HistoryOp::Configure(_) | HistoryOp::Purge(_) | HistoryOp::Recover(_) => 1,
+                HistoryOp::Configure(_)
+                | HistoryOp::Purge(_)
+                | HistoryOp::Recover(_)
+                | HistoryOp::UndoRestore(_)
+                | HistoryOp::ForgetRestores(_)
+                | HistoryOp::Acknowledge(_) => 1,
             },
             _ => 1,
         };

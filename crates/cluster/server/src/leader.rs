@@ -240,6 +240,7 @@ async fn run_restartable_duties(
             () = label("eviction", crate::trust::eviction::run(core)) => {}
             () = label("backups", crate::backups::duty::run(core)) => {}
             () = label("external checks", Box::pin(external_checks::run(local, proposer, &duties.runners))) => {}
+            () = label("kept states", Box::pin(history::kept::expire(core))) => {}
             () = label("token expiry", token_expiry::run(local, proposer)) => {}
             () = label("acl replication", acl_replicator.run()) => {}
             () = label("kv replication", kv_replication::run(core)) => {}

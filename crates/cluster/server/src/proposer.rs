@@ -44,6 +44,11 @@ impl Proposer {
         self.clock.resume(self.local.state.view().clock_ms());
     }
 
+    /// Returns the time of the log clock, in milliseconds.
+    pub(crate) fn now_ms(&self) -> u64 {
+        self.clock.now_ms()
+    }
+
     /// Returns whether the phase of a takeover lets all commands through.
     pub(crate) fn is_serving(&self) -> bool {
         self.local.hold.is_serving()

@@ -69,7 +69,7 @@ pub(crate) async fn rebuild(
                 (adopt(core, &options, load(checked)?, index).await?, summary)
             } else {
                 let trust = checked.verified.provenance.trust.clone();
-                (trust, restore::replicate(core, &Author::Leader, checked, None).await?)
+                (trust, restore::replicate(core, &Author::Leader, checked, None, None).await?)
             }
         }
         RebuildSource::Built(view, index) => {
@@ -112,7 +112,8 @@ async fn adopt(
     let begin = RestoreBegin { id, last_index, snapshot_index, part: None, follows };
     proposer.propose(Command::RestoreBegin(begin)).await?;
     *local.built.lock() = Some(view);
-    let commit = RestoreCommit { id, chunks: 0, hash: wire::sha256::Hasher::default().finish() };
+    let hash = wire::sha256::Hasher::default().finish();
+    let commit = RestoreCommit { id, chunks: 0, hash, terms: None };
     proposer.propose(Command::RestoreCommit(commit)).await?;
     crate::leader::ensure_tokens(local, proposer).await?;
     let (committed, failed) = (local.state.view().log_index(), |it| {

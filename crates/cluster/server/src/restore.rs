@@ -9,9 +9,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::stream::{FuturesOrdered, StreamExt as _};
+use model::history::RestoreTerms;
 use model::takeover::Phase;
 use model::{
-    Command, Error, Index, RestoreBegin, RestoreChunk, RestoreCommit, RestorePart, TokenCheck,
+    Command, CommandResponse, Error, Index, RestoreBegin, RestoreChunk, RestoreCommit, RestorePart,
+    TokenCheck,
 };
 use rpc::{ByteStream, CallError, Hop, RestoreOptions, RestoreSummary, ServerError};
 use scheduler::{DropInBackground, Priority, offload};
@@ -26,6 +28,7 @@ use crate::access;
 use crate::config::SnapshotExecution;
 use crate::core::Core;
 use crate::history::Author;
+use crate::history::kept::{self, Decision, Extent};
 use crate::leader;
 use crate::local::LocalServer;
 use crate::proposer::Proposer;
@@ -98,25 +101,37 @@ async fn restore_local(
     crate::takeover::require_awaiting(&core.local, takeover)?;
     let _slot = core.snapshots.admit_upload()?;
 
+    let no_undo = options.no_undo;
     let (checked, review) = verify_upload(&core.local, options, archive).await?;
-    replicate(core, &author, VerifiedArchive { takeover, ..checked }, Some(review)).await
+    let extent = match (is_whole, no_undo) {
+        (false, _) => Extent::Part,
+        (true, true) => Extent::WithoutUndo,
+        (true, false) => Extent::Whole(checked.verified.records.values().map(|it| it.bytes).sum()),
+    };
+    let checked = VerifiedArchive { takeover, ..checked };
+    replicate(core, &author, checked, Some(review), Some(extent)).await
 }
 
-/// Passes a verified archive through the log. Without a review, there is no former state to compare it with.
+/// Passes a verified archive through the log. Without a review and an extent, there is no former state.
 pub(crate) async fn replicate(
     core: &Core,
     author: &Author,
     checked: VerifiedArchive,
     review: Option<Review>,
+    extent: Option<Extent>,
 ) -> Result<RestoreSummary, Error> {
     // Lock only after verification, so that a slow upload blocks no other restore.
     let _one_at_a_time = core.snapshots.try_lock_restore()?;
+    let Decision { terms, warnings } = match extent {
+        Some(extent) => Box::pin(kept::decide(core, extent)).await?,
+        None => Decision::default(),
+    };
     let (mut verified, is_whole) = (checked.verified.clone(), checked.part.is_none());
     let id = core.local.ids.generate();
     let mut open = core.snapshots.open_restore();
     let started = tokio::time::Instant::now();
     crate::metrics::RESTORES.increment(1);
-    let sent = send(core, author, id, checked, review).await;
+    let sent = send(core, author, id, checked, review, terms).await;
     crate::metrics::record(&crate::metrics::RESTORE, started);
     open.is_closed = sent.is_ok() || abort_open_restore(&core.proposer).await;
     // The snapshot may lack the master token, which the next request may use.
@@ -138,7 +153,9 @@ pub(crate) async fn replicate(
     }
     let mut summary = summarize(&verified);
     summary.warnings.splice(0..0, of_access.warnings);
+    summary.warnings.extend(warnings);
     summary.deleted_tokens = of_access.deleted_tokens;
+    summary.restored = of_access.restored;
     Ok(summary)
 }
 
@@ -235,7 +252,7 @@ pub(crate) async fn abort_abandoned(snapshots: &Snapshots, proposer: &Proposer) 
 /// The caller must retry on failure. A new leader's first entry also aborts the restore, but a
 /// briefly partitioned leader may continue in the same term.
 async fn abort_open_restore(proposer: &Proposer) -> bool {
-    let nothing = RestoreCommit { id: Uuid::nil(), chunks: 0, hash: [0; 32] };
+    let nothing = RestoreCommit { id: Uuid::nil(), chunks: 0, hash: [0; 32], terms: None };
     // The state machine is expected to reject this commit.
     let refused = proposer.propose(Command::RestoreCommit(nothing)).await;
     // While a majority lacks disk space, the entry is not written.
@@ -249,7 +266,7 @@ async fn abort_open_restore(proposer: &Proposer) -> bool {
     )
 }
 
-/// Proposes a restore: begin, chunks, commit. Returns the summary of the review.
+/// Proposes a restore: begin, chunks, commit. Returns the summary of the review, with what the commit has done.
 ///
 /// If it breaks off before the commit, nothing has changed.
 async fn send(
@@ -258,6 +275,7 @@ async fn send(
     id: Uuid,
     checked: VerifiedArchive,
     review: Option<Review>,
+    terms: Option<RestoreTerms>,
 ) -> Result<RestoreSummary, Error> {
     let VerifiedArchive { state, snapshot_index, verified, part, credentials, takeover } = checked;
     let proposer = &core.proposer;
@@ -302,8 +320,11 @@ async fn send(
         None => RestoreSummary::default(),
     };
     // The state machines compare both with what they were sent, so a file that changed in between changes nothing.
-    let commit = RestoreCommit { id, chunks: verified.chunks, hash: verified.hash };
+    let commit = RestoreCommit { id, chunks: verified.chunks, hash: verified.hash, terms };
     match proposer.propose_for(author, Command::RestoreCommit(commit)).await {
+        Ok(CommandResponse::Restored(done)) => {
+            Ok(RestoreSummary { restored: Some(*done), ..of_access })
+        }
         Ok(_) => Ok(of_access),
         Err(Error::OutcomeUnknown) => Err(unknown_outcome()),
         Err(error) => Err(interrupted(error)),

@@ -99,6 +99,7 @@ fn measure(what: &str, section: Section, then: Vec<Command>, since: Vec<Command>
         id,
         chunks: verified.chunks,
         hash: verified.hash,
+        terms: None,
     }));
     lap(&mut times);
     println!(

@@ -152,7 +152,15 @@ impl Applier<'_> {
                 HistoryOp::Configure(change) => Ok(self.configure_history(change)),
                 HistoryOp::Recover(id) => Ok(self.recover_history(id)),
                 HistoryOp::Purge(purge) => Ok(self.purge_history(purge)),
-                HistoryOp::Revert(_) => {
+                HistoryOp::ForgetRestores(upto) => {
+                    self.state.restores.forget(upto);
+                    Ok(CommandResponse::Nothing)
+                }
+                HistoryOp::Acknowledge(index) => {
+                    self.state.restores.acknowledge(index);
+                    Ok(CommandResponse::Nothing)
+                }
+                HistoryOp::Revert(_) | HistoryOp::UndoRestore(_) => {
                     Err(Error::Internal("revert applied to the live state".to_owned()))
                 }
             },

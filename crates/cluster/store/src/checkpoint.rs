@@ -30,6 +30,8 @@ use crate::tables::lock_delay::Delay;
 use crate::tables::removed_tokens::RemovedTokens;
 use crate::view::View;
 
+mod kept;
+
 /// The name of the format, at the start of the header.
 const NAME: &str = "consul checkpoint";
 
@@ -70,6 +72,14 @@ mod kind {
     pub(super) const FOLLOWS: u8 = 32;
     pub(super) const BACKUP_ROWS: u8 = 33;
     pub(super) const REMOVED_TOKENS: u8 = 34;
+    pub(super) const RESTORES: u8 = 35;
+    pub(super) const KEPT: u8 = 36;
+    pub(super) const KEPT_KEY: u8 = 37;
+    pub(super) const KEPT_SHARED_KEYS: u8 = 38;
+    pub(super) const KEPT_ROW: u8 = 39;
+    pub(super) const KEPT_COORDINATE: u8 = 40;
+    pub(super) const KEPT_COPY: u8 = 41;
+    pub(super) const KEPT_PURGED: u8 = 42;
     pub(super) const END: u8 = 255;
 }
 
@@ -223,6 +233,7 @@ fn write_state(state: &State, out: &mut dyn Write) -> io::Result<()> {
     if !state.follows.is_empty() {
         out.record(kind::FOLLOWS, &state.follows)?;
     }
+    kept::write(state, &mut out)?;
     out.end()
 }
 
@@ -319,6 +330,7 @@ pub(crate) fn read(source: &mut dyn Read) -> Result<State, LoadError> {
     let mut state = State::default();
     let mut catalog = CatalogRows::default();
     let (mut keys, mut echoed) = (SortedKeys::default(), Vec::new());
+    let mut kept = kept::KeptLoader::default();
     let mut number = 0;
     let mut ended = false;
     while let Some(record) = records.next_record()? {
@@ -339,6 +351,10 @@ pub(crate) fn read(source: &mut dyn Read) -> Result<State, LoadError> {
                 catalog.build_ahead();
                 keys.push(&mut state.kv, row::<KvEntry>(&record)?);
             }
+            kind::KEPT..=kind::KEPT_PURGED => {
+                keys.flush(&mut state.kv);
+                kept.add(&record, &state.kv)?;
+            }
             _ => insert(&mut state, &mut catalog, &mut echoed, &record)?,
         }
     }
@@ -347,6 +363,7 @@ pub(crate) fn read(source: &mut dyn Read) -> Result<State, LoadError> {
     }
     keys.flush(&mut state.kv);
     state.catalog = catalog.build();
+    state.restores.kept = kept.finish();
     // Later changes may remove the proof.
     state.acls.was_bootstrapped |= state.proves_bootstrap();
     // An older release may have moved a value before its row.
@@ -439,6 +456,7 @@ fn insert(
         kind::TAKEOVER => state.takeover = Some(row(record)?),
         kind::FINISHED_UPGRADE => state.finished = Some(row(record)?),
         kind::BACKUP_ROWS => state.backup_rows = Some(row(record)?),
+        kind::RESTORES => (state.restores.writes, state.restores.losses) = row(record)?,
         kind::FOLLOWS => state.follows = row(record)?,
         kind::ACL_BOOTSTRAPPED => state.acls.was_bootstrapped = row(record)?,
         kind::HISTORY => state.history = Some(row(record)?),

@@ -70,6 +70,8 @@ pub(crate) fn charge(state: &State, command: &Command, budget: &RowBudget) {
         Command::QuerySet(set) if !set.query.template.kind.is_empty() => estimate.add(usize::MAX),
         // A revert may complete earlier parts, or compile a template.
         Command::History(op) if matches!(**op, HistoryOp::Revert(_)) => estimate.add(usize::MAX),
+        // It may load, search or free the states that restores have replaced.
+        Command::History(_) if !state.restores.kept.is_empty() => estimate.add(usize::MAX),
         Command::AclSet(_)
         | Command::History(_)
         | Command::AutopilotSet(_)

@@ -25,6 +25,10 @@ use crate::view::View;
 pub(crate) struct RowSum(u64);
 
 impl RowSum {
+    pub(crate) fn get(self) -> u64 {
+        self.0
+    }
+
     /// Adds the hash of a row.
     pub(crate) fn add(&mut self, hash: u64) {
         self.0 = self.0.wrapping_add(hash);
@@ -53,7 +57,7 @@ pub(crate) fn hash_row(row: &impl Serialize) -> u64 {
     rapidhash_v3(&bytes)
 }
 
-fn hash_numbers<const N: usize>(numbers: [u64; N]) -> u64 {
+pub(crate) fn hash_numbers<const N: usize>(numbers: [u64; N]) -> u64 {
     rapidhash_v3(numbers.map(u64::to_le_bytes).as_flattened())
 }
 
@@ -239,6 +243,9 @@ fn settings(state: &State) -> RowSum {
     }
     if let Some(level) = state.finished {
         sum.add(hash_row(&(level, &state.follows)));
+    }
+    if !state.restores.is_empty() {
+        sum.add(state.restores.hash());
     }
     if let Some(history) = &state.history {
         let ((high, low), last) = (history.timeline.id.as_u64_pair(), history.last);

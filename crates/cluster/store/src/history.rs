@@ -6,6 +6,7 @@
 
 mod codec;
 mod digest;
+mod images;
 mod recorder;
 mod replay;
 mod revert;
@@ -15,6 +16,7 @@ mod succession;
 
 pub use codec::{DecodeError, decode, decode_image, encode, encode_image, parts, weight};
 pub use digest::RecordedDigest;
+pub(crate) use images::Images;
 pub(crate) use recorder::{Recorder, operation};
 pub use replay::{Replay, ReplayError};
 pub(crate) use revert::OpenRevert;

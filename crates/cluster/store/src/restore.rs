@@ -2,6 +2,7 @@
 //!
 //! Only log entries have an effect, so all servers commit or abort a restore at the same entry.
 
+use model::history::TimelineEnd;
 use model::{
     Error, Index, RESTORE_OPEN_MAX_MS, RestoreBegin, RestoreChunk, RestoreCommit, RestorePart, Uuid,
 };
@@ -10,9 +11,15 @@ use wire::sha256::Hasher;
 use crate::archive::{INDEX_MAX, Loader};
 use crate::state::State;
 
+mod changes;
+mod kept;
+mod keys;
 mod part;
+mod undo;
 
+pub(crate) use kept::Kept;
 pub(crate) use part::deletes_missing;
+pub(crate) use undo::Restores;
 
 /// A restore that is not committed yet.
 pub(crate) struct OpenRestore {
@@ -28,7 +35,7 @@ pub(crate) struct OpenRestore {
     loader: Loader,
     /// The part of the state to restore; `None` for all of it.
     part: Option<RestorePart>,
-    follows: Vec<model::history::TimelineEnd>,
+    follows: Vec<TimelineEnd>,
 }
 
 /// The completely loaded state of a restore.
@@ -122,6 +129,24 @@ impl OpenRestore {
         if let Some(part) = self.part {
             return Ok(RestoredState::Part(state, part));
         }
+        state.succeed(live, self.archive_index, &self.follows)?;
+        state.keep_takeover(live, self.snapshot_index);
+        if commit.terms.is_some() && live.has_had_keys() {
+            state.succeed_keys(live);
+        }
+        Ok(RestoredState::State(state))
+    }
+}
+
+impl State {
+    /// Gives a loaded state its index, and what a restore keeps of the state that it replaces.
+    fn succeed(
+        &mut self,
+        live: &Self,
+        archive_index: Index,
+        follows: &[TimelineEnd],
+    ) -> Result<(), Error> {
+        let state = self;
         state.autopilot.clone_from(&live.autopilot);
         if live.trust.authority().is_some() {
             state.trust = live.trust.clone();
@@ -132,14 +157,16 @@ impl OpenRestore {
         state.backup.clone_from(&live.backup);
         state.backup_rows.clone_from(&live.backup_rows);
         state.history.clone_from(&live.history);
+        state.restores.clone_from(&live.restores);
+        state.takeover.clone_from(&live.takeover);
         state.finished = live.finished;
         state.follows.clone_from(&live.follows);
-        state.follow(&self.follows);
+        state.follow(follows);
         // Rows may have higher indexes than the header claims, and blocking queries compare with those.
         let newest = state.indexes.newest();
         check_index(newest)?;
         let own = live.user_index(live.log_index);
-        let index = own.max(self.archive_index + 1).max(newest + 1);
+        let index = own.max(archive_index + 1).max(newest + 1);
         state.log_index = live.log_index;
         state.term = live.term;
         state.clock_ms = live.clock_ms;
@@ -147,12 +174,11 @@ impl OpenRestore {
         state.restore_index = index;
         // A rebuild has no table of its own yet, and takes that of its backup.
         let removed =
-            if live.removed_tokens.is_empty() { &state } else { live }.removed_tokens.clone();
+            if live.removed_tokens.is_empty() { &*state } else { live }.removed_tokens.clone();
         state.succeed_tokens(&live.acls, removed, index);
-        state.note_unrecorded(self.archive_index);
+        state.note_unrecorded(archive_index);
         state.saved_in = None;
-        state.keep_takeover(live, self.snapshot_index);
-        Ok(RestoredState::State(state))
+        Ok(())
     }
 }
 

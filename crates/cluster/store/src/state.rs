@@ -6,6 +6,7 @@ use model::history::{HistoryState, TimelineEnd};
 use model::{AutopilotConfig, Index, Lane};
 
 use crate::changes::Changes;
+use crate::restore::Restores;
 use crate::tables::Indexes;
 use crate::tables::acl::Acls;
 use crate::tables::acl_policy::AclDefinitions;
@@ -70,6 +71,7 @@ pub(crate) struct State {
     pub(crate) history: Option<HistoryState>,
     /// The ends of the timelines from which this state has come, oldest first. Empty until an upgrade is finished.
     pub(crate) follows: Arc<Vec<TimelineEnd>>,
+    pub(crate) restores: Restores,
 }
 
 impl State {

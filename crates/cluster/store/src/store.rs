@@ -2,7 +2,7 @@
 
 use std::io;
 
-use model::history::{HistoryOp, Origin, Record, Revert};
+use model::history::{HistoryOp, Origin, Record, Revert, UndoRestore};
 use model::takeover::{Change, Phase};
 use model::{
     ApplyResult, Command, CommandResponse, Error, Index, LogEntry, RestoreBegin, RestoreChunk,
@@ -90,6 +90,7 @@ impl Store {
             Command::RestoreCommit(commit) => self.commit_restore(&commit, &mut outputs),
             Command::History(op) => match *op {
                 HistoryOp::Revert(part) => self.revert(part, &mut outputs),
+                HistoryOp::UndoRestore(undo) => self.undo_restore(&undo, &mut outputs),
                 op => self.apply_command(Command::History(Box::new(op)), &mut outputs),
             },
             command => self.apply_command(command, &mut outputs),
@@ -149,11 +150,14 @@ impl Store {
     }
 
     fn revert(&mut self, part: Revert, outputs: &mut Outputs) -> ApplyResult {
-        let Some(revert) = OpenRevert::collect(&mut self.revert, &self.state, part)? else {
+        let Some((revert, created)) = OpenRevert::collect(&mut self.revert, &self.state, part)?
+        else {
             return Ok(CommandResponse::Nothing);
         };
-        let outcome = match self.state.check_revert(&revert) {
-            Ok(()) => Ok(self.apply_to_copy(outputs, |applier| applier.revert(&revert.rows))?),
+        let outcome = match self.state.check_revert(&revert, &created) {
+            Ok(()) => {
+                Ok(self.apply_to_copy(outputs, |applier| applier.revert(&revert.rows, created))?)
+            }
             Err(refusal) => Err(refusal),
         };
         Ok(CommandResponse::Reverted(Box::new(outcome)))
@@ -190,27 +194,38 @@ impl Store {
 
     fn commit_restore(&mut self, commit: &RestoreCommit, outputs: &mut Outputs) -> ApplyResult {
         let restore = self.take_restore(commit.id)?;
-        match restore.commit(commit, &self.state)? {
-            RestoredState::State(state) => {
-                self.state = state;
-                self.changed.mark_everything();
-                outputs.effects.push(Effect::StateReplaced);
-                if let Some(history) = &self.state.history {
-                    let (timeline, excluded) =
-                        ((commit.id, Origin::Restore), history.timeline.exclude_prefixes.clone());
-                    history::start_timeline(
-                        &mut self.state,
-                        &mut outputs.recorder,
-                        timeline,
-                        excluded,
-                    );
-                }
+        let live = self.state.clone();
+        let terms = commit.terms.filter(|_| !live.is_blank());
+        let restored = match restore.commit(commit, &live)? {
+            RestoredState::State(mut state) => {
+                let restored = terms.map(|terms| state.keep_replaced(&live, terms, false));
+                self.replace_state(state, commit.id, outputs);
+                restored
             }
             RestoredState::Part(loaded, part) => {
                 self.apply_to_copy(outputs, |applier| applier.restore_part(&loaded, &part))?;
+                terms.map(|terms| self.state.note_part(&live, &part, terms))
             }
+        };
+        Ok(restored.map_or(CommandResponse::Nothing, |it| CommandResponse::Restored(Box::new(it))))
+    }
+
+    fn undo_restore(&mut self, undo: &UndoRestore, outputs: &mut Outputs) -> ApplyResult {
+        let (state, restored) = self.state.undo_restore(undo)?;
+        self.replace_state(state, undo.id, outputs);
+        Ok(CommandResponse::Restored(Box::new(restored)))
+    }
+
+    /// Makes a restored state the current one. With history, it begins the timeline with this id.
+    fn replace_state(&mut self, state: State, timeline: Uuid, outputs: &mut Outputs) {
+        self.state = state;
+        self.changed.mark_everything();
+        outputs.effects.push(Effect::StateReplaced);
+        if let Some(history) = &self.state.history {
+            let (timeline, excluded) =
+                ((timeline, Origin::Restore), history.timeline.exclude_prefixes.clone());
+            history::start_timeline(&mut self.state, &mut outputs.recorder, timeline, excluded);
         }
-        Ok(CommandResponse::Nothing)
     }
 
     /// Takes the open restore if it has this id. Otherwise the leader has started another restore, so the open one is

@@ -8,6 +8,7 @@ mod filter;
 pub(super) mod follow;
 pub(super) mod list;
 pub(super) mod purge;
+pub(super) mod restores;
 mod row;
 pub(super) mod settings;
 mod stored;

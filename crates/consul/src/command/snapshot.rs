@@ -19,6 +19,7 @@ mod rehearse;
 mod release;
 mod restore;
 mod save;
+mod single_keys;
 mod source;
 mod status;
 mod stores;

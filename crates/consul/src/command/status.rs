@@ -17,7 +17,15 @@ use super::outcome::{FAILED, Failure, OK, Status};
 use super::table::Table;
 use super::{cause, hints, http, output};
 use crate::console::Console;
-use crate::flags::{Parsed, Syntax};
+use crate::flags::{Parsed, Syntax, flags};
+
+flags! {
+    /// Flags of `status`.
+    struct StatusFlags {
+        /// First end the report of the large losses that restores have caused. It needs a management token.
+        acknowledge: bool,
+    }
+}
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "status",
@@ -28,7 +36,7 @@ pub(super) const SYNTAX: Syntax = Syntax {
             The exit status is 2 if a problem is critical, else 1 if a line says UNCHECKED, and else 0. Such a line \
             names a part that could not be read, or external checks that no agent runs.",
     example: "consul status",
-    flags: &[output::FORMAT, http::AGENT],
+    flags: &[StatusFlags::TABLE, output::FORMAT, http::AGENT],
 };
 
 /// The exit status if a problem is critical.
@@ -43,6 +51,11 @@ const SHOWN_MAX: usize = 4;
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     http::refuse_arguments(parsed)?;
     let client = http::client(parsed, console)?;
+    if StatusFlags::read(parsed).acknowledge {
+        let options = client::WriteOptions::default();
+        let acknowledged = async { Ok(client.history_acknowledge(&options).await?) };
+        http::block_on(acknowledged).context("Error acknowledging the losses")?;
+    }
     let report = http::block_on(collect(&client)).context(http::QUERY_ERROR)?;
     output::print(parsed, console, &report, |console| report.print(console))?;
     Ok(match report.problems.first() {
@@ -65,7 +78,7 @@ struct Report {
     services: Option<Services>,
     /// The worst comes first.
     problems: Vec<Finding>,
-    /// What this agent can never examine, and an upgrade that is not finished.
+    /// What this agent can never examine, an upgrade that is not finished, and snapshots from before a loss.
     notes: Vec<String>,
     /// Whether no problem is `Unchecked`.
     #[serde(rename = "Complete")]
@@ -235,6 +248,8 @@ impl Report {
             let finding = Critical.finding("backup", format!("failing: {}", few(&problems)));
             self.problems.push(finding.remedy("See `consul snapshot status`"));
         }
+        let losses = backup.destinations.iter().filter(|it| !it.loss.is_empty());
+        self.notes.extend(losses.map(|it| format!("in {}, {}", it.name, it.loss)));
         self.backup = Some(backup.state);
     }
 

@@ -314,6 +314,7 @@ fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Request)>> {
             vec![put("/v1/history/undo?author={token}&since={index}", "")]
         }
         ("PUT", "/v1/history/purge") => vec![put(path, r#"{"Kind":"kv","Name":"app/z"}"#)],
+        ("PUT", "/v1/history/acknowledge") => vec![put(path, "")],
         ("PUT", "/v1/history/config") => vec![put(path, r#"{"Enabled":true}"#)],
         ("GET", "/v1/history/export") => vec![send("GET", "/v1/history/export?after={index}", "")],
         ("PUT", "/v1/snapshot" | "/v1/snapshot/keep-deleted-tokens") => {

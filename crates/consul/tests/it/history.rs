@@ -181,3 +181,46 @@ fn the_audit_trail_outlasts_a_restart_and_ends_at_a_restore() {
     assert_eq!(wait_for_child(&mut follower.0, TIMEOUT).unwrap().code(), Some(3));
     assert_eq!(names(&trail), ["audit/1", "audit/2"]);
 }
+
+#[test]
+fn a_restore_prints_its_undo_and_a_large_loss_stays_visible() {
+    let (dir, files) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let agent = Agent::start(dir.path());
+    let early = files.path().join("early.snap");
+    let restore = format!("snapshot restore {}", early.display());
+    consul(&agent, 0, "kv put limit good");
+    consul(&agent, 0, &format!("snapshot save {}", early.display()));
+    let keys = Vec::from_iter((0..120).map(|n| format!(r#"{{"key":"app/{n}","value":"eA=="}}"#)));
+    consul(&agent, 0, &format!("kv import [{}]", keys.join(",")));
+    let one_key = restore.replace("restore ", "restore -dry-run -kv-key=limit ");
+    assert_eq!(consul(&agent, 0, &one_key), "No difference\n");
+    consul(&agent, 0, "kv put limit bad");
+    assert_eq!(consul(&agent, 2, &one_key), "keys: 0 added, 1 changed, 0 removed\n  ~ limit\n");
+
+    let output = command(&agent, &restore).output().unwrap();
+    let said = String::from_utf8(output.stderr).unwrap();
+    assert_eq!(output.stdout, b"Restored snapshot\n", "{said}");
+    assert!(said.contains("keys: 0 added, 1 changed, 120 removed\n"), "{said}");
+    let undo =
+        said.lines().last().unwrap().strip_prefix("To take this back, run: consul ").unwrap();
+    consul(&agent, 0, "kv put later x");
+
+    // Both the kept state and the loss survive a restart.
+    drop(agent);
+    let agent = Agent::start(dir.path());
+    let reports = |text: &str| {
+        String::from_utf8(command(&agent, "status").output().unwrap().stdout)
+            .unwrap()
+            .contains(text)
+    };
+    assert!(reports("has removed 120 of 122 keys") && reports(undo));
+    let undone = consul(&agent, 0, undo);
+    assert!(undone.contains("Its undo discards ") && !undone.contains(" 0 later"), "{undone}");
+    assert_eq!(consul(&agent, 0, "kv get app/7"), "x\n");
+    assert!(!reports("has removed"));
+
+    let said = consul(&agent, 0, &restore.replace("restore ", "restore -no-undo "));
+    assert!(said.contains("can't be undone") && reports("consul snapshot restore"), "{said}");
+    command(&agent, "status -acknowledge").output().unwrap();
+    assert!(!reports("has removed"));
+}

@@ -71,6 +71,11 @@ impl Agent {
         Self::spawn(dir, spec(node, SERVER, flags)).until(WRITES)
     }
 
+    /// Like [`Self::start_as`], but writes no key, so that a restore is exact.
+    pub(crate) fn start_empty(dir: &Path, node: &str, flags: &[&str]) -> Self {
+        Self::spawn(dir, spec(node, SERVER, flags)).until(["DELETE", "/v1/kv/ready"])
+    }
+
     /// Starts a server that needs others for a cluster, and waits until it responds.
     pub(crate) fn start_without_leader(dir: &Path, node: &str, flags: &[&str]) -> Self {
         Self::spawn(dir, spec(node, &["-server"], flags)).until(RESPONDS)

@@ -38,7 +38,7 @@ fn start_with_tokens(dir: &Path, node: &str) -> Agent {
             "acl_agent_token": "unknown"}"#,
     )
     .unwrap();
-    Agent::start_as(dir, node, &[&format!("-config-file={}", tokens.display())])
+    Agent::start_empty(dir, node, &[&format!("-config-file={}", tokens.display())])
 }
 
 /// Repeats the recorded requests and compares the responses.
@@ -115,10 +115,9 @@ fn responses_after_a_restore_are_those_of_the_original() {
     let expected = fixtures().join("full-0.7.1.expected/after-restore-same-name");
     compare(&agent, &expected);
 
-    // The state survives a crash. (`Agent::start` writes the key `ready`.)
+    // The state survives a crash.
     agent.kill();
     let agent = start_with_tokens(dir.path(), "snap-server");
-    agent.request_ok("DELETE", "/v1/kv/ready", b"");
     let keys = agent.request_ok("GET", "/v1/kv/?keys", b"");
     let keys: Value = serde_json::from_slice(&keys).unwrap();
     assert_eq!(keys, read_json(&expected.join("v1_kv_keys.json")));
@@ -133,9 +132,9 @@ fn saving_a_restored_snapshot_preserves_its_records() {
         let agent = match name {
             // Only this node has services that its agent would remove.
             "full-0.7.1" => start_with_tokens(dir.path(), "snap-server"),
-            "three-servers" => Agent::start_as(dir.path(), "srv-1", &[]),
-            "large-10k" => Agent::start_as(dir.path(), "large-server", &[]),
-            _ => Agent::start_as(dir.path(), "empty-server", &[]),
+            "three-servers" => Agent::start_empty(dir.path(), "srv-1", &[]),
+            "large-10k" => Agent::start_empty(dir.path(), "large-server", &[]),
+            _ => Agent::start_empty(dir.path(), "empty-server", &[]),
         };
         agent.request_ok("PUT", "/v1/snapshot", &read(&snapshot));
         let saved = dir.path().join("saved.snap");
@@ -223,7 +222,10 @@ fn edge_cases_are_accepted_or_rejected_like_in_the_original() {
         let damaged =
             ["accept-cut-gzip-trailer", "accept-junk-after-gzip"].contains(&name.as_str());
         if kind == "quirk" || (kind == "accept" && !damaged) {
-            assert_eq!((response.status, text.as_str()), (200, ""), "{name}");
+            assert!(
+                response.status == 200 && text.starts_with(r#"{"Skipped":[],"#),
+                "{name}: {text}"
+            );
             let expected =
                 if kind == "quirk" { "[]" } else { observed["kv_keys_after"].as_str().unwrap() };
             assert_eq!(keys, expected, "{name}");
@@ -261,7 +263,7 @@ fn edge_cases_are_accepted_or_rejected_like_in_the_original() {
 #[test]
 fn snapshots_of_a_later_release_are_restored() {
     let dir = tempfile::tempdir().unwrap();
-    let agent = Agent::start_as(dir.path(), "v14", &[]);
+    let agent = Agent::start_empty(dir.path(), "v14", &[]);
     let snapshot = read(&fixtures().join("from-1.4.0.snap"));
     agent.request_ok("PUT", "/v1/snapshot", &snapshot);
     let expected = fixtures().join("from-1.4.0.expected/at-save/v1_kv_recurse.json");
@@ -339,10 +341,10 @@ fn a_dry_run_predicts_the_restore() {
             "keys: 1 added, 1 changed, 1 removed\n  + app/a\n  ~ app/b\n  - app/c\n".to_owned()
         )
     );
-    assert_eq!(
-        snapshot(&agent, &[&["restore"], &part[..]].concat()),
-        (Some(0), "Restored kv of the snapshot\n".to_owned())
-    );
+    let (status, output) = snapshot(&agent, &[&["restore"], &part[..]].concat());
+    let expected =
+        "Restored kv of the snapshot\nkeys: 1 added, 1 changed, 1 removed\nTo take this back";
+    assert!(status == Some(0) && output.starts_with(expected), "{output}");
     assert_eq!(snapshot(&agent, &dry), (Some(0), "No difference\n".to_owned()));
     let keys = agent.request("GET", "/v1/kv/?keys", b"").json();
     assert_eq!(keys, serde_json::json!(["app/a", "app/b", "db/x", "ready"]));

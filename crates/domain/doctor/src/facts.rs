@@ -234,6 +234,9 @@ pub struct History {
     /// The warning and its remedy, if size and not age ends the history.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cut_short: Option<(String, String)>,
+    /// What restores have lost, each with its remedy.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub losses: Vec<(String, String)>,
 }
 
 /// An agent's problems with gossip.

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::history::{HistoryOp, Refusal, Reverted, Stamp};
+use crate::history::{HistoryOp, Refusal, Restored, Reverted, Stamp};
 use crate::{
     AclOp, AclReplicate, AclToken, AclWritten, AutopilotSet, CONSUL, CatalogTxnOutcome,
     Deregistration, Error, Index, KvOp, KvReplicationOp, KvVerb, Lane, NodeCoordinate, QuerySet,
@@ -93,7 +93,7 @@ commands! {
     RestoreBegin(begin: RestoreBegin), token Management, lane Consensus;
     /// Adds a chunk of records to a restore. Returns [`CommandResponse::Nothing`].
     RestoreChunk(chunk: RestoreChunk), token Management, lane Consensus;
-    /// Makes the restored state the current one. Returns [`CommandResponse::Nothing`].
+    /// Makes the restored state the current one. Returns [`CommandResponse::Restored`], or nothing if it is exact.
     RestoreCommit(commit: RestoreCommit), token Management, lane Consensus;
     /// Changes the keys that are copied from another datacenter. Returns [`CommandResponse::Applied`].
     KvReplication(op: KvReplicationOp), token Exists, lane Keys;
@@ -198,6 +198,8 @@ pub enum CommandResponse {
     CatalogTxn(CatalogTxnOutcome),
     /// The outcome of an undo or a revert.
     Reverted(Box<Result<Reverted, Refusal>>),
+    /// What a restore has done to a cluster with data.
+    Restored(Box<Restored>),
 }
 
 impl std::fmt::Debug for CommandResponse {
@@ -210,6 +212,7 @@ impl std::fmt::Debug for CommandResponse {
             Self::Id(_) => f.debug_tuple("Id").finish_non_exhaustive(),
             Self::CatalogTxn(outcome) => f.debug_tuple("CatalogTxn").field(outcome).finish(),
             Self::Reverted(outcome) => f.debug_tuple("Reverted").field(outcome).finish(),
+            Self::Restored(restored) => f.debug_tuple("Restored").field(restored).finish(),
             Self::Txn(outcome) => f.debug_tuple("Txn").field(outcome).finish(),
         }
     }

@@ -6,6 +6,7 @@
 mod command;
 mod read;
 mod record;
+mod restores;
 mod shown;
 mod undo;
 
@@ -26,8 +27,11 @@ pub use read::{
     MissingReason, Point, Position, Refusal, Status, Withheld,
 };
 pub use record::{Action, Image, Kind, Record, RecordId, RowChange, Slot, Stamp};
+pub use restores::{
+    KeptRestore, KindChanges, Loss, RestoreTerms, RestoreUndone, Restored, UndoRestore,
+};
 pub use shown::ShownImage;
-pub use undo::{Left, LeftReason, UndoRequest, UndoScope};
+pub use undo::{Left, LeftReason, RestoreChoices, UndoRequest, UndoScope};
 
 /// The number of purges that the state remembers for servers that were absent.
 pub const PURGES_KEPT: usize = 1000;

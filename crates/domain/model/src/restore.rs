@@ -60,4 +60,7 @@ pub struct RestoreCommit {
     pub chunks: u32,
     /// The SHA-256 hash of the records of all chunks.
     pub hash: [u8; 32],
+    /// `None` for an exact restore that keeps nothing: in a rebuild, in a takeover, and until the upgrade is finished.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub terms: Option<crate::history::RestoreTerms>,
 }

@@ -62,7 +62,7 @@ impl Phase {
             Command::RestoreBegin(begin) => {
                 self == Self::Serving || (self == Self::Awaiting && begin.part.is_none())
             }
-            Command::History(op) => self == Self::Serving || !matches!(**op, HistoryOp::Revert(_)),
+            Command::History(op) => self == Self::Serving || !matches!(**op, HistoryOp::Revert(_) | HistoryOp::UndoRestore(_)),
             // The leader creates the built-in tokens, and the rules of autopilot move apart from the snapshot.
             Command::Acl(_) | Command::AclSet(_) | Command::AutopilotSet(_) => {
                 self != Self::HandedBack

@@ -3,7 +3,8 @@
 //! Every server that takes part has [`FeatureLevel::PREVIOUS`], so only what has come since is listed here. A new
 //! variant belongs to the newest level. So does a variant with a new field, for values in which the field is set.
 
-use model::Command;
+use model::history::HistoryOp;
+use model::{Command, Operation};
 
 use crate::{FeatureLevel, Request};
 
@@ -18,6 +19,17 @@ impl Leveled for Command {
         match self {
             // A leader of the previous release would finish the upgrade to that one.
             Self::FinishUpgrade(_) => FeatureLevel::NEWEST,
+            Self::RestoreCommit(commit) if commit.terms.is_some() => FeatureLevel::NEWEST,
+            Self::History(op)
+                if matches!(
+                    **op,
+                    HistoryOp::UndoRestore(_)
+                        | HistoryOp::ForgetRestores(_)
+                        | HistoryOp::Acknowledge(_)
+                ) =>
+            {
+                FeatureLevel::NEWEST
+            }
             _ => FeatureLevel::PREVIOUS,
         }
     }
@@ -27,6 +39,9 @@ impl Leveled for Request {
     fn level(&self) -> FeatureLevel {
         match self {
             Self::Write(command, _) => command.level(),
+            Self::Operate(Operation::Undo(undo), _) if !model::is_default(&undo.restore) => {
+                FeatureLevel::NEWEST
+            }
             Self::Operate(..) | Self::Read(..) | Self::Ping => FeatureLevel::PREVIOUS,
         }
     }

@@ -148,6 +148,9 @@ pub struct RestoreOptions {
     /// Restore the tokens that the cluster has deleted, too. A leader of 0.6.0 always does.
     #[serde(default, skip_serializing_if = "model::is_default")]
     pub revives_deleted_tokens: bool,
+    /// Don't keep the replaced state. A server of 0.6.0 never keeps it.
+    #[serde(default, skip_serializing_if = "model::is_default")]
+    pub no_undo: bool,
 }
 
 /// Metadata of a response, as in the `X-Consul-*` headers.
@@ -201,6 +204,9 @@ pub struct RestoreSummary {
     /// Why the restore of a dry run needs [`RestoreOptions::foreign`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub objection: Option<String>,
+    /// What it has done to a cluster with data.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restored: Option<model::history::Restored>,
 }
 
 /// Implements `Debug` without the token, because debug output ends up in logs.
@@ -221,6 +227,6 @@ shown_without_token! {
     ReadOptions { datacenter, consistency, index, wait, accepts_pages }
     WriteOptions { datacenter }
     SaveOptions { datacenter, stale }
-    RestoreOptions { datacenter, skip_unknown, part, dry_run, keeps_deleted_tokens, takeover, foreign, revives_deleted_tokens; without source }
+    RestoreOptions { datacenter, skip_unknown, part, dry_run, keeps_deleted_tokens, takeover, foreign, revives_deleted_tokens, no_undo; without source }
     OperateOptions { datacenter, stale }
 }

@@ -336,7 +336,7 @@ pub(crate) fn commands() -> Vec<Command> {
         Command::RestoreBegin(begin),
         Command::RestoreBegin(restore_part),
         Command::RestoreChunk(RestoreChunk { id: id(24), sequence: 1, records: vec![1, 2] }),
-        Command::RestoreCommit(RestoreCommit { id: id(24), chunks: 2, hash: [9; 32] }),
+        Command::RestoreCommit(RestoreCommit { id: id(24), chunks: 2, hash: [9; 32], terms: None }),
     ]
 }
 
@@ -755,6 +755,7 @@ fn snapshots() -> Messages {
         takeover: None,
         foreign: false,
         revives_deleted_tokens: false,
+        no_undo: false,
     };
     let consenting =
         RestoreOptions { foreign: true, revives_deleted_tokens: true, ..restore.clone() };
@@ -814,6 +815,7 @@ fn parts() -> Vec<Messages> {
         CommandResponse::Txn(outcome()),
         CommandResponse::CatalogTxn(catalog::outcome()),
         CommandResponse::Reverted(history::reverted()),
+        CommandResponse::Restored(Box::new(history::restored())),
     ];
     let ends = [
         DeregisterTarget::Node,
@@ -866,7 +868,7 @@ fn parts() -> Vec<Messages> {
             CheckSession, GetOrEmpty, CheckNotExists,
         } of verbs)),
         encoded(
-            each_variant!(CommandResponse { Nothing, Applied, Acl, Id, Txn, CatalogTxn, Reverted } of replies),
+            each_variant!(CommandResponse { Nothing, Applied, Acl, Id, Txn, CatalogTxn, Reverted, Restored } of replies),
         ),
         encoded(
             each_variant!(KvRowForm { Entries, Keys } of [KvRowForm::Entries, KvRowForm::Keys(text())]),

@@ -42,7 +42,7 @@ pub use digest::{Digest, SnapshotDigest, Verification, digest, verify, verify_re
 pub use digest::{digest_with, load, verify_with};
 pub use inspect::{KeyDetails, Options, Report, Usage, inspect};
 pub use items::{SnapshotError, has_data};
-pub use part::{diff_part, load_state};
+pub use part::{diff_part, load_state, state_of_keys};
 pub use redact::{RedactError, Redacted, redact};
 pub use revise::revise;
 pub use select::{SelectError, select};

@@ -3,9 +3,9 @@
 use std::fmt::Display;
 use std::io::Read;
 
-use model::RestorePart;
+use model::{KvParts, RestorePart};
 use store::View;
-use store::archive::{Loader, UnknownRecords, load, resolve_source, resolve_target};
+use store::archive::{Loader, Record, UnknownRecords, load, resolve_source, resolve_target};
 use store::diff::{Difference, diff_views};
 
 use crate::items::SnapshotError;
@@ -43,6 +43,17 @@ pub fn load_state(input: impl Read) -> Result<View, SnapshotError> {
     load_archive(input, None).map(Loader::into_view)
 }
 
+/// Returns a state that has only these keys, for [`diff_part`] with a part that merges no others.
+///
+/// # Errors
+/// If one of them is invalid.
+pub fn state_of_keys(keys: &[KvParts<'_>]) -> Result<View, SnapshotError> {
+    let (mut records, mut loader) = (Vec::new(), Loader::new(1));
+    keys.iter().for_each(|entry| Record::Kv(*entry).encode(&mut records));
+    loader.add_records(&records).map_err(SnapshotError::state)?;
+    Ok(loader.into_view())
+}
+
 fn rejection(error: impl Display) -> SnapshotError {
     SnapshotError::RestoreRejected(error.to_string())
 }
@@ -57,8 +68,8 @@ fn load_archive(input: impl Read, part: Option<&RestorePart>) -> Result<Loader, 
 mod tests {
     use std::collections::{BTreeMap, BTreeSet};
 
-    use model::{KvParts, RestoreMode, Section, Session, Text, Uuid};
-    use store::archive::{ItemKind, Record};
+    use model::{RestoreMode, Section, Session, Text, Uuid};
+    use store::archive::ItemKind;
     use store::diff::Change;
 
     use super::*;

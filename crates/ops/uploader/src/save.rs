@@ -365,6 +365,9 @@ impl<'a> Saver<'a> {
 
     pub(super) fn set_holds(&mut self, holds: &BTreeMap<Name, HoldReason>) {
         self.held = describe_holds(self.place, holds);
+        let mut of_losses = holds.clone();
+        of_losses.retain(|_, reason| *reason == HoldReason::StateLoss);
+        self.place.holds_for_loss(describe_holds(self.place, &of_losses));
         self.held.iter().for_each(|text| tracing::warn!("{}: {text}", self.place.store.describe()));
     }
 

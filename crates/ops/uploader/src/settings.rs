@@ -102,7 +102,16 @@ impl Destination {
 
     /// Records a listing of the store for the next report.
     pub(super) fn listed(&self, timelines: &Timelines) {
-        *self.coverage.lock() = Some(timelines.coverage());
+        let mut coverage = self.coverage.lock();
+        let loss = coverage.take().map(|it| it.loss).unwrap_or_default();
+        *coverage = Some(Coverage { loss, ..timelines.coverage() });
+    }
+
+    /// Records for the next report what is held because of a loss. The store has been listed by then.
+    pub(super) fn holds_for_loss(&self, text: Option<String>) {
+        if let Some(coverage) = self.coverage.lock().as_mut() {
+            coverage.loss = text.unwrap_or_default();
+        }
     }
 
     /// Returns the keys to encrypt to.

@@ -97,11 +97,20 @@ pub fn check_key(
             GlobalAction::End { session, deletes } => {
                 sessions.bit(session).map(|bit| Op::End { session, bit, deletes })
             }
-            GlobalAction::Restore(generation) => {
-                let row = restored(generation, key);
-                archived.extend(row.map(|row| row.value));
-                Some(Op::Restore(row))
-            }
+            GlobalAction::Restore(generation) => match restored(generation, key) {
+                // A restore into a cluster that has had no key yet is exact.
+                Some(row)
+                    if history.restores_renew_indexes && !observations.rows.contains(&row) =>
+                {
+                    let value =
+                        Some(row.value).filter(|value| observations.values.contains_key(value));
+                    Some(Op::RestoreAnew(value))
+                }
+                row => {
+                    archived.extend(row.map(|row| row.value));
+                    Some(Op::Restore(row))
+                }
+            },
             GlobalAction::RestorePart { generation, merges } => match restored(generation, key) {
                 // Unobserved values are interchangeable.
                 Some(row) => Some(Op::PutUnderLock(

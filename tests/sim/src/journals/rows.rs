@@ -11,10 +11,10 @@ use model::{
 use store::{Read, View, WatchSet};
 
 /// The objects of a state, by kind and name.
-pub(super) type Rows = BTreeMap<(Kind, Text), Image>;
+pub(crate) type Rows = BTreeMap<(Kind, Text), Image>;
 
 /// Reads all objects of a state.
-pub(super) fn rows(view: &View) -> Rows {
+pub(crate) fn rows(view: &View) -> Rows {
     fn read<Q: Read>(view: &View, request: &Q) -> Q::Response {
         request.read(view, &mut WatchSet::disabled()).response
     }

@@ -20,3 +20,12 @@ fn no_seed_begins_after_the_cpu_time_is_used() {
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success() && text.contains("done seeds=0 failures=0"), "{text}");
 }
+
+#[test]
+fn restores_and_their_undos_meet_faults() {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_simulation"));
+    let output = command.args(["0", "2", "--restores", "--seconds", "20"]).output().unwrap();
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success() && text.contains("done seeds=2 failures=0"), "{text}");
+    assert!(text.contains(" × undos") && text.contains(" × restores"), "{text}");
+}

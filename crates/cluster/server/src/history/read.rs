@@ -124,7 +124,10 @@ fn refuse(core: &Core, request: &ReadRequest, refusal: Refusal) -> Result<ReadRe
         ReadRequest::HistoryKeyCount(_) => ReadResponse::HistoryKeyCount(Err(refusal)),
         ReadRequest::HistoryKv(_) => ReadResponse::HistoryKv(Err(refusal)),
         ReadRequest::HistoryExport(_) => ReadResponse::HistoryExport(Err(refusal)),
-        _ => return Ok(ReadResponse::HistoryStatus(Status::default())),
+        _ => {
+            let losses = core.local.state.view().losses(core.local.clock.now_ms());
+            return Ok(ReadResponse::HistoryStatus(Status { losses, ..Status::default() }));
+        }
     };
     let has_other_leader = !core.leadership.leads() && core.leadership.knows_leader();
     if is_local_fault && has_other_leader && !describes_journal(request) {
@@ -247,7 +250,9 @@ impl Job {
         let journal::Coverage { first, last, gaps, bytes, .. } = lookup.reader.coverage();
         let timeline = Some(Arc::clone(&lookup.reader.state().timeline));
         let archives = self.archives.iter().map(|it| archives::with_lag(lookup, it.clone()));
-        let cut_short = lookup.reader.cut_short();
-        Status { timeline, first, last, bytes, gaps, archives: archives.collect(), cut_short }
+        let (cut_short, view) = (lookup.reader.cut_short(), lookup.reader.view());
+        let restores = view.kept_restores().map(|(it, _)| it).collect();
+        let (archives, losses) = (archives.collect(), view.losses(lookup.now_ms));
+        Status { timeline, first, last, bytes, gaps, archives, cut_short, restores, losses }
     }
 }

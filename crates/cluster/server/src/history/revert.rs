@@ -3,18 +3,24 @@
 mod catalog;
 pub(super) mod parts;
 mod plan;
+mod restore;
 mod reversal;
 mod rules;
+mod spool;
 mod undo;
 
 use std::sync::Arc;
 
-use model::history::{HistoryKv, Refusal, RevertCause, Reverted, UndoRequest, UndoScope};
-use model::{Access, Error, OperationResponse, Permissions, Resource, Text};
+use model::history::{
+    HistoryKv, HistoryOp, Refusal, RevertCause, Reverted, UndoRequest, UndoScope,
+};
+use model::{Access, Command, Error, OperationResponse, Permissions, Resource, Text};
 use rpc::Consistency;
 
 use self::plan::Plan;
 use self::rules::Caller;
+use self::spool::Spool;
+use self::undo::Planner;
 use super::Author;
 use super::authors::DeletedTokens;
 use super::lookup::{Lookup, Stop};
@@ -57,6 +63,20 @@ async fn execute(
         UndoScope::Record(_) | UndoScope::Author { .. } => RevertCause::Undo,
         UndoScope::Keys { .. } => RevertCause::Revert,
     };
+    if let UndoScope::Record(index) = request.scope {
+        ensure_consistency(core, Consistency::Consistent).await?;
+        if core.local.state.view().kept_restores().any(|(it, _)| it.index == index) {
+            access::log_denial(caller.permissions.require_management(), "Revert")?;
+            return Box::pin(restore::undo(core, index, request, &caller.token, &author))
+                .await
+                .map(Ok);
+        }
+    }
+    if !model::is_default(&request.restore) {
+        return Err(Error::invalid(
+            "-revive-deleted-tokens and -no-undo are only for the undo of a whole restore whose replaced state is kept",
+        ));
+    }
     let mut attempts = 0;
     loop {
         let plan = match compute(core, request, caller, now_ms).await {
@@ -66,14 +86,29 @@ async fn execute(
             Err(Stop::Unconfirmed | Stop::TooLong) => return Err(Error::NoLeader),
         };
         if request.dry_run || plan.is_empty() {
-            return Ok(Ok(plan.into_preview()));
+            return Ok(Ok(plan.summary));
         }
         attempts += 1;
         match core.history.reverts.propose(core, plan, cause, &author).await? {
             // The next plan decides whether that write is a conflict.
             Err(Refusal::Changed(..)) if attempts < ATTEMPTS_MAX => {}
-            outcome => return Ok(outcome),
+            Err(refusal) => return Ok(Err(refusal)),
+            Ok(reverted) => {
+                end_loss(core, &request.scope).await;
+                return Ok(Ok(reverted));
+            }
         }
+    }
+}
+
+/// Ends the report of a loss that the restore of a part has caused, after its undo.
+async fn end_loss(core: &Core, scope: &UndoScope) {
+    let UndoScope::Record(index) = *scope else { return };
+    let end = Command::History(Box::new(HistoryOp::Acknowledge(Some(index))));
+    if core.local.state.view().losses(0).iter().any(|it| it.index == index)
+        && let Err(error) = core.proposer.propose(end).await
+    {
+        tracing::warn!("cannot end the report of the loss at index {index}: {error}");
     }
 }
 
@@ -90,9 +125,10 @@ async fn compute(
     lookup.is_confirmed = true;
     let (request, caller) = (request.clone(), Arc::clone(caller));
     let tokens = Arc::clone(&core.history.deleted_tokens);
+    let parts = (!request.dry_run).then(|| Spool::new(core.local.config.scratch_dir.clone()));
     let work = move |lookup: &Lookup| {
         let _scope = scheduler::profile::enter("server;revert");
-        let plan = plan_for(lookup, &request, &caller, &tokens)?;
+        let plan = plan_for(lookup, Plan::new(lookup, parts), &request, &caller, &tokens)?;
         if plan.size() > UNMANAGED_MAX && !caller.permissions.is_management() {
             let reason =
                 format!("more than {} MiB require a management token", UNMANAGED_MAX >> 20);
@@ -105,17 +141,22 @@ async fn compute(
 
 fn plan_for(
     lookup: &Lookup,
+    plan: Plan,
     request: &UndoRequest,
     caller: &Caller,
     tokens: &DeletedTokens,
 ) -> Result<Plan, Stop> {
     let permissions = &caller.permissions;
-    let reversals = match request.scope.clone() {
+    match request.scope.clone() {
         UndoScope::Keys { key, recurse, at, merge } => {
             let keys = HistoryKv { key, recurse, at };
-            return plan::for_keys(lookup, &keys, merge, request.force, permissions);
+            plan::for_keys(lookup, plan, &keys, merge, request.force, permissions)
         }
-        UndoScope::Record(index) => reversal::of_record(lookup, index, caller)?,
+        UndoScope::Record(index) => {
+            let mut planner = Planner::new(lookup, plan, request, caller);
+            reversal::of_record(lookup, index, caller, &mut |it| planner.add(it))?;
+            planner.finish()
+        }
         UndoScope::Author { accessor, since } => {
             // As in lists, except that each token knows what it has done itself.
             if caller.accessor != Some(accessor) && !permissions.unobserved().is_management() {
@@ -124,8 +165,10 @@ fn plan_for(
                     return Err(reversal::no_changes(accessor).into());
                 }
             }
+            let mut planner = Planner::new(lookup, plan, request, caller);
             reversal::of_author(lookup, accessor, since, caller)?
+                .try_for_each(|it| planner.add(it))?;
+            planner.finish()
         }
-    };
-    undo::plan(lookup, reversals, request, caller)
+    }
 }

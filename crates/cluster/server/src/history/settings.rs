@@ -20,7 +20,10 @@ pub(crate) fn prepare(local: &LocalServer, op: &mut HistoryOp) -> Result<(), Err
             prepare_settings(settings)
         }
         HistoryOp::Purge(purge) => prepare_purge(purge),
-        HistoryOp::Revert(_) => Err(Error::invalid("revert commands are internal to the leader")),
+        HistoryOp::Acknowledge(_) => Ok(()),
+        HistoryOp::Revert(_) | HistoryOp::UndoRestore(_) | HistoryOp::ForgetRestores(_) => {
+            Err(Error::invalid("revert commands are internal to the leader"))
+        }
         HistoryOp::Recover(_) => {
             Err(Error::invalid("only a leader starts the timeline of a recovery"))
         }
@@ -74,7 +77,12 @@ pub(crate) async fn skip_unchanged(
     let state = view.history();
     let changes = match op {
         HistoryOp::Configure(settings) => changes_state(settings, state)?,
-        HistoryOp::Purge(_) | HistoryOp::Revert(_) | HistoryOp::Recover(_) => state.is_some(),
+        HistoryOp::Acknowledge(_) => !view.losses(0).is_empty(),
+        HistoryOp::Purge(_)
+        | HistoryOp::Revert(_)
+        | HistoryOp::Recover(_)
+        | HistoryOp::UndoRestore(_)
+        | HistoryOp::ForgetRestores(_) => state.is_some(),
     };
     if changes && matches!(op, HistoryOp::Configure(it) if it.enabled == Some(false)) {
         refuse_while_backed_up(core)?;

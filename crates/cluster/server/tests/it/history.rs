@@ -3,6 +3,7 @@
 mod access;
 mod erasure;
 mod reads;
+mod restores;
 mod reverts;
 mod settings;
 mod undos;

@@ -31,12 +31,20 @@ fn key(key: &str) -> KvGet {
 async fn a_restore_replaces_everything() {
     let server = SingleServer::start(config("snap-server")).await;
     server.put("was-here", "x").await;
-    server.restore(&fixture("full-0.7.1.snap")).await.unwrap();
+    let restored = server.restore(&fixture("full-0.7.1.snap")).await.unwrap().restored.unwrap();
     assert_eq!(server.read(key("was-here")).await.response, None);
     let held = server.read(key("locks/held")).await;
-    assert_eq!(held.meta.index, 40, "a key keeps the index of the snapshot");
+    assert_eq!(held.meta.index, restored.index);
     assert_eq!(held.response.unwrap().value(), b"owner s1");
     assert!(server.read(CatalogNodes).await.response.iter().any(|node| node.name == "ext-db1"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restore_into_an_empty_cluster_is_exact() {
+    let server = SingleServer::start(config("snap-server")).await;
+    assert_eq!(server.restore(&fixture("full-0.7.1.snap")).await.unwrap().restored, None);
+    let held = server.read(key("locks/held")).await;
+    assert_eq!(held.meta.index, 40, "a key keeps the index of the snapshot");
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,6 +1,8 @@
 //! Collects the rows that a log entry writes, and makes its record.
 
-use model::history::{HistoryOp, HistoryState, Image, Record, RevertCause, RowChange, Slot, Stamp};
+use model::history::{
+    HistoryOp, HistoryState, Image, Kind, Record, RevertCause, RowChange, Slot, Stamp,
+};
 use model::{AclOp, Command, KvEntry, KvVerb, Text};
 
 use super::RowKey;
@@ -10,6 +12,8 @@ use crate::state::State;
 /// The rows that an entry has touched, each with its version before that write.
 #[derive(Debug, Default)]
 pub(crate) struct Recorder {
+    /// The keys, without their new versions yet. There may be millions, so they become the record in place.
+    keys: Vec<RowChange>,
     touched: Vec<(RowKey, Option<Image>)>,
     /// The start of a timeline, or a purge.
     event: Option<Image>,
@@ -25,8 +29,14 @@ impl Recorder {
         before: Option<KvEntry>,
     ) {
         if history.is_some_and(|history| !history.timeline.excludes(key)) {
-            self.touched.push((RowKey::Kv(key.into()), before.map(Image::Kv)));
+            let (before, after) = (before.map(Image::Kv).into(), Slot::Absent);
+            self.keys.push(RowChange { kind: Kind::Kv, name: key.into(), before, after });
         }
+    }
+
+    /// Makes room for this many further keys.
+    pub(super) fn reserve_keys(&mut self, count: usize) {
+        self.keys.reserve_exact(count);
     }
 
     /// Makes an event of history the entry's change.
@@ -44,15 +54,20 @@ impl Recorder {
         // The sort is stable, so the first version of each row stays.
         self.touched.sort_by(|(one, _), (other, _)| one.cmp(other));
         self.touched.dedup_by(|(later, _), (first, _)| later == first);
-        // The journal's queue keeps it, so it has no spare capacity.
-        let mut changes = Vec::with_capacity(self.touched.len());
+        let mut changes = complete_keys(self.keys, state);
+        let key_count = changes.len();
+        changes.reserve_exact(self.touched.len());
         let rows = self.touched.into_iter().map(|(key, before)| {
             let after = state.row(&key);
             (key, before, after)
         });
         let event = self.event.map(|event| (RowKey::of(&event), None, Some(event)));
         changes.extend(rows.chain(event).filter_map(change).chain(self.noted));
-        changes.sort_by(|one, other| (one.kind, &one.name).cmp(&(other.kind, &other.name)));
+        // Keys are the first kind.
+        changes[key_count..]
+            .sort_by(|one, other| (one.kind, &one.name).cmp(&(other.kind, &other.name)));
+        // The journal's queue keeps it.
+        changes.shrink_to_fit();
         changes
     }
 
@@ -81,8 +96,26 @@ impl Recorder {
             changes,
         };
         history.last = record.id();
+        state.restores.count(&record);
         Some(record)
     }
+}
+
+/// Returns the keys that differ from their first noted version, sorted, each with its present version.
+fn complete_keys(mut keys: Vec<RowChange>, state: &State) -> Vec<RowChange> {
+    // A stable sort allocates even for a sorted list.
+    if !keys.is_sorted_by(|one, other| one.name < other.name) {
+        keys.sort_by(|one, other| one.name.cmp(&other.name));
+        keys.dedup_by(|later, first| later.name == first.name);
+    }
+    keys.retain_mut(|RowChange { name, before, after, .. }| {
+        *after = state.kv.get(name).cloned().map(Image::Kv).into();
+        match (before.image(), after.image()) {
+            (Some(before), Some(after)) => !before.is_same_version(after),
+            (before, after) => before.or(after).is_some(),
+        }
+    });
+    keys
 }
 
 fn change((key, before, after): (RowKey, Option<Image>, Option<Image>)) -> Option<RowChange> {
@@ -144,6 +177,8 @@ pub(crate) fn operation(command: &Command) -> &'static str {
         Command::History(op) => match &**op {
             HistoryOp::Configure(_) | HistoryOp::Recover(_) => "history.configure",
             HistoryOp::Purge(_) => "history.purge",
+            HistoryOp::UndoRestore(_) => "restore",
+            HistoryOp::ForgetRestores(_) | HistoryOp::Acknowledge(_) => "",
             HistoryOp::Revert(revert) => match revert.cause {
                 RevertCause::Undo => "undo",
                 RevertCause::Revert => "revert",

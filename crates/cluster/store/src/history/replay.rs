@@ -6,11 +6,10 @@ use std::sync::Arc;
 use model::history::{Image, Kind, Record, RowChange, Slot};
 use model::{Index, Text, parse_uuid};
 
-use super::RowKey;
 use super::digest::hash_image;
+use super::{Images, RowKey};
 use crate::state::State;
 use crate::tables::acl_accessor::accessor;
-use crate::tables::catalog::CatalogRows;
 use crate::tables::removed_tokens::Removal;
 use crate::tables::{Table, upgrade};
 use crate::view::View;
@@ -46,7 +45,7 @@ pub struct Replay {
     /// The keys, and what isn't recorded.
     state: State,
     /// All other rows. Their indexes are built once, since rows refer to each other only after a whole record.
-    rows: BTreeMap<RowKey, Image>,
+    rows: Images,
     /// The objects whose current version is purged, with the index of that version.
     unknown: BTreeMap<(Kind, Text), Index>,
 }
@@ -55,19 +54,6 @@ impl Replay {
     /// Starts from a loaded snapshot.
     pub fn new(base: &View) -> Self {
         let base = base.state();
-        let State { catalog, sessions, acls, acl_definitions: definitions, queries, .. } = base;
-        let services = catalog.services();
-        let images = (catalog.nodes().cloned().map(Image::Node))
-            .chain(services.map(|(node, row)| Image::Service(node.clone(), Arc::clone(row))))
-            .chain(catalog.checks().cloned().map(Image::Check))
-            .chain(sessions.iter().cloned().map(Image::Session))
-            .chain(definitions.policies.stored().cloned().map(Image::Policy))
-            .chain(definitions.roles.stored().cloned().map(Image::Role))
-            .chain(definitions.auth_methods.stored().cloned().map(Image::AuthMethod))
-            .chain(definitions.binding_rules.stored().cloned().map(Image::BindingRule))
-            .chain(base.trust.iter().cloned().map(Image::Trust))
-            .chain(acls.iter().cloned().map(Image::Token))
-            .chain(queries.iter().cloned().map(Image::Query));
         let state = State {
             indexes: base.indexes,
             finished: base.finished,
@@ -80,8 +66,7 @@ impl Replay {
             coordinates: base.coordinates.clone(),
             ..State::default()
         };
-        let rows = images.map(|image| (RowKey::of(&image), image)).collect();
-        Self { state, rows, unknown: BTreeMap::new() }
+        Self { state, rows: base.images(), unknown: BTreeMap::new() }
     }
 
     /// Applies a record, or a part of one.
@@ -204,30 +189,8 @@ impl Replay {
         if let Some(((kind, name), index)) = self.unknown.iter().min_by_key(|(_, index)| **index) {
             return Err(ReplayError::Purged { index: *index, kind: *kind, name: name.clone() });
         }
-        let (mut state, mut catalog) = (self.state.clone(), CatalogRows::default());
-        for image in self.rows.values().cloned() {
-            match image {
-                Image::Node(row) => catalog.insert_node(Arc::unwrap_or_clone(row)),
-                Image::Service(node, row) => {
-                    catalog.insert_service(&node, Arc::unwrap_or_clone(row))
-                }
-                Image::Check(row) => catalog.insert_check(Arc::unwrap_or_clone(row)),
-                Image::Session(row) => state.sessions.insert(Arc::unwrap_or_clone(row)),
-                Image::Policy(row) => state.acl_definitions.insert(Arc::unwrap_or_clone(row)),
-                Image::Role(row) => state.acl_definitions.insert(Arc::unwrap_or_clone(row)),
-                Image::AuthMethod(row) => state.acl_definitions.insert(Arc::unwrap_or_clone(row)),
-                Image::BindingRule(row) => state.acl_definitions.insert(Arc::unwrap_or_clone(row)),
-                Image::Trust(row) => state.trust.insert(row),
-                Image::Token(row) => state.acls.insert(Arc::unwrap_or_clone(row)),
-                Image::Query(row) => state.queries.insert(Arc::unwrap_or_clone(row)),
-                Image::Kv(_)
-                | Image::Autopilot(_)
-                | Image::Limits(_)
-                | Image::Timeline(_)
-                | Image::Purge(_) => {}
-            }
-        }
-        state.catalog = catalog.build();
+        let mut state = self.state.clone();
+        state.load_images(&self.rows);
         Ok(View::new(0, state))
     }
 }

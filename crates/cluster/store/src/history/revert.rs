@@ -6,7 +6,7 @@ use model::history::{
     Gap, Image, Kind, Missing, MissingReason, Refusal, Revert, Reverted, RowWrite,
 };
 use model::{
-    ANONYMOUS, AclPolicy, AclRole, AclToken, BindingRule, Error, PreparedQuery,
+    ANONYMOUS, AclPolicy, AclRole, AclToken, BindingRule, Error, KvEntry, PreparedQuery,
     RESTORE_OPEN_MAX_MS, Uuid,
 };
 
@@ -23,6 +23,8 @@ pub(crate) struct OpenRevert {
     begun_ms: u64,
     parts: u32,
     rows: Vec<RowWrite>,
+    /// The keys that it creates, apart from `rows`. A deleted tree has millions, and this takes a tenth of the memory.
+    created: Vec<KvEntry>,
 }
 
 impl OpenRevert {
@@ -31,49 +33,63 @@ impl OpenRevert {
         self.term == term && now_ms.saturating_sub(self.begun_ms) <= RESTORE_OPEN_MAX_MS
     }
 
-    /// Adds a part. Returns the whole revert if this was its last part.
+    /// Adds a part. After the last one, it returns the whole revert, and further keys that this creates.
     pub(crate) fn collect(
         open: &mut Option<Self>,
         state: &State,
         mut part: Revert,
-    ) -> Result<Option<Revert>, Error> {
+    ) -> Result<Option<(Revert, Vec<KvEntry>)>, Error> {
         let Revert { id, sequence, is_last, .. } = part;
-        if sequence > 0 {
+        let mut whole = if sequence > 0 {
             let earlier = open.take_if(|it| it.id == id).filter(|it| it.parts == sequence);
-            let mut earlier = earlier.ok_or_else(|| {
+            earlier.ok_or_else(|| {
                 Error::Unavailable("the revert was interrupted; nothing was changed".to_owned())
-            })?;
-            earlier.rows.append(&mut part.rows);
-            if !is_last {
-                *open = Some(Self { parts: sequence.saturating_add(1), ..earlier });
-                return Ok(None);
-            }
-            part.rows = earlier.rows;
-        } else if !is_last {
+            })?
+        } else if is_last {
+            return Ok(Some((part, Vec::new())));
+        } else {
             let (term, begun_ms) = (state.term, state.clock_ms);
-            *open = Some(Self { id, term, begun_ms, parts: 1, rows: part.rows });
-            return Ok(None);
+            Self { id, term, begun_ms, parts: 0, rows: Vec::new(), created: Vec::new() }
+        };
+        for row in std::mem::take(&mut part.rows) {
+            match row {
+                RowWrite {
+                    kind: Kind::Kv,
+                    name,
+                    expected: None,
+                    image: Some(Image::Kv(entry)),
+                } if entry.key() == name.as_bytes() => {
+                    whole.created.push(entry);
+                }
+                other => whole.rows.push(other),
+            }
         }
-        Ok(Some(part))
+        if is_last {
+            return Ok(Some((Revert { rows: whole.rows, ..part }, whole.created)));
+        }
+        *open = Some(Self { parts: sequence.saturating_add(1), ..whole });
+        Ok(None)
     }
 }
 
 impl State {
     /// Checks that nothing has changed since the leader computed the rows.
-    pub(crate) fn check_revert(&self, revert: &Revert) -> Result<(), Refusal> {
+    pub(crate) fn check_revert(&self, revert: &Revert, created: &[KvEntry]) -> Result<(), Refusal> {
         let history = self.history.as_ref().ok_or(Refusal::Disabled)?;
         if history.timeline.id != revert.timeline {
             let range = Gap { from: history.since, to: history.timeline.first_index };
             let (reason, cursor) = (MissingReason::Timeline, history.end());
             return Err(Refusal::Missing(Missing { reason, range, cursor }));
         }
-        let mut changed = revert.rows.iter().filter(|row| {
+        let changed = revert.rows.iter().filter(|row| {
             let live = self.named_row(row.kind, &row.name);
             live.as_ref().map(Image::modify_index) != row.expected
                 || (revert.spares_sessions && self.ends_session(live.as_ref(), row.image.as_ref()))
         });
-        let first = changed.by_ref().take(Reverted::OBJECTS_MAX);
-        let first: Vec<_> = first.map(|row| (row.kind, row.name.clone())).collect();
+        let taken = created.iter().filter(|entry| self.kv.get(entry.key()).is_some());
+        let mut changed = (taken.map(|entry| (Kind::Kv, entry.key().into())))
+            .chain(changed.map(|row| (row.kind, row.name.clone())));
+        let first = Vec::from_iter(changed.by_ref().take(Reverted::OBJECTS_MAX));
         let count = (first.len() + changed.count()) as u64;
         if count == 0 { Ok(()) } else { Err(Refusal::Changed(first, count)) }
     }
@@ -97,8 +113,16 @@ impl State {
 impl Applier<'_> {
     /// Writes the rows of a revert that [`State::check_revert`] has accepted. After an error the state is inconsistent,
     /// so it has to be a copy.
-    pub(crate) fn revert(&mut self, rows: &[RowWrite]) -> Result<Reverted, Error> {
-        let mut done = Reverted { index: self.index, ..Reverted::default() };
+    pub(crate) fn revert(
+        &mut self,
+        rows: &[RowWrite],
+        created: Vec<KvEntry>,
+    ) -> Result<Reverted, Error> {
+        let mut done =
+            Reverted { index: self.index, created: created.len() as u64, ..Reverted::default() };
+        self.recorder.reserve_keys(created.len() + rows.len());
+        // Each is freed as soon as it has its copy with the new index.
+        created.into_iter().for_each(|entry| self.restore_key(&entry, false));
         let (mut written, mut removed) = (Vec::new(), Vec::new());
         // Rows may have exchanged names, so deletions come first and names are checked last.
         for row in rows {

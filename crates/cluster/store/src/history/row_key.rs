@@ -35,7 +35,7 @@ pub(crate) enum RowKey {
 
 impl RowKey {
     /// Returns the key of an image's row.
-    pub(super) fn of(image: &Image) -> Self {
+    pub(crate) fn of(image: &Image) -> Self {
         match image {
             Image::Kv(row) => Self::Kv(row.key().into()),
             Image::Node(row) => Self::Node(row.name.to_lowercase()),
@@ -83,7 +83,7 @@ impl RowKey {
     }
 
     /// Returns the name of the row in a change; `image` is one of its versions.
-    pub(super) fn into_name(self, image: &Image) -> Text {
+    pub(crate) fn into_name(self, image: &Image) -> Text {
         match (self, image) {
             (Self::Kv(name) | Self::Node(name) | Self::AuthMethod(name) | Self::Trust(name), _) => {
                 name
@@ -111,7 +111,7 @@ impl RowKey {
 
 impl State {
     /// Returns the stored row. A built-in policy is stored only after it was changed.
-    pub(super) fn row(&self, key: &RowKey) -> Option<Image> {
+    pub(crate) fn row(&self, key: &RowKey) -> Option<Image> {
         let Self { catalog, acl_definitions: definitions, .. } = self;
         match key {
             RowKey::Kv(key) => self.kv.get(key).cloned().map(Image::Kv),
@@ -147,7 +147,7 @@ impl State {
     }
 
     /// Returns the stored row that a change names.
-    pub(super) fn named_row(&self, kind: Kind, name: &[u8]) -> Option<Image> {
+    pub(crate) fn named_row(&self, kind: Kind, name: &[u8]) -> Option<Image> {
         if kind == Kind::Token {
             return self.acls.by_accessor(parse_uuid(name)?).cloned().map(Image::Token);
         }

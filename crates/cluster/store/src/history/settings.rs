@@ -41,6 +41,7 @@ impl Applier<'_> {
         if !change.enabled.unwrap_or(current.is_some()) {
             self.state.leave_timeline();
             self.state.history = None;
+            self.state.restores.forget_all();
             return CommandResponse::Applied(false);
         }
         let mut wanted = change.exclude_prefixes.or_else(|| current.cloned()).unwrap_or_default();
@@ -84,6 +85,7 @@ impl Applier<'_> {
         if purges.len() > PURGES_KEPT {
             history.forgotten_purge = purges.remove(0).index;
         }
+        self.state.purge_kept(&purge);
         self.recorder.event(Image::Purge(Arc::new(purge)));
         CommandResponse::Applied(true)
     }

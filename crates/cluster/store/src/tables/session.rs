@@ -259,7 +259,7 @@ impl Applier<'_> {
 }
 
 /// Returns the effective lock-delay of a session, in milliseconds; `None` if it has none.
-fn lock_delay_ms(session: &Session) -> Option<u64> {
+pub(crate) fn lock_delay_ms(session: &Session) -> Option<u64> {
     let delay = u64::try_from(session.lock_delay.min(LOCK_DELAY_MAX.0)).ok()?;
     (delay > 0).then(|| delay.div_ceil(1_000_000))
 }

@@ -71,7 +71,12 @@ fn restore_at(
     assert_eq!(sequence, verified.chunks);
     apply(
         store,
-        Command::RestoreCommit(RestoreCommit { id, chunks: verified.chunks, hash: verified.hash }),
+        Command::RestoreCommit(RestoreCommit {
+            id,
+            chunks: verified.chunks,
+            hash: verified.hash,
+            terms: None,
+        }),
     );
     store.publish();
     Ok(verified)

@@ -52,6 +52,7 @@ fn commands(state: &[u8], part: &RestorePart, verified: &Verified) -> Vec<Comman
         id,
         chunks: verified.chunks,
         hash: verified.hash,
+        terms: None,
     }));
     commands
 }
@@ -122,7 +123,7 @@ proptest! {
         prop_assert_eq!(applied.result.is_ok(), expected.is_ok(), "{:?}: {:?}", part, applied.result);
         check_rows(&model, &store)?;
         store.publish();
-        let commit = Command::RestoreCommit(RestoreCommit { id: Uuid::nil(), chunks: 0, hash: [0; 32] });
+        let commit = Command::RestoreCommit(RestoreCommit { id: Uuid::nil(), chunks: 0, hash: [0; 32], terms: None });
         check_reads(&requests, &reader.view(), &reader, &before, &model, &commit, &mut waiting)?;
 
         // A replica that restarted from a checkpoint reaches the same state.

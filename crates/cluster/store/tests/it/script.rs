@@ -226,6 +226,7 @@ impl Runner {
             id,
             chunks: verified.chunks,
             hash: verified.hash,
+            terms: None,
         });
         self.apply(commit, out);
     }
@@ -245,6 +246,7 @@ impl Runner {
             }
             Ok(CommandResponse::Acl(written)) => writeln!(out, "{written:?}").unwrap(),
             Ok(CommandResponse::Reverted(outcome)) => writeln!(out, "{outcome:?}").unwrap(),
+            Ok(CommandResponse::Restored(restored)) => writeln!(out, "{restored:?}").unwrap(),
             Ok(CommandResponse::CatalogTxn(outcome)) => writeln!(out, "{outcome:?}").unwrap(),
             Ok(CommandResponse::Txn(outcome)) => {
                 writeln!(out, "txn").unwrap();
@@ -454,6 +456,7 @@ impl Runner {
                 id: self.id(&words[1]),
                 chunks: named.get("chunks").unwrap_or("1").parse().unwrap(),
                 hash: Sha256::digest(&self.saved[self.header().0..]).into(),
+                terms: None,
             }),
             // Outside a transaction, these are reads.
             "get" | "get-tree" => return None,

@@ -39,7 +39,7 @@ fn begin() -> Command {
 
 fn commit() -> Command {
     let hash = Sha256::new().finalize().into();
-    Command::RestoreCommit(RestoreCommit { id: Uuid::from_u128(1), chunks: 0, hash })
+    Command::RestoreCommit(RestoreCommit { id: Uuid::from_u128(1), chunks: 0, hash, terms: None })
 }
 
 #[test]

@@ -48,7 +48,7 @@ pub(super) fn undo_outcome<T>(
 
 /// Explains an error. `needs` names the permission that the call requires.
 pub(super) fn failure(error: client::Error, needs: &str) -> anyhow::Error {
-    let client::Error::Unexpected { code: 400 | 403, body } = &error else {
+    let client::Error::Unexpected { code: 400 | 403 | 409, body } = &error else {
         return anyhow!(error).context(http::QUERY_ERROR);
     };
     let text = escape::field(body.trim_end().trim_start_matches("rpc error: "));

@@ -62,13 +62,13 @@ pub(in crate::command) async fn status(
     let failed =
         |error| explain::failure(error, "the status needs a token with operator = \"read\"");
     let wants_json = output::wants_json(parsed)?;
-    let read = client.history_status_with_warning(&http::query_options(parsed)).await;
-    let (status, warning) = read.map_err(failed)?;
+    let read = client.history_overview(&http::query_options(parsed)).await;
+    let client::history::Overview { status, warning, restores, .. } = read.map_err(failed)?;
     if wants_json {
         let json = http::read_json::<serde_json::Value>(client, parsed, "/v1/history/status", None);
         output::print_json(console, &json.await.map_err(failed)?);
     } else if let Some(timeline) = &status.timeline {
-        print_status(&status, timeline, console);
+        print_status(&status, timeline, &restores, console);
         if let Some((warning, remedy)) = warning {
             console.eprintln(format_args!("Warning: {warning}.\n{remedy}"));
         }
@@ -78,7 +78,12 @@ pub(in crate::command) async fn status(
     Ok(())
 }
 
-fn print_status(status: &Status, timeline: &Timeline, console: &mut Console<'_>) {
+fn print_status(
+    status: &Status,
+    timeline: &Timeline,
+    restores: &[client::history::KeptRestore],
+    console: &mut Console<'_>,
+) {
     let Timeline { id, origin, first_index, exclude_prefixes } = timeline;
     let gaps = Vec::from_iter(status.gaps.iter().map(|gap| explain::indexes(*gap)));
     let mut table = Table::default();
@@ -89,6 +94,11 @@ fn print_status(status: &Status, timeline: &Timeline, console: &mut Console<'_>)
     table.row(["Size", &human_size(status.bytes)]);
     table.row(["Gaps", &or_none(&gaps)]);
     table.row(["Excluded", &prefixes(exclude_prefixes)]);
+    for it in restores {
+        let size = human_size(it.bytes);
+        table
+            .row(["Restore", &format!("index {} at {} can be undone ({size})", it.index, it.time)]);
+    }
     if status.archives.is_empty() {
         table.row(["Backup", "none reported; see 'consul snapshot agent -continuous'"]);
         return table.print(console);

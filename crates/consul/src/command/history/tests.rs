@@ -16,6 +16,12 @@ fn agent(responses: impl IntoIterator<Item = (u16, Value)>) -> MockAgent {
     })
 }
 
+/// Like [`agent`], for this command. The undo of an index first asks whether that is a restore.
+fn agent_for(line: &str, responses: impl IntoIterator<Item = (u16, Value)>) -> MockAgent {
+    let asks = line.starts_with("history undo") && !line.contains("-author");
+    agent(asks.then(|| status(Some(1))).into_iter().chain(responses))
+}
+
 fn run(agent: &MockAgent, line: &str) -> Output {
     consul(&Vec::from_iter(line.split(' ')), b"", &[("CONSUL_HTTP_ADDR", &agent.address)])
 }
@@ -184,13 +190,13 @@ fn undo_and_revert_report_what_they_write() {
             "Reverted app/: 214 created",
         ),
     ] {
-        let mock = agent([(200, response), (403, json!("Permission denied"))]);
+        let mock = agent_for(line, [(200, response), (403, json!("Permission denied"))]);
         let printed = run(&mock, line);
         assert!(
             printed.status == status && printed.text().starts_with(text),
             "{line}: {printed:?}"
         );
-        assert_eq!(mock.request_lines()[0], format!("PUT /v1/history/{request}"));
+        assert!(mock.request_lines().contains(&format!("PUT /v1/history/{request}")), "{line}");
     }
 }
 
@@ -298,7 +304,7 @@ fn warns_of_what_exclusions_and_a_missing_recurse_leave_out() {
         ("history undo 7", vec![reverted(1), excluding(1, "vault/")], "history excludes vault/"),
         ("kv revert -at=7 app/", vec![reverted(0)], "add -recurse"),
     ] {
-        let printed = run(&agent(responses), line);
+        let printed = run(&agent_for(line, responses), line);
         assert!(printed.status == 0 && printed.stderr.contains(warning), "{line}: {printed:?}");
     }
 }
@@ -373,7 +379,7 @@ fn each_refusal_says_what_to_do() {
         ("kv get -at=6 a", denied(), "write access to the key"),
         ("kv revert -at=6 a", gone("excluded"), "excluded prefixes"),
     ] {
-        let printed = run(&agent([response]), line);
+        let printed = run(&agent_for(line, [response]), line);
         assert!(printed.status == 1 && printed.error().contains(expected), "{line}: {printed:?}");
     }
 }
@@ -383,7 +389,7 @@ fn only_an_undo_is_advised_to_skip_a_purged_object() {
     for (line, can_skip) in
         [("history undo 7", true), ("kv get -at=6 a", false), ("kv revert -at=6 a", false)]
     {
-        let printed = run(&agent([gone("purged")]), line);
+        let printed = run(&agent_for(line, [gone("purged")]), line);
         assert!(printed.error().contains("A purge has removed"), "{line}: {printed:?}");
         assert_eq!(printed.error().contains("-skip-changed"), can_skip, "{line}: {printed:?}");
     }

@@ -2,10 +2,10 @@
 
 use anyhow::{Context as _, Result, bail};
 use client::Client;
-use client::history::{Reverted, UndoRequest, UndoScope};
+use client::history::{RestoreChoices, Reverted, UndoRequest, UndoScope};
 use telemetry::escape;
 
-use super::{author, explain, point, settings};
+use super::{author, explain, point, restores, settings};
 use crate::command::outcome::{Failure, OK, Status};
 use crate::command::{cause, http, kv, output};
 use crate::console::Console;
@@ -27,6 +27,10 @@ flags! {
         author: Option<String> as "id",
         /// Overwrite objects that have changed since, write the keys of sessions, and revive deleted tokens.
         force: bool,
+        /// In the undo of a whole restore, don't keep the current state, so that this undo is final.
+        no_undo: bool,
+        /// In the undo of a whole restore, make the tokens valid again that the cluster has deleted.
+        revive_deleted_tokens: bool,
         /// With -author, undo the changes after this point: an index, a time with its zone, or an age such as -10m.
         since: Option<String> as "point",
         /// Leave what others have written since, list it, and undo the rest.
@@ -53,10 +57,11 @@ pub(in crate::command) const UNDO: Syntax = Syntax {
     about: "Reverse the changes of the write with this index, which 'consul history list' shows, or with -author and \
             -since all that one token has written. An undo covers keys, tokens, policies, roles, auth methods, binding \
             rules, prepared queries, and nodes without an agent with their services and checks. It writes all of \
-            them or none. Locked keys, sessions, and the services and checks of agents are listed and left alone. The \
-            restore of a whole snapshot can't be undone.\n\n\
+            them or none. Locked keys, sessions, and the services and checks of agents are listed and left alone.\n\n\
             Nothing is written if an object has changed since. An undo is a new write, which can be undone too. \
-            Several indexes are undone one by one from the newest, up to the first that is refused.",
+            Several indexes are undone one by one from the newest, up to the first that is refused.\n\n\
+            The undo of the restore of a whole snapshot brings back the whole state before it, and discards all later \
+            writes. It needs a management token.",
     example: "consul history undo -dry-run 4711\n\
               consul history undo 4711\n\
               consul history undo -author=6f1c20aa -since=-10m -skip-changed",
@@ -80,7 +85,14 @@ pub(in crate::command) fn undo(
     parsed: &Parsed,
     console: &mut Console<'_>,
 ) -> Result<Status, Failure> {
-    let UndoFlags { author, force, since, skip_changed } = UndoFlags::read(parsed);
+    let UndoFlags { author, force, no_undo, revive_deleted_tokens, since, skip_changed } =
+        UndoFlags::read(parsed);
+    let restore = RestoreChoices { revives_deleted_tokens: revive_deleted_tokens, no_undo };
+    if restore != RestoreChoices::default() && parsed.arguments.len() != 1 {
+        return Err(Failure::usage(
+            "Error! -no-undo and -revive-deleted-tokens need the INDEX of one restore",
+        ));
+    }
     let mut earlier = Vec::new();
     for text in &parsed.arguments {
         earlier.push(
@@ -111,7 +123,7 @@ pub(in crate::command) fn undo(
     reverse(
         parsed,
         console,
-        UndoRequest { force, skip_changed, ..UndoRequest::new(scope) },
+        UndoRequest { force, skip_changed, restore, ..UndoRequest::new(scope) },
         &earlier,
     )
 }
@@ -162,6 +174,11 @@ fn reverse(
                 explain::NEEDS_KEYS
             }
         };
+        if let UndoScope::Record(newest) = request.scope {
+            let kept = restores::kept(client, parsed).await;
+            let named = kept.iter().filter(|it| it.index == newest || earlier.contains(&it.index));
+            named.rev().for_each(|it| restores::announce(it, console));
+        }
         let result = client.history_undo(&request, &http::write_options(parsed)).await;
         let mut reverted = explain::undo_outcome(result, needs, &request.scope)?;
         for index in earlier.iter().rev() {
@@ -175,7 +192,8 @@ fn reverse(
             print(&request, earlier.len() + 1, &reverted, console);
             print_left(&reverted, console);
         })?;
-        if !matches!(request.scope, UndoScope::Keys { .. }) {
+        restores::conclude(&reverted, parsed, console);
+        if reverted.restore.is_none() && !matches!(request.scope, UndoScope::Keys { .. }) {
             warn_of_exclusions(client, parsed, console).await;
         }
         Ok(count(&reverted) > 0)
@@ -206,6 +224,7 @@ fn add(total: &mut Reverted, more: Reverted) {
     total.changed += more.changed;
     total.deleted += more.deleted;
     total.skipped += more.skipped;
+    total.restore = more.restore.or(total.restore.take());
     total.objects.extend(more.objects);
     total.left.extend(more.left);
     total.left.sort_by(|one, other| one.reason.cmp(&other.reason));
@@ -231,7 +250,7 @@ fn print(request: &UndoRequest, records: usize, reverted: &Reverted, console: &m
         UndoScope::Keys { key, .. } if key.is_empty() => ("revert", "Reverted", "all keys".into()),
         UndoScope::Keys { key, .. } => ("revert", "Reverted", escape::bytes(key)),
     };
-    if count(reverted) == 0 {
+    if count(reverted) == 0 && (reverted.restore.is_none() || request.dry_run) {
         console.println(format_args!("Nothing to {verb} for {subject}: no object would change"));
         if reverted.skipped == 0 && matches!(request.scope, UndoScope::Keys { recurse: false, .. })
         {

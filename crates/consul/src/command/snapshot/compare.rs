@@ -201,6 +201,11 @@ pub(super) fn dry_run(
     // Compare with the leader's state, which the restore would replace.
     let (client, datacenter) = stores::connect(parsed, console)?;
     let leader = QueryOptions { datacenter, ..QueryOptions::default() };
+    if let Some((keys, part)) = super::restore::only_keys(parsed).zip(part) {
+        let difference = super::single_keys::compare(&client, &leader, &keys, &wanted, part);
+        stores::disconnect(&client, console);
+        return Ok(print_difference(&difference?, as_json, (flags.names, true), console));
+    }
     let present = live_snapshot(&client, &leader, console);
     stores::disconnect(&client, console);
     let present = present?;

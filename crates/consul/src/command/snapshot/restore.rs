@@ -16,6 +16,7 @@ use super::consent::{self, ConsentFlags};
 use super::source::{self, SnapshotCopy, Source};
 use super::stores::{self, Found, Wanted};
 use super::{agent, compare, describe_with_file, point, printable};
+use crate::command::history::restores;
 use crate::command::outcome::{Failure, OK, Status};
 use crate::command::progress::ProgressMeter;
 use crate::command::{http, output};
@@ -106,6 +107,13 @@ fn part_of_objects(parsed: &Parsed) -> Result<RestorePart> {
     })?)
 }
 
+/// Returns the keys of `-kv-key`, if the restore selects nothing else, and each has a plain path in a URL.
+pub(super) fn only_keys(parsed: &Parsed) -> Option<Vec<String>> {
+    let ObjectFlags { kv_key, acl_token } = ObjectFlags::read(parsed);
+    let is_plain = |key: &String| !key.starts_with(['/', '.']) && !key.contains("//");
+    (!kv_key.is_empty() && acl_token.is_empty() && kv_key.iter().all(is_plain)).then_some(kv_key)
+}
+
 fn accessors(parsed: &Parsed) -> Result<Vec<model::Uuid>> {
     // The error omits the value, which may be a secret.
     let accessors = ObjectFlags::read(parsed).acl_token.into_iter().map(|it| it.parse());
@@ -151,13 +159,22 @@ fn summary(part: Option<&RestorePart>, objects: ObjectFlags, point: Option<&str>
     format!("Restored {} of {}", names.join(", "), point.unwrap_or("the snapshot"))
 }
 
+flags! {
+    /// Flags of `snapshot restore`.
+    struct RestoreFlags {
+        /// Don't keep the replaced state, so that the restore needs less room, and can't be undone.
+        no_undo: bool,
+    }
+}
+
 pub(in crate::command) const RESTORE: Syntax = Syntax {
     name: "snapshot restore",
     arguments: "FILE | STORE latest | STORE NAME | -at=POINT STORE",
     summary: "Restore the state of a cluster from a snapshot",
     about: describe_with_file!(
         "Replace the state of the cluster with that of a snapshot: catalog, keys, sessions, ACL tokens and prepared \
-         queries. The snapshot is verified before anything changes. A cluster with data refuses a snapshot that is \
+         queries. The snapshot is verified before anything changes. The servers keep the replaced state, and the \
+         command prints the 'consul history undo' that brings it back. A cluster with data refuses a snapshot that is \
          redacted, or from another cluster or datacenter. Tokens that it has deleted stay deleted. On a terminal, the \
          command asks about both. After the loss of all servers of a cluster that -init has made, use \
          'consul setup restore' instead.\n\nWith -only, -skip or -kv-prefix, restore only a \
@@ -183,6 +200,7 @@ pub(in crate::command) const RESTORE: Syntax = Syntax {
         PartFlags::TABLE,
         ObjectFlags::TABLE,
         ConsentFlags::TABLE,
+        RestoreFlags::TABLE,
         source::IDENTITY,
         output::FORMAT,
         http::AGENT,
@@ -214,15 +232,19 @@ pub(in crate::command) fn restore(
         part.as_ref().map(|part| Vec::from_iter(part.sections().iter().map(|it| it.name())));
     let mut json = json!({"Parts": parts, "Point": found.point()});
     let (client, datacenter) = stores::connect(parsed, console)?;
+    let named_datacenter = datacenter.clone();
     let options = RestoreOptions {
         write: WriteOptions { datacenter, ..WriteOptions::default() },
         part,
+        no_undo: RestoreFlags::read(parsed).no_undo,
         foreign: ConsentFlags::read(parsed).foreign,
         revive_deleted_tokens: rule == TokenRule::Revive,
     };
     let restored = deliver((found, identities.as_ref()), &client, (options, rule), parsed, console);
     stores::disconnect(&client, console);
-    let RestoreReport { skipped, warnings } = restored?;
+    let restored = restored?;
+    let RestoreReport { skipped, warnings, .. } = &restored;
+    restores::add_to_json(&restored, &mut json);
     json["Skipped"] =
         skipped.iter().map(|it| json!({"Type": it.r#type, "Count": it.count})).collect();
     json["Warnings"] = json!(warnings);
@@ -235,8 +257,9 @@ pub(in crate::command) fn restore(
         );
     }
     for warning in warnings {
-        console.eprintln(format_args!("Warning: {}", printable(&warning)));
+        console.eprintln(format_args!("Warning: {}", printable(warning)));
     }
+    restores::report(&restored, &named_datacenter, console);
     Ok(OK)
 }
 

@@ -2,7 +2,7 @@
 
 use super::list;
 use crate::Finding;
-use crate::Severity::{Info, Warning};
+use crate::Severity::{Critical, Info, Warning};
 use crate::facts::{Agent, Report};
 
 pub(super) fn check(facts: &Agent) -> Vec<Finding> {
@@ -10,6 +10,7 @@ pub(super) fn check(facts: &Agent) -> Vec<Finding> {
         .reports()
         .filter_map(gaps)
         .chain(facts.reports().find_map(cut_short))
+        .chain(losses(facts))
         .chain(suggestion(facts))
         .collect()
 }
@@ -18,6 +19,13 @@ pub(super) fn check(facts: &Agent) -> Vec<Finding> {
 fn cut_short(report: &Report) -> Option<Finding> {
     let (message, remedy) = report.history.as_ref()?.cut_short.clone()?;
     Some(Warning.finding("history", format!("on {}, {message}", report.node)).remedy(remedy))
+}
+
+/// All servers have the same losses, unless one lags. The report of one is enough.
+fn losses(facts: &Agent) -> Vec<Finding> {
+    let mut all = facts.reports().filter_map(|report| Some(&report.history.as_ref()?.losses));
+    let losses = all.find(|it| !it.is_empty()).into_iter().flatten();
+    losses.map(|(message, remedy)| Critical.finding("history", message).remedy(remedy)).collect()
 }
 
 fn gaps(report: &Report) -> Option<Finding> {

@@ -106,11 +106,11 @@ fn a_server_is_judged_by_what_it_has_applied() {
 #[test]
 fn history_is_suggested_if_all_servers_have_it_and_gaps_are_named() {
     let state = |is_enabled, gaps: &[(u64, u64)]| {
-        Some(History { is_enabled, gaps: gaps.to_vec(), cut_short: None })
+        Some(History { is_enabled, gaps: gaps.to_vec(), ..History::default() })
     };
     let (off, on) = (state(false, &[]), state(true, &[]));
     let cut_short = Some(("history is short".to_owned(), "Raise it".to_owned()));
-    let short = Some(History { is_enabled: true, gaps: Vec::new(), cut_short });
+    let short = Some(History { is_enabled: true, cut_short, ..History::default() });
     for (first, others, expected) in [
         (&off, &off, Some((Severity::Info, "history is disabled"))),
         (&None, &off, None),

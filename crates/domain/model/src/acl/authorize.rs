@@ -120,7 +120,12 @@ impl Filter for CommandResponse {
         match self {
             Self::CatalogTxn(outcome) => outcome.filter(permissions),
             Self::Txn(outcome) => outcome.filter(permissions),
-            Self::Nothing | Self::Applied(_) | Self::Id(_) | Self::Acl(_) | Self::Reverted(_) => {}
+            Self::Nothing
+            | Self::Applied(_)
+            | Self::Id(_)
+            | Self::Acl(_)
+            | Self::Reverted(_)
+            | Self::Restored(_) => {}
         }
     }
 }

@@ -14,6 +14,9 @@ pub struct Coverage {
     pub spans: Vec<Span>,
     /// Whether older snapshots or spans may be left out.
     pub is_partial: bool,
+    /// Says which snapshots are held because they precede a loss, and what to do; empty if none is.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub loss: String,
 }
 
 /// A part of a timeline in which each point can be restored.
@@ -36,11 +39,15 @@ impl Coverage {
     /// More bytes than the name of any snapshot has.
     const NAME_MAX: usize = 64;
 
+    /// The most bytes of the text about a loss.
+    const LOSS_MAX: usize = 4096;
+
     /// Returns it with only the newest entries.
     #[must_use]
     pub fn bounded(mut self) -> Self {
         let excess = |length: usize| length.saturating_sub(Self::ENTRIES_MAX);
         self.snapshots.retain(|name| name.len() <= Self::NAME_MAX);
+        self.loss.truncate(self.loss.floor_char_boundary(Self::LOSS_MAX));
         self.is_partial |= excess(self.snapshots.len().max(self.spans.len())) > 0;
         self.snapshots.drain(..excess(self.snapshots.len()));
         self.spans.drain(..excess(self.spans.len()));

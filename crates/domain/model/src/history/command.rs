@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{Image, Kind, Left, Point, Purge};
+use super::{Image, Kind, Left, Point, Purge, RestoreUndone, Restored, UndoRestore};
 use crate::{Index, Text};
 
 /// The maximum number of excluded prefixes.
@@ -24,6 +24,13 @@ pub enum HistoryOp {
     /// Starts the timeline with this id after a recovery. It follows the current one up to its last record, which one that
     /// [`Configure::new_timeline`] starts can't claim. Only the leader proposes it.
     Recover(Uuid),
+    /// Takes a whole restore back. Only the leader proposes it. Returns
+    /// [`CommandResponse::Restored`](crate::CommandResponse::Restored).
+    UndoRestore(UndoRestore),
+    /// Drops the states that the restores up to this index have replaced. Only the leader proposes it.
+    ForgetRestores(Index),
+    /// Ends the report of the [`Loss`](super::Loss) at this index, or of all.
+    Acknowledge(Option<Index>),
 }
 
 /// A change of the settings of history. What it leaves out stays as it is.
@@ -148,6 +155,9 @@ pub struct Reverted {
     /// The skipped objects, as far as they fit into [`Reverted::LEFT_BYTES_MAX`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub left: Vec<Left>,
+    /// Set if a whole restore is undone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore: Option<RestoreUndone>,
 }
 
 impl Reverted {
@@ -155,4 +165,16 @@ impl Reverted {
     pub const OBJECTS_MAX: usize = 100;
     /// The size of the list of skipped objects. Each counts for its name and 64 bytes.
     pub const LEFT_BYTES_MAX: usize = 1 << 20;
+
+    /// Returns the index of a restore, and its numbers over all kinds.
+    pub fn of(restored: &Restored) -> Self {
+        let all = || restored.changes.iter();
+        Self {
+            index: restored.index,
+            created: all().map(|it| it.added).sum(),
+            changed: all().map(|it| it.changed).sum(),
+            deleted: all().map(|it| it.removed).sum(),
+            ..Self::default()
+        }
+    }
 }

@@ -370,6 +370,12 @@ pub struct Status {
     /// Set if size, and not age, ends the history.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cut_short: Option<CutShort>,
+    /// The whole restores that can be undone, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub restores: Vec<super::KeptRestore>,
+    /// The large losses that are reported, oldest first. They don't depend on history being enabled.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub losses: Vec<super::Loss>,
 }
 
 /// The warning that history doesn't reach as far as `history.max_age` allows.

@@ -104,6 +104,26 @@ impl Kind {
         }
     }
 
+    /// Returns the noun for several of its objects.
+    pub fn plural(self) -> &'static str {
+        match self {
+            Self::Kv => "keys",
+            Self::Node => "nodes",
+            Self::Service => "services",
+            Self::Check => "checks",
+            Self::Session => "sessions",
+            Self::Policy => "policies",
+            Self::Role => "roles",
+            Self::Token => "tokens",
+            Self::Query => "queries",
+            Self::Operator => "settings",
+            Self::History => "events of history",
+            Self::AuthMethod => "auth methods",
+            Self::BindingRule => "binding rules",
+            Self::Trust => "rows of the authority",
+        }
+    }
+
     /// Returns the kind with this name.
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| kind.name() == name)
@@ -240,6 +260,28 @@ impl Image {
                 Self::Check(Arc::new(row))
             }
             other => other.clone(),
+        }
+    }
+
+    /// Returns what [`Self::recorded`] does, without any index. A key stays as it is.
+    #[must_use]
+    pub fn without_indexes(&self) -> Self {
+        macro_rules! cleared {
+            ($row:expr) => {{
+                let mut row = Arc::unwrap_or_clone($row);
+                (row.create_index, row.modify_index) = (0, 0);
+                Arc::new(row)
+            }};
+        }
+        match self.recorded() {
+            Self::Session(row) => Self::Session(cleared!(row)),
+            Self::Policy(row) => Self::Policy(cleared!(row)),
+            Self::Role(row) => Self::Role(cleared!(row)),
+            Self::Token(row) => Self::Token(cleared!(row)),
+            Self::Query(row) => Self::Query(cleared!(row)),
+            Self::AuthMethod(row) => Self::AuthMethod(cleared!(row)),
+            Self::BindingRule(row) => Self::BindingRule(cleared!(row)),
+            other => other,
         }
     }
 

@@ -17,6 +17,18 @@ pub struct UndoRequest {
     pub skip_changed: bool,
     /// Whether to change nothing, and to report what would change.
     pub dry_run: bool,
+    /// The options that only the undo of a whole restore has.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub restore: RestoreChoices,
+}
+
+/// The options of a restore that its undo has too.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct RestoreChoices {
+    /// Whether the tokens that the cluster has deleted become valid again.
+    pub revives_deleted_tokens: bool,
+    /// Whether the replaced state is not kept.
+    pub no_undo: bool,
 }
 
 /// The changes that an [`UndoRequest`] takes back.
@@ -47,7 +59,8 @@ pub enum UndoScope {
 impl UndoRequest {
     /// Returns the request for a scope, with no option set.
     pub fn new(scope: UndoScope) -> Self {
-        Self { scope, force: false, skip_changed: false, dry_run: false }
+        let restore = RestoreChoices::default();
+        Self { scope, force: false, skip_changed: false, dry_run: false, restore }
     }
 }
 
@@ -59,7 +72,7 @@ impl From<&RevertRequest> for UndoRequest {
                 (UndoScope::Keys { key, recurse, at, merge }, false)
             }
         };
-        Self { scope, force, skip_changed: false, dry_run: request.dry_run }
+        Self { force, dry_run: request.dry_run, ..Self::new(scope) }
     }
 }
 

@@ -11,6 +11,7 @@ use crate::{Hop, Meta, RestoreOptions, Saved, SnapshotHistory, SnapshotRequest, 
 
 const RECORD: RecordId = RecordId { index: 7, time_ms: 1_800_000_000_000 };
 const GAP: Gap = Gap { from: 2, to: 3 };
+const TERMS: RestoreTerms = RestoreTerms { time_ms: 1, kept_bytes: Some(2), forgets_upto: 3 };
 
 fn cursor() -> Cursor {
     Cursor { timeline: id(1), record: RECORD, position: 4 }
@@ -30,7 +31,7 @@ fn archive() -> ArchivePosition {
     ArchivePosition { destination: "s3://a".into(), timeline: id(1), first, last: RECORD }
 }
 
-fn ops() -> [HistoryOp; 4] {
+fn ops() -> [HistoryOp; 7] {
     let row = RowWrite {
         kind: Kind::Kv,
         name: "a".into(),
@@ -47,6 +48,15 @@ fn ops() -> [HistoryOp; 4] {
         }),
         HistoryOp::Purge(purge()),
         HistoryOp::Recover(id(2)),
+        HistoryOp::UndoRestore(UndoRestore {
+            id: id(2),
+            index: 7,
+            omitted_tokens: vec![model::TokenId("t".into())],
+            added_token: None,
+            terms: TERMS,
+        }),
+        HistoryOp::ForgetRestores(7),
+        HistoryOp::Acknowledge(Some(7)),
         HistoryOp::Revert(Revert {
             id: id(2),
             sequence: 3,
@@ -111,6 +121,8 @@ fn change() -> Change {
 pub(super) fn responses() -> Vec<ReadResponse> {
     let status = Status {
         cut_short: None,
+        restores: Vec::new(),
+        losses: Vec::new(),
         timeline: Some(timeline()),
         first: RecordId::default(),
         last: RECORD,
@@ -162,6 +174,7 @@ pub(super) fn reverted() -> Box<Result<Reverted, Refusal>> {
         skipped: 5,
         objects,
         left,
+        restore: None,
     }))
 }
 
@@ -177,7 +190,40 @@ pub(super) fn parts() -> Messages {
     let history = SnapshotHistory { cursor: cursor(), origin: Origin::Restore };
     let saved = Saved::new(Meta::default(), Some(history));
     let saved = replies(vec![("Saved.History".to_owned(), Ok(saved))]);
-    [stamped, restore, enums(), images(), undos(), saved].concat()
+    [stamped, restore, enums(), images(), undos(), restores(), saved].concat()
+}
+
+pub(super) fn restored() -> Restored {
+    let changes =
+        vec![KindChanges { kind: Kind::Kv, added: 1, changed: 2, removed: 300, before: 400 }];
+    Restored { index: 7, changes, can_undo: true }
+}
+
+/// The fields about restores that level 8 has added.
+fn restores() -> Messages {
+    let commit = model::RestoreCommit { id: id(1), chunks: 2, hash: [3; 32], terms: Some(TERMS) };
+    let restore = RestoreChoices { revives_deleted_tokens: true, no_undo: true };
+    let request = UndoRequest { restore, ..UndoRequest::new(UndoScope::Record(7)) };
+    let restore =
+        Some(RestoreUndone { later_writes: 1, warnings: vec!["w".into()], can_undo: true });
+    let restores = vec![KeptRestore { index: 7, time_ms: 1, bytes: 2, later_writes: 3 }];
+    let losses = Vec::from_iter(Loss::of(&restored(), 1));
+    let summary = crate::RestoreSummary { restored: Some(restored()), ..Default::default() };
+    [
+        encoded(vec![("RestoreCommit.Terms".to_owned(), commit)]),
+        encoded(vec![(
+            "RestoreOptions.NoUndo".to_owned(),
+            RestoreOptions { no_undo: true, ..RestoreOptions::default() },
+        )]),
+        encoded(vec![("UndoRequest.Restore".to_owned(), request)]),
+        encoded(vec![("Reverted.Restore".to_owned(), Reverted { restore, ..Reverted::default() })]),
+        encoded(vec![(
+            "HistoryStatus.Restores".to_owned(),
+            Status { restores, losses, ..Status::default() },
+        )]),
+        replies(vec![("RestoreSummary.Restored".to_owned(), Ok(summary))]),
+    ]
+    .concat()
 }
 
 fn enums() -> Messages {
@@ -198,7 +244,7 @@ fn enums() -> Messages {
     let shown =
         [ShownImage::Row(Image::Purge(Arc::new(purge()))), ShownImage::Token(Arc::default())];
     [
-        encoded(each_variant!(HistoryOp { Configure, Purge, Recover, Revert } of ops())),
+        encoded(each_variant!(HistoryOp { Configure, Purge, Recover, Revert, UndoRestore, ForgetRestores, Acknowledge } of ops())),
         encoded(each_variant!(Point { Index, Time, Age } of points)),
         encoded(each_variant!(Position { Point, Cursor } of positions)),
         encoded(each_variant!(RevertTarget { Record, Keys } of targets)),

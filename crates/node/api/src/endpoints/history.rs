@@ -4,13 +4,15 @@ mod body;
 mod parameters;
 mod point;
 mod refusal;
+pub(crate) mod restores;
 pub(crate) mod rows;
 
 use std::time::Duration;
 
 use http_server::{Response, StatusCode};
 use model::history::{
-    HistoryKeyCount, HistoryKv, HistoryOp, HistoryStatus, Refusal, UndoRequest, UndoScope,
+    HistoryKeyCount, HistoryKv, HistoryOp, HistoryStatus, Refusal, RestoreChoices, UndoRequest,
+    UndoScope,
 };
 use model::{Command, CommandResponse, Text, TypedRead, operation};
 use rpc::{ReadOptions, WithMeta};
@@ -71,7 +73,8 @@ pub(crate) fn revert(call: Call<'_>) -> Result<ResponseFuture, Response> {
 
 /// Reverses the changes of one record.
 pub(crate) fn undo(call: Call<'_>) -> Result<ResponseFuture, Response> {
-    let given = Parameters::check(&call.query, &["force", "skip-changed", "dry-run"])?;
+    let known = ["force", "skip-changed", "dry-run", "revive-deleted-tokens", "no-undo"];
+    let given = Parameters::check(&call.query, &known)?;
     let index = parse_u64(call.path_param)
         .ok_or_else(|| bad_request("Invalid index: expected /v1/history/undo/INDEX"))?;
     reverse(&call, UndoScope::Record(index), &given)
@@ -98,6 +101,17 @@ pub(crate) fn purge(call: Call<'_>) -> Result<ResponseFuture, Response> {
             CommandResponse::Applied(false) => refusal::response(&Refusal::Disabled, pretty),
             _ => json(&true, pretty),
         })
+    }))
+}
+
+/// Ends the report of all large losses.
+pub(crate) fn acknowledge(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    Parameters::check(&call.query, &[])?;
+    let (api, options, pretty) = (call.api.clone(), call.write_options(), call.pretty());
+    Ok(ResponseFuture::new(async move {
+        let command = Command::History(Box::new(HistoryOp::Acknowledge(None)));
+        api.cluster.write(command, options).await.map_err(|error| history_error(&error))?;
+        Ok(json(&true, pretty))
     }))
 }
 
@@ -172,7 +186,12 @@ fn reverse(
     given: &Parameters<'_>,
 ) -> Result<ResponseFuture, Response> {
     let (force, skip_changed) = (given.flag("force")?, given.flag("skip-changed")?);
-    let request = UndoRequest { scope, force, skip_changed, dry_run: given.flag("dry-run")? };
+    let restore = RestoreChoices {
+        revives_deleted_tokens: given.flag("revive-deleted-tokens")?,
+        no_undo: given.flag("no-undo")?,
+    };
+    let request =
+        UndoRequest { scope, force, skip_changed, dry_run: given.flag("dry-run")?, restore };
     let (cluster, options, pretty) =
         (call.api.cluster.clone(), call.leader_options(), call.pretty());
     Ok(ResponseFuture::new(async move {

@@ -195,6 +195,7 @@ impl Encode for CreatedId<'_> {
             | CommandResponse::Txn(_)
             | CommandResponse::Acl(_)
             | CommandResponse::Reverted(_)
+            | CommandResponse::Restored(_)
             | CommandResponse::CatalogTxn(_) => &none,
         };
         object(out, |o| {

@@ -107,7 +107,7 @@ fn restore_archive(
     let (cluster, pretty) = (call.api.cluster.clone(), call.pretty());
     Ok(ResponseFuture::new(async move {
         let restored = upload(&cluster, options, call.body).await?;
-        if !has_body && restored.skipped.is_empty() && restored.warnings.is_empty() {
+        if !has_body && restored == RestoreSummary::default() {
             return Ok(Response::new(StatusCode::OK));
         }
         Ok(json(&Skipped(&restored), pretty))
@@ -137,6 +137,7 @@ pub(crate) fn restore_options(
         source,
         takeover,
         foreign,
+        no_undo: parameters::is_on(call.query.get("no-undo")),
         revives_deleted_tokens,
         ..RestoreOptions::default()
     })
@@ -173,6 +174,9 @@ impl Encode for Skipped<'_> {
             }
             if !warnings.is_empty() {
                 o.field("Warnings", &warnings);
+            }
+            if let Some(restored) = &self.0.restored {
+                crate::endpoints::history::restores::write_restored(restored, o);
             }
         });
     }

@@ -266,6 +266,7 @@ pub(super) const ROUTES: &[Route] = &[
     route(Put, Exact("/v1/history/undo"), Write, history::undo_author),
     route(Put, Prefix("/v1/history/undo/"), Write, history::undo),
     route(Put, Exact("/v1/history/purge"), Write, history::purge),
+    route(Put, Exact("/v1/history/acknowledge"), Write, history::acknowledge),
     route(Get, Exact("/v1/history/status"), Read, history::status),
     route(Put, Exact("/v1/history/config"), Write, history::configure),
     route(Get, Exact("/v1/history/export"), Read, history::export),

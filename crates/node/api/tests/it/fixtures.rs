@@ -71,6 +71,10 @@ pub(crate) fn response(name: &str, meta: &Meta) -> FakeResponse {
                 model::Error::Conflict("it is redacted".to_owned()).into_remote(),
             );
         }
+        "restored-over-data" => {
+            let restored = Some(crate::history_fixtures::restored());
+            return FakeResponse::Restore(rpc::RestoreSummary { restored, ..Default::default() });
+        }
         "restored" => {
             let skipped = rest.split_whitespace().map(|kind| (kind.to_owned(), 3)).collect();
             return FakeResponse::Restore(rpc::RestoreSummary { skipped, ..Default::default() });
@@ -860,6 +864,7 @@ fn backup(kind: &str) -> OperationResponse {
                 ..Default::default()
             }],
             is_partial: false,
+            loss: "1 snapshot is held".to_owned(),
         }),
     };
     let rehearsal =

@@ -55,6 +55,15 @@ pub(crate) fn response(name: &str, meta: &Meta) -> FakeResponse {
         })),
         "status" if variant == "disabled" => ReadResponse::HistoryStatus(Status::default()),
         "status" => ReadResponse::HistoryStatus(status()),
+        "reverted" if variant == "restore" => {
+            let restore = Some(model::history::RestoreUndone {
+                later_writes: 3,
+                warnings: vec!["why".to_owned()],
+                can_undo: true,
+            });
+            let outcome = Ok(Reverted { restore, ..Reverted::of(&restored()) });
+            return FakeResponse::Operate(OperationResponse::Reverted(Box::new(outcome)));
+        }
         "reverted" => {
             let outcome = unless_refused(variant, || reverted(variant == "dry-run"));
             return FakeResponse::Operate(OperationResponse::Reverted(Box::new(outcome)));
@@ -89,16 +98,53 @@ fn status() -> Status {
     let position = ArchivePosition { destination, timeline: TIMELINE, first: FIRST, last: LAST };
     let archives = vec![Archive { position, lag_ms: 2900 }];
     let timeline = Some(timeline());
+    let restores = vec![model::history::KeptRestore {
+        index: 7,
+        time_ms: FIRST.time_ms,
+        bytes: 512,
+        later_writes: 3,
+    }];
+    let losses = Vec::from_iter(model::history::Loss::of(&restored(), FIRST.time_ms));
     let cut_short =
         Some(model::history::CutShort { message: "short".into(), remedy: "raise".into() });
-    Status { timeline, first: FIRST, last: LAST, bytes: 4096, gaps: vec![GAP], archives, cut_short }
+    Status {
+        timeline,
+        first: FIRST,
+        last: LAST,
+        bytes: 4096,
+        gaps: vec![GAP],
+        archives,
+        cut_short,
+        restores,
+        losses,
+    }
+}
+
+pub(crate) fn restored() -> model::history::Restored {
+    let keys = model::history::KindChanges {
+        kind: Kind::Kv,
+        added: 1,
+        changed: 2,
+        removed: 300,
+        before: 400,
+    };
+    model::history::Restored { index: 7, changes: vec![keys], can_undo: true }
 }
 
 fn reverted(is_dry_run: bool) -> Reverted {
     let objects = Vec::from_iter(is_dry_run.then(|| (Action::Create, Kind::Kv, "app/a".into())));
     let index = if is_dry_run { 0 } else { 13 };
     let left = vec![Left { reason: LeftReason::Session, kind: Kind::Kv, name: "app/lock".into() }];
-    Reverted { index, created: 214, changed: 2, deleted: 1, skipped: 3, objects, left }
+    Reverted {
+        index,
+        created: 214,
+        changed: 2,
+        deleted: 1,
+        skipped: 3,
+        objects,
+        left,
+        restore: None,
+    }
 }
 
 /// Returns the creation of an image, or an update whose images are withheld.

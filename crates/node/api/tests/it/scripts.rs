@@ -287,12 +287,13 @@ fn describe_request(received: &ReceivedRequest) -> String {
             from(&options.token, &options.datacenter)
         ),
         ReceivedRequest::Restore(options, archive) => format!(
-            "RestoreOptions {{ token: \"{}\", datacenter: \"{}\"{}{}{}{}{} }} {archive:?}",
+            "RestoreOptions {{ token: \"{}\", datacenter: \"{}\"{}{}{}{}{}{} }} {archive:?}",
             options.token,
             options.datacenter,
             if options.dry_run { ", dry_run: true" } else { "" },
             if options.foreign { ", foreign: true" } else { "" },
             if options.revives_deleted_tokens { ", revives_deleted_tokens: true" } else { "" },
+            if options.no_undo { ", no_undo: true" } else { "" },
             if options.keeps_deleted_tokens { ", keeps_deleted_tokens: true" } else { "" },
             match &options.part {
                 None => String::new(),

@@ -51,6 +51,8 @@ pub(crate) async fn restore(
         // HashiCorp's servers restore any snapshot, with all of its tokens.
         foreign: _,
         revives_deleted_tokens: _,
+        // HashiCorp's servers keep nothing.
+        no_undo: _,
     } = options;
     if takeover.is_some() {
         return Err(errors::unsupported(server, "takeovers"));

@@ -9,7 +9,7 @@
  * @typedef {{ Severity: string, Check: string, Message: string, Remedy: string }} Finding
  */
 
-import { button, command, emptyState, heading } from "../components/controls.js";
+import { actions, button, command, emptyState, heading, writeButton } from "../components/controls.js";
 import { tokenNeeded } from "../components/sign-in.js";
 import { StableList } from "../components/stable-list.js";
 import { badge, checkOutput, rowBadge, since, statusCard } from "../components/status.js";
@@ -385,7 +385,8 @@ class Doctor {
     const situation = [identity.dc, this.#isDown, failedNodes].join();
     if (this.#situation && situation !== this.#situation) this.loop.refresh();
     this.#situation = situation;
-    const content = this.findings.length ? this.findings.map(findingLine) : this.#isDown && this.#withoutFindings();
+    const lines = this.findings.map((it) => findingLine(it, this.#lossActions(it)));
+    const content = lines.length ? lines : this.#isDown && this.#withoutFindings();
     return (
       content &&
       h(
@@ -394,6 +395,21 @@ class Doctor {
         h("header", null, h("h2", null, "What the doctor finds")),
         content,
       )
+    );
+  }
+
+  /** Returns the buttons for a large loss by a restore. @param {Finding} finding */
+  #lossActions({ Remedy }) {
+    if (!Remedy?.includes("consul status -acknowledge")) return null;
+    const { page, loop } = this;
+    const index = Remedy.match(/history undo (\d+)$/)?.[1];
+    const acknowledge = async () => {
+      await page.write("history/acknowledge");
+      loop.refresh();
+    };
+    return actions(
+      index && h("a", { class: "button", href: page.href("history", index) }, "Show the restore"),
+      writeButton(page, "Acknowledge", acknowledge),
     );
   }
 
@@ -409,11 +425,11 @@ class Doctor {
   }
 }
 
-/** @param {Finding} finding */
-const findingLine = ({ Severity, Message, Remedy }) =>
+/** @param {Finding} finding @param {import("../lib/dom.js").Child} controls */
+const findingLine = ({ Severity, Message, Remedy }, controls) =>
   h(
     "div",
     "line",
     badge(Severity === "critical" ? "critical" : "warning"),
-    h("div", null, h("b", null, withLocations(Message)), h("p", null, Remedy)),
+    h("div", null, h("b", null, withLocations(Message)), h("p", null, Remedy), controls),
   );

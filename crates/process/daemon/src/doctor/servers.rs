@@ -141,7 +141,9 @@ impl Reporter {
         let gaps = coverage.iter().flat_map(|it| it.gaps.iter().rev().take(GAPS_MAX));
         let gaps = gaps.map(|gap| (gap.from, gap.to)).collect();
         let cut_short = self.journal.as_ref()?.cut_short().map(|it| (it.message, it.remedy));
-        Some(History { is_enabled: coverage.is_some(), gaps, cut_short })
+        let losses = self.journal.as_ref()?.losses(server::WallClock::now_ms(&server::SystemClock));
+        let losses = losses.iter().map(|it| (it.message(), it.remedy())).collect();
+        Some(History { is_enabled: coverage.is_some(), gaps, cut_short, losses })
     }
 
     /// Returns a pool without connections. Open ones would hide a new firewall rule or an expired certificate.

@@ -67,7 +67,10 @@ pub(super) enum Op {
         bit: u128,
         deletes: bool,
     },
+    /// An exact restore.
     Restore(Option<Row>),
+    /// A restore that gives the key a new index, frees its lock, and keeps its lock index.
+    RestoreAnew(Option<Value>),
 }
 
 impl Op {
@@ -85,7 +88,8 @@ impl Op {
             | Self::Unlock { .. }
             | Self::Begin(_)
             | Self::End { .. }
-            | Self::Restore(_) => None,
+            | Self::Restore(_)
+            | Self::RestoreAnew(_) => None,
         }
     }
 
@@ -102,7 +106,8 @@ impl Op {
             | Self::Delete
             | Self::Begin(_)
             | Self::End { .. }
-            | Self::Restore(_) => false,
+            | Self::Restore(_)
+            | Self::RestoreAnew(_) => false,
         }
     }
 }
@@ -204,6 +209,15 @@ impl State {
                     Some(_) | None => next.push(ended),
                 }
             }
+            Op::RestoreAnew(value) => {
+                Self { alive: 0, ..*self }.write(
+                    value,
+                    None,
+                    self.lock_index(),
+                    known_indexes,
+                    next,
+                );
+            }
             Op::Restore(row) => {
                 next.push(Self { row: row.map(ModelRow::from), alive: 0, ..self.without_row() })
             }
@@ -224,7 +238,8 @@ impl State {
             | Op::Delete
             | Op::Begin(_)
             | Op::End { .. }
-            | Op::Restore(_) => false,
+            | Op::Restore(_)
+            | Op::RestoreAnew(_) => false,
         }
     }
 

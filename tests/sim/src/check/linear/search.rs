@@ -404,7 +404,8 @@ fn limit(op: &Op, restored: &[u64]) -> Limit {
         | Op::Delete
         | Op::LockRefused { .. }
         | Op::Begin(_)
-        | Op::Restore(_) => Limit::Calls,
+        | Op::Restore(_)
+        | Op::RestoreAnew(_) => Limit::Calls,
     }
 }
 

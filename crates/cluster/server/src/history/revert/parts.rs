@@ -8,6 +8,7 @@ use tokio::sync::{Mutex, MutexGuard, Notify};
 
 use super::Outcome;
 use super::plan::Plan;
+use super::spool::Spool;
 use crate::core::Core;
 use crate::history::Author;
 use crate::lanes::Claim;
@@ -54,12 +55,25 @@ impl Reverts {
         cause: RevertCause,
         author: &Author,
     ) -> Result<Outcome, Error> {
-        let Plan { timeline, parts, summary, writes_catalog, spares_sessions, .. } = plan;
-        let (id, count) = (core.local.ids.generate(), parts.len());
+        let Plan {
+            timeline,
+            mut parts,
+            rows: mut last,
+            summary,
+            writes_catalog,
+            spares_sessions,
+            ..
+        } = plan;
+        let (id, count) = (core.local.ids.generate(), 1 + parts.as_ref().map_or(0, Spool::len));
         let mut turn = if count > 1 { Some(self.turn().await) } else { None };
         turn.iter_mut().for_each(|turn| *turn.open = Some(id));
-        for (sequence, rows) in (0..).zip(parts) {
-            let is_last = sequence as usize + 1 == count;
+        for sequence in (0..).take(count) {
+            let earlier = match &mut parts {
+                Some(parts) => parts.pop().await?,
+                None => None,
+            };
+            let is_last = earlier.is_none();
+            let rows = earlier.unwrap_or_else(|| std::mem::take(&mut last));
             let part = command(Revert {
                 id,
                 sequence,

@@ -3,8 +3,9 @@
 use model::history::{
     Action, HistoryKv, Image, Kind, Left, LeftReason, Reverted, RowChange, RowWrite, Slot,
 };
-use model::{KvEntry, Permissions, Text, Uuid};
+use model::{Error, KvEntry, Permissions, Text, Uuid};
 
+use super::spool::Spool;
 use crate::history::lookup::{Lookup, Stop};
 use crate::history::past;
 
@@ -15,7 +16,10 @@ const PART_SIZE: usize = 1 << 20;
 pub(super) struct Plan {
     /// The timeline in which it was computed.
     pub(super) timeline: Uuid,
-    pub(super) parts: Vec<Vec<RowWrite>>,
+    /// The complete parts; `None` in a dry run, which only counts.
+    pub(super) parts: Option<Spool>,
+    /// The last part.
+    pub(super) rows: Vec<RowWrite>,
     /// The response to a dry run.
     pub(super) summary: Reverted,
     pub(super) writes_catalog: bool,
@@ -27,12 +31,13 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    pub(super) fn new(lookup: &Lookup) -> Self {
+    pub(super) fn new(lookup: &Lookup, parts: Option<Spool>) -> Self {
         let timeline = lookup.reader.state().timeline.id;
-        let (parts, summary) = Default::default();
+        let (rows, summary) = Default::default();
         Self {
             timeline,
             parts,
+            rows,
             summary,
             writes_catalog: false,
             spares_sessions: false,
@@ -42,19 +47,12 @@ impl Plan {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.parts.is_empty()
+        self.rows.is_empty()
     }
 
     /// Returns the estimated bytes of all rows.
     pub(super) fn size(&self) -> usize {
         self.size
-    }
-
-    pub(super) fn into_preview(self) -> Reverted {
-        if !self.is_empty() {
-            scheduler::drop_in_background(self.parts);
-        }
-        self.summary
     }
 
     /// Sets the objects that stay. Those whose reason needs a decision of the operator come first.
@@ -76,9 +74,9 @@ impl Plan {
         name: Text,
         live: Option<&Image>,
         wanted: Option<Image>,
-    ) {
+    ) -> Result<(), Error> {
         if is_alike(live, wanted.as_ref()) {
-            return;
+            return Ok(());
         }
         self.writes_catalog |= kind.is_catalog();
         let summary = &mut self.summary;
@@ -94,14 +92,14 @@ impl Plan {
         let after = wanted.clone().into();
         let weighed = RowChange { kind, name: name.clone(), before: Slot::Absent, after };
         let row = RowWrite { kind, name, expected: live.map(Image::modify_index), image: wanted };
-        match self.parts.last_mut() {
-            Some(part) if self.size - self.closed_size < PART_SIZE => part.push(row),
-            _ => {
-                self.closed_size = self.size;
-                self.parts.push(vec![row]);
-            }
+        if self.size - self.closed_size >= PART_SIZE {
+            let complete = std::mem::take(&mut self.rows);
+            self.parts.as_mut().map_or(Ok(()), |parts| parts.push(complete))?;
+            self.closed_size = self.size;
         }
+        self.rows.push(row);
         self.size += store::history::weight(&weighed);
+        Ok(())
     }
 }
 
@@ -151,18 +149,19 @@ pub(super) fn belongs_to_session(version: Option<&Image>) -> bool {
 /// sessions are written, too.
 pub(super) fn for_keys(
     lookup: &Lookup,
+    mut plan: Plan,
     keys: &HistoryKv,
     merge: bool,
     force: bool,
     permissions: &Permissions,
 ) -> Result<Plan, Stop> {
     let (_, versions) = past::changed_since(lookup, keys, permissions)?;
-    let (mut plan, mut left) = (Plan::new(lookup), Vec::new());
+    let mut left = Vec::new();
     for (key, version) in versions.into_iter().filter(|(_, version)| version.is_some() || !merge) {
         let live = lookup.reader.view().row(Kind::Kv, &key);
         let (live, wanted) = (live.as_ref(), version.map(Image::Kv));
         if force || !(belongs_to_session(live) || belongs_to_session(wanted.as_ref())) {
-            plan.add(Kind::Kv, key, live, wanted);
+            plan.add(Kind::Kv, key, live, wanted)?;
         } else if !is_alike(live, wanted.as_ref()) {
             left.push(Left { reason: LeftReason::Session, kind: Kind::Kv, name: key });
         }

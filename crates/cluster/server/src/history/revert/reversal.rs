@@ -3,8 +3,11 @@
 use std::collections::BTreeMap;
 
 use journal::{Item, Order, Place};
-use model::history::{ChangeFilter, Image, Left, LeftReason, Point, Refusal, RowChange, Slot};
-use model::{Error, Index, Uuid};
+use model::history::{
+    ChangeFilter, Image, Kind, Left, LeftReason, Point, Record, Refusal, RowChange, Slot,
+};
+use model::{Error, Index, Text, Uuid};
+use store::View;
 
 use super::plan::is_alike;
 use super::rules::{Caller, authorize};
@@ -25,6 +28,17 @@ pub(super) struct Reversal {
 }
 
 impl Reversal {
+    fn new(change: RowChange, index: Index, view: &View) -> Self {
+        let live = view.row(change.kind, &change.name);
+        Self { change, index, is_replaced: false, overwritten: None, live }
+    }
+
+    /// Authorizes it, unless it is of the catalog: only all changes together tell which rows belong to agents.
+    fn authorize_early(&self, caller: &Caller, view: &View) -> Result<(), Error> {
+        let kind = self.change.kind;
+        if kind.can_undo() && !kind.is_catalog() { authorize(self, caller, view) } else { Ok(()) }
+    }
+
     /// Returns the versions of the object that are known.
     pub(super) fn versions(&self) -> impl Iterator<Item = &Image> {
         let slots =
@@ -66,18 +80,40 @@ pub(super) fn holds(slot: &Slot, version: Option<&Image>) -> bool {
     *slot != Slot::Purged && is_alike(slot.image(), version)
 }
 
-/// Returns the changes of the record at `index`.
+/// Passes on the changes of the record at `index` as it reads them, sorted by kind and name. It authorizes as [`read`] does.
 pub(super) fn of_record(
     lookup: &Lookup,
     index: Index,
     caller: &Caller,
-) -> Result<Vec<Reversal>, Stop> {
+    each: &mut dyn FnMut(Reversal) -> Result<(), Error>,
+) -> Result<(), Stop> {
     if index == 0 || !lookup.has_reached(index)? {
         return Err(Stop::Refused(Refusal::NoRecord(index)));
     }
     lookup.require_current_timeline(index)?;
-    let reversals = read(lookup, (Place::before(index), Place::after(index)), None, true, caller)?;
-    if reversals.is_empty() { Err(Stop::Refused(Refusal::NoRecord(index))) } else { Ok(reversals) }
+    let (view, filter, mut size) = (lookup.reader.view(), ChangeFilter::default(), 0);
+    for item in
+        lookup.reader.scan(Place::before(index), Place::after(index), Order::Ascending, &filter)
+    {
+        for change in current_part(lookup, item)?.into_iter().flat_map(|it| it.changes) {
+            let reversal = Reversal::new(change, index, view);
+            reversal.authorize_early(caller, view)?;
+            size += reversal.size();
+            require_within_memory(size)?;
+            each(reversal)?;
+        }
+    }
+    if size == 0 { Err(Stop::Refused(Refusal::NoRecord(index))) } else { Ok(()) }
+}
+
+/// Returns the part of a record that an item has, if any. It must belong to the current timeline.
+fn current_part(lookup: &Lookup, item: Item) -> Result<Option<Record>, Stop> {
+    match item {
+        Item::Part(part) if part.timeline == lookup.reader.state().timeline.id => Ok(Some(part)),
+        Item::Part(part) => Err(lookup.other_timeline(part.index)),
+        Item::Passed(_) => Ok(None),
+        Item::Hole(hole) => Err(lookup.hole(hole)),
+    }
 }
 
 /// Returns the changes that a token has made after a point.
@@ -86,11 +122,15 @@ pub(super) fn of_author(
     accessor: Uuid,
     since: Point,
     caller: &Caller,
-) -> Result<Vec<Reversal>, Stop> {
+) -> Result<impl Iterator<Item = Reversal> + use<>, Stop> {
     require_past(lookup, since)?;
     let after = lookup.start_after(since)?.place;
-    let reversals = read(lookup, (after, Place::END), Some(accessor), false, caller)?;
-    if reversals.is_empty() { Err(no_changes(accessor).into()) } else { Ok(reversals) }
+    let reversals = read(lookup, after, accessor, false, caller)?;
+    if reversals.is_empty() {
+        Err(no_changes(accessor).into())
+    } else {
+        Ok(reversals.into_values())
+    }
 }
 
 /// Returns the error for an author without changes. A mistyped accessor or point must not look like a success.
@@ -98,56 +138,50 @@ pub(super) fn no_changes(accessor: Uuid) -> Error {
     Error::Invalid(format!("history has no change by the token {accessor} after that point"))
 }
 
-/// Returns the changed objects, sorted by kind and name. It authorizes all that an undo writes, except for the catalog.
+/// Returns the objects that a token has changed, sorted by kind and name. It authorizes all that an undo writes, except for the catalog.
 ///
 /// Purged versions can't be compared, so it starts again with `reads_others` when it meets one. That decodes all records.
 fn read(
     lookup: &Lookup,
-    (after, before): (Place, Place),
-    accessor: Option<Uuid>,
+    after: Place,
+    accessor: Uuid,
     reads_others: bool,
     caller: &Caller,
-) -> Result<Vec<Reversal>, Stop> {
-    let (view, timeline) = (lookup.reader.view(), lookup.reader.state().timeline.id);
+) -> Result<BTreeMap<(Kind, Text), Reversal>, Stop> {
+    let view = lookup.reader.view();
     let filter =
-        ChangeFilter { accessor: accessor.filter(|_| !reads_others), ..ChangeFilter::default() };
+        ChangeFilter { accessor: (!reads_others).then_some(accessor), ..ChangeFilter::default() };
     let (mut reversals, mut size) = (BTreeMap::<_, Reversal>::new(), 0);
-    for item in lookup.reader.scan(after, before, Order::Ascending, &filter) {
+    for item in lookup.reader.scan(after, Place::END, Order::Ascending, &filter) {
         let part = match item {
-            Item::Part(part) if accessor.is_some() && part.stamp.accessor != accessor => {
+            Item::Part(part) if part.stamp.accessor != Some(accessor) => {
                 for RowChange { kind, name, .. } in part.changes {
                     reversals.entry((kind, name)).and_modify(|it| it.is_replaced = true);
                 }
                 continue;
             }
-            Item::Part(part) if part.timeline == timeline => part,
-            Item::Part(part) => return Err(lookup.other_timeline(part.index)),
-            Item::Passed(_) => continue,
-            Item::Hole(hole) => return Err(lookup.hole(hole)),
+            item => current_part(lookup, item)?,
         };
+        let Some(part) = part else { continue };
         for change in part.changes {
             let object = (change.kind, change.name.clone());
             let reversal = if let Some(mut earlier) = reversals.remove(&object) {
                 if !reads_others && [&earlier.change.after, &change.before].contains(&&Slot::Purged)
                 {
                     drop(reversals);
-                    return read(lookup, (after, before), accessor, true, caller);
+                    return read(lookup, after, accessor, true, caller);
                 }
                 size -= earlier.size();
                 earlier.extend(change);
                 earlier
             } else {
-                let live = view.row(change.kind, &change.name);
-                Reversal { change, index: part.index, is_replaced: false, overwritten: None, live }
+                Reversal::new(change, part.index, view)
             };
-            // Only all changes together tell which rows of the catalog belong to agents.
-            if object.0.can_undo() && !object.0.is_catalog() {
-                authorize(&reversal, caller, view)?;
-            }
+            reversal.authorize_early(caller, view)?;
             size += reversal.size();
             require_within_memory(size)?;
             reversals.insert(object, reversal);
         }
     }
-    Ok(reversals.into_values().collect())
+    Ok(reversals)
 }

@@ -42,48 +42,103 @@ enum Case {
     Untouched,
 }
 
-/// Plans the undo of these changes, which are sorted by kind and name.
-pub(super) fn plan(
-    lookup: &Lookup,
-    reversals: Vec<Reversal>,
-    request: &UndoRequest,
-    caller: &Caller,
-) -> Result<Plan, Stop> {
-    let (view, mut decisions) = (lookup.reader.view(), Decisions::default());
-    let covered = covered(view, reversals, caller, &mut decisions.left)?;
-    if let UndoScope::Record(index) = request.scope
-        && covered.is_empty()
-    {
-        return Err(nothing_covered(index, &decisions.left).into());
+/// Plans an undo from its changes, which it takes sorted by kind and name.
+///
+/// A key depends on no other object, so it goes into the plan at once, and a huge tree is never in memory as a whole.
+pub(super) struct Planner<'a> {
+    lookup: &'a Lookup,
+    request: &'a UndoRequest,
+    caller: &'a Caller,
+    plan: Plan,
+    decisions: Decisions,
+    /// The changes of other kinds than keys.
+    others: Vec<Reversal>,
+    has_keys: bool,
+    /// The record of the first version that is needed and purged.
+    purged: Option<Index>,
+}
+
+impl<'a> Planner<'a> {
+    pub(super) fn new(
+        lookup: &'a Lookup,
+        plan: Plan,
+        request: &'a UndoRequest,
+        caller: &'a Caller,
+    ) -> Self {
+        let (decisions, others, has_keys, purged) = Default::default();
+        Self { lookup, request, caller, plan, decisions, others, has_keys, purged }
     }
-    let nodes = covered.iter().filter(|it| it.change.kind == Kind::Node);
-    let nodes = nodes.map(|it| it.change.name.clone()).collect();
-    for reversal in covered {
-        let has_lost_id = catalog::has_lost_id(view, &reversal, &nodes);
-        decisions.decide(reversal, has_lost_id, request);
-    }
-    if let Some(purged) = decisions.writes.iter().find(|it| it.change.before == Slot::Purged) {
-        return Err(lookup.missing(MissingReason::Purged, purged.index, purged.index));
-    }
-    for (reason, unfit) in catalog::take_unfit(view, &mut decisions.writes, request.force) {
-        if reason == LeftReason::Dependency && !request.force && !request.skip_changed {
-            decisions.conflicts.insert((unfit.change.kind, unfit.change.name));
-        } else {
-            decisions.left.push(unfit.left(reason));
+
+    pub(super) fn add(&mut self, reversal: Reversal) -> Result<(), Error> {
+        if reversal.change.kind != Kind::Kv {
+            self.others.push(reversal);
+            return Ok(());
         }
+        if is_void(&reversal) {
+            return Ok(());
+        }
+        self.has_keys = true;
+        self.decisions.decide(reversal, false, self.request);
+        self.note_purged();
+        self.decisions.writes.pop().map_or(Ok(()), |it| write(&mut self.plan, it))
     }
-    decisions.writes.iter().try_for_each(|write| check_acl_rules(write, caller))?;
-    if !request.force {
-        decisions.check().map_err(Stop::Refused)?;
+
+    fn note_purged(&mut self) {
+        let purged = self.decisions.writes.iter().find(|it| it.change.before == Slot::Purged);
+        self.purged = self.purged.or(purged.map(|it| it.index));
     }
-    let mut plan = Plan::new(lookup);
-    for Reversal { change: RowChange { kind, name, before, .. }, live, .. } in decisions.writes {
-        let wanted = before.image().cloned().or_else(|| built_in(kind, &name));
-        plan.add(kind, name, live.as_ref(), wanted);
+
+    pub(super) fn finish(mut self) -> Result<Plan, Stop> {
+        let Self { lookup, request, caller, .. } = self;
+        let view = lookup.reader.view();
+        let covered =
+            covered(view, std::mem::take(&mut self.others), caller, &mut self.decisions.left)?;
+        if let UndoScope::Record(index) = request.scope
+            && covered.is_empty()
+            && !self.has_keys
+        {
+            return Err(nothing_covered(view, index, &self.decisions.left).into());
+        }
+        let nodes = covered.iter().filter(|it| it.change.kind == Kind::Node);
+        let nodes = nodes.map(|it| it.change.name.clone()).collect();
+        for reversal in covered {
+            let has_lost_id = catalog::has_lost_id(view, &reversal, &nodes);
+            self.decisions.decide(reversal, has_lost_id, request);
+        }
+        self.note_purged();
+        let Self { mut plan, mut decisions, purged, .. } = self;
+        if let Some(index) = purged {
+            return Err(lookup.missing(MissingReason::Purged, index, index));
+        }
+        for (reason, unfit) in catalog::take_unfit(view, &mut decisions.writes, request.force) {
+            if reason == LeftReason::Dependency && !request.force && !request.skip_changed {
+                decisions.conflicts.insert((unfit.change.kind, unfit.change.name));
+            } else {
+                decisions.left.push(unfit.left(reason));
+            }
+        }
+        decisions.writes.iter().try_for_each(|write| check_acl_rules(write, caller))?;
+        if !request.force {
+            decisions.check().map_err(Stop::Refused)?;
+        }
+        decisions.writes.into_iter().try_for_each(|it| write(&mut plan, it))?;
+        plan.spares_sessions = plan.writes_catalog && !request.force;
+        plan.leave(decisions.left);
+        Ok(plan)
     }
-    plan.spares_sessions = plan.writes_catalog && !request.force;
-    plan.leave(decisions.left);
-    Ok(plan)
+}
+
+fn write(plan: &mut Plan, reversal: Reversal) -> Result<(), Error> {
+    let Reversal { change: RowChange { kind, name, before, .. }, live, .. } = reversal;
+    let wanted = before.image().cloned().or_else(|| built_in(kind, &name));
+    plan.add(kind, name, live.as_ref(), wanted)
+}
+
+/// Returns whether an object was only created and deleted again. The end of an upgrade has no versions, but counts.
+fn is_void(Reversal { change, overwritten, .. }: &Reversal) -> bool {
+    (&change.before, &change.after) == (&Slot::Absent, &Slot::Absent)
+        && change.kind != Kind::Operator
+        && overwritten.is_none()
 }
 
 /// Returns the changes that an undo can take back, if the caller may write all of them. The visible others are left.
@@ -96,15 +151,12 @@ fn covered(
     let (viewer, agents) =
         (Viewer::new(view, &caller.permissions, None), Agents::new(view, &reversals));
     reversals.retain(|reversal| {
-        let RowChange { kind, before, after, .. } = &reversal.change;
-        // The end of an upgrade has no versions.
-        let is_void = (before, after) == (&Slot::Absent, &Slot::Absent) && *kind != Kind::Operator;
-        if is_void && reversal.overwritten.is_none() {
+        if is_void(reversal) {
             return false;
         }
         let reason = if agents.own(reversal) {
             LeftReason::Agent
-        } else if !kind.can_undo() {
+        } else if !reversal.change.kind.can_undo() {
             LeftReason::Unsupported
         } else {
             return true;
@@ -118,7 +170,12 @@ fn covered(
 }
 
 /// Returns the error for a record of which nothing can be undone.
-fn nothing_covered(index: Index, left: &[Left]) -> Error {
+fn nothing_covered(view: &View, index: Index, left: &[Left]) -> Error {
+    if view.restore_index() == index {
+        return Error::Invalid(format!(
+            "index {index} cannot be undone: it is the restore of a whole snapshot, and the state before it is not kept"
+        ));
+    }
     let objects = if left.iter().any(|it| it.reason == LeftReason::Agent) {
         "the rows of a node that has an agent; register or deregister them at that agent"
     } else if left.is_empty() {

@@ -16,7 +16,7 @@ type Outcome = Result<Result<Reverted, Refusal>, Error>;
 impl Client {
     async fn take_back(&self, scope: UndoScope, flags: &str) -> Outcome {
         let (force, skip_changed) = (flags.contains("force"), flags.contains("skip"));
-        let request = UndoRequest { scope, force, skip_changed, dry_run: false };
+        let request = UndoRequest { force, skip_changed, ..UndoRequest::new(scope) };
         let options = OperateOptions { token: self.options.token.clone(), ..Default::default() };
         Ok(*self.cluster.operate(operation::Undo(Box::new(request)), options).await?)
     }

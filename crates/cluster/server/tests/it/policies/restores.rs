@@ -27,7 +27,7 @@ pub(super) async fn save(caller: &Caller) -> Vec<u8> {
     archive
 }
 
-/// Returns the warnings.
+/// Returns the warnings, except that history is disabled.
 pub(super) async fn restore(
     caller: &Caller,
     archive: &[u8],
@@ -35,7 +35,9 @@ pub(super) async fn restore(
 ) -> Vec<String> {
     let token = caller.1.clone();
     let options = RestoreOptions { token, keeps_deleted_tokens, ..RestoreOptions::default() };
-    caller.0.restore(options, stream(archive.to_vec())).await.unwrap().warnings
+    let mut warnings = caller.0.restore(options, stream(archive.to_vec())).await.unwrap().warnings;
+    warnings.retain(|it| !it.contains("can't be undone"));
+    warnings
 }
 
 async fn restore_with(

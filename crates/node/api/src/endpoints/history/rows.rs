@@ -154,6 +154,9 @@ impl Encode for Reverted {
                 .field("Skipped", &self.skipped)
                 .field("Objects", &self.objects.iter().map(Written).collect::<Vec<_>>())
                 .field("Left", &self.left);
+            if let Some(restore) = &self.restore {
+                o.field("Restore", restore);
+            }
         });
     }
 }
@@ -191,6 +194,12 @@ impl Encode for Status {
                 .field("Archives", &self.archives);
             if let Some(cut) = &self.cut_short {
                 o.field("Warning", &cut.message).field("Remedy", &cut.remedy);
+            }
+            if !self.restores.is_empty() {
+                o.field("Restores", &self.restores);
+            }
+            if !self.losses.is_empty() {
+                o.field("Losses", &self.losses);
             }
         });
     }

@@ -167,6 +167,9 @@ impl Encode for DestinationStatus {
                 .field("Contents", &self.contents)
                 .field("LastFailure", &self.last_failure)
                 .field("Coverage", &self.coverage);
+            if let Some(coverage) = self.coverage.as_ref().filter(|it| !it.loss.is_empty()) {
+                o.field("Loss", &coverage.loss);
+            }
         });
     }
 }

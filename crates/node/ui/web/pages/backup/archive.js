@@ -2,7 +2,7 @@
  * Downloads, compares and restores snapshot archives.
  *
  * @import { Page } from "../../lib/page.js"
- * @typedef {{ only?: string, "kv-prefix"?: string, mode?: string }} Part an empty one is the whole state
+ * @typedef {{ only?: string, "kv-prefix"?: string, mode?: string, "no-undo"?: string }} Part an empty one is the whole state
  * @typedef {{ kind: string, Added: string[], Changed: string[], Removed: string[], AddedCount: number,
  *   ChangedCount: number, RemovedCount: number, SameCount: number }} Changes
  * @typedef {{ foreign?: string, "revive-deleted-tokens"?: string }} Consent

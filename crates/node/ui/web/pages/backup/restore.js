@@ -3,7 +3,8 @@
  *
  * @import { Page } from "../../lib/page.js"
  * @import { Changes, Consent, Findings, Part } from "./archive.js"
- * @typedef {{ file: File, part: Part, source: string, isRestored: boolean, isDownloaded: boolean }} Backup
+ * @typedef {{ file: File, part: Part, source: string, isRestored: boolean, isDownloaded: boolean,
+ *   index: number }} Backup `index` is that of a restore whose replaced state the servers keep, or else 0
  */
 
 import {
@@ -18,9 +19,10 @@ import {
 } from "../../components/controls.js";
 import { openForm } from "../../components/dialog.js";
 import { toast } from "../../components/toast.js";
-import { ApiError, currentToken } from "../../lib/api.js";
+import { ApiError, currentToken, messageOf } from "../../lib/api.js";
 import { focus, h, redraw } from "../../lib/dom.js";
 import { number, size } from "../../lib/format.js";
+import { openUndoRestore } from "../history/revert.js";
 import { checkFile, checkPreview, compare, errorNotice, restoreArchive, review, verifiedBackup } from "./archive.js";
 
 const NAMES_MAX = 200;
@@ -52,7 +54,7 @@ function partLabel({ only = "", "kv-prefix": prefix }) {
 const backups = new Map();
 
 addEventListener("beforeunload", (event) => {
-  if ([...backups.values()].some((backup) => !backup.isDownloaded)) event.preventDefault();
+  if ([...backups.values()].some((backup) => !backup.isDownloaded && !backup.index)) event.preventDefault();
 });
 // A backup holds every secret of the cluster, so it belongs to the token that has saved it.
 addEventListener("tokenchange", () => backups.clear());
@@ -73,6 +75,7 @@ const downloadButton = (backup) => button("Download previous state", () => downl
 const replacementWarning = (backup) =>
   backup &&
   !backup.isDownloaded &&
+  !backup.index &&
   notice(
     "warning",
     h("span", null, `After this, you can no longer undo the restore of ${backup.source}.`),
@@ -90,6 +93,8 @@ export class Restore {
   /** @type {unknown} */
   error = null;
   isComparing = false;
+  /** Whether the servers may drop the replaced state; `undefined` until they lack room for it. @type {boolean | undefined} */
+  noUndo;
   /** The running step of the restore. */
   progress = "";
 
@@ -163,6 +168,7 @@ export class Restore {
         source: part.only ? `${file.name} (${partLabel(part)})` : file.name,
         isRestored: false,
         isDownloaded: false,
+        index: 0,
       };
       const previewed = this.changes ?? [];
       this.changes = await compare(page, file, query);
@@ -175,11 +181,13 @@ export class Restore {
       if (changesPermissions(this.changes)) downloadBackup(backup);
       this.progress = "Restoring…";
       redraw();
-      await restoreArchive(page, file, query);
+      const result = await restoreArchive(page, file, { ...query, "no-undo": this.noUndo ? "" : undefined });
       backup.isRestored = true;
+      if (result?.CanUndo && !part.only) backup.index = result.Index;
       this.close();
     } catch (error) {
       [this.error, this.form.typed] = [error, ""];
+      if (messageOf(error).includes("add -no-undo")) this.noUndo ??= false;
       const isRefused = error instanceof ApiError && error.status >= 400 && error.status < 500;
       if (isRefused && backups.delete(page.dc) && earlier) backups.set(page.dc, earlier);
       if (page.signal.aborted)
@@ -215,6 +223,8 @@ export class Restore {
         { class: "stack", onsubmit },
         changes?.[0] && [
           h("p", null, "The current state is saved first, so you can undo this."),
+          this.noUndo !== undefined &&
+            checkbox("Don't keep the current state on the servers", this.noUndo, (isOn) => (this.noUndo = isOn)),
           !progress && replacementWarning(backups.get(page.dc)),
           field(`Type ${page.dc} to restore`, this.form, "typed", { disabled, created }),
         ],
@@ -286,8 +296,9 @@ async function runningAgents(page) {
 export function undoNotice(page) {
   const backup = backups.get(page.dc);
   if (!backup) return null;
-  const { file, part, source, isRestored } = backup;
+  const { file, part, source, isRestored, index } = backup;
   const undo = async () => {
+    if (index) return openUndoRestore(page, index, () => backups.delete(page.dc));
     let changes = await compare(page, file, part);
     openForm({
       title: "Restore the previous state?",
@@ -311,7 +322,9 @@ export function undoNotice(page) {
       "span",
       null,
       h("b", null, isRestored ? `Restored ${source}.` : `The restore of ${source} wasn't confirmed.`),
-      " The previous state is kept until you change the token, reload or close this tab.",
+      index
+        ? ` The servers keep the previous state, at index ${index} of the history.`
+        : " The previous state is kept until you change the token, reload or close this tab.",
     ),
     actions(downloadButton(backup), writeButton(page, "Undo restore…", undo)),
   );

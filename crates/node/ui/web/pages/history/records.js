@@ -8,7 +8,7 @@
  * @typedef {(record: HistoryRecord, changes: Change[]) => Child} Controls
  */
 
-import { actions, button, loading, notice } from "../../components/controls.js";
+import { actions, button, loading, notice, writeButton } from "../../components/controls.js";
 import { StableList } from "../../components/stable-list.js";
 import { badge } from "../../components/status.js";
 import { h, redraw } from "../../lib/dom.js";
@@ -16,6 +16,7 @@ import { isFullRestore, nameOf, nounsOf } from "../../lib/history.js";
 import { difference } from "./difference.js";
 import { author, deed, moment } from "./line.js";
 import { explain, refusalView } from "./refusal.js";
+import { openUndoRestore } from "./revert.js";
 
 export const PAGE_SIZE = 50;
 /** The changes that an opened record shows at first, and those that each click adds. */
@@ -59,11 +60,13 @@ class Details {
   /** @param {Controls} controls */
   view(controls) {
     const { record, items, error } = this;
+    const { page } = this.feed;
+    const undoRestore = () => openUndoRestore(page, record.Index);
     if (this.isLoading) return loading();
     if (isFullRestore(record))
       return [
-        h("div", "about", this.#origin()),
-        h("p", null, "The restore replaced all objects. Only a backup has their versions from before it."),
+        h("div", "about", this.#origin(), actions(writeButton(page, "Undo restore…", undoRestore))),
+        h("p", null, "The restore replaced all objects. Its undo brings back the whole state before it."),
       ];
     const changes = items.map((item) => item.change);
     return [

@@ -7,7 +7,8 @@
  * @import { Page } from "../../lib/page.js"
  * @typedef {{ Created: number, Changed: number, Deleted: number, Skipped: number,
  *   Objects: { Action: "create" | "update" | "delete", Kind: string, Name: string }[] | null,
- *   Left?: { Reason: string, Kind: string, Name: string }[] }} Plan
+ *   Left?: { Reason: string, Kind: string, Name: string }[],
+ *   Restore?: { LaterWrites: number, Warnings: string[], CanUndo: boolean } }} Plan
  */
 
 import { checkbox, codeBlock, loading, notice } from "../../components/controls.js";
@@ -39,6 +40,15 @@ const total = (plan) => plan.Created + plan.Changed + plan.Deleted;
 /** @param {Plan} plan */
 const counts = ({ Created, Changed, Deleted }) =>
   `${number(Created)} created, ${number(Changed)} changed, ${number(Deleted)} deleted`;
+
+/**
+ * Returns what must not change between a preview and its write. For a restore, that leaves out what agents rewrite.
+ * @param {Plan | null} plan
+ */
+function essence(plan) {
+  const isStable = (/** @type {{ Kind: string }} */ it) => !["node", "service", "check", "session"].includes(it.Kind);
+  return JSON.stringify(plan?.Restore ? [plan.Restore.Warnings, plan.Objects?.filter(isStable)] : plan);
+}
 
 /** @param {unknown} error */
 const sentence = (error) => explain(error).join(". ");
@@ -89,8 +99,8 @@ class DryRun {
     });
   }
 
-  /** @param {string} title @param {string} submit @param {() => Child} intro @param {string} done */
-  open(title, submit, intro, done) {
+  /** @param {string} title @param {string} submit @param {() => Child} intro @param {string} done @param {() => void} [after] */
+  open(title, submit, intro, done, after) {
     this.load();
     openForm({
       title,
@@ -99,14 +109,15 @@ class DryRun {
       isReady: () => this.plan !== null && total(this.plan) > 0,
       body: () => [intro(), this.#sessionOption(), h("div", { class: "stack", "aria-live": "polite" }, this.#result())],
       action: async () => {
-        const seen = JSON.stringify(this.plan);
+        const seen = essence(this.plan);
         await this.load();
-        if (seen !== JSON.stringify(this.plan)) throw new Error("The preview was out of date. Nothing was written.");
+        if (seen !== essence(this.plan)) throw new Error("The preview was out of date. Nothing was written.");
         const result = await this.page.write(this.path, { query: this.query }).catch((error) => {
           throw new Error(sentence(error));
         });
         clearUndo();
         toast(`${done}: ${counts(result)}`);
+        after?.();
       },
     });
   }
@@ -166,6 +177,22 @@ export function openUndo(page, index, names, verb = "Undo") {
     run.conflict && conflictView(run, run.conflict),
   ];
   run.open(`${verb} index ${index}?`, verb, intro, `Undid index ${index}`);
+}
+
+/** Brings back the state before the restore of a whole snapshot. @param {Page} page @param {number} index @param {() => void} [after] */
+export function openUndoRestore(page, index, after) {
+  const run = new DryRun(page, `history/undo/${index}`, {});
+  const intro = () => {
+    const restore = run.plan?.Restore;
+    return [
+      h("p", null, "This brings back all objects as they were before the restore."),
+      restore && notice("warning", `It discards ${plural(restore.LaterWrites, "later write")}.`),
+      restore?.Warnings.map((warning) => h("small", null, warning)),
+      run.option("Make deleted tokens valid again", "revive-deleted-tokens"),
+      run.option("Don't keep the current state, so that this is final", "no-undo"),
+    ];
+  };
+  run.open(`Undo the restore at index ${index}?`, "Undo restore", intro, "Restore undone", after);
 }
 
 /** @param {DryRun} run @param {Refusal} conflict */

@@ -153,6 +153,7 @@ fn coverage(reader: &mut Reader<'_>) -> Result<Coverage, DecodeError> {
         match name {
             b"snapshots" => coverage.snapshots = list(reader, string)?.unwrap_or_default(),
             b"spans" => coverage.spans = list(reader, span)?.unwrap_or_default(),
+            b"loss" => coverage.loss = string(reader)?,
             b"partial" => coverage.is_partial = reader.bool()?.unwrap_or_default(),
             _ => reader.skip()?,
         }

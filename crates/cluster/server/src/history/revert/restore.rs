@@ -1,0 +1,99 @@
+//! The undo of a whole restore. It is a restore too, whose state all servers have already, so it is a single entry.
+
+use model::history::{HistoryOp, RestoreUndone, Reverted, UndoRequest, UndoRestore};
+use model::{Command, CommandResponse, Error, Index, Text};
+use rpc::RestoreOptions;
+use scheduler::{Priority, offload};
+use store::View;
+
+use crate::core::Core;
+use crate::history::Author;
+use crate::history::kept::{self, Extent};
+use crate::leader;
+use crate::restore::Reviser as _;
+use crate::restore_review::Review;
+
+/// Restores the state before the restore at `index`. The caller has checked that the token manages the cluster.
+pub(super) async fn undo(
+    core: &Core,
+    index: Index,
+    request: &UndoRequest,
+    token: &Text,
+    author: &Author,
+) -> Result<Reverted, Error> {
+    if request.skip_changed {
+        return Err(Error::Invalid(format!(
+            "index {index} is the restore of a whole snapshot, whose undo can't leave later writes; nothing was changed"
+        )));
+    }
+    let _one_at_a_time =
+        (!request.dry_run).then(|| core.snapshots.try_lock_restore()).transpose()?;
+    let extent = if request.restore.no_undo { Extent::WithoutUndo } else { Extent::Whole(0) };
+    let decision = kept::decide(core, extent).await?;
+    let options = RestoreOptions {
+        token: token.clone(),
+        // The state is this cluster's own, whatever has replaced it.
+        foreign: true,
+        revives_deleted_tokens: request.restore.revives_deleted_tokens,
+        ..RestoreOptions::default()
+    };
+    let (view, mut review) = (core.local.state.view(), Review::new(&core.local, &options));
+    let mut warnings = unkept(&view, index);
+    let revise = move || {
+        let credentials = view.kept_credentials(index).unwrap_or_default();
+        (review.revise(&credentials), review, credentials)
+    };
+    let (revision, review, credentials) = offload(Priority::Normal, revise).await;
+    let revision = revision?;
+    warnings.extend(review.conclude(credentials.into()).await?.warnings);
+    warnings.extend(decision.warnings);
+    let undo = UndoRestore {
+        id: core.local.ids.generate(),
+        index,
+        omitted_tokens: Vec::from_iter(revision.omitted_tokens),
+        added_token: revision.added_token,
+        terms: decision.terms.unwrap_or_default(),
+    };
+    let view = core.local.state.view();
+    let kept = view.kept_restores().find(|(it, _)| it.index == index);
+    let later_writes = kept.map_or(0, |(it, _)| it.later_writes);
+    let (reverted, can_undo) = if request.dry_run {
+        let can_undo = undo.terms.kept_bytes.is_some();
+        (offload(Priority::Low, move || view.preview_undo(&undo)).await?, can_undo)
+    } else {
+        drop(view);
+        commit(core, undo, author).await?
+    };
+    Ok(Reverted { restore: Some(RestoreUndone { later_writes, warnings, can_undo }), ..reverted })
+}
+
+/// Returns the result, and whether it can be undone.
+async fn commit(
+    core: &Core,
+    undo: UndoRestore,
+    author: &Author,
+) -> Result<(Reverted, bool), Error> {
+    let command = Command::History(Box::new(HistoryOp::UndoRestore(undo)));
+    let CommandResponse::Restored(restored) = core.proposer.propose_for(author, command).await?
+    else {
+        return Err(Error::Internal("the undo of a restore has no result".to_owned()));
+    };
+    if let Err(error) = leader::ensure_tokens(&core.local, &core.proposer).await {
+        tracing::warn!("cannot create the built-in ACL tokens after a restore: {error}");
+    }
+    Ok((Reverted::of(&restored), restored.can_undo))
+}
+
+/// Returns the warnings about the objects that the kept state lacks.
+fn unkept(view: &View, index: Index) -> Vec<String> {
+    let (excluded, purged) = view.unkept(index);
+    let excluded = excluded.iter().map(|prefix| {
+        format!(
+            "the keys with the prefix {prefix:?} stay as they are, because history excludes them"
+        )
+    });
+    let purged = (purged > 0).then(|| {
+        format!("{purged} object(s) stay as they are, because their earlier versions were purged")
+    });
+    excluded.chain(purged).collect()
+}

@@ -1,0 +1,61 @@
+//! The rows of a state other than its keys, as one sorted map without the indexes of their tables.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use model::history::Image;
+
+use super::RowKey;
+use crate::state::State;
+use crate::tables::catalog::CatalogRows;
+
+/// Rows by their identity.
+pub(crate) type Images = BTreeMap<RowKey, Image>;
+
+impl State {
+    /// Returns the rows that both history and snapshots have, except for the keys.
+    pub(crate) fn images(&self) -> Images {
+        let Self { catalog, sessions, acls, acl_definitions: definitions, queries, .. } = self;
+        let services = catalog.services();
+        let images = (catalog.nodes().cloned().map(Image::Node))
+            .chain(services.map(|(node, row)| Image::Service(node.clone(), Arc::clone(row))))
+            .chain(catalog.checks().cloned().map(Image::Check))
+            .chain(sessions.iter().cloned().map(Image::Session))
+            .chain(definitions.policies.stored().cloned().map(Image::Policy))
+            .chain(definitions.roles.stored().cloned().map(Image::Role))
+            .chain(definitions.auth_methods.stored().cloned().map(Image::AuthMethod))
+            .chain(definitions.binding_rules.stored().cloned().map(Image::BindingRule))
+            .chain(self.trust.iter().cloned().map(Image::Trust))
+            .chain(acls.iter().cloned().map(Image::Token))
+            .chain(queries.iter().cloned().map(Image::Query));
+        images.map(|image| (RowKey::of(&image), image)).collect()
+    }
+
+    /// Builds the tables of a state that has none of these rows yet.
+    pub(crate) fn load_images(&mut self, images: &Images) {
+        let mut catalog = CatalogRows::default();
+        for image in images.values().cloned() {
+            match image {
+                Image::Node(row) => catalog.insert_node(Arc::unwrap_or_clone(row)),
+                Image::Service(node, row) => {
+                    catalog.insert_service(&node, Arc::unwrap_or_clone(row))
+                }
+                Image::Check(row) => catalog.insert_check(Arc::unwrap_or_clone(row)),
+                Image::Session(row) => self.sessions.insert(Arc::unwrap_or_clone(row)),
+                Image::Policy(row) => self.acl_definitions.insert(Arc::unwrap_or_clone(row)),
+                Image::Role(row) => self.acl_definitions.insert(Arc::unwrap_or_clone(row)),
+                Image::AuthMethod(row) => self.acl_definitions.insert(Arc::unwrap_or_clone(row)),
+                Image::BindingRule(row) => self.acl_definitions.insert(Arc::unwrap_or_clone(row)),
+                Image::Trust(row) => self.trust.insert(row),
+                Image::Token(row) => self.acls.insert(Arc::unwrap_or_clone(row)),
+                Image::Query(row) => self.queries.insert(Arc::unwrap_or_clone(row)),
+                Image::Kv(_)
+                | Image::Autopilot(_)
+                | Image::Limits(_)
+                | Image::Timeline(_)
+                | Image::Purge(_) => {}
+            }
+        }
+        self.catalog = catalog.build();
+    }
+}

@@ -1,0 +1,76 @@
+//! The keys of a whole restore into a cluster that has had keys: watchers see each change, and no lock gets two holders.
+
+use model::{Index, KvEntry, KvParts};
+
+use super::changes::pairs;
+use crate::state::State;
+use crate::tables::Table;
+use crate::tables::kv::{Kv, SortedKeys};
+use crate::tables::lock_delay::Delay;
+use crate::tables::session::lock_delay_ms;
+
+impl State {
+    /// Fits the keys of a restored state, which has its index, to those of the state that it replaces.
+    pub(super) fn succeed_keys(&mut self, live: &Self) {
+        self.lock_delays = live.lock_delays.clone();
+        let loaded = std::mem::take(&mut self.kv);
+        let (mut kv, mut sorted) = (Kv::default(), SortedKeys::default());
+        for (before, wanted) in pairs(live.kv.iter(), loaded.iter(), |it| it.key()) {
+            let entry = wanted.map(|wanted| self.successor(before, wanted));
+            if let Some(before) = before
+                && let Some(holder) = before.session()
+                && entry.as_ref().and_then(KvEntry::session) != Some(holder)
+                && let Some(duration_ms) =
+                    live.sessions.get(holder).and_then(|it| lock_delay_ms(it))
+            {
+                let delay = Delay::Pending { log_index: self.log_index, duration_ms };
+                self.lock_delays.insert(before.key().into(), delay);
+            }
+            if let Some(entry) = entry {
+                sorted.push(&mut kv, entry);
+            }
+        }
+        sorted.flush(&mut kv);
+        self.follow_copies(&loaded, &kv);
+        self.kv = kv;
+        self.indexes.raise(Table::Kvs, self.restore_index);
+    }
+
+    /// Returns the entry that takes the place of `before`. An unchanged one is shared with the replaced state.
+    ///
+    /// The snapshot's holder gets the lock only if no other session has it, or may still think so. The lock index never
+    /// decreases, since clients may tell an old holder from a new one by it.
+    fn successor(&self, before: Option<&KvEntry>, wanted: &KvEntry) -> KvEntry {
+        let (wanted, present) = (wanted.parts(), before.map(KvEntry::parts));
+        let holder = present.and_then(|it| it.session);
+        let session = wanted.session.filter(|id| {
+            self.sessions.get(*id).is_some()
+                && holder.map_or_else(|| !self.lock_delays.contains(wanted.key), |it| it == *id)
+        });
+        let reached = present.map_or(0, |it| it.lock_index);
+        let follows_another = session.is_some() && holder.is_none() && reached > wanted.lock_index;
+        let lock_index = wanted.lock_index.max(reached).saturating_add(follows_another.into());
+        let wanted = KvParts { session, lock_index, ..wanted };
+        match before.zip(present) {
+            Some((before, it @ KvParts { create_index, modify_index, .. }))
+                if it == (KvParts { create_index, modify_index, ..wanted }) =>
+            {
+                before.clone()
+            }
+            _ => KvEntry::new(&KvParts { modify_index: self.restore_index, ..wanted }),
+        }
+    }
+
+    /// Gives the copies from other datacenters their new indexes. With another one, a key counts as a client's.
+    fn follow_copies(&mut self, loaded: &Kv, restored: &Kv) {
+        for mut copy in self.kv_replicas.clone().keys() {
+            let key = [&*copy.target_prefix, &*copy.suffix].concat();
+            let index_in = |kv: &Kv| -> Option<Index> { Some(kv.get(&key)?.modify_index()) };
+            if let Some(index) = index_in(restored).filter(|_| index_in(loaded) == Some(copy.index))
+            {
+                copy.index = index;
+                self.kv_replicas.insert_key(copy);
+            }
+        }
+    }
+}

@@ -1,0 +1,277 @@
+//! What restores leave behind: the states that they have replaced, and the notices of large losses.
+
+use std::sync::Arc;
+
+use model::history::{
+    KeptRestore, Kind, Loss, Purge, Record, RestoreTerms, Restored, Reverted, Stamp, UndoRestore,
+};
+use model::{CONSUL, Error, Index, RestorePart, SERF_HEALTH, Section, Text};
+
+use super::changes::Tally;
+use super::kept::{Kept, KeptHead};
+use crate::archive::Credentials;
+use crate::digest::{hash_numbers, hash_row};
+use crate::state::State;
+use crate::tables::Table;
+use crate::tables::trust::TrustTable;
+use crate::view::View;
+
+/// The bytes that a kept row takes besides its contents.
+const ROW_OVERHEAD: usize = 64;
+
+/// The kept states and the losses. Snapshots omit them, and restores keep them.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Restores {
+    /// Oldest first.
+    pub(crate) kept: Arc<Vec<Kept>>,
+    /// Counts the writes of clients while a state is kept.
+    pub(crate) writes: u64,
+    /// Oldest first.
+    pub(crate) losses: Arc<Vec<Loss>>,
+}
+
+impl Restores {
+    /// Returns whether there is nothing, as in every cluster that an older release can serve.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.kept.is_empty() && self.losses.is_empty()
+    }
+
+    /// Returns its part of the digest.
+    pub(crate) fn hash(&self) -> u64 {
+        let kept = self.kept.iter().map(Kept::hash).fold(0, u64::wrapping_add);
+        let losses =
+            Vec::from_iter(self.losses.iter().map(|it| (it.index, it.time_ms, it.can_undo)));
+        hash_numbers([kept, self.writes, hash_row(&losses)])
+    }
+
+    /// Counts a record if an undo would discard it. The leader repeats its own writes, and settings survive.
+    pub(crate) fn count(&mut self, record: &Record) {
+        let survives = |kind| matches!(kind, Kind::History | Kind::Operator | Kind::Trust);
+        if !self.kept.is_empty()
+            && record.stamp.address != Stamp::LEADER
+            && !record.changes.iter().all(|it| survives(it.kind))
+        {
+            self.writes += 1;
+        }
+    }
+
+    /// Drops the states that the restores up to this index have replaced.
+    pub(crate) fn forget(&mut self, upto: Index) {
+        for index in self.kept.iter().map(|it| it.head.index).take_while(|it| *it <= upto) {
+            let losses = Arc::make_mut(&mut self.losses).iter_mut();
+            losses.filter(|it| it.index == index).for_each(|it| it.can_undo = false);
+        }
+        Arc::make_mut(&mut self.kept).retain(|it| it.head.index > upto);
+        if self.kept.is_empty() {
+            self.writes = 0;
+        }
+    }
+
+    /// Drops all states, when history is disabled.
+    pub(crate) fn forget_all(&mut self) {
+        self.forget(Index::MAX);
+        Arc::make_mut(&mut self.losses).iter_mut().for_each(|it| it.can_undo = false);
+    }
+
+    /// Ends the notice of the loss at this index, or of all.
+    pub(crate) fn acknowledge(&mut self, index: Option<Index>) {
+        Arc::make_mut(&mut self.losses).retain(|it| index.is_some_and(|index| it.index != index));
+    }
+
+    fn note_loss(&mut self, restored: &Restored, time_ms: u64) {
+        let losses = Arc::make_mut(&mut self.losses);
+        losses.retain(|it| it.is_recent(time_ms));
+        losses.extend(Loss::of(restored, time_ms));
+        if losses.len() > KeptRestore::COUNT_MAX {
+            // The first one leads back furthest.
+            losses.remove(1);
+        }
+    }
+
+    fn find(&self, index: Index) -> Option<&Kept> {
+        self.kept.iter().find(|it| it.head.index == index)
+    }
+}
+
+impl State {
+    /// Returns whether a client may know an index of its keys.
+    pub(super) fn has_had_keys(&self) -> bool {
+        self.indexes.get(Table::Kvs) > 0 || self.restore_index > 0
+    }
+
+    /// Returns whether it has only what the servers of a new cluster write, and the token that manages it.
+    pub(crate) fn is_blank(&self) -> bool {
+        let Self { catalog, acls, acl_definitions: definitions, .. } = self;
+        let is_own = |name: &Text| *name == CONSUL || *name == model::backup::SERVICE;
+        let has_agent = |name: &Text| {
+            catalog.check(&name.to_lowercase(), &Text::from(SERF_HEALTH).to_lowercase())
+        };
+        // The anonymous and the first token, and with an authority that of DNS and one for each node.
+        let own_tokens = 2 + self.trust.cluster().map_or(0, |_| 1 + self.trust.nodes().count());
+        !self.has_had_keys()
+            && catalog.services().all(|(_, it)| is_own(&it.name))
+            && catalog.nodes().all(|it| has_agent(&it.name).is_some())
+            && acls.iter().nth(own_tokens).is_none()
+            && self.sessions.iter().next().is_none()
+            && self.queries.iter().next().is_none()
+            && definitions.policies.stored().next().is_none()
+            && definitions.roles.stored().next().is_none()
+            && definitions.auth_methods.stored().next().is_none()
+    }
+
+    /// Completes a whole restore that has replaced `live` by this state: keeps that, and notes a loss.
+    pub(crate) fn keep_replaced(
+        &mut self,
+        live: &Self,
+        terms: RestoreTerms,
+        is_undo: bool,
+    ) -> Restored {
+        let (images, mut tally) = (live.images(), Tally::default());
+        tally.add_keys(&live.kv, &self.kv);
+        tally.add_images(&images, &self.images());
+        self.restores.forget(terms.forgets_upto);
+        // For the undo of an earlier restore, this one is a later write.
+        self.restores.writes += u64::from(!self.restores.kept.is_empty());
+        let kept = terms.kept_bytes.zip(live.history.as_ref()).map(|(bytes, history)| KeptHead {
+            index: self.restore_index,
+            time_ms: terms.time_ms,
+            at_ms: self.clock_ms,
+            bytes,
+            writes: self.restores.writes,
+            excluded: history.timeline.exclude_prefixes.clone(),
+            brought_authority: live.trust.authority().is_none() && self.trust.authority().is_some(),
+            is_undo,
+        });
+        let (index, changes) = (self.restore_index, tally.changes());
+        let restored = Restored { index, changes, can_undo: kept.is_some() };
+        Arc::make_mut(&mut self.restores.kept).extend(kept.map(|it| Kept::new(it, live, images)));
+        // The record of an earlier part is in another timeline now.
+        let Restores { kept, losses, .. } = &mut self.restores;
+        for loss in Arc::make_mut(losses) {
+            loss.can_undo = kept.iter().any(|it| it.head.index == loss.index);
+        }
+        if !is_undo {
+            self.restores.note_loss(&restored, terms.time_ms);
+        }
+        restored
+    }
+
+    /// Completes the restore of a part, which has changed `before` into this state. Its record serves for an undo.
+    pub(crate) fn note_part(
+        &mut self,
+        before: &Self,
+        part: &RestorePart,
+        terms: RestoreTerms,
+    ) -> Restored {
+        let mut tally = Tally::default();
+        tally.add_keys(&before.kv, &self.kv);
+        if Section::ALL.into_iter().any(|it| it != Section::Kv && part.includes(it)) {
+            tally.add_images(&before.images(), &self.images());
+        }
+        let changes = tally.changes();
+        let can_undo = self.history.is_some() && changes.iter().any(|it| it.kind.can_undo());
+        let restored = Restored { index: self.user_index(self.log_index), changes, can_undo };
+        self.restores.note_loss(&restored, terms.time_ms);
+        restored
+    }
+
+    /// Returns the state after the undo of a restore, without a new timeline.
+    pub(crate) fn undo_restore(&self, undo: &UndoRestore) -> Result<(Self, Restored), Error> {
+        let (mut state, kept) = self.before_restore(undo)?;
+        let is_undo = !kept.head.is_undo;
+        Arc::make_mut(&mut state.restores.losses).retain(|it| it.index < undo.index);
+        let restored = state.keep_replaced(self, undo.terms, is_undo);
+        Ok((state, restored))
+    }
+
+    fn before_restore(&self, undo: &UndoRestore) -> Result<(Self, &Kept), Error> {
+        let kept = self.restores.find(undo.index).ok_or_else(|| {
+            let index = undo.index;
+            Error::Invalid(format!(
+                "the state before index {index} is no longer kept; nothing was changed"
+            ))
+        })?;
+        let mut state = kept.load(self);
+        for secret in &undo.omitted_tokens {
+            state.acls.remove(&secret.0);
+        }
+        undo.added_token.iter().for_each(|token| state.acls.insert(token.clone()));
+        let mut live = self.clone();
+        let later = self.restores.kept.iter().filter(|it| it.head.index >= undo.index);
+        if later.into_iter().any(|it| it.head.brought_authority) {
+            // It would keep the other cluster's administrator.
+            live.trust = TrustTable::default();
+        }
+        state.succeed(&live, 0, &[])?;
+        state.succeed_keys(self);
+        Ok((state, kept))
+    }
+
+    /// Removes the versions that a purge names from the kept states.
+    pub(crate) fn purge_kept(&mut self, purge: &Purge) {
+        let mut all = Arc::clone(&self.restores.kept);
+        Arc::make_mut(&mut all).iter_mut().for_each(|kept| kept.purge(purge, self));
+        self.restores.kept = all;
+    }
+}
+
+impl View {
+    /// Returns whether the cluster is new and has no data, so that a restore has nothing to keep.
+    pub fn is_blank(&self) -> bool {
+        self.state().is_blank()
+    }
+
+    /// Returns the restores that can be undone, oldest first, each with its time by the log's clock.
+    pub fn kept_restores(&self) -> impl Iterator<Item = (KeptRestore, u64)> {
+        let restores = &self.state().restores;
+        restores.kept.iter().map(|Kept { head, .. }| {
+            let KeptHead { index, time_ms, at_ms, bytes, writes, .. } = *head;
+            (KeptRestore { index, time_ms, bytes, later_writes: restores.writes - writes }, at_ms)
+        })
+    }
+
+    /// Returns the losses that are reported at this time, oldest first.
+    pub fn losses(&self, now_ms: u64) -> Vec<Loss> {
+        self.state().restores.losses.iter().filter(|it| it.is_recent(now_ms)).cloned().collect()
+    }
+
+    /// Estimates the bytes that a restore would keep of this state. It visits all rows.
+    pub fn bytes_to_keep(&self) -> u64 {
+        let (state, mut encoded) = (self.state(), Vec::new());
+        let is_kept =
+            |key: &[u8]| state.history.as_ref().is_some_and(|it| !it.timeline.excludes(key));
+        let keys = state.kv.starting_at(b"").filter(|it| is_kept(it.key()));
+        let images = state.images().into_values().map(|image| {
+            encoded.clear();
+            crate::history::encode_image(&image, &mut encoded);
+            encoded.len()
+        });
+        let sizes = keys.map(|it| it.key().len() + it.value().len()).chain(images);
+        sizes.map(|size| (size + ROW_OVERHEAD) as u64).sum()
+    }
+
+    /// Returns the tokens and the authority that the undo of the restore at this index loads.
+    pub fn kept_credentials(&self, index: Index) -> Option<Credentials> {
+        Some(self.state().restores.find(index)?.credentials(self.state()))
+    }
+
+    /// Returns the prefixes that were not kept of the state before a restore, and the number of its purged objects.
+    pub fn unkept(&self, index: Index) -> (&[Text], usize) {
+        let kept = self.state().restores.find(index);
+        kept.map_or((&[], 0), |it| (&it.head.excluded, it.purged.len()))
+    }
+
+    /// Returns what the undo of a restore would change. It visits all rows.
+    ///
+    /// # Errors
+    /// If the replaced state is not kept.
+    pub fn preview_undo(&self, undo: &UndoRestore) -> Result<Reverted, Error> {
+        let mut live = self.state().clone();
+        live.log_index += 1;
+        let ((after, _), mut tally) = (live.before_restore(undo)?, Tally::default());
+        tally.add_keys(&live.kv, &after.kv);
+        tally.add_images(&live.images(), &after.images());
+        let counted = Reverted::of(&Restored { changes: tally.changes(), ..Restored::default() });
+        Ok(Reverted { objects: tally.objects, ..counted })
+    }
+}
