@@ -453,3 +453,15 @@ async fn reregistration() {
     node.put("check/register", check).await;
     assert_eq!(node.check("c", "Status").await, "passing");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_service_that_was_read_can_be_registered_at_another_address() {
+    let node = TestAgent::new().await;
+    node.put("service/register", r#"{"Name":"db","Address":"192.0.2.1","Port":5432}"#).await;
+    let mut read = node.get("service/db").await;
+    (read["Name"], read["Address"]) = (json!("db"), json!("192.0.2.2"));
+    node.put("service/register", &read.to_string()).await;
+    let moved = node.get("service/db").await;
+    assert_eq!(moved["Address"], "192.0.2.2");
+    assert_eq!(moved["TaggedAddresses"]["lan_ipv4"]["Address"], "192.0.2.2");
+}

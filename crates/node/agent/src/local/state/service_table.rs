@@ -104,12 +104,10 @@ impl State {
             service.id = service.name.clone();
         }
         (service.create_index, service.modify_index) = (0, 0);
-        if self.node.adds_family_tags() {
-            if let Some(previous) = self.services.get(&service.id.to_lowercase()) {
-                service.remove_family_tags_of(&previous.service);
-            }
-            service.remove_family_tags();
+        if let Some(previous) = self.services.get(&service.id.to_lowercase()) {
+            service.remove_family_tags_of(&previous.service);
         }
+        service.remove_family_tags();
         validate_service(&service)?;
         let (mut checks, invalid): (Vec<_>, Vec<_>) =
             checks.into_iter().partition(|check| check.kind.is_some());

@@ -206,6 +206,9 @@ pub(crate) fn read_service(reader: &mut Reader<'_>) -> Result<ServiceBody, Decod
                     Ok(())
                 })?;
             }
+            // Responses have these fields, and a client may register what it has read.
+            b"service" | b"datacenter" | b"contenthash" => drop(reader.string()?),
+            b"createindex" | b"modifyindex" => drop(reader.u64()?),
             _ => match find(fields.slots(), name) {
                 Some(slot) => read_value(reader, slot)?,
                 None => unknown.skip(reader, name, skip_or_refuse_in_service)?,
