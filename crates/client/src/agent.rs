@@ -34,6 +34,9 @@ pub struct Member {
     pub tags: BTreeMap<String, String>,
     /// The status: 1 alive, 2 leaving, 3 left, 4 failed.
     pub status: u8,
+    /// The newest version of Serf's protocol that it understands.
+    #[serde(skip_serializing)]
+    pub delegate_max: u8,
 }
 
 impl Member {

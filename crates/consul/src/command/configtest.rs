@@ -68,7 +68,12 @@ pub(super) fn test(parsed: &Parsed, _: &mut Console<'_>) -> Result<Status, Failu
 
 pub(super) fn validate(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     let settings = load(parsed).context(INVALID)?;
-    let warnings = warnings(&settings.diagnostics);
+    let mut warnings = warnings(&settings.diagnostics);
+    // Before a first start that is right. Before an upgrade it is a mistyped path.
+    let named = agent::DataDirFlag::read(parsed).data_dir.is_some();
+    if let Some(path) = settings.node.data_dir.as_ref().filter(|it| named && !it.exists()) {
+        warnings.push(format!("{} was not found, so no data was checked", path.display()));
+    }
     for warning in &warnings {
         console.eprintln(format_args!("WARNING: {warning}"));
     }
@@ -204,6 +209,7 @@ mod tests {
             consul(&["validate", "-quiet", "-data-dir=/d", "-bind=10.0.0.1", &folder], b"", &[]);
         assert_eq!((printed.status, printed.text()), (0, ""));
         assert!(printed.stderr.contains("WARNING: atlas_token is ignored\n"), "{printed:?}");
+        assert!(printed.stderr.contains("/d was not found, so no data was checked"), "{printed:?}");
         let flag = format!("-config-dir={folder}");
         let printed = consul(&["configtest", &flag], b"", &[]);
         assert_eq!((printed.status, printed.text()), (0, ""));

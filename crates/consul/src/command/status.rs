@@ -10,12 +10,13 @@ use client::{AutopilotState, BackupStatus, Client, Member, QueryOptions, Service
 use doctor::Finding;
 use doctor::Severity::{Critical, Info, Unchecked, Warning};
 use model::member_tags::MemberTags;
+use model::upgrade::too_old;
 use serde::Serialize;
 
 use super::health::{self, few, within};
 use super::outcome::{FAILED, Failure, OK, Status};
 use super::table::Table;
-use super::{cause, hints, http, output};
+use super::{cause, hints, http, output, upgrade};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 
@@ -230,6 +231,9 @@ impl Report {
             clients,
         });
         self.releases = Some(releases.collect());
+        let refused =
+            members.iter().filter(|it| it.status == Member::ALIVE && upgrade::is_refused(it));
+        self.problems.extend(refused.map(|it| Critical.finding("agents", too_old(&it.name))));
         let failed = members.iter().filter(|it| it.status == Member::FAILED);
         let mut failed = Vec::from_iter(failed.map(|it| it.name.as_str()));
         failed.sort_unstable();

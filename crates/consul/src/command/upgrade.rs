@@ -14,8 +14,8 @@ pub(super) const STATUS: Syntax = Syntax {
     name: "operator upgrade status",
     arguments: "",
     summary: "Show the releases of the agents, and whether the upgrade is finished",
-    about: "Show the release of each server, and the running client agents by release. Against servers of the previous \
-            release, fail if their own upgrade is not finished, or name each agent that this release would refuse.",
+    about: "Show the release of each server, and the running client agents by release. Fail if the upgrade to the \
+            previous release is not finished, or if this release refuses an agent, and name each such agent.",
     example: "consul operator upgrade status",
     flags: &[output::FORMAT, http::DATACENTER, http::STALE, http::AGENT],
 };
@@ -30,17 +30,14 @@ pub(super) const FINISH: Syntax = Syntax {
     flags: &[output::FORMAT, http::DATACENTER, http::AGENT],
 };
 
+const NOT_FINISHED: &str = "Error finishing the upgrade";
+
 pub(super) fn status(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     http::refuse_arguments(parsed)?;
     let client = http::client(parsed, console)?;
     let options = http::query_options(parsed);
     let status = http::block_on(read(&client, &options))?;
-    let mut obstacles = Vec::new();
-    if status.release == PREVIOUS_RELEASE {
-        let members =
-            async { client.agent_members(false).await.context("Error listing the members") };
-        obstacles = find_obstacles(&status, &http::block_on(members)?, &options.datacenter);
-    }
+    let obstacles = http::block_on(obstacles(&client, &status, &options.datacenter))?;
     output::print(parsed, console, &status, |console| {
         print_agents(&status, console);
         if obstacles.is_empty() {
@@ -57,26 +54,27 @@ pub(super) fn finish(parsed: &Parsed, console: &mut Console<'_>) -> Result<Statu
     http::refuse_arguments(parsed)?;
     output::wants_json(parsed)?;
     let (client, options) = (http::client(parsed, console)?, http::write_options(parsed));
+    let (datacenter, token) = (options.datacenter.clone(), options.token.clone());
+    let query = QueryOptions { datacenter, token, ..QueryOptions::default() };
+    let before = http::block_on(read(&client, &query))?;
+    if before.release == RELEASE && !before.finished {
+        let obstacles = http::block_on(obstacles(&client, &before, &query.datacenter))?;
+        if !obstacles.is_empty() {
+            return Err(Failure::new(format_args!("{NOT_FINISHED}: {}", obstacles.join(". "))));
+        }
+    }
     http::block_on(async {
-        client
-            .finish_upgrade(&options)
-            .await
-            .map_err(explain)
-            .context("Error finishing the upgrade")
+        client.finish_upgrade(&options).await.map_err(explain).context(NOT_FINISHED)
     })?;
     // A leader of the previous release reports success for its own upgrade.
-    let (datacenter, token) = (options.datacenter, options.token);
-    let status = http::block_on(read(
-        &client,
-        &QueryOptions { datacenter, token, ..QueryOptions::default() },
-    ))?;
+    let status = http::block_on(read(&client, &query))?;
     let mut text = "The upgrade is finished.".to_owned();
     if status.release == PREVIOUS_RELEASE {
-        if status.servers.iter().filter_map(|it| number(it.release.as_ref()?)).max()
-            > number(PREVIOUS_RELEASE)
-        {
+        let was_due = before.release == PREVIOUS_RELEASE && !before.finished;
+        let newest = status.servers.iter().filter_map(|it| number(it.release.as_ref()?)).max();
+        if !was_due && newest > number(PREVIOUS_RELEASE) {
             return Err(Failure::new(format_args!(
-                "Error finishing the upgrade: this needs all servers on release {RELEASE}; the leader is older"
+                "{NOT_FINISHED}: this needs all servers on release {RELEASE}; the leader is older"
             )));
         }
         text = format!("The upgrade to {PREVIOUS_RELEASE} is finished.");
@@ -107,9 +105,34 @@ fn number(release: &str) -> Option<(u32, u32)> {
     parts.next()?.zip(parts.next()?)
 }
 
-/// Returns what stands in the way of this release in a datacenter that has the previous one, a line for each.
+fn is_too_old(release: &str) -> bool {
+    number(release) < number(PREVIOUS_RELEASE)
+}
+
+/// Returns whether this release refuses a member for its age.
+pub(super) fn is_refused(member: &Member) -> bool {
+    // HashiCorp's agents stay welcome, and announce no release either. They have version 5 of Serf's protocol, which ours
+    // lack, or else a revision after their version.
+    let has_revision = member.tags.get("build").is_some_and(|it| !it.ends_with(':'));
+    let is_hashicorp = member.delegate_max >= 5 || has_revision;
+    member.tags.get(daemon::release::TAG).map_or(!is_hashicorp, |it| is_too_old(it))
+}
+
+/// Returns what stands in the way of this release, a line for each.
+async fn obstacles(
+    client: &Client,
+    status: &UpgradeStatus,
+    datacenter: &str,
+) -> Result<Vec<String>> {
+    let has_old = status.clients.iter().any(|it| it.release.as_deref().is_some_and(is_too_old));
+    if status.release != PREVIOUS_RELEASE && !has_old {
+        return Ok(Vec::new());
+    }
+    let members = client.agent_members(false).await.context("Error listing the members")?;
+    Ok(find_obstacles(status, &members, datacenter))
+}
+
 fn find_obstacles(status: &UpgradeStatus, members: &[Member], datacenter: &str) -> Vec<String> {
-    let is_too_old = |release: &str| number(release) < number(PREVIOUS_RELEASE);
     let servers = status
         .servers
         .iter()
@@ -125,9 +148,7 @@ fn find_obstacles(status: &UpgradeStatus, members: &[Member], datacenter: &str) 
     });
     let doubtful =
         Vec::from_iter(clients.filter(|it| tag(it, "release").is_none_or(|it| is_too_old(&it))));
-    // HashiCorp's agents stay welcome. They announce no release either, but a revision after their version.
-    let has_revision = |member: &Member| tag(member, "build").is_some_and(|it| !it.ends_with(':'));
-    let ours = doubtful.iter().filter(|it| it.tags.contains_key("release") || !has_revision(it));
+    let ours = doubtful.iter().filter(|it| is_refused(it));
     lines.extend(ours.map(|it| too_old(format_args!("The client agent {}", it.name))));
 
     let counted = status.clients.iter().filter(|it| it.release.as_deref().is_none_or(is_too_old));
@@ -138,7 +159,7 @@ fn find_obstacles(status: &UpgradeStatus, members: &[Member], datacenter: &str) 
              token that may read all nodes"
         ));
     }
-    if !status.finished {
+    if status.release == PREVIOUS_RELEASE && !status.finished {
         lines.push(format!(
             "The upgrade to {PREVIOUS_RELEASE} is not finished. Once all servers have that release, run: consul operator \
              upgrade finish"
@@ -230,7 +251,7 @@ The upgrade to 0.7.0 is not finished";
             member("unnamed", "1.8.0:", None),
             member("older", "1.8.0:", Some("0.5")),
             member("previous", "1.8.0:", Some("0.6.0")),
-            member("hashicorp", "1.7.3:8b4a3d95", None),
+            member("hashicorp", "0.7.1:'8b4a3d95", None),
         ]);
         let members: Vec<Member> = serde_json::from_value(members).unwrap();
         let status = |finished: bool, unknown: u64| -> UpgradeStatus {
@@ -260,25 +281,48 @@ The upgrade to 0.7.0 is not finished";
     }
 
     #[test]
+    fn a_refused_client_agent_fails_the_status_and_holds_up_the_last_step() {
+        let status = json!({"Release": "0.7.0", "Clients": [{"Release": "before 0.6.0", "Count": 1}, {"Count": 1}]});
+        let members = json!([
+            {"Name": "old", "Status": 1, "Tags": {"role": "node", "release": "0.5.0"}},
+            {"Name": "theirs", "Status": 1, "DelegateMax": 5, "Tags": {"role": "node", "build": "1.7.3:"}},
+        ]);
+        let mock = MockAgent::tcp(move |request| {
+            let body = if request.line.contains("members") { &members } else { &status };
+            MockResponse::ok(body.to_string())
+        });
+        for command in ["status", "finish"] {
+            let line = ["operator", "upgrade", command, "-http-addr", &mock.address];
+            let printed = crate::console::tests::consul(&line, b"", &[]);
+            let (status, output) = (printed.status, printed.stderr);
+            assert!(status == 1 && output.contains("The client agent old runs"), "{output}");
+            assert!(!output.contains("theirs") && !output.contains("Further"), "{output}");
+        }
+        assert!(mock.request_lines().iter().all(|it| it.starts_with("GET")));
+    }
+
+    #[test]
     fn finishing_says_which_upgrade_the_leader_has_finished() {
-        for (leader, other, expected) in [
-            ("0.7.0", "0.7.0", (0, "The upgrade is finished.\n")),
-            ("0.6.0", "0.6.0", (0, "The upgrade to 0.6.0 is finished.\n")),
+        for (leader, other, was_finished, expected) in [
+            ("0.7.0", "0.7.0", false, (0, "The upgrade is finished.\n")),
+            ("0.6.0", "0.6.0", true, (0, "The upgrade to 0.6.0 is finished.\n")),
+            ("0.6.0", "0.7.0", false, (0, "The upgrade to 0.6.0 is finished.\n")),
             (
                 "0.6.0",
                 "0.7.0",
+                true,
                 (
                     1,
                     "Error finishing the upgrade: this needs all servers on release 0.7.0; the leader is older\n",
                 ),
             ),
         ] {
-            let body = json!({"Release": leader, "Servers": [{"Release": other}]}).to_string();
+            let body = json!({"Release": leader, "Finished": was_finished, "Servers": [{"Release": other}]}).to_string();
             let mock = MockAgent::tcp(move |_| MockResponse::ok(body.clone()));
             let (status, output) = mock.run("operator upgrade finish", "-datacenter=dc2");
             assert_eq!((status, &*output), expected);
-            let requests =
-                ["PUT /v1/operator/upgrade/finish?dc=dc2", "GET /v1/operator/upgrade?dc=dc2"];
+            let read = "GET /v1/operator/upgrade?dc=dc2";
+            let requests = [read, "PUT /v1/operator/upgrade/finish?dc=dc2", read];
             assert_eq!(mock.request_lines(), requests);
         }
     }

@@ -77,6 +77,12 @@ fn what_is_broken_or_unknown_is_named() {
         ),
         ("health/services", json!([service("web", 1)]), 0, "WARNING   health: web has 1/2"),
         ("health/services", json!([]), 1, "UNCHECKED services: the token may read no service"),
+        (
+            "agent/members",
+            json!([{"Name": "c2", "Status": 1, "Tags": {"role": "node", "release": "0.5.0"}}]),
+            2,
+            "CRITICAL  agents: c2 runs a release before 0.6.0",
+        ),
         ("agent/members", json!([member("n\n2", "node", 4)]), 0, r"agents: failed: n\n2"),
         (
             "agent/members",

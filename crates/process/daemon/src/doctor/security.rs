@@ -14,6 +14,8 @@ const ANY_NAME: &[u8] = b"\x01";
 #[derive(Debug, Clone)]
 pub(crate) struct Protection {
     configured: Security,
+    /// Whether the servers may deny what the agent allows, since it resolves no tokens itself.
+    is_guarded_by_servers: bool,
     dns_token: Option<SharedToken>,
     agent_token: SharedToken,
 }
@@ -42,8 +44,11 @@ impl Protection {
             plain_http: settings.network.http.iter().filter_map(exposed).collect(),
             open_dns: open_dns.map(ToString::to_string).collect(),
         };
+        let acl = &settings.acl.server;
+        let may_deny = !settings.server.enabled || acl.default_policy == model::DefaultPolicy::Deny;
         Self {
             configured,
+            is_guarded_by_servers: !acl.enforce_version_8 && !acl.datacenter.is_empty() && may_deny,
             dns_token: Some(dns_token).filter(|_| !settings.network.dns.is_empty()),
             agent_token,
         }
@@ -75,7 +80,8 @@ impl Protection {
             allows(self.agent_token.get(), &node),
         );
         let mut facts = self.configured.clone();
-        facts.gaps.extend((is_open == Some(true)).then_some(SecurityGap::OpenAccess));
+        let is_open = is_open == Some(true) && !self.is_guarded_by_servers;
+        facts.gaps.extend(is_open.then_some(SecurityGap::OpenAccess));
         facts.gaps.extend((sees == Some(false)).then_some(SecurityGap::BlindDns));
         facts.gaps.extend((writes == Some(false)).then_some(SecurityGap::NoAgentToken));
         facts
