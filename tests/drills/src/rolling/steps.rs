@@ -48,12 +48,12 @@ impl Drill<'_> {
         (0..LAST).try_for_each(|at| self.site.restart(at, new))?;
         for leader in [LAST, 0] {
             self.site.elect(leader)?;
-            self.expect_refusal()?;
+            self.expect_refusal("is older")?;
             self.site.check()?;
         }
         self.site.cluster.agents[LAST].stop()?;
         self.site.cluster.wait_for_state(LAST, "failed");
-        self.expect_refusal()?;
+        self.expect_refusal("has not reported its release")?;
         (LAST..OLD_CLIENT).try_for_each(|at| self.site.restart(at, new))?;
         self.record_responses()?;
 
@@ -147,11 +147,11 @@ impl Drill<'_> {
     }
 
     /// Checks that `finish` is refused with the name of the last server.
-    fn expect_refusal(&self) -> Result<()> {
+    fn expect_refusal(&self, why: &str) -> Result<()> {
         let agents = &self.site.cluster.agents;
         let (release, name) = (&self.programs.new.release, &agents[LAST].spec.name);
-        let expected = format!("this needs all servers on release {release}; {name} is older");
-        // The release of a restarted server arrives by gossip, so the first refusals may name that one.
+        let expected = format!("this needs all servers on release {release}; {name} {why}");
+        // A restarted server may not answer yet, so the first refusals may name that one.
         let ended = retry("finish names the older server", || {
             let ended = agents[0].run(&FINISH)?;
             ensure!(ended.code == 0 || ended.err.contains(&expected), "{ended:?}");
