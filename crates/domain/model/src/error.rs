@@ -146,7 +146,11 @@ impl fmt::Display for OlderServer {
             Lacks::Release(release) => write!(f, "this needs all servers on release {release}")?,
             Lacks::Feature(feature) => write!(f, "{feature} need all servers on this release")?,
         }
-        let state = if self.has_reported { "is older" } else { "has not reported its release yet" };
+        let state = if self.has_reported {
+            "is older"
+        } else {
+            "has not reported its release; start it, or remove it if it won't return, and try again"
+        };
         write!(f, "; {} {state}", self.name)
     }
 }

@@ -125,9 +125,13 @@ mod tests {
         use FeatureLevel::{Eight, Seven};
         assert_eq!(Seven.require("s1", Some(Eight)), Ok(()));
         assert_eq!(Eight.require("s1", Some(Eight)), Ok(()));
-        for (level, reason) in
-            [(Some(Seven), "is older"), (None, "has not reported its release yet")]
-        {
+        for (level, reason) in [
+            (Some(Seven), "is older"),
+            (
+                None,
+                "has not reported its release; start it, or remove it if it won't return, and try again",
+            ),
+        ] {
             let error = Eight.require("s1", level).unwrap_err().to_string();
             assert_eq!(error, format!("this needs all servers on release 0.7.0; s1 {reason}"));
         }

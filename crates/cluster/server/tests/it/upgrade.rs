@@ -55,7 +55,12 @@ async fn finishing_needs_an_answer_of_every_server_and_writes_one_entry() {
     let leader = env.leader().await;
     let refused = |reason| format!("this needs all servers on release 0.7.0; server-3 {reason}");
     let error = finish(&env, leader).await.unwrap_err().to_string();
-    assert_eq!(error, refused("has not reported its release yet"));
+    assert_eq!(
+        error,
+        refused(
+            "has not reported its release; start it, or remove it if it won't return, and try again"
+        )
+    );
     let listed = status(&env, leader).await.servers.remove(2);
     assert_eq!((listed.release.as_deref(), listed.is_alive), (Some("0.6.0"), false));
 
