@@ -122,14 +122,16 @@ impl Drill<'_> {
         let Programs { new, previous, .. } = self.programs;
         let server = &mut self.site.cluster.agents[LAST];
         server.stop()?;
-        let before = files(&server.data_dir())?;
+        // The previous release starts gossip and renews its identity before it opens the log.
+        let raft = server.data_dir().join("raft");
+        let before = files(&raft)?;
         server.spec.program.clone_from(&previous.path);
         server.try_start()?;
         let exit = server.exit_within(harness::TIMEOUT)?;
         let log = server.process().log();
-        let says_why = log.contains(&format!("start release {}", new.release));
+        let says_why = log.contains("a later release wrote it; start that release again");
         ensure!(matches!(exit, Exit::Exited(1..)) && says_why, "{exit:?}: {log}");
-        let after = files(&server.data_dir())?;
+        let after = files(&raft)?;
         let changed =
             before.keys().chain(after.keys()).find(|it| before.get(*it) != after.get(*it));
         ensure!(changed.is_none(), "{} has changed {changed:?}", previous.release);
@@ -140,7 +142,7 @@ impl Drill<'_> {
         self.expect_finished(true)?;
         self.site.check()?;
         Ok(format!(
-            "{} has refused a data directory and left its {} files as they were; a rebuild from the backup is finished too",
+            "{} has refused a data directory and left the {} files of its log as they were; a rebuild from the backup is finished too",
             previous.release,
             before.len()
         ))
