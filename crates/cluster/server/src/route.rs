@@ -155,6 +155,7 @@ pub(crate) async fn target_without_hold(
 }
 
 /// The outcome of forwarding a request to the leader.
+#[expect(clippy::large_enum_variant, reason = "nearly every outcome is a response")]
 pub(crate) enum ForwardOutcome {
     /// The leader responded.
     Response(Response),

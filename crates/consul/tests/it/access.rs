@@ -226,7 +226,10 @@ fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Request)>> {
         }
         ("PUT", "/v1/agent/takeover/release") => vec![put("/v1/agent/takeover/release?kept", "")],
         ("PUT", "/v1/agent/leave") => vec![(Stops, ("PUT", path.to_owned(), String::new()))],
-        ("PUT", "/v1/agent/reload" | "/v1/acl/replication/accept-loss") => vec![put(path, "")],
+        (
+            "PUT",
+            "/v1/agent/reload" | "/v1/acl/replication/accept-loss" | "/v1/history/acknowledge",
+        ) => vec![put(path, "")],
         ("GET", "/v1/agent/profile") => vec![send("GET", "/v1/agent/profile?sample=0s", "")],
         ("GET", "/v1/agent/monitor" | "/v1/agent/metrics/stream") => {
             vec![(Streams, ("GET", path.to_owned(), String::new()))]
@@ -314,7 +317,6 @@ fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Request)>> {
             vec![put("/v1/history/undo?author={token}&since={index}", "")]
         }
         ("PUT", "/v1/history/purge") => vec![put(path, r#"{"Kind":"kv","Name":"app/z"}"#)],
-        ("PUT", "/v1/history/acknowledge") => vec![put(path, "")],
         ("PUT", "/v1/history/config") => vec![put(path, r#"{"Enabled":true}"#)],
         ("GET", "/v1/history/export") => vec![send("GET", "/v1/history/export?after={index}", "")],
         ("PUT", "/v1/snapshot" | "/v1/snapshot/keep-deleted-tokens") => {
