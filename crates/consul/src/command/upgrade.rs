@@ -284,7 +284,7 @@ The upgrade to 0.7.0 is not finished";
     fn a_refused_client_agent_fails_the_status_and_holds_up_the_last_step() {
         let status = json!({"Release": "0.7.0", "Clients": [{"Release": "before 0.6.0", "Count": 1}, {"Count": 1}]});
         let members = json!([
-            {"Name": "old", "Status": 1, "Tags": {"role": "node", "release": "0.5.0"}},
+            {"Name": "old", "Status": 1, "Tags": {"role": "node", "release": "0.5"}},
             {"Name": "theirs", "Status": 1, "DelegateMax": 5, "Tags": {"role": "node", "build": "1.7.3:"}},
         ]);
         let mock = MockAgent::tcp(move |request| {

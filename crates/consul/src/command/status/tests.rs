@@ -79,7 +79,7 @@ fn what_is_broken_or_unknown_is_named() {
         ("health/services", json!([]), 1, "UNCHECKED services: the token may read no service"),
         (
             "agent/members",
-            json!([{"Name": "c2", "Status": 1, "Tags": {"role": "node", "release": "0.5.0"}}]),
+            json!([{"Name": "c2", "Status": 1, "Tags": {"role": "node", "release": "0.5"}}]),
             2,
             "CRITICAL  agents: c2 runs a release before 0.6.0",
         ),
