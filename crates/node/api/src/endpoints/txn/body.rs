@@ -175,6 +175,11 @@ fn read_key_op(reader: &mut Reader<'_>) -> Result<Option<DecodedOp>, DecodeError
     if !is_present {
         return Ok(None);
     }
+    if verb == "delete-tree" && key.is_none() {
+        return Err(DecodeError::Value(
+            "delete-tree needs a Key; an empty one means all keys".to_owned(),
+        ));
+    }
     let session = || session.unwrap_or_default();
     let (known, error) = match &*verb {
         "set" => (KvVerb::Set, None),
