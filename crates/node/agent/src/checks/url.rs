@@ -60,14 +60,24 @@ pub(super) enum UrlError {
     Port(String),
     #[error("invalid port {0:?} after host")]
     AfterBracket(String),
+    /// Any of the above that might quote a part of a password.
+    #[error("invalid address: in a user's name or password, write / as %2F, ? as %3F and # as %23")]
+    Credentials,
 }
 
 impl Url {
     /// Parses a URL.
     pub(super) fn parse(text: &str) -> Result<Self, UrlError> {
-        let text = without_fragment(text);
-        let (scheme, rest) = split_scheme(text).ok_or(UrlError::NoScheme)?;
-        Self::after_scheme(parse_scheme(scheme)?, rest)
+        let (scheme, rest) = split_scheme(without_fragment(text)).ok_or(UrlError::NoScheme)?;
+        Self::after_scheme(parse_scheme(scheme)?, rest).map_err(|error| {
+            let start = text
+                .find(['?', '#'])
+                .into_iter()
+                .chain(text.match_indices('/').nth(2).map(|it| it.0))
+                .min();
+            let has_late_user = start.is_some_and(|at| text[at..].contains('@'));
+            if has_late_user { UrlError::Credentials } else { error }
+        })
     }
 
     /// Parses the part after `http:`.
@@ -153,7 +163,10 @@ impl Url {
 
 /// Returns the URL without its credentials, since all who may read a check see its output.
 pub(super) fn redacted(text: &str) -> String {
-    model::url_without_credentials(text, Url::parse(text).is_ok())
+    // An `@` in the path may end a password that has a slash.
+    let is_plain =
+        Url::parse(text).is_ok_and(|url| !(url.authority.contains(':') && url.path.contains('@')));
+    model::url_without_credentials(text, is_plain)
 }
 
 /// Removes the fragment and surrounding blanks.
@@ -415,5 +428,15 @@ mod tests {
         }
         assert_eq!(percent_decoded("%4%zz%"), b"%4%zz%");
         assert_eq!(percent_decoded("%+1%C3%a4"), b"%+1\xc3\xa4");
+    }
+
+    #[test]
+    fn a_password_with_a_delimiter_is_in_no_error() {
+        for password in ["s3c/ret", "s3c?ret", "s3c#ret", "1/s3c"] {
+            let text = format!("http://user:{password}@host/");
+            let error = Url::parse(&text).err().map(|it| it.to_string());
+            let shown = format!("{} {error:?}", redacted(&text));
+            assert!(!shown.contains("s3c"), "{shown}");
+        }
     }
 }
