@@ -48,6 +48,15 @@ fn a_client_agent_without_settings_follows_its_servers() {
         assert_eq!(client.request(method, path, body.as_bytes()).status, 403, "{path}");
         client.request_ok(method, &format!("{path}?token=root"), body.as_bytes());
     }
+
+    let file = dirs[1].path().join("data/servers-enforce-acls");
+    wait_until(TIMEOUT, "the agent records what its servers do", || {
+        std::fs::metadata(&file).map_err(|error| error.to_string())
+    });
+    [server, client].into_iter().for_each(Agent::kill);
+    let alone = Agent::start_lone_client(dirs[1].path(), &[]);
+    let response = alone.request("PUT", "/v1/agent/service/register", br#"{"Name": "db"}"#);
+    assert_ne!(response.status, 200, "{}", response.text());
 }
 
 #[test]

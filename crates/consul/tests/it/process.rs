@@ -124,7 +124,6 @@ impl Agent {
     }
 
     /// Starts a client agent that joins no server, with additional environment variables.
-    #[cfg(target_os = "linux")]
     pub(crate) fn start_lone_client(dir: &Path, variables: &[(&str, &str)]) -> Self {
         Self::spawn(dir, with_env(variables, spec("client", &[], &[]))).until(RESPONDS)
     }

@@ -15,6 +15,7 @@ use crate::signals::Signals;
 mod backups;
 mod components;
 pub(crate) mod data_dir;
+mod followed_acls;
 pub(crate) mod hashicorp;
 mod identity;
 pub(crate) mod key_proof;

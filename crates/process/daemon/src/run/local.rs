@@ -1,19 +1,17 @@
 //! Configures and runs the local state: this node's services and checks.
 
-use agent::acl::ServerAcls;
 use agent::{
     AclResolver, ApiScripts, Identity, LocalConfig, LocalError, LocalState, LocalStateTask,
     RemoteExecConfig, TokenKind, acl,
 };
 use config::Settings;
 use locks::watch;
-use model::member_tags::{ROLE, SERVER};
 use model::{Service, Text, TextMap};
 use tls::Tls;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
-use super::hashicorp::{ACLS_TAG, BEFORE_VERSION_8_TAG};
+use super::followed_acls;
 use super::node::Node;
 use super::threads::tasks::{ended, spawn_until, until};
 use super::tokens::TokenStore;
@@ -183,23 +181,16 @@ pub(super) fn acl_resolver(settings: &Settings, tokens: &TokenStore, node: &Node
         agent_master_token: tokens.shared(TokenKind::AgentRecovery),
         seed: rand::random(),
     };
-    let (resolver, gossip) =
-        (AclResolver::enforced(config, node.cluster.clone()), node.gossip.clone());
-    if acl.follows_servers { resolver.following(move || announced_acls(&gossip)) } else { resolver }
-}
-
-/// Returns the strictest announcement of the living servers, or of all known ones during an outage.
-fn announced_acls(gossip: &gossip::Gossip) -> ServerAcls {
-    let servers = gossip.members_tagged(ROLE, SERVER);
-    let announced = servers.iter().map(|server| {
-        let acls = match server.tags.get(ACLS_TAG).map(String::as_str) {
-            None | Some("0") => ServerAcls::Disabled,
-            Some(_) if server.tags.contains_key(BEFORE_VERSION_8_TAG) => ServerAcls::BeforeVersion8,
-            Some(_) => ServerAcls::Enforced,
-        };
-        (server.status == gossip::Status::Alive, acls)
-    });
-    announced.max().map_or(ServerAcls::Disabled, |(_, acls)| acls)
+    let resolver = AclResolver::enforced(config, node.cluster.clone());
+    if !acl.follows_servers {
+        return resolver;
+    }
+    let (gossip, data_dir) = (node.gossip.clone(), settings.node.data_dir.as_deref());
+    if let Some(data_dir) = data_dir {
+        let recording = followed_acls::record(gossip.clone(), data_dir.to_owned());
+        node.add_task(|stopped| spawn_until(stopped, recording));
+    }
+    resolver.following(followed_acls::announcements(gossip, data_dir))
 }
 
 /// Builds the configuration of remote execution.
