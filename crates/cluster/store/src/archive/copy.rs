@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::trust::DNS_ACCESSOR;
-use model::{ANONYMOUS, AclToken, Error, PreparedQuery, Text, Uuid};
+use model::{ANONYMOUS, AclToken, AuthMethod, Error, PreparedQuery, Text, Uuid};
 
 use super::provenance::SNAPSHOT_AGENT_KEYS;
 use crate::apply::Applier;
@@ -47,6 +47,11 @@ impl View {
         for prefix in skipped_prefixes.iter().map(|it| &it[..]).chain([SNAPSHOT_AGENT_KEYS]) {
             copy.kv.remove_prefix(prefix, |_| {});
         }
+        for method in source.acl_definitions.auth_methods.stored() {
+            let mut method = AuthMethod::clone(method);
+            method.hide_secret();
+            copy.acl_definitions.insert(method);
+        }
         let issued = BTreeSet::from_iter(source.trust.issued().map(|it| &it.0));
         let mut secrets = BTreeMap::new();
         for token in source.acls.iter() {
@@ -64,5 +69,23 @@ impl View {
             copy.queries.insert(PreparedQuery { token, ..PreparedQuery::clone(query) });
         }
         Ok(Self::new(0, copy))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::ConfigValue;
+
+    use super::*;
+
+    #[test]
+    fn a_copy_lacks_the_credential_of_an_auth_method() {
+        let config = [(AuthMethod::SECRET_KEY.into(), ConfigValue::Text("s3cret".into()))].into();
+        let mut state = State::default();
+        state.acl_definitions.insert(AuthMethod { name: "k".into(), config, ..Default::default() });
+        let copy = View::new(0, state).to_copy(&[], &mut Uuid::nil).unwrap();
+        let methods = Vec::from_iter(copy.state().acl_definitions.auth_methods.stored());
+        let expected = ConfigValue::Text(model::REDACTED_TOKEN.into());
+        assert!(methods.len() == 1 && methods[0].config.values().eq([&expected]));
     }
 }
