@@ -60,6 +60,9 @@ pub(crate) async fn decide(core: &Core, extent: Extent) -> Result<Decision, Erro
 async fn keep(core: &Core, terms: RestoreTerms, incoming: u64) -> Result<Decision, Error> {
     let (local, view) = (&core.local, core.local.state.view());
     let kept = Vec::from_iter(view.kept_restores().map(|(it, _)| it));
+    let excluded = view.history().iter().flat_map(|it| &it.timeline.exclude_prefixes).map(|prefix| {
+        format!("no undo brings back the keys with the prefix {prefix:?}, because history excludes them")
+    }).collect::<Vec<_>>();
     let bytes = offload(Priority::Normal, move || (!view.is_blank()).then(|| view.bytes_to_keep()));
     let bytes = bytes.await.unwrap_or(0);
     let max_bytes = local.journal.configured_limits().max_bytes;
@@ -82,7 +85,8 @@ async fn keep(core: &Core, terms: RestoreTerms, incoming: u64) -> Result<Decisio
         format!("to make room, the restores up to index {forgets_upto} can no longer be undone")
     });
     let terms = RestoreTerms { kept_bytes: Some(bytes), forgets_upto, ..terms };
-    Ok(Decision { terms: Some(terms), warnings: Vec::from_iter(warning) })
+    let warnings = excluded.into_iter().filter(|_| bytes > 0).chain(warning).collect();
+    Ok(Decision { terms: Some(terms), warnings })
 }
 
 /// Returns the index of the newest restore whose state doesn't fit in after the newer ones; 0 if all do.

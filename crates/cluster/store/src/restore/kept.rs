@@ -38,6 +38,8 @@ pub(crate) struct KeptHead {
     pub(crate) brought_authority: bool,
     /// Whether it has taken the restore of a snapshot back, so that its own undo repeats that.
     pub(crate) is_undo: bool,
+    /// The secrets of the deleted tokens that it has revived.
+    pub(crate) revived: Vec<Text>,
 }
 
 /// A replaced state.

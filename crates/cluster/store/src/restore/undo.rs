@@ -13,6 +13,7 @@ use crate::archive::Credentials;
 use crate::digest::{hash_numbers, hash_row};
 use crate::state::State;
 use crate::tables::Table;
+use crate::tables::removed_tokens::Removal;
 use crate::tables::trust::TrustTable;
 use crate::view::View;
 
@@ -141,6 +142,9 @@ impl State {
             excluded: history.timeline.exclude_prefixes.clone(),
             brought_authority: live.trust.authority().is_none() && self.trust.authority().is_some(),
             is_undo,
+            revived: (self.acls.iter().map(|token| token.id.clone()))
+                .filter(|id| live.removed_tokens.get(id) == Some(Removal::Deleted))
+                .collect(),
         });
         let (index, changes) = (self.restore_index, tally.changes());
         let restored = Restored { index, changes, can_undo: kept.is_some() };
@@ -198,11 +202,17 @@ impl State {
         undo.added_token.iter().for_each(|token| state.acls.insert(token.clone()));
         let mut live = self.clone();
         let later = self.restores.kept.iter().filter(|it| it.head.index >= undo.index);
-        if later.into_iter().any(|it| it.head.brought_authority) {
+        if later.clone().any(|it| it.head.brought_authority) {
             // It would keep the other cluster's administrator.
             live.trust = TrustTable::default();
         }
         state.succeed(&live, 0, &[])?;
+        // A revival is taken back too, so these count as deleted again.
+        for secret in later.flat_map(|it| &it.head.revived) {
+            if state.acls.get(secret).is_none() {
+                state.note_removal(secret, Removal::Deleted, state.restore_index);
+            }
+        }
         state.succeed_keys(self);
         Ok((state, kept))
     }
@@ -255,10 +265,10 @@ impl View {
         Some(self.state().restores.find(index)?.credentials(self.state()))
     }
 
-    /// Returns the prefixes that were not kept of the state before a restore, and the number of its purged objects.
-    pub fn unkept(&self, index: Index) -> (&[Text], usize) {
+    /// Returns the prefixes that were not kept of the state before a restore, and its purged objects.
+    pub fn unkept(&self, index: Index) -> (&[Text], Vec<&(Kind, Text)>) {
         let kept = self.state().restores.find(index);
-        kept.map_or((&[], 0), |it| (&it.head.excluded, it.purged.len()))
+        kept.map_or((&[], Vec::new()), |it| (&it.head.excluded, it.purged.iter().collect()))
     }
 
     /// Returns what the undo of a restore would change. It visits all rows.

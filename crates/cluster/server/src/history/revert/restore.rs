@@ -13,6 +13,9 @@ use crate::leader;
 use crate::restore::Reviser as _;
 use crate::restore_review::Review;
 
+/// The most purged objects that a warning names.
+const NAMED_MAX: usize = 10;
+
 /// Restores the state before the restore at `index`. The caller has checked that the token manages the cluster.
 pub(super) async fn undo(
     core: &Core,
@@ -92,8 +95,11 @@ fn unkept(view: &View, index: Index) -> Vec<String> {
             "the keys with the prefix {prefix:?} stay as they are, because history excludes them"
         )
     });
-    let purged = (purged > 0).then(|| {
-        format!("{purged} object(s) stay as they are, because their earlier versions were purged")
+    let named =
+        purged.iter().take(NAMED_MAX).map(|(kind, name)| format!("{} {name:?}", kind.name()));
+    let purged = (!purged.is_empty()).then(|| {
+        let (count, named) = (purged.len(), Vec::from_iter(named).join(", "));
+        format!("{count} object(s) don't return, because their earlier versions were purged, such as: {named}")
     });
     excluded.chain(purged).collect()
 }

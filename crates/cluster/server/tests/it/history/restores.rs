@@ -149,8 +149,12 @@ async fn an_undo_needs_management_and_revives_no_deleted_token() {
     root.undo_restore(index).await;
     assert_eq!((works(&leaked).await, works(&newer).await), (false, true));
     let revive = RestoreChoices { revives_deleted_tokens: true, no_undo: false };
-    root.undo_with(index, revive).await.unwrap();
+    let revival = root.undo_with(index, revive).await.unwrap().index;
     assert!(works(&leaked).await);
+
+    root.undo_restore(revival).await;
+    root.restore(&night).await;
+    assert!(!works(&leaked).await, "the undo of a revival brings the deletion back");
 }
 
 #[tokio::test(start_paused = true)]
@@ -163,9 +167,12 @@ async fn excluded_and_purged_values_are_not_kept() {
     for key in keys {
         root.put(key, "secret").await;
     }
-    let index = root.restore(&night).await;
+    let summary = root.try_restore(&night, false).await.unwrap();
+    assert!(summary.warnings[0].contains("no undo brings back"), "{summary:?}");
     root.apply(purge(Kind::Kv, "password")).await;
-    assert_eq!(root.undo_restore(index).await.restore.unwrap().warnings.len(), 2);
+    let warnings =
+        root.undo_restore(summary.restored.unwrap().index).await.restore.unwrap().warnings;
+    assert!(warnings.len() == 3 && warnings[1].contains("\"password\""), "{warnings:?}");
     assert_eq!(root.values(&keys).await, "- old secret");
 }
 
