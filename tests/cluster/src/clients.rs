@@ -315,7 +315,8 @@ impl Clients {
             });
         }
         let mut state = client.shared.state();
-        let history = std::mem::take(&mut state.history);
+        let mut history = std::mem::take(&mut state.history);
+        history.restores_renew_indexes = true;
         println!(
             "{} answers ({} acknowledged writes, {} write-once keys), {} unknown, {} errors, {} samples, {} restores, {} snapshots",
             state.answered,

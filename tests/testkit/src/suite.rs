@@ -120,7 +120,7 @@ async fn snapshots_can_be_restored(subject: &impl TestCluster, cluster: &Cluster
     };
     let restore = cluster.restore(RestoreOptions::default(), archive);
     let (restored, ()) = futures::future::join(restore, feed).await;
-    assert_eq!(restored, Ok(RestoreSummary::default()));
+    assert_eq!(restored.map(|it| it.skipped), Ok(Vec::new()));
     read(subject, cluster, ReadOptions::default()).await;
 }
 

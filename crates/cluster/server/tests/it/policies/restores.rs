@@ -164,7 +164,9 @@ async fn a_rebuild_knows_a_dead_first_token_and_a_clone_has_no_secret_of_its_sou
         assert!(new.server.status().index > 1_000_000 && new.server.trust().cluster().is_some());
     }
 
-    let clone = SingleServer::start(server::Config { acl: settings(), ..config("two") }).await;
+    // With the seed of its source, it would draw the same secrets.
+    let own = server::Config { acl: settings(), seed: Some(8), ..config("two") };
+    let clone = SingleServer::start(own).await;
     let options = RebuildOptions { is_clone: true, ..RebuildOptions::default() };
     clone.server.rebuild(options, server::RebuildSource::Archive(stream(sound), 0)).await.unwrap();
     let table = clone.server.trust();

@@ -181,10 +181,10 @@ fn passes_all_cloud_settings_to_the_store() {
 }
 
 #[test]
-fn a_repeated_key_causes_a_warning() {
+fn a_repeated_key_is_an_error() {
     let file = r#"{"snapshot": {"retain": 0}, "snapshot": {"stale": true}}"#;
-    let warnings = resolve(&[], file, &[]).unwrap().warnings;
-    assert!(warnings[0].contains("agent.json: ignoring the earlier value of \"snapshot\""));
+    let error = resolve(&[], file, &[]).err().unwrap();
+    assert!(error.contains("agent.json': the key \"snapshot\" is repeated"), "{error}");
 }
 
 #[test]
