@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict";
 import { generateKeyPairSync } from "node:crypto";
+import { once } from "node:events";
 import { test } from "node:test";
 import { ACL_SETTINGS, Agent, MASTER_TOKEN, until } from "./support/agent.js";
 import { inspect } from "./support/inspect.js";
@@ -17,7 +18,7 @@ await agent.put("acl/auth-method", { Name: "builds", Type: "jwt", Config });
 await agent.put("acl/binding-rule", { AuthMethod: "builds", BindType: "role", BindName: "auditors" });
 await agent.put("acl/role", { Name: "auditors", Policies: [{ Name: "builtin/global-read-only" }] });
 await agent.put("event/fire/deploy", "v214");
-agent.spawn("snapshot", "agent", "-continuous", "-local-path=backups");
+const snapshotAgent = agent.spawn("snapshot", "agent", "-continuous", "-local-path=backups");
 await until(() => agent.value("consul-snapshot/status"));
 const snapshot = await agent.snapshot();
 const { SecretID } = await agent.createToken("deploy job", 'key_prefix "app/" { policy = "write" }');
@@ -98,7 +99,14 @@ const VIEWS = [
   [
     "history-disabled",
     "consul history enable",
-    (user) => agent.put("history/config", { Enabled: false }).then(() => user.click("History")),
+    async (user) => {
+      snapshotAgent.kill("SIGKILL");
+      await once(snapshotAgent, "exit");
+      const { Destinations } = await agent.get("operator/backup");
+      await agent.put("operator/backup", { Remove: [Destinations[0].Name] });
+      await agent.put("history/config", { Enabled: false });
+      await user.click("History");
+    },
   ],
 ];
 

@@ -14,7 +14,7 @@ await seedShop(agent);
 test("a missing, wrong, limited or deleted token is explained, and locks nobody out", async (t) => {
   const { ID } = await agent.put("acl/create", {
     Name: "Reader",
-    Rules: 'service "web" { policy = "read" } key "app/" { policy = "write" }',
+    Rules: 'service "web" { policy = "read" } node "" { policy = "read" } key "app/" { policy = "write" }',
   });
   const user = await visit(t, agent);
   await user.sees("You need a token to view this datacenter");
@@ -24,7 +24,7 @@ test("a missing, wrong, limited or deleted token is explained, and locks nobody 
   await user.signIn(ID);
   await user.sees("Reader", "Requires operator:read");
   await user.click("Services");
-  await user.sees("Some results are hidden by access control", "2 services");
+  await user.sees("Some results are hidden by access control", "1 service");
   await user.click("Tokens");
   await user.sees("Permission denied");
   await user.go("dc1/kv?key=app/web/theme");

@@ -151,7 +151,9 @@ async function edit(page, token) {
       throw new Error("Choose a policy, role or identity to replace the rules.");
     }
     const lifetime = form.ttl ? { ExpirationTTL: form.ttl, ExpirationTime: null } : {};
-    return put({ ...form, ttl: undefined, Type: "", Rules: "", ...privileges.value(), ...lifetime }).finally(loadTokenName);
+    return put({ ...form, ttl: undefined, Type: "", Rules: "", ...privileges.value(), ...lifetime }).finally(
+      loadTokenName,
+    );
   });
 }
 
