@@ -10,7 +10,7 @@ use crate::error::bad_request;
 
 /// The parameters that clients add to any request. Some send all options of a read with a write.
 const GENERAL: &str = "dc datacenter token pretty ns partition peer sameness-group relay-factor stale consistent leader \
-    max_stale cached index wait hash near node-meta filter local-only merge-central-config connect global";
+    max_stale cached index wait hash near node-meta filter local-only merge-central-config connect global raw";
 
 /// The parameters that are true without a value.
 const SWITCHES: &str = "recurse prune wan report replace-existing-checks reset-changed-checks";
