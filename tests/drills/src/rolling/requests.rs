@@ -208,7 +208,11 @@ fn normalize(value: Value) -> Value {
             // Nodes send their coordinates at different times, and the tags of a member name its release.
             let (is_coordinate, is_member) =
                 (fields.contains_key("Coord"), fields.contains_key("DelegateCur"));
-            let fields = fields.into_iter().filter(|(key, _)| key != BACKUP).map(|(key, value)| {
+            // Only after the last step does a restore say what it has changed.
+            let is_restore = fields.contains_key("Skipped");
+            let is_new = |key: &str| is_restore && ["Index", "Changes", "CanUndo"].contains(&key);
+            let fields = fields.into_iter().filter(|(key, _)| key != BACKUP && !is_new(key));
+            let fields = fields.map(|(key, value)| {
                 let is_changing = CHANGING.contains(&key.as_str())
                     || (is_coordinate && key == "Node")
                     || (is_member && key == "Tags");
