@@ -72,7 +72,7 @@ fn upgrade(programs: &Programs, cluster: &mut Cluster) -> Result<String> {
     let name = &forgotten.spec.name;
     retry(&format!("a server refuses {name}"), || {
         let logs = String::from_iter(servers.iter().map(|server| server.process().log()));
-        let advice = format!("upgrade it to {} first", previous.release);
+        let advice = format!("upgrade all agents to {} first", previous.release);
         ensure!(logs.contains(&advice), "no log says {advice:?}");
         for server in servers {
             ensure!(
