@@ -4,7 +4,7 @@ use anyhow::{Context, Result, ensure};
 use harness::{Agent, Cluster, ClusterConfig};
 use serde_json::{Value, json};
 
-use super::{Programs, SERVERS, alive_members, call, get, hosts, items, retry, text};
+use super::{Programs, SERVERS, call, get, hosts, items, retry, text};
 use crate::bench::by_hand;
 
 /// The position of the client agent that is forgotten at first. The one before it is upgraded with the servers.
@@ -74,13 +74,8 @@ fn upgrade(programs: &Programs, cluster: &mut Cluster) -> Result<String> {
         let logs = String::from_iter(servers.iter().map(|server| server.process().log()));
         let advice = format!("upgrade all agents to {} first", previous.release);
         ensure!(logs.contains(&advice), "no log says {advice:?}");
-        for server in servers {
-            ensure!(
-                !alive_members(server)?.contains(name),
-                "{} has it as a member",
-                server.spec.name
-            );
-        }
+        let status = servers[0].run(&["operator", "upgrade", "status"])?;
+        ensure!(status.code == 1 && status.err.contains(name), "{status:?}");
         Ok(())
     })?;
     let forgotten = &mut cluster.agents[FORGOTTEN];
