@@ -388,7 +388,9 @@ fn another_datacenter_requires_one_shot_mode() {
     let dir = tempfile::tempdir().unwrap();
     let agent = Agent::start(dir.path());
     let args = ["-local-path=kept", "-datacenter=dc2"];
-    let (status, log) = SnapshotAgent::start(&agent, dir.path(), "daemon", &args).wait_for_exit();
+    // Its registration may arrive after its end, and then stays until it expires.
+    let named = [&args[..], &["-service=refused"]].concat();
+    let (status, log) = SnapshotAgent::start(&agent, dir.path(), "daemon", &named).wait_for_exit();
     assert_eq!(status, Some(1), "{log}");
     assert!(log.contains("[ERR]") && log.contains("dc2"), "{log}");
     let args = [&args[..], &["-interval=0"]].concat();
