@@ -22,7 +22,7 @@ describe("outages", { concurrency: true }, () => {
     await until(async () => (await agent.value("greeting")) === "goodbye");
   });
 
-  test("a failed server is one problem, and can be removed as a peer and as a node", async (t) => {
+  test("a failed server is one problem, and can be removed as a peer", async (t) => {
     const agent = await Agent.start();
     await agent.addServer("s2");
     const failing = await agent.addServer("db-2");
@@ -35,7 +35,15 @@ describe("outages", { concurrency: true }, () => {
     assert.equal(await user.page.locator("article").count(), 1);
     await user.click("Servers", "Remove peer…", "Remove peer");
     await user.sees("2 of 2 servers");
-    await user.click("Nodes", "db-2", "Remove failed node…", "Remove failed node");
+  });
+
+  test("a failed node can be removed", async (t) => {
+    const agent = await Agent.start();
+    const failing = await agent.addClient("web-1");
+    await failing.kill();
+    const user = await visit(t, agent);
+    await user.sees("Node web-1 is unreachable.");
+    await user.click("Nodes", "web-1", "Remove failed node…", "Remove failed node");
     await user.sees("Not found. It may have been deleted.");
   });
 
