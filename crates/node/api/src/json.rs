@@ -102,6 +102,16 @@ mod tests {
         }
 
         #[test]
+        fn an_escape_or_a_control_character_is_found_at_any_offset(before in "[a-z]{0,50}", after in "[a-z]{0,50}") {
+            let escaped = format!(r#""{before}\"{after}""#);
+            let text = decode(escaped.as_bytes(), Reader::string).unwrap().unwrap();
+            prop_assert_eq!(text, format!("{before}\"{after}"));
+            let broken = format!("\"{before}\n{after}\"");
+            let error = DecodeError::Syntax { byte: b'\n', at: before.len() + 1 };
+            prop_assert_eq!(decode(broken.as_bytes(), Reader::string), Err(error));
+        }
+
+        #[test]
         fn any_bytes_encode_to_valid_json(bytes: Vec<u8>) {
             let json = render(&Lossy(&bytes), false);
             prop_assert!(!json.iter().any(|byte| b"<>&".contains(byte)));

@@ -216,7 +216,8 @@ impl Applier<'_> {
     }
 
     fn write_key(&mut self, op: &KvOp) -> Result<OpOutcome, KeyError> {
-        let existing = self.state.kv.get(&op.key).map(KvEntry::parts);
+        let stored = self.state.kv.get(&op.key).cloned();
+        let existing = stored.as_ref().map(KvEntry::parts);
         let modified = existing.map_or(0, |entry| entry.modify_index);
         let holder = existing.and_then(|entry| entry.session);
         let lock_index = existing.map_or(0, |entry| entry.lock_index);
@@ -230,7 +231,7 @@ impl Applier<'_> {
             // A key that doesn't exist has index 0.
             KvVerb::Cas(index) if *index != modified => Ok(OpOutcome::ConditionFailed),
             // Like the original, a plain write resets the lock index to 0, even while the key is locked.
-            KvVerb::Set | KvVerb::Cas(_) => Ok(self.put(op, kept)),
+            KvVerb::Set | KvVerb::Cas(_) => Ok(self.put(op, kept, stored)),
             KvVerb::Lock(session) => {
                 let session = self.session_to_lock_with(session)?;
                 let lock_index = match holder {
@@ -239,7 +240,7 @@ impl Applier<'_> {
                     None => lock_index.saturating_add(1),
                 };
                 let locked = KvParts { session: Some(session), lock_index, ..kept };
-                Ok(self.put(op, locked))
+                Ok(self.put(op, locked, stored))
             }
             KvVerb::Unlock(session) => {
                 if session.is_empty() {
@@ -249,7 +250,7 @@ impl Applier<'_> {
                     return Ok(OpOutcome::ConditionFailed);
                 }
                 let unlocked = KvParts { session: None, lock_index, ..kept };
-                Ok(self.put(op, unlocked))
+                Ok(self.put(op, unlocked, stored))
             }
             KvVerb::DeleteCas(index) if existing.is_some() && *index != modified => {
                 Ok(OpOutcome::ConditionFailed)
@@ -286,14 +287,14 @@ impl Applier<'_> {
         Ok(id)
     }
 
-    /// Writes an entry with the key, value and flags of an operation, and the other fields from `rest`.
-    fn put(&mut self, op: &KvOp, rest: KvParts<'_>) -> OpOutcome {
+    /// Writes an entry with the key, value and flags of an operation, and the other fields from `rest`, over `stored`.
+    fn put(&mut self, op: &KvOp, rest: KvParts<'_>, stored: Option<KvEntry>) -> OpOutcome {
         let parts = KvParts { key: &op.key, value: &op.value, flags: op.flags, ..rest };
         if self.keeps_unchanged
-            && let Some(stored) = self.state.kv.get(&op.key)
+            && let Some(stored) = stored
             && stored.parts() == (KvParts { modify_index: stored.modify_index(), ..parts })
         {
-            return OpOutcome::Applied(Some(stored.clone()));
+            return OpOutcome::Applied(Some(stored));
         }
         let entry = KvEntry::new(&KvParts { modify_index: self.index, ..parts });
         self.put_entry(entry.clone());

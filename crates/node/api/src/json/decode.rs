@@ -245,8 +245,8 @@ impl<'a> Reader<'a> {
         let Some(text) = self.string()? else {
             return Ok(None);
         };
-        let bytes = if text.bytes().any(|byte| matches!(byte, b'\r' | b'\n')) {
-            // Line breaks are ignored, since some tools wrap their output.
+        let bytes = if matches!(text, Cow::Owned(_)) {
+            // Line breaks, which JSON escapes, are ignored, since some tools wrap their output.
             let joined: Vec<u8> =
                 text.bytes().filter(|byte| !matches!(byte, b'\r' | b'\n')).collect();
             base64_simd::STANDARD.decode_to_vec(joined)
@@ -505,16 +505,17 @@ impl<'a> Reader<'a> {
         let mut end = start;
         let mut is_plain = true;
         loop {
+            end += plain_run(self.input.get(end..).unwrap_or_default());
+            while self.input.get(end).is_some_and(|byte| is_plain_byte(*byte)) {
+                end += 1;
+            }
             match self.input.get(end) {
                 Some(b'"') => break,
                 Some(b'\\') => {
                     is_plain = false;
                     end += 2;
                 }
-                Some(control @ 0..0x20) => {
-                    return Err(DecodeError::Syntax { byte: *control, at: end });
-                }
-                Some(_) => end += 1,
+                Some(control) => return Err(DecodeError::Syntax { byte: *control, at: end }),
                 None => return Err(DecodeError::UnexpectedEof),
             }
         }
@@ -540,6 +541,20 @@ impl<'a> Reader<'a> {
         };
         DecodeError::Type { expected, found }
     }
+}
+
+/// Returns whether a byte of a string stands for itself.
+fn is_plain_byte(byte: u8) -> bool {
+    (byte >= 0x20) & (byte != b'"') & (byte != b'\\')
+}
+
+/// Returns the length of the whole blocks at the start that have only plain bytes.
+fn plain_run(bytes: &[u8]) -> usize {
+    const BLOCK: usize = 16;
+    // Without an early exit, a block is a few vector instructions.
+    let is_plain =
+        |block: &&[u8; BLOCK]| block.iter().fold(true, |all, it| all & is_plain_byte(*it));
+    bytes.as_chunks().0.iter().take_while(is_plain).count() * BLOCK
 }
 
 /// Truncates a number to an integer; `None` if it is far beyond the 64-bit range.

@@ -4,7 +4,7 @@ use http_server::{Method, Request, Response, StatusCode};
 
 use super::cross_site;
 use super::routes::Path::{Exact, Prefix};
-use super::routes::{Policy, ROUTES, Route, RouteMatch, Verb, find_route};
+use super::routes::{Policy, ROUTES, Route, RouteMatch, Verb, below, find_route};
 
 /// The methods of routes, in the order of the header `Allow`.
 const METHODS: [Method; 4] = [Method::GET, Method::POST, Method::PUT, Method::DELETE];
@@ -56,7 +56,7 @@ impl Allowed {
         for route in ROUTES {
             let length = match route.path {
                 Exact(exact) if path == exact.as_bytes() => usize::MAX,
-                Prefix(prefix) if path.starts_with(prefix.as_bytes()) => prefix.len(),
+                Prefix(prefix) if below(path, prefix).is_some() => prefix.len(),
                 Exact(_) | Prefix(_) => continue,
             };
             if length > longest {

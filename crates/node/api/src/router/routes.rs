@@ -344,7 +344,7 @@ pub(super) fn find_route<'a>(method: &Method, path: &'a [u8]) -> RouteMatch<'a> 
         let path_param = match route.path {
             Exact(exact) if *path == *exact.as_bytes() => &[],
             Prefix(prefix) if prefix.len() < longest => continue,
-            Prefix(prefix) => match path.strip_prefix(prefix.as_bytes()) {
+            Prefix(prefix) => match below(path, prefix) {
                 Some(path_param) => {
                     longest = prefix.len();
                     path_param
@@ -367,6 +367,13 @@ pub(super) fn find_route<'a>(method: &Method, path: &'a [u8]) -> RouteMatch<'a> 
         found = RouteMatch::MethodNotAllowed;
     }
     found
+}
+
+/// Returns the rest of a path that begins with the prefix of a route.
+pub(super) fn below<'a>(path: &'a [u8], prefix: &str) -> Option<&'a [u8]> {
+    let (start, rest) = path.split_at_checked(prefix.len())?;
+    // Each request meets all routes. They begin alike, so the last byte rules most of them out sooner.
+    (start.last() == prefix.as_bytes().last() && start == prefix.as_bytes()).then_some(rest)
 }
 
 impl Verb {

@@ -91,7 +91,8 @@ impl Folder {
         self.is_verified(self.handle.metadata().ok().as_ref().map(Stamp::of))
     }
 
-    fn is_verified(&self, stamp: Option<Stamp>) -> bool {
+    /// Returns whether the entries were verified at this stamp.
+    pub(super) fn is_verified(&self, stamp: Option<Stamp>) -> bool {
         self.verified.is_some_and(|(known, at)| stamp == Some(known) && at.elapsed() < VERIFIED_TTL)
     }
 

@@ -179,8 +179,9 @@ impl RealDisk {
             }
             self.has_lock_file()
         };
-        Ok((watch.folder.is_unchanged() || watch.folder.verify(has_files)?)
-            && watch.surroundings.as_mut().map_or(Ok(true), |it| it.is_complete(scope))?)
+        let stamp = watch.folder.stamp();
+        Ok((watch.folder.is_verified(stamp) || watch.folder.verify(has_files)?)
+            && watch.surroundings.as_mut().map_or(Ok(true), |it| it.is_complete(scope, stamp))?)
     }
 
     fn has_lock_file(&self) -> io::Result<bool> {

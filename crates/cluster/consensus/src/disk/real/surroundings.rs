@@ -119,13 +119,17 @@ impl Surroundings {
         self.directories.iter().map(|it| it.folder.as_ref()?.stamp()).collect()
     }
 
-    /// Returns whether nothing is missing that is always kept.
-    pub(super) fn is_complete(&mut self, scope: Scope) -> io::Result<bool> {
+    /// Returns whether nothing is missing that is always kept. `log` is the present stamp of the log's directory, which
+    /// saves a look at that one.
+    pub(super) fn is_complete(&mut self, scope: Scope, log: Option<Stamp>) -> io::Result<bool> {
         if Instant::now() >= self.next_check {
             self.check_all()?;
         } else if scope == Scope::WithSurroundings {
             for directory in self.directories.iter_mut().filter(|it| it.is_vital) {
-                let is_same = directory.folder.as_ref().is_none_or(Folder::has_same_entries);
+                let is_same = directory
+                    .folder
+                    .as_ref()
+                    .is_none_or(|it| it.is_verified(log) || it.has_same_entries());
                 self.is_lost |= !is_same && !directory.check()?;
             }
         }
