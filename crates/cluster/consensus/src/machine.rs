@@ -63,6 +63,13 @@ pub trait StateMachine: Send + 'static {
     /// `None` declines the checkpoint: none is written and no log is dropped until a later call returns a view.
     fn view(&mut self) -> Option<Box<dyn StateView>>;
 
+    /// Estimates the bytes that were replaced since the last view, but that a checkpoint would still have.
+    ///
+    /// Such a checkpoint frees that much less space, so it is due that much later.
+    fn retained_bytes(&self) -> u64 {
+        0
+    }
+
     /// Replaces the state by a checkpoint that [`StateView::write_to`] wrote, on this or another server.
     ///
     /// The bytes have passed their checksums. An `Err` stops the server.

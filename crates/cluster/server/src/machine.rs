@@ -58,6 +58,8 @@ pub(crate) struct Machine {
     digests: Arc<History>,
     hold: Arc<Hold>,
     journal: Journal,
+    /// The part of [`Store::kept_bytes`] that the last checkpoint has.
+    checkpointed_kept_bytes: u64,
     pub(crate) built: crate::rebuild::BuiltState,
     pub(crate) observer: Option<Box<dyn Observer>>,
     pub(crate) marker: Option<crate::upgrade::Marker>,
@@ -96,6 +98,7 @@ impl Machine {
             digests,
             hold,
             journal,
+            checkpointed_kept_bytes: 0,
             built: Arc::default(),
             observer: None,
             marker: None,
@@ -254,7 +257,12 @@ impl StateMachine for Machine {
         }
         let (digests, generation) = (self.digests(), self.digests.generation());
         let (view, journal) = (self.store.freeze(), self.journal.clone());
+        self.checkpointed_kept_bytes = self.store.kept_bytes();
         Some(Box::new(Checkpoint { view, digests, generation, journal }))
+    }
+
+    fn retained_bytes(&self) -> u64 {
+        self.store.kept_bytes().saturating_sub(self.checkpointed_kept_bytes)
     }
 
     fn install(&mut self, source: &mut dyn io::Read) -> Result<(), MachineError> {
@@ -262,6 +270,7 @@ impl StateMachine for Machine {
         self.store.install(&mut source).map_err(|error| MachineError::new(error.to_string()))?;
         self.journal.set_checkpoint_bytes(u64::MAX - source.limit());
         self.journal.installed();
+        self.checkpointed_kept_bytes = 0;
         self.digests.restart(self.store.digest());
         if let Some(observer) = &self.observer {
             observer.installed(&self.store.freeze());

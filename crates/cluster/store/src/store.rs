@@ -260,6 +260,11 @@ impl Store {
         (self.state.log_index, Digest::running(&self.state))
     }
 
+    /// Estimates the bytes that restores have added to a checkpoint since one was installed, by keeping the replaced keys.
+    pub fn kept_bytes(&self) -> u64 {
+        self.state.restores.kept.iter().map(|it| it.added_bytes).sum()
+    }
+
     /// Returns the handle for readers.
     pub fn reader(&self) -> StoreReader {
         self.reader.clone()

@@ -108,6 +108,8 @@ struct TrackerState {
     current: Option<(SnapshotMeta, CheckpointFile)>,
     /// Size of the current checkpoint.
     current_bytes: u64,
+    /// See [`StateMachine::retained_bytes`].
+    retained_bytes: u64,
     /// Whether the file of the current checkpoint is damaged, so that the next one is due.
     is_damaged: bool,
     /// A new checkpoint that the library hasn't fetched yet.
@@ -190,7 +192,8 @@ impl CheckpointTracker {
     }
 
     fn exceeds_limits(&self, state: &TrackerState) -> bool {
-        state.is_damaged || self.policy.is_due(state.current_bytes, state.since_checkpoint)
+        let bytes = state.current_bytes + state.retained_bytes;
+        state.is_damaged || self.policy.is_due(bytes, state.since_checkpoint)
     }
 
     /// Marks all entries that are applied so far as part of a checkpoint that is being written.
@@ -203,10 +206,11 @@ impl CheckpointTracker {
         self.state().set_current(meta, file);
     }
 
-    fn record_applied(&self, applied: LogId, entries: usize, bytes: usize) {
+    fn record_applied(&self, applied: LogId, entries: usize, bytes: usize, retained_bytes: u64) {
         let is_due = {
             let mut state = self.state();
             state.applied = Some(applied);
+            state.retained_bytes = retained_bytes;
             state.since_checkpoint.entries += entries as u64;
             state.since_checkpoint.bytes += bytes as u64;
             self.exceeds_limits(&state)
@@ -536,6 +540,7 @@ impl RaftStateMachine<Types> for Machine {
                     .apply(std::mem::take(&mut batch))
                     .await
                     .map_err(|error| io::Error::other(error.reason))?;
+                let retained_bytes = machine.retained_bytes();
                 metrics::record_applied(count, began);
                 if replies.len() != count {
                     return Err(io::Error::other(
@@ -543,7 +548,7 @@ impl RaftStateMachine<Types> for Machine {
                     ));
                 }
                 self.applied = Some(last);
-                self.tracker.record_applied(last, count, bytes);
+                self.tracker.record_applied(last, count, bytes, retained_bytes);
                 bytes = 0;
                 for (responder, reply) in responders.drain(..).zip(replies) {
                     if let Some(responder) = responder {
@@ -645,6 +650,22 @@ mod tests {
         tracker.set_built(meta(10), file("slow"));
         assert_eq!(tracker.checkpoint(), Some(EntryId { index: 20, term: 1 }));
         assert_eq!(tracker.state().current_bytes, 9);
+    }
+
+    #[test]
+    fn a_checkpoint_that_would_free_no_space_is_not_due() {
+        let directory = tempfile::tempdir().unwrap();
+        let disk = crate::RealDisk::open(directory.path()).unwrap();
+        let tracker =
+            CheckpointTracker::new(CheckpointPolicy::new(&crate::Config::default(), &disk));
+        tracker.state().current_bytes = 150 << 20;
+        let last = to_log_id(EntryId { index: 20, term: 1 });
+        // A restore has replaced the whole state, which stays for an undo.
+        tracker.record_applied(last, 200, 160 << 20, 150 << 20);
+        assert!(!tracker.is_due());
+        // That state has expired.
+        tracker.record_applied(last, 1, 10, 0);
+        assert!(tracker.is_due());
     }
 
     #[test]

@@ -13,6 +13,8 @@ use crate::tables::kv::Kv;
 #[derive(Debug, Default)]
 pub(crate) struct Tally {
     counts: BTreeMap<Kind, KindChanges>,
+    /// The bytes of the earlier keys that were changed or removed.
+    pub(crate) replaced_bytes: u64,
     /// The first objects that differ.
     pub(crate) objects: Vec<(Action, Kind, Text)>,
 }
@@ -27,6 +29,7 @@ impl Tally {
             let is_same = one.zip(other).is_some_and(|(one, other)| {
                 one.session() == other.session() && has_same_value(one, other)
             });
+            self.replaced_bytes += one.filter(|_| !is_same).map_or(0, key_bytes);
             let name = || one.or(other).map(|it| it.key().into()).unwrap_or_default();
             self.add(Kind::Kv, (one.is_some(), other.is_some(), is_same), name);
         }
@@ -67,6 +70,17 @@ impl Tally {
     pub(crate) fn changes(&self) -> Vec<KindChanges> {
         self.counts.values().filter(|it| it.added + it.changed + it.removed > 0).copied().collect()
     }
+}
+
+/// Estimates the bytes of a key in a checkpoint.
+pub(super) fn key_bytes(entry: &KvEntry) -> u64 {
+    row_bytes(entry.key().len() + entry.value().len())
+}
+
+/// Estimates the bytes of a row with this much content.
+pub(super) fn row_bytes(content: usize) -> u64 {
+    const OVERHEAD: u64 = 64;
+    content as u64 + OVERHEAD
 }
 
 /// Returns whether two versions of a key have the same value and flags.

@@ -52,18 +52,21 @@ pub(crate) struct Kept {
     pub(crate) images: Arc<Images>,
     /// The objects whose versions a purge has removed.
     pub(crate) purged: OrdSet<(Kind, Text)>,
+    /// The bytes of the keys that it doesn't share with its successor; 0 if it was loaded from a checkpoint.
+    pub(crate) added_bytes: u64,
     /// The digest of all but the keys and the coordinates, which have their own.
     sum: RowSum,
 }
 
 impl Kept {
     /// Keeps a state, whose other rows are `images`, without the excluded keys.
-    pub(super) fn new(head: KeptHead, state: &State, images: Images) -> Self {
+    pub(super) fn new(head: KeptHead, state: &State, images: Images, added_bytes: u64) -> Self {
         let (mut kv, mut kv_replicas) = (state.kv.clone(), Replicas::default());
         head.excluded.iter().for_each(|prefix| kv.remove_prefix(prefix, |_| {}));
         state.kv_replicas.keys().for_each(|copy| kv_replicas.insert_key(copy));
         let (coordinates, images) = (state.coordinates.clone(), Arc::new(images));
-        let mut kept = Self { head, kv, kv_replicas, coordinates, images, ..Self::default() };
+        let mut kept =
+            Self { head, kv, kv_replicas, coordinates, images, added_bytes, ..Self::default() };
         kept.sum_rows();
         kept
     }

@@ -7,7 +7,7 @@ use model::history::{
 };
 use model::{CONSUL, Error, Index, RestorePart, SERF_HEALTH, Section, Text};
 
-use super::changes::Tally;
+use super::changes::{Tally, key_bytes, row_bytes};
 use super::kept::{Kept, KeptHead};
 use crate::archive::Credentials;
 use crate::digest::{hash_numbers, hash_row};
@@ -16,9 +16,6 @@ use crate::tables::Table;
 use crate::tables::removed_tokens::Removal;
 use crate::tables::trust::TrustTable;
 use crate::view::View;
-
-/// The bytes that a kept row takes besides its contents.
-const ROW_OVERHEAD: usize = 64;
 
 /// The kept states and the losses. Snapshots omit them, and restores keep them.
 #[derive(Debug, Clone, Default)]
@@ -148,7 +145,8 @@ impl State {
         });
         let (index, changes) = (self.restore_index, tally.changes());
         let restored = Restored { index, changes, can_undo: kept.is_some() };
-        Arc::make_mut(&mut self.restores.kept).extend(kept.map(|it| Kept::new(it, live, images)));
+        let kept = kept.map(|head| Kept::new(head, live, images, tally.replaced_bytes));
+        Arc::make_mut(&mut self.restores.kept).extend(kept);
         // The record of an earlier part is in another timeline now.
         let Restores { kept, losses, .. } = &mut self.restores;
         for loss in Arc::make_mut(losses) {
@@ -254,10 +252,9 @@ impl View {
         let images = state.images().into_values().map(|image| {
             encoded.clear();
             crate::history::encode_image(&image, &mut encoded);
-            encoded.len()
+            row_bytes(encoded.len())
         });
-        let sizes = keys.map(|it| it.key().len() + it.value().len()).chain(images);
-        sizes.map(|size| (size + ROW_OVERHEAD) as u64).sum()
+        keys.map(key_bytes).chain(images).sum()
     }
 
     /// Returns the tokens and the authority that the undo of the restore at this index loads.
