@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { test } from "node:test";
 import { diff, merge } from "../../crates/node/ui/web/lib/diff.js";
-import { duration, fileName, plural, shellQuote, size, withLocations } from "../../crates/node/ui/web/lib/format.js";
+import { duration, fileName, plural, shellQuote, size } from "../../crates/node/ui/web/lib/format.js";
 import { authorName, imageText, parsePoint, summarize } from "../../crates/node/ui/web/lib/history.js";
 import { describeQuorum, findEvents } from "../../crates/node/ui/web/lib/problems.js";
 import { decodeText, encodeText, jsonError } from "../../crates/node/ui/web/lib/value.js";
@@ -89,19 +89,6 @@ test("failure tolerance counts voters that are alive", () => {
     describeQuorum(peers, (peer) => peer.Node > "b"),
     "3 of 5 servers, can lose none",
   );
-});
-
-test("a store is called by its path or URL", () => {
-  for (const [text, expected] of [
-    [String.raw`in Local -> Path: "/a \"b\"\\\n\u{202e}$&": full`, 'in /a "b"\\\n\u202e$&: full'],
-    [`-remove='Local -> Path: "/a"'`, `-remove='Local -> Path: "/a"'`],
-    ['Amazon S3 -> Region: "eu" Bucket: "b" Key Prefix: "p/q"', "s3://b/p/q"],
-    ['Google Cloud Storage -> Bucket: "b" Prefix: "p" Endpoint: "x://h"', "gs://b/p?endpoint=x%3A%2F%2Fh"],
-    ['Google Cloud Storage -> Bucket: "b" Prefix: "p?"', "gs://b/p??"],
-    ['Azure Blob -> Account: "a" Container: "c" Prefix: "p"', "az://c/p?account=a"],
-    ["shelf", "shelf"],
-  ])
-    assert.equal(withLocations(text), expected);
 });
 
 test("changes in health follow the whole instance, in their order", () => {

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use gocompat::GoDuration;
 use jiff::Timestamp;
-use model::backup::{Change, DestinationReport, Newest, Receipt, Report, Role, Span, State};
+use model::backup::{
+    Change, DestinationReport, Newest, Receipt, Report, Role, Span, State, StoreLocation,
+};
 use reqwest::Method;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -49,6 +51,9 @@ pub struct BackupTest {
     pub done: bool,
     /// Why its last test has failed.
     pub failure: Option<String>,
+    /// Whether the server's release doesn't tell the leader its tests.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub unknown: bool,
 }
 
 impl BackupStatus {
@@ -95,6 +100,17 @@ pub struct BackupDestination {
     /// Which of its snapshots are held because the cluster has lost most of its data since, and what to do.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub loss: String,
+}
+
+impl BackupDestination {
+    /// Returns its path or URL.
+    pub fn location(&self) -> String {
+        if self.store.is_empty() {
+            StoreLocation::from(&*self.name).to_string()
+        } else {
+            self.store.clone()
+        }
+    }
 }
 
 /// What a snapshot has.
@@ -227,7 +243,7 @@ fn destination(part: &DestinationReport) -> Value {
     };
     let DestinationReport { name, store, alarms, needs_base, audit, .. } = part;
     let mut json = json!({
-        "Name": name,
+        "Name": name.name(),
         "Store": store,
         "Snapshot": snapshot,
         "SnapshotAge": age,
@@ -393,7 +409,7 @@ impl Client {
         let request = request(Method::PUT, "/report", options).body(body.to_string());
         let Received { restore_index, holders, damaged, takes_coverage } =
             self.backup_call(request).await?;
-        Ok(Receipt { restore_index, holders, damaged, takes_coverage })
+        Ok(Receipt { restore_index, holders, damaged: damaged.map(Into::into), takes_coverage })
     }
 
     /// Waits some seconds for a sync with another number than this, and returns what the syncs wait for.

@@ -32,7 +32,6 @@ pub(crate) async fn run(core: Arc<Core>, signals: MachineSignals, mut stop: watc
         () = job(generation::duty::run(local, leadership)) => {}
         () = job(label("leader", leader::run(&core, &signals))) => {}
         () = job(label("history", history::run(&core))) => {}
-        () = job(label("backups", crate::backups::run(&core))) => {}
         () = job(label("subscriptions", subscriptions::run(&core))) => {}
         () = job(label("coordinates", coordinates::run(&core))) => {}
         () = job(core.lists.run()) => {}

@@ -1,17 +1,17 @@
-//! Backups, as the servers see them: the settings, the memory of destinations, and the verdict. No store is touched here.
+//! Backups, as the servers see them: the settings, the table of destinations, and the verdict. No store is touched here.
 //!
-//! The settings are in the replicated state, and so are the destinations, their rehearsals and their
-//! problems. Positions change with every upload, so they are only in memory, and `exchange.rs` spreads them with the servers' tests.
-//! Start with `memory.rs` and `verdict.rs`; `duty.rs` shows the verdict as a check.
+//! The settings are in the replicated state, and so are the destinations, their rehearsals and their problems. Positions change
+//! with every upload, so only the leader has them, and only it makes the verdict.
+//! Start with `destinations.rs` and `verdict.rs`; `duty.rs` shows the verdict as a check.
 
 mod carrier;
+mod destinations;
 pub(crate) mod duty;
-pub(crate) mod exchange;
 mod handle;
 mod ledger;
-mod memory;
 pub(crate) mod orphans;
 mod settings;
+pub(crate) mod store_tests;
 mod sync;
 pub(crate) mod trial;
 mod verdict;
@@ -19,17 +19,18 @@ mod verdict;
 use std::time::Duration;
 
 use model::Error;
-use model::backup::{Receipt, Rehearsal, Report, Request, Response, Status, StoreTest};
+use model::backup::{Problem, Receipt, Rehearsal, Report, Request, Response, State, Status};
 use model::history::ArchivePosition;
 use rpc::{Consistency, OperateOptions};
-use tokio::time::{Instant, timeout};
 
 pub use self::carrier::recorded_backup;
+use self::destinations::Destinations;
 pub use self::handle::{
     BackupAssignment, BackupConfig, BackupFounding, Backups, CheckSetting, InvalidSetting,
 };
 pub(crate) use self::ledger::Ledger;
 pub(crate) use self::settings::found;
+use self::verdict::Facts;
 use crate::access::own;
 use crate::core::Core;
 use crate::history::Author;
@@ -38,11 +39,8 @@ use crate::read::ensure_consistency;
 /// The interval at which the verdict is brought up to date.
 const TICK: Duration = Duration::from_secs(1);
 
-/// The interval at which the leader exchanges its memory with the other servers.
-const EXCHANGE_INTERVAL: Duration = Duration::from_secs(5);
-
-/// The interval at which times and positions are written to the file. Other changes are written at once.
-const SAVE_INTERVAL: Duration = Duration::from_secs(60);
+/// The interval at which the leader asks the other servers for their tests.
+const ASK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Executes an authorized request.
 pub(crate) async fn execute(
@@ -59,23 +57,24 @@ pub(crate) async fn execute(
         Request::Status => {
             ensure_consistency(core, Consistency::Default).await?;
             // An operator who has just moved the recovery key expects to see that.
-            exchange::with_all(core).await;
+            store_tests::ask_all(core).await;
         }
         Request::Configure(change) => {
             let accessor = core.resolver.accessor(&core.local.state.view(), &options.token);
             settings::configure(core, change, &Author::current(accessor)).await?;
-            spread(core).await?;
+            tokio::join!(biased; record(core), store_tests::ask_all(core)).0?;
         }
         Request::Rehearsal(rehearsal) => {
-            let (store, time_ms) = (memory::name(&rehearsal.store), core.local.clock.now_ms());
-            let failure = rehearsal.failure.as_deref().map(memory::sentence);
+            let (store, time_ms) =
+                (destinations::location(&rehearsal.store), core.local.clock.now_ms());
+            let failure = rehearsal.failure.as_deref().map(destinations::sentence);
             let rehearsal = Rehearsal { store, time_ms, failure, ..*rehearsal };
             let stores = core.local.state.view().backup().map(|it| it.stores.clone());
-            core.backups.update(|memory| {
-                stores.iter().for_each(|it| memory.follow(it, time_ms));
-                memory.rehearse(rehearsal)
+            core.backups.update(|table| {
+                stores.iter().for_each(|it| table.follow(it, time_ms));
+                table.rehearse(rehearsal)
             })?;
-            spread(core).await?;
+            record(core).await?;
         }
         Request::Report(report) => return record_report(core, report).map(Response::Receipt),
         Request::Sync(time) | Request::SyncWithSnapshot(time) => {
@@ -86,32 +85,7 @@ pub(crate) async fn execute(
     }
     let mut status = status(core);
     status.destinations.iter_mut().for_each(|it| it.coverage = core.backups.coverage(&it.name));
-    Ok(Response::Status(Box::new(Status { tests: tests(core, &status.settings.stores), ..status })))
-}
-
-/// Returns each server's test of each store.
-fn tests(core: &Core, stores: &[String]) -> Vec<StoreTest> {
-    let local = &*core.local;
-    let mut servers = Vec::from_iter(local.peers().into_iter().map(|it| (it.name, it.id)));
-    servers.push((local.config.node_name.clone(), local.consensus.id()));
-    servers.sort();
-    core.backups.read(|memory| {
-        let test = |store: &String, (server, id): &(String, _)| {
-            let entry = memory.servers.get(id);
-            StoreTest {
-                server: server.clone(),
-                store: store.clone(),
-                is_done: entry.and_then(|it| it.tested.get(store)) >= Some(&memory.test),
-                failure: entry.and_then(|it| it.failures.get(store)).cloned(),
-            }
-        };
-        stores.iter().flat_map(|store| servers.iter().map(move |it| test(store, it))).collect()
-    })
-}
-
-/// Makes an operator's change outlast this server.
-async fn spread(core: &Core) -> Result<(), Error> {
-    tokio::join!(biased; record(core), core.backups.save(), exchange::with_all(core)).0
+    Ok(Response::Status(Box::new(status)))
 }
 
 /// Writes the leader's news to the log.
@@ -119,7 +93,7 @@ async fn record(core: &Core) -> Result<(), Error> {
     let _only = core.backups.recording.lock().await;
     let rows = {
         let view = core.local.state.view();
-        let new_rows = |it: &memory::Memory| it.new_rows(view.backup_rows().map(|it| &**it));
+        let new_rows = |it: &Destinations| it.new_rows(view.backup_rows().map(|it| &**it));
         core.backups.read(new_rows)
     };
     let Some(rows) = rows else { return Ok(()) };
@@ -129,14 +103,14 @@ async fn record(core: &Core) -> Result<(), Error> {
 fn record_report(core: &Core, report: &Report) -> Result<Receipt, Error> {
     let (view, now_ms) = (core.local.state.view(), core.local.clock.now_ms());
     let stores = view.backup().map_or(&[][..], |it| &it.stores);
-    core.backups.update(|memory| {
-        memory.follow(stores, now_ms);
-        memory.report(report, own::is_current(), now_ms)
+    core.backups.update(|table| {
+        table.follow(stores, now_ms);
+        table.report(report, own::is_current(), now_ms)
     })?;
     core.backups.note_coverage(report);
-    let damaged = core.backups.read(|memory| {
-        let (key, entry) = memory.live().find(|(key, it)| memory.damage(key, it).is_some())?;
-        Some(entry.name(key).to_owned())
+    let damaged = core.backups.read(|table| {
+        let (key, entry) = table.live().find(|(key, it)| table.damage(key, it).is_some())?;
+        Some(entry.location(key))
     });
     let (restore_index, holders) = (view.restore_index(), core.backups.hear(report));
     Ok(Receipt { restore_index, holders, damaged, takes_coverage: true })
@@ -149,18 +123,48 @@ pub(crate) fn record_positions(core: &Core, positions: &[ArchivePosition]) {
     }
     let (view, now_ms) = (core.local.state.view(), core.local.clock.now_ms());
     let Some(history) = view.history() else { return };
-    core.backups.update(|memory| {
-        for position in positions.iter().take(memory::DESTINATIONS_MAX) {
-            memory.advance(position, history.timeline.id, own::is_current(), now_ms);
+    core.backups.update(|table| {
+        for position in positions.iter().take(destinations::DESTINATIONS_MAX) {
+            table.advance(position, history.timeline.id, own::is_current(), now_ms);
         }
     });
 }
 
-/// Returns this server's verdict.
+/// Returns the leader's verdict. On a server that doesn't hear it, the last one fails.
 pub(crate) fn status(core: &Core) -> Status {
-    let (view, now_ms) = (core.local.state.view(), core.local.clock.now_ms());
+    let Core { local, backups, .. } = core;
+    let (view, now_ms) = (local.state.view(), local.clock.now_ms());
     let settings = view.backup().map(|it| (**it).clone()).unwrap_or_default();
-    core.backups.judge(settings, view.history(), now_ms)
+    let (samples, elected_ms) = (backups.samples(), backups.elected_ms());
+    let judge = |settings, problems| {
+        let (history, elected_ms) = (view.history(), elected_ms.unwrap_or(now_ms));
+        backups.read(|table| {
+            Facts { table, history, samples: &samples, elected_ms, now_ms }
+                .judge(settings, problems)
+        })
+    };
+    if elected_ms.is_some() {
+        let (tests, problems) = store_tests::results(core, &settings.stores);
+        return Status { tests, ..judge(settings, problems) };
+    }
+    let told = backups.told.lock().clone();
+    let mut status = told.map_or_else(|| judge(settings, Vec::new()), |it| it.1);
+    if !is_told(core) && status.state != State::None {
+        status.state = State::Failing;
+        status.problems.push(Problem::NoLeader(local.config.node_name.clone()));
+    }
+    status
+}
+
+/// Returns whether this server follows a leader, and has a recent verdict.
+fn is_told(core: &Core) -> bool {
+    let age = core.backups.told.lock().as_ref().map(|it| it.0.elapsed());
+    core.leadership.knows_leader() && age.is_some_and(|it| it < 3 * ASK_INTERVAL)
+}
+
+/// Returns whether even a stale request has to go to the leader, since that has not told this server its verdict.
+pub(crate) fn needs_leader(core: &Core) -> bool {
+    core.leadership.knows_leader() && !is_told(core) && is_in_use(core)
 }
 
 /// Returns the destinations that are not known to have a write: neither the changes up to `index`, nor a snapshot from
@@ -169,33 +173,33 @@ pub(crate) fn lacking(core: &Core, index: model::Index, time_ms: u64) -> Vec<Str
     let view = core.local.state.view();
     let timeline = view.history().map(|it| it.timeline.id);
     let stores = view.backup().map_or(&[][..], |it| &it.stores);
-    core.backups.read(|memory| {
-        let behind = memory.live().filter(|(key, it)| {
+    core.backups.read(|table| {
+        let behind = table.live().filter(|(key, it)| {
             let has_changes = it.position.is_some_and(|it| Some(it.0) == timeline && it.1 >= index);
             let has_it = (has_changes && !it.needs_base) || it.snapshot_ms > time_ms;
             let is_scheduled = it.is_continuous() || it.interval_ms > 0;
-            is_scheduled && (!has_it || memory.damage(key, it).is_some())
+            is_scheduled && (!has_it || table.damage(key, it).is_some())
         });
-        let unknown = stores.iter().filter(|store| memory.of_store(store).is_none());
-        behind.map(|(key, it)| it.name(key).to_owned()).chain(unknown.cloned()).collect()
+        let unknown = stores.iter().filter(|store| table.of_store(store).is_none());
+        behind.map(|(key, it)| it.location(key).name()).chain(unknown.cloned()).collect()
     })
 }
 
-/// Returns the name of a destination that gets the changes between snapshots, if there is one.
+/// Returns the location of a destination that gets the changes between snapshots, if there is one.
 pub(crate) fn first_continuous(core: &Core) -> Option<String> {
     let own = core.local.state.view().backup().and_then(|it| it.stores.first().cloned());
     own.or_else(|| {
-        core.backups.read(|memory| {
+        core.backups.read(|table| {
             let (key, entry) =
-                memory.live().find(|(_, it)| it.own_name.is_none() && it.is_continuous())?;
-            Some(entry.name(key).to_owned())
+                table.live().find(|(_, it)| it.own_name.is_none() && it.is_continuous())?;
+            Some(entry.location(key).to_string())
         })
     })
 }
 
 /// Returns whether there is or was a backup. Without one, no timer runs and no message is sent.
 fn is_in_use(core: &Core) -> bool {
-    core.local.state.view().backup().is_some() || !core.backups.read(memory::Memory::is_empty)
+    core.local.state.view().backup().is_some() || !core.backups.read(Destinations::is_empty)
 }
 
 /// Waits for the next tick, or for the first backup.
@@ -209,39 +213,6 @@ async fn tick(core: &Core) {
             biased;
             () = changed => {}
             () = elected => {}
-        }
-    }
-}
-
-/// Keeps this server's memory current, on its disk and at the other servers. Never returns.
-pub(crate) async fn run(core: &Core) {
-    let Core { local, backups, leadership, .. } = core;
-    let (mut saved, mut exchanged) = (Instant::now(), None::<Instant>);
-    let mut outline = backups.read(memory::Memory::outline);
-    loop {
-        tick(core).await;
-        let (leads, now_ms) = (leadership.leads(), local.clock.now_ms());
-        {
-            let view = local.state.view();
-            backups.sample(view.history());
-            if let Some(settings) = view.backup().filter(|_| leads) {
-                backups.update(|memory| memory.follow(&settings.stores, now_ms));
-            }
-        }
-        let current = backups.read(memory::Memory::outline);
-        let has_news = current != outline;
-        outline = current;
-        if has_news || saved.elapsed() >= SAVE_INTERVAL {
-            // A stuck disk must not stop the exchange.
-            let _ = timeout(EXCHANGE_INTERVAL, backups.save()).await;
-            saved = Instant::now();
-        }
-        let is_due = exchanged.is_none_or(|at| at.elapsed() >= EXCHANGE_INTERVAL);
-        // A new leader may know of no backup, and then asks nobody.
-        let is_unheard = is_due && backups.unheard_for() >= 2 * EXCHANGE_INTERVAL;
-        if has_news || (leads && is_due) || is_unheard {
-            exchange::with_all(core).await;
-            exchanged = Some(Instant::now());
         }
     }
 }

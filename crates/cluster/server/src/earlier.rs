@@ -1,9 +1,13 @@
 //! Readers of what earlier releases have stored.
 //!
 //! Release 0.5.0, and 0.6.0 until its upgrade was finished, kept the settings of the backup in a key. A seal made with the
-//! authority's key keeps a writer of keys from choosing the stores of a rebuilt cluster.
+//! authority's key keeps a writer of keys from choosing the stores of a rebuilt cluster. They kept the destinations in a file.
 
-use model::backup::Settings;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use consensus::{Disk, SideFile};
+use model::backup::{Destination, Rehearsal, Rows, Settings};
 use model::{Command, KvGet, KvOp, KvVerb, Text};
 use serde::Deserialize;
 use store::{Read as _, View, WatchSet};
@@ -17,6 +21,22 @@ const STATUS_KEY: &str = "consul-snapshot/status";
 struct Sealed {
     settings: Settings,
     seal: Vec<u8>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct BackupsFile {
+    destinations: BTreeMap<String, Destination>,
+    rehearsal: Option<Rehearsal>,
+    rehearsal_version: u64,
+}
+
+/// Returns the destinations in `raft/backups`. Without a readable file, the next reports tell them.
+pub(crate) fn backup_rows(disk: &Arc<dyn Disk>) -> Rows {
+    let bytes = SideFile::new(Arc::clone(disk), "backups").read().ok().flatten();
+    let file = bytes.and_then(|it| wire::compact::from_slice_skipping(&it).ok());
+    let BackupsFile { destinations, rehearsal, rehearsal_version } = file.unwrap_or_default();
+    Rows { destinations, rehearsal: rehearsal.map(|it| (it, rehearsal_version)) }
 }
 
 /// Returns `None` for a cluster without an authority, which `-init` can't rebuild.

@@ -217,9 +217,9 @@ impl RpcHandler for MemberHandler {
         if crate::backups::trial::is_request(&message) {
             return Box::pin(async move { crate::backups::trial::answer(&core, &message).await });
         }
-        if crate::backups::exchange::is_request(&message) {
+        if crate::backups::store_tests::is_request(&message) {
             return Box::pin(
-                async move { crate::backups::exchange::answer(&core, &message).await },
+                async move { crate::backups::store_tests::answer(&core, &message).await },
             );
         }
         if journal::is_request(&message) {

@@ -171,6 +171,7 @@ async fn lead(
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
         Box::pin(crate::upgrade::begin(local, proposer, is_new)).await;
+        let _backups = core.backups.lead(local.clock.now_ms());
         Box::pin(crate::backups::found(core)).await;
         // Clients use the master token as soon as they see a leader or its node in the catalog.
         while let Err(error) = acl::ensure_tokens(local, proposer).await {

@@ -32,7 +32,12 @@ pub(crate) async fn operate(
     crate::hold::check_operation(&core.local, &operation)?;
     let needs_leader = operation.needs_leader() || source::is_remote_lookup(&operation, &options);
     // The members are in the log, not in the state, and help to find out why there is no leader.
-    let can_answer = || core.local.has_state() || matches!(operation, Operation::RaftConfiguration);
+    let can_answer = || {
+        let lacks_verdict =
+            matches!(operation, Operation::Backup(_)) && crate::backups::needs_leader(core);
+        (core.local.has_state() && !lacks_verdict)
+            || matches!(operation, Operation::RaftConfiguration)
+    };
     let is_barred = core.repair.is_quarantined() && reads_tokens(&operation);
     if !is_barred && (!needs_leader || (options.stale && can_answer())) {
         return match operate_local(core, hop, &operation, &options).await {

@@ -480,7 +480,6 @@ impl Server {
         }
         self.core.datacenters.shutdown().await;
         state_age::save(&self.core.local);
-        self.core.backups.save().await;
         self.core.local.consensus.shutdown().await;
         self.journal_writer.stop().await;
     }

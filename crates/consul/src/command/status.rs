@@ -245,7 +245,7 @@ impl Report {
     fn add_backup(&mut self, backup: BackupStatus) {
         if backup.state == model::backup::State::Failing.name() {
             let of_stores = backup.destinations.iter().flat_map(|store| {
-                store.problems.iter().map(move |problem| format!("{}: {problem}", store.name))
+                store.problems.iter().map(move |problem| format!("{}: {problem}", store.location()))
             });
             let problems = Vec::from_iter(of_stores.chain(backup.problems));
             let problems = Vec::from_iter(problems.iter().map(String::as_str));
@@ -253,7 +253,7 @@ impl Report {
             self.problems.push(finding.remedy("See `consul snapshot status`"));
         }
         let losses = backup.destinations.iter().filter(|it| !it.loss.is_empty());
-        self.notes.extend(losses.map(|it| format!("in {}, {}", it.name, it.loss)));
+        self.notes.extend(losses.map(|it| format!("in {}, {}", it.location(), it.loss)));
         self.backup = Some(backup.state);
     }
 

@@ -1,7 +1,8 @@
 //! Backups: the settings with which the servers back themselves up, what they are told about each destination, and their verdict.
 
 mod coverage;
-mod description;
+mod location;
+mod problem;
 mod rows;
 
 use std::ops::RangeInclusive;
@@ -10,7 +11,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 pub use self::coverage::{Coverage, Span};
-pub use self::description::with_locations;
+pub use self::location::{Cloud, StoreLocation};
+pub use self::problem::Problem;
 pub use self::rows::{Contents, Destination, Failure, Rows};
 use crate::Index;
 
@@ -145,8 +147,8 @@ pub struct Report {
 /// The part of a [`Report`] about one destination.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DestinationReport {
-    /// The destination's description, without credentials.
-    pub name: String,
+    /// The destination's location.
+    pub name: StoreLocation,
     /// The entry of [`Settings::stores`] that it was opened from. It counts only in the leader's own reports.
     pub store: String,
     /// Its newest snapshot.
@@ -214,7 +216,7 @@ pub struct Receipt {
     /// The instances that have recently reported to be in charge.
     pub holders: Vec<String>,
     /// The destination that a rehearsal has found damaged since its newest snapshot.
-    pub damaged: Option<String>,
+    pub damaged: Option<StoreLocation>,
     /// Asks for [`DestinationReport::coverage`], which agents of the previous release send only then.
     #[serde(default, skip_serializing_if = "crate::is_default")]
     pub takes_coverage: bool,
@@ -223,8 +225,8 @@ pub struct Receipt {
 /// A rebuild from a store as a test.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rehearsal {
-    /// The store's description.
-    pub store: String,
+    /// The store.
+    pub store: StoreLocation,
     /// The index of the point that was rebuilt.
     pub point_index: Index,
     /// The time of that point, in milliseconds since 1970.
@@ -271,8 +273,8 @@ impl State {
 pub struct Status {
     /// The verdict.
     pub state: State,
-    /// The problems of single servers, in sentences. The destinations have their own.
-    pub problems: Vec<String>,
+    /// The problems of single servers. The destinations have their own.
+    pub problems: Vec<Problem>,
     /// The destinations.
     pub destinations: Vec<DestinationStatus>,
     /// The replicated settings.
@@ -295,13 +297,16 @@ pub struct StoreTest {
     pub is_done: bool,
     /// Why its last test has failed.
     pub failure: Option<String>,
+    /// Whether the server's release doesn't tell this leader its tests.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub is_unknown: bool,
 }
 
 impl Status {
-    /// Returns the problems of the destinations, each with its name, and then those of the servers.
+    /// Returns the problems of the destinations, each with its location, and then those of the servers.
     pub fn all_problems(&self) -> Vec<String> {
         let named = self.destinations.iter().flat_map(DestinationStatus::named_problems);
-        named.chain(self.problems.iter().cloned()).collect()
+        named.chain(self.problems.iter().map(Problem::to_string)).collect()
     }
 }
 
@@ -310,16 +315,16 @@ impl Status {
 pub struct DestinationStatus {
     /// A short id, by which it can be removed.
     pub id: String,
-    /// Its description.
-    pub name: String,
+    /// Its location.
+    pub name: StoreLocation,
     /// Its entry of [`Settings::stores`]; `None` if a snapshot agent saves to it.
     pub store: Option<String>,
     /// Whether it gets the changes between snapshots.
     pub is_continuous: bool,
     /// The verdict.
     pub state: State,
-    /// Its problems, in sentences that don't change while the problem lasts.
-    pub problems: Vec<String>,
+    /// Its problems.
+    pub problems: Vec<Problem>,
     /// The id of its newest snapshot; 0 if none is known.
     pub snapshot: u64,
     /// When that was started, in milliseconds since 1970.
@@ -342,7 +347,7 @@ pub struct DestinationStatus {
 }
 
 impl DestinationStatus {
-    /// Returns its problems, each with its name.
+    /// Returns its problems, each with its location.
     pub fn named_problems(&self) -> impl Iterator<Item = String> {
         self.problems.iter().map(|problem| format!("{}: {problem}", self.name))
     }

@@ -9,8 +9,8 @@ use std::time::SystemTime;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 pub use storage::{
-    Azure, AzureCloud, Content, Directory, Gcs, S3, StoreError, StoreSettings, Timeouts, Upload,
-    as_owner, check_upload_size, process_env,
+    Azure, AzureCloud, Content, Directory, Gcs, S3, StoreError, StoreLocation, StoreSettings,
+    Timeouts, Upload, as_owner, check_upload_size, process_env,
 };
 
 pub use self::layout::Layout;
@@ -62,8 +62,8 @@ pub const NOTE_SIZE_MAX: usize = 64 << 10;
 
 /// A store for snapshots, and for the changes between them.
 pub trait Store: Send + Sync + fmt::Debug + 'static {
-    /// Describes the kind and location of the store for users.
-    fn describe(&self) -> String;
+    /// Returns the location of the store.
+    fn describe(&self) -> StoreLocation;
 
     /// Returns whether all names refer to one object, which isn't listed.
     fn has_static_name(&self) -> bool {

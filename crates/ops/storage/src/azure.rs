@@ -23,6 +23,7 @@ use std::sync::Arc;
 use cloud::azure::ManagedIdentity;
 use cloud::{CredentialCache, Secret};
 use futures::future::BoxFuture;
+use model::backup::{Cloud, StoreLocation};
 use object_store::CredentialProvider;
 use object_store::azure::{
     AzureAccessKey, AzureAuthorizer, AzureConfigKey, AzureCredential, MicrosoftAzureBuilder,
@@ -147,13 +148,10 @@ fn with_encryption_scope(scope: &str, account: &str, key: Option<String>) -> Arc
 }
 
 impl Azure {
-    pub(super) fn describe(&self) -> String {
+    pub(super) fn describe(&self) -> StoreLocation {
         let account = self.parameters.get("account").unwrap_or(&self.account_name);
-        let (container, prefix, more) =
-            (&self.container_name, &self.prefix, self.parameters.described());
-        format!(
-            "Azure Blob -> Account: {account:?} Container: {container:?} Prefix: {prefix:?}{more}"
-        )
+        let (cloud, endpoint) = (Cloud::Azure(account.to_owned()), self.parameters.get("endpoint"));
+        StoreLocation::bucket(cloud, &self.container_name, &self.prefix, endpoint)
     }
 
     pub(super) fn open(

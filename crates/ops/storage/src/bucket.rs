@@ -13,6 +13,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
 use locks::Mutex;
+use model::backup::StoreLocation;
 use object_store::list::PaginatedListStore;
 use object_store::multipart::MultipartStore;
 use object_store::path::Path;
@@ -42,7 +43,7 @@ pub struct Bucket {
     /// The prefix with its slash; empty for the whole bucket.
     root: String,
     /// The cloud and the bucket, for users.
-    description: String,
+    description: StoreLocation,
     retries: Arc<Retries>,
     order: Mutex<Order>,
     /// The keys that the last listing has found in the [twin folder](Self::twin).
@@ -57,7 +58,7 @@ impl Bucket {
     pub fn new(
         store: Arc<dyn Service>,
         prefix: &str,
-        description: String,
+        description: StoreLocation,
         timeouts: Timeouts,
     ) -> Result<Self, StoreError> {
         let prefix = path(prefix.trim_matches('/'))?;
@@ -129,7 +130,7 @@ pub(crate) fn path(text: &str) -> Result<Path, StoreError> {
 }
 
 impl Storage for Bucket {
-    fn describe(&self) -> String {
+    fn describe(&self) -> StoreLocation {
         self.description.clone()
     }
 

@@ -13,6 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt};
+use model::backup::StoreLocation;
 
 use self::files::{UNFINISHED, Unfinished};
 pub use self::owner::as_owner;
@@ -27,10 +28,6 @@ const PIECE: usize = 1 << 20;
 pub struct Directory {
     folder: PathBuf,
     limit: Duration,
-}
-
-pub(crate) fn describe(folder: &Path) -> String {
-    format!("Local -> Path: {folder:?}")
 }
 
 impl Directory {
@@ -110,8 +107,8 @@ fn read_piece(file: File) -> io::Result<(Bytes, Option<Remote<File>>)> {
 }
 
 impl Storage for Directory {
-    fn describe(&self) -> String {
-        describe(&self.folder)
+    fn describe(&self) -> StoreLocation {
+        StoreLocation::Directory(self.folder.clone())
     }
 
     fn list(&self, query: Query) -> BoxFuture<'_, Result<Vec<Entry>, StoreError>> {

@@ -21,6 +21,7 @@ use cloud::google::{self, Environment};
 use cloud::http::HttpClient;
 use cloud::{CredentialCache, Secret};
 use futures::future::BoxFuture;
+use model::backup::{Cloud, StoreLocation};
 use object_store::gcp::{GcpCredential, GoogleCloudStorageBuilder, GoogleConfigKey};
 use object_store::{CredentialProvider, StaticCredentialProvider};
 
@@ -74,9 +75,13 @@ fn with_kms_key(key: &str) -> Arc<http::Adapter> {
 }
 
 impl Gcs {
-    pub(super) fn describe(&self) -> String {
-        let (bucket, prefix, more) = (&self.bucket, &self.prefix, self.parameters.described());
-        format!("Google Cloud Storage -> Bucket: {bucket:?} Prefix: {prefix:?}{more}")
+    pub(super) fn describe(&self) -> StoreLocation {
+        StoreLocation::bucket(
+            Cloud::Gcs,
+            &self.bucket,
+            &self.prefix,
+            self.parameters.get("endpoint"),
+        )
     }
 
     pub(super) fn open(

@@ -22,6 +22,7 @@ use bytes::Bytes;
 pub use cloud::EnvLookup;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
+pub use model::backup::StoreLocation;
 
 pub use self::azure::{Azure, AzureCloud};
 pub use self::bucket::{Bucket, Service, check_upload_size};
@@ -39,8 +40,8 @@ pub type Content = BoxStream<'static, io::Result<Bytes>>;
 
 /// A place for objects. A key is a path below the store's directory or prefix, with `/` between its parts.
 pub trait Storage: Send + Sync + fmt::Debug + 'static {
-    /// Describes the kind and location of the store for users.
-    fn describe(&self) -> String;
+    /// Returns the location of the store.
+    fn describe(&self) -> StoreLocation;
 
     /// Lists objects in the order of their keys, whatever order the service has.
     fn list(&self, query: Query) -> BoxFuture<'_, Result<Vec<Entry>, StoreError>>;

@@ -82,11 +82,6 @@ impl Parameters {
     pub(crate) fn apply(&self, name: &str, setting: &mut String) {
         self.get(name).unwrap_or(&setting.clone()).clone_into(setting);
     }
-
-    /// Returns the end of a store's description, which tells buckets of one name at several services apart.
-    pub(crate) fn described(&self) -> String {
-        self.get("endpoint").map_or_else(String::new, |it| format!(" Endpoint: {it:?}"))
-    }
 }
 
 impl fmt::Display for Parameters {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use model::backup::StoreLocation;
 use tokio::time::Instant;
 
 use crate::{Content, Entry, KeyKind, Query, Storage, StoreError, Upload};
@@ -18,7 +19,7 @@ const USE_MIN: Duration = Duration::from_secs(1);
 type Open = dyn Fn() -> Result<Arc<dyn Storage>, StoreError> + Send + Sync;
 
 pub(crate) struct Reopening {
-    description: String,
+    description: StoreLocation,
     open: Arc<Open>,
     current: tokio::sync::Mutex<Option<Arc<Opened>>>,
 }
@@ -41,13 +42,13 @@ impl Opened {
 
 impl fmt::Debug for Reopening {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.description)
+        write!(f, "{}", self.description)
     }
 }
 
 impl Reopening {
     pub(crate) fn new(
-        description: String,
+        description: StoreLocation,
         open: impl Fn() -> Result<Arc<dyn Storage>, StoreError> + Send + Sync + 'static,
     ) -> Self {
         Self { description, open: Arc::new(open), current: tokio::sync::Mutex::default() }
@@ -80,7 +81,7 @@ impl Reopening {
 }
 
 impl Storage for Reopening {
-    fn describe(&self) -> String {
+    fn describe(&self) -> StoreLocation {
         self.description.clone()
     }
 
@@ -152,12 +153,13 @@ mod tests {
         // The settings are invalid at first, then wrong, and then right.
         let folders =
             Mutex::new(vec![Some(folder.path().into()), Some(folder.path().join("no")), None]);
-        let store = Reopening::new(String::new(), move || match folders.lock().pop().unwrap() {
-            Some::<std::path::PathBuf>(it) => {
-                Ok(Arc::new(Directory::new(&it, Timeouts::default())) as _)
-            }
-            None => Err(StoreError::settings("no profile")),
-        });
+        let store =
+            Reopening::new(StoreLocation::default(), move || match folders.lock().pop().unwrap() {
+                Some::<std::path::PathBuf>(it) => {
+                    Ok(Arc::new(Directory::new(&it, Timeouts::default())) as _)
+                }
+                None => Err(StoreError::settings("no profile")),
+            });
         let mut outcomes = Vec::new();
         for _ in 0..4 {
             outcomes.push(store.test_write().await.is_ok());

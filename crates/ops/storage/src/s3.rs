@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use cloud::aws::{self, Endpoint, Hosts, Provider, Service, Sts};
+use model::backup::{Cloud, StoreLocation};
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 
 use self::service::S3Connector;
@@ -139,11 +140,11 @@ impl S3 {
         (it, environment)
     }
 
-    pub(super) fn describe(&self, environment: EnvLookup<'_>) -> String {
+    pub(super) fn describe(&self, environment: EnvLookup<'_>) -> StoreLocation {
         let (it, environment) = self.resolved(environment);
         let region = it.endpoints(&environment).map(|it| it.address.region).unwrap_or_default();
-        let (bucket, prefix, more) = (&self.bucket, &self.key_prefix, self.parameters.described());
-        format!("Amazon S3 -> Region: {region:?} Bucket: {bucket:?} Key Prefix: {prefix:?}{more}")
+        let endpoint = self.parameters.get("endpoint");
+        StoreLocation::bucket(Cloud::S3(region), &self.bucket, &self.key_prefix, endpoint)
     }
 
     /// Opens the bucket. With a static name, keys begin at its root.

@@ -6,7 +6,7 @@
 
 use std::path::PathBuf;
 
-use crate::{Azure, AzureCloud, EnvLookup, Gcs, Parameters, S3, azure, directory, gcs, s3};
+use crate::{Azure, AzureCloud, EnvLookup, Gcs, Parameters, S3, StoreLocation, azure, gcs, s3};
 
 /// The settings of a store.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,10 +42,10 @@ impl InvalidLocation {
 }
 
 impl StoreSettings {
-    /// Describes the kind and location of the store for users. The servers know a store by this text.
-    pub fn describe(&self, environment: EnvLookup<'_>) -> String {
+    /// Returns the location by which the servers know the store.
+    pub fn describe(&self, environment: EnvLookup<'_>) -> StoreLocation {
         match self {
-            Self::Local(folder) => directory::describe(folder),
+            Self::Local(folder) => StoreLocation::Directory(folder.clone()),
             Self::S3(it) => it.describe(environment),
             Self::Gcs(it) => it.describe(),
             Self::Azure(it) => it.describe(),

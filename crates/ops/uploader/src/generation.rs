@@ -2,29 +2,18 @@
 //!
 //! It is in no snapshot, so a copy or a rebuild has another one, while a restore into the same cluster keeps it.
 
-use std::fmt;
 use std::time::Duration;
 
 use client::Client;
 use tokio::time::{sleep, timeout};
-use uuid::Uuid;
 
-use super::Settings;
+use super::{Host, Settings};
 use backup::Branch;
 
 /// How long a snapshot waits for the generation. The first leader of a cluster starts one within moments.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 const RETRY_DELAY: Duration = Duration::from_millis(250);
-
-/// What the server in which the engine runs knows of its cluster.
-pub trait OwnServer: fmt::Debug + Send + Sync {
-    /// Returns the id and the rank of its generation, once it has one.
-    fn generation(&self) -> Option<(u32, u64)>;
-
-    /// Returns the recent timelines; `None` until the cluster's first leader has set its level.
-    fn timelines(&self) -> Option<Vec<Uuid>>;
-}
 
 /// Returns the generation; `None` if the agents are HashiCorp's, or the token may not read it.
 pub(super) async fn read(client: &Client, settings: &Settings) -> Option<Branch> {
@@ -36,18 +25,16 @@ pub(super) async fn read_ranked(
     client: &Client,
     settings: &Settings,
 ) -> Option<(Branch, Option<u64>)> {
+    if let Some(Host { generation: (id, rank), .. }) = settings.server {
+        return Some((Branch::Generation(id), Some(rank)));
+    }
     let attempts = async {
         loop {
-            let found = match &settings.server {
-                Some(it) => it.generation().map(|(id, rank)| (Branch::Generation(id), Some(rank))),
-                None => match statistics(client, settings).await {
-                    Ok(None) | Err(client::Error::Unexpected { code: 400..500, .. }) => {
-                        return None;
-                    }
-                    // It is `-` while the servers have none yet.
-                    Ok(Some((id, rank))) => id.parse().ok().map(|branch| (branch, rank)),
-                    Err(_) => None,
-                },
+            let found = match statistics(client, settings).await {
+                Ok(None) | Err(client::Error::Unexpected { code: 400..500, .. }) => return None,
+                // It is `-` while the servers have none yet.
+                Ok(Some((id, rank))) => id.parse().ok().map(|branch| (branch, rank)),
+                Err(_) => None,
             };
             if found.is_some() {
                 return found;

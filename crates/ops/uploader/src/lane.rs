@@ -18,7 +18,7 @@ use super::service::CheckKind;
 use super::take::Ticket;
 use super::takeover::{self, Observation, Takeover};
 use super::term::{self, LaneState, LeadershipEnd, Term};
-use super::{DestinationOutcome, Host, Outcome, Saved, keys, metrics, schedule};
+use super::{DestinationOutcome, Outcome, Saved, keys, metrics, schedule};
 use backup::Name;
 use backup::stores::StoreError;
 
@@ -30,7 +30,6 @@ const SILENT_TAKEOVER: Duration = Duration::from_secs(30);
 pub(super) struct Lane<'a, 't, 's> {
     saver: &'t mut Saver<'a>,
     term: &'t Term<'s>,
-    host: Option<&'t Host>,
     /// Whether the next step begins with a look at the store.
     must_look: bool,
     /// When a failed step is repeated.
@@ -45,15 +44,10 @@ pub(super) struct Lane<'a, 't, 's> {
 }
 
 impl<'a, 't, 's> Lane<'a, 't, 's> {
-    pub(super) fn new(
-        saver: &'t mut Saver<'a>,
-        term: &'t Term<'s>,
-        host: Option<&'t Host>,
-    ) -> Self {
+    pub(super) fn new(saver: &'t mut Saver<'a>, term: &'t Term<'s>) -> Self {
         Self {
             saver,
             term,
-            host,
             must_look: true,
             retry_at: None,
             failing_since: None,
@@ -183,7 +177,7 @@ impl<'a, 't, 's> Lane<'a, 't, 's> {
     async fn examine(&mut self, is_first: bool) -> Result<bool, StoreError> {
         let (observer, position) = (self.observer(), self.saver.position);
         let Observer { taker, place } = observer;
-        let is_used = observer.has_saved(self.host, position).await;
+        let is_used = observer.has_saved(position).await;
         is_used.iter().for_each(|it| place.store.expect_backup(*it));
         let unconfirmed = self.unsettled.take().filter(|it| it.outcome.is_none());
         let found = match observer
@@ -237,7 +231,7 @@ impl<'a, 't, 's> Lane<'a, 't, 's> {
         }
         let (now, interval) = (taker.environment.clock.now(), taker.settings.interval);
         let Takeover { delay, saving, verified, finding } =
-            takeover::plan(&place.store.describe(), &observation, now, interval);
+            takeover::plan(&place.store.describe().to_string(), &observation, now, interval);
         // An election may interrupt a server between a snapshot and its verification.
         let is_doubtful =
             matches!(self.term.lock, LeaderLock::NotRequired) && finding.alarm.is_some();
@@ -401,10 +395,12 @@ impl<'a, 't, 's> Lane<'a, 't, 's> {
         let mut alarm = findings::failed(&error.to_string());
         let mut reason = format!("{store}: {error}");
         if matches!(error, StoreError::Vanished { .. }) {
-            let own =
-                self.host.and_then(|it| it.stores.get(position)).map(|it| wire::shell::quote(it));
-            let arguments = own
-                .map_or_else(|| wire::shell::quote(&store).into_owned(), |it| format!("{it} {it}"));
+            let host = self.saver.taker.settings.server.as_ref();
+            let own = host.and_then(|it| it.stores.get(position)).map(|it| wire::shell::quote(it));
+            let arguments = own.map_or_else(
+                || wire::shell::quote(&store.to_string()).into_owned(),
+                |it| format!("{it} {it}"),
+            );
             alarm = format!(
                 "{error}. Mount its share, or start a new backup there: consul snapshot configure -remove={arguments}"
             );

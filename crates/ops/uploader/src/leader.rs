@@ -20,7 +20,7 @@ use super::status::{self, ContinuousStatus, Failure, Status, truncate};
 use super::take::Taker;
 use super::term::{CHECKS, LeadershipEnd, State, Term};
 use super::{
-    AgentError, DestinationOutcome, Host, Outcome, Saved, Settings, StopSignal, metrics, schedule,
+    AgentError, DestinationOutcome, Outcome, Saved, Settings, StopSignal, metrics, schedule,
 };
 
 /// The timeout for reading and writing the status entry, which isn't essential. It also waits this long for a destination.
@@ -30,7 +30,6 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) struct Leader<'a> {
     pub(super) taker: &'a Taker<'a>,
     pub(super) reports: &'a CheckReports,
-    host: Option<&'a Host>,
     savers: Vec<Saver<'a>>,
     /// Each destination's number of consecutive failures at the end of the last term.
     failures: Vec<u32>,
@@ -38,17 +37,13 @@ pub(super) struct Leader<'a> {
 }
 
 impl<'a> Leader<'a> {
-    pub(super) fn new(
-        taker: &'a Taker<'a>,
-        reports: &'a CheckReports,
-        instance: &str,
-        host: Option<&'a Host>,
-    ) -> Self {
+    pub(super) fn new(taker: &'a Taker<'a>, reports: &'a CheckReports, instance: &str) -> Self {
         let savers =
             (0..taker.settings.destinations.len()).map(|at| Saver::new(taker, at)).collect();
         let mut status = StatusEntry::new(taker.client, taker.settings, instance);
-        status.status.node = host.map(|it| it.node.clone()).unwrap_or_default();
-        Self { taker, reports, host, savers, failures: Vec::new(), status }
+        status.status.node =
+            taker.settings.server.as_ref().map(|it| it.node.clone()).unwrap_or_default();
+        Self { taker, reports, savers, failures: Vec::new(), status }
     }
 
     /// Saves snapshots until leadership ends.
@@ -99,7 +94,7 @@ impl<'a> Leader<'a> {
         stop: StopSignal<'_>,
     ) -> Result<LeadershipEnd, LeadershipEnd> {
         let (term, taker) = (&self.begin(lock, stop.boxed().shared()).await?, self.taker);
-        let lanes = join_all(self.savers.iter_mut().map(|it| Lane::new(it, term, self.host).run()));
+        let lanes = join_all(self.savers.iter_mut().map(|it| Lane::new(it, term).run()));
         let upkeep = taker.backup.map(|it| Box::pin(it.maintain(&term.lock)));
         let mut ends = tokio::select! {
             biased;
@@ -119,9 +114,8 @@ impl<'a> Leader<'a> {
             .begin(LeaderLock::NotRequired, stop.boxed().shared())
             .await
             .map_err(|_| AgentError::Stopped)?;
-        let lanes = join_all(
-            self.savers.iter_mut().map(|it| Box::pin(Lane::new(it, term, None).run_once())),
-        );
+        let lanes =
+            join_all(self.savers.iter_mut().map(|it| Box::pin(Lane::new(it, term).run_once())));
         let ends = tokio::select! {
             biased;
             ends = lanes => ends,

@@ -96,7 +96,6 @@ use service::{CheckReports, ServiceRegistration};
 use take::Taker;
 use term::LeadershipEnd;
 
-pub use generation::OwnServer;
 pub use heartbeat::{Heartbeat, InvalidHeartbeat};
 pub use settings::{Clock, Continuous, Destination, Environment, Host, Settings};
 
@@ -153,8 +152,8 @@ pub struct Saved {
 /// The outcome of a snapshot at one destination.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DestinationOutcome {
-    /// A description of the destination for users.
-    pub destination: String,
+    /// The destination.
+    pub destination: model::backup::StoreLocation,
     /// The outcome.
     pub outcome: Outcome,
     /// The alarm if another cluster writes there too, so that a restore of the latest snapshot is refused.
@@ -223,7 +222,7 @@ fn run_boxed(
     environment: Environment,
     stop: StopSignal<'_>,
 ) -> BoxFuture<'_, Result<(), AgentError>> {
-    Box::pin(run_until(client, settings, environment, None, stop))
+    Box::pin(run_until(client, settings, environment, stop))
 }
 
 /// Like [`run()`], for a server while it leads: without a lock and a service, and without ever giving up.
@@ -237,15 +236,14 @@ pub fn run_in_server(
     host: Host,
     stop: BoxFuture<'_, ()>,
 ) -> BoxFuture<'_, Result<(), AgentError>> {
-    let settings = Settings { max_failures: 0, ..settings };
-    Box::pin(run_until(client, settings, environment, Some(host), stop.shared()))
+    let settings = Settings { max_failures: 0, server: Some(host), ..settings };
+    Box::pin(run_until(client, settings, environment, stop.shared()))
 }
 
 async fn run_until(
     client: Client,
     settings: Settings,
     environment: Environment,
-    host: Option<Host>,
     stop: StopSignal<'_>,
 ) -> Result<(), AgentError> {
     check_settings(&settings)?;
@@ -261,17 +259,16 @@ async fn run_until(
     let reports = CheckReports::default();
     let mut service = ServiceRegistration::new(&client, &settings, &reports, &rng, &instance);
     let taker = Taker::new(&client, &settings, &environment, backup.as_ref(), &rng);
-    let leader = Leader::new(&taker, &reports, &instance, host.as_ref());
+    let leader = Leader::new(&taker, &reports, &instance);
     let reporter = Reporter {
         client: &client,
         settings: &settings,
         clock: &environment.clock,
         findings: &reports.findings,
         instance: &instance,
-        host: host.as_ref(),
     };
     let reporting = Box::pin(reporter.run(backup.as_ref()));
-    if host.is_some() {
+    if settings.server.is_some() {
         tokio::select! {
             biased;
             () = Box::pin(work_in_server(leader, &stop)) => return Ok(()),
@@ -304,16 +301,9 @@ pub async fn once(
     let rng = SeededRng::new(environment.seed);
     let (taker, reports) =
         (Taker::new(&client, &settings, &environment, None, &rng), CheckReports::default());
-    let saved = Box::pin(Leader::new(&taker, &reports, "", None).once(stop.clone())).await;
+    let saved = Box::pin(Leader::new(&taker, &reports, "").once(stop.clone())).await;
     let (clock, findings) = (&environment.clock, &reports.findings);
-    let reporter = Reporter {
-        client: &client,
-        settings: &settings,
-        clock,
-        findings,
-        instance: "",
-        host: None,
-    };
+    let reporter = Reporter { client: &client, settings: &settings, clock, findings, instance: "" };
     unless_stopped(&stop, Box::pin(reporter.finish_single())).await;
     saved
 }

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use super::service::{CheckKind, CheckReports};
 use super::take::{STORE_TIMEOUT, Taker, within};
 use super::takeover::Observation;
-use super::{Destination, Host, Settings, generation, identity, keys, standing};
+use super::{Destination, Settings, generation, identity, keys, standing};
 use backup::stores::{StoreError, StoredSnapshot};
 use backup::{HoldReason, Listed, Name, Note, NoteState, Rotator, find_holds};
 
@@ -104,9 +104,9 @@ impl Observer<'_> {
     /// Returns whether the servers know that this cluster has saved to the directory of a continuous backup.
     ///
     /// Other backups go on in an empty directory, since a job may move their snapshots away.
-    pub(super) async fn has_saved(self, host: Option<&Host>, position: usize) -> Option<bool> {
+    pub(super) async fn has_saved(self, position: usize) -> Option<bool> {
         self.taker.backup.and(self.place.store.vanished())?;
-        if let Some(host) = host {
+        if let Some(host) = &self.taker.settings.server {
             return Some((host.has_saved)(host.stores.get(position)?));
         }
         let options = QueryOptions {
@@ -115,7 +115,7 @@ impl Observer<'_> {
         };
         let status =
             timeout(NOTES_TIMEOUT, self.taker.client.backup_status(&options)).await.ok()?.ok()?;
-        let name = self.place.store.describe();
+        let name = self.place.store.describe().name();
         Some(
             status
                 .destinations
@@ -132,9 +132,9 @@ impl Observer<'_> {
         else {
             return false;
         };
-        let timelines = settings.server.as_ref().and_then(|it| it.timelines());
+        let timelines = settings.server.as_ref().map(|it| &it.timelines);
         let is_foreign = |note: Note| {
-            let is_unrelated = match (&timelines, note.history) {
+            let is_unrelated = match (timelines, note.history) {
                 (Some(own), Some(place)) => !own.contains(&place.timeline),
                 _ => note.cluster.is_some() && cluster.is_some() && note.cluster != cluster,
             };

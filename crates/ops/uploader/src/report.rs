@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 
 use super::continuous::Backup;
 use super::findings::{Findings, Known};
-use super::{Clock, Destination, Host, Settings, heartbeat};
+use super::{Clock, Destination, Settings, heartbeat};
 
 /// The time between two reports while nothing changes. The servers' patience is several times as long.
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -29,7 +29,6 @@ pub(super) struct Reporter<'a> {
     pub(super) clock: &'a Clock,
     pub(super) findings: &'a Findings,
     pub(super) instance: &'a str,
-    pub(super) host: Option<&'a Host>,
 }
 
 /// Returns the delay after a failed request.
@@ -91,12 +90,12 @@ impl Reporter<'_> {
     }
 
     fn report(&self, known: &Known, with_coverage: bool) -> Report {
-        let now = self.clock.now();
+        let (now, host) = (self.clock.now(), self.settings.server.as_ref());
         let part = |(position, place): (usize, &Destination)| DestinationReport {
             name: place.store.describe(),
-            store: self.host.and_then(|it| it.stores.get(position)).cloned().unwrap_or_default(),
+            store: host.and_then(|it| it.stores.get(position)).cloned().unwrap_or_default(),
             newest: known.newest(position, now),
-            contents: self.host.and(known.contents(position)),
+            contents: host.and(known.contents(position)),
             coverage: place.coverage.lock().clone().filter(|_| with_coverage),
             alarms: known.alarms(position),
             needs_base: known.changes.get(position).is_some_and(|it| it.needs_base),
@@ -122,7 +121,7 @@ impl Reporter<'_> {
             let report = self.report(&known, known.role != Role::Standby);
             let sent = async {
                 let receipt = self.send(&report).await?;
-                if known.role == Role::Standby && self.host.is_none() {
+                if known.role == Role::Standby && self.settings.server.is_none() {
                     within(TIMEOUT, self.break_restored_lock(&receipt)).await?;
                 }
                 Ok(receipt)

@@ -9,7 +9,7 @@ use backup::history::Timelines;
 use locks::Mutex;
 use model::backup::Coverage;
 
-use super::{Heartbeat, OwnServer};
+use super::Heartbeat;
 use backup::stores::Store;
 use backup::{Defaulted, Retention, Rotator};
 use snapshots::VerifyMode;
@@ -35,7 +35,7 @@ pub struct Settings {
     /// After how many consecutive failures the leader releases the lock, so that another instance can try; 0: never. Default: 3.
     pub max_failures: u32,
     /// The server in which the engine runs. Default: none, so the local agent is asked.
-    pub server: Option<Arc<dyn OwnServer>>,
+    pub server: Option<Host>,
     /// The recipients that snapshots are encrypted to. Default: none, which disables encryption.
     pub recipients: Vec<Recipient>,
     /// Whether, without `recipients`, each destination is encrypted like the cluster's backup, or else like its store. Default: no.
@@ -158,6 +158,10 @@ impl Default for Settings {
 pub struct Host {
     /// The name of its node.
     pub node: String,
+    /// The id and the rank of its generation.
+    pub generation: (u32, u64),
+    /// The cluster's recent timelines, when the engine started.
+    pub timelines: Vec<uuid::Uuid>,
     /// The store in the replicated settings from which each destination was opened.
     pub stores: Vec<String>,
     /// Returns whether the cluster has saved to one of them.

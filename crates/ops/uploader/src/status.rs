@@ -130,7 +130,7 @@ impl Status {
                 Outcome::Failed(reason) => ("failed", reason.as_str()),
             };
             DestinationStatus {
-                place: at.destination.clone(),
+                place: at.destination.name(),
                 state: state.to_owned(),
                 text: truncate(text),
             }

@@ -21,7 +21,7 @@ use super::continuous::{Backup, Source};
 use super::rng::SeededRng;
 use super::watched::Watched;
 use super::{Environment, Settings, generation, identity, metrics, schedule};
-use backup::stores::{Content, Store, StoreError};
+use backup::stores::{Content, Store, StoreError, StoreLocation};
 use backup::{Branch, ClusterId, HistoryPlace, Name};
 use snapshots::SnapshotDigest;
 use snapshots::StreamVerifier;
@@ -40,17 +40,17 @@ pub(super) const PATIENCE: Duration = Duration::from_secs(2);
 /// How many pieces a destination may be behind.
 const PIECES_MAX: usize = 16;
 
-/// Why an operation at a destination has failed. Each variant begins with the description of its store.
+/// Why an operation at a destination has failed. Each variant begins with the location of its store.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum DestinationError {
     #[error("{0}: {1}")]
-    Store(String, StoreError),
+    Store(StoreLocation, StoreError),
     #[error("{0}: timeout while examining the snapshots")]
-    ExaminationTimedOut(String),
+    ExaminationTimedOut(StoreLocation),
     #[error("{0}: {1}")]
-    Conflict(String, backup::Conflict),
+    Conflict(StoreLocation, backup::Conflict),
     #[error("{store}: {name} has {listed} bytes, but {received} were received")]
-    Size { store: String, name: Name, listed: u64, received: u64 },
+    Size { store: StoreLocation, name: Name, listed: u64, received: u64 },
 }
 
 /// A snapshot that has arrived whole.

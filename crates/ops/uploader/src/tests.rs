@@ -105,7 +105,12 @@ impl Instance {
 
 fn place(store: &Memory) -> Destination {
     let retention = Retention { newest: 3, ..Retention::default() };
-    Destination::new(Arc::new(store.clone()), retention, Defaulted::default(), store.describe())
+    Destination::new(
+        Arc::new(store.clone()),
+        retention,
+        Defaulted::default(),
+        store.describe().name(),
+    )
 }
 
 fn settings(stores: &[&Memory]) -> Settings {

@@ -342,8 +342,8 @@ impl StoreHandle {
 }
 
 impl Store for StoreHandle {
-    fn describe(&self) -> String {
-        format!("{self:?}")
+    fn describe(&self) -> backup::stores::StoreLocation {
+        format!("{self:?}").into()
     }
 
     fn inventory(&self) -> BoxFuture<'_, Result<Inventory, StoreError>> {

@@ -1,4 +1,4 @@
-//! The leader's duty: it logs the verdict, shows it as a check, and keeps the copy of the settings current.
+//! The leader's duty: it asks for the servers' tests, logs the verdict, shows it as a check, and keeps the copy of the settings current.
 //!
 //! The check belongs to a service of its own on the leader's node, since a failing check of the node would take that server out of
 //! discovery. A cluster whose servers don't save has the service only while its backup fails.
@@ -13,18 +13,23 @@ use model::{
 use store::{Read as _, View, WatchSet};
 use tokio::time::Instant;
 
-use super::carrier;
+use super::verdict::GRACE_MS;
+use super::{ASK_INTERVAL, carrier, store_tests};
 use crate::core::Core;
-
-/// How long a new leader waits for reports before it shows a failure. After an outage, nobody has reported for a while.
-const GRACE: Duration = Duration::from_secs(12);
 
 /// Runs while this server leads. Never returns.
 pub(crate) async fn run(core: &Core) {
     let (started, mut logged, mut last_error) = (Instant::now(), Vec::new(), None);
+    let mut asked = None::<(Instant, State)>;
     loop {
-        let status = super::status(core);
-        let is_settled = status.state != State::Failing || started.elapsed() >= GRACE;
+        let status = observe(core, &mut asked).await;
+        // The check stays as it is while a new leader waits for reports.
+        let is_settled = match status.state {
+            _ if started.elapsed() >= Duration::from_millis(GRACE_MS) => true,
+            State::None | State::Ok => true,
+            State::Starting => status.destinations.iter().any(|it| it.snapshot == 0),
+            State::Failing => false,
+        };
         let problems = status.all_problems();
         if is_settled && problems != logged {
             for problem in problems.iter().filter(|it| !logged.contains(*it)) {
@@ -42,6 +47,24 @@ pub(crate) async fn run(core: &Core) {
         last_error = error;
         super::tick(core).await;
     }
+}
+
+/// Returns the current verdict. `asked` says when the other servers were last asked, and which verdict they were told.
+async fn observe(core: &Core, asked: &mut Option<(Instant, State)>) -> Status {
+    {
+        let (view, now_ms) = (core.local.state.view(), core.local.clock.now_ms());
+        core.backups.sample(view.history());
+        if let Some(settings) = view.backup() {
+            core.backups.update(|table| table.follow(&settings.stores, now_ms));
+        }
+    }
+    let status = super::status(core);
+    if asked.is_some_and(|(at, state)| at.elapsed() < ASK_INTERVAL && state == status.state) {
+        return status;
+    }
+    *asked = Some((Instant::now(), status.state));
+    Box::pin(store_tests::ask_all(core)).await;
+    super::status(core)
 }
 
 async fn step(core: &Core, status: Option<&Status>) -> Result<(), Error> {

@@ -3,16 +3,20 @@
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use model::backup::Settings;
 use rpc::Cluster;
 use serde::{Deserialize, Serialize};
 
-use super::{exchange, memory};
+use super::destinations::{self, Destinations};
 use crate::access::own::OwnBackend;
 use crate::core::Core;
 use crate::handlers::LocalBackend;
+
+/// The interval at which a cluster's first leader looks for the generation that it is about to start.
+const GENERATION_POLL: Duration = Duration::from_millis(50);
 
 /// Why this server can't use a store or a recipient.
 pub type InvalidSetting = Box<dyn std::error::Error + Send + Sync>;
@@ -85,6 +89,8 @@ pub struct BackupFounding {
 pub struct BackupAssignment {
     /// The term in which this server leads.
     pub term: u64,
+    /// The cluster's generation.
+    pub generation: protocol::GenerationTag,
     /// The settings, with at least one store.
     pub settings: Arc<Settings>,
 }
@@ -120,7 +126,11 @@ impl Backups {
             let (changed, elected) = (backups.changed(), leadership.changed());
             let settings = local.state.view().backup().cloned();
             let settings = settings.filter(|it| leadership.leads() && !it.stores.is_empty());
-            let now = settings.map(|it| BackupAssignment { term: leadership.term(), settings: it });
+            let (term, generation) = (leadership.term(), local.generations.ranked());
+            let awaits_generation = settings.is_some() && generation.is_none();
+            let now = settings.zip(generation);
+            let now =
+                now.map(|(settings, generation)| BackupAssignment { term, generation, settings });
             if now.as_ref() != known {
                 return now;
             }
@@ -128,13 +138,9 @@ impl Backups {
                 biased;
                 () = changed => {}
                 () = elected => {}
+                () = tokio::time::sleep(GENERATION_POLL), if awaits_generation => {}
             }
         }
-    }
-
-    /// Returns this server's generation, once it has one.
-    pub fn generation(&self) -> Option<protocol::GenerationTag> {
-        self.0.local.generations.ranked()
     }
 
     /// Returns the ends of the cluster's recent timelines; `None` until a leader has recorded a finished level.
@@ -144,7 +150,7 @@ impl Backups {
 
     /// Returns the id of the newest snapshot that a leader has saved to a store.
     pub fn newest_snapshot(&self, store: &str) -> Option<u64> {
-        let newest = |memory: &memory::Memory| Some(memory.of_store(store)?.snapshot);
+        let newest = |table: &Destinations| Some(table.of_store(store)?.snapshot);
         self.0.backups.read(newest).filter(|id| *id > 0)
     }
 
@@ -157,7 +163,7 @@ impl Backups {
     pub async fn wanted_test(&self, known: Option<u64>) -> u64 {
         loop {
             let changed = self.0.backups.changed();
-            let number = self.0.backups.read(|memory| memory.test);
+            let number = self.0.backups.tests.lock().number;
             if Some(number) != known {
                 return number;
             }
@@ -168,11 +174,8 @@ impl Backups {
     /// Records this server's test of a store, which began after the request with this number.
     pub fn set_tested(&self, store: &str, number: u64, failure: Option<&str>) {
         let settings = self.0.local.state.view().backup().cloned().unwrap_or_default();
-        exchange::update_own(&self.0, |own| {
-            own.failures.retain(|it, _| it != store && settings.stores.contains(it));
-            own.tested.retain(|it, _| settings.stores.contains(it));
-            own.failures.extend(failure.map(|why| (store.to_owned(), memory::sentence(why))));
-            own.tested.insert(store.to_owned(), number);
-        });
+        let tested = &mut self.0.backups.tests.lock().own.stores;
+        tested.retain(|it, _| settings.stores.contains(it));
+        tested.insert(store.to_owned(), (number, failure.map(destinations::sentence)));
     }
 }

@@ -1,27 +1,21 @@
-//! One server's memory of backups, and what only the running process knows.
-//!
-//! The destinations outlast a restart in the rows of the log, and the servers' own entries in a file.
+//! What one server knows of backups beyond the log.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::io;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use consensus::{Disk, SideFile};
-use locks::{Mutex, MutexGuard};
-use model::backup::{Coverage, Report, Role, Rows, Settings, Status, Wanted};
+use consensus::Disk;
+use locks::Mutex;
+use model::backup::{Coverage, Report, Role, Rows, Status, StoreLocation, Wanted};
 use model::history::{HistoryState, RecordId};
 use store::StoreReader;
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 use tokio::time::Instant;
 
-use super::memory::{self, DESTINATIONS_MAX, Memory};
-use super::verdict::Facts;
-
-/// The name of the file, beside the log.
-const FILE: &str = "backups";
+use super::destinations::{self, DESTINATIONS_MAX, Destinations};
+use super::store_tests::Tests;
 
 /// The most samples of the end of history.
 const SAMPLES_MAX: usize = 256;
@@ -30,20 +24,20 @@ const SAMPLES_MAX: usize = 256;
 const HOLDER_TTL: Duration = Duration::from_secs(30);
 
 pub(crate) struct Ledger {
-    /// The memory, and the rows that it has last taken from the state.
-    memory: Mutex<(Memory, Option<Arc<Rows>>)>,
+    /// The table while this server leads, and since when it does.
+    table: Mutex<Option<(Destinations, u64)>>,
     state: StoreReader,
-    file: SideFile,
-    /// What the file has. The lock orders its writes.
-    saved: tokio::sync::Mutex<Memory>,
+    /// The rows until the log has any.
+    first_rows: Rows,
+    pub(super) tests: Mutex<Tests>,
+    /// The last verdict of another leader, and when it came.
+    pub(super) told: Mutex<Option<(Instant, Status)>>,
     /// The end of history at each tick, oldest first, from which lags are measured without a read of the journal.
     samples: Mutex<VecDeque<RecordId>>,
     /// When each instance has last reported to be in charge.
     holders: Mutex<BTreeMap<String, Instant>>,
     /// What each destination can restore, by its name, and when that was reported.
     coverages: Mutex<BTreeMap<String, (Instant, Coverage)>>,
-    /// When another server has last sent its memory.
-    heard: Mutex<Instant>,
     pub(super) wanted: Mutex<Wanted>,
     /// Whether this process has given its cluster the first settings.
     pub(super) has_founded: AtomicBool,
@@ -54,26 +48,28 @@ pub(crate) struct Ledger {
     changed: Notify,
 }
 
+/// A term of this server as the leader. Its table ends with it.
+pub(crate) struct Term<'a>(&'a Ledger);
+
+impl Drop for Term<'_> {
+    fn drop(&mut self) {
+        *self.0.table.lock() = None;
+        self.0.tests.lock().answers.clear();
+        self.0.samples.lock().clear();
+    }
+}
+
 impl Ledger {
-    /// Reads the file. Without a readable one, the other servers and the next reports fill the memory.
     pub(crate) fn load(disk: &Arc<dyn Disk>, state: StoreReader) -> Self {
-        let file = SideFile::new(Arc::clone(disk), FILE);
-        let decode =
-            |bytes: Vec<u8>| wire::compact::from_slice_skipping(&bytes).map_err(io::Error::other);
-        let memory = file.read().and_then(|bytes| bytes.map(decode).transpose());
-        let memory = memory.inspect_err(|error| {
-            tracing::warn!("cannot read the destinations of backups from raft/{FILE}: {error}");
-        });
-        let memory: Memory = memory.ok().flatten().unwrap_or_default();
         Self {
-            saved: tokio::sync::Mutex::new(memory.clone()),
-            memory: Mutex::new((memory, None)),
+            table: Mutex::default(),
             state,
-            file,
+            first_rows: crate::earlier::backup_rows(disk),
+            tests: Mutex::default(),
+            told: Mutex::default(),
             samples: Mutex::default(),
             holders: Mutex::default(),
             coverages: Mutex::default(),
-            heard: Mutex::new(Instant::now()),
             wanted: Mutex::default(),
             has_founded: AtomicBool::new(false),
             configuring: tokio::sync::Mutex::default(),
@@ -82,49 +78,38 @@ impl Ledger {
         }
     }
 
-    /// Writes the file, if the memory has changed.
-    pub(crate) async fn save(&self) {
-        // Until the log has the destinations, the file may have those that an earlier release has kept there.
-        if self.state.view().backup_rows().is_none() {
-            return;
-        }
-        let mut saved = self.saved.lock().await;
-        let mut memory = self.read(Memory::without_rows);
-        // They may be long, and a server repeats its tests when it starts. Any whole copy outweighs what is left.
-        for entry in memory.servers.values_mut() {
-            (entry.version, entry.failures, entry.tested) = Default::default();
-        }
-        if memory == *saved {
-            return;
-        }
-        let mut bytes = Vec::new();
-        memory.encode(&mut bytes);
-        match self.file.replace(&bytes).await {
-            Ok(()) => *saved = memory,
-            Err(error) => tracing::warn!("cannot write raft/{FILE}: {error}"),
-        }
+    /// Begins a term. The state must have the entries of all earlier ones.
+    pub(crate) fn lead(&self, now_ms: u64) -> Term<'_> {
+        let table = self.recorded();
+        *self.table.lock() = Some((table, now_ms));
+        *self.told.lock() = None;
+        Term(self)
     }
 
-    /// Locks the memory, which then has the newest rows.
-    fn lock(&self) -> MutexGuard<'_, (Memory, Option<Arc<Rows>>)> {
-        let rows = self.state.view().backup_rows().cloned();
-        let mut guard = self.memory.lock();
-        if let Some(rows) =
-            rows.filter(|it| guard.1.as_ref().is_none_or(|own| !Arc::ptr_eq(own, it)))
-        {
-            guard.0.merge(Rows::clone(&rows).into());
-            guard.1 = Some(rows);
+    /// Returns since when this server leads.
+    pub(super) fn elected_ms(&self) -> Option<u64> {
+        self.table.lock().as_ref().map(|it| it.1)
+    }
+
+    fn recorded(&self) -> Destinations {
+        let view = self.state.view();
+        Destinations(view.backup_rows().map_or(&self.first_rows, |it| &**it).clone())
+    }
+
+    /// Reads the leader's table, or on another server the rows of the log.
+    pub(super) fn read<T>(&self, read: impl FnOnce(&Destinations) -> T) -> T {
+        if let Some((table, _)) = &*self.table.lock() {
+            return read(table);
         }
-        guard
+        read(&self.recorded())
     }
 
-    pub(super) fn read<T>(&self, read: impl FnOnce(&Memory) -> T) -> T {
-        read(&self.lock().0)
-    }
-
-    /// Changes the memory, and wakes those that wait for a change.
-    pub(super) fn update<T>(&self, change: impl FnOnce(&mut Memory) -> T) -> T {
-        let result = change(&mut self.lock().0);
+    /// Changes the leader's table, and wakes those that wait for a change. That of a deposed leader is lost.
+    pub(super) fn update<T>(&self, change: impl FnOnce(&mut Destinations) -> T) -> T {
+        let result = match &mut *self.table.lock() {
+            Some((table, _)) => change(table),
+            None => change(&mut Destinations::default()),
+        };
         self.notify();
         result
     }
@@ -133,24 +118,14 @@ impl Ledger {
         self.changed.notify_waiters();
     }
 
-    /// Completes at the next change of the memory, the settings, or the index that a sync wants.
+    /// Completes at the next change of the table, the settings, the number of the tests, or the index that a sync wants.
     pub(super) fn changed(&self) -> Notified<'_> {
         self.changed.notified()
     }
 
-    /// Takes another server's memory.
-    pub(super) fn merge(&self, other: Memory) {
-        *self.heard.lock() = Instant::now();
-        self.update(|memory| memory.merge(other));
-    }
-
-    pub(super) fn unheard_for(&self) -> Duration {
-        self.heard.lock().elapsed()
-    }
-
     /// Notes that an instance is running, and returns those that are in charge.
     pub(super) fn hear(&self, report: &Report) -> Vec<String> {
-        let (mut holders, instance) = (self.holders.lock(), memory::name(&report.instance));
+        let (mut holders, instance) = (self.holders.lock(), destinations::name(&report.instance));
         holders.retain(|name, heard| *name != instance && heard.elapsed() < HOLDER_TTL);
         if report.role != Role::Standby && holders.len() < DESTINATIONS_MAX {
             holders.insert(instance, Instant::now());
@@ -163,7 +138,7 @@ impl Ledger {
         let mut all = self.coverages.lock();
         all.retain(|_, (heard, _)| heard.elapsed() < HOLDER_TTL);
         for part in &report.destinations {
-            let name = memory::name(&part.name);
+            let name = destinations::name(&part.name.name());
             let has_room = all.len() < DESTINATIONS_MAX || all.contains_key(&name);
             if let Some(coverage) = part.coverage.as_ref().filter(|_| has_room) {
                 all.insert(name, (Instant::now(), coverage.clone().bounded()));
@@ -172,15 +147,18 @@ impl Ledger {
     }
 
     /// Returns what a destination can restore, while its writer still reports that.
-    pub(super) fn coverage(&self, name: &str) -> Option<Coverage> {
+    pub(super) fn coverage(&self, location: &StoreLocation) -> Option<Coverage> {
         let all = self.coverages.lock();
-        all.get(name).filter(|(heard, _)| heard.elapsed() < HOLDER_TTL).map(|it| it.1.clone())
+        all.get(&location.name())
+            .filter(|(heard, _)| heard.elapsed() < HOLDER_TTL)
+            .map(|it| it.1.clone())
     }
 
     /// Notes the end of history.
     pub(super) fn sample(&self, history: Option<&HistoryState>) {
-        let stored =
-            |memory: &Memory| memory.live().filter_map(|(_, it)| it.position).map(|it| it.1).min();
+        let stored = |table: &Destinations| {
+            table.live().filter_map(|(_, it)| it.position).map(|it| it.1).min()
+        };
         let stored = self.read(stored).unwrap_or(u64::MAX);
         let mut samples = self.samples.lock();
         let Some(last) = history.map(|it| it.last) else { return samples.clear() };
@@ -192,13 +170,7 @@ impl Ledger {
         samples.push_back(last);
     }
 
-    pub(super) fn judge(
-        &self,
-        settings: Settings,
-        history: Option<&HistoryState>,
-        now_ms: u64,
-    ) -> Status {
-        let samples = Vec::from_iter(self.samples.lock().iter().copied());
-        self.read(|memory| Facts { memory, history, samples: &samples, now_ms }.judge(settings))
+    pub(super) fn samples(&self) -> Vec<RecordId> {
+        self.samples.lock().iter().copied().collect()
     }
 }

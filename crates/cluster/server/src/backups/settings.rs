@@ -8,7 +8,7 @@ use model::history::{Configure, HistoryOp};
 use model::{Command, Error};
 use rpc::Consistency;
 
-use super::memory::{self, DESTINATIONS_MAX, Memory, NAME_MAX};
+use super::destinations::{self, DESTINATIONS_MAX, Destinations, NAME_MAX};
 use super::{BackupFounding, carrier, trial};
 use crate::core::Core;
 use crate::history::Author;
@@ -26,16 +26,18 @@ pub(super) async fn configure(core: &Core, change: &Change, author: &Author) -> 
     let (mut settings, mut forgotten) = (status.settings.clone(), Vec::new());
     for wanted in &change.remove {
         let mut known = status.destinations.iter();
-        let found = known
-            .find(|it| [Some(&it.id), Some(&it.name), it.store.as_ref()].contains(&Some(wanted)));
+        let exact = known.clone().find(|it| {
+            [Some(&it.id), Some(&it.name.name()), it.store.as_ref()].contains(&Some(wanted))
+        });
+        let found = exact.or_else(|| known.find(|it| it.name.to_string() == *wanted));
         let found = found.ok_or_else(|| {
-            let wanted = memory::name(wanted);
+            let wanted = destinations::name(wanted);
             Error::Invalid(format!(
                 "there is no destination {wanted:?}; 'consul snapshot status' lists them"
             ))
         })?;
         found.store.iter().for_each(|store| settings.remove(store));
-        forgotten.push(found.store.as_ref().unwrap_or(&found.name));
+        forgotten.push(found.store.clone().unwrap_or_else(|| found.name.name()));
     }
     let (mut added, mut used) = (Vec::new(), Vec::new());
     for store in change.add.iter().take(STORES_MAX + 1) {
@@ -45,8 +47,8 @@ pub(super) async fn configure(core: &Core, change: &Change, author: &Author) -> 
             if let Some(old) =
                 settings.stores.iter().find(|it| is_same(core, &settings.url(it), store))
             {
-                let is_used = |memory: &Memory| {
-                    memory.of_store(old).is_some_and(|it| it.is_used || it.snapshot > 0)
+                let is_used = |table: &Destinations| {
+                    table.of_store(old).is_some_and(|it| it.is_used || it.snapshot > 0)
                 };
                 used.extend(core.backups.read(is_used).then_some(store));
                 settings.remove(&old.clone());
@@ -61,14 +63,14 @@ pub(super) async fn configure(core: &Core, change: &Change, author: &Author) -> 
     }
     settings.rules = change.rules.or(settings.rules);
     check_limits(&settings)?;
-    let agents = core.backups.read(|memory| {
-        let agents = memory.live().filter(|(key, it)| {
-            it.own_name.is_none() && !forgotten.contains(key) && !memory.is_superseded(key, it)
+    let agents = core.backups.read(|table| {
+        let agents = table.live().filter(|(key, it)| {
+            it.own_name.is_none() && !forgotten.contains(key) && !table.is_superseded(key, it)
         });
         agents.count()
     });
     if agents + settings.stores.len() > DESTINATIONS_MAX {
-        return Err(memory::too_many());
+        return Err(destinations::too_many());
     }
     trial::try_stores(core, &added).await?;
     if settings != status.settings {
@@ -78,11 +80,14 @@ pub(super) async fn configure(core: &Core, change: &Change, author: &Author) -> 
     }
     let now_ms = core.local.clock.now_ms();
     let stores = core.local.state.view().backup().map(|it| it.stores.clone()).unwrap_or_default();
-    core.backups.update(|memory| {
-        forgotten.iter().for_each(|key| memory.remove(key, now_ms));
-        memory.follow(&stores, now_ms);
-        used.iter().for_each(|store| memory.inherit(store, now_ms));
-        memory.test = memory::next_version(memory.test, now_ms);
+    {
+        let number = &mut core.backups.tests.lock().number;
+        *number = destinations::next_version(*number, now_ms);
+    }
+    core.backups.update(|table| {
+        forgotten.iter().for_each(|key| table.remove(key, now_ms));
+        table.follow(&stores, now_ms);
+        used.iter().for_each(|store| table.inherit(store, now_ms));
     });
     Ok(())
 }
@@ -159,7 +164,7 @@ pub(crate) async fn found(core: &Core) {
         };
         let now_ms = core.local.clock.now_ms();
         for store in settings.stores.iter().filter(|it| !founding.stores.contains(it)) {
-            core.backups.update(|memory| memory.inherit(store, now_ms));
+            core.backups.update(|table| table.inherit(store, now_ms));
         }
         if let Err(error) = write(core, settings, &Author::Leader).await {
             tracing::error!("cannot configure the backup: {error}");

@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use model::Error;
-use model::backup::{Request, Synced, Wanted};
+use model::backup::{DestinationStatus, Problem, Request, Synced, Wanted};
 use rpc::Consistency;
 use tokio::time::timeout;
 
-use super::memory::{self, Memory};
+use super::destinations::{self, Destinations};
 use crate::core::Core;
 use crate::read::ensure_consistency;
 
@@ -40,7 +40,7 @@ pub(super) async fn sync(core: &Core, time: Duration, saves: bool) -> Result<Syn
     };
     let own = {
         let mut wanted = core.backups.wanted.lock();
-        let number = memory::next_version(wanted.number, core.local.clock.now_ms());
+        let number = destinations::next_version(wanted.number, core.local.clock.now_ms());
         let snapshot = if saves { number } else { 0 };
         *wanted = Wanted {
             number,
@@ -57,17 +57,14 @@ pub(super) async fn sync(core: &Core, time: Duration, saves: bool) -> Result<Syn
     let continuous = || status.destinations.iter().filter(|it| it.is_continuous);
     let Ok(waited) = waited else {
         let lacking = lacking(core, own);
-        let late =
-            continuous().filter(|it| lacking.contains(it.store.as_ref().unwrap_or(&it.name)));
-        let late = late.map(|it| {
-            let of_server = || {
-                status
-                    .problems
-                    .iter()
-                    .find(|text| text.contains(it.store.as_ref().unwrap_or(&it.name)))
-            };
-            let problem = it.problems.first().or_else(of_server);
-            problem.map_or_else(|| it.name.clone(), |problem| format!("{} ({problem})", it.name))
+        let key = |it: &DestinationStatus| it.store.clone().unwrap_or_else(|| it.name.name());
+        let late = continuous().filter(|it| lacking.contains(&key(it))).map(|it| {
+            let of_server = status.problems.iter().find(
+                |problem| matches!(problem, Problem::Unusable(_, store, _) if *store == key(it)),
+            );
+            let problem = it.problems.first().or(of_server);
+            problem
+                .map_or_else(|| it.name.to_string(), |problem| format!("{} ({problem})", it.name))
         });
         let late = Vec::from_iter(late).join(", ");
         let what = if saves { "the snapshot or the writes" } else { "the writes" };
@@ -81,9 +78,9 @@ pub(super) async fn sync(core: &Core, time: Duration, saves: bool) -> Result<Syn
             "no store gets the writes, because there is no continuous backup; see 'consul snapshot configure'",
         ));
     }
-    let contested = core.backups.read(|memory| {
-        let (key, entry) = memory.live().find(|(_, it)| it.audit.is_contested)?;
-        Some(format!("{}: {}", entry.name(key), entry.alarms.join("; ")))
+    let contested = core.backups.read(|table| {
+        let (key, entry) = table.live().find(|(_, it)| it.audit.is_contested)?;
+        Some(format!("{}: {}", entry.location(key), entry.alarms.join("; ")))
     });
     if let Some(why) = contested {
         return Err(Error::Invalid(format!("a rebuild would not find the writes in {why}")));
@@ -109,17 +106,17 @@ fn lacking(core: &Core, Wanted { number, index, snapshot }: Wanted) -> Vec<Strin
     let view = core.local.state.view();
     let timeline = view.history().map(|it| it.timeline.id);
     let stores = view.backup().map_or(&[][..], |it| &it.stores);
-    core.backups.read(|memory: &Memory| {
+    core.backups.read(|table: &Destinations| {
         let has_it = |(id, stored)| Some(id) == timeline && stored >= index;
-        let behind = memory.live().filter(|(key, it)| {
-            let is_damaged = it.needs_base || memory.damage(key, it).is_some();
+        let behind = table.live().filter(|(key, it)| {
+            let is_damaged = it.needs_base || table.damage(key, it).is_some();
             // A destination may be known by its position alone, before its first report.
             let is_unaudited = it.interval_ms > 0 && !numbers.contains(&it.audit.sync);
             let is_unsaved = snapshot > 0 && !numbers.contains(&it.audit.snapshot);
             it.is_continuous()
                 && (is_damaged || is_unaudited || is_unsaved || !it.position.is_some_and(has_it))
         });
-        let unknown = stores.iter().filter(|store| memory.of_store(store).is_none());
+        let unknown = stores.iter().filter(|store| table.of_store(store).is_none());
         behind.map(|(key, _)| key).chain(unknown).cloned().collect()
     })
 }

@@ -7,11 +7,10 @@ use futures::future::join_all;
 use model::Error;
 use tokio::time::timeout;
 
-use super::memory;
+use super::destinations;
 use crate::core::Core;
 
-/// The beginning of a request and of its response. It extends that of the [exchange](super::exchange), so a server that doesn't
-/// know this request answers with something else.
+/// The beginning of a request and of its response. A message of the log begins with its version, which is never 0.
 const PREFIX: &[u8] = b"\0backups?trial\0";
 
 /// How long another server has to answer. It is longer than a [test](super::CheckSetting::test).
@@ -47,7 +46,7 @@ async fn try_everywhere(core: &Core, store: &str) -> Vec<String> {
         let response = timeout(TIMEOUT, local.transport.call(peer, request.clone())).await;
         let response = response.ok()?.ok()?;
         let why = response.strip_prefix(PREFIX).filter(|it| !it.is_empty())?;
-        Some((name, memory::sentence(&String::from_utf8_lossy(why))))
+        Some((name, destinations::sentence(&String::from_utf8_lossy(why))))
     };
     let others = join_all(local.peers().into_iter().map(ask));
     let (own, others) = tokio::join!(biased; try_here(core, store), others);
@@ -60,5 +59,5 @@ async fn try_everywhere(core: &Core, store: &str) -> Vec<String> {
 async fn try_here(core: &Core, store: &str) -> Option<String> {
     let check = core.local.config.backup.check.as_ref()?;
     let tested = std::sync::Arc::clone(check).test(store.to_owned()).await;
-    tested.err().map(|why| memory::sentence(&why.to_string()))
+    tested.err().map(|why| destinations::sentence(&why.to_string()))
 }

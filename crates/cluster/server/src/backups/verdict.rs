@@ -1,20 +1,21 @@
 //! The one verdict on backups, from which the status, the doctor, the console, the check and the gauges are made.
-//!
-//! Its sentences have no age and no position, since each new output of the check is a write.
 
 use std::time::Duration;
 
-use model::backup::{Destination, DestinationStatus, Settings, State, Status};
+use model::backup::{Destination, DestinationStatus, Problem, Settings, State, Status};
 use model::history::{HistoryState, RecordId};
 
-use super::memory::{self, Memory};
+use super::destinations::{self, Destinations};
 
 const SECOND: u64 = 1000;
 const MINUTE: u64 = 60 * SECOND;
 const DAY: u64 = 24 * 60 * MINUTE;
 
-/// How long a continuous backup may go without a report. They come every 10 s, and take up to 5 s to the other servers.
+/// How long a continuous backup may go without a report. They come every 10 s.
 const SILENCE_MAX: u64 = 45 * SECOND;
+
+/// How long a new leader waits for reports and positions, which the log doesn't have, before it calls them overdue.
+pub(super) const GRACE_MS: u64 = 15 * SECOND;
 
 /// How long a change may be missing, apart from the flush interval. Those of sessions and checks wait for a minute on purpose;
 /// the engine raises its own alarm about the others sooner.
@@ -25,30 +26,32 @@ const SNAPSHOT_MARGIN: u64 = 10 * MINUTE;
 
 /// What a verdict is made from.
 pub(super) struct Facts<'a> {
-    pub(super) memory: &'a Memory,
+    pub(super) table: &'a Destinations,
     pub(super) history: Option<&'a HistoryState>,
     /// Earlier ends of history, oldest first.
     pub(super) samples: &'a [RecordId],
+    /// Since when this server leads.
+    pub(super) elected_ms: u64,
     pub(super) now_ms: u64,
 }
 
 impl Facts<'_> {
-    pub(super) fn judge(&self, settings: Settings) -> Status {
-        let own = settings.stores.iter().map(|store| match self.memory.of_store(store) {
+    /// `problems` are those of single servers.
+    pub(super) fn judge(&self, settings: Settings, problems: Vec<Problem>) -> Status {
+        let own = settings.stores.iter().map(|store| match self.table.of_store(store) {
             Some(entry) => self.destination(store, entry),
             None => self.destination(store, &Destination::configured(store, self.now_ms)),
         });
-        let agents = self.memory.live().filter(|(_, it)| it.own_name.is_none());
+        let agents = self.table.live().filter(|(_, it)| it.own_name.is_none());
         let agents = agents.filter(|(key, _)| !settings.stores.contains(key));
         let agents = agents.filter_map(|(key, entry)| {
             let status = self.destination(key, entry);
             let is_one_off = entry.is_single() && entry.snapshot > 0 && status.due_ms == 0;
             let has_ended = (is_one_off && self.age(entry.heard_ms) > DAY)
-                || (status.state != State::Ok && self.memory.is_superseded(key, entry));
+                || (status.state != State::Ok && self.table.is_superseded(key, entry));
             (!has_ended).then_some(status)
         });
         let destinations = Vec::from_iter(own.chain(agents));
-        let problems = self.server_problems(&settings);
         let has = |state| destinations.iter().any(|it| it.state == state);
         let state = if destinations.is_empty() {
             State::None
@@ -59,24 +62,8 @@ impl Facts<'_> {
         } else {
             State::Ok
         };
-        let rehearsal = self.memory.rehearsal.clone();
-        Status { state, problems, destinations, settings, rehearsal, tests: Vec::new() }
-    }
-
-    fn server_problems(&self, settings: &Settings) -> Vec<String> {
-        let mut problems = Vec::new();
-        for server in self.memory.servers.values().filter(|_| !settings.stores.is_empty()) {
-            let name = &server.name;
-            problems.extend(server.recovery_key.iter().map(|path| {
-                format!(
-                    "the key of the backup is still in {path} on {name}, and would be lost with it; move it to a safe place"
-                )
-            }));
-            let failures = server.failures.iter().filter(|it| settings.stores.contains(it.0));
-            problems
-                .extend(failures.map(|(store, why)| format!("{name} cannot use {store}: {why}")));
-        }
-        problems
+        let rehearsal = self.table.rehearsal().cloned();
+        Status { state, problems, destinations, settings, rehearsal, ..Status::default() }
     }
 
     fn age(&self, time_ms: u64) -> u64 {
@@ -84,59 +71,54 @@ impl Facts<'_> {
     }
 
     fn destination(&self, key: &str, entry: &Destination) -> DestinationStatus {
-        let mut problems = entry.alarms.clone();
-        let damage = self.memory.damage(key, entry);
-        problems.extend(damage.map(|why| format!("a rehearsal could not restore it: {why}")));
-        let mut fail = |text: &str| problems.push(text.to_owned());
-        if entry.has_wrong_key {
-            fail(
-                "the key of the last rehearsal could not open it; rehearse with the right one, or encrypt to a key that you have",
-            );
-        }
+        let mut problems = Vec::from_iter(entry.alarms.iter().cloned().map(Problem::Reported));
+        problems.extend(self.table.damage(key, entry).map(|why| Problem::Damaged(why.into())));
+        problems.extend(entry.has_wrong_key.then_some(Problem::WrongKey));
+        let mut fail = |problem| problems.push(problem);
+        let is_new_leader = self.now_ms.abs_diff(self.elected_ms) < GRACE_MS;
         let is_own = entry.own_name.is_some();
         let is_daemon = is_own || entry.interval_ms > 0;
         let mut is_starting = entry.needs_base;
         if entry.heard_ms.max(entry.snapshot_ms) > self.now_ms.saturating_add(MINUTE) {
-            fail("its last report lies in the future; correct the clocks of the servers");
+            fail(Problem::FromTheFuture);
         }
-        if is_daemon && entry.is_continuous() && self.age(entry.heard_ms) > SILENCE_MAX {
-            fail(if is_own {
-                "the backup has stopped: no leader saves to it"
-            } else {
-                "the backup has stopped: no snapshot agent saves to it"
-            });
+        if is_daemon && entry.is_continuous() {
+            is_starting |= is_new_leader && entry.heard_ms < self.elected_ms;
+            if !is_new_leader && self.age(entry.heard_ms) > SILENCE_MAX {
+                fail(if is_own { Problem::LeaderStopped } else { Problem::AgentStopped });
+            }
         }
         let due_ms = self.due_ms(key, entry);
         if entry.snapshot == 0 && (is_daemon || !entry.is_continuous()) {
             is_starting = true;
             if self.age(entry.since_ms) > SNAPSHOT_MARGIN {
-                fail("it has no snapshot of this cluster");
+                fail(Problem::NoSnapshot);
             }
         } else if due_ms > 0 && self.age(due_ms) > margin_ms(entry) {
-            fail("its next snapshot is overdue");
+            fail(Problem::SnapshotOverdue);
         }
         let lag_ms = self.lag_ms(entry);
         match (self.history, entry.position) {
             _ if !entry.is_continuous() => {}
-            (None, _) => {
-                fail("it gets no changes, because history is disabled; run 'consul history enable'")
-            }
+            (None, _) => fail(Problem::HistoryDisabled),
             (Some(_), None) => {
                 is_starting = true;
                 if entry.snapshot > 0 && self.age(entry.since_ms) > SNAPSHOT_MARGIN {
-                    fail("uploads of changes have not begun");
+                    fail(Problem::NoChanges);
                 }
             }
             (Some(history), Some((timeline, _))) => {
                 is_starting |= timeline != history.timeline.id;
-                if lag_ms > LAG_MAX.saturating_add(entry.flush_ms.saturating_mul(4)) {
-                    fail("it lacks changes that are overdue");
+                let is_late = lag_ms > LAG_MAX.saturating_add(entry.flush_ms.saturating_mul(4));
+                is_starting |= is_late;
+                if is_late && !is_new_leader {
+                    fail(Problem::ChangesOverdue);
                 }
             }
         }
         DestinationStatus {
-            id: memory::id(key),
-            name: entry.name(key).to_owned(),
+            id: destinations::id(key),
+            name: entry.location(key),
             store: is_own.then(|| key.to_owned()),
             is_continuous: entry.is_continuous(),
             state: match (problems.is_empty(), is_starting) {
@@ -178,7 +160,7 @@ impl Facts<'_> {
             0 if entry.is_continuous() => return 0,
             0 if entry.gap_ms > 0 => entry.gap_ms.clamp(DAY, 31 * DAY),
             0 => {
-                let series = self.memory.series(key);
+                let series = self.table.series(key);
                 let gaps = series.filter_map(|it| entry.snapshot_ms.checked_sub(it.snapshot_ms));
                 let Some(gap_ms) = gaps.min() else { return 0 };
                 gap_ms.clamp(DAY, 31 * DAY)
@@ -203,99 +185,98 @@ mod tests {
 
     use super::*;
 
-    fn save(memory: &mut Memory, interval_ms: u64, now_ms: u64) {
-        save_to("dir", memory, interval_ms, now_ms);
+    fn save(table: &mut Destinations, interval_ms: u64, now_ms: u64) {
+        save_to("dir", table, interval_ms, now_ms);
     }
 
-    fn save_to(name: &str, memory: &mut Memory, interval_ms: u64, now_ms: u64) {
+    fn save_to(name: &str, table: &mut Destinations, interval_ms: u64, now_ms: u64) {
         let newest = Newest::Snapshot { id: now_ms, age: Duration::ZERO };
-        let part = DestinationReport { name: name.to_owned(), newest, ..Default::default() };
+        let part = DestinationReport { name: name.into(), newest, ..Default::default() };
         let (role, interval) = (Role::Saving, Duration::from_millis(interval_ms));
         let report = Report { role, interval, destinations: vec![part], ..Report::default() };
-        memory.report(&report, false, now_ms).unwrap();
+        table.report(&report, false, now_ms).unwrap();
     }
 
-    fn state(memory: &Memory, now_ms: u64) -> State {
-        Facts { memory, history: None, samples: &[], now_ms }.judge(Settings::default()).state
+    fn state(table: &Destinations, now_ms: u64) -> State {
+        let facts = Facts { table, history: None, samples: &[], elected_ms: 0, now_ms };
+        facts.judge(Settings::default(), Vec::new()).state
     }
 
     #[test]
     fn a_snapshot_that_is_overdue_or_in_the_future_fails() {
-        let mut memory = Memory::default();
-        assert_eq!(state(&memory, DAY), State::None);
-        save(&mut memory, 60 * MINUTE, DAY);
+        let mut table = Destinations::default();
+        assert_eq!(state(&table, DAY), State::None);
+        save(&mut table, 60 * MINUTE, DAY);
         // A single snapshot into the same store doesn't replace the daemon's schedule.
-        save(&mut memory, 0, DAY + MINUTE);
+        save(&mut table, 0, DAY + MINUTE);
         let states = [DAY - 2 * MINUTE, DAY, DAY + 69 * MINUTE, DAY + 71 * MINUTE];
         let expected = [State::Failing, State::Ok, State::Ok, State::Failing];
-        assert_eq!(states.map(|now_ms| state(&memory, now_ms)), expected);
+        assert_eq!(states.map(|now_ms| state(&table, now_ms)), expected);
     }
 
     #[test]
     fn a_failed_rehearsal_is_a_problem_until_the_next_snapshot() {
-        let mut memory = Memory::default();
-        save(&mut memory, 60 * MINUTE, DAY);
+        let mut table = Destinations::default();
+        save(&mut table, 60 * MINUTE, DAY);
         let failed = |store: &str, has_wrong_key| Rehearsal {
-            store: store.to_owned(),
+            store: store.into(),
             failure: Some("a gap".to_owned()),
             time_ms: DAY + 1,
             has_wrong_key,
             ..Rehearsal::default()
         };
-        memory.rehearse(failed("other", false)).unwrap_err();
-        assert_eq!(state(&memory, DAY + 1), State::Ok);
-        memory.rehearse(failed("dir", false)).unwrap();
-        assert_eq!(state(&memory, DAY + 1), State::Failing);
-        save(&mut memory, 60 * MINUTE, DAY + 2);
-        assert_eq!(state(&memory, DAY + 2), State::Ok);
+        table.rehearse(failed("other", false)).unwrap_err();
+        assert_eq!(state(&table, DAY + 1), State::Ok);
+        table.rehearse(failed("dir", false)).unwrap();
+        assert_eq!(state(&table, DAY + 1), State::Failing);
+        save(&mut table, 60 * MINUTE, DAY + 2);
+        assert_eq!(state(&table, DAY + 2), State::Ok);
 
         // No snapshot makes a key fit.
-        memory.rehearse(failed("dir", true)).unwrap();
-        save(&mut memory, 60 * MINUTE, DAY + 3);
-        assert_eq!(state(&memory, DAY + 3), State::Failing);
-        memory.rehearse(Rehearsal { failure: None, ..failed("dir", false) }).unwrap();
-        assert_eq!(state(&memory, DAY + 3), State::Ok);
+        table.rehearse(failed("dir", true)).unwrap();
+        save(&mut table, 60 * MINUTE, DAY + 3);
+        assert_eq!(state(&table, DAY + 3), State::Failing);
+        table.rehearse(Rehearsal { failure: None, ..failed("dir", false) }).unwrap();
+        assert_eq!(state(&table, DAY + 3), State::Ok);
     }
 
     #[test]
     fn single_snapshots_are_expected_daily_or_as_rarely_as_they_came() {
-        let mut memory = Memory::default();
-        save(&mut memory, 0, DAY);
-        assert_eq!([2, 3].map(|day| state(&memory, day * DAY)), [State::Ok, State::None]);
-        save(&mut memory, 0, 8 * DAY);
-        assert_eq!([15, 16].map(|day| state(&memory, day * DAY)), [State::Ok, State::Failing]);
+        let mut table = Destinations::default();
+        save(&mut table, 0, DAY);
+        assert_eq!([2, 3].map(|day| state(&table, day * DAY)), [State::Ok, State::None]);
+        save(&mut table, 0, 8 * DAY);
+        assert_eq!([15, 16].map(|day| state(&table, day * DAY)), [State::Ok, State::Failing]);
     }
 
     #[test]
     fn a_job_with_dated_folders_fails_only_when_it_stops() {
         // A folder for each run, and one for ten runs.
         for (runs, days) in [(1, 1), (10, 1), (1, 7)] {
-            let (mut memory, mut other) = (Memory::default(), Memory::default());
+            let mut table = Destinations::default();
             let time = |run: u64| (run + 1) * days * DAY;
             for run in 0..400 {
-                save_to(&format!("/backups/{}", run / runs), &mut memory, 0, time(run));
-                memory.merge(other.clone());
-                other.merge(memory.clone());
-                assert_eq!((state(&memory, time(run)), &memory), (State::Ok, &other), "{run}");
+                save_to(&format!("/backups/{}", run / runs), &mut table, 0, time(run));
+                assert_eq!(state(&table, time(run)), State::Ok, "{run}");
             }
-            let states = [time(400), time(400) + DAY].map(|now_ms| state(&memory, now_ms));
+            let states = [time(400), time(400) + DAY].map(|now_ms| state(&table, now_ms));
             assert_eq!(states, [State::Ok, State::Failing]);
         }
     }
 
     #[test]
     fn a_snapshot_by_hand_neither_fails_nor_hides_a_job_that_has_stopped() {
-        let mut memory = Memory::default();
+        let mut table = Destinations::default();
         for day in 1..5 {
-            save_to("/disk1", &mut memory, 0, day * DAY);
-            save_to("/disk2", &mut memory, 0, day * DAY + 1);
+            save_to("/disk1", &mut table, 0, day * DAY);
+            save_to("/disk2", &mut table, 0, day * DAY + 1);
             if day == 1 {
-                save_to("/before-upgrade", &mut memory, 0, DAY + 2);
+                save_to("/before-upgrade", &mut table, 0, DAY + 2);
             }
         }
-        assert_eq!(state(&memory, 5 * DAY), State::Ok);
-        save_to("/disk2", &mut memory, 0, 6 * DAY);
-        save_to("/by-hand", &mut memory, 0, 6 * DAY + 1);
-        assert_eq!(state(&memory, 6 * DAY + 1), State::Failing);
+        assert_eq!(state(&table, 5 * DAY), State::Ok);
+        save_to("/disk2", &mut table, 0, 6 * DAY);
+        save_to("/by-hand", &mut table, 0, 6 * DAY + 1);
+        assert_eq!(state(&table, 6 * DAY + 1), State::Failing);
     }
 }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use consensus::NodeId;
 use model::backup::{
-    AGENT_ALIVE_CHECK, Audit, Change, DestinationReport, Newest, Report, Request, Response, Role,
-    SERVICE, State, Status,
+    AGENT_ALIVE_CHECK, Audit, Change, DestinationReport, Newest, Problem, Report, Request,
+    Response, Role, SERVICE, State, Status,
 };
 use model::history::{ArchivePosition, HistoryStatus};
 use model::{
@@ -63,7 +63,7 @@ pub(crate) async fn report(cluster: &Cluster) {
 }
 
 async fn report_audit(cluster: &Cluster, audit: Audit) {
-    let (name, newest) = ("shelf".to_owned(), Newest::Snapshot { id: 1, age: Duration::ZERO });
+    let (name, newest) = ("shelf".into(), Newest::Snapshot { id: 1, age: Duration::ZERO });
     let (store, coverage) = ("/shelf".to_owned(), Some(model::backup::Coverage::default()));
     let part = DestinationReport { name, store, newest, audit, coverage, ..Default::default() };
     let report = Report {
@@ -185,19 +185,57 @@ async fn the_leader_is_assigned_the_backup_and_every_server_can_raise_an_alarm()
     let verdict = status(&cluster).await;
     assert_eq!(verdict.tests.iter().filter(|it| it.is_done && it.failure.is_some()).count(), 1);
     assert_eq!(verdict.state, State::Failing);
-    assert!(verdict.problems[0].ends_with("cannot use /shelf: it is not mounted"), "{verdict:?}");
+    assert!(
+        verdict.all_problems()[0].ends_with("cannot use /shelf: it is not mounted"),
+        "{verdict:?}"
+    );
 
     // It is repaired, and restarted.
     sleep(2 * SECOND).await;
     env.kill(follower).await;
     run(&mut env, follower).await;
     sleep(10 * SECOND).await;
-    assert_eq!(status(&env.cluster(leader)).await.problems, [""; 0]);
+    assert_eq!(status(&env.cluster(leader)).await.problems, []);
 
     env.kill(leader).await;
     let next = env.servers[&env.leader().await].backups();
     assert_eq!(next.assignment(None).await.unwrap().settings.stores, ["/shelf"]);
     assert_eq!(next.newest_snapshot("/shelf"), Some(1));
+}
+
+async fn stale_status(cluster: &Cluster) -> Status {
+    let options = OperateOptions { stale: true, ..OperateOptions::default() };
+    let response = cluster.operate(operation::Backup(Box::new(Request::Status)), options).await;
+    let Response::Status(status) = *response.unwrap() else { panic!() };
+    *status
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_has_the_verdict_of_its_leader_and_fails_without_one() {
+    let mut env = three_servers().await;
+    let (leader, follower) = (env.leader().await, env.follower().await);
+    let cluster = env.cluster(follower);
+    // By then the time of the last report in the log is too old.
+    for _ in 0..10 {
+        report(&cluster).await;
+        sleep(10 * SECOND).await;
+    }
+    assert_eq!(stale_status(&cluster).await.state, State::Ok);
+
+    // A new leader neither vouches for a destination nor gives it up before its next report.
+    env.kill(leader).await;
+    let next = env.leader().await;
+    assert_eq!(status(&env.cluster(next)).await.state, State::Starting);
+    report(&cluster).await;
+    sleep(2 * SECOND).await;
+    let survivor = env.cluster(6 - leader - next);
+    assert_eq!(stale_status(&survivor).await.state, State::Ok);
+
+    env.kill(next).await;
+    sleep(10 * SECOND).await;
+    let alone = stale_status(&survivor).await;
+    assert_eq!(alone.state, State::Failing);
+    assert!(matches!(alone.problems[..], [Problem::NoLeader(_)]), "{alone:?}");
 }
 
 #[tokio::test(start_paused = true)]

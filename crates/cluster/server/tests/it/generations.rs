@@ -251,7 +251,7 @@ async fn news_of_a_backup_stays_in_its_generation() {
     for order in [[1, 3], [3, 1]] {
         let env = recovered_during_a_partition().await;
         for id in order {
-            let name = "dir".to_owned();
+            let name = model::backup::StoreLocation::from("dir");
             let destinations = vec![DestinationReport { name: name.clone(), ..Default::default() }];
             let report = Report { role: Role::Saving, destinations, ..Report::default() };
             backups::ask(&env.cluster(id), Request::Report(report)).await.unwrap();

@@ -115,7 +115,7 @@ async fn await_tests(
     options: &QueryOptions,
 ) -> Vec<BackupTest> {
     let poll = async {
-        while tests.iter().any(|it| !it.done) {
+        while tests.iter().any(|it| !it.done && !it.unknown) {
             tokio::time::sleep(Duration::from_millis(200)).await;
             if let Ok(BackupStatus { tests: Some(newer), .. }) = client.backup_status(options).await
             {
@@ -163,8 +163,9 @@ pub(in crate::command) fn configure(
                 console.println(format_args!("Removed {wanted}"));
             }
             status::print_settings(&after.settings, console);
-            for BackupTest { server, store, done, failure, .. } in &tests {
+            for test @ BackupTest { server, store, done, failure, .. } in &tests {
                 console.println(match (done, failure) {
+                    _ if test.unknown => status::unknown_test(test),
                     (true, None) => format!("{server} can write to {store}"),
                     (true, Some(why)) => format!("{server} CANNOT use {store}: {why}"),
                     (false, _) => format!(

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow};
 use backup::history::{ReadError, ShownTime};
-use backup::stores::{StoreError, StoreSettings};
+use backup::stores::{StoreError, StoreLocation, StoreSettings};
 use client::{Rehearsal, WriteOptions};
 use daemon::run::Rehearsed;
 use gocompat::GoDuration;
@@ -55,8 +55,8 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A rehearsal that has succeeded.
 struct Report {
-    /// The store and its description; `None` for a single snapshot.
-    store: Option<(StoreSettings, String)>,
+    /// The store and its location; `None` for a single snapshot.
+    store: Option<(StoreSettings, StoreLocation)>,
     /// The time is 0 if a snapshot doesn't name it.
     point: RecordId,
     /// The point as `-at` takes it.
@@ -116,7 +116,7 @@ fn record(
             .extend([absolute, dir.canonicalize()].into_iter().flatten().map(StoreSettings::Local));
     }
     let names = Vec::from_iter(
-        spellings.iter().flat_map(|it| stores::open(it, console)).map(|it| it.describe()),
+        spellings.iter().flat_map(|it| stores::open(it, console)).map(|it| it.describe().name()),
     );
     let recorded = stores::connect(parsed, console).and_then(|(client, datacenter)| {
         let options = WriteOptions { datacenter, ..WriteOptions::default() };
@@ -191,7 +191,7 @@ impl Report {
         };
         let mut table = Table::default();
         if let Some((_, store)) = &self.store {
-            table.row(["Store", &model::backup::with_locations(store)]);
+            table.row(["Store", &store.to_string()]);
         }
         table.row(["Cluster", &cluster]);
         table.row(["Age", &age]);
@@ -203,7 +203,7 @@ impl Report {
     fn json(&self) -> String {
         let age = self.age();
         let value = json!({
-            "Store": self.store.as_ref().map(|(_, it)| it),
+            "Store": self.store.as_ref().map(|(_, it)| it.name()),
             "Index": self.point.index,
             "Time": age.map(|_| ShownTime(self.point.time_ms).to_string()),
             "AgeSeconds": age.map(|it| it.as_secs()),

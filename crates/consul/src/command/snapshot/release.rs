@@ -82,7 +82,7 @@ fn choose_owner(
     let timeline = OwnerFlag::read(parsed).timeline.map(find).transpose()?;
     let chosen = listing.survey.choose_owner(&*store, (owner, timeline), rand::random());
     http::block_on(async { chosen.await.map_err(|why| anyhow!("Error: {why}")) })?;
-    let place = model::backup::with_locations(&store.describe());
+    let place = store.describe();
     output::say(parsed, console, format_args!("Generation {owner} now owns {place}"));
     Ok(())
 }
@@ -101,7 +101,7 @@ fn release_in(listing: &Listing, parsed: &Parsed, console: &mut Console<'_>) -> 
             let written = store.write_note(name, note.encode().into()).await;
             written.map_err(|why| anyhow!("Error releasing {name}: {why}"))?;
             output::say(parsed, console, format_args!("Released {name}, which is {reason}"));
-            released.push(json!({"Store": store.describe(), "Name": name.to_string(), "Reason": reason.to_string()}));
+            released.push(json!({"Store": store.describe().name(), "Name": name.to_string(), "Reason": reason.to_string()}));
         }
         Ok(released)
     })

@@ -1,8 +1,8 @@
 //! `consul snapshot status`.
 
 use anyhow::Context as _;
-use client::{BackupDestination, BackupSettings, BackupStatus};
-use model::backup::with_locations;
+use client::{BackupDestination, BackupSettings, BackupStatus, BackupTest};
+use model::backup::StoreLocation;
 
 use crate::command::outcome::{Failure, OK, Status};
 use crate::command::table::Table;
@@ -46,8 +46,7 @@ pub(in crate::command) fn status(
 
 /// Prints a line with texts of the servers, which may hold anything.
 fn say(console: &mut Console<'_>, line: &str) {
-    let line = with_locations(line);
-    let line = console.escape(&line);
+    let line = console.escape(line);
     console.println(line);
 }
 
@@ -75,7 +74,7 @@ fn print(status: &BackupStatus, console: &mut Console<'_>) {
     });
     for destination in &status.destinations {
         for problem in &destination.problems {
-            say(console, &format!("  - {}: {problem}", destination.name));
+            say(console, &format!("  - {}: {problem}", destination.location()));
         }
     }
     for problem in &status.problems {
@@ -87,7 +86,7 @@ fn print(status: &BackupStatus, console: &mut Console<'_>) {
     let mut table =
         Table::new(["ID", "Destination", "SavedBy", "State", "Snapshot", "Next", "Changes"]);
     for it in &status.destinations {
-        let name = &if it.store.is_empty() { with_locations(&it.name) } else { it.store.clone() };
+        let name = &it.location();
         let (last, next) = (time(&it.snapshot_time), time(&it.due_time));
         table.row([&it.id, name, &it.saved_by, &it.state, &last, &next, &changes(it)]);
     }
@@ -109,12 +108,15 @@ fn print(status: &BackupStatus, console: &mut Console<'_>) {
             );
         }
     }
+    for test in status.tests.iter().flatten().filter(|it| it.unknown) {
+        say(console, &unknown_test(test));
+    }
     if !status.settings.stores.is_empty() {
         print_settings(&status.settings, console);
     }
     let rehearsal = status.rehearsal.as_ref().map(|it| {
         let (at, point) = (time(&it.time), time(&it.point_time));
-        let (index, store) = (it.point_index, &it.store);
+        let (index, store) = (it.point_index, StoreLocation::from(&*it.store));
         match &it.failure {
             None => format!(
                 "{at}, index {index} of {point} from {store}; a rebuild would need {}",
@@ -124,6 +126,10 @@ fn print(status: &BackupStatus, console: &mut Console<'_>) {
         }
     });
     say(console, &format!("Last rehearsal: {}", rehearsal.as_deref().unwrap_or("never")));
+}
+
+pub(super) fn unknown_test(BackupTest { server, store, .. }: &BackupTest) -> String {
+    format!("Whether {server} can write to {store} is unknown until it is upgraded.")
 }
 
 /// Prints the settings of the servers' own backup.

@@ -36,7 +36,7 @@ pub(super) fn waiting(status: &Value) -> String {
             more => parts.push(format!("{} and {more} more in {datacenter}", named.join(", "))),
         }
         for store in texts(&lacking["Backups"]) {
-            let place = model::backup::with_locations(&store.replace(char::is_control, " "));
+            let place = model::backup::StoreLocation::from(store);
             parts.push(format!("the backup of {datacenter} in {place}"));
         }
         if lacking["Unconfirmed"] == true {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Audit, Rehearsal};
+use super::{Audit, Rehearsal, StoreLocation};
 use crate::{Index, Uuid};
 
 /// The rows of the log. Positions and the times of reports are as they were at the last other change.
@@ -42,12 +42,12 @@ pub struct Failure {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Destination {
-    /// Of two copies, that with the higher one counts.
+    /// It grows with each change.
     pub version: u64,
-    /// A removed entry stays, so that an older copy doesn't bring it back.
+    /// A removed entry stays, so that a repeated position doesn't bring it back.
     pub is_removed: bool,
-    /// The description that the leader's engine gives its store; `None` for the destination of a snapshot agent.
-    pub own_name: Option<String>,
+    /// The location that the leader's engine gives its store; `None` for the destination of a snapshot agent.
+    pub own_name: Option<StoreLocation>,
     /// Zero until a daemon has reported it.
     pub interval_ms: u64,
     /// The least time between two uploads of changes; zero without them.
@@ -85,13 +85,13 @@ pub struct Destination {
 impl Destination {
     /// Returns the entry of a store that was just configured.
     pub fn configured(store: &str, now_ms: u64) -> Self {
-        let own_name = Some(store.to_owned());
+        let own_name = Some(store.into());
         Self { own_name, since_ms: now_ms, heard_ms: now_ms, ..Self::default() }
     }
 
-    /// Returns the description of the destination with this key.
-    pub fn name<'a>(&'a self, key: &'a str) -> &'a str {
-        self.own_name.as_deref().unwrap_or(key)
+    /// Returns the location of the destination with this key.
+    pub fn location(&self, key: &str) -> StoreLocation {
+        self.own_name.clone().unwrap_or_else(|| key.into())
     }
 
     /// Returns whether it gets the changes between snapshots.

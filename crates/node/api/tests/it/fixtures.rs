@@ -836,11 +836,11 @@ fn backup(kind: &str) -> OperationResponse {
     use model::backup::{DestinationStatus, Receipt, Rehearsal, Response, State, Status, Synced};
     let destination = DestinationStatus {
         id: "0a1b2c3d".to_owned(),
-        name: "S3".to_owned(),
+        name: "S3".into(),
         store: Some("s3://b".to_owned()),
         is_continuous: true,
         state: State::Failing,
-        problems: vec!["it lacks changes".to_owned()],
+        problems: vec!["it lacks changes".to_owned().into()],
         snapshot: u64::MAX,
         snapshot_ms: 1000,
         due_ms: 0,
@@ -867,14 +867,16 @@ fn backup(kind: &str) -> OperationResponse {
             loss: "1 snapshot is held".to_owned(),
         }),
     };
-    let rehearsal =
-        Some(Rehearsal { store: "S3".to_owned(), time_ms: 2000, ..Rehearsal::default() });
+    let rehearsal = Some(Rehearsal { store: "S3".into(), time_ms: 2000, ..Rehearsal::default() });
     let (state, destinations) = (State::Failing, vec![destination]);
     let mut status = Status { state, destinations, rehearsal, ..Status::default() };
     status.settings.stores = vec!["s3://b".to_owned()];
     status.settings.rules.retain = Some(5);
-    let (server, store) = ("s1".to_owned(), "s3://b".to_owned());
-    status.tests = vec![model::backup::StoreTest { server, store, is_done: true, failure: None }];
+    let test = |(server, is_done): (&str, bool)| {
+        let (server, store) = (server.to_owned(), "s3://b".to_owned());
+        model::backup::StoreTest { server, store, is_done, failure: None, is_unknown: !is_done }
+    };
+    status.tests = [("s1", true), ("s2", false)].map(test).into();
     OperationResponse::Backup(Box::new(match kind {
         "synced" => Response::Synced(Synced { has_saved: false, index: 7, warnings: Vec::new() }),
         "wanted" => Response::Wanted(model::backup::Wanted { number: 8, index: 7, snapshot: 0 }),

@@ -2,7 +2,7 @@
  * The servers' verdict on backups, as `/v1/operator/backup` returns it, and the spans of `/v1/history/status`.
  *
  * @import { Status } from "./health.js"
- * @typedef {{ ID: string, Name: string, SavedBy: string, Store: string, Continuous: boolean, State: string,
+ * @typedef {{ ID: string, Name: string, Location?: string, SavedBy: string, Store: string, Continuous: boolean, State: string,
  *   Problems: string[], Snapshot: string, SnapshotTime: string, DueTime: string, LagSeconds: number,
  *   Coverage?: { Snapshots: string[], Spans: StoredSpan[], Partial: boolean } | null }} Destination
  * @typedef {{ Timeline: string, Index: number, Time: string, FirstIndex: number, FirstTime: string,

@@ -68,30 +68,3 @@ export function shellQuote(word) {
     Array.from(new TextEncoder().encode(char), (byte) => `\\${byte.toString(8).padStart(3, "0")}`).join("");
   return `$'${word.replace(/[\p{Cc}\p{Cf}'\\!]/gu, octal)}'`;
 }
-
-const QUOTED = /"((?:[^"\\]|\\.)*)"/g;
-const DESCRIPTION =
-  /(?<!')(Local|Amazon S3|Google Cloud Storage|Azure Blob) ->(?: (?:Path|Region|Account|Bucket|Container|(?:Key )?Prefix|Endpoint): "(?:[^"\\]|\\.)*")+/g;
-/** @type {Record<string, string>} */
-const ESCAPES = { n: "\n", r: "\r", t: "\t" };
-
-/** Reads a string as Rust's `Debug` writes it. @param {string} text */
-const unquote = (text) =>
-  text.replace(/\\(?:u\{(\w+)\}|(.))/g, (_, code, char) =>
-    code ? String.fromCodePoint(Math.min(Number.parseInt(code, 16) || 0, 0x10ffff)) : (ESCAPES[char] ?? char),
-  );
-
-/**
- * Replaces each description of a store, such as `Local -> Path: "/a"`, with its path or URL. One that a command quotes stays.
- *
- * @param {string} text
- */
-export const withLocations = (text) =>
-  text.replace(DESCRIPTION, (description, kind) => {
-    const values = Array.from(description.matchAll(QUOTED), (match) => unquote(match[1]));
-    if (kind === "Local") return values[0];
-    const scheme = kind === "Amazon S3" ? "s3" : kind === "Azure Blob" ? "az" : "gs";
-    const [scope, bucket, prefix = "", endpoint] = scheme === "gs" ? ["", ...values] : values;
-    const query = new URLSearchParams({ ...(scheme === "az" && { account: scope }), ...(endpoint && { endpoint }) });
-    return `${scheme}://${bucket}/${prefix}${query.size || prefix.includes("?") ? "?" : ""}${query}`;
-  });

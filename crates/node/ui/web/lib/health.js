@@ -14,7 +14,7 @@
  *   InstancesHealthy: number, InstancesCritical: number, FailingCheck?: Check, FailingNodes?: string[] }} ServiceSummary
  */
 
-import { pairs, withLocations } from "./format.js";
+import { pairs } from "./format.js";
 
 /** Worst first. @type {Status[]} */
 export const STATUSES = ["critical", "warning", "maintenance", "passing"];
@@ -103,7 +103,6 @@ export function endpoint(node, { Address, Port }) {
 /** @param {Check} check */
 export function outputOf(check) {
   if (isMaintenance(check)) return `Maintenance: ${check.Notes}`;
-  if (check.ServiceName === "consul-backup" && check.Output) return withLocations(check.Output);
   return check.Output || check.Notes || "No output";
 }
 

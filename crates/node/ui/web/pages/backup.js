@@ -14,7 +14,7 @@ import { button, checkbox, command, field, fileButton, heading, loading, notice 
 import { badge } from "../components/status.js";
 import { describeState } from "../lib/backup.js";
 import { h } from "../lib/dom.js";
-import { ago, clock, duration, shellQuote, withLocations } from "../lib/format.js";
+import { ago, clock, duration, shellQuote } from "../lib/format.js";
 import { localTime, parsePoint } from "../lib/history.js";
 import { requires } from "../lib/permissions.js";
 import { saveSnapshot } from "./backup/archive.js";
@@ -81,7 +81,7 @@ const line = (...content) => h("div", "line", content);
 
 /** @param {string} text */
 const problemLine = (text) =>
-  line(withLocations(text).replace(/^(its?|the|a|several) /, (word) => word[0].toUpperCase() + word.slice(1)));
+  line(text.replace(/^(its?|the|a|several) /, (word) => word[0].toUpperCase() + word.slice(1)));
 
 /** Returns whether a problem of the servers is that one can't use a store. @param {string} text @param {Destination} store */
 const concerns = (text, store) => text.includes(` cannot use ${store.Store}: `);
@@ -108,7 +108,7 @@ function verdictCard({ State, Problems, Destinations, Rehearsal }) {
 }
 
 /** Returns the path or URL of a store. @param {Destination} store */
-const locationOf = (store) => store.Store || withLocations(store.Name);
+const locationOf = (store) => store.Store || store.Location || store.Name;
 
 /** Returns the time in the name of a snapshot, or NaN for another text. @param {string} name */
 const timeOf = (name) => Number(name.match(/^consul-(\d+)\.snap/)?.[1]) / 1e6;

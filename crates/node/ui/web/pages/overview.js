@@ -17,7 +17,7 @@ import { currentToken, hasStatus, messageOf, request, UNREACHABLE } from "../lib
 import { describeState } from "../lib/backup.js";
 import { h } from "../lib/dom.js";
 import { Feed } from "../lib/feed.js";
-import { abridge, ago, number, plural, withLocations } from "../lib/format.js";
+import { abridge, ago, number, plural } from "../lib/format.js";
 import {
   failsNode,
   healthyShare,
@@ -431,5 +431,5 @@ const findingLine = ({ Severity, Message, Remedy }, controls) =>
     "div",
     "line",
     badge(Severity === "critical" ? "critical" : "warning"),
-    h("div", null, h("b", null, withLocations(Message)), h("p", null, Remedy), controls),
+    h("div", null, h("b", null, Message), h("p", null, Remedy), controls),
   );

@@ -199,7 +199,7 @@ impl Layout {
 }
 
 impl Store for Layout {
-    fn describe(&self) -> String {
+    fn describe(&self) -> storage::StoreLocation {
         self.storage.describe()
     }
 

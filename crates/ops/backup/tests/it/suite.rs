@@ -114,7 +114,7 @@ pub(crate) async fn a_new_store_is_empty(store: &dyn Store) {
     assert!(matches!(got, Err(StoreError::NotFound(_))), "{got:?}");
     assert_eq!(store.read_note(named(1)).await.unwrap(), None);
     store.remove(named(1)).await.unwrap();
-    assert_ne!(store.describe(), "");
+    assert_ne!(store.describe().name(), "");
 }
 
 pub(crate) async fn snapshots_round_trip(store: &dyn Store) {

@@ -151,7 +151,7 @@ fn invalid_settings_are_rejected() {
     });
     let azure = |azure: Azure| {
         let opened = open_with(&StoreSettings::Azure(azure), &nothing, Timeouts::default());
-        opened.map(|store| store.describe())
+        opened.map(|store| store.describe().name())
     };
     let good = Azure {
         account_name: "a".into(),

@@ -24,7 +24,7 @@ const TICK: Duration = Duration::from_millis(500);
 /// Keeps the check up to date while this instance is the leader.
 pub(super) async fn run(backup: &Backup<'_>, reports: &CheckReports) -> Infallible {
     let places = backup.settings.destinations.iter();
-    let places: Vec<String> = places.map(|place| place.store.describe()).collect();
+    let places: Vec<String> = places.map(|place| place.store.describe().to_string()).collect();
     let mut reported = None;
     loop {
         let now = Instant::now();

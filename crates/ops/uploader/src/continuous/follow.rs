@@ -186,7 +186,7 @@ impl<'a, 's> Follower<'a, 's> {
     fn report(&self, run: &Run) -> Option<ArchivePosition> {
         let Cursor { timeline, record: last, .. } = run.batch.start();
         let first = self.lane(|lane| lane.first).filter(|first| first.timeline == timeline)?;
-        let destination = self.store.describe().as_str().into();
+        let destination = self.store.describe().name().into();
         let position = ArchivePosition { destination, timeline, first: first.record, last };
         (self.is_leading() || self.is_uploader).then_some(position)
     }
@@ -206,7 +206,7 @@ impl<'a, 's> Follower<'a, 's> {
 
     /// Returns the first and the last record that were reported for this destination in a timeline.
     pub(super) fn reported(&self, status: &Status, timeline: Uuid) -> Option<(RecordId, RecordId)> {
-        let destination = self.store.describe();
+        let destination = self.store.describe().name();
         let positions = status.archives.iter().map(|archive| &archive.position);
         let own = positions
             .filter(|it| it.timeline == timeline && *it.destination == *destination.as_bytes());

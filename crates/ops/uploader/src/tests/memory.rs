@@ -221,8 +221,8 @@ impl Memory {
 }
 
 impl Store for Memory {
-    fn describe(&self) -> String {
-        self.name.to_owned()
+    fn describe(&self) -> backup::stores::StoreLocation {
+        self.name.into()
     }
 
     fn inventory(&self) -> BoxFuture<'_, Result<Inventory, StoreError>> {

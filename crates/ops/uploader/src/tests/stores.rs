@@ -347,7 +347,7 @@ async fn an_idle_cluster_makes_few_requests() {
     let (fixture, cluster, bucket) = (Fixture::new(), cluster(1), Arc::new(Counted::default()));
     cluster.set_history(Some(Journal::finished(1)));
     let store =
-        storage::Bucket::new(bucket.clone(), "prefix", "bucket".to_owned(), Timeouts::default());
+        storage::Bucket::new(bucket.clone(), "prefix", "bucket".into(), Timeouts::default());
     let store = Layout::new(Arc::new(store.unwrap()));
     let mut settings = Settings { interval: HOUR, ..rules(&Memory::new("unused"), 3, 120) };
     settings.destinations[0].store = Arc::new(store);

@@ -1,7 +1,7 @@
 //! Asks the leader for its verdict on backups, with the caller's token.
 
 use doctor::facts::{Backup, Observed};
-use model::backup::{Request, Response, State, with_locations};
+use model::backup::{Request, Response, State};
 use model::{Error, Text, operation};
 use rpc::{Cluster, OperateOptions};
 
@@ -19,13 +19,14 @@ async fn ask(cluster: &Cluster, token: Text) -> Result<Backup, Error> {
     };
     let destinations = status.destinations.iter();
     let problems = destinations
-        .flat_map(|it| it.named_problems().map(|text| (it.id.clone(), with_locations(&text))));
+        .flat_map(|it| it.named_problems().map(|text| (it.id.clone(), text)));
     Ok(match status.state {
         State::None => Backup::None,
         State::Starting => Backup::Starting,
         State::Ok => Backup::Ok,
         State::Failing => {
-            Backup::Failing { destinations: problems.collect(), servers: status.problems }
+            let servers = status.problems.iter().map(ToString::to_string).collect();
+            Backup::Failing { destinations: problems.collect(), servers }
         }
     })
 }

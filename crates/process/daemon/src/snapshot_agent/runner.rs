@@ -85,7 +85,7 @@ impl PreparedAgent {
 
     fn locations(&self) -> Vec<String> {
         let destinations = self.agent.destinations.iter();
-        destinations.map(|destination| destination.store.describe()).collect()
+        destinations.map(|destination| destination.store.describe().name()).collect()
     }
 }
 

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use gocompat::GoDuration;
 use http_server::Response;
-use model::backup::{self, DestinationStatus, Rehearsal, Request, Settings, Status, StoreTest};
+use model::backup::{
+    self, DestinationStatus, Rehearsal, Request, Settings, Status, StoreLocation, StoreTest,
+};
 use model::operation;
 use rpc::OperateOptions;
 
@@ -104,7 +106,7 @@ impl Encode for backup::Response {
             Self::Receipt(receipt) => object(out, |o| {
                 o.field("RestoreIndex", &receipt.restore_index)
                     .field("Holders", &receipt.holders)
-                    .field("Damaged", &receipt.damaged)
+                    .field("Damaged", &receipt.damaged.as_ref().map(StoreLocation::name))
                     .field("TakesCoverage", &receipt.takes_coverage);
             }),
             Self::Synced(synced) => object(out, |o| {
@@ -136,6 +138,12 @@ impl Encode for Status {
     }
 }
 
+impl Encode for backup::Problem {
+    fn encode(&self, out: &mut Vec<u8>) {
+        self.to_string().encode(out);
+    }
+}
+
 impl Encode for StoreTest {
     fn encode(&self, out: &mut Vec<u8>) {
         object(out, |o| {
@@ -143,6 +151,9 @@ impl Encode for StoreTest {
                 .field("Store", &self.store)
                 .field("Done", &self.is_done)
                 .field("Failure", &self.failure);
+            if self.is_unknown {
+                o.field("Unknown", &true);
+            }
         });
     }
 }
@@ -153,7 +164,8 @@ impl Encode for DestinationStatus {
         let snapshot = if self.snapshot == 0 { String::new() } else { self.snapshot.to_string() };
         object(out, |o| {
             o.field("ID", &self.id)
-                .field("Name", &self.name)
+                .field("Name", &self.name.name())
+                .field("Location", &self.name.to_string())
                 .field("SavedBy", if self.store.is_some() { "servers" } else { "agent" })
                 .field("Store", self.store.as_deref().unwrap_or_default())
                 .field("Continuous", &self.is_continuous)
@@ -235,7 +247,7 @@ impl Encode for Settings {
 impl Encode for Rehearsal {
     fn encode(&self, out: &mut Vec<u8>) {
         object(out, |o| {
-            o.field("Store", &self.store)
+            o.field("Store", &self.store.name())
                 .field("PointIndex", &self.point_index)
                 .field("PointTime", &known_time(self.point_time_ms))
                 .field("Duration", &duration(self.duration))

@@ -27,7 +27,7 @@ fn failing(backup: &Backup, key: &str, is_midway: bool) -> Layout {
 }
 
 impl Storage for Failing {
-    fn describe(&self) -> String {
+    fn describe(&self) -> backup::stores::StoreLocation {
         self.directory.describe()
     }
 

@@ -11,7 +11,7 @@ use client::Client;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, OptionFuture};
 use model::backup::{Rules, Settings};
-use server::Backups;
+use server::{BackupAssignment, Backups};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 use uploader::{self as engine, Continuous, Destination, Environment, Heartbeat, VerifyMode};
@@ -40,14 +40,16 @@ pub(super) struct Host {
 
 /// Starts and stops the engine until `stopped` completes, and then lets it upload the last changes.
 pub(super) async fn supervise(host: Arc<Host>, mut stopped: BoxFuture<'static, ()>) {
-    let mut assignment = None::<server::BackupAssignment>;
+    let mut assignment = None::<BackupAssignment>;
     loop {
         let (stop, stopping) = oneshot::channel::<()>();
-        let start = |settings| {
+        let start = |assignment| {
             let host = Arc::clone(&host);
-            super::on_thread(async move || run(&host, settings, stopping).await).map(drop).shared()
+            super::on_thread(async move || run(&host, assignment, stopping).await)
+                .map(drop)
+                .shared()
         };
-        let running = assignment.as_ref().map(|it| start(Arc::clone(&it.settings)));
+        let running = assignment.clone().map(start);
         let ended = OptionFuture::from(running.clone().map(|it| it.then(|()| sleep(RETRY))));
         let next = tokio::select! {
             biased;
@@ -65,7 +67,8 @@ pub(super) async fn supervise(host: Arc<Host>, mut stopped: BoxFuture<'static, (
 }
 
 /// Runs the engine with the stores that this server may use. Its tests put the others into the verdict.
-async fn run(host: &Host, settings: Arc<Settings>, stopping: oneshot::Receiver<()>) {
+async fn run(host: &Host, assignment: BackupAssignment, stopping: oneshot::Receiver<()>) {
+    let settings = &assignment.settings;
     let open = |it: &String| {
         Some((it.clone(), destination(&host.places, &settings.url(it), settings.rules).ok()?))
     };
@@ -73,7 +76,7 @@ async fn run(host: &Host, settings: Arc<Settings>, stopping: oneshot::Receiver<(
         (Vec::from_iter(settings.stores.iter().filter_map(open)), stopping.map(drop).boxed());
     if opened.is_empty() {
         stop.await;
-    } else if let Err(error) = save(host, &settings, opened, stop).await {
+    } else if let Err(error) = save(host, &assignment, opened, stop).await {
         tracing::error!("the backup cannot start: {error:#}");
     }
 }
@@ -108,25 +111,13 @@ pub fn backup_rules(rules: Rules) -> (backup::Rules, Defaulted) {
     (backup::Rules { retention, interval, continuous_retain }, defaulted)
 }
 
-#[derive(Debug)]
-struct OwnServer(Backups);
-
-impl engine::OwnServer for OwnServer {
-    fn generation(&self) -> Option<(u32, u64)> {
-        self.0.generation().map(|it| (it.id.0, it.rank))
-    }
-
-    fn timelines(&self) -> Option<Vec<model::Uuid>> {
-        Some(self.0.timeline_ends()?.iter().map(|it| it.timeline).collect())
-    }
-}
-
 async fn save(
     host: &Host,
-    Settings { stores: all, recipients, rules, .. }: &Settings,
+    BackupAssignment { settings, generation, .. }: &BackupAssignment,
     opened: Vec<(String, Destination)>,
     stop: BoxFuture<'_, ()>,
 ) -> Result<()> {
+    let Settings { stores: all, recipients, rules, .. } = &**settings;
     let config = api::Config { own_caller: Some("the servers' backup"), ..api::Config::default() };
     let api = api::service(host.backups.cluster(), host.agent.clone(), config);
     let client = Client::with_transport(Loopback(api), client::Config::default())?;
@@ -134,7 +125,6 @@ async fn save(
     let (defaults, continuous) = (engine::Settings::default(), Continuous::default());
     let retain = rules.continuous_retain.unwrap_or(continuous.retain);
     let settings = engine::Settings {
-        server: Some(Arc::new(OwnServer(host.backups.clone()))),
         interval: rules.interval.unwrap_or(defaults.interval),
         recipients: recipients.iter().map(|it| it.parse()).collect::<Result<_, _>>()?,
         destinations,
@@ -147,6 +137,9 @@ async fn save(
     tracing::info!("backing up to {}", stores.join(", "));
     let backups = host.backups.clone();
     let has_saved = Arc::new(move |store: &str| backups.has_saved(store));
-    let host = engine::Host { node: host.node.clone(), stores, has_saved };
+    let timelines =
+        host.backups.timeline_ends().into_iter().flatten().map(|it| it.timeline).collect();
+    let generation = (generation.id.0, generation.rank);
+    let host = engine::Host { node: host.node.clone(), generation, timelines, stores, has_saved };
     Ok(engine::run_in_server(client, settings, environment, host, stop).await?)
 }

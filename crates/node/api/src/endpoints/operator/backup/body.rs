@@ -95,7 +95,7 @@ fn destination(reader: &mut Reader<'_>) -> Result<DestinationReport, DecodeError
     let (mut part, mut snapshot, mut age) = (DestinationReport::default(), None, None);
     reader.object(|reader, name| {
         match name {
-            b"name" => part.name = string(reader)?,
+            b"name" => part.name = string(reader)?.into(),
             b"store" => part.store = string(reader)?,
             b"snapshot" => snapshot = reader.string()?,
             b"snapshotage" => age = duration(reader)?,
@@ -185,7 +185,7 @@ pub(super) fn rehearsal(reader: &mut Reader<'_>) -> Result<Request, DecodeError>
     let mut rehearsal = Rehearsal::default();
     reader.object(|reader, name| {
         match name {
-            b"store" => rehearsal.store = string(reader)?,
+            b"store" => rehearsal.store = string(reader)?.into(),
             b"pointindex" => rehearsal.point_index = reader.u64()?.unwrap_or_default(),
             b"pointtime" => rehearsal.point_time_ms = time_ms(reader)?,
             b"failure" => rehearsal.failure = reader.string()?.map(String::from),
@@ -195,7 +195,7 @@ pub(super) fn rehearsal(reader: &mut Reader<'_>) -> Result<Request, DecodeError>
         }
         Ok(())
     })?;
-    if rehearsal.store.is_empty() {
+    if rehearsal.store.name().is_empty() {
         return Err(invalid("a Store"));
     }
     Ok(Request::Rehearsal(rehearsal))

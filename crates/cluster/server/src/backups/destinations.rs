@@ -1,20 +1,15 @@
-//! What the servers remember of each destination, and of each other's tests.
-//!
-//! Each entry has a version, and of two copies the higher one wins. Only the leader changes a destination, and each server its own
-//! entry. A version is the wall clock, but always above the one that it replaces, so a wrong clock can't hold an entry back.
+//! The leader's table of destinations. It begins as the rows of the log, and follows the reports of the uploaders.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use consensus::NodeId;
 use model::backup::{
     Audit, Destination, DestinationReport, Failure, Newest, Rehearsal, Report, Role, Rows,
+    StoreLocation,
 };
 use model::history::ArchivePosition;
 use model::{Error, Index, Uuid};
-use serde::{Deserialize, Serialize};
 
-/// The most destinations, with the removed ones. With the other limits, the memory fits into a [`consensus::SideFile`].
+/// The most destinations, with the removed ones.
 pub(super) const DESTINATIONS_MAX: usize = 32;
 
 /// The longest name of a destination, and the longest sentence, in bytes.
@@ -27,35 +22,18 @@ const DAMAGE_MAX: usize = 200;
 /// The most alarms of a destination.
 const ALARMS_MAX: usize = 2;
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub(super) struct Memory {
-    /// By the store in the settings, or else by the name that a snapshot agent gives.
-    pub(super) destinations: BTreeMap<String, Destination>,
-    pub(super) servers: BTreeMap<NodeId, ServerEntry>,
-    pub(super) rehearsal: Option<Rehearsal>,
-    rehearsal_version: u64,
-    /// The number of the last request that every server test the stores.
-    pub(super) test: u64,
-}
-
-/// What a server has found out by itself.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub(super) struct ServerEntry {
-    pub(super) version: u64,
-    pub(super) name: String,
-    /// The path of the recovery key, while that is in its data directory.
-    pub(super) recovery_key: Option<String>,
-    /// Why it can't use a store, by the store.
-    pub(super) failures: BTreeMap<String, String>,
-    /// The [request](Memory::test) before its last test of a store, by the store.
-    pub(super) tested: BTreeMap<String, u64>,
-}
+/// The rows as they are now. Positions change with every upload, so the log gets them only with other news.
+#[derive(Debug, Default)]
+pub(super) struct Destinations(pub(super) Rows);
 
 /// Shortens the name of a destination.
 pub(super) fn name(text: &str) -> String {
     text[..text.floor_char_boundary(NAME_MAX)].to_owned()
+}
+
+/// Shortens a location.
+pub(super) fn location(location: &StoreLocation) -> StoreLocation {
+    name(&location.name()).into()
 }
 
 /// Shortens a sentence.
@@ -118,62 +96,46 @@ fn take_report(entry: &mut Destination, report: &Report, part: &DestinationRepor
     }
 }
 
-impl From<Rows> for Memory {
-    fn from(Rows { destinations, rehearsal }: Rows) -> Self {
-        let (rehearsal, version) = rehearsal.unzip();
-        Self { destinations, rehearsal, rehearsal_version: version.unwrap_or(0), ..Self::default() }
+/// Returns rows without what changes with each report and upload.
+fn outline(rows: &Rows) -> Rows {
+    let mut outline = rows.clone();
+    for it in outline.destinations.values_mut() {
+        (it.version, it.heard_ms) = (0, 0);
+        it.position = it.position.map(|(timeline, _)| (timeline, 0));
     }
+    outline
 }
 
-impl Memory {
+impl Destinations {
     pub(super) fn is_empty(&self) -> bool {
-        self.destinations.is_empty() && self.rehearsal.is_none()
+        self.0.destinations.is_empty() && self.0.rehearsal.is_none()
     }
 
     /// Returns the destinations that were not removed, with their keys.
     pub(super) fn live(&self) -> impl Iterator<Item = (&String, &Destination)> {
-        self.destinations.iter().filter(|(_, it)| !it.is_removed)
+        self.0.destinations.iter().filter(|(_, it)| !it.is_removed)
     }
 
     /// Returns the entry of one of the servers' stores.
     pub(super) fn of_store(&self, store: &str) -> Option<&Destination> {
-        self.destinations.get(store).filter(|it| !it.is_removed && it.own_name.is_some())
+        self.0.destinations.get(store).filter(|it| !it.is_removed && it.own_name.is_some())
     }
 
     /// Returns the key of the servers' store with this name.
     fn store_named(&self, name: &str) -> Option<String> {
         let is_named = |key: &str, it: &Destination| {
-            it.own_name.as_ref().is_some_and(|it| it == name || key == name)
+            it.own_name.as_ref().is_some_and(|it| it.name() == name || key == name)
         };
         self.live().find(|(key, it)| is_named(key, it)).map(|(key, _)| key.clone())
     }
 
-    /// Returns it without what changes with each report and upload.
-    pub(super) fn outline(&self) -> Self {
-        let mut outline = self.clone();
-        for it in outline.destinations.values_mut() {
-            (it.version, it.heard_ms, it.audit.sync, it.audit.snapshot) = (0, 0, 0, 0);
-            it.position = it.position.map(|(timeline, _)| (timeline, 0));
-        }
-        outline
-    }
-
     /// Returns the rows for the log, unless they differ from those that it has only in what changes with each report.
     pub(super) fn new_rows(&self, recorded: Option<&Rows>) -> Option<Rows> {
-        let mut rows = Rows {
-            destinations: self.destinations.clone(),
-            rehearsal: self.rehearsal.clone().map(|it| (it, self.rehearsal_version)),
-        };
+        let mut rows = self.0.clone();
         for it in rows.destinations.values_mut() {
             (it.needs_base, it.audit) = (false, Audit::default());
         }
-        let outline = |rows: &Rows| Self::from(rows.clone()).outline();
         (outline(&rows) != recorded.map(outline).unwrap_or_default()).then_some(rows)
-    }
-
-    /// Returns it without what the log has.
-    pub(super) fn without_rows(&self) -> Self {
-        Self { servers: self.servers.clone(), test: self.test, ..Self::default() }
     }
 
     /// Returns the other destinations of single snapshots whose names differ from this key only in numbers, such as a date.
@@ -198,43 +160,30 @@ impl Memory {
             }
     }
 
-    /// Returns the entry that makes room for another: the oldest that was removed or superseded.
-    fn dispensable(&self) -> Option<(&String, &Destination)> {
-        let all = self.destinations.iter();
-        let all = all.filter(|(key, it)| it.is_removed || self.is_superseded(key, it));
-        all.min_by_key(|(_, it)| it.version)
-    }
-
-    fn is_full_for(&self, key: &str) -> bool {
-        !self.destinations.contains_key(key) && self.destinations.len() >= DESTINATIONS_MAX
-    }
-
-    /// Replaces an entry. Returns false if there is no room for another.
-    fn put(&mut self, key: &str, entry: Destination) -> bool {
-        if self.is_full_for(key) {
-            let oldest = self.dispensable().map(|(key, _)| key.clone());
-            let Some(oldest) = oldest.filter(|_| !entry.is_removed) else { return false };
-            self.destinations.remove(&oldest);
-        }
-        self.destinations.insert(key.to_owned(), entry);
-        true
-    }
-
-    /// Like [`Self::put`], with the next version.
+    /// Replaces an entry. The oldest that was removed or superseded makes room for another; returns false if none does.
     fn write(&mut self, key: &str, entry: Destination, now_ms: u64) -> bool {
-        let version = self.destinations.get(key).map_or(0, |it| it.version);
-        self.put(key, Destination { version: next_version(version, now_ms), ..entry })
+        let known = self.0.destinations.get(key).map(|it| it.version);
+        if known.is_none() && self.0.destinations.len() >= DESTINATIONS_MAX {
+            let all = self.0.destinations.iter();
+            let all = all.filter(|(key, it)| it.is_removed || self.is_superseded(key, it));
+            let Some((oldest, _)) = all.min_by_key(|(_, it)| it.version) else { return false };
+            let oldest = oldest.clone();
+            self.0.destinations.remove(&oldest);
+        }
+        let version = next_version(known.unwrap_or(0), now_ms);
+        self.0.destinations.insert(key.to_owned(), Destination { version, ..entry });
+        true
     }
 
     /// Returns a copy of an entry to change; a new one in the place of a removed one.
     fn draft(&self, key: &str, now_ms: u64) -> Destination {
-        let known = self.destinations.get(key).filter(|it| !it.is_removed).cloned();
+        let known = self.0.destinations.get(key).filter(|it| !it.is_removed).cloned();
         known.unwrap_or_else(|| Destination { since_ms: now_ms, ..Destination::default() })
     }
 
     /// Forgets a destination. Its position stays, because servers repeat that of a stopped agent for some minutes.
     pub(super) fn remove(&mut self, key: &str, now_ms: u64) {
-        if let Some(known) = self.destinations.get(key).filter(|it| !it.is_removed) {
+        if let Some(known) = self.0.destinations.get(key).filter(|it| !it.is_removed) {
             let position = known.position;
             let removed = Destination { is_removed: true, position, ..Destination::default() };
             self.write(key, removed, now_ms);
@@ -272,7 +221,7 @@ impl Memory {
             return Ok(());
         }
         for part in report.destinations.iter().take(DESTINATIONS_MAX) {
-            let name = name(&part.name);
+            let name = name(&part.name.name());
             let is_relevant = if is_own {
                 self.of_store(&part.store).is_some()
             } else {
@@ -285,7 +234,7 @@ impl Memory {
             let mut entry = self.draft(key, now_ms);
             take_report(&mut entry, report, part, now_ms);
             if is_own {
-                entry.own_name = Some(name.clone());
+                entry.own_name = Some(name.as_str().into());
                 // The servers have taken the place of a snapshot agent.
                 if self.of_store(&name).is_none() {
                     self.remove(&name, now_ms);
@@ -310,7 +259,7 @@ impl Memory {
         let Some(key) = self.store_named(&name).or((!is_own).then_some(name)) else { return };
         let new = (position.timeline, position.last.index);
         let rank = |(id, index): (Uuid, Index)| (id == timeline, index);
-        let known = self.destinations.get(&key).and_then(|it| it.position);
+        let known = self.0.destinations.get(&key).and_then(|it| it.position);
         let mut entry = self.draft(&key, now_ms);
         let has_only_snapshots = entry.interval_ms > 0 && entry.flush_ms == 0;
         if !has_only_snapshots && known.is_none_or(|known| rank(known) < rank(new)) {
@@ -322,7 +271,7 @@ impl Memory {
     /// Returns why the last rehearsal has failed, if that was of this destination, and no snapshot has repaired it since.
     pub(super) fn damage<'a>(&'a self, key: &str, entry: &'a Destination) -> Option<&'a str> {
         // An earlier release may have kept only the last rehearsal of all.
-        let last = self.rehearsal.as_ref().filter(|it| it.store == entry.name(key));
+        let last = self.rehearsal().filter(|it| it.store == entry.location(key));
         let (time_ms, why) = match last {
             Some(it) if !it.has_wrong_key => (it.time_ms, it.failure.as_deref()?),
             _ => entry.damage.as_ref().map(|(time_ms, why)| (*time_ms, &**why))?,
@@ -333,7 +282,7 @@ impl Memory {
     /// Records the rehearsal of a destination. That of another cluster's store proves nothing.
     pub(super) fn rehearse(&mut self, rehearsal: Rehearsal) -> Result<(), Error> {
         let Rehearsal { store, time_ms, failure, has_wrong_key, .. } = &rehearsal;
-        let found = self.live().find(|(key, it)| it.name(key) == store);
+        let found = self.live().find(|(key, it)| it.location(key) == *store);
         let (key, mut entry) = found
             .map(|(key, it)| (key.clone(), it.clone()))
             .ok_or_else(|| Error::Invalid(format!("this cluster has no backup in {store}")))?;
@@ -343,36 +292,14 @@ impl Memory {
             entry.damage = failure.as_ref().map(|why| (*time_ms, short(why)));
         }
         self.write(&key, entry, *time_ms);
-        self.rehearsal_version = next_version(self.rehearsal_version, rehearsal.time_ms);
-        self.rehearsal = Some(rehearsal);
+        let version = self.0.rehearsal.as_ref().map_or(0, |it| it.1);
+        let version = next_version(version, rehearsal.time_ms);
+        self.0.rehearsal = Some((rehearsal, version));
         Ok(())
     }
 
-    /// Takes the newer entries of another server's memory.
-    pub(super) fn merge(&mut self, other: Self) {
-        for (key, entry) in other.destinations {
-            // An entry that has made room here must not push out a newer one.
-            let replaced = match self.is_full_for(&key) {
-                true => self.dispensable().map(|(_, it)| it),
-                false => self.destinations.get(&key),
-            };
-            if replaced.is_none_or(|own| own.version < entry.version) {
-                self.put(&key, entry);
-            }
-        }
-        for (id, entry) in other.servers {
-            if self.servers.get(&id).is_none_or(|own| own.version < entry.version) {
-                self.servers.insert(id, entry);
-            }
-        }
-        self.test = self.test.max(other.test);
-        if self.rehearsal_version < other.rehearsal_version {
-            (self.rehearsal, self.rehearsal_version) = (other.rehearsal, other.rehearsal_version);
-        }
-    }
-
-    pub(super) fn encode(&self, out: &mut Vec<u8>) {
-        wire::compact::write_tagged(out, self).expect("the memory has only plain fields");
+    pub(super) fn rehearsal(&self) -> Option<&Rehearsal> {
+        self.0.rehearsal.as_ref().map(|it| &it.0)
     }
 }
 
@@ -389,7 +316,7 @@ mod tests {
 
     fn report(name: &str, alarms: &[&str]) -> Report {
         let part = DestinationReport {
-            name: name.to_owned(),
+            name: name.into(),
             alarms: alarms.iter().map(|it| (*it).to_owned()).collect(),
             ..DestinationReport::default()
         };
@@ -399,40 +326,29 @@ mod tests {
     }
 
     #[test]
-    fn a_removal_outweighs_older_copies_in_spite_of_a_clock_that_went_back() {
-        let mut old = Memory::default();
-        old.report(&report("a", &[]), false, 9000).unwrap();
-        let mut new = old.clone();
-        new.remove("a", 5);
-        new.merge(old.clone());
-        old.merge(new.clone());
-        assert_eq!((old.live().count(), &old), (0, &new));
-    }
-
-    #[test]
     fn a_repeated_position_does_not_bring_a_destination_back() {
         let mut position = ArchivePosition { destination: "a".into(), ..Default::default() };
-        let mut memory = Memory::default();
-        memory.advance(&position, Uuid::nil(), false, 1);
-        memory.remove("a", 2);
-        memory.advance(&position, Uuid::nil(), false, 3);
-        assert_eq!(memory.live().count(), 0);
+        let mut table = Destinations::default();
+        table.advance(&position, Uuid::nil(), false, 1);
+        table.remove("a", 2);
+        table.advance(&position, Uuid::nil(), false, 3);
+        assert_eq!(table.live().count(), 0);
         position.last.index += 1;
-        memory.advance(&position, Uuid::nil(), false, 4);
-        assert_eq!(memory.live().count(), 1);
+        table.advance(&position, Uuid::nil(), false, 4);
+        assert_eq!(table.live().count(), 1);
     }
 
     #[test]
     fn only_news_is_written_to_the_log() {
-        let mut memory = Memory::default();
-        assert_eq!(memory.new_rows(None), None);
-        memory.follow(&["/a".to_owned()], 1);
+        let mut table = Destinations::default();
+        assert_eq!(table.new_rows(None), None);
+        table.follow(&["/a".to_owned()], 1);
         let (mut rows, mut written) = (None, Vec::new());
         for (now_ms, alarms) in (2..).zip([&[][..], &[], &["full"], &["full"], &[], &[]]) {
             let mut report = report("a", alarms);
             report.destinations[0].store = "/a".to_owned();
-            memory.report(&report, true, now_ms).unwrap();
-            rows = memory.new_rows(rows.as_ref()).inspect(|_| written.push(now_ms)).or(rows);
+            table.report(&report, true, now_ms).unwrap();
+            rows = table.new_rows(rows.as_ref()).inspect(|_| written.push(now_ms)).or(rows);
         }
         let failure = Failure { since_ms: 4, until_ms: 6, text: "full".to_owned() };
         assert_eq!(written, [2, 4, 6]);
@@ -440,13 +356,13 @@ mod tests {
     }
 
     #[test]
-    fn a_full_memory_fits_into_its_file() {
-        let (long, mut memory) = ("ü".repeat(5000), Memory::default());
-        memory.follow(&Vec::from_iter((0..8).map(|it| name(&format!("s{it}{long}")))), u64::MAX);
-        let mut add = |it| memory.report(&report(&format!("{it}{long}"), &[&*long; 9]), false, 1);
+    fn a_full_table_is_a_small_entry_of_the_log() {
+        let (long, mut table) = ("ü".repeat(5000), Destinations::default());
+        table.follow(&Vec::from_iter((0..8).map(|it| name(&format!("s{it}{long}")))), u64::MAX);
+        let mut add = |it| table.report(&report(&format!("{it}{long}"), &[&*long; 9]), false, 1);
         assert_eq!((0..40).filter(|it| add(*it).is_ok()).count(), DESTINATIONS_MAX - 8);
         let mut bytes = Vec::new();
-        memory.encode(&mut bytes);
+        wire::compact::write_tagged(&mut bytes, &table.0).unwrap();
         assert!(bytes.len() < 48 << 10, "{}", bytes.len());
     }
 }

@@ -1,0 +1,164 @@
+//! The leader asks the servers for their tests of the stores, and tells them its verdict.
+//!
+//! The call goes over the connection of the log, which only servers have. The leader has no token to show on another.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::path::Path;
+use std::time::Duration;
+
+use bytes::Bytes;
+use consensus::NodeId;
+use futures::future::join_all;
+use model::backup::{Problem, Status, StoreTest};
+use scheduler::Priority;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, timeout};
+
+use super::destinations;
+use crate::core::Core;
+
+/// The beginning of all messages about backups. A message of the log begins with its version, which is never 0.
+const SUBJECT: &[u8] = b"\0backups";
+
+/// The beginning of this call and of its response.
+const PREFIX: &[u8] = b"\0backups?tests\0";
+
+/// The largest message that is decoded.
+const SIZE_MAX: usize = 1 << 20;
+
+/// How long a server has to answer.
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+#[derive(Serialize, Deserialize)]
+struct Call {
+    leader: NodeId,
+    /// Another number than the last has the stores tested again.
+    number: u64,
+    verdict: Status,
+}
+
+/// What a server has found out by itself.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(super) struct Findings {
+    /// The path of the recovery key, while that is in its data directory.
+    recovery_key: Option<String>,
+    /// By the store: the [number](Call::number) before its last test, and why that has failed.
+    pub(super) stores: BTreeMap<String, (u64, Option<String>)>,
+}
+
+/// What one server knows of the tests.
+#[derive(Debug, Default)]
+pub(super) struct Tests {
+    /// The number of the last request for them.
+    pub(super) number: u64,
+    pub(super) own: Findings,
+    /// The last answer of each other server to this leader; `None` if it doesn't know the call.
+    pub(super) answers: BTreeMap<NodeId, Option<Findings>>,
+}
+
+fn encode(value: &impl Serialize) -> Bytes {
+    let mut bytes = PREFIX.to_vec();
+    wire::compact::write_tagged(&mut bytes, value).expect("it has only plain fields");
+    bytes.into()
+}
+
+fn decode<T: DeserializeOwned>(message: &[u8]) -> Option<T> {
+    let encoded = message.strip_prefix(PREFIX).filter(|it| it.len() <= SIZE_MAX)?;
+    wire::compact::from_slice_skipping(encoded).ok()
+}
+
+/// Returns whether a message on the connection of the log is about backups.
+pub(crate) fn is_request(message: &[u8]) -> bool {
+    message.starts_with(SUBJECT)
+}
+
+/// Answers the call of this server's leader. A leader from before a recovery may still call its former peers.
+pub(crate) async fn answer(core: &Core, message: &[u8]) -> Bytes {
+    let leader = core.leadership.leader().map(|it| it.id);
+    let Some(call) = decode::<Call>(message).filter(|it| Some(it.leader) == leader) else {
+        return Bytes::new();
+    };
+    *core.backups.told.lock() = Some((Instant::now(), call.verdict));
+    core.backups.tests.lock().number = call.number;
+    core.backups.notify();
+    look_for_key(core).await;
+    encode(&core.backups.tests.lock().own)
+}
+
+/// Asks each other server. The last answer of one that is silent stays.
+pub(super) async fn ask_all(core: &Core) {
+    if !super::is_in_use(core) {
+        return;
+    }
+    look_for_key(core).await;
+    let (local, number) = (&*core.local, core.backups.tests.lock().number);
+    let call = encode(&Call { leader: local.consensus.id(), number, verdict: super::status(core) });
+    let ask = async |peer: consensus::Peer| {
+        let id = peer.id;
+        let response = timeout(TIMEOUT, local.transport.call(peer, call.clone())).await;
+        let response = response.ok()?.ok().filter(|it| is_request(it))?;
+        Some((id, decode(&response)))
+    };
+    let answers = join_all(local.peers().into_iter().map(ask)).await;
+    core.backups.tests.lock().answers.extend(answers.into_iter().flatten());
+}
+
+/// Returns each server's test of each store, and the problems of the servers.
+pub(super) fn results(core: &Core, stores: &[String]) -> (Vec<StoreTest>, Vec<Problem>) {
+    let (peers, known) = (core.local.peers(), core.backups.tests.lock());
+    let answer = |id| known.answers.get(&id).map(Option::as_ref);
+    let mut servers = Vec::from_iter(peers.into_iter().map(|it| (it.name, answer(it.id))));
+    servers.push((core.local.config.node_name.clone(), Some(Some(&known.own))));
+    servers.sort_by(|one, other| one.0.cmp(&other.0));
+    let (mut tests, mut problems) = (Vec::new(), Vec::new());
+    for (server, answer) in servers.iter().filter(|_| !stores.is_empty()) {
+        let key = answer.flatten().and_then(|it| it.recovery_key.clone());
+        problems.extend(key.map(|path| Problem::KeyOnServer(server.clone(), path)));
+    }
+    for store in stores {
+        for (server, answer) in &servers {
+            let (number, failure) =
+                answer.flatten().and_then(|it| it.stores.get(store)).cloned().unzip();
+            let (server, store, failure) = (server.clone(), store.clone(), failure.flatten());
+            let unusable = |why| Problem::Unusable(server.clone(), store.clone(), why);
+            problems.extend(failure.clone().map(unusable));
+            let (is_done, is_unknown) =
+                (number == Some(known.number), matches!(answer, Some(None)));
+            tests.push(StoreTest { server, store, is_done, failure, is_unknown });
+        }
+    }
+    (tests, problems)
+}
+
+async fn look_for_key(core: &Core) {
+    let Some(path) = core.local.config.backup.recovery_key.clone() else { return };
+    let look = move || may_exist(&path).then(|| path.display().to_string());
+    if let Ok(found) = timeout(TIMEOUT, scheduler::offload(Priority::Normal, look)).await {
+        core.backups.tests.lock().own.recovery_key = found.as_deref().map(destinations::name);
+    }
+}
+
+/// A file that can't be examined may well be there, but none is below another file.
+fn may_exist(path: &Path) -> bool {
+    path.try_exists().unwrap_or_else(|error| error.kind() != ErrorKind::NotADirectory)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_may_exist_unless_its_path_shows_that_it_does_not() {
+        let too_long = format!("/{}", "a".repeat(5000));
+        for (path, expected) in [
+            ("/dev/null", true),
+            (&*too_long, true),
+            ("/nonexistent/recovery.key", false),
+            ("/dev/null/recovery.key", false),
+        ] {
+            assert_eq!(may_exist(Path::new(path)), expected, "{path}");
+        }
+    }
+}
