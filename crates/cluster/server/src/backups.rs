@@ -85,6 +85,7 @@ pub(crate) async fn execute(
     }
     let mut status = status(core);
     status.destinations.iter_mut().for_each(|it| it.coverage = core.backups.coverage(&it.name));
+    status.absent_agents.clone_from(&core.backups.absent_agents.lock());
     Ok(Response::Status(Box::new(status)))
 }
 

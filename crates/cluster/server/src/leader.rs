@@ -236,6 +236,7 @@ async fn run_restartable_duties(
             () = label("reconcile catalog", reconcile_catalog(&catalog, resolver)) => {}
             () = label("authority", crate::trust::duty::run(core)) => {}
             () = label("authority", crate::trust::gossip_keys::duty::run(core)) => {}
+            () = label("absent agents", crate::trust::absentees::run(core)) => {}
             () = label("departed nodes", crate::trust::departures::run(core)) => {}
             () = label("datacenter tokens", crate::trust::datacenters::run(core)) => {}
             () = label("eviction", crate::trust::eviction::run(core)) => {}

@@ -1,5 +1,6 @@
 //! The requests to the cluster's certificate authority. `authority` decides, and this module reads and proposes.
 
+pub(crate) mod absentees;
 mod applications;
 pub(crate) mod datacenters;
 pub(crate) mod departures;

@@ -31,6 +31,8 @@ pub struct Agent {
     pub acl_replication: Option<String>,
     /// The datacenters that have joined this one with a token, and are not in the WAN pool.
     pub absent_datacenters: Vec<String>,
+    /// The client agents that have not returned since a rebuild.
+    pub absent_agents: Vec<String>,
     /// The leader's comparison of the servers' states.
     pub states: Observed<Vec<ComparedState>>,
     /// What protects this agent.

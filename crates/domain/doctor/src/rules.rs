@@ -41,6 +41,7 @@ pub fn diagnose_agent(facts: &Agent) -> Vec<Finding> {
     findings.extend(history::check(facts));
     findings.extend(facts.upgrade.as_ref().and_then(upgrade::check));
     findings.extend(backup::check(&facts.backup));
+    findings.extend(backup::absent_agents(&facts.absent_agents));
     findings.extend(network::unserved(facts));
     findings.extend(network::ports(facts));
     findings.extend(datacenters::check(facts));

@@ -284,6 +284,9 @@ pub struct Status {
     /// Each server's test of each store.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tests: Vec<StoreTest>,
+    /// The client agents that ran when the cluster was lost, and have not returned since its rebuild. The verdict ignores them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub absent_agents: Vec<String>,
 }
 
 /// Whether a server can write to a store.

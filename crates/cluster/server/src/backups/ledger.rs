@@ -38,6 +38,8 @@ pub(crate) struct Ledger {
     holders: Mutex<BTreeMap<String, Instant>>,
     /// What each destination can restore, by its name, and when that was reported.
     coverages: Mutex<BTreeMap<String, (Instant, Coverage)>>,
+    /// The agents that this leader [waits for](crate::trust::absentees).
+    pub(crate) absent_agents: Mutex<Vec<String>>,
     pub(super) wanted: Mutex<Wanted>,
     /// Whether this process has given its cluster the first settings.
     pub(super) has_founded: AtomicBool,
@@ -56,6 +58,7 @@ impl Drop for Term<'_> {
         *self.0.table.lock() = None;
         self.0.tests.lock().answers.clear();
         self.0.samples.lock().clear();
+        self.0.absent_agents.lock().clear();
     }
 }
 
@@ -70,6 +73,7 @@ impl Ledger {
             samples: Mutex::default(),
             holders: Mutex::default(),
             coverages: Mutex::default(),
+            absent_agents: Mutex::default(),
             wanted: Mutex::default(),
             has_founded: AtomicBool::new(false),
             configuring: tokio::sync::Mutex::default(),

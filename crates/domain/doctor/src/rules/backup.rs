@@ -6,6 +6,9 @@ use crate::facts::{Backup, Observed};
 
 const CHECK: &str = "backup";
 
+/// The most agents that a finding names.
+const NAMES_MAX: usize = 10;
+
 pub(super) fn check(observed: &Observed<Backup>) -> Vec<Finding> {
     let finding = match observed {
         Ok(Backup::Ok) => return Vec::new(),
@@ -33,6 +36,19 @@ pub(super) fn check(observed: &Observed<Backup>) -> Vec<Finding> {
             .remedy("This needs a leader, and a token with `operator` read"),
     };
     vec![finding]
+}
+
+/// Reports the client agents that have not returned since a rebuild.
+pub(super) fn absent_agents(names: &[String]) -> Option<Finding> {
+    let shown = names.get(..NAMES_MAX).unwrap_or(names).join(", ");
+    let more = if names.len() > NAMES_MAX { ", and others" } else { "" };
+    let message =
+        format!("agents that have not returned since the rebuild ({}): {shown}{more}", names.len());
+    (!names.is_empty()).then(|| {
+        Warning.finding("agents", message).remedy(
+            "Start each, and run `consul join ADDRESS` on a server if it stays away; if one is gone for good, run `consul tls revoke NODE`",
+        )
+    })
 }
 
 #[cfg(test)]

@@ -49,6 +49,7 @@ fn healthy() -> Agent {
         backup: Ok(crate::facts::Backup::Ok),
         acl_replication: None,
         absent_datacenters: Vec::new(),
+        absent_agents: Vec::new(),
         states: Ok(Vec::new()),
     }
 }

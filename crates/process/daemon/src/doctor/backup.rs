@@ -7,20 +7,24 @@ use rpc::{Cluster, OperateOptions};
 
 use super::timeout::bounded;
 
-pub(super) async fn collect(cluster: &Cluster, token: Text) -> Observed<Backup> {
-    bounded(ask(cluster, token)).await
+/// Returns it, and the agents that have not returned since a rebuild.
+pub(super) async fn collect(cluster: &Cluster, token: Text) -> (Observed<Backup>, Vec<String>) {
+    match bounded(ask(cluster, token)).await {
+        Ok((backup, absent_agents)) => (Ok(backup), absent_agents),
+        Err(reason) => (Err(reason), Vec::new()),
+    }
 }
 
-async fn ask(cluster: &Cluster, token: Text) -> Result<Backup, Error> {
+async fn ask(cluster: &Cluster, token: Text) -> Result<(Backup, Vec<String>), Error> {
     let options = OperateOptions { token, ..OperateOptions::default() };
     let response = cluster.operate(operation::Backup(Box::new(Request::Status)), options).await?;
     let Response::Status(status) = *response else {
         return Err(Error::Internal("the leader has sent no verdict".to_owned()));
     };
     let destinations = status.destinations.iter();
-    let problems = destinations
-        .flat_map(|it| it.named_problems().map(|text| (it.id.clone(), text)));
-    Ok(match status.state {
+    let problems =
+        destinations.flat_map(|it| it.named_problems().map(|text| (it.id.clone(), text)));
+    let backup = match status.state {
         State::None => Backup::None,
         State::Starting => Backup::Starting,
         State::Ok => Backup::Ok,
@@ -28,5 +32,6 @@ async fn ask(cluster: &Cluster, token: Text) -> Result<Backup, Error> {
             let servers = status.problems.iter().map(ToString::to_string).collect();
             Backup::Failing { destinations: problems.collect(), servers }
         }
-    })
+    };
+    Ok((backup, status.absent_agents))
 }

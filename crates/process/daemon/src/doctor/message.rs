@@ -64,6 +64,7 @@ pub fn diagnose_report(bytes: &[u8]) -> Vec<Finding> {
         backup: Err(String::new()),
         acl_replication: None,
         absent_datacenters: Vec::new(),
+        absent_agents: Vec::new(),
         states: Ok(Vec::new()),
     })
 }

@@ -64,13 +64,18 @@ async fn run(env: &mut TestServers, config: &server::Config) -> Caller {
 }
 
 async fn client_agent(env: &TestServers, name: &str, id: u64) -> Gossip {
+    let member = lone_agent(env, name, id).await;
+    member.join(&[pool_address(1)], false).await;
+    member
+}
+
+async fn lone_agent(env: &TestServers, name: &str, id: u64) -> Gossip {
     let mut config = gossip::Config::new(name.to_owned(), pool_address(id), "lan:dc1");
     (config.timing, config.seed) = (gossip::Timing::local(), id);
     let endpoint = env.net.as_ref().unwrap().endpoint(pool_address(id));
     let member = Gossip::start(config, endpoint).await.unwrap();
     let tags = [("role", "node"), ("dc", "dc1")].into_iter();
     member.set_tags(tags.map(|(tag, value)| (tag.to_owned(), value.to_owned())).collect()).unwrap();
-    member.join(&[pool_address(1)], false).await;
     member
 }
 
@@ -126,6 +131,42 @@ async fn only_unedited_tokens_of_departed_nodes_expire() {
         let expiry = token_of(&root, name).await.map(|it| it.details.expires_ms);
         assert_eq!(expiry, (name != "gone").then_some(None), "{name}");
     }
+}
+
+async fn absent_agents(root: &Caller) -> Vec<String> {
+    let options = OperateOptions { token: root.1.clone(), ..OperateOptions::default() };
+    let request = operation::Backup(Box::new(model::backup::Request::Status));
+    let response = root.0.operate(request, options).await.unwrap();
+    let model::backup::Response::Status(status) = *response else { panic!("no status") };
+    status.absent_agents
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restored_cluster_calls_its_agents_and_misses_those_that_were_running() {
+    let (mut env, config) = (TestServers::pool(1), founder(&PrivateKey::generate()));
+    env.clock = Arc::new(PausedClock(Instant::now()));
+    let root = run(&mut env, &config).await;
+    let mut members = Vec::new();
+    for (id, name) in (2..).zip(NAMES) {
+        members.push(client_agent(&env, name, id).await);
+    }
+    sleep(NOTICED).await;
+    members.remove(1).shutdown().await;
+    sleep(NOTICED).await;
+    restore(&root, &save(&root).await, false).await;
+    env.kill(1).await;
+    for member in members {
+        member.shutdown().await;
+    }
+
+    // Neither the server nor the agents know each other from gossip.
+    let _alive = lone_agent(&env, "alive", 2).await;
+    let root = run(&mut env, &config).await;
+    sleep(3 * NOTICED).await;
+    assert_eq!(absent_agents(&root).await, ["back", "edited"]);
+    let _back = lone_agent(&env, "back", 4).await;
+    sleep(2 * NOTICED).await;
+    assert_eq!(absent_agents(&root).await, ["edited"]);
 }
 
 #[tokio::test(start_paused = true)]
