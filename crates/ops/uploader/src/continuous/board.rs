@@ -7,7 +7,7 @@ use model::Index;
 use model::backup::{Audit, Wanted};
 use model::history::{Cursor, RecordId};
 use store::history::RecordedDigest;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::standing::log_new;
 use crate::watched::Watched;
@@ -42,6 +42,8 @@ pub(super) struct Lane {
     pub(super) base: Option<NewBase>,
     /// Whether the leader has to take a snapshot before changes can be uploaded.
     pub(super) wants_base: bool,
+    /// Whether that would be the first one since a restore.
+    pub(super) is_restored: bool,
     /// Whether the store's last record was taken on trust since that base.
     pub(super) is_unproved: bool,
     /// The base after which objects are yet to be merged and removed.
@@ -147,7 +149,7 @@ impl Board {
         self.update(|state| {
             let lane = &mut state.lanes[position];
             (lane.base, lane.extra) = (Some(base), None);
-            (lane.wants_base, lane.is_unproved) = (false, false);
+            (lane.wants_base, lane.is_unproved, lane.is_restored) = (false, false, false);
         });
     }
 
@@ -177,12 +179,16 @@ impl Board {
             sleep_until(began + EXTRA_DELAY * (1 << (failures - 1).min(10))).await;
         }
         if let Some(due) = until.and_then(|it| it.checked_sub(EXTRA_DELAY * (EXTRA_BURST - 1))) {
-            sleep_until(due).await;
+            // Each restore is an operator's decision, and no later write is stored before its base.
+            let restored = self.until(|it| it.lanes[position].is_restored.then_some(()));
+            let _ = timeout_at(due, restored).await;
         }
         self.until(|state| {
             let (lane, now) =
                 (Some(&mut state.lanes[position]).filter(|it| it.wants_base)?, Instant::now());
-            lane.extras_until = Some(until.map_or(now, |it| it.max(now)) + EXTRA_DELAY);
+            if !lane.is_restored {
+                lane.extras_until = Some(until.map_or(now, |it| it.max(now)) + EXTRA_DELAY);
+            }
             lane.extra =
                 Some((now, lane.extra.map_or(0, |(_, failures)| failures).saturating_add(1)));
             Some(())

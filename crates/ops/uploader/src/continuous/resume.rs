@@ -6,7 +6,7 @@ use std::time::Duration;
 use client::Consistency;
 use client::history::Status;
 use model::Index;
-use model::history::{Cursor, RecordId};
+use model::history::{Cursor, Origin, RecordId};
 use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
 
@@ -145,6 +145,10 @@ impl Follower<'_, '_> {
         let nothing = Found::Nothing(timeline, reported.map(|(first, _)| first));
         let listed = self.list(timeline).await?;
         let stored = listed.as_ref().and_then(|listed| listed.get(timeline));
+        let has_had_base = stored.is_some() || own.is_some_and(|it| it.place.timeline == timeline);
+        self.update_lane(|lane| {
+            lane.is_restored = current.origin == Origin::Restore && !has_had_base
+        });
         let found = match stored.zip(stored.and_then(End::of)) {
             Some((_, end)) if self.was_refused(timeline, end.index()) => None,
             Some((stored, end)) => match self.continue_at(stored, &end, &status).await {

@@ -386,12 +386,24 @@ async fn a_sync_is_reported_with_what_its_audit_has_found() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn restores_in_a_row_get_their_bases_at_once_up_to_a_limit() {
+async fn restores_in_a_row_get_their_bases_at_once() {
+    let store = Memory::new("shelf");
+    let (fixture, _agent) = Fixture::with_backup(continuous(&[&store])).await;
+    for count in 2..12 {
+        fixture.cluster.journal(|journal| journal.start_timeline(Origin::Restore));
+        sleep(Duration::from_secs(10)).await;
+        assert_eq!(store.names().len(), count);
+        assert_eq!(fixture.write_slowly(1).await, store.last());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn other_timelines_get_their_bases_at_once_up_to_a_limit() {
     let store = Memory::new("shelf");
     let (fixture, _agent) = Fixture::with_backup(continuous(&[&store])).await;
     sleep(2 * MINUTE).await;
     for count in [2, 3, 4, 5, 5] {
-        fixture.cluster.journal(|journal| journal.start_timeline(Origin::Restore));
+        fixture.cluster.journal(|journal| journal.start_timeline(Origin::Enable));
         sleep(Duration::from_secs(10)).await;
         assert_eq!(store.names().len(), count);
     }
