@@ -248,7 +248,7 @@ impl Report {
                 store.problems.iter().map(move |problem| format!("{}: {problem}", store.location()))
             });
             let problems = Vec::from_iter(of_stores.chain(backup.problems));
-            let problems = Vec::from_iter(problems.iter().map(String::as_str));
+            let problems = Vec::from_iter(problems.iter().filter_map(|it| it.lines().next()));
             let finding = Critical.finding("backup", format!("failing: {}", few(&problems)));
             self.problems.push(finding.remedy("See `consul snapshot status`"));
         }

@@ -3,11 +3,11 @@
 //! Each note has the time for which the store had been backed up. An agent advances it by its monotonic clock, and by at most an
 //! interval after a snapshot of another process. An age can thus be too low, which only keeps objects longer.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
 
 use crate::stores::StoredSnapshot;
-use crate::{Listed, Name, Retention};
+use crate::{Listed, Name, Reason, Retention};
 
 const HOUR: Duration = Duration::from_secs(60 * 60);
 
@@ -66,7 +66,10 @@ pub fn cutoff(listed: &[Listed], age_max: Duration) -> u64 {
 /// Returns the snapshots that the rules for hours, days, weeks and months keep by the store's clock, if ids are ahead of it.
 ///
 /// After a clock was ahead, ids continue from there in small steps, and would all fall into one period.
-pub(crate) fn kept_by_the_stores_clock(listed: &[Listed], retention: Retention) -> BTreeSet<Name> {
+pub(crate) fn kept_by_the_stores_clock(
+    listed: &[Listed],
+    retention: Retention,
+) -> BTreeMap<Name, Reason> {
     let corrected = |stored: &StoredSnapshot| {
         let time = stored.modified_at.duration_since(UNIX_EPOCH).unwrap_or_default();
         let is_ahead = Duration::from_nanos(stored.name.id) > time.saturating_add(HOUR);
@@ -76,9 +79,8 @@ pub(crate) fn kept_by_the_stores_clock(listed: &[Listed], retention: Retention) 
     let periods = Retention { newest: 0, ..retention };
     let all = listed.iter().map(|snapshot| &snapshot.stored);
     if periods.keeps_all() || all.clone().all(|stored| corrected(stored) == stored.name) {
-        return BTreeSet::new();
+        return BTreeMap::new();
     }
-    let expired = periods.expired(&Vec::from_iter(all.clone().map(corrected)));
-    let kept = all.filter(|stored| expired.binary_search(&corrected(stored)).is_err());
-    kept.map(|stored| stored.name).collect()
+    let kept = periods.kept(&Vec::from_iter(all.clone().map(corrected)));
+    all.filter_map(|stored| Some((stored.name, *kept.get(&corrected(stored))?))).collect()
 }

@@ -1,8 +1,81 @@
-//! What stores have because of releases before 0.6.0, whose names of change objects have no marks.
+//! What stores have because of earlier releases.
 //!
-//! Those releases would skip a name with marks, and build an older state. So a store with marks is written in a way that they refuse.
+//! Before 0.6.0, notes name no ends, so the graph gets those edges here. Those releases would also skip a name with marks, and
+//! build an older state. So a store with marks is written in a way that they refuse.
 
+use std::collections::BTreeSet;
+
+use model::Index;
+use model::history::{Origin, TimelineEnd};
 use serde_json::{Value, json};
+
+use crate::history::StoredTimeline;
+use crate::{Branch, OwnerRecord};
+
+/// Adds the edges that the notes of an old store lack.
+pub(crate) fn link(all: &mut [StoredTimeline], record: &OwnerRecord) {
+    link_by_ids(all, record);
+    if record.settled.is_none() {
+        link_to_owner(all, record);
+    }
+}
+
+/// Lets a timeline follow the one before it by their snapshots' ids, unless both name their ends, or the record has rivals.
+fn link_by_ids(all: &mut [StoredTimeline], record: &OwnerRecord) {
+    let entry = |it: &StoredTimeline| record.entry(it.branch?);
+    let end =
+        |it: &StoredTimeline| entry(it)?.end.filter(|end| it.newest_id() <= Some(end.snapshot));
+    let chosen = record.choice.as_ref().and_then(|it| it.timeline);
+    all.sort_by_cached_key(|it| (it.newest_id().is_some(), end(it).is_none(), it.newest_id()));
+    for at in 1..all.len() {
+        let (before, after) = (&all[at - 1], &all[at]);
+        // It may be the empty replacement of a lost cluster.
+        let is_new = after.origin == Some(Origin::Bootstrap)
+            && at + 1 == all.len()
+            && chosen != Some(after.id);
+        let is_named = after.follows.iter().any(|it| it.timeline == before.id);
+        if before.newest_id().is_none()
+            || before.names_ends && after.names_ends
+            || is_named
+            || is_new
+        {
+            continue;
+        }
+        let overlaps = after.all_bases().any(|it| Some(it.name.id) < before.newest_id());
+        let index = match end(before) {
+            _ if before.branch == after.branch => Index::MAX,
+            Some(end) => end.index,
+            None if entry(before).is_some() && entry(after).is_some() => continue,
+            None if before.branch != Some(Branch::Unnamed) && (after.names_ends || overlaps) => {
+                continue;
+            }
+            None => Index::MAX,
+        };
+        let timeline = before.id;
+        all[at].follows.push(TimelineEnd { timeline, index });
+    }
+}
+
+/// Lets the recorded owner follow what an operator has given up, and the timelines that were too old for its notes to name.
+fn link_to_owner(all: &mut [StoredTimeline], record: &OwnerRecord) {
+    let position = |id| all.iter().position(|it| Some(it.id) == id);
+    let Some(owner) = position(record.owner().and_then(|it| it.timeline)) else { return };
+    let chosen = record.choice.as_ref().and_then(|it| position(it.timeline)).unwrap_or(owner);
+    let named = all.iter().flat_map(|it| &it.follows).map(|it| it.timeline);
+    let named = BTreeSet::from_iter(named.chain(record.heads()));
+    let bases = all.iter().flat_map(StoredTimeline::all_bases).map(|it| it.summary.index);
+    let highest = bases.fold(record.highest_index, Index::max);
+    let is_full = all[owner].follows.len() >= TimelineEnd::KEPT;
+    let forgotten = all.iter().filter(|it| {
+        !named.contains(&it.id)
+            && it.last_index() <= highest
+            && it.newest_id().is_none_or(|id| is_full && id <= record.snapshot)
+    });
+    let forgotten = Vec::from_iter(forgotten.map(StoredTimeline::edge));
+    all[owner].follows.extend(forgotten);
+    let given_up = record.choice.iter().flat_map(|it| &it.gives_up);
+    all[chosen].follows.extend(given_up.map(|(&timeline, &index)| TimelineEnd { timeline, index }));
+}
 
 /// An interval that 0.5.0 can't parse, and shows in its error. It then refuses `latest`, and removes nothing.
 pub(crate) const FENCE: &str = "this store needs release 0.6.0 or later";
@@ -16,10 +89,11 @@ pub(crate) fn add_fence(record: &mut Value, generation: &str) {
     }
 }
 
-/// Removes that entry, and returns whether there was one.
-pub(crate) fn take_fence(record: &mut Value) -> bool {
-    let branches = record.get_mut("Branches").and_then(Value::as_array_mut);
-    branches.and_then(|all| all.pop_if(|it| it["Rules"]["Interval"] == FENCE)).is_some()
+/// Removes that entry, if there is one.
+pub(crate) fn remove_fence(record: &mut Value) {
+    if let Some(branches) = record.get_mut("Branches").and_then(Value::as_array_mut) {
+        branches.pop_if(|it| it["Rules"]["Interval"] == FENCE);
+    }
 }
 
 /// Keeps 0.5.0 from building on the snapshot of a note. It compares digests as texts, so capitals never match.

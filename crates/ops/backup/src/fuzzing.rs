@@ -1,8 +1,7 @@
 //! The entry point of the fuzz target for what a store holds beside snapshots and changes.
 
 use crate::history::ChangeName;
-use crate::ownership::{OwnerRecord, Ownership, Stored};
-use crate::{Name, Note, RecordName};
+use crate::{Name, Note, OwnerRecord, RecordName};
 
 /// Reads bytes as an owner record, the note of a snapshot, and the name of an object; for fuzzing.
 ///
@@ -12,8 +11,7 @@ pub fn read_store_document(bytes: &[u8]) -> bool {
     let record = OwnerRecord::decode(bytes).map(|record| {
         // A record that can't be read again would leave its store without an owner.
         OwnerRecord::decode(&record.encode()).expect("an encoded record decodes");
-        let ownership = Ownership::new(record, Stored { snapshots: &[], changes: &[] }, None);
-        (ownership.owner(), ownership.conflict(), ownership.rules())
+        (record.heads(), record.ends().count())
     });
     let note = Note::decode(bytes).map(|note| note.encode());
     let is_name = str::from_utf8(bytes).is_ok_and(|text| {

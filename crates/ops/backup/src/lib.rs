@@ -1,13 +1,12 @@
 //! The layout of a backup in a store: names, notes, timelines, its owner and its rules, and how a point is read from it.
 //!
-//! Start with [`Survey`], which is one look at a store, [`history`], which plans and builds states, and [`retain()`].
+//! Start with [`Survey`], which is one look at a store, [`history`], which finds the latest point, plans and builds states, and [`retain()`].
 //! The crate `uploader` writes
 //! backups, `storage` reaches directories and buckets, and `snapshots` reads the files.
 
 mod aging;
 mod earlier;
 mod encryption;
-mod expiry;
 mod fuzzing;
 pub mod history;
 mod hold;
@@ -26,18 +25,18 @@ mod survey;
 
 pub use aging::{cutoff, elapsed_after};
 pub use encryption::{Encryption, enclosing};
-pub use expiry::{Expiry, predict_expiry, prolong_bases};
 #[doc(hidden)]
 pub use fuzzing::read_store_document;
+pub use history::Conflict;
 pub use hold::{Hold, HoldReason, Loss, find_holds, holds_to_record, much_larger};
 pub use listing::{Listed, NoteState, Rotator};
 pub use location::Location;
 pub use name::{Name, ParseNameError};
 pub use note::VERSION;
 pub use note::{ClusterId, HistoryPlace, Note, ParseNoteError, Rules, Summary};
-pub use ownership::{Branch, Conflict, ParseBranchError, RecordName};
+pub use ownership::{Branch, ParseBranchError, RecordName};
 pub use ownership::{OwnerRecord, Ownership, Permit, Writer};
-pub use preview::{PreviewError, preview};
-pub use retain::{Expired, Stock, retain};
+pub use preview::{PreviewError, preview, reasons};
+pub use retain::{Expired, Reason, Stock, retain};
 pub use retention::{Defaulted, Retention};
 pub use survey::{ChooseError, Depth, Survey};

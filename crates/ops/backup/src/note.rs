@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use gocompat::GoDuration;
 use jiff::Timestamp;
-use model::history::{Cursor, Origin, RecordId, TimelineEnd};
+use model::history::{Cursor, Gap, Origin, RecordId, TimelineEnd};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use uuid::Uuid;
 
@@ -49,8 +49,12 @@ pub struct Note {
     pub follows: Option<Vec<TimelineEnd>>,
     /// The rank of the generation, which a rebuild must exceed.
     pub rank: Option<u64>,
-    /// Whether the names of the changes after it may have marks.
-    pub has_marks: bool,
+    /// The end in `follows` of a recovered log that has other records than the store under the same indexes.
+    pub forks: Option<TimelineEnd>,
+    /// The indexes of its timeline at which the stored changes lack a purged version.
+    pub purged: Vec<Gap>,
+    /// The node that has saved it, if it has a timeline.
+    pub host: Option<String>,
 }
 
 /// The place of a snapshot in the history of its cluster.
@@ -175,6 +179,12 @@ struct NoteJson {
     rank: Option<u64>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     marks: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    forks: Option<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    purged: Vec<(u64, u64)>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    host: Option<String>,
 }
 
 /// The rules, named like the agent's settings.
@@ -265,14 +275,16 @@ impl Note {
             elapsed: None,
             follows: None,
             rank: None,
-            has_marks: false,
+            forks: None,
+            purged: Vec::new(),
+            host: None,
         }
     }
 
     /// Encodes the note as JSON.
     pub fn encode(&self) -> Vec<u8> {
         let mut summary = self.summary.clone().unwrap_or_default();
-        if self.has_marks {
+        if self.history.is_some() {
             crate::earlier::fence_digest(&mut summary.digest);
         }
         let written = NoteJson {
@@ -302,7 +314,10 @@ impl Note {
                 .map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
             follows: (self.follows.as_ref()).map(|it| it.iter().map(ToString::to_string).collect()),
             rank: self.rank,
-            marks: self.has_marks,
+            marks: self.history.is_some(),
+            forks: self.forks.map(|it| it.to_string()),
+            purged: self.purged.iter().map(|it| (it.from, it.to)).collect(),
+            host: self.host.clone(),
         };
         let mut text = serde_json::to_vec_pretty(&written)
             .expect("numbers, texts, and a map whose keys are texts are always JSON");
@@ -343,7 +358,9 @@ impl Note {
             follows: (read.follows)
                 .map(|it| it.iter().filter_map(|it| TimelineEnd::parse(it)).collect()),
             rank: read.rank,
-            has_marks: read.marks,
+            forks: read.forks.and_then(|it| TimelineEnd::parse(&it)),
+            purged: read.purged.into_iter().map(|(from, to)| Gap { from, to }).collect(),
+            host: read.host,
         })
     }
 }
@@ -377,7 +394,9 @@ mod tests {
             elapsed: Some(Duration::from_millis(1500)),
             follows: None,
             rank: None,
-            has_marks: false,
+            forks: Some(TimelineEnd { timeline: Uuid::from_u128(6), index: 50 }),
+            purged: vec![Gap { from: 3, to: 4 }],
+            host: Some("s1".to_owned()),
             exclude_prefixes: vec!["vault/".to_owned()],
             history: Some(HistoryPlace {
                 timeline: Uuid::from_u128(7),

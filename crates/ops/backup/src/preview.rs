@@ -1,11 +1,12 @@
-//! What other rules would remove from a continuous backup.
+//! What a rotation would do, for those who only read a store.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
 
 use crate::history::{Changes, Timelines};
 use crate::stores::{Store, StoreError};
 use crate::{Conflict, Defaulted, Depth, Expired, Listed, NoteState, Rules, Stock, Survey, Writer};
-use crate::{Rotator, elapsed_after, retain};
+use crate::{Name, Ownership, Reason, Rotator, elapsed_after, retain};
 
 /// Why there is no preview.
 #[derive(Debug, thiserror::Error)]
@@ -28,18 +29,52 @@ pub async fn preview(
     defaulted: Defaulted,
     now_ns: u64,
 ) -> Result<Expired, PreviewError> {
-    let (survey, changes) = (Survey::read(store, Depth::All).await?, Changes::all(store).await?);
-    let timelines = survey.timelines(&changes);
-    timelines.conflict.clone().map_or(Ok(()), |it| Err(PreviewError::Conflict(it)))?;
-    let Some(newest) = timelines.latest_snapshot else { return Ok(Expired::default()) };
-    let ownership = survey.ownership(&changes, Some(Writer::Saved(newest)));
+    let (mut survey, changes) =
+        (Survey::read(store, Depth::All).await?, Changes::all(store).await?);
+    let rotated = rotate(&mut survey, &changes, (rules, defaulted), Rotator::Servers, Some(now_ns));
+    rotated.map_err(PreviewError::Conflict)
+}
+
+/// Returns why each snapshot of a store stays under these rules. The others have expired.
+pub fn reasons(survey: &mut Survey, changes: &Changes, rules: Rules) -> BTreeMap<Name, Reason> {
+    // Only a snapshot agent gives the cluster an identity.
+    let note = survey.snapshots.iter().rev().find_map(|it| it.note.present());
+    let is_own = note.is_some_and(|it| it.cluster.is_none() && it.history.is_some());
+    let rotator = if is_own { Rotator::Servers } else { Rotator::SnapshotAgent };
+    match rotate(survey, changes, (rules, Defaulted::default()), rotator, None) {
+        Ok(expired) => expired.kept,
+        Err(_) => survey.snapshots.iter().map(|it| (it.stored.name, Reason::Conflict)).collect(),
+    }
+}
+
+/// Decides as the store's owner would, now or after another snapshot at `next_ns`. It leaves the survey as it was.
+fn rotate(
+    survey: &mut Survey,
+    changes: &Changes,
+    (rules, defaulted): (Rules, Defaulted),
+    rotator: Rotator,
+    next_ns: Option<u64>,
+) -> Result<Expired, Conflict> {
+    let timelines = survey.timelines(changes);
+    timelines.conflict.clone().map_or(Ok(()), Err)?;
+    let newest = timelines.latest_snapshot;
+    let ownership = Ownership::new(survey, &timelines, newest.map(Writer::Saved));
     let rules = rules.over(ownership.rules(), defaulted);
-    let (permit, mut listed) = (ownership.permit(&survey.snapshots, rules), survey.snapshots);
-    listed.retain(|it| it.stored.name <= newest && !permit.foreign.contains(&it.stored.name));
-    listed.retain(|it| it.is_rotated_by(Rotator::Servers));
-    listed.extend(listed.last().and_then(|it| next_snapshot(it, &timelines, rules, now_ns)));
-    let stock = Stock { listed: &listed, damaged: &[], objects: &changes.objects, uploads: true };
-    Ok(retain(stock, rules, &permit))
+    let (permit, listed) = (ownership.permit(&survey.snapshots, rules), &mut survey.snapshots);
+    let foreign = Vec::from_iter(listed.extract_if(.., |it| {
+        let name = it.stored.name;
+        Some(name) > newest || permit.foreign.contains(&name) || !it.is_rotated_by(rotator)
+    }));
+    let count = listed.len();
+    let next = listed.last().zip(next_ns);
+    listed.extend(next.and_then(|(it, now_ns)| next_snapshot(it, &timelines, rules, now_ns)));
+    let uploads = rules.continuous_retain.is_some();
+    let stock = Stock { listed, damaged: &[], objects: &changes.objects, uploads };
+    let mut expired = retain(stock, rules, &permit);
+    expired.kept.extend(foreign.iter().map(|it| (it.stored.name, Reason::Foreign)));
+    listed.splice(count.., foreign);
+    listed.sort_by_key(|it| it.stored.name);
+    Ok(expired)
 }
 
 /// Returns a snapshot with the content of the newest, at the end of its timeline.

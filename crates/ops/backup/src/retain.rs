@@ -1,20 +1,20 @@
-//! Decides what expires, for a rotation and for its preview.
+//! Decides what stays and why, for a rotation, its preview and `consul snapshot list`.
 //!
 //! The rules and the holds choose snapshots, and the continuous retention a period. Of that period every point that a plan
 //! reaches stays within reach. What is unknown is not old.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::time::Duration;
 
 use model::Index;
-use model::history::Origin;
 use uuid::Uuid;
 
 use crate::aging::{cutoff, kept_by_the_stores_clock};
 use crate::history::{ChangeName, StoredTimeline, Timelines};
 use crate::hold::baseline;
 use crate::stores::StoredChanges;
-use crate::{Hold, HoldReason, Listed, Name, NoteState, Permit, Rules, find_holds};
+use crate::{HoldReason, Listed, Name, NoteState, Permit, Rules, find_holds};
 
 const DAY_NS: u64 = 24 * 60 * 60 * 1_000_000_000;
 
@@ -31,9 +31,59 @@ pub struct Stock<'a> {
     pub uploads: bool,
 }
 
+/// Why a snapshot stays.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Reason {
+    /// No rule limits the snapshots.
+    Everything,
+    /// It is one of the newest.
+    Newest,
+    /// It is the newest of its hour.
+    Hourly,
+    /// It is the newest of its day.
+    Daily,
+    /// It is the newest of its week.
+    Weekly,
+    /// It is the newest of its month.
+    Monthly,
+    /// The points after it are restored from it.
+    Base,
+    /// A slow loss is measured against it.
+    Baseline,
+    /// It waits for an operator.
+    Held(HoldReason),
+    /// It is of a cluster that has written within the retention.
+    Predecessor,
+    /// The store's owner doesn't rotate it.
+    Foreign,
+    /// The store has a conflict.
+    Conflict,
+}
+
+impl fmt::Display for Reason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Everything => "forever",
+            Self::Newest => "among the newest",
+            Self::Hourly => "for its hour",
+            Self::Daily => "for its day",
+            Self::Weekly => "for its week",
+            Self::Monthly => "for its month",
+            Self::Base => "for the changes after it",
+            Self::Baseline => "to measure a slow loss",
+            Self::Held(reason) => return write!(f, "held: {reason}"),
+            Self::Predecessor => "for the previous cluster",
+            Self::Foreign => "not rotated by this backup",
+            Self::Conflict => "until the conflict ends",
+        })
+    }
+}
+
 /// What no kept point needs.
 #[derive(Debug, Default)]
 pub struct Expired {
+    /// The other snapshots, each with the first reason to keep it.
+    pub kept: BTreeMap<Name, Reason>,
     /// The snapshots, oldest first.
     pub snapshots: Vec<Name>,
     /// The change objects, by name.
@@ -42,15 +92,19 @@ pub struct Expired {
 
 /// Returns what expires by these rules, as far as the permit goes.
 pub fn retain(stock: Stock<'_>, rules: Rules, permit: &Permit) -> Expired {
+    let names = stock.listed.iter().map(|it| it.stored.name).chain(stock.damaged.iter().copied());
+    let names = Vec::from_iter(BTreeSet::from_iter(names));
     if stock.listed.is_empty() || rules.retention.keeps_all() {
-        return Expired::default();
+        let kept = names.iter().map(|it| (*it, Reason::Everything)).collect();
+        return Expired { kept, ..Expired::default() };
     }
     let decision = Decision::new(stock, rules);
-    let mut snapshots = decision.expired_snapshots();
-    snapshots.retain(|name| !permit.spared.contains(name));
+    let mut kept = BTreeMap::from_iter(permit.spared.iter().map(|it| (*it, Reason::Predecessor)));
+    kept.extend(decision.kept_snapshots(&names));
+    let snapshots = Vec::from_iter(names.into_iter().filter(|it| !kept.contains_key(it)));
     let mut changes = decision.expired_changes(&snapshots);
     changes.retain(|name| permit.covers(name.timeline));
-    Expired { snapshots, changes }
+    Expired { kept, snapshots, changes }
 }
 
 struct Decision<'a> {
@@ -62,8 +116,6 @@ struct Decision<'a> {
     cutoff: u64,
     /// The newest verified base before the period, from which its first point is restored.
     first_base: Option<Name>,
-    /// The timeline of a cluster that may be the empty replacement of a lost one. It removes nothing of other timelines.
-    replacement: Option<Uuid>,
 }
 
 impl<'a> Decision<'a> {
@@ -75,32 +127,25 @@ impl<'a> Decision<'a> {
         // Held ones may be of another cluster.
         let bases = timelines.all.iter().flat_map(|it| &it.bases).map(|base| base.name);
         let first_base = bases.filter(|it| it.id < cutoff && !holds.contains_key(it)).max();
-        let current = listed.last().and_then(Listed::place);
-        let replacement = current.filter(|it| it.origin == Origin::Bootstrap).map(|it| it.timeline);
-        Self { stock, rules, holds, timelines, cutoff, first_base, replacement }
+        Self { stock, rules, holds, timelines, cutoff, first_base }
     }
 
-    fn expired_snapshots(&self) -> Vec<Name> {
+    /// Of several reasons, the one that is added last is shown.
+    fn kept_snapshots(&self, names: &[Name]) -> BTreeMap<Name, Reason> {
         let (Stock { listed, damaged, .. }, holds) = (self.stock, &self.holds);
         let retention = self.rules.retention;
-        let names = listed.iter().map(|it| it.stored.name).chain(damaged.iter().copied());
-        let names: Vec<Name> = names.filter(|name| !holds.contains_key(name)).collect();
-        let mut expired = retention.expired(&names);
+        let names = Vec::from_iter(names.iter().copied().filter(|name| !holds.contains_key(name)));
+        let mut kept =
+            BTreeMap::from_iter(baseline(listed, holds).map(|it| (it, Reason::Baseline)));
+        kept.extend(self.needed_bases().into_iter().map(|it| (it, Reason::Base)));
+        kept.extend(kept_by_the_stores_clock(listed, retention));
         // A damaged file expires like the others, but takes no place from one that can be restored.
         let changed = listed.iter().filter(|it| it.has_changed()).map(|it| it.stored.name);
         let damaged = BTreeSet::from_iter(changed.chain(damaged.iter().copied()));
-        let intact = Vec::from_iter(names.into_iter().filter(|name| !damaged.contains(name)));
-        let superfluous = BTreeSet::from_iter(retention.expired(&intact));
-        let mut kept = self.needed_bases();
-        kept.extend(kept_by_the_stores_clock(listed, retention));
-        kept.extend(baseline(listed, holds));
-        expired
-            .retain(|it| !kept.contains(it) && (superfluous.contains(it) || damaged.contains(it)));
-        expired
-    }
-
-    fn is_replaced(&self, timeline: Uuid) -> bool {
-        self.replacement.is_some_and(|own| own != timeline)
+        let intact = Vec::from_iter(names.iter().copied().filter(|name| !damaged.contains(name)));
+        kept.extend(retention.kept(&intact).into_iter().chain(retention.kept(&names)));
+        kept.extend(holds.iter().map(|(name, reason)| (*name, Reason::Held(*reason))));
+        kept
     }
 
     /// Returns the snapshots that the points of the period need.
@@ -127,16 +172,11 @@ impl<'a> Decision<'a> {
                 }
             }
         }
-        let others = self.stock.listed.iter().filter(|it| match it.note.present() {
-            Some(note) if let Some(place) = note.history => {
-                self.is_replaced(place.timeline) && note.hold != Some(Hold::Released)
-            }
-            // Without its uploader's note it may be the base of changes that no other reaches. Rotation's notes have no rules.
-            note => {
-                has_unreached
-                    && note.is_none_or(|it| it.rules.is_none())
-                    && Some(it.stored.name) > self.first_base
-            }
+        // Without its uploader's note it may be the base of changes that no other reaches. Rotation's notes have no rules.
+        let others = self.stock.listed.iter().filter(|it| {
+            has_unreached
+                && it.note.present().is_none_or(|it| it.rules.is_none() && it.history.is_none())
+                && Some(it.stored.name) > self.first_base
         });
         kept.extend(others.map(|it| it.stored.name));
         kept
@@ -166,9 +206,8 @@ impl<'a> Decision<'a> {
                 *index = place.record.index.min(*index);
             }
         }
-        let timelines = self.timelines.all.iter().filter(|it| !self.is_replaced(it.id));
         let mut expired = Vec::new();
-        for timeline in timelines {
+        for timeline in &self.timelines.all {
             let (index, is_old) =
                 needless.get(&timeline.id).copied().unwrap_or((Index::MAX, false));
             // A base may be missing only for a while, so its changes have their own age, by the store's clock alone.
@@ -190,19 +229,19 @@ mod tests {
     use std::time::UNIX_EPOCH;
 
     use jiff::Timestamp;
-    use model::history::RecordId;
+    use model::history::{Origin, RecordId};
     use rand::rngs::StdRng;
     use rand::seq::IndexedRandom as _;
     use rand::{RngExt as _, SeedableRng as _};
 
     use super::*;
     use crate::stores::StoredSnapshot;
-    use crate::{HistoryPlace, Note, Retention, Summary};
+    use crate::{HistoryPlace, Hold, Note, Retention, Summary};
 
     const HALF_DAY: Duration = Duration::from_nanos(DAY_NS / 2);
 
-    /// Each letter is a snapshot of that timeline, two a day, followed by an object. `b` began at a bootstrap. After the letter,
-    /// `/` leaves the object out, `!` holds the snapshot, `+` releases it, `~` leaves it unverified, and `?` removes its note.
+    /// Each letter is a snapshot of that timeline, two a day, followed by an object. After the letter,
+    /// `/` leaves the object out, `!` holds the snapshot, `~` leaves it unverified, and `?` removes its note.
     fn store(text: &str) -> (Vec<Listed>, Vec<StoredChanges>) {
         let (mut listed, mut objects) = (Vec::new(), Vec::new());
         for (at, word) in (0..).zip(text.split(' ')) {
@@ -210,16 +249,14 @@ mod tests {
             let modified_at = UNIX_EPOCH + Duration::from_nanos(at * DAY_NS / 2);
             let name = Name { id: at * DAY_NS / 2, encrypted: false };
             let stored = StoredSnapshot { name, size: 1, modified_at, has_note: true };
-            let origin = if word.starts_with('b') { Origin::Bootstrap } else { Origin::Restore };
             let note = Note {
                 summary: Some(Summary { index, ..Summary::default() }),
                 history: Some(HistoryPlace {
                     timeline,
-                    origin,
+                    origin: Origin::Restore,
                     record: RecordId { index, time_ms: 0 },
                 }),
-                hold: (word.ends_with('!').then_some(Hold::Held(HoldReason::OtherCluster)))
-                    .or(word.ends_with('+').then_some(Hold::Released)),
+                hold: word.ends_with('!').then_some(Hold::Held(HoldReason::OtherCluster)),
                 failure: word.ends_with('~').then(String::new),
                 ..Note::unverified(&stored, Timestamp::UNIX_EPOCH)
             };
@@ -268,8 +305,6 @@ mod tests {
             ("a a? a", 1, "...", "k.k", "..."),
             ("a a a a a a c? c", 1, "........", "..k.k.kk", "xx......"),
             ("a? a a a a a a", 1, ".......", ".kk.k.k", "x......"),
-            // A rebuilt cluster.
-            ("a a+ b b b b b b b", 1, "k........", "k..kk.k.k", "..x......"),
         ] {
             let (listed, objects) = store(text);
             let show = |kept: BTreeSet<Name>| -> String {
@@ -291,6 +326,16 @@ mod tests {
                 |at| if expired.iter().any(|it| it.after == 10 * at + 10) { 'x' } else { '.' };
             assert_eq!((0..listed.len() as u64).map(letter).collect::<String>(), changes, "{text}");
         }
+    }
+
+    #[test]
+    fn each_kept_snapshot_has_a_reason() {
+        let (listed, objects) = store("a! a a a a a a a a");
+        let stock = Stock { listed: &listed, damaged: &[], objects: &objects, uploads: true };
+        let Expired { kept, snapshots, .. } = retain(stock, rules(1), &Permit::all());
+        let (held, base) = (Reason::Held(HoldReason::OtherCluster), Reason::Base);
+        assert_eq!(Vec::from_iter(kept.into_values()), [held, base, base, base, Reason::Newest]);
+        assert_eq!(snapshots.len(), 4);
     }
 
     #[test]

@@ -1,12 +1,12 @@
 //! Retention rules: the newest snapshots, and the newest one of each recent hour, day, week and month.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 
-use crate::{Name, Rules};
+use crate::{Name, Reason, Rules};
 
 /// Retention rules. A snapshot is kept if any rule keeps it. Hours, days, weeks (from Monday) and months are in UTC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -31,17 +31,25 @@ impl Retention {
 
     /// Returns the names that no rule keeps, oldest first. The newest one is always kept.
     pub fn expired(&self, names: &[Name]) -> Vec<Name> {
+        let kept = self.kept(names);
+        let expired = names.iter().copied().filter(|it| !kept.contains_key(it));
+        Vec::from_iter(BTreeSet::from_iter(expired))
+    }
+
+    /// Returns the other names, each with the first rule that keeps it.
+    pub(crate) fn kept(&self, names: &[Name]) -> BTreeMap<Name, Reason> {
         if self.keeps_all() {
-            return Vec::new();
+            return names.iter().map(|it| (*it, Reason::Everything)).collect();
         }
         let sorted: BTreeSet<Name> = names.iter().copied().collect();
         let newest_first = || sorted.iter().rev().copied();
-        let mut kept: BTreeSet<Name> = newest_first().take(self.newest.max(1)).collect();
-        for (count, period) in [
-            (self.hourly, hour as fn(DateTime) -> Period),
-            (self.daily, day),
-            (self.weekly, week),
-            (self.monthly, month),
+        let newest = newest_first().take(self.newest.max(1));
+        let mut kept = BTreeMap::from_iter(newest.map(|it| (it, Reason::Newest)));
+        for (count, period, reason) in [
+            (self.hourly, hour as fn(DateTime) -> Period, Reason::Hourly),
+            (self.daily, day, Reason::Daily),
+            (self.weekly, week, Reason::Weekly),
+            (self.monthly, month, Reason::Monthly),
         ] {
             let mut seen = BTreeSet::new();
             for name in newest_first() {
@@ -54,10 +62,10 @@ impl Retention {
                     break;
                 }
                 seen.insert(period);
-                kept.insert(name);
+                kept.entry(name).or_insert(reason);
             }
         }
-        sorted.difference(&kept).copied().collect()
+        kept
     }
 }
 

@@ -3,21 +3,23 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use model::history::TimelineEnd;
+use uuid::Uuid;
 
 use crate::history::{Changes, PAGE, Timelines};
-use crate::ownership::{OwnerRecord, Ownership, Stored, Writer};
+use crate::ownership::{OwnerRecord, Ownership};
 use crate::stores::{Inventory, Store, StoreError};
-use crate::{Branch, Conflict, Listed, NoteState, RecordName};
+use crate::{Conflict, Listed, NoteState, RecordName};
 
-/// The number of snapshots that [`Depth::Recent`] reads.
-pub(crate) const RECENT: usize = 100;
+/// The number of snapshots that [`Depth::Recent`] reads at first.
+const RECENT: usize = 100;
 
 /// Of which snapshots the notes are read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Depth {
     /// All.
     All,
-    /// The newest, which suffice for the latest point. The work then doesn't grow with a bucket that forbids deletes.
+    /// The newest, if they have all recorded heads. The work then doesn't grow with a bucket that forbids deletes.
     Recent,
 }
 
@@ -48,14 +50,6 @@ pub enum ChooseError {
     /// The record or the newest note can't be read.
     #[error(transparent)]
     Unreadable(Conflict),
-    /// The store has no such branch; with those that it has.
-    #[error("generation {0} has not written to the store, which has: {list}", list = names(.1))]
-    Unknown(Branch, Vec<Branch>),
-}
-
-fn names(branches: &[Branch]) -> String {
-    let names = Vec::from_iter(branches.iter().map(Branch::to_string));
-    if names.is_empty() { "none".to_owned() } else { names.join(", ") }
 }
 
 impl Survey {
@@ -69,13 +63,32 @@ impl Survey {
             Depth::All => 0,
             Depth::Recent => snapshots.len().saturating_sub(RECENT),
         };
-        let snapshots = Listed::read_all(store, snapshots.split_off(omitted)).await;
+        let recent = Listed::read_all(store, snapshots.split_off(omitted)).await;
         let read = async |name| Ok(OwnerRecord::decode(&store.read_record(name).await?)?);
         let record = match record {
             Some(name) => Some((name, read(name).await)),
             None => None,
         };
-        Ok(Self { snapshots, is_partial: omitted > 0, record })
+        let mut survey = Self { snapshots: recent, is_partial: omitted > 0, record };
+        if survey.is_partial && survey.may_lack_heads() {
+            survey.snapshots.splice(..0, Listed::read_all(store, snapshots).await);
+            survey.is_partial = false;
+        }
+        Ok(survey)
+    }
+
+    /// Returns whether the older notes may change what is latest.
+    fn may_lack_heads(&self) -> bool {
+        let is_listed = |id: &Uuid| self.snapshots.iter().any(|it| it.timeline() == Some(*id));
+        let mut follows = self.snapshots.iter().filter_map(Listed::follows);
+        match self.record() {
+            Some(record) if !record.heads().iter().all(is_listed) => true,
+            // The first edges in a record must reach the timelines that notes no longer name.
+            Some(record) => {
+                record.settled.is_none() && follows.any(|it| it.len() >= TimelineEnd::KEPT)
+            }
+            None => self.record.is_none() && follows.next().is_some(),
+        }
     }
 
     /// Lists the changes that follow the newest base of each timeline.
@@ -112,19 +125,20 @@ impl Survey {
 
     /// Sorts the snapshots and these changes into timelines.
     pub fn timelines(&self, changes: &Changes) -> Timelines {
-        Timelines::of(self, changes, &self.ownership(changes, None))
+        Timelines::of(self, changes)
     }
 
-    /// Makes a cluster the store's owner, and ends the branches of all others. `random` becomes part of the record's name.
+    /// Records that a timeline follows all that the store has, so that it is the latest. `random` becomes part of the
+    /// record's name.
     ///
-    /// A cluster and a copy of its disks have one branch, and then `timeline` says which stays. It also replaces a record that is invalid.
+    /// It also replaces a record that is invalid, which needs no timeline.
     ///
     /// # Errors
-    /// If the store fails, or doesn't have that branch.
-    pub async fn choose_owner(
-        &self,
+    /// If the store fails.
+    pub async fn choose(
+        mut self,
         store: &dyn Store,
-        (owner, timeline): (Branch, Option<uuid::Uuid>),
+        timeline: Option<Uuid>,
         random: u64,
     ) -> Result<(), ChooseError> {
         let is_invalid = matches!(self.record, Some((_, Err(RecordError::Invalid(_)))));
@@ -132,12 +146,15 @@ impl Survey {
             return Err(ChooseError::Unreadable(conflict));
         }
         let changes = self.recent_changes(store).await?;
-        let mut ownership = self.ownership(&changes, None);
-        if ownership.branches().all(|branch| branch != owner) {
-            return Err(ChooseError::Unknown(owner, ownership.branches().collect()));
+        let mut record = self.record().cloned().unwrap_or_default();
+        if let Some(timeline) = timeline {
+            let newest = self.snapshots.last().map_or(0, |it| it.stored.name.id);
+            record.choose(timeline, &self.timelines(&changes), newest);
         }
-        ownership.choose(owner, timeline, self.stored(&changes));
-        Ok(self.append(store, &ownership, &changes, random).await?)
+        let name = self.record.take().map_or(RecordName { number: 0, random }, |(name, _)| name);
+        self.record = Some((name, Ok(record)));
+        let ownership = Ownership::new(&self, &self.timelines(&changes), None);
+        Ok(self.write(store, ownership.next_record(None, &self), random).await?)
     }
 
     /// Returns what a store with these contents would give.
@@ -158,15 +175,6 @@ impl Survey {
     /// Returns the newest owner record, if it was read.
     pub fn record(&self) -> Option<&OwnerRecord> {
         self.record.as_ref()?.1.as_ref().ok()
-    }
-
-    fn stored<'a>(&'a self, changes: &'a Changes) -> Stored<'a> {
-        Stored { snapshots: &self.snapshots, changes: &changes.objects }
-    }
-
-    /// Returns the branches, as a reader or this writer finds them.
-    pub fn ownership(&self, changes: &Changes, writer: Option<Writer>) -> Ownership {
-        Ownership::new(self.record().cloned().unwrap_or_default(), self.stored(changes), writer)
     }
 
     /// Returns the error with which the store has failed to give the owner record.
@@ -196,8 +204,8 @@ impl Survey {
     }
 
     /// Returns whether the store's record lacks something of `ownership`, or is due for renewal.
-    pub fn is_behind(&self, ownership: &Ownership, changes: &Changes) -> bool {
-        ownership.next_record(self.record(), self.stored(changes)).is_some()
+    pub fn is_behind(&self, ownership: &Ownership) -> bool {
+        ownership.next_record(self.record(), self).is_some()
     }
 
     /// Appends an owner record, unless the newest is up to date.
@@ -205,12 +213,18 @@ impl Survey {
         &self,
         store: &dyn Store,
         ownership: &Ownership,
-        changes: &Changes,
         random: u64,
     ) -> Result<(), StoreError> {
-        let Some(record) = ownership.next_record(self.record(), self.stored(changes)) else {
-            return Ok(());
-        };
+        self.write(store, ownership.next_record(self.record(), self), random).await
+    }
+
+    async fn write(
+        &self,
+        store: &dyn Store,
+        record: Option<OwnerRecord>,
+        random: u64,
+    ) -> Result<(), StoreError> {
+        let Some(record) = record else { return Ok(()) };
         let number = self.record.as_ref().map_or(0, |(name, _)| name.number).saturating_add(1);
         store.append_record(RecordName { number, random }, Bytes::from(record.encode())).await
     }

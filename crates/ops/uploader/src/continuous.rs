@@ -14,8 +14,10 @@ mod audit;
 mod batch;
 mod board;
 mod follow;
+mod links;
 mod object;
 mod proof;
+mod purges;
 mod resume;
 mod source;
 mod upkeep;
@@ -31,12 +33,13 @@ use tokio::time::sleep;
 
 pub(super) use self::board::{Board, NewBase};
 use self::follow::Follower;
+pub(super) use self::links::{Links, Questions};
 use self::source::ReadError;
 pub(super) use self::source::Source;
 use super::leader_lock::LeaderLock;
 use super::rng::{SeededRng, backoff};
 use super::service::CheckReports;
-use super::{AgentError, Continuous, Settings, StopSignal, VerifyMode, unless_stopped};
+use super::{AgentError, Continuous, Settings, StopSignal, unless_stopped};
 
 /// How long a stopping agent uploads its last changes.
 const STOP_TIMEOUT: Duration = Duration::from_secs(8);
@@ -49,7 +52,6 @@ pub(super) struct Backup<'a> {
     source: Source<'a>,
     settings: &'a Settings,
     rules: Continuous,
-    checking: VerifyMode,
     rng: &'a SeededRng,
     pub(super) board: Board,
     /// Lets one destination at a time request a timeline, so that a divergence starts only one.
@@ -61,14 +63,12 @@ impl<'a> Backup<'a> {
     pub(super) fn new(
         client: &'a Client,
         settings: &'a Settings,
-        checking: VerifyMode,
         rng: &'a SeededRng,
     ) -> Option<Self> {
         Some(Self {
             rules: settings.continuous?,
             source: Source::new(client, settings),
             settings,
-            checking,
             rng,
             board: Board::of(settings.destinations.len()),
             diverging: tokio::sync::Mutex::default(),

@@ -254,7 +254,7 @@ async fn run_until(
     }
     continuous::check_settings(&settings)?;
     let rng = SeededRng::new(environment.seed);
-    let backup = Backup::new(&client, &settings, environment.verify_mode, &rng);
+    let backup = Backup::new(&client, &settings, &rng);
     let instance = format!("{}:{:016x}", settings.service, rng.instance_id());
     let reports = CheckReports::default();
     let mut service = ServiceRegistration::new(&client, &settings, &reports, &rng, &instance);

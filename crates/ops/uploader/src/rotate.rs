@@ -91,7 +91,7 @@ impl Rotation<'_> {
             return Rotated { newest, holds: None, failures };
         }
         let (permit, retention) = (standing.permit(&survey), standing.rules.retention);
-        let mut all = standing.timelines(&survey);
+        let mut all = standing.timelines.clone();
         let mut own = survey.snapshots;
         own.retain(|it| it.stored.name <= name && !permit.foreign.contains(&it.stored.name));
         own.retain(|it| it.stored.name == name || it.is_rotated_by(self.settings.rotator()));

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use jiff::Timestamp;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::continuous::NewBase;
+use super::continuous::{Links, NewBase, Questions, Source};
 use super::leader_lock::{LeaderLock, NotConfirmed};
 use super::rotate::{Rotated, Rotation, describe_holds};
 use super::standing::{self, Conclusions, Reach};
@@ -20,8 +20,9 @@ use super::verify::{Expected, verify};
 use super::{Destination, Outcome, VerifyMode, identity, metrics, status};
 use backup::Writer;
 use backup::elapsed_after;
+use backup::history::Timelines;
 use backup::stores::{StoreError, StoredSnapshot, Upload};
-use backup::{Conflict, Depth, HoldReason, Listed, Name, NoteState, Rules, Survey};
+use backup::{Depth, HoldReason, Listed, Name, NoteState, Rules, Survey};
 use backup::{Note, Summary};
 use snapshots::seal::{Identities, Recipient};
 
@@ -62,6 +63,8 @@ pub(super) struct Fresh {
     pub(super) outcome: Option<Outcome>,
     /// The alarm if another cluster writes there too.
     pub(super) conflict: Option<String>,
+    /// What its note adds for this store.
+    links: Links,
     /// Whether the store has a note with that result.
     pub(super) is_noted: bool,
 }
@@ -137,6 +140,7 @@ impl<'a> Saver<'a> {
             name,
             began,
             taken,
+            links: Links::default(),
             identities,
             recipients,
             previous,
@@ -225,7 +229,7 @@ impl<'a> Saver<'a> {
     /// Enters a snapshot into this cluster's branch of a store: completes its note, and brings the owner record up to date.
     ///
     /// Returns the alarm if another cluster writes there too.
-    async fn enter(&mut self, fresh: &Fresh, note: &mut Note) -> Option<String> {
+    async fn enter(&mut self, fresh: &mut Fresh, note: &mut Note) -> Option<String> {
         let (taker, place, name, own) = (self.taker, self.place, fresh.name, fresh.previous);
         let (settings, saved) = (taker.settings, self.listed(fresh, note.clone()));
         note.elapsed = Some(own.map_or(Duration::ZERO, |(_, elapsed)| elapsed));
@@ -242,16 +246,24 @@ impl<'a> Saver<'a> {
             taker.update_newest(survey.snapshots.last().map(|newest| newest.stored.name.id));
             let unreadable = survey.unreadable();
             survey.insert(saved);
-            let standing =
-                Conclusions::read(settings, place, &survey, Writer::Saved(name), Reach::Latest);
-            Ok((standing.await?, survey, unreadable))
+            let writer = Writer::Saved(name);
+            let mut standing =
+                Conclusions::read(settings, place, &survey, writer, Reach::Latest).await?;
+            let links = self.links(&standing.timelines, note).await.after(&fresh.links);
+            if links != fresh.links {
+                links.add_to(note);
+                fresh.links = links;
+                survey.insert(self.listed(fresh, note.clone()));
+                standing =
+                    Conclusions::read(settings, place, &survey, writer, Reach::Latest).await?;
+            }
+            Ok((standing, survey, unreadable))
         };
         let (mut alarms, mut conflict) = (Vec::new(), None);
-        match within(SURVEY_TIMEOUT, read).await {
+        let read = within(SURVEY_TIMEOUT, read).await;
+        match read {
             Err(error) => alarms.push(standing::unlisted_alarm(&error)),
-            Ok((_, _, Some(unreadable))) => {
-                alarms.push(standing::conflict_alarm(place, &unreadable, None))
-            }
+            Ok((_, _, Some(unreadable))) => alarms.push(standing::unreadable_alarm(&unreadable)),
             Ok((standing, survey, None)) => {
                 note.rules = Some(standing.rules);
                 let retention = standing.rules.retention;
@@ -269,15 +281,10 @@ impl<'a> Saver<'a> {
                 {
                     note.elapsed = Some(elapsed_after(older, newer, settings.interval));
                 }
-                let (timelines, branch) =
-                    (standing.timelines(&survey), standing.ownership.writer());
-                place.listed(&timelines);
-                let own = branch.map(|it| (it, note.history.map(|it| it.timeline)));
-                let alarm = standing::latest_alarm(place, &timelines, own);
-                let has_rival =
-                    timelines.conflict.is_some_and(|it| !matches!(it, Conflict::Unreadable { .. }));
-                conflict = alarm.clone().filter(|_| has_rival);
-                alarms.extend(alarm.filter(|_| has_rival || taker.backup.is_some()));
+                let (timelines, own) = (&standing.timelines, note.history.map(|it| it.timeline));
+                place.listed(timelines);
+                conflict = standing::latest_alarm(settings, place, timelines, own);
+                alarms.extend(conflict.clone());
                 alarms.extend(standing.record(place, &survey, taker.rng.instance_id()).await);
             }
         }
@@ -292,6 +299,18 @@ impl<'a> Saver<'a> {
         conflict
     }
 
+    /// Returns what a note adds for this store. If the servers don't answer, the audit asks again.
+    async fn links(&self, timelines: &Timelines, note: &Note) -> Links {
+        let Some(own) = note.history.and_then(|it| timelines.get(it.timeline)) else {
+            return Links::default();
+        };
+        let source = Source::new(self.taker.client, self.taker.settings);
+        let mut links = Questions::of(timelines, own.id).ask(source).await.unwrap_or_default();
+        let purged = self.taker.backup.map(|it| it.board.purged(self.position, own));
+        links.purged = purged.unwrap_or_default();
+        links
+    }
+
     /// Returns a new snapshot as a listing would have it.
     fn listed(&self, fresh: &Fresh, note: Note) -> Listed {
         let (size, modified_at) = (fresh.taken.size, SystemTime::from(self.now()));
@@ -299,10 +318,10 @@ impl<'a> Saver<'a> {
         Listed { stored, note: NoteState::Present(Box::new(note)) }
     }
 
-    /// Returns the note of a snapshot, without what depends on the destination.
+    /// Returns the note of a snapshot, without the rules and the age.
     fn note(&self, fresh: &Fresh) -> Note {
         let Taken { size, received, origin, .. } = &*fresh.taken;
-        Note {
+        let mut note = Note {
             id: fresh.name.id,
             summary: Some(Summary::from_digest(received)),
             cluster: origin.cluster.clone(),
@@ -315,11 +334,15 @@ impl<'a> Saver<'a> {
             generation: origin.generation,
             rank: origin.rank,
             follows: origin.follows.clone(),
-            has_marks: origin.is_finished && origin.history.and(self.taker.backup).is_some(),
+            forks: None,
+            purged: Vec::new(),
+            host: origin.host.clone(),
             recipients: standing::texts(&fresh.recipients),
             elapsed: None,
             hold: None,
-        }
+        };
+        fresh.links.add_to(&mut note);
+        note
     }
 
     /// Removes old snapshots, unless the new one is invalid: then they may be the only valid ones.
@@ -384,8 +407,7 @@ async fn abort(upload: Box<dyn Upload>, error: SaveError) -> SaveError {
 /// Returns the snapshot of a note as a base for changes.
 pub(super) fn base(note: &Note) -> Option<NewBase> {
     let (place, index) = (note.history?, note.summary.as_ref()?.index);
-    let (is_verified, has_marks) = (note.failure.is_none(), note.has_marks);
-    Some(NewBase { place, index, id: note.id, is_verified, has_marks })
+    Some(NewBase { place, index, id: note.id, is_verified: note.failure.is_none() })
 }
 
 /// Returns the noted snapshot before a new one, of the same branch if there is any, and the new one.

@@ -2,15 +2,14 @@
 
 use std::time::Duration;
 
-use model::history::Origin;
 use uuid::Uuid;
 
 use super::take::{STORE_TIMEOUT, within};
 use super::{Destination, Settings};
 use backup::cutoff;
-use backup::history::{Changes, PAGE, ShownTimeline, Timelines};
+use backup::history::{Changes, Head, PAGE, ShownTimeline, Timelines};
 use backup::stores::{Store, StoreError};
-use backup::{Branch, Conflict, Rules, Survey};
+use backup::{Conflict, Rules, Survey};
 use backup::{Ownership, Permit, Writer};
 use snapshots::seal::Recipient;
 
@@ -29,6 +28,7 @@ pub(super) enum Reach {
 /// What a writer concludes from a [`Survey`].
 pub(super) struct Conclusions {
     pub(super) changes: Changes,
+    pub(super) timelines: Timelines,
     pub(super) ownership: Ownership,
     /// The explicit settings, and the store's recorded rules in place of defaults.
     pub(super) rules: Rules,
@@ -61,7 +61,7 @@ impl Conclusions {
         writer: Writer,
         reach: Reach,
     ) -> Result<Self, StoreError> {
-        let before = survey.ownership(&Changes::default(), Some(writer));
+        let before = Ownership::new(survey, &survey.timelines(&Changes::default()), Some(writer));
         let is_single = settings.interval.is_zero();
         let recorded = if is_single { before.rules_of_single_runs() } else { before.rules() };
         let rules = configured_rules(settings, place).over(recorded, place.defaulted);
@@ -74,7 +74,8 @@ impl Conclusions {
             }
         };
         let changes = survey.changes_since(&*place.store, since, head).await?;
-        let mut ownership = survey.ownership(&changes, Some(writer));
+        let timelines = survey.timelines(&changes);
+        let mut ownership = Ownership::new(survey, &timelines, Some(writer));
         let keys = texts(&place.recipients(settings));
         let recipients = match survey.record() {
             // A single snapshot without encryption doesn't end that of later ones.
@@ -84,15 +85,11 @@ impl Conclusions {
             _ => keys,
         };
         ownership.set_settings(rules, recipients, is_single);
-        Ok(Self { changes, ownership, rules })
+        Ok(Self { changes, timelines, ownership, rules })
     }
 
     pub(super) fn permit(&self, survey: &Survey) -> Permit {
         self.ownership.permit(&survey.snapshots, self.rules)
-    }
-
-    pub(super) fn timelines(&self, survey: &Survey) -> Timelines {
-        Timelines::of(survey, &self.changes, &self.ownership)
     }
 
     /// Appends an owner record if the store's is outdated. Returns the alarm if that fails.
@@ -102,7 +99,7 @@ impl Conclusions {
         survey: &Survey,
         random: u64,
     ) -> Option<String> {
-        let append = survey.append(&*place.store, &self.ownership, &self.changes, random);
+        let append = survey.append(&*place.store, &self.ownership, random);
         let error = within(STORE_TIMEOUT, append).await.err()?;
         Some(format!("its owner and rules can't be recorded: {error}"))
     }
@@ -113,50 +110,65 @@ pub(super) fn unlisted_alarm(error: &StoreError) -> String {
     format!("it can't be listed, so what it can restore is unknown and nothing is removed: {error}")
 }
 
-/// Returns the alarm for a destination in which `latest` selects nothing. `own` is this cluster's branch and timeline.
-pub(super) fn conflict_alarm(
-    place: &Destination,
-    conflict: &Conflict,
-    own: Option<(Branch, Option<Uuid>)>,
-) -> String {
-    let arguments = &place.arguments;
-    match (conflict, own) {
-        (Conflict::Unreadable { .. }, _) => format!("{conflict}; nothing is removed"),
-        (Conflict::LaterWrites { by, .. }, Some((branch, Some(timeline)))) => format!(
-            "{conflict}. {}, stop any other writer and run: consul snapshot release -owner={branch} -timeline={} {arguments}",
-            if *by == timeline {
-                "Restore that timeline, or to give it up"
-            } else {
-                "To keep this cluster, which has them"
-            },
-            ShownTimeline(timeline)
-        ),
-        (Conflict::LaterWrites { .. } | Conflict::Rivals { .. } | Conflict::Timelines(..), _) => {
-            format!(
-                "{conflict}{}. A restore of the latest point is refused. Give each cluster a store of its own, \
-             then run this for the one that stays: consul snapshot release -owner=GENERATION {arguments}",
-                own.map_or_else(String::new, |(own, _)| format!(
-                    "; this cluster is generation {own}"
-                ))
-            )
-        }
-    }
+/// Returns the alarm for a destination whose owner record or newest note can't be read.
+pub(super) fn unreadable_alarm(conflict: &Conflict) -> String {
+    format!("{conflict}; nothing is removed")
 }
 
-/// Returns the alarm if a restore of the latest point would be refused.
+/// Returns the alarm if the latest point of a destination is refused, or is another cluster's. `own` is this one's timeline.
 pub(super) fn latest_alarm(
+    settings: &Settings,
     place: &Destination,
     timelines: &Timelines,
-    own: Option<(Branch, Option<Uuid>)>,
+    own: Option<Uuid>,
 ) -> Option<String> {
-    if let Some(conflict) = &timelines.conflict {
-        return Some(conflict_alarm(place, conflict, own));
-    }
-    let newest = timelines.all.last().filter(|it| it.origin == Some(Origin::Bootstrap))?;
-    let owner = newest.branch.filter(|_| timelines.may_be_replacement())?;
-    Some(format!(
-        "it has the backup of an earlier cluster, and this one is new, so a restore of the latest point is refused. Restore \
-         that backup, or go on without it: consul snapshot release -owner={owner} {}",
-        place.arguments
-    ))
+    // Until this cluster has a base, which is due then, nothing links it to the others.
+    let based = own.and_then(|it| timelines.get(it)).filter(|it| it.newest_base().is_some());
+    let conflict = match &timelines.conflict {
+        Some(unreadable @ Conflict::Unreadable { .. }) => {
+            return Some(unreadable_alarm(unreadable));
+        }
+        Some(_) if own.is_some() && based.is_none() => return None,
+        Some(heads @ Conflict::Heads(_)) => heads.clone(),
+        None => {
+            let own = based?;
+            let Some(latest) = timelines.latest_timeline() else {
+                let name = timelines.latest_snapshot?;
+                return Some(format!(
+                    "its latest point is {name}, which was saved without history; give any other cluster a store of its own"
+                ));
+            };
+            let heads = [latest, own].map(|it| Head::of(it, 0));
+            (latest.branch != own.branch).then(|| Conflict::Heads(heads.to_vec()))?
+        }
+    };
+    Some(conflict.explain(|head| {
+        let id = ShownTimeline(head.timeline);
+        if Some(head.timeline) == own {
+            // Its last write would change the text, and each new text is a write.
+            let (contents, command) = (head.contents(), release_command(settings, head));
+            return format!(
+                "timeline {id}: this cluster, up to now; {contents}\n  To keep it, stop any other writer and run: {command}"
+            );
+        }
+        let base = timelines.get(head.timeline).and_then(|it| it.newest_base());
+        let identity =
+            if base.is_some_and(|it| it.name.encrypted) { " -identity=recovery.key" } else { "" };
+        format!(
+            "{head}\n  To restore it here, run: consul snapshot restore -at=latest -timeline={id}{identity} {}",
+            place.arguments
+        )
+    }))
+}
+
+/// Returns the command that chooses a head in all destinations.
+fn release_command(settings: &Settings, head: &Head) -> String {
+    let owner = head.branch.map(|it| format!("-owner={it} ")).unwrap_or_default();
+    let command =
+        format!("consul snapshot release {owner}-timeline={} ", ShownTimeline(head.timeline));
+    let stores = Vec::from_iter(settings.destinations.iter().map(|it| it.arguments.as_str()));
+    // A flag, such as a region, would apply to all stores of a command.
+    let has_flags = stores.iter().any(|it| it.starts_with('-'));
+    let separator = if has_flags { format!(" && {command}") } else { " ".to_owned() };
+    format!("{command}{}", stores.join(&separator))
 }

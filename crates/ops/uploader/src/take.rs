@@ -53,6 +53,9 @@ pub(super) enum DestinationError {
     Size { store: StoreLocation, name: Name, listed: u64, received: u64 },
 }
 
+/// How long a snapshot waits for the name of the local node.
+const NODE_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// A snapshot that has arrived whole.
 #[derive(Debug)]
 pub(super) struct Taken {
@@ -77,8 +80,8 @@ pub(super) struct SnapshotOrigin {
     pub(super) history: Option<HistoryPlace>,
     /// The ends that its timeline follows, if the snapshot names them.
     pub(super) follows: Option<Vec<model::history::TimelineEnd>>,
-    /// Whether the snapshot names a finished level, which those of HashiCorp's servers don't.
-    pub(super) is_finished: bool,
+    /// The node that saves it, if it has a timeline.
+    pub(super) host: Option<String>,
     /// The prefixes of the keys that its timeline doesn't record, as far as they are known.
     pub(super) exclude_prefixes: Vec<String>,
 }
@@ -277,17 +280,19 @@ impl<'a> Taker<'a> {
             ends.into_iter().filter(|end| end.timeline != own.timeline).collect()
         });
         let (cluster, rank) = (cluster.filter(|_| self.settings.uses_keys()), rank.flatten());
-        let is_finished = header.finished.is_some();
-        let origin = SnapshotOrigin {
-            cluster,
-            generation,
-            rank,
-            history,
-            follows,
-            is_finished,
-            exclude_prefixes,
-        };
+        let host = if history.is_some() { self.node().await } else { None };
+        let origin =
+            SnapshotOrigin { cluster, generation, rank, history, follows, host, exclude_prefixes };
         Ok(Taken { size, received, hash, origin })
+    }
+
+    /// Returns the name of the local node, if the token may read it.
+    async fn node(&self) -> Option<String> {
+        if let Some(host) = &self.settings.server {
+            return Some(host.node.clone());
+        }
+        let asked = timeout(NODE_TIMEOUT, self.client.agent_node_and_datacenter());
+        Some(asked.await.ok()?.ok()?.0)
     }
 
     /// Gives the cluster an identity unless it has one, so that the next snapshot contains it.

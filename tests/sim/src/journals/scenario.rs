@@ -359,13 +359,10 @@ impl Scenario {
             let survey = Survey::read(&*handle, Depth::All).await.map_err(|it| it.to_string())?;
             let timelines =
                 survey.timelines(&Changes::all(&*handle).await.map_err(|it| it.to_string())?);
-            let own = timelines.get(self.timeline()).and_then(|timeline| timeline.branch);
-            if let Some(own) = own.filter(|_| timelines.choose(At::Latest).is_err()) {
+            if timelines.get(self.timeline()).is_some() && timelines.choose(At::Latest).is_err() {
                 random += 1;
-                survey
-                    .choose_owner(&*handle, (own, Some(self.timeline())), random)
-                    .await
-                    .map_err(|it| it.to_string())?;
+                let chosen = survey.choose(&*handle, Some(self.timeline()), random);
+                chosen.await.map_err(|it| it.to_string())?;
                 self.run.count("chosen owners");
             }
             Err(reason)

@@ -15,6 +15,8 @@ pub(super) const DESTINATIONS_MAX: usize = 32;
 /// The longest name of a destination, and the longest sentence, in bytes.
 pub(super) const NAME_MAX: usize = 400;
 const SENTENCE_MAX: usize = 400;
+/// The size of an alarm with several lines, such as the choices in a conflict.
+const LINES_MAX: usize = 2_000;
 
 /// The bytes that a destination keeps of the failure of a rehearsal.
 const DAMAGE_MAX: usize = 200;
@@ -39,6 +41,13 @@ pub(super) fn location(location: &StoreLocation) -> StoreLocation {
 /// Shortens a sentence.
 pub(super) fn sentence(text: &str) -> String {
     text[..text.floor_char_boundary(SENTENCE_MAX)].to_owned()
+}
+
+/// Bounds an alarm. It cuts no further line, which may be a command.
+fn alarm(text: &str) -> String {
+    let ends = text.match_indices('\n').map(|(at, _)| at).chain([text.len()]);
+    let end = ends.take_while(|it| *it <= LINES_MAX).last().filter(|_| text.contains('\n'));
+    end.map_or_else(|| sentence(text), |end| text[..end].to_owned())
 }
 
 /// Returns the short id of the destination with this key.
@@ -66,7 +75,7 @@ fn take_report(entry: &mut Destination, report: &Report, part: &DestinationRepor
     (entry.heard_ms, entry.needs_base, entry.audit) = (now_ms, part.needs_base, part.audit);
     entry.since_ms = entry.since_ms.min(now_ms);
     if report.role == Role::Saving || !part.alarms.is_empty() {
-        entry.alarms = part.alarms.iter().take(ALARMS_MAX).map(|it| sentence(it)).collect();
+        entry.alarms = part.alarms.iter().take(ALARMS_MAX).map(|it| alarm(it)).collect();
     }
     if entry.own_name.is_some() {
         let lasting = entry.last_failure.as_mut().filter(|it| it.until_ms == 0);

@@ -1,18 +1,21 @@
-//! `consul snapshot list` and `show`: the snapshots in a store, their verification and their expiry.
+//! `consul snapshot list` and `show`: the snapshots in a store, their verification, and why they are kept.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow};
+use backup::history::Changes;
 use backup::stores::StoredSnapshot;
-use backup::{Expiry, HoldReason, Listed, NoteState, Retention, find_holds, location};
+use backup::{HoldReason, Listed, NoteState, Reason, Retention, Rules, find_holds, location};
 use daemon::snapshot_agent::{store_arguments, store_label};
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value as Json, json};
 
 use super::agent::{FILES, STORAGE_FLAGS};
+use super::stores::Listing;
 use super::{FORMAT, human_size, printable, stores, timelines, wants_json};
+use crate::command::http;
 use crate::command::kv::pretty_json;
 use crate::command::outcome::{Failure, OK, Status};
 use crate::command::table::Table;
@@ -20,20 +23,19 @@ use crate::console::Console;
 use crate::flags::{GoTime, Parsed, Syntax, flags};
 
 flags! {
-    /// Flags for the rules by which expiry is computed.
+    /// Flags for the rules that are applied.
     struct RulesFlags {
-        /// Compute expiry times for this number of latest snapshots to keep, instead of the snapshot agent's own rules.
+        /// Show what this number of latest snapshots would keep, instead of the store's own rules.
         retain: Option<u64> as "number",
-        /// Compute expiry times for this number of hourly snapshots to keep.
+        /// Show what this number of hourly snapshots would keep.
         retain_hourly: Option<u64> as "number",
-        /// Compute expiry times for this number of daily snapshots to keep.
+        /// Show what this number of daily snapshots would keep.
         retain_daily: Option<u64> as "number",
-        /// Compute expiry times for this number of weekly snapshots to keep.
+        /// Show what this number of weekly snapshots would keep.
         retain_weekly: Option<u64> as "number",
-        /// Compute expiry times for this number of monthly snapshots to keep.
+        /// Show what this number of monthly snapshots would keep.
         retain_monthly: Option<u64> as "number",
-        /// Expected time between future snapshots. Defaults to the snapshot agent's interval, or to the time between the last two
-        /// snapshots.
+        /// Time between snapshots, on which it depends how long those of a previous cluster stay. Defaults to the store's.
         interval: Option<GoTime> as "duration",
     }
 }
@@ -64,7 +66,7 @@ pub(in crate::command) const LIST: Syntax = Syntax {
     summary: "List the snapshots in a store",
     about: describe_with_store!(
         "List the snapshots that the snapshot agent keeps in a store, newest first, with age, size, time of verification \
-         and expected expiry. Verification and retention rules are read from the notes that the agent writes next to \
+         and the reason to keep it. Verification and retention rules are read from the notes that the agent writes next to \
          each snapshot. Files with other names than the agent's are ignored.\n\n\
          With the snapshot agent's configuration files or storage flags, STORE may be omitted. A bucket without a \
          prefix, and without snapshots at its top, stands for the agent's prefix."
@@ -82,7 +84,7 @@ pub(in crate::command) const SHOW: Syntax = Syntax {
     summary: "Show details of a snapshot in a store",
     about: describe_with_store!(
         "Show details of a snapshot that the snapshot agent keeps in a store: age, size, result of the verification, \
-         number of entries and expected expiry. The snapshot itself isn't read."
+         number of entries and the reason to keep it. The snapshot itself isn't read."
     ),
     example: "consul snapshot show /var/backups/consul/consul-1479503772206993731.snap\n\
               consul snapshot show -format=json s3://backups/consul-snapshot/consul-1479503772206993731.snap",
@@ -105,7 +107,7 @@ pub(in crate::command) fn list(
     let (mut texts, mut values) = (Vec::new(), Vec::new());
     for listing in listings {
         let (store, label) = (store_arguments(&listing.settings), store_label(&listing.settings));
-        let rows = rows(listing.survey.snapshots, &RetentionOverrides::read(parsed), now);
+        let rows = rows(listing, parsed, console)?;
         let title = if has_several { format!("{store}:\n") } else { String::new() };
         let mut text = format!("{title}{}", list_text(&rows, now));
         if rows.iter().any(|row| row.held.is_some()) {
@@ -137,10 +139,9 @@ pub(in crate::command) fn show(
     let store = place.strip_suffix(&name.to_string()).filter(|store| !store.is_empty());
     let listings =
         stores::list(Some(&format!("{}{parameters}", store.unwrap_or("."))), parsed, console)?;
-    let known = listings.into_iter().flat_map(|listing| listing.survey.snapshots).collect();
-    let now = Timestamp::now();
-    let rows = rows(known, &RetentionOverrides::read(parsed), now);
-    let row = rows.into_iter().find(|row| row.stored.name == name);
+    let rows = listings.into_iter().next().map(|it| rows(it, parsed, console)).transpose()?;
+    let (row, now) =
+        (rows.into_iter().flatten().find(|it| it.stored.name == name), Timestamp::now());
     let row = row.with_context(|| format!("Error: snapshot {name} not found"))?;
     console.println(if as_json {
         pretty_json(&row_json(&row, now, true), b"   ")
@@ -185,51 +186,45 @@ impl RetentionOverrides {
     }
 }
 
-/// A snapshot with its note and its expiry.
+/// A snapshot with its note and the reason to keep it.
 #[derive(Debug)]
 struct Row {
     stored: StoredSnapshot,
     note: NoteState,
-    /// `None` if the retention rules are unknown, or the snapshot is held.
-    kept: Option<Expiry>,
+    /// `None` if the rules are unknown.
+    kept: Option<String>,
     held: Option<HoldReason>,
 }
 
-/// Computes the expiry of each snapshot; returns the newest first.
-fn rows(known: Vec<Listed>, overrides: &RetentionOverrides, now: Timestamp) -> Vec<Row> {
+/// Asks the rotation about each snapshot; returns the newest first.
+fn rows(mut listing: Listing, parsed: &Parsed, console: &Console<'_>) -> Result<Vec<Row>> {
+    let (overrides, survey) = (RetentionOverrides::read(parsed), &mut listing.survey);
     // The newest note has the current rules. The newest snapshot may not have a note yet.
-    let noted = known.iter().rev().find_map(|snapshot| snapshot.note.present()?.rules);
-    let retention = overrides.retention.or(noted.map(|rules| rules.retention));
-    let keeps_all = retention.is_some_and(|retention| retention.keeps_all());
-    let holds = if keeps_all { BTreeMap::new() } else { find_holds(&known) };
-    let names = known.iter().map(|snapshot| snapshot.stored.name);
-    let names: Vec<backup::Name> = names.filter(|name| !holds.contains_key(name)).collect();
-    let mut kept = retention.map_or_else(BTreeMap::new, |retention| {
-        let interval = overrides.interval.or(noted.map(|rules| rules.interval));
-        // An interval of 0 means one-shot mode, where cron or a timer decides how often the agent runs.
-        let interval = interval.filter(|interval| !interval.is_zero());
-        let interval = interval.unwrap_or_else(|| last_interval(&names));
-        backup::predict_expiry(&retention, &names, interval, now)
+    let noted = survey.snapshots.iter().rev().find_map(|it| it.note.present()?.rules);
+    let rules = overrides.retention.or(noted.map(|it| it.retention)).map(|retention| Rules {
+        retention,
+        interval: overrides.interval.or(noted.map(|it| it.interval)).unwrap_or_default(),
+        continuous_retain: noted.and_then(|it| it.continuous_retain),
     });
-    if let Some(period) = noted.and_then(|rules| rules.continuous_retain) {
-        let bases = known.iter().filter_map(|it| Some((it.stored.name, it.place()?.timeline)));
-        backup::prolong_bases(&mut kept, bases, period);
-    }
-    let rows = known.into_iter().rev().map(|Listed { stored, note }| Row {
-        held: holds.get(&stored.name).copied(),
-        kept: kept.get(&stored.name).copied(),
-        stored,
-        note,
+    let keeps_all = rules.is_some_and(|it| it.retention.keeps_all());
+    let holds = if keeps_all { BTreeMap::new() } else { find_holds(&survey.snapshots) };
+    let reasons = match rules {
+        Some(rules) if !keeps_all && rules.continuous_retain.is_some() => {
+            let store = stores::open(&listing.settings, console)?;
+            // Credentials may permit reading only the snapshots.
+            let changes = http::block_on(async { Ok(Changes::all(&*store).await.ok()) })?;
+            changes.map(|it| backup::reasons(survey, &it, rules))
+        }
+        rules => rules.map(|it| backup::reasons(survey, &Changes::default(), it)),
+    };
+    let rows = listing.survey.snapshots.into_iter().rev().map(|Listed { stored, note }| {
+        let held = holds.get(&stored.name).copied();
+        let reason = reasons.as_ref().map(|it| it.get(&stored.name).copied());
+        let reason = held.map(|it| Some(Reason::Held(it))).or(reason);
+        let kept = reason.map(|it| it.map_or("expired".to_owned(), |it| it.to_string()));
+        Row { stored, note, kept, held }
     });
-    rows.collect()
-}
-
-/// Returns the time between the last two snapshots, or the snapshot agent's default interval.
-fn last_interval(names: &[backup::Name]) -> Duration {
-    match names {
-        [.., before, last] if last.id > before.id => Duration::from_nanos(last.id - before.id),
-        _ => Duration::from_secs(3600),
-    }
+    Ok(rows.collect())
 }
 
 fn start_time(stored: &StoredSnapshot) -> Timestamp {
@@ -240,8 +235,8 @@ fn list_text(rows: &[Row], now: Timestamp) -> String {
     if rows.is_empty() {
         return "No snapshots".to_owned();
     }
-    let has_kept = rows.iter().any(|row| row.kept.is_some() || row.held.is_some());
-    let mut table = Table::new(["Name", "Age", "Size", "Verified", "Kept until"]);
+    let has_kept = rows.iter().any(|row| row.kept.is_some());
+    let mut table = Table::new(["Name", "Age", "Size", "Verified", "Kept"]);
     if !has_kept {
         table = Table::new(["Name", "Age", "Size", "Verified"]);
     }
@@ -249,8 +244,7 @@ fn list_text(rows: &[Row], now: Timestamp) -> String {
         let name = row.stored.name.to_string();
         let age = age(start_time(&row.stored), now);
         let (size, verified) = (human_size(row.stored.size), verified(&row.note));
-        let kept = row.held.map(held_until).or(row.kept.map(kept_until));
-        match kept.or(has_kept.then(String::new)) {
+        match row.kept.clone().or(has_kept.then(String::new)) {
             Some(kept) => table.row([&name, &age, &size, &verified, &kept]),
             None => table.row([&name, &age, &size, &verified]),
         }
@@ -259,7 +253,7 @@ fn list_text(rows: &[Row], now: Timestamp) -> String {
 }
 
 fn show_text(row: &Row, now: Timestamp) -> String {
-    let Row { stored, note, kept, held } = row;
+    let Row { stored, note, kept, .. } = row;
     let mut text = String::new();
     let mut line = |label: &str, value: &str| {
         let _ = writeln!(text, "{label:13}{value}");
@@ -272,10 +266,7 @@ fn show_text(row: &Row, now: Timestamp) -> String {
     line("Encrypted", encrypted);
     line("Verified", &verified(note));
     if let Some(kept) = kept {
-        line("Kept until", &kept_until(*kept));
-    }
-    if let Some(reason) = held {
-        line("Kept until", &held_until(*reason));
+        line("Kept", kept);
     }
     if let Some(summary) = note.present().and_then(|note| note.summary.as_ref()) {
         line("Index", &summary.index.to_string());
@@ -301,18 +292,6 @@ fn verified(note: &NoteState) -> String {
         },
         NoteState::Invalid(reason) => format!("unknown: {}", printable(&reason.to_string())),
         NoteState::Unreadable(reason) => format!("unknown: {}", printable(&reason.to_string())),
-    }
-}
-
-fn held_until(reason: HoldReason) -> String {
-    format!("held: {reason}")
-}
-
-fn kept_until(kept: Expiry) -> String {
-    match kept {
-        Expiry::Never => "forever".to_owned(),
-        Expiry::At(at) => minute(at),
-        Expiry::After(at) => format!("after {}", minute(at)),
     }
 }
 
@@ -378,11 +357,8 @@ fn row_json(row: &Row, now: Timestamp, in_full: bool) -> Json {
     if let Some(reason) = held {
         value["Held"] = json!(reason);
     }
-    match kept {
-        None => {}
-        Some(Expiry::Never) => value["KeptUntil"] = Json::Null,
-        Some(Expiry::At(at)) => value["KeptUntil"] = json!(at.to_string()),
-        Some(Expiry::After(at)) => value["KeptLongerThan"] = json!(at.to_string()),
+    if let Some(kept) = kept {
+        value["Kept"] = json!(kept);
     }
     value
 }
@@ -409,14 +385,5 @@ mod tests {
             let then = Timestamp::from_second(1_000_000_000 - seconds).unwrap();
             assert_eq!(age(then, now), text, "{seconds}");
         }
-    }
-
-    #[test]
-    fn the_interval_is_the_time_between_the_last_two() {
-        let name = |id| backup::Name { id, encrypted: false };
-        let hour = Duration::from_secs(3600);
-        assert_eq!(last_interval(&[]), hour);
-        assert_eq!(last_interval(&[name(1)]), hour);
-        assert_eq!(last_interval(&[name(1), name(4), name(9)]), Duration::from_nanos(5));
     }
 }

@@ -4,12 +4,12 @@ use std::fs::File;
 use std::io::{self, BufWriter, Seek};
 
 use anyhow::{Context as _, Result, anyhow};
-use backup::Depth;
 use backup::history::{
     self, At, BuildError, Built, Event, Obstacle, ReadError, ShownPoint, ShownTimeline, Source,
     Timelines,
 };
 use backup::stores::StoreSettings;
+use backup::{Conflict, Depth};
 use config::reason;
 use daemon::snapshot_agent::store_arguments;
 use model::history::Point;
@@ -80,14 +80,10 @@ fn chosen_timeline(parsed: &Parsed) -> Option<String> {
     TimelineFlag::read(parsed).timeline.or_else(of_point)
 }
 
-/// Parses `-at`.
+/// Parses `-at`. `-timeline` alone stands for the end of that timeline.
 pub(super) fn at(parsed: &Parsed) -> Result<Option<At>> {
     let Some(text) = AtFlag::read(parsed).at else {
-        return if parsed.has_any(TIMELINE) {
-            Err(anyhow!("-timeline requires -at"))
-        } else {
-            Ok(None)
-        };
+        return Ok(parsed.has_any(TIMELINE).then_some(At::Latest));
     };
     parse(&text).map(Some)
 }
@@ -284,10 +280,13 @@ fn read_listed<T>(
     done.map_err(|error| {
         let message = format!("Error: {}", printable(&error.to_string()));
         match error {
+            BuildError::Conflict(why @ Conflict::Heads(_)) => {
+                anyhow!("Error: {}", super::printable_lines(&why.to_string()))
+            }
             BuildError::UnknownTimeline(_)
             | BuildError::Conflict(_)
             | BuildError::SeveralTimelines
-            | BuildError::RebuiltCluster => {
+            | BuildError::LaterSnapshot(_) => {
                 anyhow!(
                     "{message}\n\n{}",
                     timelines::text(&timelines, &timelines::LastTimes::new())

@@ -1,7 +1,10 @@
-//! `consul snapshot release`: lets rotation remove the snapshots that it holds.
+//! `consul snapshot release`: lets rotation remove the snapshots that it holds, or ends a conflict.
 
-use anyhow::{Context as _, Result, anyhow, ensure};
-use backup::{Branch, Hold, find_holds};
+use std::collections::BTreeSet;
+
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use backup::history::{ShownTimeline, StoredTimeline, Timelines, heads};
+use backup::{Branch, Conflict, Hold, find_holds};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
@@ -13,25 +16,26 @@ use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 
 flags! {
-    /// Flag for a store that several clusters have written to.
+    /// Flags that end a conflict.
     struct OwnerFlag {
-        /// Make this generation the store's owner, and release no held snapshot. The latest point is then its own, and the
-        /// backups of other clusters expire after the retention.
+        /// Like -timeline, for the last timeline of this generation.
         owner: Option<String> as "generation",
-        /// With -owner, the timeline that stays, if a copy of a server has written with the same generation.
+        /// Make this timeline the latest in each STORE, and release no held snapshot. The writes of other timelines are given
+        /// up, and expire after the retention.
         timeline: Option<String> as "id",
     }
 }
 
 pub(in crate::command) const RELEASE: Syntax = Syntax {
     name: "snapshot release",
-    arguments: "[STORE]",
+    arguments: "[STORE...]",
     summary: "Let rotation remove the snapshots that it holds",
     about: "Release the snapshots that the snapshot agent holds because they are from another cluster, or from before the \
             cluster lost most of its state. After its next snapshot, the agent removes those that its retention rules \
             don't keep. Restore or copy what you need first.\n\n\
             STORE is given as for 'consul snapshot list', which shows what is held.",
     example: "consul snapshot release /var/backups/consul\n\
+              consul snapshot release -timeline=0b9e52c4 /var/backups/consul s3://backups/dc1\n\
               consul snapshot release -config-dir=/etc/consul-snapshot.d",
     flags: &[OwnerFlag::TABLE, FILES, STORAGE_FLAGS, output::FORMAT],
 };
@@ -40,19 +44,21 @@ pub(in crate::command) fn release(
     parsed: &Parsed,
     console: &mut Console<'_>,
 ) -> Result<Status, Failure> {
-    let store = stores::argument(parsed).map_err(Failure::usage)?;
+    let names = match &parsed.arguments[..] {
+        [] | [_] => vec![stores::argument(parsed).map_err(Failure::usage)?],
+        several => several.iter().map(|it| Some(it.as_str())).collect(),
+    };
     let parse = |text: String| {
         text.parse::<Branch>()
             .map_err(|why| anyhow!("Invalid generation {text:?} in -owner: {why}"))
     };
     let owner = OwnerFlag::read(parsed).owner.map(parse).transpose().map_err(Failure::usage)?;
-    if owner.is_none() && OwnerFlag::read(parsed).timeline.is_some() {
-        return Err(Failure::usage("-timeline requires -owner"));
+    let mut listings = Vec::new();
+    for store in names {
+        listings.extend(stores::list(store, parsed, console)?);
     }
-    let listings = stores::list(store, parsed, console)?;
-    if let Some(owner) = owner {
-        listings.iter().try_for_each(|it| choose_owner(it, owner, parsed, console))?;
-        output::conclude(parsed, console, &json!({"Owner": owner.to_string()}));
+    if parsed.has_any(OwnerFlag::TABLE) {
+        choose(listings, owner, parsed, console)?;
         return Ok(OK);
     }
     let mut released = Vec::new();
@@ -66,25 +72,70 @@ pub(in crate::command) fn release(
     Ok(OK)
 }
 
-fn choose_owner(
-    listing: &Listing,
-    owner: Branch,
+/// Records an operator's choice in each store.
+fn choose(
+    listings: Vec<Listing>,
+    owner: Option<Branch>,
     parsed: &Parsed,
     console: &mut Console<'_>,
 ) -> Result<()> {
-    let store = stores::open(&listing.settings, console)?;
-    let find = |prefix: String| {
-        let timelines = listing.timelines(console)?;
-        let found = timelines.find(&prefix).map_err(|why| anyhow!("Error: {why}"))?;
-        ensure!(found.branch == Some(owner), "Error: that timeline is not of generation {owner}");
-        Ok(found.id)
-    };
-    let timeline = OwnerFlag::read(parsed).timeline.map(find).transpose()?;
-    let chosen = listing.survey.choose_owner(&*store, (owner, timeline), rand::random());
-    http::block_on(async { chosen.await.map_err(|why| anyhow!("Error: {why}")) })?;
-    let place = store.describe();
-    output::say(parsed, console, format_args!("Generation {owner} now owns {place}"));
+    let all = listings.iter().map(|it| it.timelines(console)).collect::<Result<Vec<_>>>()?;
+    let chosen = find(&all, owner, OwnerFlag::read(parsed).timeline)?;
+    let (timeline, owner) = (chosen.map(|it| it.id), chosen.and_then(|it| it.branch).or(owner));
+    // An empty directory may be a share that isn't mounted.
+    for listing in listings.into_iter().filter(|it| !it.survey.snapshots.is_empty()) {
+        let store = stores::open(&listing.settings, console)?;
+        let written = listing.survey.choose(&*store, timeline, rand::random());
+        http::block_on(async { written.await.map_err(|why| anyhow!("Error: {why}")) })?;
+        let place = store.describe();
+        let text = match timeline.map(ShownTimeline) {
+            Some(id) => {
+                let owner = owner.unwrap_or(Branch::Unnamed);
+                format!(
+                    "Generation {owner} now owns {place}, and latest is the end of timeline {id}"
+                )
+            }
+            None => format!("{place} has no history, so latest is its newest snapshot"),
+        };
+        output::say(parsed, console, text);
+    }
+    let json =
+        json!({"Owner": owner.map(String::from), "Timeline": timeline.map(|it| it.to_string())});
+    output::conclude(parsed, console, &json);
     Ok(())
+}
+
+/// Returns the timeline that the flags select; `None` in stores without any.
+fn find(
+    stores: &[Timelines],
+    owner: Option<Branch>,
+    prefix: Option<String>,
+) -> Result<Option<&StoredTimeline>> {
+    if let Some(prefix) = prefix {
+        let found = stores.iter().map(|it| it.find(&prefix)).reduce(Result::or).transpose();
+        let found = found.map_err(|why| anyhow!("Error: {why}"))?;
+        if let Some(owner) = owner {
+            let is_owned = found.is_some_and(|it| it.branch == Some(owner));
+            ensure!(is_owned, "Error: that timeline is not of generation {owner}");
+        }
+        return Ok(found);
+    }
+    let all = || stores.iter().flat_map(|it| &it.all);
+    let last = stores.iter().filter_map(|it| it.all.iter().rfind(|it| it.branch == owner));
+    let found = last.max_by_key(|it| it.last_index());
+    if let Err(Conflict::Heads(mut own)) = heads(&Vec::from_iter(stores)) {
+        own.retain(|it| it.branch == owner);
+        if own.len() > 1 {
+            bail!("Error: {}", super::printable_lines(&Conflict::Heads(own).to_string()));
+        }
+    }
+    let known = BTreeSet::from_iter(all().filter_map(|it| it.branch.map(String::from)));
+    ensure!(
+        found.is_some() || known.is_empty(),
+        "Error: that generation has no timeline in the store, which has: {}",
+        Vec::from_iter(known).join(", ")
+    );
+    Ok(found)
 }
 
 /// Records the release in the note of each held snapshot, and returns them as JSON.

@@ -180,7 +180,8 @@ pub(in crate::command) const RESTORE: Syntax = Syntax {
          'consul setup restore' instead.\n\nWith -only, -skip or -kv-prefix, restore only a \
          part of the snapshot, in one atomic change. Locks are released if their sessions aren't restored too, and \
          sessions need their nodes. HashiCorp's servers reject partial restores.\n\n\
-         In place of FILE, name a store as for 'consul snapshot list', followed by latest or by the name of a snapshot. \
+         In place of FILE, name a store as for 'consul snapshot list', followed by the name of a snapshot, or by \
+         latest, which includes the changes after the last one. \
          With the snapshot agent's configuration files or storage flags, the store may be omitted.\n\n\
          With -at, restore the state at that point of the store's continuous backup, as 'consul snapshot build' makes it. \
          A full restore then raises the cluster's index at least a million above the highest in the store."

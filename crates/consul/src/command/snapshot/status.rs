@@ -44,10 +44,12 @@ pub(in crate::command) fn status(
     Ok(if is_ok { OK } else { NOT_SAFE })
 }
 
-/// Prints a line with texts of the servers, which may hold anything.
-fn say(console: &mut Console<'_>, line: &str) {
-    let line = console.escape(line);
-    console.println(line);
+/// Prints texts of the servers, which may hold anything. Further lines are indented.
+fn say(console: &mut Console<'_>, text: &str) {
+    for (at, line) in text.lines().enumerate() {
+        let line = console.escape(line);
+        console.println(format_args!("{}{line}", if at > 0 { "    " } else { "" }));
+    }
 }
 
 /// Drops the fraction of a time.

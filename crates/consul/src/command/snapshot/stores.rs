@@ -4,9 +4,9 @@ use std::fs::File;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use backup::history::{At, Changes, ReadError, Timelines};
+use backup::history::{At, Changes, Latest, ReadError, Timelines, heads};
 use backup::stores::{self, Store, StoreError, StoreSettings, Timeouts};
-use backup::{Depth, Listed, Location, Name, Survey, find_holds, location};
+use backup::{Conflict, Depth, Location, Name, Survey, find_holds, location};
 use client::Client;
 
 use super::agent::{FILES, has_storage_settings, storage_settings};
@@ -15,7 +15,7 @@ use crate::command::{cause, http};
 use crate::console::Console;
 use crate::flags::Parsed;
 
-/// The name that stands for the newest snapshot of a store.
+/// The name that stands for the latest point of a store.
 const LATEST: &str = "latest";
 
 /// A store and its snapshots, oldest first.
@@ -136,30 +136,25 @@ impl Listing {
         point::Unread { store: self.settings.clone(), why }
     }
 
-    /// Returns the owner's newest snapshot, unless the store has a conflict.
-    fn latest(&self, console: &Console<'_>) -> Result<Option<Name>> {
-        // Credentials may permit reading only the snapshots, whose notes show a conflict too.
+    /// Returns the timelines that decide its latest point.
+    fn ends(&self, console: &Console<'_>) -> Result<Timelines> {
+        let note = self.survey.snapshots.iter().rev().find_map(|it| it.note.present());
+        let may_have_changes = note.is_some_and(|it| {
+            it.history.is_some() && it.rules.is_none_or(|it| it.continuous_retain.is_some())
+        });
         let timelines = match self.timelines(console) {
-            Err(error) if !is_unavailable(&error) => self.survey.timelines(&Changes::default()),
-            listed => listed?,
+            Err(error) if is_unavailable(&error) => return Err(error),
+            Err(error) if may_have_changes => {
+                bail!(
+                    "{error:#}; to do without the changes, write the name of a snapshot in place of latest"
+                )
+            }
+            // Credentials may permit reading only the snapshots.
+            Err(_) => self.survey.timelines(&Changes::default()),
+            Ok(timelines) => timelines,
         };
         timelines.check_latest().map_err(|why| self.unread(why))?;
-        match timelines.conflict {
-            None => Ok(timelines.latest_snapshot),
-            Some(conflict) => Err(anyhow!(
-                "Error: {}; write the name of a snapshot in place of latest",
-                super::printable(&conflict.to_string())
-            )),
-        }
-    }
-
-    /// Returns the last index of the changes that follow a snapshot, if the store has any.
-    fn changes_after(&self, snapshot: &Listed, console: &Console<'_>) -> Result<Option<u64>> {
-        let place = snapshot.note.present().and_then(|note| note.history);
-        let Some((place, summary)) = place.zip(snapshot.summary()) else { return Ok(None) };
-        let timelines = self.timelines(console)?;
-        let Some(timeline) = timelines.get(place.timeline) else { return Ok(None) };
-        Ok(Some(timeline.last_index()).filter(|last| *last > summary.index))
+        Ok(timelines)
     }
 }
 
@@ -219,6 +214,13 @@ pub(super) enum Wanted<'a> {
     Point(Option<&'a str>, At),
 }
 
+/// What a [`Selection`] turns out to be.
+enum Resolved {
+    Snapshot(Location),
+    /// The latest point of this store, or of the configured ones, which has changes after its last snapshot.
+    Latest(Option<String>),
+}
+
 /// A snapshot that is ready to be read.
 pub(super) enum Found {
     /// A file or an object.
@@ -230,6 +232,11 @@ pub(super) enum Found {
 impl<'a> Wanted<'a> {
     pub(super) fn parse(parsed: &'a Parsed) -> Result<Self> {
         match point::at(parsed)? {
+            Some(At::Latest)
+                if let Ok(Selection::Stored(store, None)) = Selection::parse(parsed) =>
+            {
+                Ok(Self::Point(store, At::Latest))
+            }
             Some(at) => Ok(Self::Point(argument(parsed)?, at)),
             None => Selection::parse(parsed).map(Self::Snapshot),
         }
@@ -243,9 +250,12 @@ impl<'a> Wanted<'a> {
         console: &mut Console<'_>,
     ) -> Result<Found> {
         let built = match self {
-            Self::Snapshot(selection) => {
-                return selection.locate(parsed, console).map(Found::Stored);
-            }
+            Self::Snapshot(selection) => match selection.resolve(parsed, console)? {
+                Resolved::Snapshot(location) => return Ok(Found::Stored(location)),
+                Resolved::Latest(store) => {
+                    point::build(store.as_deref(), At::Latest, parsed, console)?
+                }
+            },
             Self::Point(store, at) => point::build(store, at, parsed, console)?,
         };
         let file = point::to_file(|file| {
@@ -285,9 +295,16 @@ impl<'a> Selection<'a> {
 
     /// Returns where the snapshot is.
     pub(super) fn locate(self, parsed: &Parsed, console: &mut Console<'_>) -> Result<Location> {
+        match self.resolve(parsed, console)? {
+            Resolved::Snapshot(location) => Ok(location),
+            Resolved::Latest(_) => bail!("Error: the latest point is no snapshot; add -at=latest"),
+        }
+    }
+
+    fn resolve(self, parsed: &Parsed, console: &mut Console<'_>) -> Result<Resolved> {
         let word = match self {
             Self::Stored(store, name) => {
-                return choose(&list(store, parsed, console)?, name, console);
+                return choose(store, &list(store, parsed, console)?, name, console);
             }
             Self::File(word) | Self::Single(word) => word,
         };
@@ -300,7 +317,7 @@ impl<'a> Selection<'a> {
             Ok(location) => location,
             // The URL of a bucket or a prefix has no object name.
             Err(_) if may_be_store => {
-                return Self::Stored(Some(word), None).locate(parsed, console);
+                return Self::Stored(Some(word), None).resolve(parsed, console);
             }
             Err(why) => bail!("Error: {why}"),
         };
@@ -319,38 +336,70 @@ impl<'a> Selection<'a> {
             }
         };
         if !(is_store && may_be_store) {
-            return Ok(location);
+            return Ok(Resolved::Snapshot(location));
         }
-        match list(Some(store.as_deref().unwrap_or(word)), parsed, console) {
+        let store = Some(store.as_deref().unwrap_or(word));
+        match list(store, parsed, console) {
             Ok(listings) if listings.iter().any(|it| !it.survey.snapshots.is_empty()) => {
-                choose(&listings, None, console)
+                choose(store, &listings, None, console)
             }
             Err(error) if error.is::<Unlisted>() => Err(error),
             // Opening it says that it is missing, or a directory.
-            _ => Ok(location),
+            _ => Ok(Resolved::Snapshot(location)),
         }
     }
 }
 
-/// Finds a snapshot in the first store that has it; without a name, the newest one of all.
-fn choose(listings: &[Listing], name: Option<Name>, console: &mut Console<'_>) -> Result<Location> {
+/// Returns the last snapshot on the way to the latest point of some stores, and whether it has that point.
+fn latest(listings: &[Listing], console: &Console<'_>) -> Result<(Option<Name>, bool)> {
+    let stores = listings.iter().map(|it| it.ends(console)).collect::<Result<Vec<_>>>()?;
+    let head = match heads(&Vec::from_iter(&stores)) {
+        Ok(Latest::Nothing) => return Ok((None, true)),
+        Ok(Latest::Snapshot { name, .. }) => return Ok((Some(name), true)),
+        Ok(Latest::Timeline(head)) => head,
+        Err(why @ Conflict::Heads(_)) => {
+            bail!("Error: {}", super::printable_lines(&why.to_string()))
+        }
+        Err(why @ Conflict::Unreadable { .. }) => bail!(
+            "Error: {}; write the name of a snapshot in place of latest",
+            super::printable(&why.to_string())
+        ),
+    };
+    let store = &stores[head.store];
+    let base = store.get(head.timeline).and_then(|it| it.bases.last());
+    // A build warns of a newer snapshot that it can't place.
+    let is_whole = base.is_some_and(|it| {
+        it.summary.index >= head.last.index && store.other_snapshots.last() < Some(&it.name)
+    });
+    Ok((base.map(|it| it.name), is_whole))
+}
+
+/// Finds a snapshot in the first store that has it; without a name, the latest point of all. `store` has named them.
+fn choose(
+    store: Option<&str>,
+    listings: &[Listing],
+    name: Option<Name>,
+    console: &mut Console<'_>,
+) -> Result<Resolved> {
     let mut all =
         listings.iter().rev().flat_map(|it| it.survey.snapshots.iter().map(move |one| (it, one)));
-    let mut wanted = name;
-    for listing in listings.iter().filter(|_| name.is_none()) {
-        wanted = wanted.max(listing.latest(console)?);
-    }
+    let (wanted, is_whole) = if name.is_some() { (name, true) } else { latest(listings, console)? };
+    let point = Resolved::Latest(store.map(str::to_owned));
     let Some((listing, chosen)) = all.rfind(|(_, one)| Some(one.stored.name) == wanted) else {
         let only = listings.iter().find(|it| name.is_none() && it.has_static_name);
         return match (only, name) {
-            (Some(it), _) => Ok(Location::stored(&it.settings, Name { id: 0, encrypted: false })),
+            _ if !is_whole => Ok(point),
+            (Some(it), _) => Ok(Resolved::Snapshot(Location::stored(
+                &it.settings,
+                Name { id: 0, encrypted: false },
+            ))),
             (None, Some(name)) => Err(anyhow!("Error: snapshot {name} not found")),
             (None, None) => Err(anyhow!("Error: the store has no snapshots")),
         };
     };
     let location = Location::stored(&listing.settings, chosen.stored.name);
     if name.is_some() {
-        return Ok(location);
+        return Ok(Resolved::Snapshot(location));
     }
     // After a disaster, the newest snapshot may be one of the damage.
     let holds = find_holds(&listing.survey.snapshots);
@@ -360,23 +409,20 @@ fn choose(listings: &[Listing], name: Option<Name>, console: &mut Console<'_>) -
         bail!(
             "Error: the latest snapshot, {location}, has less data than {}, which is {reason}. \
              After a loss of data you probably want that one: write {name} in place of latest. \
-             For the latest one, write {}",
+             For the latest one, {}",
             Location::stored(&listing.settings, *name),
-            chosen.stored.name
+            if is_whole {
+                format!("write {}", chosen.stored.name)
+            } else {
+                "add -at=latest".to_owned()
+            }
         );
     }
-    console.eprintln(format_args!("The latest snapshot is {location}"));
-    match listing.changes_after(chosen, console) {
-        Ok(None) => {}
-        Ok(Some(last)) => console.eprintln(format_args!(
-            "The store also has later changes, up to index {last}; -at=latest includes them"
-        )),
-        // Credentials may permit reading only the snapshots.
-        Err(error) => console.eprintln(format_args!(
-            "The store may also have later changes, but they cannot be listed. {error:#}"
-        )),
+    if !is_whole {
+        return Ok(point);
     }
-    Ok(location)
+    console.eprintln(format_args!("The latest snapshot is {location}"));
+    Ok(Resolved::Snapshot(location))
 }
 
 /// Returns a client and the datacenter, from flags, the snapshot agent's files and the environment. End with [`disconnect`].

@@ -828,7 +828,9 @@ fn kept_snapshots() -> tempfile::TempDir {
         let file = dir.path().join(format!("consul-{id}.snap"));
         fs::write(&file, vec![0; 2048]).unwrap();
         let note = backup::Note {
-            has_marks: false,
+            forks: None,
+            purged: Vec::new(),
+            host: None,
             id,
             summary: Some(backup::Summary::from_digest(&proof)),
             cluster: None,
@@ -861,26 +863,49 @@ fn kept_snapshots() -> tempfile::TempDir {
 }
 
 #[test]
-fn the_latest_snapshot_of_two_clusters_is_refused_until_an_operator_chooses() {
-    let dir = tempfile::tempdir().unwrap();
+fn the_latest_point_of_two_clusters_is_refused_until_an_operator_chooses() {
+    let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let archive = fs::read(fixture("full-0.7.1.snap")).unwrap();
     for (id, generation) in [(1, 0xa), (2, 0xb), (3, 0xa), (4, 0xb)] {
         let (name, size) = (backup::Name { id, encrypted: false }, archive.len() as u64);
         let modified_at = std::time::UNIX_EPOCH;
         let stored = backup::stores::StoredSnapshot { name, size, modified_at, has_note: true };
-        let mut note = backup::Note::unverified(&stored, jiff::Timestamp::UNIX_EPOCH);
-        note.generation = Some(backup::Branch::Generation(generation));
-        fs::write(dir.path().join(name.to_string()), &archive).unwrap();
-        fs::write(dir.path().join(format!("{name}.json")), note.encode()).unwrap();
+        let place = backup::HistoryPlace {
+            timeline: model::Uuid::from_u128(u128::from(generation) << 96),
+            origin: model::history::Origin::Bootstrap,
+            record: model::history::RecordId { index: id, time_ms: id * 1000 },
+        };
+        let counts = [("keys".to_owned(), id)].into();
+        let note = backup::Note {
+            summary: Some(backup::Summary { index: id, counts, ..backup::Summary::default() }),
+            generation: Some(backup::Branch::Generation(generation)),
+            history: Some(place),
+            follows: Some(Vec::new()),
+            host: Some(format!("s{id}")),
+            failure: None,
+            ..backup::Note::unverified(&stored, jiff::Timestamp::UNIX_EPOCH)
+        };
+        for dir in &dirs {
+            fs::write(dir.path().join(name.to_string()), &archive).unwrap();
+            fs::write(dir.path().join(format!("{name}.json")), note.encode()).unwrap();
+        }
     }
-    let store = dir.path().to_str().unwrap();
-    let verify = || consul(&["snapshot", "verify", store, "latest"], b"", &[]);
-    let release = |flag| consul(&["snapshot", "release", flag, store], b"", &[]);
-    assert!(verify().error().contains("its owner, generation 0000000a, and 0000000b"));
+    let [near, far] = dirs.each_ref().map(|it| it.path().to_str().unwrap());
+    let verify = |store| consul(&["snapshot", "verify", store, "latest"], b"", &[]);
+    let release = |flag| consul(&["snapshot", "release", flag, near, far], b"", &[]);
+    let heads = "timeline 0000000b: last write at index 4 (1970-01-01T00:00:04Z); last snapshot with 4 keys, saved by \"s4\"\n  \
+        To use it, add -timeline=0000000b\ntimeline 0000000a: last write at index 3 ";
+    assert!(verify(near).error().contains(heads), "{:?}", verify(near));
+    let listed = consul(&["snapshot", "list", "-timelines", near], b"", &[]).stdout;
+    assert!(listed.ends_with(&format!("snapshot release -timeline=0000000a {near}\n")), "{listed}");
     assert!(release("-owner=a").error().contains("eight hexadecimal digits"));
     assert!(release("-owner=0000000c").error().contains("which has: 0000000a, 0000000b"));
-    assert!(release("-owner=0000000a").stdout.starts_with("Generation 0000000a now owns"));
-    assert!(verify().stderr.contains("consul-3.snap"));
+    for (flag, name) in
+        [("-owner=0000000a", "consul-3.snap"), ("-timeline=0000000b", "consul-4.snap")]
+    {
+        assert_eq!(release(flag).stdout.matches(" now owns ").count(), 2);
+        assert!([near, far].iter().all(|it| verify(it).stderr.contains(name)), "{flag}");
+    }
 }
 
 #[test]
@@ -922,7 +947,7 @@ fn lists_a_store() {
     assert_eq!(printed.status, 0);
     let lines: Vec<&str> = printed.stdout.lines().collect();
     assert!(lines[0].starts_with("Name "), "{}", printed.stdout);
-    assert!(lines[0].ends_with("  Verified  Kept until") || lines[0].ends_with("  Kept until"));
+    assert!(lines[0].ends_with("  Kept"), "{}", lines[0]);
     assert!(
         lines[1].starts_with("consul-1704078000000000000.snap ") && lines[1].contains("  no  ")
     );
@@ -940,8 +965,10 @@ fn lists_a_store() {
     assert_eq!(json[3]["ID"], "1704067200000000000");
     assert_eq!(json[3]["Verified"], true);
     assert_eq!(json[2]["Verified"], false);
-    assert!(json[0]["KeptUntil"].as_str() > json[1]["KeptUntil"].as_str());
-    assert_eq!(json[2]["KeptUntil"], json[3]["KeptUntil"]);
+    assert_eq!(
+        (&json[0]["Kept"], &json[3]["Kept"]),
+        (&json!("among the newest"), &json!("expired"))
+    );
 
     let words = ["snapshot", "list", "-retain=0", folder];
     assert!(consul(&words, b"", &[]).stdout.contains("  forever\n"));
@@ -973,12 +1000,12 @@ fn shows_details_of_a_snapshot() {
     ] {
         assert!(printed.stdout.contains(&format!("{line}\n")), "{}", printed.stdout);
     }
-    assert!(printed.stdout.contains("\nKept until   "), "{}", printed.stdout);
+    assert!(printed.stdout.contains("\nKept         among the newest\n"), "{}", printed.stdout);
     let words = ["snapshot", "show", "-format=json", "-retain-daily=9", &path(1)];
     let json: serde_json::Value = serde_json::from_str(&consul(&words, b"", &[]).stdout).unwrap();
     assert_eq!(json["Failure"], "the object is cut off\u{1b}");
     assert_eq!(json["Begun"], "2024-01-01T01:00:00Z");
-    assert!(json["KeptUntil"].is_string());
+    assert_eq!(json["Kept"], "expired");
     assert!(json["Counts"].is_object());
     let printed = consul(&["snapshot", "show", &path(9)], b"", &[]);
     assert_eq!(printed.status, 1);

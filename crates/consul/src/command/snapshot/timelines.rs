@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use anyhow::Result;
+use backup::Conflict;
 use backup::history::{ShownPoint, ShownTime, ShownTimeline, StoredTimeline, Timelines};
-use daemon::snapshot_agent::store_label;
+use daemon::snapshot_agent::{store_arguments, store_label};
 use model::history::{Gap, Origin, RecordId};
 use serde_json::{Value as Json, json};
 
@@ -52,10 +53,23 @@ pub(super) fn list(
         }
         let store = store_label(settings);
         let title = if stores.len() > 1 { format!("{store}:\n") } else { String::new() };
-        texts.push(format!("{title}{}", text(timelines, &read)));
+        let conflict = conflict_text(timelines, &store_arguments(settings));
+        texts.push(format!("{title}{}{conflict}", text(timelines, &read)));
         values.extend(timelines.all.iter().rev().map(|timeline| to_json(timeline, &read, &store)));
     }
     Ok(if as_json { pretty_json(&values, b"   ") } else { texts.join("\n\n") })
+}
+
+/// Returns the heads of a conflict, each with the command that chooses it.
+fn conflict_text(timelines: &Timelines, store: &str) -> String {
+    let Some(conflict @ Conflict::Heads(_)) = &timelines.conflict else { return String::new() };
+    let text = conflict.explain(|head| {
+        let id = ShownTimeline(head.timeline);
+        format!(
+            "{head}\n  To make it the latest, run: consul snapshot release -timeline={id} {store}"
+        )
+    });
+    format!("\n\nConflict: {}", super::printable_lines(&text))
 }
 
 /// Formats the timelines, newest first.
@@ -77,6 +91,12 @@ pub(super) fn text(timelines: &Timelines, read: &LastTimes) -> String {
         table.row([&id, origin(timeline), &first, &last, &gaps]);
         if let Some(branch) = timeline.branch.filter(|_| has_branches) {
             remarks += &format!("\nTimeline {id} is of generation {branch}.");
+        }
+        if !timeline.purged.is_empty() {
+            let purged = self::gaps(&timeline.purged);
+            remarks += &format!(
+                "\nTimeline {id} can't be restored at {purged}, since a purge has removed versions."
+            );
         }
         match timeline.restorable().last() {
             None => remarks += &format!("\nTimeline {id} has no verified snapshot to start from."),
@@ -123,7 +143,7 @@ fn to_json(timeline: &StoredTimeline, read: &LastTimes, store: &str) -> Json {
     let time = |point: RecordId| ShownTime(point.time_ms).to_string();
     let range = |from, to| json!({"From": from, "To": to});
     let gaps = timeline.gaps().into_iter().map(|gap| range(gap.from, gap.to));
-    let restorable = timeline.restorable().into_iter().map(|it| range(it.first.index, it.last));
+    let restorable = timeline.unpurged().into_iter().map(|it| range(it.first.index, it.last));
     json!({
         "Timeline": timeline.id.to_string(),
         "Origin": origin(timeline),

@@ -139,7 +139,7 @@ function storeCard(facts) {
         due < 0 && `, snapshot due ${ago(store.DueTime)}`,
       ),
     ),
-    problems.map(problemLine),
+    problems.flatMap((text) => text.split("\n")).map(problemLine),
     restorePoints({ ...facts, status }),
     problems.length > 0 &&
       h(

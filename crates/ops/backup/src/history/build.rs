@@ -4,7 +4,7 @@ use std::io::{self, Write};
 use std::ops::ControlFlow::{Break, Continue};
 
 use model::Index;
-use model::history::{Record, RecordId, TimelineEnd};
+use model::history::{Origin, Record, RecordId, TimelineEnd};
 use store::View;
 use store::history::Replay;
 use uuid::Uuid;
@@ -13,7 +13,8 @@ use wire::archive::{Compression, Meta, Writer};
 use super::base::{self, BaseError};
 use super::walk::Walk;
 use super::{
-    At, Base, BuildError, ChangeName, Obstacle, ReadError, StoredTimeline, Timelines, Unrestorable,
+    At, Base, BuildError, ChangeName, Obstacle, ReadError, ShownPoint, ShownTimeline,
+    StoredTimeline, Timelines, Unrestorable,
 };
 use crate::Name;
 use crate::stores::Store;
@@ -32,6 +33,9 @@ const OUTAGE_MAX_MS: u64 = 10 * 366 * 24 * 60 * 60 * 1000;
 
 /// The most objects that are left out at a fork of a timeline. Each costs another replay from the base.
 const FORKS_MAX: usize = 4;
+
+/// The most timelines before a restore that a warning names.
+const LEFT_SHOWN: usize = 4;
 
 /// What a long operation reports while it runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -72,15 +76,18 @@ pub struct Built {
     highest_index: Index,
     /// The time of the state in the store's latest snapshot, in milliseconds since 1970.
     saved_ms: u64,
-    /// The ends of the store's newest timelines. Whoever restores this point has chosen it over them.
+    /// The ends of the stores' timelines. Whoever restores this point has chosen it over them.
     ends: Vec<TimelineEnd>,
 }
 
 impl Built {
-    /// Lets a restore follow the ends of the newest timelines of a store.
+    /// Lets a restore follow all that a store has. Call it for each store.
     pub fn follow(&mut self, timelines: &Timelines) {
-        let newest = timelines.all.iter().rev().take(TimelineEnd::KEPT / 2).rev();
-        self.ends.extend(newest.map(StoredTimeline::end));
+        // A state keeps the last ends. The heads lead to the other timelines of a store that is as it was listed.
+        let (heads, others): (Vec<_>, Vec<_>) =
+            timelines.ends().partition(|it| timelines.heads.contains(&it.timeline));
+        self.ends.splice(..0, others);
+        self.ends.extend(heads);
         self.highest_index = self.highest_index.max(timelines.highest_index);
     }
 
@@ -178,7 +185,26 @@ fn warnings(source: Source<'_>, timeline: &StoredTimeline, at: At) -> impl Itera
         let count = source.timelines.unreadable.len();
         format!("snapshots whose notes can't be read are not used: {count}, up to {name}")
     });
-    excluded.into_iter().chain(other).chain(unreadable)
+    let is_default = at == At::Latest && source.timeline.is_none();
+    let left = left_behind(source.timelines, timeline).filter(|_| is_default);
+    excluded.into_iter().chain(other).chain(unreadable).chain(left)
+}
+
+/// Names the timelines before a restore, as long as their changes are kept. It may have been an attempt at an earlier point.
+fn left_behind(timelines: &Timelines, timeline: &StoredTimeline) -> Option<String> {
+    let is_kept = |it: &&StoredTimeline| it.id != timeline.id && !it.objects.is_empty();
+    let describe = |it: &StoredTimeline| {
+        format!("-timeline={} ends at index {}", ShownTimeline(it.id), ShownPoint(it.last_mark()))
+    };
+    let earlier = timelines.all.iter().rev().filter(is_kept).take(LEFT_SHOWN).map(describe);
+    let earlier = Vec::from_iter(earlier).join(", ");
+    (timeline.origin == Some(Origin::Restore) && !earlier.is_empty()).then(|| {
+        format!(
+            "timeline {} began with a restore or a rebuild. If that went back to an earlier point, the writes that it \
+             left out are in another timeline: {earlier}",
+            ShownTimeline(timeline.id)
+        )
+    })
 }
 
 /// The state on the way to a point.
@@ -340,9 +366,9 @@ impl<F: FnMut(Event)> Builder<'_, F> {
         }
         // If a clock was ahead, ids stay ahead. The servers' clock may have been right.
         let latest =
-            timelines.all.last().and_then(|it| it.all_bases().max_by_key(|base| base.name));
-        let saved_ms = latest.map_or(0, |base| base.taken_ms().min(base.record.time_ms));
-        let (ends, timeline) = (vec![timeline.end()], timeline.id);
+            timelines.all.iter().rev().find_map(StoredTimeline::newest_base).unwrap_or(base);
+        let saved_ms = latest.taken_ms().min(latest.record.time_ms);
+        let (ends, timeline) = (vec![timeline.edge()], timeline.id);
         let mut built = Built { timeline, point, view, meta, highest_index: 0, saved_ms, ends };
         built.follow(timelines);
         Ok(built)

@@ -1,7 +1,6 @@
 //! Summarizes the timelines of a store for the servers, which show them in the console.
 
 use model::backup::{Coverage, Span};
-use uuid::Uuid;
 
 use super::{Restorable, StoredTimeline, Timelines};
 use crate::Conflict;
@@ -12,33 +11,19 @@ impl Timelines {
         let bases = self.all.iter().flat_map(|it| &it.bases).map(|base| base.name);
         let mut snapshots = Vec::from_iter(bases.chain(self.other_snapshots.iter().copied()));
         snapshots.sort_unstable();
-        let heads = self.heads();
-        let spans = self.all.iter().flat_map(|it| spans(it, heads.contains(&it.id)));
+        let is_contested = matches!(self.conflict, Some(Conflict::Heads(_)));
+        let spans =
+            self.all.iter().flat_map(|it| spans(it, is_contested && self.heads.contains(&it.id)));
         let is_partial = self.is_partial
             || !self.unreadable.is_empty()
             || self.all.iter().any(|it| it.is_partial);
         let snapshots = snapshots.iter().map(ToString::to_string).collect();
         Coverage { snapshots, spans: spans.collect(), is_partial, loss: String::new() }.bounded()
     }
-
-    /// Returns the timelines that compete for the latest point.
-    fn heads(&self) -> Vec<Uuid> {
-        let newest = self.all.iter().rev();
-        match &self.conflict {
-            Some(Conflict::Rivals { owner, rivals }) => {
-                let last = |branch| newest.clone().find(|it| it.branch == Some(branch));
-                rivals.iter().chain([owner]).copied().filter_map(last).map(|it| it.id).collect()
-            }
-            Some(Conflict::LaterWrites { end, by, .. }) => vec![end.timeline, *by],
-            Some(Conflict::Timelines(_, one, other)) => vec![*one, *other],
-            None if self.may_be_replacement() => newest.take(2).map(|it| it.id).collect(),
-            Some(Conflict::Unreadable { .. }) | None => Vec::new(),
-        }
-    }
 }
 
 fn spans(timeline: &StoredTimeline, is_contested: bool) -> impl Iterator<Item = Span> {
-    let mut ranges = timeline.restorable();
+    let mut ranges = timeline.unpurged();
     let last = ranges.pop();
     // Objects that were not listed would look like gaps.
     ranges.retain(|range| !timeline.is_partial && has_changes(timeline, range));

@@ -7,7 +7,7 @@ use store::history::ReplayError;
 use uuid::Uuid;
 
 use super::{Break, ReadError, ShownTime};
-use crate::Conflict;
+use crate::{Conflict, Name};
 use snapshots::seal::DecryptionError;
 
 /// Why no state is built.
@@ -25,14 +25,14 @@ pub enum BuildError {
     /// Several timelines have the point, or the prefix of an id.
     #[error("several timelines match; choose one with -timeline=ID")]
     SeveralTimelines,
-    /// The newest timeline began at a bootstrap, beside older ones.
+    /// The latest point is a snapshot of a cluster without history.
     #[error(
-        "the newest timeline is that of a new cluster, which may be an empty replacement of a lost one; \
-         choose one with -timeline=ID"
+        "the latest point is the snapshot {0}, which was saved without history; \
+         name it without -at, or choose an earlier point with -timeline=ID"
     )]
-    RebuiltCluster,
-    /// Several clusters write to the store, or it is unknown which does.
-    #[error("{0}; choose a timeline with -timeline=ID")]
+    LaterSnapshot(Name),
+    /// Several timelines compete for the latest point, or it is unknown which has it.
+    #[error("{0}{hint}", hint = if matches!(.0, Conflict::Heads(_)) { "" } else { "; choose a timeline with -timeline=ID" })]
     Conflict(Conflict),
     /// The identity is missing or wrong.
     #[error(transparent)]

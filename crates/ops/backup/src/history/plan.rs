@@ -64,7 +64,7 @@ impl StoredTimeline {
         let key = |it: RecordId| (it.index, it.time_ms);
         let starts =
             BTreeSet::from_iter(self.objects.iter().filter_map(|it| it.name.start()).map(key));
-        let bases = self.all_bases().filter(|base| base.has_marks).map(|base| base.record);
+        let bases = self.all_bases().map(|base| base.record);
         let ends = BTreeSet::from_iter(
             bases.chain(self.objects.iter().filter_map(|it| it.name.end())).map(key),
         );

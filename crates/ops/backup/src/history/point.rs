@@ -157,16 +157,18 @@ impl Timelines {
         // Only an index can name a point of one branch alone.
         if let Some(conflict) = self.conflict.as_ref().filter(|_| !matches!(at, At::Index(_))) {
             self.check_latest()?;
+            // A note that was not read may link the timelines.
+            self.check_notes_after(None)?;
             return Err(BuildError::Conflict(conflict.clone()));
         }
         let newest = self.all.last().ok_or(BuildError::NoHistory)?;
-        if self.may_be_replacement() {
-            return Err(BuildError::RebuiltCluster);
-        }
         let begun: Vec<_> = self.all.iter().filter(|it| it.begins_by(at)).collect();
         let mut candidates: Vec<_> = begun.iter().copied().filter(|it| it.reaches(at)).collect();
         match at {
-            At::Latest => return Ok(newest),
+            At::Latest => {
+                let later = self.snapshot_after(newest);
+                return later.map_or(Ok(newest), |name| Err(BuildError::LaterSnapshot(name)));
+            }
             At::Index(_) => {}
             // Names have no times, so the newest one may reach any.
             At::Time(_) => candidates.extend(begun.last().filter(|it| !it.reaches(at))),

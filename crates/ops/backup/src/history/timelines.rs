@@ -1,16 +1,17 @@
 //! What a store can restore, computed from the names of its objects and the notes of its snapshots.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::UNIX_EPOCH;
 
 use model::Index;
 use model::history::{Gap, Origin, RecordId, TimelineEnd};
 use uuid::Uuid;
 
-use super::{Changes, ReadError};
-use crate::ownership::Ownership;
+use super::heads::Graph;
+use super::{Changes, Latest, ReadError, heads};
+use crate::ownership::Settled;
 use crate::stores::{Store, StoreError, StoredChanges};
-use crate::{Branch, Conflict, Depth, Listed, Name, Note, NoteState, Summary, Survey};
+use crate::{Branch, Conflict, Depth, Listed, Name, Note, NoteState, Summary, Survey, earlier};
 
 /// A snapshot at which the changes of a timeline can start.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -23,8 +24,6 @@ pub struct Base {
     pub summary: Summary,
     /// The newest record that it contains.
     pub record: RecordId,
-    /// Whether the objects after it may have marks.
-    pub has_marks: bool,
 }
 
 /// A range of indexes, with both ends, each of which can be restored.
@@ -57,6 +56,16 @@ pub struct StoredTimeline {
     pub branch: Option<Branch>,
     /// The ends of the timelines that it is recorded to follow.
     pub follows: Vec<TimelineEnd>,
+    /// Whether its notes record such ends.
+    pub names_ends: bool,
+    /// If a recovery has started it, the end of the log that has survived.
+    pub recovered_from: Option<TimelineEnd>,
+    /// If a recovered log has other records under its indexes, the index above that log. Only that edge covers it.
+    pub forked_end: Index,
+    /// The indexes at which its objects lack a version, since that was purged before their upload.
+    pub purged: Vec<Gap>,
+    /// The node that has saved its newest snapshot.
+    pub host: Option<String>,
 }
 
 impl StoredTimeline {
@@ -71,6 +80,21 @@ impl StoredTimeline {
             }
         }
         ranges
+    }
+
+    /// Like [`Self::restorable`], without the points that a purge has taken.
+    pub fn unpurged(&self) -> Vec<Restorable> {
+        let split = |range: Restorable, gap: &Gap| {
+            let before = Restorable { last: range.last.min(gap.from.saturating_sub(1)), ..range };
+            let is_later = gap.to < range.first.index;
+            let first = if is_later { range.first } else { self.point(gap.to.saturating_add(1)).0 };
+            [before, Restorable { first, ..range }]
+                .into_iter()
+                .filter(|it| it.first.index <= it.last)
+        };
+        self.purged.iter().fold(self.restorable(), |ranges, gap| {
+            ranges.into_iter().flat_map(|range| split(range, gap)).collect()
+        })
     }
 
     /// Returns the ranges behind the oldest base whose records are missing.
@@ -110,6 +134,46 @@ impl StoredTimeline {
         TimelineEnd { timeline: self.id, index: index.unwrap_or(0) }
     }
 
+    /// Returns the edge that covers it.
+    pub fn edge(&self) -> TimelineEnd {
+        // The listing skips the objects of a timeline without a base.
+        let is_unknown = self.is_partial && self.newest_id().is_none();
+        let index = if is_unknown { Index::MAX } else { self.end().index.max(self.forked_end) };
+        TimelineEnd { timeline: self.id, index }
+    }
+
+    /// Returns the mark of its last record. Without one in a name, the time is that of the upload.
+    pub fn last_mark(&self) -> RecordId {
+        let index = self.end().index;
+        let object = self.objects.iter().rfind(|it| it.name.last == index);
+        object.and_then(|it| it.name.end()).unwrap_or_else(|| self.point(index).0)
+    }
+
+    /// Returns the base with the highest index.
+    pub fn newest_base(&self) -> Option<&Base> {
+        self.all_bases().max_by_key(|base| (base.summary.index, base.name))
+    }
+
+    /// Returns the highest id of its bases.
+    pub(crate) fn newest_id(&self) -> Option<u64> {
+        self.all_bases().map(|base| base.name.id).max()
+    }
+
+    /// Takes what a note says of the timeline, after the older ones.
+    fn learn(&mut self, note: &Note, origin: Origin) {
+        self.origin = Some(origin);
+        self.branch = note.generation.or(self.branch).or(Some(Branch::Unnamed));
+        self.host = note.host.clone().or(self.host.take());
+        self.names_ends |= note.follows.is_some();
+        let follows = note.follows.as_deref().unwrap_or_default();
+        self.recovered_from = follows.last().copied().filter(|_| origin == Origin::Diverged);
+        extend_distinct(&mut self.follows, follows);
+        extend_distinct(&mut self.purged, &note.purged);
+        if self.exclude_prefixes.is_empty() {
+            self.exclude_prefixes.clone_from(&note.exclude_prefixes);
+        }
+    }
+
     /// Returns an index with its time, and whether that is exact. Otherwise it is the time of the upload.
     pub fn point(&self, index: Index) -> (RecordId, bool) {
         let base =
@@ -129,10 +193,15 @@ impl StoredTimeline {
     }
 }
 
+fn extend_distinct<T: Copy + PartialEq>(known: &mut Vec<T>, more: &[T]) {
+    let new = Vec::from_iter(more.iter().copied().filter(|it| !known.contains(it)));
+    known.extend(new);
+}
+
 /// The timelines of a store.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Timelines {
-    /// The timelines, oldest first. Those of clusters that another has replaced come before all others.
+    /// The timelines, each after those that it follows. The heads come last.
     pub all: Vec<StoredTimeline>,
     /// The snapshots that are no bases, oldest first: they have no valid note, or it names no timeline.
     pub other_snapshots: Vec<Name>,
@@ -142,24 +211,28 @@ pub struct Timelines {
     pub highest_index: Index,
     /// The highest rank of a generation in the notes.
     pub highest_rank: u64,
-    /// The newest snapshot, leaving out those of clusters that another has replaced.
+    /// The newest snapshot on the way to the latest point.
     pub latest_snapshot: Option<Name>,
     /// Why the latest point is in doubt.
     pub conflict: Option<Conflict>,
     /// Whether older snapshots were left out.
     pub is_partial: bool,
-    /// The timeline that the owner had when an operator chose it.
-    chosen: Option<Uuid>,
+    /// The timelines that no other covers.
+    pub(crate) heads: Vec<Uuid>,
+    /// The conflict if the owner record or the newest note can't be read.
+    pub(super) unread: Option<Conflict>,
+    /// The edges in the owner record.
+    pub(super) settled: Option<Settled>,
+    /// The newest verified snapshot of a cluster without history, with its index.
+    plain: Option<(Name, Index)>,
     /// The newest snapshot whose note the store has failed to give, with its message.
     failed_note: Option<(Name, String)>,
     /// The store's message if it has failed to give the owner record.
     failed_record: Option<String>,
-    /// Whether snapshots of earlier clusters may have been left out.
-    has_unlisted_branches: bool,
 }
 
 impl Timelines {
-    /// Sorts the contents of a store into timelines.
+    /// Sorts the contents of a store into timelines, and these by their ids. [`Self::of`] also judges them.
     pub fn new(snapshots: &[Listed], objects: &[StoredChanges]) -> Self {
         let mut found = Self::default();
         let mut by_id = BTreeMap::<Uuid, StoredTimeline>::new();
@@ -178,16 +251,15 @@ impl Timelines {
             found.highest_index = found.highest_index.max(index);
             let Some((note @ &Note { history: Some(place), .. }, summary)) = known else {
                 found.other_snapshots.push(stored.name);
+                if note.present().is_some_and(|it| it.generation.is_some() && it.failure.is_none())
+                {
+                    found.plain = Some((stored.name, index));
+                }
                 continue;
             };
             let timeline = by_id.entry(place.timeline).or_default();
-            timeline.origin = Some(place.origin);
-            note.follows.iter().for_each(|ends| timeline.follows.clone_from(ends));
-            if timeline.exclude_prefixes.is_empty() {
-                timeline.exclude_prefixes.clone_from(&note.exclude_prefixes);
-            }
-            let (record, has_marks) = (place.record, note.has_marks);
-            let base = Base { name: stored.name, size: stored.size, summary, record, has_marks };
+            timeline.learn(note, place.origin);
+            let base = Base { name: stored.name, size: stored.size, summary, record: place.record };
             match note.failure {
                 None => timeline.bases.push(base),
                 Some(_) => timeline.failed_bases.push(base),
@@ -197,6 +269,11 @@ impl Timelines {
             found.highest_index = found.highest_index.max(object.name.last);
             by_id.entry(object.name.timeline).or_default().objects.push(*object);
         }
+        for fork in snapshots.iter().filter_map(|it| it.note.present()?.forks) {
+            if let Some(it) = by_id.get_mut(&fork.timeline) {
+                it.forked_end = it.forked_end.max(fork.index.saturating_add(1));
+            }
+        }
         for (id, mut timeline) in by_id {
             timeline.id = id;
             timeline.objects.sort_by_key(|object| object.name);
@@ -205,57 +282,40 @@ impl Timelines {
             }
             found.all.push(timeline);
         }
-        // A timeline comes after all that it follows, whatever the clocks have said.
-        let newest = |it: &StoredTimeline| (it.id, it.all_bases().map(|base| base.name).max());
-        let ranks = BTreeMap::from_iter(found.all.iter().map(newest));
-        found.all.sort_by_cached_key(|timeline| {
-            let (own, followed) = (ranks[&timeline.id], timeline.follows.iter());
-            let later = followed.filter_map(|it| ranks.get(&it.timeline)).filter(|it| **it > own);
-            (
-                later.clone().fold(own, |max, it| max.max(*it)),
-                later.count() > 0,
-                timeline.follows.len(),
-                own,
-            )
-        });
         found
     }
 
-    /// Sorts the contents of a store into timelines, and these into the branches of their clusters.
-    pub fn of(survey: &Survey, changes: &Changes, ownership: &Ownership) -> Self {
-        let mut found = Self::new(&survey.snapshots, &changes.objects);
+    /// Sorts the contents of a store into timelines, and finds its latest point.
+    pub fn of(survey: &Survey, changes: &Changes) -> Self {
+        let record = survey.record().cloned().unwrap_or_default();
+        let mut found = Self {
+            is_partial: survey.is_partial,
+            unread: survey.unreadable(),
+            settled: record.settled.clone(),
+            failed_record: survey.record_failure().map(ToString::to_string),
+            ..Self::new(&survey.snapshots, &changes.objects)
+        };
+        found.highest_index = found.highest_index.max(record.highest_index);
         for timeline in &mut found.all {
             timeline.is_partial = changes.partial.contains(&timeline.id);
-            timeline.branch = ownership.branch_of_timeline(timeline.id);
+            let entry = record.branches.iter().find(|it| it.timeline == Some(timeline.id));
+            timeline.branch = timeline.branch.or(entry.map(|it| it.generation));
         }
-        let recorded = survey.record().map_or(0, |record| record.highest_index);
-        let noted = found.all.iter().flat_map(|it| it.all_bases()).map(|base| base.summary.index);
-        let noted = noted.fold(recorded, Index::max);
-        let followed = found.all.iter().flat_map(|it| &it.follows).map(|it| it.timeline);
-        let followed = BTreeSet::from_iter(followed);
-        // A timeline that has lost its bases hides the others, unless something records that it is earlier.
-        let hides = |it: &StoredTimeline| {
-            it.all_bases().next().is_none()
-                && !followed.contains(&it.id)
-                && survey
-                    .record()
-                    .is_none_or(|record| record.runs(it.id) || it.last_index() > noted)
-        };
-        found.all.sort_by_cached_key(|it| {
-            (!ownership.has_ended(it.branch), !ownership.is_given_up(it.id), hides(it))
-        });
-        let latest =
-            survey.snapshots.iter().rfind(|it| !ownership.has_ended(ownership.branch_of(it)));
-        Self {
-            highest_index: found.highest_index.max(recorded),
-            latest_snapshot: latest.map(|snapshot| snapshot.stored.name),
-            conflict: survey.unreadable().or_else(|| ownership.conflict()),
-            is_partial: survey.is_partial,
-            failed_record: survey.record_failure().map(ToString::to_string),
-            chosen: ownership.chosen_timeline(),
-            has_unlisted_branches: survey.is_partial && ownership.branches().count() > 1,
-            ..found
+        earlier::link(&mut found.all, &record);
+        let graph = Graph::of(&[&found]);
+        found.heads = graph.heads();
+        let rank = |id| (found.heads.contains(&id), graph.ancestors(id).len());
+        found.all.sort_by_cached_key(|it| rank(it.id));
+        match heads(&[&found]) {
+            Ok(Latest::Nothing) => {}
+            Ok(Latest::Snapshot { name, .. }) => found.latest_snapshot = Some(name),
+            Ok(Latest::Timeline(head)) => {
+                let base = found.get(head.timeline).and_then(StoredTimeline::newest_base);
+                found.latest_snapshot = base.map(|it| it.name);
+            }
+            Err(conflict) => found.conflict = Some(conflict),
         }
+        found
     }
 
     /// Lists all of a store and reads its notes.
@@ -299,37 +359,20 @@ impl Timelines {
         }
     }
 
-    /// Returns whether the newest timeline is that of a new cluster beside older ones, and no operator has chosen it.
-    pub fn may_be_replacement(&self) -> bool {
-        self.all.split_last().is_some_and(|(newest, older)| {
-            newest.origin == Some(Origin::Bootstrap)
-                && (!older.is_empty() || self.has_unlisted_branches)
-                && self.chosen != Some(newest.id)
-        })
+    /// Returns the timeline that ends at the latest point; `None` if that is a snapshot without history, or in doubt.
+    pub fn latest_timeline(&self) -> Option<&StoredTimeline> {
+        self.all.last().filter(|it| self.conflict.is_none() && self.snapshot_after(it).is_none())
     }
 
-    /// Returns whether this store has writes that follow the end of another store of the same cluster.
-    pub fn is_ahead_of(&self, other: &Self) -> bool {
-        let Some((own, end)) = self.all.last().zip(other.all.last().map(StoredTimeline::end))
-        else {
-            return false;
-        };
-        let in_store = self.get(end.timeline).map(StoredTimeline::end);
-        let mut known =
-            own.follows.iter().chain(&in_store).filter(|it| it.timeline == end.timeline);
-        known.any(|it| it.index > end.index || (it.index == end.index && own.id != end.timeline))
+    /// Returns the newest snapshot that was taken after history was switched off in a timeline.
+    pub(super) fn snapshot_after(&self, timeline: &StoredTimeline) -> Option<Name> {
+        let (name, index) = self.plain?;
+        (Some(name.id) > timeline.newest_id() && index > timeline.last_index()).then_some(name)
     }
 
-    /// Returns the newest end in another store that this one neither has nor follows. Of the timelines that this one lacks,
-    /// only the last counts, since rotation may have removed the others here.
-    pub fn lacks(&self, other: &Self) -> Option<TimelineEnd> {
-        let is_lacking = |end: &TimelineEnd| {
-            let known = self.all.iter().flat_map(|it| it.follows.iter().copied().chain([it.end()]));
-            known.filter(|it| it.timeline == end.timeline).all(|it| it.index < end.index)
-        };
-        let has_begun = |it: &&StoredTimeline| self.get(it.id).is_some();
-        let ends = other.all.last().into_iter().chain(other.all.iter().rev().filter(has_begun));
-        ends.map(StoredTimeline::end).find(is_lacking)
+    /// Returns the edges that cover all timelines, those to the heads last.
+    pub fn ends(&self) -> impl DoubleEndedIterator<Item = TimelineEnd> {
+        self.all.iter().map(StoredTimeline::edge)
     }
 
     /// Returns the timeline with this id.

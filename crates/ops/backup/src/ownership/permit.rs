@@ -46,13 +46,14 @@ fn period(rules: Rules) -> Option<Duration> {
 impl Ownership {
     /// Returns what the writer may remove by its `rules`.
     pub fn permit(&self, snapshots: &[Listed], rules: Rules) -> Permit {
-        if self.conflict().is_some() || self.writer().is_none() || self.writer() != self.owner() {
+        if self.owner.is_none() || self.writer() != self.owner {
             return self.permit_own(snapshots);
         }
         let newest_ages: BTreeMap<_, _> =
             snapshots.iter().map(|it| self.branch_of(it)).zip(ages(snapshots)).collect();
         let is_spared = |branch: Option<Branch>| {
-            let theirs = branch.and_then(|branch| self.entry(branch)?.rules).and_then(period);
+            let theirs =
+                branch.and_then(|branch| self.record.entry(branch)?.rules).and_then(period);
             let period = period(rules).map_or(Duration::MAX, |own| own.max(theirs.unwrap_or(own)));
             branch.is_some()
                 && branch != self.writer()
@@ -72,7 +73,7 @@ impl Ownership {
 
     /// Permits only what is known to be the writer's, and nothing during a conflict.
     fn permit_own(&self, snapshots: &[Listed]) -> Permit {
-        let writer = self.writer().filter(|_| self.conflict().is_none());
+        let writer = self.writer().filter(|_| self.owner.is_some());
         let is_own = |branch: Option<Branch>| writer.is_some() && branch == writer;
         // A writer that names no cluster can't mark its snapshots either.
         let nameless = (self.writer == Some((Branch::Unnamed, None))).then_some(Branch::Unnamed);

@@ -8,12 +8,17 @@ use std::fmt;
 use std::str::FromStr;
 
 use model::Index;
+use model::history::TimelineEnd;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
+use crate::history::Timelines;
 use crate::note::{VERSION, read_id, write_id};
 use crate::{Rules, earlier};
+
+/// The most timelines that a record names in one field, since its size is limited.
+const TIMELINES_MAX: usize = 400;
 
 /// The name of an owner record: `owner-<number>-<random>.json`. It sorts behind the snapshots, so their listing has it too.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -98,103 +103,158 @@ impl TryFrom<String> for Branch {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct OwnerRecord {
-    version: u32,
+    pub(super) version: u32,
     /// The id of the newest snapshot when it was written.
     #[serde(serialize_with = "write_id", deserialize_with = "read_id")]
-    pub(super) snapshot: u64,
+    pub(crate) snapshot: u64,
     /// The highest index that the store had seen by then.
     pub(crate) highest_index: Index,
     /// The first one that has not ended is the owner, and later ones that have not are its rivals.
-    pub(super) branches: Vec<Entry>,
+    pub(crate) branches: Vec<Entry>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) choice: Option<Choice>,
-    /// Whether the store may have names with marks. It is written as a last entry with [`earlier::FENCE`].
-    #[serde(skip)]
-    pub(super) has_marks: bool,
+    pub(crate) choice: Option<Choice>,
+    /// The heads at that time, whose notes every reader needs; `None` in the record of an earlier release.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) heads: Option<Vec<Uuid>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) settled: Option<Settled>,
+}
+
+/// The timeline that last was the only head, or that an operator has chosen.
+///
+/// Its edges to all others stay when rotation removes the notes that have linked them.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct Settled {
+    pub(crate) timeline: Uuid,
+    /// The last index of each other timeline.
+    pub(crate) follows: BTreeMap<Uuid, Index>,
+}
+
+impl Settled {
+    pub(crate) fn ends(&self) -> impl Iterator<Item = TimelineEnd> {
+        self.follows.iter().map(|(&timeline, &index)| TimelineEnd { timeline, index })
+    }
 }
 
 /// What is recorded of one cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(super) struct Entry {
-    pub(super) generation: Branch,
+pub(crate) struct Entry {
+    pub(crate) generation: Branch,
     /// The [id](crate::ClusterId) that it shares with the clusters from which it was restored.
-    pub(super) lineage: Option<String>,
+    pub(crate) lineage: Option<String>,
     /// The timeline of its newest snapshot.
-    pub(super) timeline: Option<Uuid>,
-    pub(super) rules: Option<Rules>,
+    pub(crate) timeline: Option<Uuid>,
+    pub(crate) rules: Option<Rules>,
     /// The longer rules of the last single run beside a daemon. They apply only to other single runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) single_run_rules: Option<Rules>,
-    pub(super) recipients: Vec<String>,
-    pub(super) end: Option<End>,
+    pub(crate) single_run_rules: Option<Rules>,
+    pub(crate) recipients: Vec<String>,
+    pub(crate) end: Option<End>,
 }
 
 /// How far a cluster had come when another took its place. Anything beyond shows that it still runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(super) struct End {
+pub(crate) struct End {
     /// The id of the store's newest snapshot.
     #[serde(serialize_with = "write_id", deserialize_with = "read_id")]
-    pub(super) snapshot: u64,
+    pub(crate) snapshot: u64,
     /// The last index of its timeline.
-    pub(super) index: Index,
+    pub(crate) index: Index,
 }
 
-/// An operator's last choice of an owner.
+/// An operator's last choice of an owner, in the form that release 0.6.0 reads and keeps.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(super) struct Choice {
+pub(crate) struct Choice {
     /// The id of the store's newest snapshot.
     #[serde(serialize_with = "write_id", deserialize_with = "read_id")]
-    pub(super) snapshot: u64,
+    pub(crate) snapshot: u64,
     /// The owner's timeline.
-    pub(super) timeline: Option<Uuid>,
+    pub(crate) timeline: Option<Uuid>,
     /// The last index of each timeline that has writes which the owner lacks.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub(super) gives_up: BTreeMap<Uuid, Index>,
+    pub(crate) gives_up: BTreeMap<Uuid, Index>,
 }
 
 impl Default for OwnerRecord {
     fn default() -> Self {
-        let (branches, choice) = (Vec::new(), None);
-        Self { version: VERSION, snapshot: 0, highest_index: 0, branches, choice, has_marks: false }
+        let (branches, choice, heads, settled) = (Vec::new(), None, None, None);
+        Self { version: VERSION, snapshot: 0, highest_index: 0, branches, choice, heads, settled }
     }
 }
 
 impl OwnerRecord {
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let mut text = if self.has_marks {
-            let mut json = json!(self);
-            earlier::add_fence(&mut json, UNNAMED);
-            serde_json::to_vec_pretty(&json)
-        } else {
-            serde_json::to_vec_pretty(self)
-        }
-        .expect("numbers, texts and lists are always JSON");
+        let mut text =
+            if self.settled.is_some() || self.heads.as_ref().is_some_and(|it| !it.is_empty()) {
+                let mut json = json!(self);
+                earlier::add_fence(&mut json, UNNAMED);
+                serde_json::to_vec_pretty(&json)
+            } else {
+                serde_json::to_vec_pretty(self)
+            }
+            .expect("numbers, texts and lists are always JSON");
         text.push(b'\n');
         text
     }
 
     pub(crate) fn decode(text: &[u8]) -> Result<Self, serde_json::Error> {
         let mut json: Value = serde_json::from_slice(text)?;
-        let has_marks = earlier::take_fence(&mut json);
-        Ok(Self { has_marks, ..serde_json::from_value(json)? })
+        earlier::remove_fence(&mut json);
+        serde_json::from_value(json)
     }
 
-    /// Returns whether this was the newest timeline of a cluster that had not ended.
-    pub(crate) fn runs(&self, timeline: Uuid) -> bool {
-        self.branches.iter().any(|it| it.end.is_none() && it.timeline == Some(timeline))
+    pub(crate) fn entry(&self, branch: Branch) -> Option<&Entry> {
+        self.branches.iter().find(|entry| entry.generation == branch)
+    }
+
+    pub(crate) fn owner(&self) -> Option<&Entry> {
+        self.branches.iter().find(|entry| entry.end.is_none())
+    }
+
+    /// Returns the heads. An earlier release has recorded the newest timeline of each cluster that had not ended.
+    pub(crate) fn heads(&self) -> Vec<Uuid> {
+        let running = self.branches.iter().filter(|it| it.end.is_none());
+        self.heads.clone().unwrap_or_else(|| running.filter_map(|it| it.timeline).collect())
+    }
+
+    pub(super) fn set_heads(&mut self, heads: &[Uuid]) {
+        self.heads = Some(heads.iter().copied().take(TIMELINES_MAX).collect());
+    }
+
+    /// Lets a timeline follow all others. Of too many it keeps the oldest, since notes name the newest.
+    pub(crate) fn settle(&mut self, timeline: Uuid, timelines: &Timelines) {
+        let unseen = self
+            .settled
+            .take()
+            .filter(|_| timelines.is_partial || !timelines.unreadable.is_empty());
+        let ends = unseen.iter().flat_map(Settled::ends).chain(timelines.ends());
+        let others = ends.filter(|it| it.timeline != timeline).map(|it| (it.timeline, it.index));
+        let mut follows = Vec::from_iter(BTreeMap::from_iter(others));
+        follows.sort_by_key(|(id, index)| (!timelines.heads.contains(id), *index));
+        let follows = follows.into_iter().take(TIMELINES_MAX).collect();
+        self.settled = Some(Settled { timeline, follows });
+    }
+
+    /// Records that an operator has chosen a timeline over all others.
+    pub(crate) fn choose(&mut self, timeline: Uuid, timelines: &Timelines, snapshot: u64) {
+        self.settle(timeline, timelines);
+        let gives_up = self.settled.iter().flat_map(|it| it.follows.clone()).collect();
+        self.choice = Some(Choice { snapshot, timeline: Some(timeline), gives_up });
     }
 
     /// Returns the keys to which the owner encrypts.
     pub fn recipients(&self) -> &[String] {
-        self.branches.iter().find(|it| it.end.is_none()).map_or(&[], |it| &it.recipients)
+        self.owner().map_or(&[], |it| &it.recipients)
     }
 
-    /// Returns the timelines of the clusters that have ended, each with its last index.
+    /// Returns the timelines that were replaced, each with its last index.
     pub(crate) fn ends(&self) -> impl Iterator<Item = (Uuid, Index)> {
-        self.branches.iter().filter_map(|entry| Some((entry.timeline?, entry.end?.index)))
+        let ended = self.branches.iter().filter_map(|it| Some((it.timeline?, it.end?.index)));
+        ended.chain(self.settled.iter().flat_map(|it| it.follows.clone()))
     }
 }
 
@@ -209,7 +269,7 @@ mod tests {
         let shown = format!("{}\n", manual::example(MANUAL, "json owner"));
         let record = OwnerRecord::decode(shown.as_bytes()).unwrap();
         assert_eq!(String::from_utf8(record.encode()).unwrap(), shown);
-        let fenced = OwnerRecord { has_marks: true, ..record };
+        let fenced = OwnerRecord { heads: Some(record.heads()), ..record };
         assert_eq!(OwnerRecord::decode(&fenced.encode()).unwrap(), fenced);
         // As a reader without marks sees it.
         let error = serde_json::from_slice::<OwnerRecord>(&fenced.encode()).unwrap_err();

@@ -1,4 +1,4 @@
-//! Remembers the notes and the owner record of a bucket for as long as its listing shows them unchanged.
+//! Remembers the notes of a bucket for as long as its listing shows them unchanged.
 //!
 //! Every rotation and audit needs the notes, and reading them again would be most of an idle cluster's requests.
 

@@ -232,7 +232,9 @@ impl Store for Layout {
                 Vec::from_iter(found.iter().filter(|it| it.is_regular).filter_map(stored));
             snapshots.sort_by_key(|it| it.name);
             let record = found.iter().filter_map(|it| RecordName::parse(&it.key)).max();
-            self.cache.lock().update(found.into_iter().filter(|it| is_document(&it.key)));
+            // The record is read each time, since a listing doesn't show that a lifecycle rule has archived it.
+            let is_note = |it: &Entry| Name::from_note_name(&it.key).is_some();
+            self.cache.lock().update(found.into_iter().filter(is_note));
             Ok(Inventory { snapshots, record })
         })
     }

@@ -252,7 +252,10 @@ async fn the_user_chooses_where_timelines_compete() {
     assert!(matches!(refusal("b").await, BuildError::UnknownTimeline(_)));
     new.origin = Origin::Bootstrap;
     backup.base(&new, 4);
-    assert_refused(backup.build(&new, At::Latest).await, &["new cluster", "-timeline=ID"]);
+    assert_refused(
+        backup.build(&new, At::Latest).await,
+        &["add -timeline=a1000000", "add -timeline=a2000000"],
+    );
 }
 
 #[tokio::test]
@@ -276,9 +279,76 @@ async fn a_timeline_without_a_base_hides_the_others_unless_it_is_known_to_be_ear
         }
         match backup.build(&based, At::Latest).await {
             built if is_base_later => assert_eq!(built, Ok(52)),
-            built => assert_refused(built, &["no usable snapshot", "-timeline=ID"]),
+            built => assert_refused(built, &["no snapshot", "choose a timeline"]),
         }
     }
+}
+
+#[tokio::test]
+async fn a_conflict_outlasts_more_snapshots_than_a_reader_takes_at_first() {
+    let (backup, lost, other) = (Backup::new(), History::new(1, 1, 1), History::new(2, 2, 120));
+    let save =
+        |history, at| backup.edit_note(backup.base(history, at), |it| it.follows = Some(vec![]));
+    let latest = async || {
+        let timelines = history::Timelines::read_recent(&backup.store()).await.unwrap();
+        (timelines.choose(At::Latest).ok().map(|it| it.id), timelines.is_partial)
+    };
+    let choose = async |timeline| {
+        let survey = backup::Survey::read(&backup.store(), backup::Depth::All).await.unwrap();
+        survey.choose(&backup.store(), timeline, 0).await.unwrap();
+    };
+    save(&lost, 0);
+    (1..120).for_each(|at| save(&other, at));
+    assert_eq!(latest().await, (None, false));
+    // That records the heads, as any writer does.
+    choose(None).await;
+    assert_eq!(latest().await, (None, false));
+    let (kept, given_up) = (other.records[0].timeline, lost.records[0].timeline);
+    choose(Some(kept)).await;
+    assert_eq!(latest().await, (Some(kept), true));
+    choose(Some(given_up)).await;
+    assert_eq!(latest().await, (Some(given_up), false));
+}
+
+#[tokio::test]
+async fn a_restore_follows_the_heads_of_all_stores_and_latest_names_what_it_has_left() {
+    let (near, far) = (Backup::new(), Backup::new());
+    let (lost, mut rebuilt) = (History::new(1, 1, 6), History::new(2, 2, 9));
+    rebuilt.origin = Origin::Restore;
+    for (backup, records) in [(&near, 1..6), (&far, 1..3)] {
+        backup.base(&lost, 0);
+        backup.object(&lost, records);
+    }
+    let mut built = far.build_in(None, At::Index(20)).await.0.unwrap();
+    built.follow(&near.timelines().await);
+    let follows = built.for_restore(0).0.timeline_ends();
+    assert_eq!(Vec::from_iter(follows.iter().flatten().map(|it| it.index)), [60]);
+    for backup in [&near, &far] {
+        backup.edit_note(backup.base(&rebuilt, 8), |it| it.follows.clone_from(&follows));
+        let (built, warnings) = backup.build_in(None, At::Latest).await;
+        rebuilt.assert_has(&built.unwrap());
+        assert!(warnings.concat().contains("-timeline=00000001 ends at index"), "{warnings:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_timeline_without_a_snapshot_makes_no_index_jump() {
+    let (based, bare, backup) = (History::new(1, 6, 9), History::new(2, 7, 9), Backup::new());
+    backup.base(&based, 4);
+    backup.object(&bare, 7..8);
+    let built = backup.build_in(Some("00000001"), At::Latest).await.0.unwrap();
+    assert_eq!(built.for_restore(built.point.time_ms).1, 80 + history::INDEX_MARGIN);
+}
+
+#[tokio::test]
+async fn a_snapshot_after_the_end_of_history_is_the_latest_point() {
+    let (history, backup) = (History::new(1, 6, 9), Backup::new());
+    backup.base(&history, 1);
+    let plain = backup.base(&history, 4);
+    backup
+        .edit_note(plain, |it| (it.history, it.generation) = (None, Some(backup::Branch::Unnamed)));
+    assert_eq!(backup.timelines().await.latest_snapshot, Some(plain));
+    assert_refused(backup.build(&history, At::Latest).await, &[&plain.to_string()]);
 }
 
 #[tokio::test]

@@ -11,15 +11,16 @@ use uuid::Uuid;
 
 use super::Backup;
 use super::board::{Lane, NewBase, State};
+use super::links::{Links, Questions};
 use super::source::{After, ReadError, Request};
 use crate::rng::backoff;
 use crate::standing::{Conclusions, Reach, latest_alarm, unlisted_alarm};
 use crate::take::{LONG_STORE_TIMEOUT, within};
 use crate::{Destination, metrics};
 use backup::Writer;
-use backup::history::{ChangeName, StoredTimeline};
+use backup::history::{ChangeName, StoredTimeline, Timelines};
 use backup::stores::{StoreError, StoredChanges};
-use backup::{Branch, Conflict, Depth, Survey};
+use backup::{Conflict, Depth, Survey};
 
 /// The time between audits while changes are uploaded.
 pub(super) const INTERVAL: Duration = Duration::from_secs(30);
@@ -28,7 +29,7 @@ pub(super) const INTERVAL: Duration = Duration::from_secs(30);
 const IDLE_INTERVAL: Duration = Duration::from_secs(5 * 60);
 
 /// How many loose ends of a timeline are compared with the journal. Each merge leaves one, and a copy of a server the newest.
-const ENDS_MAX: usize = 32;
+pub(super) const ENDS_MAX: usize = 32;
 
 impl Backup<'_> {
     /// Returns a record of the current timeline that a store has, and that the cluster has lost or never made.
@@ -149,15 +150,16 @@ impl<'a> Auditor<'a> {
         let writer = Writer::Following(timeline);
         let standing =
             Conclusions::read(backup.settings, place, &survey, writer, Reach::Latest).await?;
-        let (timelines, branch) = (standing.timelines(&survey), standing.ownership.writer());
-        place.listed(&timelines);
+        let timelines = &standing.timelines;
+        place.listed(timelines);
         let mut alarms =
-            Vec::from_iter(latest_alarm(place, &timelines, branch.map(|it| (it, Some(timeline)))));
+            Vec::from_iter(latest_alarm(backup.settings, place, timelines, Some(timeline)));
         if matches!(timelines.conflict, Some(Conflict::Unreadable { .. })) {
             return Ok((alarms, None));
         }
-        let is_left =
-            timelines.conflict.is_none() && standing.ownership.has_left(timeline, &timelines);
+        let based = timelines.get(timeline).filter(|it| it.newest_base().is_some());
+        // No snapshot would make it the latest again, so the cluster shows with another timeline that it runs.
+        let is_left = based.and(timelines.latest_timeline()).is_some_and(|it| it.id != timeline);
         let mut foreign = Ok(None);
         if let Some(found) = timelines.get(timeline) {
             let index = found.end().index;
@@ -176,15 +178,15 @@ impl<'a> Auditor<'a> {
                     .to_owned(),
             );
         }
+        let links = self.links(timelines, timeline).await;
+        if links.as_ref().is_ok_and(|it| it.forks.is_some()) {
+            alarms.push("it has writes that the recovered log of this cluster lacks".to_owned());
+        }
         let is_contested = !alarms.is_empty();
-        if survey.is_behind(&standing.ownership, &standing.changes) && self.runs(timeline).await {
+        if based.is_some() && survey.is_behind(&standing.ownership) && self.runs(timeline).await {
             alarms.extend(standing.record(place, &survey, backup.rng.instance_id()).await);
         }
-        let newest = timelines.all.iter().rfind(|it| it.all_bases().next().is_some());
-        // Without a generation, the cluster's own first timeline can't be told from that of a new cluster.
-        let is_sole_writer =
-            timelines.conflict.is_none() && matches!(branch, Some(Branch::Generation(_)));
-        match timelines.get(timeline).filter(|it| it.all_bases().next().is_some()) {
+        match based {
             // Its bases are older than the notes that were read, or their notes can't be read.
             None if survey.is_partial || !timelines.unreadable.is_empty() => self.want_base(),
             found
@@ -193,16 +195,24 @@ impl<'a> Auditor<'a> {
                 self.report_gap();
             }
             Some(found) if self.has_resized(found) => self.want_base(),
-            // `latest` would select the timeline of a copy, or an earlier one whose ids are from a clock that was ahead.
-            _ if (alarms.is_empty() || is_sole_writer)
-                && newest.is_some_and(|newest| newest.id != timeline)
-                && self.runs(timeline).await =>
-            {
-                self.want_base();
-            }
             _ => {}
         }
-        Ok((alarms, foreign.ok().map(|_| is_contested)))
+        Ok((alarms, foreign.and(links).ok().map(|_| is_contested)))
+    }
+
+    /// Asks the servers what the last note may have missed, and has another one written if there is something.
+    async fn links(&self, timelines: &Timelines, own: Uuid) -> Result<Links, ReadError> {
+        let questions = Questions::of(timelines, own);
+        if self.lane(|lane| lane.answered == questions) {
+            return Ok(Links::default());
+        }
+        let links = questions.ask(self.backup.source).await?;
+        if links == Links::default() {
+            self.backup.board.update(|state| state.lanes[self.position].answered = questions);
+        } else {
+            self.want_base();
+        }
+        Ok(links)
     }
 
     /// Returns whether the cluster has a leader and this timeline. An agent can outlive its cluster.

@@ -146,7 +146,7 @@ mod tests {
                 },
                 last_whole: index,
                 last_urgent: if kind == 'k' { index } else { 0 },
-                has_purged: false,
+                purged: Vec::new(),
                 has_more: false,
             };
             batch.push(page, began + Duration::from_secs(index));

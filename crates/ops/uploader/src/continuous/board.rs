@@ -5,14 +5,16 @@ use std::time::Duration;
 
 use model::Index;
 use model::backup::{Audit, Wanted};
-use model::history::{Cursor, RecordId};
+use model::history::{Cursor, Gap, RecordId};
 use store::history::RecordedDigest;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
+use super::links::Questions;
+use super::purges::Purges;
 use crate::standing::log_new;
 use crate::watched::Watched;
 use backup::HistoryPlace;
-use backup::history::ChangeName;
+use backup::history::{ChangeName, StoredTimeline};
 use backup::stores::Store;
 
 /// The average time between two snapshots that are taken ahead of the schedule, and how many may follow each other at once.
@@ -31,8 +33,6 @@ pub(crate) struct NewBase {
     pub(crate) id: u64,
     /// Whether it was read back.
     pub(crate) is_verified: bool,
-    /// Whether the objects after it get marks.
-    pub(crate) has_marks: bool,
 }
 
 /// The state of one destination.
@@ -44,7 +44,7 @@ pub(super) struct Lane {
     pub(super) wants_base: bool,
     /// Whether that would be the first one since a restore.
     pub(super) is_restored: bool,
-    /// Whether the store's last record was taken on trust since that base.
+    /// Whether objects without marks follow that base, so that nothing proves which records they have.
     pub(super) is_unproved: bool,
     /// The base after which objects are yet to be merged and removed.
     pub(super) upkeep: Option<NewBase>,
@@ -67,6 +67,9 @@ pub(super) struct Lane {
     pub(super) audit: Audit,
     /// The loose ends in the store that the journal doesn't contradict.
     pub(super) own_ends: Vec<Cursor>,
+    /// The last questions whose answers have changed nothing.
+    pub(super) answered: Questions,
+    pub(super) purges: Purges,
     /// The size of each object since the newest base, when it was uploaded or first listed.
     pub(super) sizes: BTreeMap<ChangeName, u64>,
     /// When the last snapshot ahead of the schedule began, and how many in a row have left it without a base.
@@ -151,6 +154,12 @@ impl Board {
             (lane.base, lane.extra) = (Some(base), None);
             (lane.wants_base, lane.is_unproved, lane.is_restored) = (false, false, false);
         });
+    }
+
+    /// Returns the indexes of a timeline at which a destination lacks a purged version.
+    pub(crate) fn purged(&self, position: usize, timeline: &StoredTimeline) -> Vec<Gap> {
+        let noted = timeline.purged.iter().copied().filter(|it| it.to >= timeline.first_index());
+        self.get(|state| state.lanes[position].purges.with(timeline.id, noted))
     }
 
     /// Replaces the alarms of a destination, and logs the new ones.

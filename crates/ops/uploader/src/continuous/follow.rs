@@ -9,19 +9,19 @@ use client::history::Status;
 use futures::FutureExt;
 use model::Index;
 use model::history::{ArchivePosition, Cursor, MissingReason, RecordId};
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until};
 use uuid::Uuid;
 
 use super::Backup;
 use super::batch::{Batch, Pace};
 use super::board::Lane;
-use super::object::{Contents, CopyError, copy, step_timeout};
+use super::object::{Contents, CopyError, copy};
 use super::resume::Start;
 use super::source::{After, ReadError, Request, within};
 use crate::rng::backoff;
 use crate::{StopSignal, metrics, unless_stopped};
 use backup::history::ChangeName;
-use backup::stores::{Store, StoreError};
+use backup::stores::Store;
 
 /// How long a read blocks. Each one reports the position, which a new leader of the servers doesn't know.
 const WAIT: Duration = Duration::from_secs(5);
@@ -51,8 +51,6 @@ pub(super) struct Follower<'a, 's> {
     is_uploader: bool,
     /// The number of consecutive failures.
     failures: u32,
-    /// The name that a lookup has last found unused. A retry replaces what a failed upload has left under it.
-    unused: Option<ChangeName>,
 }
 
 /// The progress from one [`Start`].
@@ -77,7 +75,6 @@ impl<'a, 's> Follower<'a, 's> {
             uploaded_at: None,
             is_uploader: false,
             failures: 0,
-            unused: None,
         }
     }
 
@@ -224,15 +221,7 @@ impl<'a, 's> Follower<'a, 's> {
                 return Ok(());
             };
             let end = Cursor::after(last.end.timeline, last.end.record);
-            let own = self.lane(|lane| lane.base).filter(|it| it.place.timeline == end.timeline);
-            let has_marks = run.start.has_marks || own.is_some_and(|base| base.has_marks);
-            let RecordId { index, time_ms } = run.batch.start().record;
-            let name = self.backup.name(self.position, (index, has_marks.then_some(time_ms)), end);
-            if self.is_taken(name).await {
-                tracing::debug!("Keeping {name}, which {} has already", self.store.describe());
-                run.batch.confirm(end);
-                continue;
-            }
+            let name = self.backup.name(self.position, run.batch.start().record, end);
             let contents = Contents { name, pages: &pages, end, is_replacement: false };
             match Box::pin(copy(self.backup, self.position, contents)).await {
                 Ok(written) => {
@@ -249,19 +238,6 @@ impl<'a, 's> Follower<'a, 's> {
                 Err(error) => return Err(error),
             }
         }
-    }
-
-    /// Returns whether the store has a name without marks, which may stand for other records. One that can't be read still
-    /// gets its uploads.
-    async fn is_taken(&mut self, name: ChangeName) -> bool {
-        if name.times.is_some() || self.unused == Some(name) {
-            return false;
-        }
-        let found = timeout(step_timeout(0), self.store.get_changes(name)).await;
-        if matches!(found, Ok(Err(StoreError::NotFound(_)))) {
-            self.unused = Some(name);
-        }
-        matches!(found, Ok(Ok(_)))
     }
 
     /// Reports a gap, or starts a timeline after a divergence.
@@ -401,15 +377,10 @@ impl Backup<'_> {
         Ok(())
     }
 
-    /// Returns the name of the object with the records above an index, up to `end`. With that record's time it has marks.
-    pub(super) fn name(
-        &self,
-        position: usize,
-        (after, time_ms): (Index, Option<u64>),
-        end: Cursor,
-    ) -> ChangeName {
+    /// Returns the name of the object with the records after `start`, up to `end`.
+    pub(super) fn name(&self, position: usize, start: RecordId, end: Cursor) -> ChangeName {
         let encrypted = !self.settings.destinations[position].recipients(self.settings).is_empty();
-        let times = time_ms.map(|start| (start, end.record.time_ms));
+        let (after, times) = (start.index, Some((start.time_ms, end.record.time_ms)));
         ChangeName { timeline: end.timeline, after, last: end.record.index, times, encrypted }
     }
 }

@@ -49,7 +49,7 @@ pub(super) async fn copy(
     let recipients = place.recipients(backup.settings);
     let begin = ChangeUpload::begin(&*place.store, contents.name, &recipients);
     let mut upload = within(STEP_TIMEOUT, begin).await?;
-    match fill(backup, &mut upload, &contents).await {
+    match fill(backup, position, &mut upload, &contents).await {
         Ok(bytes) => {
             let written = within(step_timeout(bytes), Box::pin(upload.publish())).await?;
             metrics::CHANGE_BYTES.increment(written.size);
@@ -65,6 +65,7 @@ pub(super) async fn copy(
 /// Writes all records, and returns their size.
 async fn fill(
     backup: &Backup<'_>,
+    position: usize,
     upload: &mut ChangeUpload,
     contents: &Contents<'_>,
 ) -> Result<usize, CopyError> {
@@ -78,8 +79,15 @@ async fn fill(
             read = backup.source.read_range(after, contents.name.last).await?;
             &read
         };
-        if page.has_purged && contents.is_replacement {
+        if !page.purged.is_empty() && contents.is_replacement {
             return Err(CopyError::Purged);
+        }
+        for change in &page.purged {
+            // The note of the next base tells readers which points are missing.
+            backup.board.update(|state| {
+                let lane = &mut state.lanes[position];
+                lane.wants_base |= lane.purges.add(contents.name.timeline, change);
+            });
         }
         if page.end.record.index == contents.name.last && page.end.record != contents.end.record {
             return Err(ReadError::Diverged.into());

@@ -1,6 +1,5 @@
 //! Finds the position at which the changes of a destination continue, without a private key.
 
-use std::io::Read;
 use std::time::Duration;
 
 use client::Consistency;
@@ -13,12 +12,11 @@ use uuid::Uuid;
 use super::board::{NewBase, State};
 use super::follow::Follower;
 use super::object::CopyError;
-use super::source::{After, ReadError, Request, within};
+use super::source::{ReadError, within};
 use crate::keys;
 use crate::standing::{latest_alarm, unlisted_alarm};
 use crate::take::{self, STORE_TIMEOUT};
-use crate::verify::read_content;
-use backup::history::{Base, ChangeName, ChangeReader, StoredTimeline, Timelines};
+use backup::history::{Base, StoredTimeline, Timelines};
 use backup::stores::{StoreError, StoredChanges};
 
 /// How often a destination without a base is listed.
@@ -35,17 +33,11 @@ pub(super) struct Start {
     pub(super) stored: Index,
     /// No record lies above the cursor up to this index.
     pub(super) base_index: Index,
-    /// Whether that base lets the objects have marks.
-    pub(super) has_marks: bool,
 }
 
 impl Start {
     fn at(cursor: Cursor, base_index: Index) -> Self {
-        Self { cursor, stored: cursor.record.index, base_index, has_marks: false }
-    }
-
-    fn after(base: &Base, cursor: Cursor) -> Self {
-        Self { has_marks: base.has_marks, ..Self::at(cursor, base.summary.index) }
+        Self { cursor, stored: cursor.record.index, base_index }
     }
 }
 
@@ -55,8 +47,8 @@ struct End<'a> {
     first: RecordId,
     /// The newest base.
     base: &'a Base,
-    /// The last object, if it continues that base.
-    object: Option<&'a StoredChanges>,
+    /// The last record that has a mark: that of the last object, or else that of the base.
+    last: RecordId,
 }
 
 impl<'a> End<'a> {
@@ -65,11 +57,8 @@ impl<'a> End<'a> {
         let is_last =
             |it: &&StoredChanges| it.name.last == range.last && range.last > base.summary.index;
         let object = timeline.objects.iter().filter(is_last).min_by_key(|object| object.size);
-        Some(Self { first: range.first, base, object })
-    }
-
-    fn index(&self) -> Index {
-        self.object.map_or(self.base.record.index, |object| object.name.last)
+        let last = object.and_then(|it| it.name.end()).unwrap_or(base.record);
+        Some(Self { first: range.first, base, last })
     }
 }
 
@@ -150,11 +139,11 @@ impl Follower<'_, '_> {
             lane.is_restored = current.origin == Origin::Restore && !has_had_base
         });
         let found = match stored.zip(stored.and_then(End::of)) {
-            Some((_, end)) if self.was_refused(timeline, end.index()) => None,
+            Some((_, end)) if self.was_refused(timeline, end.last.index) => None,
             Some((stored, end)) => match self.continue_at(stored, &end, &status).await {
                 Ok(start) => Some((start, end.first)),
                 Err(error) if error.is_final() => {
-                    let last = RecordId { index: end.index(), time_ms: 0 };
+                    let last = RecordId { index: end.last.index, time_ms: 0 };
                     self.handle_refusal(Cursor::after(timeline, last), error).await;
                     None
                 }
@@ -164,10 +153,10 @@ impl Follower<'_, '_> {
         };
         let is_blind = listed.as_ref().is_none_or(|listed| !listed.unreadable.is_empty());
         let found = found.or_else(|| self.unlisted(timeline, own, reported.filter(|_| is_blind)));
-        let previous = || self.previous(listed.as_ref().filter(|_| stored.is_none())?);
-        Ok(match found {
-            Some((start, first)) => Found::Position(start, first),
-            None => previous().map_or(nothing, Found::Previous),
+        Ok(match (found, listed.as_ref().filter(|_| stored.is_none())) {
+            (Some((start, first)), _) => Found::Position(start, first),
+            (None, Some(listed)) => self.previous(listed).await?.map_or(nothing, Found::Previous),
+            (None, None) => nothing,
         })
     }
 
@@ -179,10 +168,7 @@ impl Follower<'_, '_> {
         let (listed, alarm) = match take::within(STORE_TIMEOUT, read).await {
             Ok(listed) => {
                 place.listed(&listed);
-                // Until this cluster has a base, the store's latest point is another's.
-                let own = listed.get(timeline).and_then(|own| Some((own.branch?, Some(timeline))));
-                let is_concerned = own.is_some() || listed.conflict.is_some();
-                let alarm = latest_alarm(place, &listed, own).filter(|_| is_concerned);
+                let alarm = latest_alarm(self.backup.settings, place, &listed, Some(timeline));
                 (Some(listed), alarm)
             }
             Err(error @ StoreError::AccessDenied { .. }) => (None, Some(unlisted_alarm(&error))),
@@ -212,12 +198,14 @@ impl Follower<'_, '_> {
             .max_by_key(|it| it.0.stored)
     }
 
-    /// Returns the start for the rest of the store's newest timeline. Only a base has a cursor that the servers accept there.
-    fn previous(&self, listed: &Timelines) -> Option<Start> {
-        let timeline = listed.all.last()?;
-        let end = End::of(timeline).filter(|_| !self.was_refused(timeline.id, 0))?;
-        let start = Start::after(end.base, Cursor::after(timeline.id, end.base.record));
-        Some(Start { stored: end.index(), ..start })
+    /// Returns the start for the rest of the store's newest timeline, unless the cluster has another history of it.
+    async fn previous(&self, listed: &Timelines) -> Result<Option<Start>, ReadError> {
+        let timeline = listed.all.last().filter(|it| !self.was_refused(it.id, 0));
+        let Some((id, end)) = timeline.and_then(|it| Some((it.id, End::of(it)?))) else {
+            return Ok(None);
+        };
+        let start = Start::at(Cursor::after(id, end.last), end.base.summary.index);
+        Ok((self.backup.source.has(start.cursor).await? == Some(true)).then_some(start))
     }
 
     /// Returns the position at the end of a store, unless the store has records that the cluster has lost.
@@ -235,55 +223,12 @@ impl Follower<'_, '_> {
                 return Err(ReadError::Diverged);
             }
         }
-        let record = match end.object {
-            None => end.base.record,
-            Some(object) => self.last_record(object.name, status).await?,
-        };
-        Ok(Start::after(end.base, Cursor::after(timeline.id, record)))
-    }
-
-    /// Returns the last record of an object. The first read then proves that the cluster has it.
-    async fn last_record(&self, name: ChangeName, status: &Status) -> Result<RecordId, ReadError> {
-        let ChangeName { timeline, last, .. } = name;
-        let own = self.stored.filter(|own| own.timeline == timeline).map(|own| own.record);
-        let reported = self.reported(status, timeline).map(|(_, last)| last);
-        let mut known = name.end().into_iter().chain(own).chain(reported);
-        if let Some(known) = known.find(|record| record.index == last) {
-            return Ok(known);
+        let is_unmarked =
+            |it: &StoredChanges| it.name.times.is_none() && it.name.last > end.last.index;
+        if timeline.objects.iter().any(is_unmarked) {
+            self.update_lane(|lane| lane.is_unproved = true);
         }
-        if let Some(read) = self.read_last_record(name).await {
-            return Ok(read);
-        }
-        let record = if status.last.index == last {
-            status.last
-        } else {
-            let after = After::Index(timeline, last - 1);
-            let request = Request { after, upto: Some(last), wait: Duration::ZERO, stored: None };
-            let page = match self.backup.source.read(request.clone()).await? {
-                None => self.backup.source.read_with(&request, Consistency::Consistent).await?,
-                page => page,
-            };
-            page.ok_or(ReadError::Diverged)?.end.record
-        };
-        // Nothing proves that the object has this record and not another, but a new base makes the latest point safe.
-        self.update_lane(|lane| lane.is_unproved = true);
-        Ok(record)
-    }
-
-    /// Reads the last record of an object that isn't encrypted.
-    async fn read_last_record(&self, name: ChangeName) -> Option<RecordId> {
-        if name.encrypted {
-            return None;
-        }
-        let find = move |input: Box<dyn Read + Send>| {
-            let (mut reader, mut last) = (ChangeReader::new(name, input, None).ok()?, None);
-            while let Some(block) = reader.next_block().ok()? {
-                last = Some(block);
-            }
-            Some(store::history::decode(&last?).last()?.ok()?.id())
-        };
-        let content = take::within(STORE_TIMEOUT, self.store.get_changes(name)).await.ok()?;
-        let (record, _) = read_content(content, self.backup.checking, find).await.ok()?;
-        record.filter(|record| record.index == name.last)
+        // The first read proves that the cluster has this record.
+        Ok(Start::at(Cursor::after(timeline.id, end.last), end.base.summary.index))
     }
 }

@@ -13,6 +13,7 @@ use model::history::{
 use tokio::time::timeout;
 use uuid::Uuid;
 
+use super::purges::PurgedChange;
 use crate::Settings;
 
 /// The timeout of a request, without the time for which it may block.
@@ -96,8 +97,8 @@ pub(super) struct Page {
     pub(super) last_whole: Index,
     /// The index of the last record that changes more than sessions and checks; 0 if none does.
     pub(super) last_urgent: Index,
-    /// Whether a purge has removed one of its images.
-    pub(super) has_purged: bool,
+    /// The changes of which a purge has removed an image.
+    pub(super) purged: Vec<PurgedChange>,
     /// Whether the server has more.
     pub(super) has_more: bool,
 }
@@ -109,7 +110,7 @@ impl Page {
         records: Vec<u8>,
         has_more: bool,
     ) -> Result<Option<Self>, ReadError> {
-        let (mut first, mut last_whole, mut last_urgent, mut has_purged) = (None, 0, 0, false);
+        let (mut first, mut last_whole, mut last_urgent, mut purged) = (None, 0, 0, Vec::new());
         for part in store::history::decode(&records) {
             let part = part.map_err(|_| ReadError::Malformed)?;
             if !after.is_continued_by(&part) {
@@ -124,13 +125,17 @@ impl Page {
                 if !matches!(change.kind, Kind::Session | Kind::Check) {
                     last_urgent = part.index;
                 }
-                has_purged |= change.before == Slot::Purged || change.after == Slot::Purged;
+                let lacks_result = change.after == Slot::Purged;
+                if lacks_result || change.before == Slot::Purged {
+                    let object = (change.kind, change.name.clone());
+                    purged.push(PurgedChange { index: part.index, object, lacks_result });
+                }
             }
         }
         let (Some(first), After::Cursor(end)) = (first, after) else {
             return Ok(None);
         };
-        Ok(Some(Self { records, first, end, last_whole, last_urgent, has_purged, has_more }))
+        Ok(Some(Self { records, first, end, last_whole, last_urgent, purged, has_more }))
     }
 
     /// Returns whether it ends with a record's last part.

@@ -95,10 +95,10 @@ impl Upkeep<'_> {
         };
         let (standing, survey) = within(LONG_STORE_TIMEOUT, read).await?;
         // The audit reports these.
-        if survey.unreadable().is_some() || standing.ownership.conflict().is_some() {
+        if standing.timelines.conflict.is_some() {
             return Ok(None);
         }
-        let mut all = standing.timelines(&survey);
+        let mut all = standing.timelines.clone();
         if let Some(own) = all.get(base.place.timeline)
             && !matches!(self.backup.foreign_end(self.position, own).await, Ok(None))
         {
@@ -163,8 +163,8 @@ impl Upkeep<'_> {
             return Ok(());
         };
         let mut starts = from.into_iter().chain(replaced.iter().filter_map(ChangeName::start));
-        let start = starts.find(|it| it.index == after).filter(|_| base.has_marks);
-        let name = self.backup.name(self.position, (after, start.map(|it| it.time_ms)), end);
+        let Some(start) = starts.find(|it| it.index == after) else { return Ok(()) };
+        let name = self.backup.name(self.position, start, end);
         let contents = Contents { name, pages: &[], end, is_replacement: true };
         let stored = async {
             let written = Box::pin(copy(self.backup, self.position, contents)).await?;

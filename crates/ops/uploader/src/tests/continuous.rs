@@ -27,12 +27,8 @@ fn encrypted(store: &Memory) -> Settings {
 impl Fixture {
     /// Starts an agent in a cluster with history, and waits for its first snapshot.
     async fn with_backup(settings: Settings) -> (Self, Instance) {
-        Self::with_journal(settings, Journal::finished(1)).await
-    }
-
-    async fn with_journal(settings: Settings, journal: Journal) -> (Self, Instance) {
         let fixture = Self::new();
-        fixture.cluster.set_history(Some(journal));
+        fixture.cluster.set_history(Some(Journal::finished(1)));
         let agent = fixture.start(fixture.cluster.client("a"), 1, settings);
         sleep(TAKES).await;
         (fixture, agent)
@@ -206,13 +202,17 @@ async fn uploads_need_no_leader_and_survive_the_local_agent() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_restarted_agent_continues_without_a_key_and_with_marks_without_a_snapshot() {
-    for (journal, snapshots) in [(Journal::finished(1), 1), (Journal::new(1), 2)] {
+async fn a_restarted_agent_continues_at_a_mark_and_takes_a_base_without_one() {
+    for (is_marked, snapshots) in [(true, 1), (false, 2)] {
         let store = Memory::new("shelf");
         let settings = encrypted(&store);
-        let (fixture, agent) = Fixture::with_journal(settings.clone(), journal).await;
+        let (fixture, agent) = Fixture::with_backup(settings.clone()).await;
         let before = fixture.write_slowly(2).await;
         agent.stop().await;
+        if let Some(name) = store.changes().pop().filter(|_| !is_marked) {
+            store.remove_changes(name).await.unwrap();
+            store.put_changes(ChangeName { times: None, ..name });
+        }
         // The servers forget the reports.
         fixture.write();
         fixture.cluster.journal(Journal::lose_record);
@@ -220,9 +220,70 @@ async fn a_restarted_agent_continues_without_a_key_and_with_marks_without_a_snap
         store.fail(Fault::Remove);
         let _agent = fixture.start(fixture.cluster.client("a"), 2, settings);
         sleep(2 * TAKES).await;
-        assert_eq!((store.ranges().pop(), store.names().len()), (Some((before, last)), snapshots));
-        assert!(store.changes().iter().all(|it| it.times.is_some() == (snapshots == 1)));
+        assert_eq!(store.names().len(), snapshots);
+        assert!(store.ranges().contains(&(if is_marked { before } else { 2 }, last)));
+        assert_eq!(fixture.write_slowly(1).await, store.last());
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_recovered_log_follows_the_store_only_if_it_has_its_records() {
+    for has_lost in [false, true] {
+        let store = Memory::new("shelf");
+        let (fixture, agent) = Fixture::with_backup(encrypted(&store)).await;
+        let stored = fixture.write_slowly(3).await;
+        agent.stop().await;
+        let lost = fixture.end().timeline;
+        if has_lost {
+            fixture.cluster.journal(Journal::lose_record);
+        }
+        let tail = (0..5).map(|_| fixture.write()).max().unwrap();
+        fixture.cluster.journal(|journal| journal.start_timeline_after(Origin::Diverged, tail));
+        let _agent = fixture.start(fixture.cluster.client("a"), 2, encrypted(&store));
+        // A restore of the cluster's own state inherits the longer tail.
+        for _ in 0..2 {
+            sleep(MINUTE).await;
+            let timelines = Timelines::read(&store).await.unwrap();
+            assert_eq!(timelines.conflict.is_some(), has_lost);
+            assert_eq!(fixture.alarm().0, if has_lost { "critical" } else { "passing" });
+            assert!(!has_lost || timelines.get(lost).unwrap().last_index() == stored);
+            fixture.cluster.journal(|journal| journal.start_timeline(Origin::Restore));
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn more_restores_than_a_state_names_neither_begin_nor_end_a_conflict() {
+    for has_lost in [false, true] {
+        let store = Memory::new("shelf");
+        let (fixture, agent) = Fixture::with_backup(continuous(&[&store])).await;
+        fixture.write_slowly(3).await;
+        agent.stop().await;
+        if has_lost {
+            fixture.cluster.journal(Journal::lose_record);
+        }
+        for _ in 0..40 {
+            fixture.cluster.journal(|journal| journal.start_timeline(Origin::Restore));
+        }
+        let _agent = fixture.start(fixture.cluster.client("a"), 2, continuous(&[&store]));
+        sleep(MINUTE).await;
+        assert_eq!(Timelines::read(&store).await.unwrap().conflict.is_some(), has_lost);
+        assert_eq!(fixture.alarm().0, if has_lost { "critical" } else { "passing" });
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_point_whose_version_was_purged_before_its_upload_is_not_listed() {
+    let store = Memory::new("shelf");
+    let (fixture, agent) = Fixture::with_backup(continuous(&[&store])).await;
+    agent.stop().await;
+    let [written, replaced] = [(); 2].map(|()| fixture.write());
+    fixture.cluster.journal(Journal::purge_previous_version);
+    let _agent = fixture.start(fixture.cluster.client("a"), 2, continuous(&[&store]));
+    sleep(MINUTE).await;
+    let ranges = Timelines::read(&store).await.unwrap().all[0].unpurged();
+    let ranges = Vec::from_iter(ranges.iter().map(|it| (it.first.index, it.last)));
+    assert_eq!(ranges, [(2, written - 1), (replaced, replaced + 1)]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -243,6 +304,11 @@ async fn writes_of_a_disk_that_went_back_are_a_conflict_however_far_the_cluster_
         sleep(3 * INTERVAL).await;
         let (status, text) = fixture.alarm();
         assert!(status == "critical" && text.contains("has later writes"), "{saves_first}: {text}");
+        for choice in
+            ["consul snapshot release -owner=", "consul snapshot restore -at=latest -timeline="]
+        {
+            assert!(text.contains(choice), "{text}");
+        }
         assert!(store.changes().starts_with(&stored), "{saves_first}");
         let mut heads = fixture.reported_spans("Timeline");
         heads.dedup();
@@ -450,35 +516,31 @@ async fn a_divergence_starts_one_timeline() {
 
 #[tokio::test(start_paused = true)]
 async fn the_end_of_a_recovered_log_replaces_no_object() {
-    for (journal, counts) in
-        [(Journal::new(1), &[1, 1, 2][..]), (Journal::finished(1), &[1, 1, 2, 1])]
-    {
-        let (store, has_marks) = (Memory::new("shelf"), journal.follows.is_some());
-        let (fixture, _agent) = Fixture::with_journal(continuous(&[&store]), journal).await;
-        let after = fixture.write_slowly(2).await;
+    let store = Memory::new("shelf");
+    let (fixture, _agent) = Fixture::with_backup(continuous(&[&store])).await;
+    let after = fixture.write_slowly(2).await;
 
-        // Another instance has stored a record that only the lost servers had.
-        fixture.cluster.journal(|journal| journal.write(&["acknowledged", "and lost"]));
-        let (_, end, _, lost) = fixture.cluster.journal(|it| it.export(&after.to_string(), 99));
-        fixture.cluster.journal(Journal::lose_record);
-        let (timeline, last) = (end.timeline, end.record.index);
-        let times = has_marks.then_some((fixture.end().record.time_ms, end.record.time_ms));
-        let name = ChangeName { times, ..ChangeName::new(timeline, after, last) };
-        ChangeUpload::put(&store, name, &lost, &[]).await.unwrap();
+    // Another instance has stored a record that only the lost servers had.
+    fixture.cluster.journal(|journal| journal.write(&["acknowledged", "and lost"]));
+    let (_, end, _, lost) = fixture.cluster.journal(|it| it.export(&after.to_string(), 99));
+    fixture.cluster.journal(Journal::lose_record);
+    let (timeline, last) = (end.timeline, end.record.index);
+    let times = Some((fixture.end().record.time_ms, end.record.time_ms));
+    let name = ChangeName { times, ..ChangeName::new(timeline, after, last) };
+    ChangeUpload::put(&store, name, &lost, &[]).await.unwrap();
 
-        assert_eq!(fixture.cluster.journal(Journal::write_session), last);
-        fixture.cluster.journal(|journal| journal.start_timeline(Origin::Diverged));
-        sleep(2 * MINUTE).await;
-        assert_eq!(store.counts(), counts);
-        assert_eq!(fixture.write_slowly(1).await, store.last());
-    }
+    assert_eq!(fixture.cluster.journal(Journal::write_session), last);
+    fixture.cluster.journal(|journal| journal.start_timeline(Origin::Diverged));
+    sleep(2 * MINUTE).await;
+    assert_eq!(store.counts(), [1, 1, 2, 1]);
+    assert_eq!(fixture.write_slowly(1).await, store.last());
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_store_that_cannot_be_read_gets_the_last_changes_of_lost_servers() {
     for fault in [Fault::Read, Fault::ReadDenied] {
         let store = Memory::new("shelf");
-        let (fixture, _agent) = Fixture::with_journal(continuous(&[&store]), Journal::new(1)).await;
+        let (fixture, _agent) = Fixture::with_backup(continuous(&[&store])).await;
         store.fail(fault);
         let last = fixture.cluster.journal(Journal::write_session);
         sleep(SECOND).await;
@@ -491,7 +553,7 @@ async fn a_store_that_cannot_be_read_gets_the_last_changes_of_lost_servers() {
 #[tokio::test(start_paused = true)]
 async fn a_retry_replaces_what_its_failed_upload_has_left() {
     let store = Memory::new("shelf");
-    let (fixture, _agent) = Fixture::with_journal(continuous(&[&store]), Journal::new(1)).await;
+    let (fixture, _agent) = Fixture::with_backup(continuous(&[&store])).await;
     store.fail(Fault::LostAnswer);
     fixture.cluster.journal(Journal::write_session);
     sleep(SECOND).await;
@@ -570,7 +632,6 @@ async fn rotation_keeps_every_recent_point_and_spares_a_lost_cluster() {
     for _ in 0..300 {
         fixture.write();
     }
-    fixture.once(Settings { continuous: None, ..often.clone() }).await.unwrap();
     let _agent = fixture.start(fixture.cluster.client("a"), 2, often);
     sleep(10 * MINUTE).await;
     assert_eq!(Timelines::read(&store).await.unwrap().all[0], lost);

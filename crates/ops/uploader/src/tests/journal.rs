@@ -83,8 +83,15 @@ impl Journal {
 
     pub(super) fn start_timeline(&mut self, origin: Origin) {
         let index = if origin == Origin::Diverged { 0 } else { self.end().record.index };
-        let end = TimelineEnd { timeline: self.timeline.id, index };
-        self.follows.iter_mut().for_each(|it| it.push(end));
+        self.start_timeline_after(origin, index);
+    }
+
+    /// Starts a timeline that follows the current one up to an index.
+    pub(super) fn start_timeline_after(&mut self, origin: Origin, index: Index) {
+        if let Some(follows) = &mut self.follows {
+            follows.push(TimelineEnd { timeline: self.timeline.id, index });
+            follows.drain(..follows.len().saturating_sub(TimelineEnd::KEPT));
+        }
         let (id, first_index) =
             (Uuid::from_u128(self.timeline.id.as_u128() + 1), self.next_index());
         self.timeline = Arc::new(Timeline { id, origin, first_index, exclude_prefixes: vec![] });
@@ -123,6 +130,13 @@ impl Journal {
 
     pub(super) fn purge_last_record(&mut self) {
         self.records.last_mut().unwrap().changes[0].before = Slot::Purged;
+    }
+
+    /// Replaces a key's last two records by what a purge leaves of them.
+    pub(super) fn purge_previous_version(&mut self) {
+        self.purge_last_record();
+        let previous = self.records.len() - 2;
+        self.records[previous].changes[0].after = Slot::Purged;
     }
 
     pub(super) fn archive(&self) -> Vec<u8> {
@@ -197,7 +211,7 @@ impl Journal {
             store::history::encode(&part, &mut body);
             cursor = Cursor::after_part(&part);
         }
-        if body.is_empty() && from.timeline != self.timeline.id {
+        if body.is_empty() && from.timeline != self.timeline.id && upto > from.record.index {
             return refuse("timeline");
         }
         (200, cursor, parts.next().is_some(), body)

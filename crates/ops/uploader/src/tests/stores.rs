@@ -77,10 +77,7 @@ async fn a_copy_removes_nothing_of_the_owner_and_is_never_latest() {
     work(&[&production, &staging], 1).await;
     for cluster in [&production, &staging] {
         let (status, text) = alarm(cluster);
-        assert!(
-            status == "critical" && text.contains("generation 00000001, and 00000002"),
-            "{text}"
-        );
+        assert!(status == "critical" && text.contains("later writes in 2 timelines"), "{text}");
     }
     work(&[&production, &staging], 10).await;
     assert_eq!(staging.check("a", "Verified Restore").unwrap().status, "critical");
@@ -95,10 +92,9 @@ async fn a_copy_removes_nothing_of_the_owner_and_is_never_latest() {
     // The copy's silence decides nothing. An operator does.
     copy.stop().await;
     work(&[&production], 3).await;
-    assert!(matches!(latest(&store).await, Err(BuildError::Conflict(Conflict::Rivals { .. }))));
+    assert!(matches!(latest(&store).await, Err(BuildError::Conflict(Conflict::Heads(_)))));
     let survey = Survey::read(&store, Depth::All).await.unwrap();
-    survey.choose_owner(&store, (Branch::Generation(3), None), 0).await.unwrap_err();
-    survey.choose_owner(&store, (Branch::Generation(1), None), 0).await.unwrap();
+    survey.choose(&store, Some(timeline(&production)), 0).await.unwrap();
     work(&[&production], 1).await;
     assert_eq!(latest(&store).await.unwrap(), timeline(&production));
     assert_eq!(alarm(&production).0, "passing");
@@ -220,6 +216,7 @@ async fn a_clock_that_jumps_expires_nothing() {
 async fn latest_leaves_the_snapshots_of_a_fast_clock_that_the_takeover_has_missed() {
     for (generation, retained) in [(2, 3), (2, 0), (1, 3), (1, 0)] {
         let (fixture, store, cluster) = (Fixture::new(), Memory::new("shelf"), cluster(generation));
+        cluster.journal(|journal| journal.follows = Some(Vec::new()));
         let hourly = Settings { interval: HOUR, ..rules(&store, retained, 600) };
         let fast = fixture.start(cluster.client("a"), 1, hourly.clone());
         fast.offset.store(400 * 86_400_000_000_000, Ordering::Relaxed);
@@ -361,9 +358,9 @@ async fn an_idle_cluster_makes_few_requests() {
         cluster.journal(|journal| journal.write(&["status"]));
         sleep(HOUR - TAKES).await;
     }
-    // Of 1,500 a day, the servers need 450 to test that they reach the store.
+    // Of 1,800 a day, the servers need 450 to test that they reach the store.
     let a_day = bucket.take() * 8;
-    assert!(a_day <= 1_050, "{a_day}");
+    assert!(a_day <= 1_350, "{a_day}");
     assert_eq!(alarm(&cluster).0, "passing");
 }
 

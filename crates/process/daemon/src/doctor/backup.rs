@@ -22,8 +22,10 @@ async fn ask(cluster: &Cluster, token: Text) -> Result<(Backup, Vec<String>), Er
         return Err(Error::Internal("the leader has sent no verdict".to_owned()));
     };
     let destinations = status.destinations.iter();
-    let problems =
-        destinations.flat_map(|it| it.named_problems().map(|text| (it.id.clone(), text)));
+    // `consul snapshot status` has the further lines.
+    let first_line = |text: String| text.lines().next().unwrap_or_default().to_owned();
+    let problems = destinations
+        .flat_map(|it| it.named_problems().map(move |text| (it.id.clone(), first_line(text))));
     let backup = match status.state {
         State::None => Backup::None,
         State::Starting => Backup::Starting,

@@ -34,7 +34,8 @@ eventually consul operator keep-generation "$old"
 eventually at 4 consul kv put order 3
 eventually fails 'release -owner' consul snapshot status
 fails 'choose a timeline' consul snapshot verify -identity=recovery.key -at=latest near
-for store in near far; do consul snapshot release -owner="$old" $store; done
+# One printed command covers both stores.
+eval "$(consul snapshot status | grep -om1 "consul snapshot release -owner=$old .*")"
 eventually consul snapshot sync
 
 crash s1

@@ -71,7 +71,7 @@ pub(super) fn print(
         };
         let json = json!({"Removes": Vec::from_iter(previews.iter().map(entry))});
         output::print(parsed, console, &json, |console| {
-            for (url, Expired { snapshots, changes }) in &previews {
+            for (url, Expired { snapshots, changes, .. }) in &previews {
                 let (count, objects) = (snapshots.len(), changes.len());
                 console.println(format_args!(
                     "{url} would lose {count} snapshot(s) and {objects} object(s) of changes at the next snapshot"

@@ -61,8 +61,12 @@ fn builds_and_verifies_an_index_a_time_and_the_latest() {
     }
     let converted = snapshot(&["build", "-at=12", "-for=0.7.1", "-datacenter=east", STORE, file]);
     assert!(converted.stdout.contains("datacenter east"), "{converted:?}");
-    let plain = snapshot(&["verify", STORE, "latest"]);
-    assert!(plain.stderr.contains("later changes, up to index 16; -at=latest"), "{plain:?}");
+    let latest = snapshot(&["verify", "-at=latest", STORE]);
+    let by_timeline = format!("-timeline={timeline}");
+    for words in [&[STORE][..], &[STORE, "latest"], &[&by_timeline, STORE, "latest"]] {
+        let same = snapshot(&[&["verify"], words].concat());
+        assert_eq!((&same.stdout, &same.stderr), (&latest.stdout, &latest.stderr), "{words:?}");
+    }
 }
 
 #[test]
@@ -208,13 +212,13 @@ fn a_denied_request_is_no_gap_and_leads_to_no_earlier_point() {
 }
 
 #[test]
-fn the_latest_snapshot_comes_with_a_warning_if_the_changes_cannot_be_listed() {
+fn latest_is_refused_if_the_changes_cannot_be_listed() {
     let bucket = bucket(|target| target.contains("list-type") && target.contains("changes"));
     let store = format!("s3://b/p?endpoint=http://{}", bucket.address);
     let keys = [("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", "secret")];
     let verified = consul(&["snapshot", "verify", &store, "latest"], b"", &keys);
-    assert_eq!(verified.status, 0, "{verified:?}");
-    for expected in ["may also have later changes", "AccessDenied"] {
+    assert_eq!(verified.status, 1, "{verified:?}");
+    for expected in ["write the name of a snapshot", "AccessDenied"] {
         assert!(verified.stderr.contains(expected), "{verified:?}");
     }
 }
@@ -227,7 +231,6 @@ fn bad_arguments_are_named() {
         (&["build", "-at=1", STORE], "STORE and FILE"),
         (&["verify", "-at=yesterday", STORE], "Invalid point \"yesterday\""),
         (&["verify", "-at=", STORE], "Error! -at is empty"),
-        (&["restore", "-timeline=0b", STORE], "-timeline requires -at"),
         (&["verify", "-at=12", "-timeline=xyz", STORE], "no timeline \"xyz\"\n\nTimeline"),
         (&["verify", "-at=-10m", STORE], "nearest restorable point is index 16"),
         (&["verify", "-at=12", empty.path().to_str().unwrap()], "no continuous backup"),

@@ -1,7 +1,7 @@
 //! Builds the state for a rebuild from a continuous backup: from the store that is furthest, and with the newest authority.
 
 use anyhow::{Result, bail};
-use backup::history::{At, Built, ReadError, ShownTimeline, Timelines};
+use backup::history::{At, Built, Latest, ReadError, Timelines, heads};
 use backup::stores::StoreSettings;
 use backup::{Depth, Encryption};
 use daemon::run::{Fetched, Later, readable_stores, recorded_backup};
@@ -107,7 +107,7 @@ impl Rebuild<'_, '_> {
             });
             rank = other.iter().fold(rank, |rank, it| rank.max(it.highest_rank));
             match other {
-                Ok(other) if other.is_ahead_of(timelines) => {
+                Ok(other) if matches!(heads(&[timelines, &other]), Ok(Latest::Timeline(it)) if it.store == 1) => {
                     (ahead, *timelines) = (Some(store), other)
                 }
                 Ok(other) => {
@@ -129,11 +129,9 @@ impl Rebuild<'_, '_> {
             }
         }
         for (store, other) in others {
-            if let Some(end) = timelines.lacks(&other) {
+            if let Err(conflict) = heads(&[timelines, &other]) {
                 self.doubt(&format!(
-                    "the store {store} has writes that this rebuild lacks, in timeline {} up to index {}",
-                    ShownTimeline(end.timeline),
-                    end.index
+                    "the store {store} has writes that this rebuild lacks: {conflict}"
                 ));
             }
         }

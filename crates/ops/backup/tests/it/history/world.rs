@@ -97,6 +97,13 @@ impl Backup {
         files::write_base(self.folder.path(), place, taken, history.states[at].values()).unwrap()
     }
 
+    pub(super) fn edit_note(&self, name: Name, edit: impl FnOnce(&mut backup::Note)) {
+        let path = self.path(format!("{name}.json"));
+        let mut note = backup::Note::decode(&std::fs::read(&path).unwrap()).unwrap();
+        edit(&mut note);
+        std::fs::write(path, note.encode()).unwrap();
+    }
+
     /// Stores these records, each change as a part of its own.
     pub(super) fn object(&self, history: &History, records: Range<usize>) -> ChangeName {
         let recipients = self.identities.as_ref().map(Identities::recipients).unwrap_or_default();

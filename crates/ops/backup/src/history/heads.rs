@@ -1,0 +1,205 @@
+//! Decides the latest point of some stores, and with it their owner and their conflicts.
+//!
+//! The timelines are a graph, whose edges are the ends that each follows. A timeline *covers* another if its edges lead to
+//! that one's last record. The *heads* are those that no other covers. No clock, id or file time takes part.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use model::Index;
+use model::history::{RecordId, TimelineEnd};
+use uuid::Uuid;
+
+use super::{ShownPoint, ShownTimeline, StoredTimeline, Timelines};
+use crate::{Branch, Name};
+
+/// What `latest` stands for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Latest {
+    /// The stores are empty.
+    Nothing,
+    /// The newest snapshot of a cluster without history.
+    Snapshot {
+        /// The position of the first store that has it.
+        store: usize,
+        /// Its name.
+        name: Name,
+    },
+    /// The end of the only head.
+    Timeline(Head),
+}
+
+/// A timeline with writes that no other has.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Head {
+    /// The timeline's id.
+    pub timeline: Uuid,
+    /// The position of the first store that has the most of it.
+    pub store: usize,
+    /// The cluster that has written it, if that is known.
+    pub branch: Option<Branch>,
+    /// Its last record.
+    pub last: RecordId,
+    /// The number of keys in its newest snapshot.
+    pub keys: Option<u64>,
+    /// The node that has saved that snapshot.
+    pub host: Option<String>,
+}
+
+impl Head {
+    /// Describes a timeline of the store at this position.
+    pub fn of(timeline: &StoredTimeline, store: usize) -> Self {
+        let keys = timeline.newest_base().map(|it| it.summary.counts.get("keys").copied());
+        Self {
+            timeline: timeline.id,
+            store,
+            branch: timeline.branch,
+            last: timeline.last_mark(),
+            keys: keys.map(Option::unwrap_or_default),
+            host: timeline.host.clone(),
+        }
+    }
+
+    /// Describes its newest snapshot.
+    pub fn contents(&self) -> String {
+        let host = self.host.as_ref().map_or("an unknown host".to_owned(), |it| format!("{it:?}"));
+        match self.keys {
+            Some(keys) => format!("last snapshot with {keys} keys, saved by {host}"),
+            None => "no snapshot".to_owned(),
+        }
+    }
+}
+
+impl fmt::Display for Head {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (timeline, last) = (ShownTimeline(self.timeline), ShownPoint(self.last));
+        write!(f, "timeline {timeline}: last write at index {last}; {}", self.contents())
+    }
+}
+
+/// Why the latest point is in doubt.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Conflict {
+    /// Several timelines compete; the one with the last write comes first.
+    #[error("{}", self.explain(|it| format!("{it}\n  To use it, add -timeline={}", ShownTimeline(it.timeline))))]
+    Heads(Vec<Head>),
+    /// The owner record or the note of the newest snapshot can't be read.
+    #[error(
+        "the store's owner and its latest point are unknown, since {name} can't be read: {reason}"
+    )]
+    Unreadable {
+        /// The name of the object.
+        name: String,
+        /// The error.
+        reason: String,
+    },
+}
+
+impl Conflict {
+    /// Returns the conflict in words. `choice` describes a head, and says on further lines how to choose it.
+    pub fn explain(&self, choice: impl Fn(&Head) -> String) -> String {
+        let Self::Heads(heads) = self else { return self.to_string() };
+        let choices = Vec::from_iter(heads.iter().map(choice)).join("\n");
+        format!(
+            "the store has later writes in {} timelines, and none follows the others, so choose a timeline\n{choices}",
+            heads.len()
+        )
+    }
+}
+
+/// Returns the latest point of these stores together.
+///
+/// # Errors
+/// If they have several heads, or one of them has failed to give what decides that.
+pub fn heads(stores: &[&Timelines]) -> Result<Latest, Conflict> {
+    if let Some(unread) = stores.iter().find_map(|it| it.unread.clone()) {
+        return Err(unread);
+    }
+    // Of equal ones, `max_by_key` returns the last.
+    let stores_from_last = || stores.iter().enumerate().rev();
+    let describe = |id| {
+        let copies = stores_from_last().filter_map(|(at, store)| Some((at, store.get(id)?)));
+        let reach = |it: &StoredTimeline| it.newest_base().map(|base| it.reach(base));
+        let (at, copy) = copies.max_by_key(|(_, it)| (it.end().index, reach(it)))?;
+        Some(Head::of(copy, at))
+    };
+    let mut heads = Vec::from_iter(Graph::of(stores).heads().into_iter().filter_map(describe));
+    if heads.len() > 1 {
+        // That is only the order in which they are shown.
+        heads.sort_by_key(|it| std::cmp::Reverse(it.last.time_ms));
+        return Err(Conflict::Heads(heads));
+    }
+    let head = heads.pop();
+    let snapshots = stores_from_last().filter_map(|(at, it)| {
+        let name = match &head {
+            None => it.other_snapshots.iter().chain(&it.unreadable).max().copied()?,
+            Some(head) => it.snapshot_after(stores[head.store].get(head.timeline)?)?,
+        };
+        Some((at, name))
+    });
+    Ok(match snapshots.max_by_key(|(_, name)| *name) {
+        Some((store, name)) => Latest::Snapshot { store, name },
+        None => head.map_or(Latest::Nothing, Latest::Timeline),
+    })
+}
+
+/// A timeline, as all stores together have it.
+#[derive(Default)]
+struct Node {
+    /// The index that an edge must name to cover it.
+    end: Index,
+    follows: Vec<TimelineEnd>,
+    /// Whether an owner record names it as the latest.
+    is_recorded: bool,
+}
+
+/// The timelines of some stores by their ids.
+pub(super) struct Graph(BTreeMap<Uuid, Node>);
+
+impl Graph {
+    pub(super) fn of(stores: &[&Timelines]) -> Self {
+        let mut nodes = BTreeMap::<Uuid, Node>::new();
+        for timeline in stores.iter().flat_map(|it| &it.all) {
+            let node = nodes.entry(timeline.id).or_default();
+            node.end = node.end.max(timeline.end().index).max(timeline.forked_end);
+            node.follows.extend(&timeline.follows);
+        }
+        for settled in stores.iter().filter_map(|it| it.settled.as_ref()) {
+            if let Some(node) = nodes.get_mut(&settled.timeline) {
+                node.follows.extend(settled.ends());
+                node.is_recorded = true;
+            }
+        }
+        Self(nodes)
+    }
+
+    /// Returns how far the edges of a timeline lead in each other one.
+    pub(super) fn ancestors(&self, id: Uuid) -> BTreeMap<Uuid, Index> {
+        let (mut reached, mut open) = (BTreeMap::<Uuid, Index>::new(), vec![id]);
+        while let Some(next) = open.pop() {
+            for end in self.0.get(&next).iter().flat_map(|it| &it.follows) {
+                let index = reached.entry(end.timeline).or_insert_with(|| {
+                    open.push(end.timeline);
+                    0
+                });
+                *index = end.index.max(*index);
+            }
+        }
+        reached
+    }
+
+    /// Returns the timelines that no other covers.
+    ///
+    /// After an operator has gone back to a timeline, that and its successor cover each other. The record then decides.
+    pub(super) fn heads(&self) -> Vec<Uuid> {
+        let ancestors = BTreeMap::from_iter(self.0.keys().map(|id| (*id, self.ancestors(*id))));
+        let covers =
+            |one: &Uuid, other: &Uuid| ancestors[one].get(other) >= Some(&self.0[other].end);
+        let replaces = |one: &Uuid, other: &Uuid| {
+            covers(one, other)
+                && (!covers(other, one) || self.0[one].is_recorded && !self.0[other].is_recorded)
+        };
+        let heads = self.0.keys().filter(|id| !self.0.keys().any(|other| replaces(other, id)));
+        heads.copied().collect()
+    }
+}
