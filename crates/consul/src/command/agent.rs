@@ -5,11 +5,13 @@ use std::path::PathBuf;
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 
 use super::outcome::{Failure, Status};
+use super::setup::Step;
+use super::snapshot::{self, RebuildFlags};
 use crate::console::Console;
 use crate::flags::fields::{self, Each};
 use crate::flags::{Flag, Ordered, Parsed, Syntax, Value, flags};
 use config::{Arguments, Document, Host, Settings, keys};
-use daemon::run::StoreUse;
+use daemon::run::{Preparation, Rebuild, State};
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "agent",
@@ -22,7 +24,15 @@ pub(super) const SYNTAX: Syntax = Syntax {
     example: "consul agent -dev\n\
               consul agent -server -init -backup=s3://bucket/prod -data-dir=/var/lib/consul -bind=10.0.0.1\n\
               consul agent -join-token-file=token -data-dir=/var/lib/consul",
-    flags: &[FILES, ModeFlags::TABLE, ROLE, RestoreFlags::TABLE, DataDirFlag::TABLE, SETTINGS],
+    flags: &[
+        FILES,
+        ModeFlags::TABLE,
+        ROLE,
+        RestoreFlag::TABLE,
+        RebuildFlags::TABLE,
+        DataDirFlag::TABLE,
+        SETTINGS,
+    ],
 };
 
 flags! {
@@ -48,27 +58,10 @@ flags! {
         setup_step: String,
     }
 
-    /// Flags that start a cluster from a snapshot.
-    struct RestoreFlags {
+    /// Flag that starts a cluster from a backup.
+    struct RestoreFlag {
         /// With -init, bring back a lost cluster from this snapshot, or from the newest state in this store.
         restore: String as "snapshot",
-        /// Make a copy with -restore, which has its own authority, gossip key and secrets of tokens, none of the
-        /// original's nodes, and no store.
-        clone: bool,
-        /// With -clone, leave out the keys with this prefix.
-        skip_prefix: Vec<String> as "prefix",
-        /// Identity file to decrypt the snapshot of -restore with.
-        identity: Vec<String> as "file",
-        /// Restore the store of -restore to this point: an index, a time with its zone, an age such as -1d, or latest.
-        at: Option<String> as "point",
-        /// Restore this timeline of the store; the first characters of its id suffice.
-        timeline: Option<String> as "id",
-        /// With -at, make the tokens valid again that were deleted after the point.
-        revive_deleted_tokens: bool,
-        /// With -at, leave out all tokens that the newest state lacks, and fail if that can't be built.
-        keep_deleted_tokens: bool,
-        /// With -at, keep the stores and recipients that were added to the backup after the point.
-        keep_later_settings: bool,
     }
 
     /// Flag for the data directory, which is also checked before the configuration is read.
@@ -274,43 +267,6 @@ fn load_failure(problem: &anyhow::Error, parsed: &Parsed) -> Failure {
     }
 }
 
-impl RestoreFlags {
-    /// Returns the flags that choose and decrypt the state, as `consul snapshot restore` takes them.
-    fn selector(&self) -> Result<Vec<String>> {
-        let Self {
-            restore,
-            clone,
-            skip_prefix,
-            identity,
-            at,
-            timeline,
-            revive_deleted_tokens,
-            keep_deleted_tokens,
-            keep_later_settings,
-        } = self;
-        let at = at.as_deref().or(timeline.as_ref().map(|_| "latest"));
-        ensure!(
-            !restore.is_empty()
-                || (!clone && identity.is_empty() && at.is_none() && !keep_deleted_tokens),
-            "-identity, -clone, -at, -timeline and -keep-deleted-tokens need -restore"
-        );
-        ensure!(at.is_some() || !keep_later_settings, "-keep-later-settings needs -at");
-        ensure!(at.is_some() || !revive_deleted_tokens, "-revive-deleted-tokens needs -at");
-        ensure!(
-            !(*revive_deleted_tokens && *keep_deleted_tokens),
-            "-revive-deleted-tokens excludes -keep-deleted-tokens"
-        );
-        ensure!(*clone || skip_prefix.is_empty(), "-skip-prefix needs -clone");
-        let words = identity.iter().map(|file| format!("-identity={file}"));
-        Ok(words
-            .chain(at.map(|point| format!("-at={point}")))
-            .chain(timeline.as_ref().map(|id| format!("-timeline={id}")))
-            .chain(revive_deleted_tokens.then(|| "-revive-deleted-tokens".to_owned()))
-            .chain(keep_deleted_tokens.then(|| "-keep-deleted-tokens".to_owned()))
-            .collect())
-    }
-}
-
 /// Gives the agent its identity if it needs one, and runs it.
 fn start(
     mut settings: Settings,
@@ -318,36 +274,38 @@ fn start(
     parsed: &Parsed,
     console: &mut Console<'_>,
 ) -> Result<u8> {
-    let (flags, step) = (RestoreFlags::read(parsed), ModeFlags::read(parsed).setup_step);
-    let checks = [("check-new", StoreUse::Found), ("check-writes", StoreUse::Write)];
-    if let Some((_, wanted)) = checks.into_iter().find(|it| it.0 == step) {
+    let (RestoreFlag { restore }, flags) = (RestoreFlag::read(parsed), RebuildFlags::read(parsed));
+    let (step, restores) = (Step::parse(&ModeFlags::read(parsed).setup_step)?, !restore.is_empty());
+    ensure!(
+        restores || !flags.is_any_set(),
+        "-identity, -clone, -at, -timeline and the flags for deleted tokens need -restore"
+    );
+    flags.check()?;
+    if let Some(Step::Check(wanted)) = step {
         return super::http::block_on(daemon::run::check_stores(&settings, wanted)).map(|()| 0);
     }
-    let (restore, selector) = (&flags.restore, flags.selector()?);
-    if !restore.is_empty() {
+    if step == Some(Step::ReadBackup) {
+        let fetched = snapshot::fetch_for_agent(&restore, &flags, (&settings, None), console)?;
+        if let State::Archive(file) = fetched.state {
+            snapshots::verify_restore(std::io::BufReader::new(file))?;
+        }
+        return Ok(0);
+    }
+    if restores {
         daemon::run::intend_rebuild(&settings)?;
     }
-    let rebuild = daemon::run::Rebuild { source: restore, is_clone: flags.clone };
-    let mut read_keys =
-        || super::snapshot::read_identities(&flags.identity, restore == "-", console);
-    let backup = daemon::run::plan_backup(
-        &settings,
-        (!restore.is_empty()).then_some(rebuild),
-        &mut read_keys,
-    )?;
-    let keeps_later_settings = flags.keep_later_settings;
-    let successor = super::snapshot::Successor { settings: &settings, keeps_later_settings };
-    let successor = Some(successor).filter(|_| !flags.clone);
-    let mut fetch = |file: &mut std::fs::File| {
-        super::snapshot::fetch_for_agent(restore, selector.clone(), successor, file, console)
-    };
+    let names_all_stores = step == Some(Step::PrepareWithStores);
+    let rebuild = Rebuild { source: &restore, is_clone: flags.clone, names_all_stores };
+    let mut backup = daemon::run::plan_backup(&settings, restores.then_some(rebuild))?;
+    let preparation = Preparation::begin(&settings, restores.then_some(flags.clone))?;
+    let fetch =
+        || snapshot::fetch_for_agent(&restore, &flags, (&settings, backup.as_mut()), console);
+    let fetched = preparation.is_rebuild().then(fetch).transpose()?;
     let skipped_prefixes = Vec::from_iter(flags.skip_prefix.iter().map(|it| it.as_str().into()));
-    let source = daemon::run::Restore { source: &mut fetch, clone: flags.clone, skipped_prefixes };
-    let source = (!restore.is_empty()).then_some(source);
-    if daemon::run::prepare(&settings, source, backup)? {
+    if preparation.finish(fetched, skipped_prefixes, backup)? {
         settings = config::load(arguments.clone(), &Host::detect())?;
     }
-    if !step.is_empty() {
+    if step.is_some() {
         return Ok(0);
     }
     // The server must not keep the key of its backup.
@@ -480,25 +438,6 @@ mod tests {
             settings.diagnostics.ignored,
             ["disable_host_node_id", "ports.grpc", "raft_protocol"]
         );
-    }
-
-    #[test]
-    fn a_rebuild_takes_the_selector_of_a_restore() {
-        let selector = |line: &str| {
-            let words = Vec::from_iter(line.split(' ').map(str::to_owned));
-            RestoreFlags::read(&SYNTAX.parse(&words).unwrap()).selector().map(|it| it.join(" "))
-        };
-        let chosen = selector("-restore=s -identity=a -identity=b -timeline=0b").unwrap();
-        assert_eq!(chosen, "-identity=a -identity=b -at=latest -timeline=0b");
-        for alone in ["-identity=a", "-clone", "-at=1", "-timeline=0b", "-keep-deleted-tokens"] {
-            assert!(selector(alone).unwrap_err().to_string().ends_with("need -restore"));
-        }
-        for (line, error) in [
-            ("-restore=s -skip-prefix=a", "-skip-prefix needs -clone"),
-            ("-restore=s -revive-deleted-tokens", "-revive-deleted-tokens needs -at"),
-        ] {
-            assert_eq!(selector(line).unwrap_err().to_string(), error);
-        }
     }
 
     #[test]

@@ -15,11 +15,11 @@ use serde_json::json;
 
 use self::reader::Reader;
 use super::http::{self, with_client};
-use super::outcome::{Failure, Status};
+use super::outcome::{Failure, OK, Status};
 use super::progress::ProgressMeter;
-use super::{cause, history, output};
+use super::{cause, history, output, snapshot};
 use crate::console::Console;
-use crate::flags::{Parsed, Syntax, flags};
+use crate::flags::{Flag, Parsed, Syntax, flags};
 use telemetry::escape;
 
 flags! {
@@ -81,8 +81,19 @@ flags! {
         /// With -keys, cut keys after the first separator behind the prefix, so that a directory is one line. Set it to an empty
         /// string to list all keys.
         separator: String as "text" = "/",
+        /// Read the continuous backup in this store instead of the servers: a directory or a URL. Without -at, read its latest
+        /// point.
+        store: Option<String> as "store",
     }
 }
+
+/// The flags of `kv get` that complete `-store`.
+const STORE_FLAGS: [&[Flag]; 4] = [
+    snapshot::IDENTITY,
+    snapshot::point::TIMELINE,
+    snapshot::agent::FILES,
+    snapshot::agent::STORAGE_FLAGS,
+];
 
 pub(super) const GET: Syntax = Syntax {
     name: "kv get",
@@ -94,8 +105,19 @@ pub(super) const GET: Syntax = Syntax {
               consul kv get -detailed config/db\n\
               consul kv get -recurse config/\n\
               consul kv get -at=-10m config/db\n\
+              consul kv get -store=/mnt/backups -identity=recovery.key -at=-30d config/db\n\
               consul kv get -keys -separator= config/",
-    flags: &[GetFlags::TABLE, output::FORMAT, http::AGENT, http::DATACENTER, http::STALE],
+    flags: &[
+        GetFlags::TABLE,
+        output::FORMAT,
+        STORE_FLAGS[0],
+        STORE_FLAGS[1],
+        http::AGENT,
+        http::DATACENTER,
+        http::STALE,
+        STORE_FLAGS[2],
+        STORE_FLAGS[3],
+    ],
 };
 
 flags! {
@@ -168,58 +190,84 @@ pub(super) fn get(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, 
     if key.is_empty() && !listing {
         return Err(Failure::usage("Error! Missing KEY argument"));
     }
+    if let Some(store) = &flags.store {
+        let at = flags.at.as_deref().unwrap_or("latest");
+        let built = snapshot::point::build_named(Some(store), at, parsed, console)?;
+        // Like the servers, it removes a leading slash unless keys have one.
+        let typed = parsed.arguments.first().filter(|it| *it != key && !key.is_empty());
+        let is_stored = |typed: &&String| {
+            built.entries(typed, listing).first().is_some_and(|it| it.key().starts_with(b"/"))
+        };
+        let key = typed.filter(is_stored).map_or(key, String::as_str);
+        http::block_on(print_keys(&Reader::Store(&built), key, &flags, parsed, console))?;
+        return Ok(OK);
+    }
+    if STORE_FLAGS.iter().any(|it| parsed.has_any(it)) {
+        return Err(Failure::usage("-identity, -timeline and the flags of stores require -store"));
+    }
     with_client(parsed, console, async |client, console| {
         let at = flags.at.as_deref().map(|text| history::point("at", text)).transpose()?;
-        let reader = Reader { client, options: http::query_options(parsed), at };
-        let key = &resolve_key(client, parsed, listing).await?;
-        if output::wants_json(parsed)? {
-            let json = get_json(&reader, &flags, key).await?;
-            console.println(json.with_context(|| no_key(key))?);
-            return Ok(());
-        }
-        if flags.keys {
-            let keys = list_keys(&reader, &flags, key).await?;
-            // With both flags, the details are printed without the values.
-            if !(flags.recurse && flags.detailed) {
-                return print_chunked(console, keys.iter(), |text, key| {
-                    text.extend_from_slice(escape::field(key).as_bytes());
-                    text.push(b'\n');
-                });
-            }
-        }
-        let encode = flags.base64;
-        let detailed = flags.detailed;
-        if flags.recurse {
-            let pairs = reader.list(key).await?;
-            let mut first = true;
-            // A line break in a value would look like another key.
-            let on_terminal = console.stdout_is_terminal;
-            return print_chunked(console, pairs.iter(), |text, pair| {
-                let value = shown_value(pair, encode);
-                let value = escape_on_terminal(&value, on_terminal);
-                if !detailed {
-                    text.extend_from_slice(escape::field(&pair.key).as_bytes());
-                    text.push(b':');
-                    text.extend_from_slice(&value);
-                    text.push(b'\n');
-                    return;
-                }
-                if !std::mem::take(&mut first) {
-                    text.push(b'\n');
-                }
-                write_details(text, pair, Some(&*value).filter(|_| !flags.keys));
+        let reader = Reader::Servers(client, http::query_options(parsed), at);
+        let key = resolve_key(client, parsed, listing).await?;
+        print_keys(&reader, &key, &flags, parsed, console).await
+    })
+}
+
+/// Prints the result of `kv get`.
+async fn print_keys(
+    reader: &Reader<'_>,
+    key: &str,
+    flags: &GetFlags,
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<()> {
+    if output::wants_json(parsed)? {
+        let json = get_json(reader, flags, key).await?;
+        console.println(json.with_context(|| no_key(key))?);
+        return Ok(());
+    }
+    if flags.keys {
+        let keys = list_keys(reader, flags, key).await?;
+        // With both flags, the details are printed without the values.
+        if !(flags.recurse && flags.detailed) {
+            return print_chunked(console, keys.iter(), |text, key| {
+                text.extend_from_slice(escape::field(key).as_bytes());
+                text.push(b'\n');
             });
         }
-        let pair = reader.get(key).await?.with_context(|| no_key(key))?;
-        let value = shown_value(&pair, encode);
-        print_chunked(console, [&pair].into_iter(), |text, pair| {
-            if detailed {
-                write_details(text, pair, Some(&value));
-            } else {
+    }
+    let encode = flags.base64;
+    let detailed = flags.detailed;
+    if flags.recurse {
+        let pairs = reader.list(key).await?;
+        let mut first = true;
+        // A line break in a value would look like another key.
+        let on_terminal = console.stdout_is_terminal;
+        return print_chunked(console, pairs.iter(), |text, pair| {
+            let value = shown_value(pair, encode);
+            let value = escape_on_terminal(&value, on_terminal);
+            if !detailed {
+                text.extend_from_slice(escape::field(&pair.key).as_bytes());
+                text.push(b':');
                 text.extend_from_slice(&value);
                 text.push(b'\n');
+                return;
             }
-        })
+            if !std::mem::take(&mut first) {
+                text.push(b'\n');
+            }
+            write_details(text, pair, Some(&*value).filter(|_| !flags.keys));
+        });
+    }
+    let pair = reader.get(key).await?.with_context(|| no_key(key))?;
+    let value = shown_value(&pair, encode);
+    print_chunked(console, [&pair].into_iter(), |text, pair| {
+        if detailed {
+            write_details(text, pair, Some(&value));
+        } else {
+            text.extend_from_slice(&value);
+            text.push(b'\n');
+        }
     })
 }
 

@@ -3,8 +3,12 @@
 //! The agent's own code gives the data directory its cluster, in a child that runs as the service's user. The configuration file
 //! comes after that, and has nothing that could make a second cluster. So a repetition goes on where an interruption has left off.
 
+mod account;
 mod machine;
+mod readiness;
 mod secrets;
+mod service;
+mod step;
 
 use std::io::Read as _;
 use std::net::ToSocketAddrs as _;
@@ -16,19 +20,23 @@ use authority::directory::Identity;
 use authority::join_token::{self, Invitation};
 use authority::start;
 use backup::stores::as_owner;
+use daemon::run::StoreUse;
 use model::trust::JoinRole;
 use platform::file::{Readers, replace};
 use snapshots::seal::{ExposeSecret as _, Identities};
 use wire::shell::quote;
 
 use self::machine::{Machine, MachineFlags, Role};
+use self::service::Origin;
+pub(super) use self::step::Step;
 use super::outcome::{Failure, OK, Status};
+use super::snapshot::RebuildFlags;
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 
 flags! {
-    /// Flags of `setup init`.
-    struct InitFlags {
+    /// Flags that name the stores of a new cluster.
+    struct BackupFlags {
         /// Store for the backup: a URL, or a directory that all servers have mounted.
         backup: Vec<String> as "store",
         /// Make the cluster without a backup, so that nothing survives the loss of its servers.
@@ -39,27 +47,6 @@ flags! {
     struct AddressFlag {
         /// Name or IP address of a server, this one included. Agents find their servers by these, also after a rebuild.
         address: Vec<String> as "host",
-    }
-
-    /// Flags of `setup restore`.
-    struct RestoreFlags {
-        /// Identity file to decrypt the backup with.
-        identity: Vec<String> as "file",
-        /// Restore this point: an index, a time with its zone, an age such as -1d, or latest.
-        at: Option<String> as "point",
-        /// Restore this timeline of the store; the first characters of its id suffice.
-        timeline: Option<String> as "id",
-        /// With -at, make the tokens valid again that were deleted after the point.
-        revive_deleted_tokens: bool,
-        /// With -at, leave out all tokens that the newest state lacks, and fail if that can't be built.
-        keep_deleted_tokens: bool,
-        /// With -at, keep the stores and recipients that were added to the backup after the point.
-        keep_later_settings: bool,
-        /// Make a copy, which has its own authority, gossip key and secrets of tokens, none of the original's nodes, and no
-        /// store.
-        clone: bool,
-        /// With -clone, leave out the keys with this prefix.
-        skip_prefix: Vec<String> as "prefix",
     }
 }
 
@@ -72,7 +59,7 @@ pub(super) const INIT: Syntax = Syntax {
             The working directory gets admin.env with the administrator's token, recovery.key without which the backup \
             can't be read, and server.token, which admits one server for each further -address for an hour.",
     example: "consul setup init -backup=/mnt/backups -address=s1 -address=s2 -address=s3",
-    flags: &[InitFlags::TABLE, AddressFlag::TABLE, MachineFlags::TABLE],
+    flags: &[BackupFlags::TABLE, AddressFlag::TABLE, MachineFlags::TABLE],
 };
 
 pub(super) const JOIN: Syntax = Syntax {
@@ -90,11 +77,13 @@ pub(super) const RESTORE: Syntax = Syntax {
     arguments: "STORE",
     summary: "Rebuild a lost cluster, with this machine as its first server",
     about: "Check this machine, rebuild the cluster from its backup, write setup.hcl, start the service, and wait until it \
-            is ready. The addresses and the stores come from the backup, unless -clone makes a copy for staging.\n\n\
+            is ready. It only reads STORE. The new cluster has the addresses of the lost one, and saves to STORE and its \
+            other stores, unless -backup names all stores. -clone makes a copy for staging.\n\n\
             The working directory gets admin.env, and server.token for the other servers.",
     example: "consul setup restore -identity=recovery.key /mnt/backups\n\
+              consul setup restore -identity=recovery.key -backup=/mnt/new /media/copy\n\
               consul setup restore -clone -skip-prefix=secrets/ -identity=recovery.key /mnt/backups",
-    flags: &[RestoreFlags::TABLE, AddressFlag::TABLE, MachineFlags::TABLE],
+    flags: &[RebuildFlags::TABLE, BackupFlags::TABLE, AddressFlag::TABLE, MachineFlags::TABLE],
 };
 
 /// How long the servers have to admit a machine.
@@ -106,17 +95,29 @@ const WISH_FILE: &str = "setup-restore";
 /// The most bytes of a key's file.
 const KEY_BYTES_MAX: u64 = 1 << 20;
 
+impl BackupFlags {
+    /// Returns the stores, unless neither flag is given.
+    fn stores(&self) -> Result<Option<Vec<String>>, Failure> {
+        if self.no_backup && !self.backup.is_empty() {
+            return Err(Failure::usage("Error: -backup and -no-backup exclude each other"));
+        }
+        let stores = Vec::from_iter(self.backup.iter().map(|it| daemon::run::normalize_store(it)));
+        Ok(Some(stores).filter(|it| self.no_backup || !it.is_empty()))
+    }
+}
+
+/// Returns the agent's flags for these stores.
+fn backup_flags(stores: &[String]) -> Vec<String> {
+    stores.iter().map(|it| format!("-backup={it}")).collect()
+}
+
 pub(super) fn init(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     super::http::refuse_arguments(parsed)?;
-    let InitFlags { backup, no_backup } = InitFlags::read(parsed);
-    if backup.is_empty() != no_backup {
-        return Err(Failure::usage(if no_backup {
-            "Error: -backup and -no-backup exclude each other"
-        } else {
-            "Error: without a backup, nothing survives the loss of the servers. Name a store with -backup, or add -no-backup"
-        }));
-    }
-    let stores = Vec::from_iter(backup.iter().map(|it| daemon::run::normalize_store(it)));
+    let stores = BackupFlags::read(parsed).stores()?.ok_or_else(|| {
+        Failure::usage(
+            "Error: without a backup, nothing survives the loss of the servers. Name a store with -backup, or add -no-backup",
+        )
+    })?;
     let mut role = Role { is_server: true, addresses: addresses(parsed)?, stores: stores.clone() };
     let machine = Machine::new(parsed, &role, console)?;
     if let Some(identity) = machine.identity()? {
@@ -134,19 +135,25 @@ pub(super) fn init(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status,
     } else {
         role.addresses.iter().try_for_each(|it| resolve(it))?;
         machine.check(&role, console)?;
-        let mut flags = Vec::from_iter(stores.iter().map(|it| format!("-backup={it}")));
+        if daemon::run::is_rebuilding(&machine.data_dir) {
+            return Err(anyhow!(
+                "Error: {} has an unfinished rebuild; repeat 'consul setup restore', or empty the directory to give it up",
+                machine.data_dir.display()
+            )
+            .into());
+        }
+        let mut flags = backup_flags(&stores);
         flags.push("-init".to_owned());
-        machine.agent(&role, "check-new", &flags).run().map_err(|_| {
-            anyhow!("Nothing was changed. To rebuild a lost cluster, use 'consul setup restore'; a new one needs an empty store")
+        machine.agent(&role, Step::Check(StoreUse::Found), &flags).run().map_err(|_| {
+            anyhow!(
+                "Nothing was changed. To rebuild a lost cluster, use 'consul setup restore'; a new one needs an empty store. {}",
+                machine.about_stores()
+            )
         })?;
         if machine.is_dry_run {
             return Ok(machine.show(&role, console));
         }
-        machine.prepare_stores(&stores, console)?;
-        machine
-            .agent(&role, "check-writes", &flags)
-            .run()
-            .with_context(|| machine.about_stores())?;
+        open_stores(&machine, &role, &stores, console)?;
         if !stores.is_empty() {
             let key = Identities::generate();
             let text = key.to_file(jiff::Timestamp::now());
@@ -154,9 +161,9 @@ pub(super) fn init(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status,
             flags.extend(key.recipients().iter().map(|it| format!("-backup-encrypt-to={it}")));
         }
         machine.create_data_dir()?;
-        machine.agent(&role, "prepare", &flags).run()?;
+        machine.agent(&role, Step::Prepare, &flags).run()?;
     }
-    finish(&machine, &mut role, console)?;
+    finish(&machine, &mut role, Origin::Founded, console)?;
     if !role.stores.is_empty() {
         console.println(match Path::new(secrets::RECOVERY_KEY).exists() {
             true => "Move recovery.key to a safe place away from the servers: the backup can't be read without it.",
@@ -196,9 +203,9 @@ pub(super) fn join(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status,
             return Ok(machine.show(&role, console));
         }
         machine.create_data_dir()?;
-        machine.agent(&role, "prepare", &[]).with_token(&token.encode(), JOIN_TIMEOUT).run()?;
+        machine.agent(&role, Step::Prepare, &[]).with_token(&token.encode(), JOIN_TIMEOUT).run()?;
     }
-    finish(&machine, &mut role, console)?;
+    finish(&machine, &mut role, Origin::Joined, console)?;
     Ok(OK)
 }
 
@@ -206,26 +213,16 @@ pub(super) fn restore(parsed: &Parsed, console: &mut Console<'_>) -> Result<Stat
     let [store] = &parsed.arguments[..] else {
         return Err(Failure::usage("Expected the store of the backup"));
     };
-    let RestoreFlags {
-        identity,
-        at,
-        timeline,
-        revive_deleted_tokens,
-        keep_deleted_tokens,
-        keep_later_settings,
-        clone,
-        skip_prefix,
-    } = RestoreFlags::read(parsed);
-    if !clone && !skip_prefix.is_empty() {
-        return Err(Failure::usage("-skip-prefix needs -clone"));
-    }
-    let mut of_copy = Vec::from_iter(clone.then(|| "-clone".to_owned()));
-    of_copy.extend(skip_prefix.iter().map(|it| format!("-skip-prefix={it}")));
+    let (rebuild, stores) = (RebuildFlags::read(parsed), BackupFlags::read(parsed).stores()?);
+    rebuild.check().map_err(Failure::usage)?;
     let store = daemon::run::normalize_store(store);
     let mut role = Role { is_server: true, addresses: addresses(parsed)?, stores: Vec::new() };
     let machine = Machine::new(parsed, &role, console)?;
+    let mut choices = Vec::from_iter(rebuild.clone.then(|| "-clone".to_owned()));
+    choices.extend(rebuild.skip_prefix.iter().map(|it| format!("-skip-prefix={it}")));
+    choices.extend(stores.as_ref().map(|it| format!("-backup={it:?}")));
     let (wish, wish_file) = (
-        format!("{:?}\n{}", (&store, &at, &timeline), of_copy.join(" ")),
+        format!("{:?}\n{}", (&store, &rebuild.at, &rebuild.timeline), choices.join(" ")),
         machine.data_dir.join(WISH_FILE),
     );
     if machine.identity()?.is_some() {
@@ -244,7 +241,7 @@ pub(super) fn restore(parsed: &Parsed, console: &mut Console<'_>) -> Result<Stat
         }
     } else {
         // The service's user may not be able to read the files, and must not keep them.
-        let keys = identity.iter().map(|file| {
+        let keys = rebuild.identity.iter().map(|file| {
             read(file, KEY_BYTES_MAX, console).with_context(|| {
                 format!(
                     "Error reading identity file {}",
@@ -254,40 +251,55 @@ pub(super) fn restore(parsed: &Parsed, console: &mut Console<'_>) -> Result<Stat
         });
         let keys = keys.collect::<Result<Vec<_>>>()?.join("\n");
         let mut flags = Vec::from_iter((!keys.is_empty()).then(|| "-identity=-".to_owned()));
-        flags.extend(
-            at.map(|it| format!("-at={it}"))
-                .into_iter()
-                .chain(timeline.map(|it| format!("-timeline={it}"))),
-        );
+        let is_passed =
+            |name| name != "identity" && RebuildFlags::TABLE.iter().any(|it| it.name() == name);
+        let passed = parsed.given_flags().filter(|(name, _)| is_passed(*name));
+        flags.extend(passed.map(|(name, text)| format!("-{name}={text}")));
+        flags.push(format!("-restore={store}"));
+        let named = stores.as_deref().unwrap_or_default();
+        flags.extend(backup_flags(named));
         machine.check(&role, console)?;
         if machine.is_dry_run {
-            let rehearse = ["snapshot", "verify", "-at=latest"].map(str::to_owned);
-            machine.child(&[&rehearse[..], &flags, &[store]].concat()).with_input(keys).run()?;
+            machine.agent(&role, Step::ReadBackup, &flags).with_input(keys).run()?;
+            role.stores = named.to_vec();
             return Ok(machine.show(&role, console));
         }
-        // A copy only reads the store.
-        if !clone && Path::new(&store).is_dir() {
-            machine
-                .agent(&role, "check-writes", &[format!("-backup={store}")])
-                .run()
-                .with_context(|| machine.about_stores())?;
+        if rebuild.clone && !named.is_empty() {
+            machine.agent(&role, Step::Check(StoreUse::Found), &backup_flags(named)).run()?;
         }
-        flags.extend(["-init".to_owned(), format!("-restore={store}")]);
-        flags.extend(of_copy);
-        flags.extend(revive_deleted_tokens.then(|| "-revive-deleted-tokens".to_owned()));
-        flags.extend(keep_deleted_tokens.then(|| "-keep-deleted-tokens".to_owned()));
-        flags.extend(keep_later_settings.then(|| "-keep-later-settings".to_owned()));
+        if !named.is_empty() {
+            open_stores(&machine, &role, named, console)?;
+        }
+        flags.push("-init".to_owned());
+        let step = if stores.is_some() { Step::PrepareWithStores } else { Step::Prepare };
         machine.create_data_dir()?;
         as_owner(&machine.data_dir, || replace(&wish_file, wish.as_bytes(), Readers::Owner))
             .with_context(|| format!("Error writing {}", wish_file.display()))?;
-        machine.agent(&role, "prepare", &flags).with_input(keys).run()?;
+        machine.agent(&role, step, &flags).with_input(keys).run()?;
     }
-    finish(&machine, &mut role, console)?;
+    finish(&machine, &mut role, Origin::Rebuilt(&store), console)?;
     Ok(OK)
 }
 
+/// Makes the directories of new stores, and fails unless the service can write to each.
+fn open_stores(
+    machine: &Machine,
+    role: &Role,
+    stores: &[String],
+    console: &mut Console<'_>,
+) -> Result<()> {
+    machine.prepare_stores(stores, console)?;
+    let check = machine.agent(role, Step::Check(StoreUse::Write), &backup_flags(stores));
+    check.run().map_err(|error| anyhow!("{}. {error:#}", machine.about_stores()))
+}
+
 /// Does all that follows once the data directory has its cluster. Each step may be repeated.
-fn finish(machine: &Machine, role: &mut Role, console: &mut Console<'_>) -> Result<()> {
+fn finish(
+    machine: &Machine,
+    role: &mut Role,
+    origin: Origin<'_>,
+    console: &mut Console<'_>,
+) -> Result<()> {
     let identity = machine.identity()?.context("Error: the data directory has no identity")?;
     let settings = machine.settings(role)?;
     let member =
@@ -313,9 +325,7 @@ fn finish(machine: &Machine, role: &mut Role, console: &mut Console<'_>) -> Resu
     }
     let token = secrets::leave_admin_file(&identity, &settings, console)?;
     let admitted = secrets::invite_servers(machine, &role.addresses, &settings, console)?;
-    if machine.start(console)? {
-        machine.wait_until_ready(&settings, token.filter(|_| !role.stores.is_empty()), console)?;
-    }
+    service::start(machine, (role, &settings), (origin, token), console)?;
     if !role.is_server || !identity.is_founder {
         return Ok(());
     }

@@ -33,14 +33,13 @@ pub(super) use configure::{CONFIGURE, configure};
 pub(super) use decode::{DECODE, decode};
 pub(super) use inspect::{INSPECT, inspect};
 pub(super) use list::{LIST, SHOW, list, show};
-pub(super) use rebuild::{Successor, fetch_for_agent};
+pub(super) use rebuild::{RebuildFlags, fetch_for_agent};
 pub(super) use redact::{REDACT, redact};
 pub(super) use rehearse::{REHEARSE, rehearse};
 pub(super) use release::{RELEASE, release};
 pub(super) use restore::{RESTORE, restore};
 pub(super) use save::{SAVE, save};
 pub(super) use source::IDENTITY;
-pub(super) use source::read_identities;
 pub(super) use status::{STATUS, status};
 pub(super) use sync::{SYNC, sync};
 

@@ -11,6 +11,7 @@ mod download;
 mod error;
 mod format;
 mod heads;
+mod keys;
 mod list;
 mod name;
 mod plan;

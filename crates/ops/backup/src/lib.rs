@@ -16,6 +16,7 @@ mod name;
 mod note;
 mod ownership;
 mod preview;
+pub mod rebuild;
 mod retain;
 mod retention;
 #[cfg(any(test, feature = "sim"))]

@@ -12,13 +12,14 @@ use super::{Destination, Settings};
 /// Finds the keys of a destination, if the settings leave them open; known ones only `again`.
 ///
 /// # Errors
-/// If it is unknown whether the destination must be encrypted. Nothing may be uploaded then.
+/// If it is unknown whether the destination must be encrypted, or a key is retired. Nothing may be uploaded then.
 pub(super) async fn adopt(
     client: &Client,
     settings: &Settings,
     place: &Destination,
     again: bool,
 ) -> Result<(), StoreError> {
+    Box::pin(super::retired::examine(settings, place)).await?;
     let before = place.adopted.lock().clone();
     if !settings.adopts_keys || !settings.recipients.is_empty() || (!again && before.is_some()) {
         return Ok(());

@@ -47,7 +47,7 @@
 //! `leader` runs a `lane` for each destination during a `term`. A lane has the schedule, which `observe` and `takeover` start.
 //! `take` downloads snapshots, `save` uploads one, `verify` verifies it there, and `rotate` removes those that `retain` names. `identity` and
 //! `generation` tell clusters apart,
-//! `standing` finds this one's place in a store, `keys` its recipients, and `service` registers the agent with its health checks. `continuous` uploads
+//! `standing` finds this one's place in a store, `keys` its recipients, `retired` those that it must not use, and `service` registers the agent with its health checks. `continuous` uploads
 //! the changes between snapshots. `report` sends the `findings` to the servers, and `heartbeat` tells a monitor elsewhere.
 
 mod continuous;
@@ -63,6 +63,7 @@ mod metrics;
 mod observe;
 mod removal;
 mod report;
+mod retired;
 mod rng;
 mod rotate;
 mod save;
@@ -97,6 +98,7 @@ use take::Taker;
 use term::LeadershipEnd;
 
 pub use heartbeat::{Heartbeat, InvalidHeartbeat};
+pub use retired::Predecessors;
 pub use settings::{Clock, Continuous, Destination, Environment, Host, Settings};
 
 use backup::Name;

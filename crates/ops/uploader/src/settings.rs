@@ -40,6 +40,8 @@ pub struct Settings {
     pub recipients: Vec<Recipient>,
     /// Whether, without `recipients`, each destination is encrypted like the cluster's backup, or else like its store. Default: no.
     pub adopts_keys: bool,
+    /// The clusters whose retired keys nothing is encrypted to. Default: none.
+    pub predecessors: Option<Arc<super::Predecessors>>,
     /// The destinations; each snapshot is saved to all of them. At least one is required.
     pub destinations: Vec<Destination>,
     /// Whether and how the changes between snapshots are uploaded. Default: not at all. [`once`](super::once) ignores it.
@@ -146,6 +148,7 @@ impl Default for Settings {
             server: None,
             recipients: Vec::new(),
             adopts_keys: false,
+            predecessors: None,
             destinations: Vec::new(),
             continuous: None,
             heartbeat: None,

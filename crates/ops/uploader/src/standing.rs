@@ -61,6 +61,7 @@ impl Conclusions {
         writer: Writer,
         reach: Reach,
     ) -> Result<Self, StoreError> {
+        super::retired::learn(settings, survey);
         let before = Ownership::new(survey, &survey.timelines(&Changes::default()), Some(writer));
         let is_single = settings.interval.is_zero();
         let recorded = if is_single { before.rules_of_single_runs() } else { before.rules() };

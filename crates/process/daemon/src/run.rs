@@ -33,14 +33,14 @@ mod tokens;
 mod watches;
 
 pub use backups::{
-    BackupPlan, Later, Rebuild, StoreUse, backup_rules, check_stores, cluster_stores,
-    normalize_store, plan_backup, readable_stores,
+    BackupPlan, Later, OtherStore, Rebuild, StoreUse, backup_rules, check_stores, cluster_stores,
+    normalize_store, other_stores, plan_backup,
 };
 use components::Components;
 use data_dir::{behavior_file, datacenter_file, node_id};
 use hashicorp::in_place;
 pub use identity::{
-    Fetched, Rehearsed, Restore, SnapshotSource, has_log, intend_rebuild, prepare, rehearse,
+    Fetched, Preparation, Rehearsed, State, has_log, intend_rebuild, is_rebuilding, rehearse,
 };
 use listeners::Listeners;
 use main_loop::Running;

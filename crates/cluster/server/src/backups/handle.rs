@@ -78,6 +78,8 @@ pub struct BackupFounding {
     pub is_rebuild: bool,
     /// The store that it was rebuilt from, unless that was a single snapshot.
     pub restored_from: Option<String>,
+    /// Whether `stores` has all stores, so that none of the lost cluster is inherited.
+    pub names_all_stores: bool,
     /// Whether its stores can have parameters. If not, a question mark is a part of the prefix.
     pub knows_parameters: bool,
     /// The settings of the lost cluster, if they are not those in the restored state.

@@ -188,7 +188,7 @@ fn first_settings(
     let mut settings =
         Settings { recipients: lost.recipients.clone(), rules: lost.rules, ..Settings::default() };
     founding.stores.iter().for_each(|store| settings.add(store));
-    if settings.stores.is_empty() {
+    if settings.stores.is_empty() && !founding.names_all_stores {
         settings.add(inherited.and(source)?);
     } else if settings.recipients.is_empty() {
         settings.recipients.clone_from(&founding.default_recipients);
@@ -207,7 +207,7 @@ fn first_settings(
     if others.is_empty() {
         return Some(settings);
     }
-    if continues {
+    if continues && !founding.names_all_stores {
         others.truncate(STORES_MAX.saturating_sub(settings.stores.len()));
         settings
             .with_parameters
@@ -228,6 +228,20 @@ mod tests {
 
     fn list(text: &str) -> Vec<String> {
         text.split_whitespace().map(str::to_owned).collect()
+    }
+
+    #[test]
+    fn a_rebuild_that_names_all_stores_inherits_only_the_keys() {
+        let lost = Settings { stores: list("a b"), recipients: list("old"), ..Settings::default() };
+        for given in ["", "a", "c"] {
+            let founding = BackupFounding {
+                stores: list(given),
+                names_all_stores: true,
+                ..BackupFounding::default()
+            };
+            let found = first_settings(&founding, Some(lost.clone()), &|one, other| one == other);
+            assert_eq!(found, Some(Settings { stores: list(given), ..lost.clone() }));
+        }
     }
 
     #[test]

@@ -36,7 +36,7 @@ pub(super) fn read(
         flow = change.and_then(|change| listing.extend([change]));
         *flow.as_ref().unwrap_or(&ControlFlow::Break(()))
     };
-    point::read_whole(Some(store), parsed, console, async |source, report| {
+    point::read_whole(store, parsed, console, async |source, report| {
         history::list(source, &query, report, each).await
     })?;
     flow.map(drop)

@@ -1,6 +1,7 @@
-//! The reads of `consul kv get`: of the present, or with `-at` of a point in history.
+//! The reads of `consul kv get`: of the present, of a point in history, or of a point in a store.
 
 use anyhow::{Context as _, Result};
+use backup::history::Built;
 use client::history::{HistoryKv, Point};
 use client::{Client, KvPair, QueryOptions};
 
@@ -8,31 +9,41 @@ use crate::command::history::explain;
 use crate::command::http;
 
 /// Reads keys, and explains failures.
-pub(super) struct Reader<'a> {
-    pub(super) client: &'a Client,
-    pub(super) options: QueryOptions,
-    pub(super) at: Option<Point>,
+pub(super) enum Reader<'a> {
+    /// Asks the servers, for the present or for a point.
+    Servers(&'a Client, QueryOptions, Option<Point>),
+    /// Reads a state that was built from a store.
+    Store(&'a Built),
 }
 
 impl Reader<'_> {
     pub(super) async fn get(&self, key: &str) -> Result<Option<KvPair>> {
-        match self.at {
-            Some(at) => Ok(self.past(key, false, at).await?.pop()),
-            None => present(self.client.kv_get(key, &self.options).await),
+        match self {
+            Self::Servers(client, options, None) => present(client.kv_get(key, options).await),
+            Self::Servers(client, options, Some(at)) => {
+                Ok(past(client, options, HistoryKv { key: key.into(), recurse: false, at: *at })
+                    .await?
+                    .pop())
+            }
+            Self::Store(built) => Ok(built.entries(key, false).first().map(pair)),
         }
     }
 
     pub(super) async fn list(&self, prefix: &str) -> Result<Vec<KvPair>> {
-        match self.at {
-            Some(at) => self.past(prefix, true, at).await,
-            None => present(self.client.kv_list(prefix, &self.options).await),
+        match self {
+            Self::Servers(client, options, None) => present(client.kv_list(prefix, options).await),
+            Self::Servers(client, options, Some(at)) => {
+                past(client, options, HistoryKv { key: prefix.into(), recurse: true, at: *at })
+                    .await
+            }
+            Self::Store(built) => Ok(built.entries(prefix, true).iter().map(pair).collect()),
         }
     }
 
     /// Returns the keys with a prefix, each cut after the first separator behind it.
     pub(super) async fn keys(&self, prefix: &str, separator: &str) -> Result<Vec<String>> {
-        if self.at.is_none() {
-            return present(self.client.kv_keys(prefix, separator, &self.options).await);
+        if let Self::Servers(client, options, None) = self {
+            return present(client.kv_keys(prefix, separator, options).await);
         }
         let cut = |KvPair { mut key, .. }| {
             let rest = key.strip_prefix(prefix).filter(|_| !separator.is_empty());
@@ -45,10 +56,21 @@ impl Reader<'_> {
         keys.dedup();
         Ok(keys)
     }
+}
 
-    async fn past(&self, key: &str, recurse: bool, at: Point) -> Result<Vec<KvPair>> {
-        let request = HistoryKv { key: key.into(), recurse, at };
-        explain::outcome(self.client.history_kv(&request, &self.options).await, explain::NEEDS_KEYS)
+async fn past(client: &Client, options: &QueryOptions, request: HistoryKv) -> Result<Vec<KvPair>> {
+    explain::outcome(client.history_kv(&request, options).await, explain::NEEDS_KEYS)
+}
+
+fn pair(entry: &model::KvEntry) -> KvPair {
+    KvPair {
+        key: String::from_utf8_lossy(entry.key()).into_owned(),
+        create_index: entry.create_index(),
+        modify_index: entry.modify_index(),
+        lock_index: entry.lock_index(),
+        flags: entry.flags(),
+        value: entry.value().to_vec().into(),
+        session: entry.session().map(|it| it.to_string()).unwrap_or_default(),
     }
 }
 

@@ -3,21 +3,20 @@
 use std::fs::{self, DirBuilder};
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
-use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use authority::directory::{Directory, Identity};
-use client::{Client, Config, QueryOptions};
 use config::{Arguments, Host, Settings};
 use doctor::Severity::{Critical, Warning};
 use platform::file::{Readers, replace};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 use wire::shell::quote;
 
-use super::secrets;
+use super::account::Account;
+use super::{Step, secrets};
 use crate::command::http::block_on;
 use crate::command::outcome::{OK, Status};
 use crate::console::Console;
@@ -52,9 +51,8 @@ const FILE: &str = "setup.hcl";
 const HEADER: &str =
     "# Written by 'consul setup'. Put your own settings into other files of this directory.\n";
 
-/// How long a started agent may take to be ready, and to have a backup.
-const READY_TIMEOUT: Duration = Duration::from_secs(120);
-const POLL: Duration = Duration::from_millis(200);
+/// The path that systemd gives a service; see systemd.exec(5).
+const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// What the file says about the agent.
 pub(super) struct Role {
@@ -73,13 +71,15 @@ pub(super) struct Machine {
     pub(super) is_dry_run: bool,
     /// Whether the packages' service runs the agent.
     has_service: bool,
-    /// The ids of the service's user and group, if this process may act for them.
-    user: Option<(u32, u32)>,
+    /// The service's user, if this process may act for it.
+    account: Option<Account>,
 }
 
 /// A command of this program that runs as the service would.
 pub(super) struct Child {
     command: tokio::process::Command,
+    /// Its user, if that is not this process's.
+    account: Option<Account>,
     input: String,
     limit: Option<Duration>,
 }
@@ -100,10 +100,11 @@ impl Machine {
         // See sd_booted(3).
         let has_service = is_default && !no_start && Path::new("/run/systemd/system").is_dir();
         ensure!(is_root || !has_service, "Error: run this command with sudo");
-        let user = platform::account(USER).filter(|_| is_root);
-        let user = user.or_else(|| secrets::caller(console));
+        let account = platform::account(USER).filter(|_| is_root).map(|it| Account::new(USER, it));
+        let caller = || secrets::caller(console).map(|it| Account::new(&it.0.to_string(), it));
+        let account = account.or_else(caller);
         let this =
-            Self { config_dir, data_dir, node, bind, is_dry_run: dry_run, has_service, user };
+            Self { config_dir, data_dir, node, bind, is_dry_run: dry_run, has_service, account };
         let path = this.config_dir.join(FILE);
         match fs::read(&path) {
             Ok(text) if !text.starts_with(HEADER.as_bytes()) => {
@@ -225,6 +226,11 @@ impl Machine {
         OK
     }
 
+    /// Returns the ids of the service's user and of its group.
+    fn ids(&self) -> Option<(u32, u32)> {
+        self.account.as_ref().map(|it| (it.user, it.group))
+    }
+
     /// Gives the service's user a directory that is missing or empty.
     fn hand_over(&self, dir: &Path) -> Result<()> {
         let work = || {
@@ -233,7 +239,7 @@ impl Machine {
             }
             DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
             let is_empty = fs::read_dir(dir)?.flatten().all(|it| it.file_name() == "lost+found");
-            match self.user {
+            match self.ids() {
                 Some((user, group)) if is_empty && fs::metadata(dir)?.uid() != user => {
                     std::os::unix::fs::chown(dir, Some(user), Some(group))
                 }
@@ -279,15 +285,26 @@ impl Machine {
     /// Returns what a failed test of a store needs.
     pub(super) fn about_stores(&self) -> String {
         format!(
-            "The user {USER} must own a directory, as after 'chown -R {USER}: DIRECTORY'. A bucket needs its credentials in {}",
+            "The user {USER} must be able to write to a directory, as after 'chown -R {USER}: DIRECTORY'. A bucket needs its credentials in {}, since the service has no other variables",
             self.config_dir.join("consul.env").display()
         )
     }
 
-    /// Returns a command with the user and the variables of the service.
-    pub(super) fn child(&self, arguments: &[String]) -> Child {
+    /// Returns a command with the user and the variables of the service, and if it `inherits` also with the caller's.
+    fn child(&self, arguments: &[String], inherits: bool) -> Child {
         let mut command =
             std::process::Command::new(std::env::current_exe().unwrap_or_else(|_| USER.into()));
+        if !inherits {
+            command
+                .env_clear()
+                .env("PATH", PATH)
+                .envs(std::env::var_os("HOME").map(|it| ("HOME", it)));
+        }
+        let account = self.account.clone();
+        let account = account.filter(|it| it.user != rustix::process::geteuid().as_raw());
+        if account.is_some() {
+            command.current_dir("/").env("HOME", &self.data_dir);
+        }
         let variables = fs::File::open(self.config_dir.join("consul.env"))
             .and_then(|it| wire::text::read(it.take(1 << 20)))
             .unwrap_or_default();
@@ -304,24 +321,21 @@ impl Machine {
             command.env(name.trim(), unquoted.unwrap_or(value.trim()));
         }
         command.args(arguments).env_remove("CONSUL_JOIN_TOKEN").env_remove("NOTIFY_SOCKET");
-        if let Some((user, group)) =
-            self.user.filter(|it| it.0 != rustix::process::geteuid().as_raw())
-        {
-            command.uid(user).gid(group).current_dir("/").env("HOME", &self.data_dir);
-        }
-        Child { command: command.into(), input: String::new(), limit: None }
+        Child { command: command.into(), account, input: String::new(), limit: None }
     }
 
     /// Returns an agent that ends after this step of its start.
-    pub(super) fn agent(&self, role: &Role, step: &str, flags: &[String]) -> Child {
+    pub(super) fn agent(&self, role: &Role, step: Step, flags: &[String]) -> Child {
+        // The credentials that read a backup may be only the operator's.
+        let inherits = flags.iter().any(|it| it.starts_with("-restore="));
         let mut words = vec![
             "agent".to_owned(),
-            format!("-setup-step={step}"),
+            format!("-setup-step={}", step.name()),
             format!("-data-dir={}", self.data_dir.display()),
             format!("-hcl={}", self.text(role)),
         ];
         words.extend(self.other_files().iter().map(|it| format!("-config-file={}", it.display())));
-        self.child(&[&words, flags].concat())
+        self.child(&[&words, flags].concat(), inherits)
     }
 
     /// Writes the file. One with another text, which an operator may have edited, gets a numbered name.
@@ -352,7 +366,7 @@ impl Machine {
         if !self.has_service {
             let [config, data] = [&self.config_dir, &self.data_dir]
                 .map(|it| quote(&it.to_string_lossy()).into_owned());
-            let user = if self.user.is_some() && self.user == platform::account(USER) {
+            let user = if self.ids().is_some() && self.ids() == platform::account(USER) {
                 format!(" as the user {USER}")
             } else {
                 String::new()
@@ -373,57 +387,6 @@ impl Machine {
         );
         Ok(true)
     }
-
-    /// Waits until the agent serves requests, and with a token until the cluster has a backup.
-    pub(super) fn wait_until_ready(
-        &self,
-        settings: &Settings,
-        token: Option<String>,
-        console: &mut Console<'_>,
-    ) -> Result<()> {
-        let Some(address) = secrets::http_address(settings) else { return Ok(()) };
-        let is_protected = token.is_some();
-        let config = Config {
-            address: address.parse()?,
-            token: token.unwrap_or_default(),
-            ..Config::default()
-        };
-        let (client, deadline) = (Client::new(config)?, std::time::Instant::now() + READY_TIMEOUT);
-        let look = async || {
-            client
-                .send_json(client::Method::GET, ("/v1/agent/ready", ""), None, &Default::default())
-                .await?;
-            if is_protected {
-                let status = client.backup_status(&QueryOptions::default()).await?;
-                let problems =
-                    status.destinations.iter().flat_map(|it| &it.problems).chain(&status.problems);
-                ensure!(
-                    status.is_ok(),
-                    "the backup is {}. {}",
-                    status.state,
-                    Vec::from_iter(problems.cloned()).join("; ")
-                );
-            }
-            Ok(())
-        };
-        block_on(async {
-            loop {
-                match timeout(READY_TIMEOUT, look())
-                    .await
-                    .unwrap_or_else(|_| Err(anyhow!("it doesn't respond")))
-                {
-                    Ok(()) => return Ok(()),
-                    Err(_) if Instant::now() < deadline.into() => sleep(POLL).await,
-                    Err(error) => bail!(
-                        "Error: the agent runs, but is not ready after {READY_TIMEOUT:?}: {error:#}\nSee 'consul doctor', and then repeat this command"
-                    ),
-                }
-            }
-        })?;
-        let what = if is_protected { "is ready, and the cluster is backed up" } else { "is ready" };
-        console.println(format_args!("{} {what}.", settings.node.name));
-        Ok(())
-    }
 }
 
 impl Child {
@@ -437,21 +400,34 @@ impl Child {
         Self { limit: Some(limit), ..self }
     }
 
+    fn spawn(mut self) -> Result<tokio::process::Child> {
+        let command = self.command.kill_on_drop(true);
+        let spawned = match &self.account {
+            Some(account) => account.spawn(command),
+            None => command.spawn(),
+        };
+        spawned.context("Error starting this program again")
+    }
+
+    /// Runs it, and returns what it has said if it fails.
+    pub(super) fn failure(mut self) -> Result<Option<String>> {
+        self.command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let output = block_on(async { Ok(self.spawn()?.wait_with_output().await?) })?;
+        let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        Ok((!output.status.success()).then(|| said.trim().trim_start_matches("Error: ").to_owned()))
+    }
+
     /// Runs it. It prints its own messages.
     pub(super) fn run(mut self) -> Result<()> {
         let (reader, mut writer) = std::io::pipe()?;
+        let (input, limit) = (std::mem::take(&mut self.input), self.limit);
+        self.command.stdin(reader);
         block_on(async {
-            let mut child = self
-                .command
-                .stdin(reader)
-                .kill_on_drop(true)
-                .spawn()
-                .context("Error starting this program again")?;
-            drop(self.command);
+            let mut child = self.spawn()?;
             // A child that has failed doesn't read.
-            let _ = writer.write_all(self.input.as_bytes());
+            let _ = writer.write_all(input.as_bytes());
             drop(writer);
-            let ended = timeout(self.limit.unwrap_or(Duration::MAX), child.wait()).await;
+            let ended = timeout(limit.unwrap_or(Duration::MAX), child.wait()).await;
             let status = ended.map_err(|_| {
                 anyhow!(
                     "Error: no server has admitted this machine; mend that, and repeat this command"

@@ -3,11 +3,11 @@
 use std::fs::File;
 use std::io::{self, BufWriter, Seek};
 
-use anyhow::{Context as _, Result, anyhow};
+use anyhow::{Result, anyhow};
 use backup::history::{
-    self, At, BuildError, Built, Event, Obstacle, ReadError, ShownPoint, ShownTimeline, Source,
-    Timelines,
+    At, BuildError, Built, Event, ReadError, ShownPoint, ShownTimeline, Source, Timelines,
 };
+use backup::rebuild::{Failure, Reader, Wish};
 use backup::stores::StoreSettings;
 use backup::{Conflict, Depth};
 use config::reason;
@@ -36,9 +36,6 @@ flags! {
         timeline: Option<String> as "id",
     }
 }
-
-/// The most states that are tried in search of the furthest one.
-const ATTEMPTS_MAX: usize = 64;
 
 pub(super) const AT: &[Flag] = AtFlag::TABLE;
 pub(in crate::command) const TIMELINE: &[Flag] = TimelineFlag::TABLE;
@@ -116,6 +113,16 @@ pub(super) fn describe(built: &Built) -> String {
     format!("timeline {} to index {}", ShownTimeline(built.timeline), ShownPoint(built.point))
 }
 
+/// Returns a point with the timeline that the flags choose.
+pub(super) fn wish(at: At, parsed: &Parsed) -> Wish {
+    Wish { at, timeline: chosen_timeline(parsed) }
+}
+
+/// Returns which notes a point needs.
+pub(super) fn depth(wish: &Wish) -> Depth {
+    if wish.is_latest() { Depth::Recent } else { Depth::All }
+}
+
 /// Builds the state at a point, from the store of the argument or else from the configured ones.
 pub(super) fn build(
     store: Option<&str>,
@@ -123,11 +130,11 @@ pub(super) fn build(
     parsed: &Parsed,
     console: &mut Console<'_>,
 ) -> Result<Built> {
-    build_in(store, (chosen_timeline(parsed), at), parsed, console)
+    build_in(store, &wish(at, parsed), parsed, console)
 }
 
-/// Like [`build`], for one of several values of `-at`.
-pub(super) fn build_named(
+/// Like [`build`], for a value of `-at`.
+pub(in crate::command) fn build_named(
     store: Option<&str>,
     text: &str,
     parsed: &Parsed,
@@ -135,93 +142,33 @@ pub(super) fn build_named(
 ) -> Result<Built> {
     let timeline =
         split_timeline(text).0.map(str::to_owned).or(TimelineFlag::read(parsed).timeline);
-    build_in(store, (timeline, parse(text)?), parsed, console)
+    build_in(store, &Wish { at: parse(text)?, timeline }, parsed, console)
 }
 
 /// Older objects are listed only when the point needs them.
 fn build_in(
     store: Option<&str>,
-    (timeline, at): (Option<String>, At),
+    wish: &Wish,
     parsed: &Parsed,
     console: &mut Console<'_>,
 ) -> Result<Built> {
-    let depth = if at == At::Latest && timeline.is_none() { Depth::Recent } else { Depth::All };
-    let stores = stores::list_ends(depth, store, parsed, console)?;
-    read_listed(stores, timeline, parsed, console, async |source, report| {
-        let refused = match history::build(source, at, &mut *report).await {
-            Err(BuildError::Unrestorable(refused)) => refused,
-            outcome => return outcome,
-        };
-        // Without the key, the list of timelines has only the time of the last upload for the last index.
-        let is_listed =
-            |it: &&history::StoredTimeline| at == At::Time(timelines::listed_end(it).time_ms);
-        match source.timelines.get(refused.timeline).filter(is_listed) {
-            Some(timeline) if matches!(refused.obstacle, Obstacle::BeyondEnd) => {
-                let id = timeline.id.to_string();
-                history::build(Source { timeline: Some(&id), ..source }, At::Latest, report).await
-            }
-            _ => Err(BuildError::Unrestorable(refused)),
-        }
-    })
+    let stores = stores::list_ends(depth(wish), store, parsed, console)?;
+    let (used, built) = build_from(&stores, wish, parsed, console)?;
+    if stores.len() > 1 {
+        console.eprintln(format_args!("Reading the store {}", store_arguments(&stores[used].0)));
+    }
+    Ok(built)
 }
 
-/// Builds the furthest state that continues a point, if there is one. Also returns why that is not the newest of all.
-pub(super) fn build_furthest(
-    store: Option<&str>,
-    point: &Built,
+/// Builds a point from stores that are listed, and returns it with the position of its store.
+pub(super) fn build_from(
+    stores: &[(StoreSettings, Timelines)],
+    wish: &Wish,
     parsed: &Parsed,
     console: &mut Console<'_>,
-) -> Result<(Option<Built>, Option<String>)> {
-    let roots =
-        |it: &Built| it.view.trust().authority().map(|it| it.roots.all.clone()).unwrap_or_default();
-    let stores = stores::list_ends(Depth::All, store, parsed, console)?;
-    read_listed(stores, None, parsed, console, async |source, report| {
-        source.timelines.check_latest()?;
-        let mut cause = None;
-        for (timeline, at) in later_points(source.timelines, point).take(ATTEMPTS_MAX) {
-            let source = Source { timeline: Some(&timeline), ..source };
-            let mut built = history::build(source, at, &mut *report).await;
-            if let Err(BuildError::Unrestorable(refused)) = &built
-                && let Some(before) = refused.before
-            {
-                report(Event::Warning(format!(
-                    "what happened after index {} is unknown",
-                    ShownPoint(before)
-                )));
-                built = history::build(source, At::Index(before.index), &mut *report).await;
-            }
-            match built {
-                Ok(it) if it.timeline == point.timeline && it.point.index < point.point.index => {}
-                Ok(it) if roots(&it).starts_with(&roots(point)) => return Ok((Some(it), cause)),
-                // It is of another cluster.
-                Ok(_) => {}
-                Err(error @ BuildError::Read(_)) => return Err(error),
-                Err(error) => cause = cause.or(Some(error.to_string())),
-            }
-        }
-        Ok((None, cause))
-    })
-}
-
-/// Returns the end of each timeline from that of a point on, and the indexes before their bases, the latest first.
-fn later_points<'a>(
-    timelines: &'a Timelines,
-    point: &'a Built,
-) -> impl Iterator<Item = (String, At)> + 'a {
-    let branch = timelines.get(point.timeline).and_then(|it| it.branch);
-    let later = Vec::from_iter(timelines.all.iter().skip_while(|it| it.id != point.timeline));
-    let later = later
-        .into_iter()
-        .rev()
-        .filter(move |it| timelines.conflict.is_none() || it.branch == branch);
-    later.flat_map(|timeline| {
-        // A base may be the first object with another key.
-        let bases = timeline.bases.iter().skip(1).rev().map(|it| it.record.index.saturating_sub(1));
-        let indexes = bases.filter(|it| timeline.id != point.timeline || *it > point.point.index);
-        [At::Latest]
-            .into_iter()
-            .chain(indexes.map(At::Index))
-            .map(|at| (timeline.id.to_string(), at))
+) -> Result<(usize, Built)> {
+    read(stores, parsed, console, async |reader, report| {
+        reader.build(&reader.plan(wish)?, report).await
     })
 }
 
@@ -244,40 +191,36 @@ pub(super) fn scratch_error(error: io::Error) -> anyhow::Error {
 
 /// Runs `work` on all of the history of a store.
 pub(in crate::command) fn read_whole<T>(
-    store: Option<&str>,
+    store: &str,
     parsed: &Parsed,
     console: &mut Console<'_>,
     work: impl AsyncFnOnce(Source<'_>, &mut dyn FnMut(Event)) -> Result<T, BuildError>,
 ) -> Result<T> {
-    read_listed(
-        stores::list_timelines(store, parsed, console)?,
-        chosen_timeline(parsed),
-        parsed,
-        console,
-        work,
-    )
+    let stores = stores::list_timelines(Some(store), parsed, console)?;
+    let chosen = chosen_timeline(parsed);
+    read(&stores, parsed, console, async |Reader { stores, contents, identities }, report| {
+        let timeline = chosen.as_deref();
+        let source = Source { store: &*stores[0], timelines: contents[0], timeline, identities };
+        work(source, report).await.map_err(|error| Failure { store: 0, error })
+    })
 }
 
-/// Runs `work` on the history of a store, with `-identity` and a chosen timeline, and prints what it reports.
-fn read_listed<T>(
-    stores: Vec<(StoreSettings, Timelines)>,
-    timeline: Option<String>,
+/// Runs `work` on at least one listed store, with `-identity`, and prints what it reports.
+pub(super) fn read<T>(
+    stores: &[(StoreSettings, Timelines)],
     parsed: &Parsed,
     console: &mut Console<'_>,
-    work: impl AsyncFnOnce(Source<'_>, &mut dyn FnMut(Event)) -> Result<T, BuildError>,
+    work: impl AsyncFnOnce(Reader<'_>, &mut dyn FnMut(Event)) -> Result<T, Failure>,
 ) -> Result<T> {
-    let identities = source::identities(parsed, console)?;
-    let (settings, timelines) = most_recent_store(stores, console)?;
-    let (store, environment) = (stores::open(&settings, console)?, console.env_lookup());
-    let source = Source {
-        store: &*store,
-        timelines: &timelines,
-        timeline: timeline.as_deref(),
-        identities: identities.as_ref(),
-    };
+    let (identities, environment) = (source::identities(parsed, console)?, console.env_lookup());
+    let opened =
+        stores.iter().map(|it| stores::open(&it.0, console)).collect::<Result<Vec<_>>>()?;
+    let contents = Vec::from_iter(stores.iter().map(|it| &it.1));
+    let reader = Reader { stores: &opened, contents: &contents, identities: identities.as_ref() };
     let mut reporter = Reporter { console, progress: None, first: None };
-    let done = http::block_on(async { Ok(work(source, &mut |it| reporter.report(it)).await) })?;
-    done.map_err(|error| {
+    let done = http::block_on(async { Ok(work(reader, &mut |it| reporter.report(it)).await) })?;
+    done.map_err(|Failure { store, error }| {
+        let (settings, timelines) = (stores[store].0.clone(), &stores[store].1);
         let message = format!("Error: {}", printable(&error.to_string()));
         match error {
             BuildError::Conflict(why @ Conflict::Heads(_)) => {
@@ -287,10 +230,7 @@ fn read_listed<T>(
             | BuildError::Conflict(_)
             | BuildError::SeveralTimelines
             | BuildError::LaterSnapshot(_) => {
-                anyhow!(
-                    "{message}\n\n{}",
-                    timelines::text(&timelines, &timelines::LastTimes::new())
-                )
+                anyhow!("{message}\n\n{}", timelines::text(timelines, &timelines::LastTimes::new()))
             }
             BuildError::Read(why) => Unread { store: settings, why }.into(),
             BuildError::Unrestorable(why) => {
@@ -306,21 +246,6 @@ fn read_listed<T>(
             }
         }
     })
-}
-
-/// Of several configured stores, returns the first one that has the highest index.
-fn most_recent_store(
-    stores: Vec<(StoreSettings, Timelines)>,
-    console: &mut Console<'_>,
-) -> Result<(StoreSettings, Timelines)> {
-    let has_several = stores.len() > 1;
-    let chosen =
-        stores.into_iter().rev().max_by_key(|(_, it)| (!it.all.is_empty(), it.highest_index));
-    let chosen = chosen.context("Error: no store is configured")?;
-    if has_several {
-        console.eprintln(format_args!("Reading the store {}", store_arguments(&chosen.0)));
-    }
-    Ok(chosen)
 }
 
 /// Prints warnings at once, and the progress of the current phase.

@@ -1,7 +1,6 @@
 //! `consul snapshot rehearse`: proves that a cluster can be rebuilt from its backup, and measures how long that takes.
 
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::io::{BufReader, Seek as _};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -10,7 +9,7 @@ use anyhow::{Context as _, Result, anyhow};
 use backup::history::{ReadError, ShownTime};
 use backup::stores::{StoreError, StoreLocation, StoreSettings};
 use client::{Rehearsal, WriteOptions};
-use daemon::run::Rehearsed;
+use daemon::run::{Rehearsed, State};
 use gocompat::GoDuration;
 use model::history::RecordId;
 use serde_json::json;
@@ -143,22 +142,20 @@ fn record(
 }
 
 fn run(backup: Option<&str>, parsed: &Parsed, console: &mut Console<'_>) -> Result<Report> {
-    let (started, mut used, mut progress) = (Instant::now(), None, None);
-    let rehearsed = daemon::run::rehearse(&mut |file: &mut File| {
-        let Chosen { fetched, point, store, .. } =
-            rebuild::fetch(backup, None, parsed, file, console)?;
-        let counts = fetched.built.as_ref().map(|(view, _)| view.item_counts());
-        used = Some((file.try_clone()?, point.zip(counts), store));
-        progress =
-            Some(ProgressMeter::new("Writing the state and starting from it", None, console));
-        Ok(fetched)
-    })?;
+    let started = Instant::now();
+    let Chosen { fetched, point, store, .. } = rebuild::fetch(backup, None, parsed, console)?;
+    let (counts, file) = match &fetched.state {
+        State::Built(view, _) => (Some(view.item_counts()), None),
+        State::Archive(file) => (None, Some(file.try_clone()?)),
+    };
+    let progress = ProgressMeter::new("Writing the state and starting from it", None, console);
+    let rehearsed = daemon::run::rehearse(fetched)?;
     drop(progress);
     let duration = started.elapsed();
-    let (mut file, built, store) = used.context("Error: nothing was restored")?;
-    let ((point, description), counts) = match built {
+    let ((point, description), counts) = match point.zip(counts) {
         Some(built) => built,
         None => {
+            let mut file = file.context("Error: nothing was restored")?;
             file.rewind()?;
             let contents = snapshots::digest(BufReader::new(file));
             let contents =

@@ -37,19 +37,8 @@ pub(super) fn location(word: &str, console: &Console<'_>) -> Result<Location> {
 
 /// Reads the files of all `-identity` flags. A store has objects for several keys after a change of its recipients.
 pub(super) fn identities(parsed: &Parsed, console: &mut Console<'_>) -> Result<Option<Identities>> {
-    read_identities(
-        &IdentityFlag::read(parsed).identity,
-        parsed.arguments.iter().any(|it| it == "-"),
-        console,
-    )
-}
-
-/// Reads these files of identities. `is_input_taken` says that standard input has a snapshot.
-pub(in crate::command) fn read_identities(
-    files: &[String],
-    is_input_taken: bool,
-    console: &mut Console<'_>,
-) -> Result<Option<Identities>> {
+    let files = IdentityFlag::read(parsed).identity;
+    let is_input_taken = parsed.arguments.iter().any(|it| it == "-");
     let all = files.iter().filter(|file| !file.is_empty()).map(|file| {
         let shown = wire::secrets::shown_path(Path::new(file));
         let read = match &console.input_keys {

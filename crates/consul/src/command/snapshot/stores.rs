@@ -93,15 +93,7 @@ pub(super) fn list_ends(
     parsed: &Parsed,
     console: &mut Console<'_>,
 ) -> Result<Vec<(StoreSettings, Timelines)>> {
-    let ends = |listing: Listing, console: &Console<'_>| {
-        let mut timelines = listing.timelines(console)?;
-        let has_base = timelines.all.last().is_some_and(|newest| !newest.bases.is_empty());
-        if listing.survey.is_partial && !has_base {
-            timelines = read(listing.settings.clone(), Depth::All, console)?.timelines(console)?;
-        }
-        Ok((listing.settings, timelines))
-    };
-    list_to(depth, argument, parsed, console)?.into_iter().map(|it| ends(it, console)).collect()
+    list_to(depth, argument, parsed, console)?.iter().map(|it| it.for_build(console)).collect()
 }
 
 /// Returns whether a path is a directory, also on a share that hides it from root.
@@ -129,6 +121,16 @@ impl Listing {
         let store = open(&self.settings, console)?;
         let listed = async { self.survey.recent_changes(&*store).await.map_err(failed) };
         Ok(self.survey.timelines(&http::block_on(listed)?))
+    }
+
+    /// Returns the store with the timelines that a build needs at first.
+    pub(super) fn for_build(&self, console: &Console<'_>) -> Result<(StoreSettings, Timelines)> {
+        let mut timelines = self.timelines(console)?;
+        let has_base = timelines.all.last().is_some_and(|newest| !newest.bases.is_empty());
+        if self.survey.is_partial && !has_base {
+            timelines = read(self.settings.clone(), Depth::All, console)?.timelines(console)?;
+        }
+        Ok((self.settings.clone(), timelines))
     }
 
     /// Returns the error for something that this store has failed to give.

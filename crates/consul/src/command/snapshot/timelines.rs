@@ -123,12 +123,6 @@ fn gaps(gaps: &[Gap]) -> String {
     }
 }
 
-/// Returns the last index with the time that the list has for it if no object is read.
-pub(super) fn listed_end(timeline: &StoredTimeline) -> RecordId {
-    let [_, (last, _)] = ends(timeline, &LastTimes::new());
-    last
-}
-
 /// Returns the first and the last index, and whether their times are exact. Otherwise they are those of the objects' uploads.
 fn ends(timeline: &StoredTimeline, read: &LastTimes) -> [(RecordId, bool); 2] {
     let at = |index| match read.get(&timeline.id).filter(|it| it.index == index) {

@@ -296,9 +296,20 @@ impl Store for Layout {
         let stored = |Entry { key, size, modified_at, .. }| {
             Some(StoredChanges { name: key.parse().ok()?, size, modified_at })
         };
-        Box::pin(
-            async move { Ok(self.find(query).await?.into_iter().filter_map(stored).collect()) },
-        )
+        Box::pin(async move {
+            let found = self.find(query).await?;
+            // Without it, the latest point would be an earlier one.
+            if let Some(link) = found.iter().find(|it| !it.is_regular) {
+                return Err(StoreError::failed(
+                    format_args!("cannot list the changes ({})", self.describe()),
+                    format_args!(
+                        "{} is a link, or no file; put the file itself there, as 'cp -L' does, or remove it",
+                        link.key
+                    ),
+                ));
+            }
+            Ok(found.into_iter().filter_map(stored).collect())
+        })
     }
 
     fn begin_changes(

@@ -140,9 +140,7 @@ pub(super) fn list(folder: &Path, query: &Query, progress: &AtomicU64) -> io::Re
             } else if key.ends_with('/') {
                 pending
                     .extend(if_exists(children(&path, &key, query, progress))?.unwrap_or_default());
-            } else if let Some(file) = if_exists(fs::symlink_metadata(path))?
-                .filter(|it| it.is_file() || query.folder.is_empty())
-            {
+            } else if let Some(file) = if_exists(fs::symlink_metadata(path))? {
                 found.push(Entry {
                     key,
                     size: file.len(),

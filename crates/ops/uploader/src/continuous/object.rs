@@ -46,6 +46,7 @@ pub(super) async fn copy(
     contents: Contents<'_>,
 ) -> Result<Written, CopyError> {
     let place = &backup.settings.destinations[position];
+    crate::retired::check(backup.settings)?;
     let recipients = place.recipients(backup.settings);
     let begin = ChangeUpload::begin(&*place.store, contents.name, &recipients);
     let mut upload = within(STEP_TIMEOUT, begin).await?;

@@ -24,7 +24,7 @@ pub use self::founding::{
 };
 pub use self::later::Later;
 use self::places::Places;
-pub use self::places::{normalize_store, readable_stores};
+pub use self::places::{OtherStore, normalize_store, other_stores};
 use super::node::{Node, Role};
 use super::runtime_metrics::task_count::Counted;
 use super::threads::tasks::{spawn_until, until};

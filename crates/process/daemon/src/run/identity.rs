@@ -24,10 +24,10 @@ use authority::roots::Subject;
 use config::{Listener, Settings};
 use platform::file::{Readers, create_parents, replace};
 
-pub use self::first::prepare;
+pub use self::first::Preparation;
 pub use self::rehearsal::{Rehearsed, rehearse};
-pub use self::restore::{Fetched, Restore, SnapshotSource};
-pub use self::staging::intend_rebuild;
+pub use self::restore::{Fetched, State};
+pub use self::staging::{intend_rebuild, is_begun as is_rebuilding};
 use super::pools::LAN_KEYRING_FILE;
 
 /// Returns the time in milliseconds since 1970.

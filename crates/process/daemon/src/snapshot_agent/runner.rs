@@ -76,6 +76,7 @@ impl PreparedAgent {
             server: None,
             recipients: settings.recipients.clone(),
             adopts_keys: !settings.is_unencrypted,
+            predecessors: None,
             destinations,
             continuous: settings.continuous,
             heartbeat: settings.heartbeat.clone(),

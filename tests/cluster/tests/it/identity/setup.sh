@@ -106,3 +106,32 @@ eventually consul snapshot status
 crash s1
 place s1 1
 fails 'has run since' consul setup restore "${flags[@]}" -identity=recovery.key store
+
+# Only a copy is left, which the rebuild doesn't change. The new cluster has exactly the stores that are named.
+crash s2 s3
+rm -r s[123] s[123].d
+mv store copy
+before=$(find copy -printf '%p %T@\n')
+place s1 1
+fails 'exclude each other' consul setup restore "${flags[@]}" -no-backup -backup=new copy
+prints "also saved to $PWD/store.*missing" consul setup restore "${flags[@]}" -dry-run -identity=recovery.key copy
+consul setup restore "${flags[@]}" -no-backup -identity=recovery.key copy
+fails '' grep allow s1.d/setup.hcl
+rm -r s1 s1.d/setup.hcl
+# The service doesn't have the variables of the caller.
+printf '%s\n' AWS_ACCESS_KEY_ID=id AWS_SECRET_ACCESS_KEY=secret 'AWS_ENDPOINT_URL=http://[of-the-service' > s1.d/consul.env
+AWS_ENDPOINT_URL_S3=http://127.0.0.1:1 fails of-the-service \
+  consul setup restore "${flags[@]}" -backup='s3://b/p?region=r' -identity=recovery.key copy
+rm s1.d/consul.env
+consul setup restore "${flags[@]}" -backup=new -identity=recovery.key copy
+boot s1
+eventually consul snapshot status
+prints '^yes$' consul kv get -store=new -identity=recovery.key kept
+[ "$(consul snapshot status -format=json | jq -r '.Settings.Stores | join(" ")')" = "$PWD/new" ]
+[ "$before" = "$(find copy -printf '%p %T@\n')" ]
+
+# The mount point of a share is not the store.
+mv new away
+mkdir new
+place s2 2
+prints "backup will fail.*$PWD/new doesn't have the cluster's snapshots" consul setup join "${flags[@]}" server.token

@@ -103,6 +103,50 @@ fn a_rehearsal_rebuilds_the_point_and_leaves_the_store_alone() {
 }
 
 #[test]
+fn keys_are_read_from_a_store_without_a_cluster() {
+    let store = format!("-store={STORE}");
+    let get = |words: &[&str]| consul(&[&["kv", "get", &store], words].concat(), b"", &[]);
+    let newest = |at: &str| {
+        let all = json_of(&get(&[at, "-recurse", "-format=json", "bench/"]));
+        assert_eq!(all.as_array().unwrap().len(), 3);
+        all.as_array().unwrap().iter().max_by_key(|it| it["ModifyIndex"].as_u64()).unwrap().clone()
+    };
+    let (early, last) = (newest("-at=12"), newest("-at=latest"));
+    assert_eq!((&early["ModifyIndex"], &last["ModifyIndex"]), (&json!(12), &json!(16)));
+    assert_eq!(json_of(&get(&["-at=12", "-format=json", early["Key"].as_str().unwrap()])), early);
+    assert_eq!(
+        json_of(&get(&["-format=json", &format!("/{}", last["Key"].as_str().unwrap())])),
+        last
+    );
+    assert_eq!(get(&["-keys"]).stdout, "bench/\n");
+    for (refused, message) in [
+        (get(&["missing"]), "No key exists at: missing"),
+        (get(&["-at=99", "bench/"]), "nearest restorable point is index 16"),
+        (consul(&["kv", "get", "-identity=key", "a"], b"", &[]), "require -store"),
+    ] {
+        assert!(refused.status == 1 && refused.error().contains(message), "{refused:?}");
+    }
+}
+
+#[test]
+fn a_copy_without_its_changes_is_not_taken_for_complete() {
+    let dir = tempfile::tempdir().unwrap();
+    copy_with_gap(dir.path());
+    let (store, changes) = (dir.path().to_str().unwrap(), format!("changes/{}", timeline()));
+    fs::remove_dir_all(dir.path().join("changes")).unwrap();
+    let verified = snapshot(&["verify", "-at=latest", store]);
+    assert!(verified.stderr.contains("writes after index 10 may be missing"), "{verified:?}");
+
+    fs::create_dir_all(dir.path().join(&changes)).unwrap();
+    for entry in fs::read_dir(Path::new(STORE).join(&changes)).unwrap().flatten() {
+        let link = dir.path().join(&changes).join(entry.file_name());
+        std::os::unix::fs::symlink(entry.path(), link).unwrap();
+    }
+    let refused = snapshot(&["verify", "-at=latest", store]);
+    assert!(refused.status == 1 && refused.error().contains("is a link"), "{refused:?}");
+}
+
+#[test]
 fn only_a_full_restore_raises_the_index() {
     for (flags, index, what) in [
         (&[][..], 1_000_016..u64::MAX, "Restored timeline"),

@@ -124,9 +124,13 @@ async fn save(
     let (stores, destinations): (Vec<_>, _) = opened.into_iter().unzip();
     let (defaults, continuous) = (engine::Settings::default(), Continuous::default());
     let retain = rules.continuous_retain.unwrap_or(continuous.retain);
+    let ends = host.backups.timeline_ends().unwrap_or_default();
+    let predecessors = (ends.len() > 1 && !recipients.is_empty())
+        .then(|| Arc::new(engine::Predecessors::new(ends.clone(), generation.id.0)));
     let settings = engine::Settings {
         interval: rules.interval.unwrap_or(defaults.interval),
         recipients: recipients.iter().map(|it| it.parse()).collect::<Result<_, _>>()?,
+        predecessors,
         destinations,
         continuous: Some(Continuous { retain, ..continuous }),
         heartbeat: host.heartbeat.clone().filter(|_| stores.len() == all.len()),
@@ -137,8 +141,7 @@ async fn save(
     tracing::info!("backing up to {}", stores.join(", "));
     let backups = host.backups.clone();
     let has_saved = Arc::new(move |store: &str| backups.has_saved(store));
-    let timelines =
-        host.backups.timeline_ends().into_iter().flatten().map(|it| it.timeline).collect();
+    let timelines = ends.iter().map(|it| it.timeline).collect();
     let generation = (generation.id.0, generation.rank);
     let host = engine::Host { node: host.node.clone(), generation, timelines, stores, has_saved };
     Ok(engine::run_in_server(client, settings, environment, host, stop).await?)

@@ -8,7 +8,7 @@ use std::{fs, io};
 use anyhow::{Context as _, Result, anyhow, ensure};
 use authority::directory::Directory;
 use backup::location::split_parameters;
-use backup::stores::{Store as _, StoreSettings, as_owner};
+use backup::stores::{Layout, Store as _, StoreSettings, as_owner};
 use config::Settings;
 use platform::file::{Readers, create_parents, replace};
 use server::{BackupFounding, CheckSetting as _};
@@ -28,6 +28,8 @@ pub struct Rebuild<'a> {
     pub source: &'a str,
     /// Whether it becomes another cluster, which continues no backup.
     pub is_clone: bool,
+    /// Whether `backup.stores` has all stores of the new cluster, so that it inherits none.
+    pub names_all_stores: bool,
 }
 
 pub(super) fn recovery_key(dir: &Path) -> PathBuf {
@@ -50,14 +52,12 @@ pub(super) fn read(settings: &Settings) -> Result<Option<BackupFounding>> {
 }
 
 /// Plans the backup of the cluster that `-init` is about to make. It does nothing if the data directory has a cluster.
-/// `read_keys` returns those that decrypt the lost one.
 ///
 /// # Errors
-/// If a store or a recipient is invalid, a clone would write to the store of its original, or a key can't be read.
+/// If a store or a recipient is invalid, or a clone would write to the store of its original.
 pub fn plan_backup(
     settings: &Settings,
     rebuild: Option<Rebuild<'_>>,
-    read_keys: &mut dyn FnMut() -> Result<Option<Identities>>,
 ) -> Result<Option<BackupPlan>> {
     let dir = settings.node.data_dir.as_deref().filter(|_| settings.identity.init);
     let Some(dir) = dir.filter(|dir| matches!(Directory::of(dir).load(), Ok(None))) else {
@@ -101,15 +101,15 @@ pub fn plan_backup(
     let recipients = given.recipients.iter().map(|it| it.0.to_string().parse::<Recipient>());
     let recipients: Result<Vec<_>, _> = recipients.collect();
     let recipients = recipients.map_err(|why| anyhow!("backup.encrypt_to: {why}"))?;
-    let needs_keys = rebuild.is_some() && !stores.is_empty() && recipients.is_empty();
-    let keys = needs_keys.then(read_keys).transpose()?.flatten();
-    let default_recipients = keys.map(|it| it.recipients()).unwrap_or_default();
+    let names_all_stores = rebuild.is_some_and(|it| it.names_all_stores);
+    let source = rebuild.map(|it| it.source).filter(|it| !names_all_stores && is_store(it));
     Ok(Some(BackupPlan(BackupFounding {
         stores,
         recipients: texts(&recipients),
-        default_recipients: texts(&default_recipients),
+        default_recipients: Vec::new(),
         is_rebuild: rebuild.is_some(),
-        restored_from: rebuild.map(|it| it.source).filter(|it| is_store(it)).map(normalize_store),
+        restored_from: source.map(normalize_store),
+        names_all_stores,
         knows_parameters: true,
         inherited: None,
     })))
@@ -122,6 +122,10 @@ pub enum StoreUse {
     Found,
     /// Write to them.
     Write,
+    /// Continue the backup that they have.
+    Continue,
+    /// Continue the backup that a rebuild has read, which no test may change.
+    Inherit,
 }
 
 /// Checks the stores of `backup.stores`.
@@ -129,23 +133,41 @@ pub enum StoreUse {
 /// # Errors
 /// If one can't be used in that way.
 pub async fn check_stores(settings: &Settings, wanted: StoreUse) -> Result<()> {
-    let places = Places::new(settings);
-    for store in settings.backup.stores.iter().map(|it| normalize_store(it)) {
-        let opened = places.open(&store)?;
-        let check = async {
-            if wanted == StoreUse::Write {
-                return opened
-                    .test_write()
-                    .await
-                    .with_context(|| format!("{store} can't be written"));
+    let places = &Places::new(settings);
+    let check = async |store: String| {
+        let opened = places.open(&store).with_context(|| format!("{store} can't be used"))?;
+        let checked = tokio::time::timeout(STORE_TIMEOUT, check_store(&opened, &store, wanted));
+        checked.await.map_err(|_| anyhow!("{store} doesn't respond within {STORE_TIMEOUT:?}"))?
+    };
+    let checks = settings.backup.stores.iter().map(|it| check(normalize_store(it)));
+    let failures = futures::future::join_all(checks).await.into_iter().filter_map(Result::err);
+    let failures = Vec::from_iter(failures.map(|it| format!("{it:#}")));
+    ensure!(failures.is_empty(), "{}", failures.join("; "));
+    Ok(())
+}
+
+async fn check_store(store: &Layout, name: &str, wanted: StoreUse) -> Result<()> {
+    let is_empty = async || {
+        let found = store.inventory().await.with_context(|| format!("{name} can't be read"))?;
+        anyhow::Ok(found.snapshots.is_empty())
+    };
+    let unwritable = || format!("{name} can't be written");
+    let lacks_backup = || format!("{name} doesn't have the cluster's snapshots; is it mounted?");
+    match wanted {
+        StoreUse::Found => ensure!(is_empty().await?, "{name} has the backup of a cluster"),
+        StoreUse::Write => store.test_write().await.with_context(unwritable)?,
+        StoreUse::Continue => {
+            // The credentials for a bucket may permit only uploads.
+            ensure!(store.directory().is_none() || !is_empty().await?, lacks_backup());
+            store.test_write().await.with_context(unwritable)?;
+        }
+        StoreUse::Inherit => {
+            ensure!(!is_empty().await?, lacks_backup());
+            if store.directory().is_some() {
+                let access = rustix::fs::access(name, rustix::fs::Access::WRITE_OK);
+                access.map_err(io::Error::from).with_context(unwritable)?;
             }
-            let found =
-                opened.inventory().await.with_context(|| format!("{store} can't be read"))?;
-            ensure!(found.snapshots.is_empty(), "{store} has the backup of a cluster");
-            Ok(())
-        };
-        let checked = tokio::time::timeout(STORE_TIMEOUT, check).await;
-        checked.map_err(|_| anyhow!("{store} doesn't respond within {STORE_TIMEOUT:?}"))??;
+        }
     }
     Ok(())
 }
@@ -160,6 +182,7 @@ pub fn cluster_stores(
 ) -> Result<Vec<String>> {
     let plan = read(settings)?.unwrap_or_default();
     let recorded = plan.inherited.as_ref().or(cluster.backup.as_deref());
+    let recorded = recorded.filter(|_| !plan.names_all_stores);
     let recorded = recorded.iter().flat_map(|all| all.stores.iter().map(|it| all.url(it)));
     let stores = plan.stores.iter().chain(&plan.restored_from).cloned().chain(recorded);
     Ok(Vec::from_iter(std::collections::BTreeSet::from_iter(stores)))
@@ -170,8 +193,27 @@ pub fn cluster_stores(
 pub struct BackupPlan(BackupFounding);
 
 impl BackupPlan {
+    /// Lets the stores that the operator has given be encrypted to the keys of the rebuild, unless the backup has recipients.
+    pub fn default_to(&mut self, keys: &Identities) {
+        if self.0.is_rebuild && !self.0.stores.is_empty() {
+            self.0.default_recipients = texts(&keys.recipients());
+        }
+    }
+
+    /// Leaves out the recipients of `backup.encrypt_to` that the lost cluster has retired, and says so.
+    pub fn retire(&mut self, retired: &[String]) {
+        for key in self.0.recipients.extract_if(.., |it| retired.contains(it)) {
+            say(&format!(
+                "==> WARNING: backup.encrypt_to has {key}, which the lost cluster has retired, so it is left out"
+            ));
+        }
+    }
+
     /// Decides what a rebuild at a point inherits, and says what it leaves out.
-    pub(in crate::run) fn settle(&mut self, settings: &Settings, later: &Later) -> Result<()> {
+    ///
+    /// # Errors
+    /// If no recipient is left.
+    pub fn settle(&mut self, settings: &Settings, later: &Later) -> Result<()> {
         let (Self(plan), places) = (self, Places::new(settings));
         let is_source = |store: &str| plan.restored_from.iter().any(|it| places.is_same(it, store));
         let (inherited, warnings) = later.settle(plan, &|it| places.names(it) || is_source(it))?;
@@ -203,12 +245,12 @@ fn texts(keys: &[Recipient]) -> Vec<String> {
     keys.iter().map(Recipient::to_string).collect()
 }
 
-/// Returns whether the source of a rebuild is a store, and not one snapshot.
+/// Returns whether the source of a rebuild is a store, and neither one snapshot nor the past of a bucket.
 fn is_store(source: &str) -> bool {
     if source.contains("://") {
-        ![".snap", ".age", ".tgz", ".gz"]
-            .iter()
-            .any(|ending| split_parameters(source).0.ends_with(ending))
+        let (place, parameters) = split_parameters(source);
+        ![".snap", ".age", ".tgz", ".gz"].iter().any(|ending| place.ends_with(ending))
+            && !parameters.split(['?', '&']).any(|it| it.starts_with("as_of="))
     } else {
         as_owner(Path::new(source), || fs::metadata(source)).is_ok_and(|it| it.is_dir())
     }

@@ -46,16 +46,32 @@ pub fn normalize_store(store: &str) -> String {
     }
 }
 
-/// Returns the stores that a rebuild may read: those of the configuration, and of the `lost` cluster's settings.
-///
-/// It sends its credentials only where the server may write.
-pub fn readable_stores(settings: &Settings, lost: &model::backup::Settings) -> Vec<String> {
-    let (places, mut stores) = (Places::new(settings), Vec::<String>::new());
-    let given = settings.backup.stores.iter().map(|it| normalize_store(it));
-    for store in given.chain(lost.stores.iter().map(|it| lost.url(it))) {
-        let may_read = store.starts_with('/') || places.parse(&store).is_ok();
-        if may_read && !stores.iter().any(|it| places.is_same(it, &store)) {
-            stores.push(store);
+/// A store that may know more than the source of a rebuild.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OtherStore {
+    /// Its URL or its directory.
+    pub url: String,
+    /// Whether the lost cluster has saved there. Otherwise the configuration may name a new store.
+    pub was_used: bool,
+    /// Whether this server may read it. It sends its credentials only where it may write.
+    pub is_allowed: bool,
+}
+
+/// Returns the stores of the configuration and of the `lost` cluster's settings, apart from the `source` of the rebuild.
+pub fn other_stores(
+    settings: &Settings,
+    source: &str,
+    lost: &model::backup::Settings,
+) -> Vec<OtherStore> {
+    let (places, source) = (Places::new(settings), normalize_store(source));
+    let used = Vec::from_iter(lost.stores.iter().map(|it| lost.url(it)));
+    let mut stores = Vec::<OtherStore>::new();
+    for url in settings.backup.stores.iter().map(|it| normalize_store(it)).chain(used.clone()) {
+        let is_same = |other: &String| places.is_same(other, &url);
+        if !is_same(&source) && !stores.iter().any(|it| is_same(&it.url)) {
+            let was_used = used.iter().any(is_same);
+            let is_allowed = url.starts_with('/') || places.parse(&url).is_ok();
+            stores.push(OtherStore { url, was_used, is_allowed });
         }
     }
     stores

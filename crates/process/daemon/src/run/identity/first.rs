@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::io::{self, Read as _};
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use agent::TokenKind;
@@ -15,14 +15,14 @@ use authority::start::{Asked, Found, Start};
 use authority::tokens::datacenter_of;
 use authority::{PrivateKey, admission, revocation, start};
 use config::Settings;
-use model::Secret;
 use model::trust::{Authority, ClusterSettings, Credential, Enrollment, JoinRole, Membership};
+use model::{Secret, Text};
 use rpc::enrollment::{Expected, Failure};
 use server::Rebuilt;
 
 use super::apply::{self, Grant};
 use super::contacts::Contacts;
-use super::restore::{self, Purpose, Restore, Snapshot};
+use super::restore::{self, Fetched, Purpose, Snapshot};
 use super::{has_log, issue_own, now_ms, secured, staging, wanted_names};
 use crate::run::node::{GENERATION_FILE, HISTORY_DIR, LOG_DIR};
 use crate::run::pools::{LAN_KEYRING_FILE, WAN_KEYRING_FILE};
@@ -39,84 +39,128 @@ const ADDRESSES_MAX: usize = 16;
 /// How long a machine at a join address has to accept a connection. It covers two lost packets.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Makes or joins a cluster, if the settings ask for that and the data directory has no identity.
+/// The steps that make or join a cluster, if the settings ask for that and the data directory has no identity.
 ///
-/// Returns whether it has one now, so that the configuration must be read again. It waits for servers without a limit.
-///
-/// # Errors
-/// If the cluster refuses, or the data directory belongs to another one.
-pub fn prepare(
-    settings: &Settings,
-    snapshot: Option<Restore<'_>>,
-    mut backup: Option<BackupPlan>,
-) -> Result<bool> {
-    let Some(dir) = settings.node.data_dir.as_deref() else {
-        ensure!(snapshot.is_none(), "-restore needs -server -init, and a data directory");
-        return Ok(false);
-    };
-    let (wanted, is_committed) = (&settings.identity, staging::is_committed(dir));
-    let writes = wanted.enrolls() || wanted.auto_encrypt || is_committed;
-    let _lock = if writes { data_dir::open(settings)? } else { None };
-    if is_committed {
-        staging::complete(dir)?;
-    }
-    let identity = Directory::of(dir).load().context("reading the agent's identity")?;
-    let start = decide(settings, dir, identity.as_ref(), snapshot.as_ref())?;
-    if start == Start::Run {
-        if let Some(identity) = identity.filter(|_| writes) {
-            warn_of_ignored(settings, dir, &identity, snapshot.is_some())?;
-            staging::forget(dir)?;
+/// A rebuild reads its backup between [`Self::begin`] and [`Self::finish`].
+#[derive(Debug)]
+pub struct Preparation<'a> {
+    settings: &'a Settings,
+    /// `None` if nothing is left to do.
+    work: Option<Work<'a>>,
+    is_clone: bool,
+    /// Whether an interrupted rebuild was completed.
+    is_committed: bool,
+    _lock: Option<File>,
+}
+
+#[derive(Debug)]
+struct Work<'a> {
+    start: Start,
+    dir: &'a Path,
+    /// Where the identity is made.
+    target: PathBuf,
+}
+
+impl<'a> Preparation<'a> {
+    /// Locks the data directory, and decides how the agent starts. With `-restore`, `clone` says whether `-clone` is set too.
+    ///
+    /// # Errors
+    /// If the data directory belongs to another cluster.
+    pub fn begin(settings: &'a Settings, clone: Option<bool>) -> Result<Self> {
+        let is_clone = clone == Some(true);
+        let idle = Self { settings, work: None, is_clone, is_committed: false, _lock: None };
+        let Some(dir) = settings.node.data_dir.as_deref() else {
+            ensure!(clone.is_none(), "-restore needs -server -init, and a data directory");
+            return Ok(idle);
+        };
+        let (wanted, is_committed) = (&settings.identity, staging::is_committed(dir));
+        let writes = wanted.enrolls() || wanted.auto_encrypt || is_committed;
+        let _lock = if writes { data_dir::open(settings)? } else { None };
+        if is_committed {
+            staging::complete(dir)?;
         }
-        return Ok(is_committed);
-    }
-    if start != Start::AutoEncrypt {
-        admission::check_name(&settings.node.name)?;
-        // What a server without a cluster has written, and the keys and the generation that would keep this agent out.
-        for part in [LOG_DIR, HISTORY_DIR, LAN_KEYRING_FILE, WAN_KEYRING_FILE, GENERATION_FILE] {
-            staging::remove(&dir.join(part))?;
+        let identity = Directory::of(dir).load().context("reading the agent's identity")?;
+        let start = decide(settings, dir, identity.as_ref(), clone)?;
+        if start == Start::Run {
+            if let Some(identity) = identity.filter(|_| writes) {
+                warn_of_ignored(settings, dir, &identity, clone.is_some())?;
+                staging::forget(dir)?;
+            }
+            return Ok(Self { is_committed, ..idle });
         }
+        if start != Start::AutoEncrypt {
+            admission::check_name(&settings.node.name)?;
+            // What a server without a cluster has written, and the keys and the generation that would keep this agent out.
+            for part in [LOG_DIR, HISTORY_DIR, LAN_KEYRING_FILE, WAN_KEYRING_FILE, GENERATION_FILE]
+            {
+                staging::remove(&dir.join(part))?;
+            }
+        }
+        let mut target = dir.to_owned();
+        if start == Start::Rebuild {
+            target = staging::begin(dir)?;
+            say("==> Restoring the snapshot...");
+            // A server may have no other place to write to, or only one in memory.
+            let scratch = dir.join("scratch");
+            data_dir::create_private(&scratch)?;
+            let _ = tempfile::env::override_temp_dir(&scratch);
+        }
+        Ok(Self { work: Some(Work { start, dir, target }), _lock, ..idle })
     }
-    let target = if start == Start::Rebuild { staging::begin(dir)? } else { dir.to_owned() };
-    let snapshot = snapshot.map(|Restore { source, clone, skipped_prefixes }| {
-        say("==> Restoring the snapshot...");
-        // A server may have no other place to write to, or only one in memory.
-        let scratch = dir.join("scratch");
-        data_dir::create_private(&scratch)?;
-        let _ = tempfile::env::override_temp_dir(&scratch);
-        Snapshot::fetch(dir, source, if clone { Purpose::Clone } else { Purpose::Rebuild })
-            .map(|fetched| Snapshot { skipped_prefixes, ..fetched })
-            .inspect(|_| say("==> Writing the state..."))
-    });
-    let snapshot = snapshot.transpose()?;
-    let later = snapshot.as_ref().and_then(|it| it.fetched.later.as_ref());
-    backup.as_mut().zip(later).map_or(Ok(()), |(plan, later)| plan.settle(settings, later))?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let directory = Directory::of(&target);
-    let enrolling = Enrolling::new(settings, &target, &directory)?;
-    let done = runtime.block_on(async {
-        Notifier::from_environment().starting(Box::pin(enrolling.run(snapshot, backup))).await
-    });
-    runtime.shutdown_background();
-    match done {
-        Ok(()) if start == Start::Rebuild => staging::commit(dir)?,
-        // It has the cluster's secrets.
-        Err(error) if start == Start::Rebuild => return staging::begin(dir).and(Err(error)),
-        done => done?,
+
+    /// Returns whether [`Self::finish`] needs the state of a backup.
+    pub fn is_rebuild(&self) -> bool {
+        self.work.as_ref().is_some_and(|it| it.start == Start::Rebuild)
     }
-    staging::forget(dir).map(|()| true)
+
+    /// Gives the agent its identity. A clone leaves out the keys with `skipped_prefixes`. It waits for servers without a limit.
+    ///
+    /// Returns whether the identity is new, so that the configuration must be read again.
+    ///
+    /// # Errors
+    /// If the cluster refuses, or the state can't be restored.
+    pub fn finish(
+        self,
+        fetched: Option<Fetched>,
+        skipped_prefixes: Vec<Text>,
+        backup: Option<BackupPlan>,
+    ) -> Result<bool> {
+        // Otherwise an empty cluster would take the place of the lost one.
+        ensure!(fetched.is_some() == self.is_rebuild(), "a rebuild has no state to begin with");
+        let Some(Work { start, dir, target }) = self.work else { return Ok(self.is_committed) };
+        let purpose = if self.is_clone { Purpose::Clone } else { Purpose::Rebuild };
+        let snapshot = fetched.map(|fetched| Snapshot { fetched, purpose, skipped_prefixes });
+        if snapshot.is_some() {
+            say("==> Writing the state...");
+        }
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let directory = Directory::of(&target);
+        let enrolling = Enrolling::new(self.settings, &target, &directory)?;
+        let done = runtime.block_on(async {
+            Notifier::from_environment().starting(Box::pin(enrolling.run(snapshot, backup))).await
+        });
+        runtime.shutdown_background();
+        match done {
+            Ok(()) if start == Start::Rebuild => staging::commit(dir)?,
+            // It has the cluster's secrets.
+            Err(error) if start == Start::Rebuild => return staging::begin(dir).and(Err(error)),
+            done => done?,
+        }
+        staging::forget(dir).map(|()| true)
+    }
 }
 
 fn decide(
     settings: &Settings,
     dir: &Path,
     identity: Option<&Identity>,
-    restore: Option<&Restore<'_>>,
+    restore: Option<bool>,
 ) -> Result<Start> {
     let wanted = &settings.identity;
     let asked = Asked {
         is_server: settings.server.enabled,
         init: wanted.init,
-        restore: restore.map(|it| it.clone),
+        restore,
         has_join_token: wanted.has_join_token(),
         auto_encrypt: wanted.auto_encrypt,
     };
@@ -227,7 +271,7 @@ impl<'a> Enrolling<'a> {
             warnings.extend(self.succeed(authority, cluster, &rebuilt)?);
         } else {
             bail!(
-                "the snapshot has no authority: it is redacted, or not from a cluster that -init has made; empty the data directory, start without -restore, and use 'consul snapshot restore', or add -clone for a new authority"
+                "the snapshot has no authority: it is redacted, or from a cluster that was set up by hand; add -clone for a new authority, or empty the data directory, start a new cluster, and use 'consul snapshot restore'"
             );
         }
         warnings.iter().for_each(|it| say(&format!("==> WARNING: {it}")));
@@ -418,7 +462,7 @@ async fn refuse_running_peers(settings: &Settings) -> Result<()> {
     if let Some(address) = futures::future::join_all(probes).await.into_iter().flatten().next() {
         bail!(
             "no cluster is founded, because a server is running at {address}, one of the join addresses. To replace a \
-             server of that cluster, omit -init and use a token from 'consul join-token create -server'; for a second \
+             server of that cluster, join it instead, with a token from 'consul join-token create -server'; for a second \
              cluster, remove the address"
         );
     }

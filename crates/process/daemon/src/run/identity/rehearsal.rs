@@ -10,7 +10,7 @@ use config::{Arguments, Host, Settings};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use super::first::Enrolling;
-use super::restore::{self, Purpose, Snapshot, SnapshotSource};
+use super::restore::{self, Fetched, Purpose, Snapshot};
 
 /// The name of the rebuilt server.
 const NODE: &str = "rehearsal";
@@ -28,7 +28,7 @@ pub struct Rehearsed {
 ///
 /// # Errors
 /// Whatever would end `-init -restore`, apart from running servers.
-pub fn rehearse(source: SnapshotSource<'_>) -> Result<Rehearsed> {
+pub fn rehearse(fetched: Fetched) -> Result<Rehearsed> {
     let mut private = tempfile::Builder::new();
     private.prefix("consul-rehearsal-").permissions(Permissions::from_mode(0o700));
     let temporary =
@@ -36,7 +36,7 @@ pub fn rehearse(source: SnapshotSource<'_>) -> Result<Rehearsed> {
     let dir = temporary.path();
     remove_at_signal(dir.to_owned())?;
     let settings = settings(dir)?;
-    let snapshot = Snapshot::fetch(dir, source, Purpose::Rehearsal)?;
+    let snapshot = Snapshot { fetched, purpose: Purpose::Rehearsal, skipped_prefixes: Vec::new() };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let rehearsed = runtime.block_on(Box::pin(rebuild(&settings, dir, snapshot)));
     drop(runtime);

@@ -1,7 +1,7 @@
 //! `-init -restore`: fills an empty data directory from a snapshot, before any other agent can see this server.
 
 use std::fs::File;
-use std::io::{ErrorKind, Read as _, Seek as _};
+use std::io::{ErrorKind, Read as _};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,34 +32,22 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(60);
 
 const RELEASE_POLL: Duration = Duration::from_millis(5);
 
-/// Builds a state, or else writes a decrypted snapshot into the file.
-pub type SnapshotSource<'a> = &'a mut dyn FnMut(&mut File) -> Result<Fetched>;
+/// The state that a rebuild begins with.
+#[derive(Debug)]
+pub enum State {
+    /// That of a continuous backup, and an index far above all that the lost cluster is known to have had.
+    Built(View, Index),
+    /// A decrypted snapshot.
+    Archive(File),
+}
 
-/// What a source knows about its snapshot.
-#[derive(Debug, Clone, Default)]
+/// What a rebuild has read from the backup.
+#[derive(Debug)]
 pub struct Fetched {
-    /// The state of a continuous backup, and an index far above all that the lost cluster is known to have had.
-    pub built: Option<(View, Index)>,
+    /// The state.
+    pub state: State,
     /// The highest rank of a generation that the backup has recorded.
     pub rank: u64,
-    /// The settings of the backup, if the snapshot is of an earlier point than the newest.
-    pub later: Option<crate::run::Later>,
-}
-
-/// The flag `-restore`.
-pub struct Restore<'a> {
-    /// Fetches its snapshot.
-    pub source: SnapshotSource<'a>,
-    /// Whether the data begins another cluster, instead of bringing back the lost one.
-    pub clone: bool,
-    /// The prefixes of the keys that such a copy leaves out.
-    pub skipped_prefixes: Vec<Text>,
-}
-
-impl std::fmt::Debug for Restore<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Restore").field("clone", &self.clone).finish_non_exhaustive()
-    }
 }
 
 /// What a snapshot is restored for.
@@ -75,20 +63,9 @@ pub(super) enum Purpose {
 
 /// A snapshot that is ready to be restored.
 pub(super) struct Snapshot {
-    pub(super) file: File,
     pub(super) fetched: Fetched,
     pub(super) purpose: Purpose,
     pub(super) skipped_prefixes: Vec<Text>,
-}
-
-impl Snapshot {
-    /// Fetches it into an unnamed file in `dir`. Call it outside of a runtime, since stores have their own.
-    pub(super) fn fetch(dir: &Path, source: SnapshotSource<'_>, purpose: Purpose) -> Result<Self> {
-        let mut file = tempfile::tempfile_in(dir)?;
-        let fetched = source(&mut file)?;
-        file.rewind()?;
-        Ok(Self { file, fetched, purpose, skipped_prefixes: Vec::new() })
-    }
 }
 
 /// Restores the snapshot into an empty folder.
@@ -162,16 +139,16 @@ async fn wait_for_release(log_dir: &Path) -> std::io::Result<()> {
 }
 
 async fn load(settings: &Settings, dir: &Path, snapshot: Snapshot) -> Result<Rebuilt> {
-    let Snapshot { file, fetched, purpose, skipped_prefixes } = snapshot;
+    let Snapshot { fetched, purpose, skipped_prefixes } = snapshot;
     let options = RebuildOptions {
         is_clone: purpose == Purpose::Clone,
         skipped_prefixes,
         rank_min: fetched.rank.saturating_add(1),
     };
     let server = start(settings, dir, None).await?;
-    let source = match fetched.built {
-        Some((view, index)) => RebuildSource::Built(view, index),
-        None => RebuildSource::Archive(stream(file), backup::history::INDEX_MARGIN),
+    let source = match fetched.state {
+        State::Built(view, index) => RebuildSource::Built(view, index),
+        State::Archive(file) => RebuildSource::Archive(stream(file), backup::history::INDEX_MARGIN),
     };
     let restored = server.rebuild(options, source).await;
     let stopped = stop(server, dir).await;
@@ -217,7 +194,7 @@ async fn refuse_running(table: &TrustTable) -> Result<()> {
     });
     if let Some(address) = futures::future::join_all(probes).await.into_iter().flatten().next() {
         bail!(
-            "-restore is refused: the server at {address} belongs to the snapshot's cluster, and is running. Stop all of \
+            "the rebuild is refused: the server at {address} belongs to the snapshot's cluster, and is running. Stop all of \
              its servers, or join it with a token and use 'consul snapshot restore'. For a copy of it, add -clone"
         );
     }

@@ -33,7 +33,7 @@ pub fn intend_rebuild(settings: &Settings) -> Result<()> {
 }
 
 /// Returns whether a rebuild has begun here.
-pub(super) fn is_begun(dir: &Path) -> bool {
+pub fn is_begun(dir: &Path) -> bool {
     dir.join(STAGING).exists() || earlier::rebuild_markers(dir).iter().any(|it| it.exists())
 }
 

@@ -1,0 +1,40 @@
+//! The steps of an agent's start that `setup` runs in a child.
+
+use anyhow::{Result, ensure};
+use daemon::run::StoreUse;
+
+/// The step of an agent's start that a child ends after.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::command) enum Step {
+    /// It tests the stores of `-backup`.
+    Check(StoreUse),
+    /// It reads the backup of `-restore`, and changes nothing.
+    ReadBackup,
+    /// It gives the data directory its cluster.
+    Prepare,
+    /// Likewise, and a rebuilt cluster has only the stores of `-backup`.
+    PrepareWithStores,
+}
+
+impl Step {
+    const NAMES: [(Self, &str); 7] = [
+        (Self::Check(StoreUse::Found), "check-new"),
+        (Self::Check(StoreUse::Write), "check-writes"),
+        (Self::Check(StoreUse::Continue), "check-used"),
+        (Self::Check(StoreUse::Inherit), "check-inherited"),
+        (Self::ReadBackup, "read-backup"),
+        (Self::Prepare, "prepare"),
+        (Self::PrepareWithStores, "prepare-with-stores"),
+    ];
+
+    pub(super) fn name(self) -> &'static str {
+        Self::NAMES.iter().find(|it| it.0 == self).map_or("", |it| it.1)
+    }
+
+    /// Parses the value of `-setup-step`; an empty one is no step.
+    pub(in crate::command) fn parse(name: &str) -> Result<Option<Self>> {
+        let step = Self::NAMES.iter().find(|it| it.1 == name).map(|it| it.0);
+        ensure!(step.is_some() || name.is_empty(), "unknown -setup-step {name:?}");
+        Ok(step)
+    }
+}
