@@ -166,9 +166,13 @@ spec:
             timeoutSeconds: 4
           volumeMounts:
             - {name: data, mountPath: /consul/data}
+            - {name: tmp, mountPath: /tmp}
             - {name: join, mountPath: /consul/join, readOnly: true}
             - {name: restore, mountPath: /consul/restore, readOnly: true}
       volumes:
+        # Commands that read a backup keep its state here.
+        - name: tmp
+          emptyDir: {}
         - name: join
           secret: {secretName: consul-join, optional: true}
         - name: restore

@@ -43,8 +43,10 @@ impl StatefulSet {
         let mounts = list(&container["volumeMounts"]).iter().map(|it| {
             let mut volumes = list(&self.spec["template"]["spec"]["volumes"]).iter();
             let volume = match volumes.find(|volume| volume["name"] == it["name"]) {
-                Some(volume) => text(&volume["secret"]["secretName"]).to_owned(),
-                None => format!("{}-{}", text(&it["name"]), PODS[pod]),
+                Some(volume) if volume["emptyDir"].is_null() => {
+                    text(&volume["secret"]["secretName"]).to_owned()
+                }
+                Some(_) | None => format!("{}-{}", text(&it["name"]), PODS[pod]),
             };
             (volume, text(&it["mountPath"]).to_owned(), it["readOnly"] == "true")
         });
@@ -124,6 +126,11 @@ fn the_pods_survive_restarts_new_addresses_and_the_loss_of_volumes() {
             let url = format!("https://{name}:8501/v1/status/leader");
             set.curl(&["--cacert", root.to_str().unwrap(), "--resolve", &resolve, &url]);
         }
+
+        // It needs temporary files, and the root is read-only.
+        let variables = set.backup.iter().map(|(name, value)| format!("export {name}='{value}'; "));
+        let rehearse = format!("echo '{key}' | consul snapshot rehearse -identity=- $STORE");
+        set.site.until(PODS[1], &(String::from_iter(variables) + &rehearse));
 
         // Kubernetes' own update of parallel pods doesn't wait for a server that is down.
         assert_eq!(set.spec["updateStrategy"]["type"], "OnDelete");
