@@ -1,7 +1,7 @@
 //! A bucket in memory that counts its requests.
 
 use std::fmt;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 
 use futures::TryStreamExt as _;
 use futures::stream::BoxStream;
@@ -20,6 +20,8 @@ use super::Ordering;
 pub(super) struct Counted {
     objects: InMemory,
     requests: AtomicUsize,
+    /// Whether its owner records are listed as before, but can't be read.
+    pub(super) has_archived_records: AtomicBool,
 }
 
 impl Counted {
@@ -60,6 +62,9 @@ impl ObjectStore for Counted {
     }
 
     async fn get_opts(&self, key: &Path, options: GetOptions) -> Result<GetResult> {
+        if self.has_archived_records.load(Ordering::Relaxed) && key.as_ref().contains("owner-") {
+            return Err(object_store::Error::NotSupported { source: "it is archived".into() });
+        }
         self.count().get_opts(key, options).await
     }
 

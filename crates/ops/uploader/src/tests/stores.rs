@@ -340,7 +340,7 @@ async fn a_single_run_changes_the_rules_of_other_single_runs_but_not_those_of_a_
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_idle_cluster_makes_few_requests() {
+async fn an_idle_cluster_makes_few_requests_but_notices_an_archived_owner_record() {
     let (fixture, cluster, bucket) = (Fixture::new(), cluster(1), Arc::new(Counted::default()));
     cluster.set_history(Some(Journal::finished(1)));
     let store =
@@ -362,6 +362,12 @@ async fn an_idle_cluster_makes_few_requests() {
     let a_day = bucket.take() * 8;
     assert!(a_day <= 1_350, "{a_day}");
     assert_eq!(alarm(&cluster).0, "passing");
+
+    // No cache may hide that from the verdict.
+    bucket.has_archived_records.store(true, Ordering::Relaxed);
+    sleep(11 * MINUTE).await;
+    let (status, text) = alarm(&cluster);
+    assert!(status == "critical" && text.contains("it is archived"), "{text}");
 }
 
 #[tokio::test]
