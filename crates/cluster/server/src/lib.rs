@@ -63,6 +63,7 @@ mod space;
 mod state_age;
 mod stopping;
 mod subscriptions;
+mod survivor;
 mod takeover;
 mod tombstones;
 mod too_old;
@@ -94,6 +95,7 @@ pub use recovery::{
 pub use server::{BootstrapMode, Dependencies, Server, ServerStatus, StartError};
 pub use specs::{Acl, KvReplication};
 pub use store::{Digest as StateDigest, TrustTable, View};
+pub use survivor::{ReplayError, Survivor, replay};
 pub use transport::PoolTransport;
 pub use trust::TrustConfig;
 pub use trust::gossip_keys::{keys_of, replace_keys};

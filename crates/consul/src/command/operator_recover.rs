@@ -11,8 +11,9 @@ use platform::file::{Readers, replace};
 use serde_json::{Value, json};
 
 use super::outcome::{Failure, OK, Status};
-use super::output;
+use super::snapshot::survivor::{self, Comparison, Survivor};
 use super::table::Table;
+use super::{http, output};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
 
@@ -28,7 +29,8 @@ pub(super) const SYNTAX: Syntax = Syntax {
     name: "operator recover",
     arguments: "[SERVER...]",
     summary: "Recover a cluster that has lost most of its servers",
-    about: "Show the members in the data directory of a stopped server, and where its log ends. With the names or \
+    about: "Show the members in the data directory of a stopped server, where its log ends, and whether it lacks \
+            writes that the backup has. With the names or \
             addresses of the servers that remain, also write raft/peers.json, which makes them the only members at \
             the next start. Writes that only the other servers have are lost.",
     example: "consul operator recover -data-dir=/var/lib/consul\n\
@@ -83,10 +85,19 @@ fn recover(dir: &Path, servers: &[String], console: &mut Console<'_>) -> anyhow:
     }
     let own =
         own.context("this server was removed from the cluster; recover one of the members")?;
-    let path = dir.join("raft/peers.json");
+    let comparison =
+        compare_with_backup(dir, console).unwrap_or_else(|why| Some(Comparison::failed(&why)));
+    if let Some(comparison) = &comparison {
+        console.println("");
+        for line in &comparison.lines {
+            let line = console.escape(line);
+            console.println(line);
+        }
+    }
+    let (path, backup) = (dir.join("raft/peers.json"), comparison.map(|it| it.json));
     let result = |written: &[&str]| {
         let members = log.members.iter().map(|it| json!({"Node": it.name, "Address": it.address}));
-        json!({"Node": own.name, "Term": term, "Index": index, "Members": Vec::from_iter(members), "Written": written})
+        json!({"Node": own.name, "Term": term, "Index": index, "Members": Vec::from_iter(members), "Written": written, "Backup": backup})
     };
     if servers.is_empty() {
         if log.has_peers_file {
@@ -118,6 +129,20 @@ fn recover(dir: &Path, servers: &[String], console: &mut Console<'_>) -> anyhow:
          If the lost servers return before that, remove the file, or it undoes their writes.",
     );
     Ok(result(&addresses))
+}
+
+/// Compares the state that a recovery would give the server with its stores; `None` without a continuous backup.
+fn compare_with_backup(dir: &Path, console: &Console<'_>) -> anyhow::Result<Option<Comparison>> {
+    let state = daemon::doctor::read_state(dir)?;
+    let Some(history) = state.view.history() else { return Ok(None) };
+    let settings = state.view.backup().cloned().unwrap_or_default();
+    let stores = Vec::from_iter(settings.stores.iter().map(|it| settings.url(it)));
+    let rows = state.view.backup_rows().into_iter().flat_map(|it| &it.destinations);
+    let of_agents =
+        rows.filter(|(_, it)| !it.is_removed && it.own_name.is_none() && it.is_continuous());
+    let of_agents = Vec::from_iter(of_agents.map(|(key, it)| it.location(key).to_string()));
+    let survivor = Survivor { timeline: &history.timeline, last: history.last, tail: &state.tail };
+    http::block_on(async { Ok(survivor::compare(&survivor, &stores, &of_agents, console).await) })
 }
 
 /// Returns the addresses of the named members, which must include `own`.

@@ -23,6 +23,7 @@ mod single_keys;
 mod source;
 mod status;
 mod stores;
+pub(super) mod survivor;
 mod sync;
 mod timelines;
 mod wrong_key;

@@ -36,7 +36,7 @@ use tokio::sync::Semaphore;
 
 pub use consensus::disk::RESERVE_FILE;
 pub(crate) use data_dir::has_unused_log;
-pub use data_dir::read_log;
+pub use data_dir::{read_log, read_state};
 pub(crate) use load::Limits;
 pub use message::diagnose_report;
 pub(crate) use servers::Reporter;

@@ -1,9 +1,12 @@
 //! `consul snapshot status`.
 
 use anyhow::Context as _;
-use client::{BackupDestination, BackupSettings, BackupStatus, BackupTest};
+use client::{
+    BackupDestination, BackupSettings, BackupStatus, BackupTest, Client, Consistency, QueryOptions,
+};
 use model::backup::StoreLocation;
 
+use super::survivor::{self, Comparison, Survivor};
 use crate::command::outcome::{Failure, OK, Status};
 use crate::command::table::Table;
 use crate::command::{http, output};
@@ -17,12 +20,21 @@ pub(in crate::command) const STATUS: Syntax = Syntax {
     name: "snapshot status",
     arguments: "",
     summary: "Show whether a disaster would be survived",
-    about: "Show the servers' verdict on each destination of their own backup and of snapshot agents.\n\n\
+    about: "Show the servers' verdict on each destination of their own backup and of snapshot agents. Without a \
+            leader, also read the stores, and show whether the answering server lacks writes that they have.\n\n\
             The exit status is 0 if every destination is up to date and nothing is wrong, 2 if not, and 1 if the servers \
             can't be asked.",
     example: "consul snapshot status",
     flags: &[output::FORMAT, http::STALE, http::DATACENTER, http::AGENT],
 };
+
+#[derive(serde::Serialize)]
+struct Json {
+    #[serde(flatten)]
+    status: BackupStatus,
+    #[serde(rename = "Survivor", skip_serializing_if = "Option::is_none")]
+    survivor: Option<serde_json::Value>,
+}
 
 pub(in crate::command) fn status(
     parsed: &Parsed,
@@ -31,17 +43,48 @@ pub(in crate::command) fn status(
     let mut is_ok = false;
     http::flags_only(parsed, console, async |client, parsed, console| {
         let wants_json = output::wants_json(parsed)?;
-        let status = client.backup_status(&http::query_options(parsed)).await;
+        let mut options = http::query_options(parsed);
+        let mut status = client.backup_status(&options).await;
+        if matches!(status, Err(client::Error::Unexpected { code: 500, .. })) {
+            options.consistency = Consistency::Stale;
+            status = client.backup_status(&options).await.or(status);
+        }
         let status = status.context("Error querying the status of backups")?;
         is_ok = status.is_ok();
+        let comparison = without_leader(client, &status, &options, console).await;
         if wants_json {
-            output::print_json(console, &status);
+            output::print_json(console, &Json { status, survivor: comparison.map(|it| it.json) });
         } else {
             print(&status, console);
+            comparison.iter().flat_map(|it| &it.lines).for_each(|line| say(console, line));
         }
         Ok(())
     })?;
     Ok(if is_ok { OK } else { NOT_SAFE })
+}
+
+/// Compares the server that answers with the stores, if the agent's datacenter has no leader.
+async fn without_leader(
+    client: &Client,
+    status: &BackupStatus,
+    options: &QueryOptions,
+    console: &Console<'_>,
+) -> Option<Comparison> {
+    let is_in_doubt = options.consistency == Consistency::Stale && !status.problems.is_empty();
+    if !is_in_doubt
+        || !options.datacenter.is_empty()
+        || !client.status_leader().await.ok()?.is_empty()
+    {
+        return None;
+    }
+    let history = match client.history_status(options).await {
+        Ok(history) => history,
+        Err(why) => return Some(Comparison::failed(&why)),
+    };
+    let survivor = Survivor { timeline: history.timeline.as_ref()?, last: history.last, tail: &[] };
+    let of_agents = status.destinations.iter().filter(|it| it.continuous && it.store.is_empty());
+    let of_agents = Vec::from_iter(of_agents.map(BackupDestination::location));
+    survivor::compare(&survivor, &status.settings.stores, &of_agents, console).await
 }
 
 /// Prints texts of the servers, which may hold anything. Further lines are indented.

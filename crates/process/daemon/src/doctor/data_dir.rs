@@ -98,6 +98,16 @@ pub fn read_log(dir: &Path) -> anyhow::Result<DataDir> {
     Ok(stopped(&raft, info, repairs))
 }
 
+/// Returns the state that a recovery would give a stopped server, from a copy in memory.
+///
+/// # Errors
+/// If its log cannot be read or applied.
+pub fn read_state(dir: &Path) -> anyhow::Result<server::Survivor> {
+    let disk = copy(fs::read_dir(dir.join("raft"))?, u64::MAX)?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
+    Ok(capture(LevelFilter::ERROR, || runtime.block_on(Box::pin(server::replay(disk)))).0?)
+}
+
 /// The most bytes of a log that has never had an entry.
 const UNUSED_BYTES_MAX: u64 = 256 << 20;
 

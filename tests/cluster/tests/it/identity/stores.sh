@@ -40,6 +40,7 @@ eventually consul snapshot sync
 
 crash s1
 cp -a s1 image
+prints 'has all writes of the backup' consul operator recover -data-dir=s1
 start s1 1 -server -config-file=stores.hcl
 eventually consul kv put order 4
 for order in {5..30}; do consul kv put order "$order"; done
@@ -48,6 +49,7 @@ lost=$(consul history status -format=json | jq -r .Timeline)
 crash s1
 rm -r s1
 mv image s1
+prints 'LACKS WRITES that .*/near has' consul operator recover -data-dir=s1
 start s1 1 -server -config-file=stores.hcl
 eventually fails 'the store has later writes' consul snapshot status
 consul snapshot restore -identity=recovery.key -at=latest -timeline="$lost" near

@@ -6,6 +6,7 @@ lose_majority() {
   on s1 'consul kv put orders/last 1042; eventually prints 1042 consul kv get -stale orders/last'
   crash s2 s3
   on s1 'eventually lacks 8300 curl -s localhost:8500/v1/status/leader; fails "^CRITICAL +leader" consul doctor -sample=0s'
+  on s1 'eventually fails "its own end at index" consul snapshot status -stale'
   on s1 'prints "^1042$" consul kv get -stale orders/last; has_joined'
 }
 
