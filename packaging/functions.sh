@@ -110,7 +110,7 @@ after_install() {
 }
 
 before_removal() {
-  set -- consul-snapshot-once.timer consul-snapshot.service consul.service
+  set -- consul-rehearsal.timer consul-snapshot-once.timer consul-snapshot.service consul.service
   if systemd_runs; then
     systemctl stop "$@" || true
   fi

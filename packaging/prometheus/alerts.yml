@@ -99,6 +99,13 @@ groups:
         annotations:
           summary: "The servers of {{ $labels.job }} know of no backup"
           description: Run consul snapshot configure, or start the snapshot agent.
+      - alert: ConsulRehearsalDue
+        expr: max by (job) (consul_backup_rehearsal_due) == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "No rehearsal shows that the recovery key opens the backup of {{ $labels.job }}"
+          description: Run consul snapshot rehearse with the key from your safe.
       - alert: ConsulLeaderFlapping
         expr: sum by (job) (increase(consul_raft_state_leader[15m])) > 3.5
         labels: {severity: warning}

@@ -65,6 +65,8 @@ tests:
       - {series: 'consul_backup_destinations{job="consul-healthy"}', values: 1x30}
       - {series: 'consul_backup_destinations{job="consul-faulty"}', values: 1x30}
       - {series: 'consul_backup_destinations{job="consul-new"}', values: 0x30}
+      - {series: 'consul_backup_rehearsal_due{job="consul-healthy"}', values: 0x30}
+      - {series: 'consul_backup_rehearsal_due{job="consul-faulty"}', values: 1x30}
       - {series: 'consul_agent_tls_cert_expiry{job="consul-healthy"}', values: 172800x30}
       - {series: 'consul_agent_tls_cert_expiry{job="consul-faulty"}', values: 80000x30}
       - {series: 'consul_agent_tls_cert_lifetime{job="consul-healthy"}', values: 259800x30}
@@ -91,6 +93,7 @@ tests:
           - {labels: '{alertname="ConsulTwoGenerations",job="consul-faulty"}', value: 1}
           - {labels: '{alertname="ConsulBackupFailing",job="consul-faulty"}', value: 1}
           - {labels: '{alertname="ConsulNoBackup",job="consul-new"}', value: 1}
+          - {labels: '{alertname="ConsulRehearsalDue",job="consul-faulty"}', value: 1}
           - {labels: '{alertname="ConsulLeaderFlapping",job="consul-faulty"}', value: 1}
           - {labels: '{alertname="ConsulDiskFull",job="consul-faulty"}', value: 1}
           - {labels: '{alertname="ConsulCertificateExpiring",job="consul-faulty"}', value: 1}

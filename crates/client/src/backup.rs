@@ -5,7 +5,7 @@ use std::time::Duration;
 use gocompat::GoDuration;
 use jiff::Timestamp;
 use model::backup::{
-    Change, DestinationReport, Newest, Receipt, Report, Role, Span, State, StoreLocation,
+    Change, DestinationReport, Newest, Receipt, Report, Reread, Role, Span, State, StoreLocation,
 };
 use reqwest::Method;
 use serde::de::DeserializeOwned;
@@ -36,6 +36,9 @@ pub struct BackupStatus {
     /// Each server's test of each store.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tests: Option<Vec<BackupTest>>,
+    /// Why it is time for a rehearsal: `never`, `keys-changed` or `old`; empty if it isn't.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub rehearsal_due: String,
 }
 
 /// Whether a server can write to a store.
@@ -100,6 +103,24 @@ pub struct BackupDestination {
     /// Which of its snapshots are held because the cluster has lost most of its data since, and what to do.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub loss: String,
+    /// What its uploader has found when it read the objects again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reread: Option<BackupReread>,
+}
+
+/// The state of a store's objects, each as of its last reading.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+#[non_exhaustive]
+pub struct BackupReread {
+    /// When the last share was read.
+    pub time: String,
+    /// The number of objects that the store kept then.
+    pub objects: u64,
+    /// Those that have no checksum, or that the store has not given.
+    pub unverified: u64,
+    /// Those that differ from their checksum, and were not repaired.
+    pub damaged: u64,
 }
 
 impl BackupDestination {
@@ -263,6 +284,9 @@ fn destination(part: &DestinationReport) -> Value {
         if !it.loss.is_empty() {
             json["Coverage"]["Loss"] = json!(it.loss);
         }
+        if let Some(Reread { time_ms, objects, unverified, damaged }) = it.reread {
+            json["Coverage"]["Reread"] = json!({"Time": time(time_ms), "Objects": objects, "Unverified": unverified, "Damaged": damaged});
+        }
     }
     json
 }
@@ -393,6 +417,8 @@ impl Client {
             damaged: Option<String>,
             #[serde(default)]
             takes_coverage: bool,
+            #[serde(default)]
+            takes_reread: bool,
         }
         let role = match report.role {
             Role::Standby => "standby",
@@ -407,9 +433,15 @@ impl Client {
             "Destinations": Vec::from_iter(report.destinations.iter().map(destination)),
         });
         let request = request(Method::PUT, "/report", options).body(body.to_string());
-        let Received { restore_index, holders, damaged, takes_coverage } =
+        let Received { restore_index, holders, damaged, takes_coverage, takes_reread } =
             self.backup_call(request).await?;
-        Ok(Receipt { restore_index, holders, damaged: damaged.map(Into::into), takes_coverage })
+        Ok(Receipt {
+            restore_index,
+            holders,
+            damaged: damaged.map(Into::into),
+            takes_coverage,
+            takes_reread,
+        })
     }
 
     /// Waits some seconds for a sync with another number than this, and returns what the syncs wait for.

@@ -86,8 +86,8 @@ pub use agent::{AgentService, LogStream, Maintenance, Member};
 pub use agent_takeover::{TakeoverDirectories, TakeoverRelease};
 pub use autopilot::{AutopilotConfiguration, AutopilotState};
 pub use backup::{
-    BackupContents, BackupDestination, BackupFailure, BackupSettings, BackupStatus, BackupSynced,
-    BackupTest, LastRehearsal, Rehearsal,
+    BackupContents, BackupDestination, BackupFailure, BackupReread, BackupSettings, BackupStatus,
+    BackupSynced, BackupTest, LastRehearsal, Rehearsal,
 };
 pub use catalog::{CatalogNode, CatalogServices};
 pub use catalog_filter::{CatalogFilter, NodeDetails};

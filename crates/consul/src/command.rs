@@ -576,8 +576,13 @@ fn run(command: Command, arguments: &[String], console: &mut Console<'_>) -> Sta
     if let Err(unknown) = output::check(syntax, &parsed) {
         return Failure::from(unknown).report(syntax, console);
     }
-    let status = command.run(&parsed, console).unwrap_or_else(|it| it.report(syntax, console));
+    let outcome = command.run(&parsed, console);
+    let is_misused = outcome.as_ref().is_err_and(Failure::is_usage);
+    let status = outcome.unwrap_or_else(|it| it.report(syntax, console));
     hints::about_token(syntax, console);
+    if status == FAILED && !is_misused {
+        snapshot::versions::hint(syntax, &parsed, console);
+    }
     if (status == FAILED || !parsed.has_dashes)
         && let Some(hint) = typos::flag_among_arguments(syntax, &parsed)
     {

@@ -318,7 +318,9 @@ where
         let request = SnapshotRequest::decode(&payload).map_err(|error| error.to_string())?;
         match request {
             SnapshotRequest::Save(hop, options) => {
-                let saving = send_snapshot(handler.save(hop, options), &mut outgoing);
+                let save =
+                    crate::with_source(accept_source(None, peer), handler.save(hop, options));
+                let saving = send_snapshot(Box::pin(save), &mut outgoing);
                 tokio::select! {
                     biased;
                     sent = saving => sent,

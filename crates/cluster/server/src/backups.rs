@@ -70,9 +70,10 @@ pub(crate) async fn execute(
             let failure = rehearsal.failure.as_deref().map(destinations::sentence);
             let rehearsal = Rehearsal { store, time_ms, failure, ..*rehearsal };
             let stores = core.local.state.view().backup().map(|it| it.stores.clone());
+            let keeps_facts = crate::upgrade::has_newest_level(&core.local);
             core.backups.update(|table| {
                 stores.iter().for_each(|it| table.follow(it, time_ms));
-                table.rehearse(rehearsal)
+                table.rehearse(rehearsal.following(table.rehearsal().filter(|_| keeps_facts)))
             })?;
             record(core).await?;
         }
@@ -114,7 +115,8 @@ fn record_report(core: &Core, report: &Report) -> Result<Receipt, Error> {
         Some(entry.location(key))
     });
     let (restore_index, holders) = (view.restore_index(), core.backups.hear(report));
-    Ok(Receipt { restore_index, holders, damaged, takes_coverage: true })
+    let takes_reread = view.finished_level() >= Some(protocol::FeatureLevel::NEWEST);
+    Ok(Receipt { restore_index, holders, damaged, takes_coverage: true, takes_reread })
 }
 
 /// Takes the positions that an engine has sent along with a read of history.

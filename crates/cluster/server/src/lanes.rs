@@ -73,6 +73,8 @@ impl Claim {
                 | HistoryOp::Recover(_)
                 | HistoryOp::UndoRestore(_)
                 | HistoryOp::ForgetRestores(_)
+                | HistoryOp::SetBackup(_)
+                | HistoryOp::Exported(_)
                 | HistoryOp::Acknowledge(_) => 1,
             },
             _ => 1,

@@ -1,15 +1,18 @@
 //! Snapshot save: streams an immutable state view as an archive, without blocking writes.
 
 use std::io::{self, Write};
+use std::time::Duration;
 
 use bytes::Bytes;
-use model::{Error, TokenCheck};
+use model::history::HistoryOp;
+use model::{Command, Error, Index, Text, TokenCheck};
 use rpc::{
     ByteSender, Hop, SaveOptions, ServerError, SnapshotHistory, SnapshotStream, StreamError,
-    byte_stream,
+    WriteOptions, byte_stream,
 };
 use store::View;
 use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::timeout;
 use wire::archive;
 
 use crate::access;
@@ -19,6 +22,10 @@ use crate::local::LocalServer;
 use crate::operate;
 use crate::read;
 use crate::route::{self, Target};
+use crate::{upgrade, write};
+
+/// How long a snapshot waits for its record in history.
+const RECORD_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How many bytes of archive are sent in one piece.
 const CHUNK_SIZE: usize = 64 * 1024;
@@ -34,6 +41,21 @@ pub(crate) async fn save(
     if !core.local.serves(&options.datacenter) {
         return Box::pin(core.datacenters.save(hop, &options)).await;
     }
+    let token = options.token.clone();
+    let snapshot = save_here(core, hop, options).await?;
+    // The server that has forwarded the request knows better where it came from.
+    if hop != Hop::Forwarded {
+        record_export(core, token, snapshot.meta.index).await;
+    }
+    Ok(snapshot)
+}
+
+/// Takes a snapshot of this datacenter.
+async fn save_here(
+    core: &Core,
+    hop: Hop,
+    options: SaveOptions,
+) -> Result<SnapshotStream, ServerError> {
     let can_answer = core.local.has_state() && !core.repair.is_quarantined();
     if options.stale && !can_answer && !core.leadership.knows_leader() {
         // Members try another server after this error.
@@ -52,6 +74,30 @@ pub(crate) async fn save(
         }
     }
     save_local(core, &options).await.map_err(ServerError::Failed)
+}
+
+/// Has history record who gets a snapshot, which has every secret. The servers' own backup is no export.
+///
+/// A cluster that takes no write must still give a snapshot, so then only the log has it.
+async fn record_export(core: &Core, token: Text, index: Index) {
+    let (has_history, accessor) = {
+        let view = core.local.state.view();
+        (view.history().is_some(), core.resolver.accessor(&view, &token))
+    };
+    if !has_history || !upgrade::has_newest_level(&core.local) || access::own::is_current() {
+        return;
+    }
+    let command = Command::History(Box::new(HistoryOp::Exported(index)));
+    let write =
+        write::write(core, Hop::First, command, WriteOptions { token, ..WriteOptions::default() });
+    let time = if core.leadership.knows_leader() { RECORD_TIMEOUT } else { Duration::ZERO };
+    if !matches!(timeout(time, Box::pin(write)).await, Ok(Ok(_))) {
+        let author = accessor
+            .map_or_else(|| "without a token".to_owned(), |it| format!("with the token {it}"));
+        tracing::warn!(
+            "history may lack that the snapshot of index {index} was saved {author}: the cluster took no write"
+        );
+    }
 }
 
 /// Takes a snapshot of the local state.

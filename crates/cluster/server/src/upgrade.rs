@@ -87,6 +87,11 @@ fn is_finished(local: &LocalServer) -> bool {
     local.state.view().finished_level() >= Some(local.config.level)
 }
 
+/// Returns whether the log may get facts that only this release knows.
+pub(crate) fn has_newest_level(local: &LocalServer) -> bool {
+    local.state.view().finished_level() >= Some(FeatureLevel::NEWEST)
+}
+
 /// Fails if the previous release can't read a command, while a server may still go back to it.
 pub(crate) fn require_finished(local: &LocalServer, command: &Command) -> Result<(), Error> {
     let level = command.level();

@@ -160,6 +160,14 @@ impl Applier<'_> {
                     self.state.restores.acknowledge(index);
                     Ok(CommandResponse::Nothing)
                 }
+                HistoryOp::SetBackup(settings) => {
+                    self.will_write(crate::history::RowKey::Backup);
+                    self.change_rows(Command::BackupSet(Box::new(settings)))
+                }
+                HistoryOp::Exported(index) => {
+                    self.recorder.event(model::history::Image::Export(index));
+                    Ok(CommandResponse::Nothing)
+                }
                 HistoryOp::Revert(_) | HistoryOp::UndoRestore(_) => {
                     Err(Error::Internal("revert applied to the live state".to_owned()))
                 }

@@ -39,6 +39,11 @@ impl Failure {
         Self { is_usage: true, ..Self::new(message) }
     }
 
+    /// Returns whether the command line is invalid.
+    pub(super) fn is_usage(&self) -> bool {
+        self.is_usage
+    }
+
     /// Makes the command end with this status instead of [`FAILED`].
     pub(super) fn with_status(self, status: Status) -> Self {
         Self { status, ..self }

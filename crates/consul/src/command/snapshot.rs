@@ -26,6 +26,8 @@ mod stores;
 pub(super) mod survivor;
 mod sync;
 mod timelines;
+mod verify_all;
+pub(super) mod versions;
 mod wrong_key;
 
 pub(super) use build::{BUILD, build};

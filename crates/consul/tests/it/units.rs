@@ -11,6 +11,7 @@ fn service_units_have_valid_command_lines() {
     for file in [
         "systemd/consul-snapshot.service",
         "systemd/consul-snapshot-once.service",
+        "systemd/consul-rehearsal.service",
         "cron/consul-snapshot",
         "systemd/consul.service",
     ] {
@@ -22,6 +23,7 @@ fn service_units_have_valid_command_lines() {
         let arguments = call[..end]
             .trim_end_matches(" 2")
             .replace("/etc/consul-snapshot.d", "missing")
+            .replace("-identity=- ${STORE}", "missing")
             .replace("/etc/consul.d", "missing")
             .replace("/var/lib/consul", "data");
         let output =

@@ -3,6 +3,7 @@
 mod coverage;
 mod location;
 mod problem;
+mod rehearsal;
 mod rows;
 
 use std::ops::RangeInclusive;
@@ -10,9 +11,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::coverage::{Coverage, Span};
+pub use self::coverage::{Coverage, Reread, Span};
 pub use self::location::{Cloud, StoreLocation};
 pub use self::problem::Problem;
+pub use self::rehearsal::RehearsalDue;
 pub use self::rows::{Contents, Destination, Failure, Rows};
 use crate::Index;
 
@@ -220,6 +222,9 @@ pub struct Receipt {
     /// Asks for [`DestinationReport::coverage`], which agents of the previous release send only then.
     #[serde(default, skip_serializing_if = "crate::is_default")]
     pub takes_coverage: bool,
+    /// Asks for [`Coverage::reread`], which a leader of the previous release would refuse.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub takes_reread: bool,
 }
 
 /// A rebuild from a store as a test.
@@ -240,6 +245,12 @@ pub struct Rehearsal {
     /// Whether it has failed since its keys don't open the store, which no new snapshot repairs.
     #[serde(default, skip_serializing_if = "crate::is_default")]
     pub has_wrong_key: bool,
+    /// In one that has failed, when the last one had succeeded; set by the leader once the upgrade is finished.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub passed_ms: u64,
+    /// When the recipients were changed, until a later point is rehearsed; set like [`Self::passed_ms`].
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub keys_changed_ms: u64,
 }
 
 /// Whether a disaster would be survived.
@@ -287,6 +298,9 @@ pub struct Status {
     /// The client agents that ran when the cluster was lost, and have not returned since its rebuild. The verdict ignores them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub absent_agents: Vec<String>,
+    /// Why it is time for a rehearsal, if it is. That doesn't fail the verdict.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rehearsal_due: Option<RehearsalDue>,
 }
 
 /// Whether a server can write to a store.
@@ -393,6 +407,19 @@ impl Request {
 
     /// The longest wait of a sync.
     pub const SYNC_TIMEOUT_MAX: Duration = Duration::from_secs(600);
+
+    /// Returns the access to `operator` that permits it; `None` if it needs a management token.
+    pub(crate) fn operator_access(&self) -> Option<crate::Access> {
+        match self {
+            Self::Status => Some(crate::Access::Read),
+            Self::Rehearsal(_) => Some(crate::Access::Write),
+            Self::Configure(_)
+            | Self::Report(_)
+            | Self::Sync(_)
+            | Self::AwaitSync(_)
+            | Self::SyncWithSnapshot(_) => None,
+        }
+    }
 }
 
 /// The response to a [`Request`].

@@ -218,7 +218,7 @@ operations! {
     Logout => Nothing, token Skip, leader true, idempotent false;
     /// Asks about backups, or configures them.
     Backup(request: Box<crate::backup::Request>) => Backup(Box<crate::backup::Response>),
-        token if **request == crate::backup::Request::Status { Exists } else { Management },
+        token if request.operator_access().is_some() { Exists } else { Management },
         leader true,
         idempotent !matches!(**request, crate::backup::Request::Configure(_));
     /// Reports the results of an agent's external checks, and returns how its share of them has changed.

@@ -26,7 +26,17 @@ impl Leveled for Command {
                     HistoryOp::UndoRestore(_)
                         | HistoryOp::ForgetRestores(_)
                         | HistoryOp::Acknowledge(_)
+                        | HistoryOp::SetBackup(_)
+                        | HistoryOp::Exported(_)
                 ) =>
+            {
+                FeatureLevel::NEWEST
+            }
+            Self::BackupRows(rows)
+                if rows
+                    .rehearsal
+                    .iter()
+                    .any(|(it, _)| it.passed_ms > 0 || it.keys_changed_ms > 0) =>
             {
                 FeatureLevel::NEWEST
             }

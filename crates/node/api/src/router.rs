@@ -144,6 +144,10 @@ impl Router {
                         parameters::check(&call.query, route.endpoint())?;
                         rpc::with_source_sync(self.source(&request), || route.call(call))
                     }
+                    // History records who saves a snapshot.
+                    Read if *path == *b"/v1/snapshot" => {
+                        rpc::with_source_sync(self.source(&request), || route.call(call))
+                    }
                     Read => route.call(call),
                 }
             };

@@ -21,6 +21,7 @@ mod properties;
 mod scan;
 mod timelines;
 mod upload;
+mod verify;
 mod walk;
 
 pub use build::{Built, Event, INDEX_MARGIN, Source, build};
@@ -34,4 +35,5 @@ pub use point::{At, ShownTime};
 pub use scan::{Changes, PAGE};
 pub use timelines::{Base, Restorable, StoredTimeline, Timelines};
 pub use upload::{ChangeUpload, Written};
+pub use verify::{Flaw, Lost, StoreCheck, verify_all};
 pub use walk::{Break, Fault};

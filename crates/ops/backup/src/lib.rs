@@ -5,6 +5,7 @@
 //! backups, `storage` reaches directories and buckets, and `snapshots` reads the files.
 
 mod aging;
+mod checksum;
 mod earlier;
 mod encryption;
 mod fuzzing;
@@ -23,8 +24,10 @@ mod retention;
 pub mod sim;
 pub mod stores;
 mod survey;
+mod tampering;
 
 pub use aging::{cutoff, elapsed_after};
+pub use checksum::{Checksum, Checksummer};
 pub use encryption::{Encryption, enclosing};
 #[doc(hidden)]
 pub use fuzzing::read_store_document;
@@ -41,3 +44,4 @@ pub use preview::{PreviewError, preview, reasons};
 pub use retain::{Expired, Reason, Stock, retain};
 pub use retention::{Defaulted, Retention};
 pub use survey::{ChooseError, Depth, Survey};
+pub use tampering::{Tampering, find_tampering};

@@ -55,6 +55,8 @@ pub struct Note {
     pub purged: Vec<Gap>,
     /// The node that has saved it, if it has a timeline.
     pub host: Option<String>,
+    /// The SHA-256 of the stored file, in hexadecimal digits, if its uploader has recorded that.
+    pub sha256: Option<String>,
 }
 
 /// The place of a snapshot in the history of its cluster.
@@ -185,6 +187,8 @@ struct NoteJson {
     purged: Vec<(u64, u64)>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     host: Option<String>,
+    #[serde(default, rename = "SHA256", skip_serializing_if = "Option::is_none")]
+    sha256: Option<String>,
 }
 
 /// The rules, named like the agent's settings.
@@ -278,6 +282,7 @@ impl Note {
             forks: None,
             purged: Vec::new(),
             host: None,
+            sha256: None,
         }
     }
 
@@ -318,6 +323,7 @@ impl Note {
             forks: self.forks.map(|it| it.to_string()),
             purged: self.purged.iter().map(|it| (it.from, it.to)).collect(),
             host: self.host.clone(),
+            sha256: self.sha256.clone(),
         };
         let mut text = serde_json::to_vec_pretty(&written)
             .expect("numbers, texts, and a map whose keys are texts are always JSON");
@@ -361,6 +367,7 @@ impl Note {
             forks: read.forks.and_then(|it| TimelineEnd::parse(&it)),
             purged: read.purged.into_iter().map(|(from, to)| Gap { from, to }).collect(),
             host: read.host,
+            sha256: read.sha256,
         })
     }
 }
@@ -397,6 +404,7 @@ mod tests {
             forks: Some(TimelineEnd { timeline: Uuid::from_u128(6), index: 50 }),
             purged: vec![Gap { from: 3, to: 4 }],
             host: Some("s1".to_owned()),
+            sha256: Some("ab".repeat(32)),
             exclude_prefixes: vec!["vault/".to_owned()],
             history: Some(HistoryPlace {
                 timeline: Uuid::from_u128(7),

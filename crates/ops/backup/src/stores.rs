@@ -13,8 +13,8 @@ pub use storage::{
     Timeouts, Upload, as_owner, check_upload_size, process_env,
 };
 
-pub use self::layout::Layout;
-use crate::history::ChangeName;
+pub use self::layout::{ChecksumList, Kept, Layout};
+use crate::history::{ChangeName, PAGE};
 use crate::location::EnvLookup;
 use crate::{Name, RecordName};
 
@@ -57,6 +57,9 @@ pub struct Inventory {
 /// The most change objects that are held in memory.
 const CHANGES_MAX: usize = 10_000_000;
 
+/// The most change objects that one call lists.
+const STEP: usize = 200_000;
+
 /// The maximum size of a note or an owner record, in bytes, for reading and writing.
 pub const NOTE_SIZE_MAX: usize = 64 << 10;
 
@@ -76,6 +79,16 @@ pub trait Store: Send + Sync + fmt::Debug + 'static {
     /// Returns the error for a backup that is gone; `None` unless it is a directory, whose share may not be mounted.
     fn vanished(&self) -> Option<StoreError> {
         None
+    }
+
+    /// Returns the directory or the bucket, which also keeps checksums; `None` for the stores of tests.
+    fn layout(&self) -> Option<&Layout> {
+        None
+    }
+
+    /// Returns how many change objects a long listing asks for at a time. A directory reads a whole folder for each call.
+    fn page_size(&self) -> usize {
+        if self.layout().and_then(Layout::directory).is_some() { STEP } else { PAGE }
     }
 
     /// Lists all snapshots and finds the newest owner record. Objects with other names are ignored.
@@ -120,7 +133,6 @@ pub trait Store: Send + Sync + fmt::Debug + 'static {
 
     /// Lists the change objects of all timelines, by name.
     fn list_changes(&self) -> BoxFuture<'_, Result<Vec<StoredChanges>, StoreError>> {
-        const STEP: usize = 200_000;
         Box::pin(async {
             let mut all: Vec<StoredChanges> = Vec::new();
             loop {

@@ -1,10 +1,12 @@
 //! A store in a bucket of any cloud.
 
+mod as_of;
 mod download;
 mod earlier;
 mod listing;
 mod parts;
 mod retry;
+mod versions;
 
 use std::collections::BTreeSet;
 use std::panic::AssertUnwindSafe;
@@ -19,12 +21,14 @@ use object_store::multipart::MultipartStore;
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt};
 
+pub(crate) use self::as_of::AsOf;
 use self::download::Download;
 use self::listing::Order;
 pub use self::parts::check_upload_size;
 use self::parts::{MultipartUploader, Target};
 use self::retry::Retries;
 pub(crate) use self::retry::no_retries;
+pub use self::versions::{Version, Versioned};
 use crate::errors::is_immutable;
 use crate::{Content, Entry, KeyKind, Query, Storage, StoreError, Timeouts, Upload};
 
@@ -76,9 +80,10 @@ impl Bucket {
         format!("cannot {what} ({})", self.description)
     }
 
-    async fn open(&self, path: Path) -> Result<Content, StoreError> {
+    async fn open(&self, path: Path, version: Option<String>) -> Result<Content, StoreError> {
         let what = self.action(&format!("read {path}"));
-        Download::start(Arc::clone(&self.store), Arc::clone(&self.retries), path, what).await
+        let (store, retries) = (Arc::clone(&self.store), Arc::clone(&self.retries));
+        Download::start(store, retries, (path, version), what).await
     }
 
     /// Sends a small request, and repeats it after transient errors.
@@ -140,11 +145,11 @@ impl Storage for Bucket {
 
     fn get(&self, key: String) -> BoxFuture<'_, Result<Content, StoreError>> {
         Box::pin(async move {
-            let got = self.open(self.path(&key)?).await;
+            let got = self.open(self.path(&key)?, None).await;
             let (Err(StoreError::NotFound(_)), Some(twin)) = (&got, self.twin(&key)) else {
                 return got;
             };
-            match self.open(twin).await {
+            match self.open(twin, None).await {
                 Err(StoreError::NotFound(_) | StoreError::AccessDenied { .. }) => got,
                 found => found,
             }

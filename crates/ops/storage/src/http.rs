@@ -138,7 +138,9 @@ impl IdleTimeoutClient {
         self.proxies.select(&url).map_err(unsent)?;
         // With a SAS token, a request for an object has a query too.
         let is_listing = pages::is_listing(parts.uri.query().unwrap_or_default());
-        let is_object = parts.method == Method::GET && !is_listing;
+        let is_of_versions =
+            parts.uri.query().is_some_and(|it| it.split('&').any(|it| it == "versions="));
+        let is_object = parts.method == Method::GET && !is_listing && !is_of_versions;
         let silence = silence_max(&parts.method, parts.uri.query().unwrap_or_default(), timeouts);
         let chunks_sent = Arc::new(AtomicU64::new(0));
         let mut request = reqwest::Request::new(parts.method, url);

@@ -25,7 +25,8 @@ use futures::stream::BoxStream;
 pub use model::backup::StoreLocation;
 
 pub use self::azure::{Azure, AzureCloud};
-pub use self::bucket::{Bucket, Service, check_upload_size};
+use self::bucket::AsOf;
+pub use self::bucket::{Bucket, Service, Version, Versioned, check_upload_size};
 pub use self::directory::{Directory, as_owner};
 pub use self::gcs::Gcs;
 pub use self::parameters::Parameters;
@@ -238,7 +239,12 @@ pub fn open(
 ) -> Result<Arc<dyn Storage>, StoreError> {
     Ok(match settings {
         StoreSettings::Local(folder) => Arc::new(Directory::new(folder, timeouts)),
-        StoreSettings::S3(settings) => Arc::new(settings.open(environment, timeouts)?),
+        StoreSettings::S3(settings) => match settings.as_of() {
+            Some(time) => {
+                Arc::new(AsOf::new(settings.open_versioned(environment, timeouts)?, time))
+            }
+            None => Arc::new(settings.open(environment, timeouts)?),
+        },
         StoreSettings::Gcs(settings) => Arc::new(settings.open(environment, timeouts)?),
         StoreSettings::Azure(settings) => Arc::new(settings.open(environment, timeouts)?),
     })

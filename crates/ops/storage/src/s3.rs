@@ -5,15 +5,17 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use cloud::aws::{self, Endpoint, Hosts, Provider, Service, Sts};
+use jiff::Timestamp;
 use model::backup::{Cloud, StoreLocation};
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::client::HttpConnector as _;
 
 use self::service::S3Connector;
 use self::signer::Signer;
 use crate::bucket::no_retries;
 use crate::http::{self, parse_endpoint};
 use crate::parameters::Parameter;
-use crate::{Bucket, EnvLookup, Parameters, StoreError, Timeouts};
+use crate::{Bucket, EnvLookup, Parameters, StoreError, Timeouts, Versioned};
 
 mod credentials;
 mod service;
@@ -78,6 +80,11 @@ pub(crate) const PARAMETERS: &[Parameter] = &[
         is_valid: |it| matches!(it, "AES256" | "aws:kms"),
     },
     Parameter::word("kms_key"),
+    Parameter {
+        name: "as_of",
+        expected: "a time with its zone, such as 2027-01-12T09:14:00Z",
+        is_valid: |it| it.parse::<Timestamp>().is_ok(),
+    },
 ];
 
 /// The variables with other credentials than those of a profile. As in the AWS CLI, a profile that is named outranks them.
@@ -147,12 +154,40 @@ impl S3 {
         StoreLocation::bucket(Cloud::S3(region), &self.bucket, &self.key_prefix, endpoint)
     }
 
+    /// Returns the time whose versions are read in place of the current ones.
+    pub fn as_of(&self) -> Option<Timestamp> {
+        self.parameters.get("as_of")?.parse().ok()
+    }
+
     /// Opens the bucket. With a static name, keys begin at its root.
     pub(super) fn open(
         &self,
         environment: EnvLookup<'_>,
         timeouts: Timeouts,
     ) -> Result<Bucket, StoreError> {
+        self.connect(environment, timeouts).map(|(bucket, ..)| bucket)
+    }
+
+    /// Opens the bucket with all versions of its objects, without sending a request.
+    ///
+    /// # Errors
+    /// [`StoreError::Settings`] if the settings are invalid.
+    pub fn open_versioned(
+        &self,
+        environment: EnvLookup<'_>,
+        timeouts: Timeouts,
+    ) -> Result<Versioned, StoreError> {
+        let (bucket, connector, url) = self.connect(environment, timeouts)?;
+        let client = connector.connect(&http::options(&url)).map_err(StoreError::settings)?;
+        Ok(Versioned::new(bucket, client, url))
+    }
+
+    /// Returns the bucket, what signs its requests, and its URL.
+    fn connect(
+        &self,
+        environment: EnvLookup<'_>,
+        timeouts: Timeouts,
+    ) -> Result<(Bucket, S3Connector, String), StoreError> {
         if self.bucket.is_empty() {
             return Err(StoreError::settings("S3 requires a bucket"));
         }
@@ -166,12 +201,15 @@ impl S3 {
         let connector =
             http::Connector { timeouts, ca_bundle: sts.ca_bundle.clone(), adapter: None };
         let credentials = Provider::new(credentials::credential_source(&it, &environment)?, sts);
+        let (endpoint, region) = (address.endpoint.clone(), address.region.clone());
+        let url = format!("{endpoint}/{}", if is_virtual_hosted { "" } else { &it.bucket });
+        let connector = S3Connector(connector, Arc::new(Signer::new(credentials, address)));
         let mut builder = AmazonS3Builder::new()
-            .with_client_options(http::options(&address.endpoint))
+            .with_client_options(http::options(&endpoint))
             .with_retry(no_retries())
-            .with_region(&address.region)
+            .with_region(region)
             .with_bucket_name(&it.bucket)
-            .with_endpoint(&address.endpoint)
+            .with_endpoint(endpoint)
             .with_virtual_hosted_style_request(is_virtual_hosted)
             // Objects are removed one by one, and not every store supports bulk deletion.
             .with_config(AmazonS3ConfigKey::DisableBulkDelete, "true")
@@ -179,7 +217,7 @@ impl S3 {
             .with_skip_signature(true)
             .with_access_key_id("unused")
             .with_secret_access_key("unused")
-            .with_http_connector(S3Connector(connector, Arc::new(Signer::new(credentials, address))));
+            .with_http_connector(connector.clone());
         if it.enable_kms || it.server_side_encryption {
             let kind = if it.enable_kms { "aws:kms" } else { "AES256" };
             builder = with_encryption_option(builder, "aws_server_side_encryption", kind)?;
@@ -190,7 +228,7 @@ impl S3 {
         let store = builder.build().map_err(StoreError::settings)?;
         let is_static = !crate::bucket::path(&it.static_snapshot_name)?.as_ref().is_empty();
         let prefix = if is_static { "" } else { &it.key_prefix };
-        Bucket::new(Arc::new(store), prefix, description, timeouts)
+        Ok((Bucket::new(Arc::new(store), prefix, description, timeouts)?, connector, url))
     }
 
     fn endpoints(&self, environment: EnvLookup<'_>) -> Result<Endpoints, StoreError> {

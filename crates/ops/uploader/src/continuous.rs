@@ -7,17 +7,19 @@
 //! `source` reads the journal and proves that no record is missing, `batch` decides when to upload, and `object` does it.
 //! `resume` finds the position in a store. After a snapshot, `upkeep` merges objects and removes those that have expired, and
 //! `proof` compares the snapshot with the one before it. The loops and the leader's schedule share the `board`, from which
-//! `alarm` makes the health check.
+//! `alarm` makes the health check. `checksums` records the hashes of the uploads, and `reread` compares a share of them each day.
 
 mod alarm;
 mod audit;
 mod batch;
 mod board;
+mod checksums;
 mod follow;
 mod links;
 mod object;
 mod proof;
 mod purges;
+mod reread;
 mod resume;
 mod source;
 mod upkeep;
@@ -39,10 +41,13 @@ pub(super) use self::source::Source;
 use super::leader_lock::LeaderLock;
 use super::rng::{SeededRng, backoff};
 use super::service::CheckReports;
-use super::{AgentError, Continuous, Settings, StopSignal, unless_stopped};
+use super::{AgentError, Clock, Continuous, Settings, StopSignal, unless_stopped};
 
 /// How long a stopping agent uploads its last changes.
 const STOP_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// How long it then writes their checksums.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The time that the first leader of a new cluster gets to enable history.
 const BOOTSTRAP_DELAY: Duration = Duration::from_secs(1);
@@ -104,8 +109,10 @@ impl<'a> Backup<'a> {
     /// Uploads changes until the agent is stopped, and then the last ones.
     pub(super) async fn run(&self, reports: &CheckReports, stop: &StopSignal<'_>) {
         let positions = 0..self.settings.destinations.len();
-        let followers = positions
-            .map(|at| self.guard(at, move || Follower::new(self, at, stop.clone()).run().boxed()));
+        let followers = positions.map(|at| async move {
+            self.guard(at, move || Follower::new(self, at, stop.clone()).run().boxed()).await;
+            let _ = tokio::time::timeout(FLUSH_TIMEOUT, checksums::flush(self, at).boxed()).await;
+        });
         let overdue = async {
             unless_stopped(stop, alarm::run(self, reports)).await;
             sleep(STOP_TIMEOUT).await;
@@ -118,15 +125,20 @@ impl<'a> Backup<'a> {
     }
 
     /// Does the leader's work after each snapshot, until the future is dropped.
-    pub(super) async fn maintain(&self, lock: &LeaderLock<'_>) -> Infallible {
+    pub(super) async fn maintain(&self, lock: &LeaderLock<'_>, clock: &Clock) -> Infallible {
         let positions = 0..self.settings.destinations.len();
         let upkeep = join_all(
             positions.clone().map(|at| self.guard(at, move || upkeep::run(self, at, lock).boxed())),
         );
+        let rereads = join_all(
+            positions
+                .clone()
+                .map(|at| self.guard(at, move || reread::run(self, at, clock).boxed())),
+        );
         let audits = join_all(
             positions.map(|at| self.guard(at, move || audit::serve_syncs(self, at).boxed())),
         );
-        tokio::join!(biased; proof::run(self), upkeep, audits).0
+        tokio::join!(biased; proof::run(self), upkeep, audits, rereads).0
     }
 
     /// Runs a loop of one destination, and again after a panic.

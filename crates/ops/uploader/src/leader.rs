@@ -95,7 +95,8 @@ impl<'a> Leader<'a> {
     ) -> Result<LeadershipEnd, LeadershipEnd> {
         let (term, taker) = (&self.begin(lock, stop.boxed().shared()).await?, self.taker);
         let lanes = join_all(self.savers.iter_mut().map(|it| Lane::new(it, term).run()));
-        let upkeep = taker.backup.map(|it| Box::pin(it.maintain(&term.lock)));
+        let upkeep =
+            taker.backup.map(|it| Box::pin(it.maintain(&term.lock, &taker.environment.clock)));
         let mut ends = tokio::select! {
             biased;
             ends = lanes => ends,

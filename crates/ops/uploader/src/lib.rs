@@ -79,6 +79,7 @@ mod term;
 mod tests;
 mod verify;
 mod watched;
+mod write_only;
 
 use std::time::Duration;
 

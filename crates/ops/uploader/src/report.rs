@@ -115,10 +115,14 @@ impl Reporter<'_> {
     }
 
     async fn keep_reporting(&self, backup: Option<&Backup<'_>>) -> Infallible {
-        let (mut has_failed, mut damaged) = (false, None);
+        let (mut has_failed, mut damaged, mut takes_reread) = (false, None, false);
         loop {
             let (known, changed) = self.findings.watch();
-            let report = self.report(&known, known.role != Role::Standby);
+            let mut report = self.report(&known, known.role != Role::Standby);
+            let parts = report.destinations.iter_mut().zip(&self.settings.destinations);
+            for (part, place) in parts.filter(|_| takes_reread) {
+                part.coverage.iter_mut().for_each(|it| it.reread = *place.reread.lock());
+            }
             let sent = async {
                 let receipt = self.send(&report).await?;
                 if known.role == Role::Standby && self.settings.server.is_none() {
@@ -128,6 +132,7 @@ impl Reporter<'_> {
             };
             match sent.await {
                 Ok(receipt) => {
+                    takes_reread = receipt.takes_reread;
                     let is_damaged =
                         |it: &Destination| Some(it.store.describe()) == receipt.damaged;
                     let found = self.settings.destinations.iter().position(is_damaged);

@@ -14,7 +14,7 @@ use super::removal::remove_all;
 use super::standing::{Conclusions, Reach};
 use super::take::{DestinationError, LONG_STORE_TIMEOUT, STORE_TIMEOUT, with_timeout};
 use super::verify::read_stored;
-use super::{Destination, Settings, VerifyMode, identity};
+use super::{Destination, Settings, VerifyMode, identity, write_only};
 use backup::Writer;
 use backup::stores::StoredSnapshot;
 use backup::{Depth, Hold, HoldReason, Listed, Name, Note, NoteState, Summary, Survey, find_holds};
@@ -35,6 +35,8 @@ pub(super) struct Rotation<'a> {
     pub(super) identity_key: &'a str,
     pub(super) checking: VerifyMode,
     pub(super) now: Timestamp,
+    /// Whether a snapshot agent without changes has failed to write its last note.
+    pub(super) may_be_write_only: bool,
 }
 
 /// The result of a rotation.
@@ -72,6 +74,11 @@ impl Rotation<'_> {
     /// `saved` and all newer snapshots are kept in any case, and so are those of another cluster.
     pub(super) async fn run(&self, saved: Listed) -> Rotated {
         let (store, name) = (&self.place.store, saved.stored.name);
+        if self.may_be_write_only
+            && let Some(rotated) = Box::pin(self.run_by_names(name)).await
+        {
+            return rotated;
+        }
         let read = async {
             let mut survey = Survey::read(&**store, Depth::All).await?;
             survey.insert(saved);
@@ -115,6 +122,14 @@ impl Rotation<'_> {
             Err(error) => failures.push(error),
         }
         Rotated { newest, holds: is_complete.then_some(holds), failures }
+    }
+
+    /// Rotates a bucket that [permits no read](write_only); `None` for any other store.
+    async fn run_by_names(&self, saved: Name) -> Option<Rotated> {
+        let store = &self.place.store;
+        let expired = write_only::expired(&**store, self.place.retention, saved);
+        let expired = with_timeout(LONG_STORE_TIMEOUT, store, expired).await.ok()??;
+        Some(Rotated { failures: self.remove(expired).await, ..Rotated::default() })
     }
 
     /// Reads the snapshots that have no note.

@@ -22,8 +22,8 @@ use backup::Writer;
 use backup::elapsed_after;
 use backup::history::Timelines;
 use backup::stores::{StoreError, StoredSnapshot, Upload};
+use backup::{Checksummer, Note, Rotator, Summary};
 use backup::{Depth, HoldReason, Listed, Name, NoteState, Rules, Survey};
-use backup::{Note, Summary};
 use snapshots::seal::{Identities, Recipient};
 
 /// How long the note of a snapshot waits for the store's owner and rules.
@@ -55,6 +55,8 @@ pub(super) struct Fresh {
     pub(super) name: Name,
     pub(super) began: Instant,
     pub(super) taken: Arc<Taken>,
+    /// The SHA-256 of what was uploaded.
+    sha256: String,
     identities: Option<Identities>,
     recipients: Vec<Recipient>,
     /// The id and the elapsed time of the snapshot that this instance has noted before, advanced to this one's start.
@@ -83,6 +85,8 @@ pub(super) struct Saver<'a> {
     pub(super) sent: u64,
     /// The id, the elapsed time and the start of the last snapshot that this instance has noted.
     noted: Option<(u64, Duration, Instant)>,
+    /// Whether the last note could not be written.
+    is_note_refused: bool,
     /// What was logged last.
     alarms: Vec<String>,
     rules: Option<Rules>,
@@ -99,6 +103,7 @@ impl<'a> Saver<'a> {
             published: None,
             sent: 0,
             noted: None,
+            is_note_refused: false,
             alarms: Vec::new(),
             rules: None,
         }
@@ -120,7 +125,7 @@ impl<'a> Saver<'a> {
         let begun = term.run(within(STORE_TIMEOUT, self.place.store.begin_upload(name))).await?;
         let mut upload = begun.map_err(SaveError::Store)?;
         let identities = share.identities.take();
-        let taken = match term.run(self.fill(&mut *upload, share, &term.lock)).await {
+        let (taken, sha256) = match term.run(self.fill(&mut *upload, share, &term.lock)).await {
             Ok(Ok(taken)) => taken,
             Ok(Err(error)) => return Err(abort(upload, error).await),
             Err(end) => return Err(abort(upload, end.into()).await),
@@ -141,6 +146,7 @@ impl<'a> Saver<'a> {
             began,
             taken,
             links: Links::default(),
+            sha256,
             identities,
             recipients,
             previous,
@@ -157,20 +163,22 @@ impl<'a> Saver<'a> {
         }
     }
 
-    /// Uploads the snapshot, and confirms the lock.
+    /// Uploads the snapshot, and confirms the lock. Also returns the hash of the upload.
     async fn fill(
         &mut self,
         upload: &mut dyn Upload,
         mut share: Share,
         lock: &LeaderLock<'_>,
-    ) -> Result<Arc<Taken>, SaveError> {
+    ) -> Result<(Arc<Taken>, String), SaveError> {
+        let mut sum = Checksummer::default();
         while let Some(piece) = share.pieces.recv().await {
             self.sent += piece.len() as u64;
+            sum.update(&piece);
             within(LONG_STORE_TIMEOUT, upload.write(piece)).await.map_err(SaveError::Store)?;
         }
         let taken = share.end.await.map_err(|_| SaveError::CutOff)?.map_err(SaveError::Servers)?;
         match lock.confirm().await {
-            Ok(()) => Ok(taken),
+            Ok(()) => Ok((taken, sum.finish().sha256)),
             Err(NotConfirmed::Lost(error)) => Err(LeadershipEnd::Lost(error).into()),
             Err(NotConfirmed::Unknown(error)) => Err(SaveError::Servers(format!(
                 "the snapshot was not published, since the lock can't be confirmed: {error}"
@@ -213,7 +221,7 @@ impl<'a> Saver<'a> {
         let written =
             with_timeout(STORE_TIMEOUT, store, store.write_note(name, Bytes::from(note.encode())))
                 .await;
-        fresh.is_noted = written.is_ok();
+        (fresh.is_noted, self.is_note_refused) = (written.is_ok(), written.is_err());
         match (written, self.taker.backup.zip(base(&note))) {
             (Err(error), _) if !is_known => {
                 tracing::warn!("Cannot write the note of snapshot {}: {error}", name.id)
@@ -340,6 +348,7 @@ impl<'a> Saver<'a> {
             recipients: standing::texts(&fresh.recipients),
             elapsed: None,
             hold: None,
+            sha256: Some(fresh.sha256.clone()),
         };
         fresh.links.add_to(&mut note);
         note
@@ -371,7 +380,10 @@ impl<'a> Saver<'a> {
             let (settings, checking, now) =
                 (taker.settings, taker.environment.verify_mode, self.now());
             let identity_key = &identity::key(settings);
-            let rotation = Rotation { settings, place, lock, identity_key, checking, now };
+            let is_agent = settings.rotator() == Rotator::SnapshotAgent && taker.backup.is_none();
+            let may_be_write_only = is_agent && self.is_note_refused;
+            let rotation =
+                Rotation { settings, place, lock, identity_key, checking, now, may_be_write_only };
             rotated = Box::pin(rotation.run(saved)).await;
         }
         // Another instance may have saved a newer snapshot; the next id must be greater.

@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use backup::history::Timelines;
 use locks::Mutex;
-use model::backup::Coverage;
+use model::backup::{Coverage, Reread};
 
 use super::Heartbeat;
 use backup::stores::Store;
@@ -88,6 +88,8 @@ pub struct Destination {
     pub(super) adopted: Arc<Mutex<Option<Vec<Recipient>>>>,
     /// What the store could restore when it was last listed.
     pub(super) coverage: Arc<Mutex<Option<Coverage>>>,
+    /// What was found when its objects were read again.
+    pub(super) reread: Arc<Mutex<Option<Reread>>>,
 }
 
 impl Destination {
@@ -98,8 +100,8 @@ impl Destination {
         defaulted: Defaulted,
         arguments: String,
     ) -> Self {
-        let (enclosing, adopted, coverage) = Default::default();
-        Self { store, retention, defaulted, arguments, enclosing, adopted, coverage }
+        let (enclosing, adopted, coverage, reread) = Default::default();
+        Self { store, retention, defaulted, arguments, enclosing, adopted, coverage, reread }
     }
 
     /// Records a listing of the store for the next report.

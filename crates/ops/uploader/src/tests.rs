@@ -7,6 +7,7 @@ mod destinations;
 mod holds;
 mod journal;
 mod memory;
+mod reread;
 mod stores;
 
 use std::sync::Arc;

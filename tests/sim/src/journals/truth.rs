@@ -252,6 +252,9 @@ impl Truth {
             {
                 Arc::make_mut(&mut step.purges).push((id, purge.clone()));
                 vec![event("purge")]
+            } else if matches!(&step.command, Some(Command::History(op)) if matches!(**op, HistoryOp::Exported(_)))
+            {
+                vec![event("export")]
             } else {
                 let mut changes = difference(&before.rows, &step.rows);
                 changes.retain(|change| !step.excludes(change.kind, &change.name));

@@ -307,6 +307,13 @@ impl Destinations {
         Ok(())
     }
 
+    /// Records that the last rehearsal says nothing about the recipients from this time on.
+    pub(super) fn change_keys(&mut self, now_ms: u64) {
+        if let Some((rehearsal, version)) = &mut self.0.rehearsal {
+            (rehearsal.keys_changed_ms, *version) = (now_ms, next_version(*version, now_ms));
+        }
+    }
+
     pub(super) fn rehearsal(&self) -> Option<&Rehearsal> {
         self.0.rehearsal.as_ref().map(|it| &it.0)
     }

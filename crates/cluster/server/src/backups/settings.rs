@@ -74,6 +74,14 @@ pub(super) async fn configure(core: &Core, change: &Change, author: &Author) -> 
     }
     trial::try_stores(core, &added).await?;
     if settings != status.settings {
+        // It comes first, so that no failure leaves a new key that passes for rehearsed.
+        if settings.recipients != status.settings.recipients
+            && crate::upgrade::has_newest_level(&core.local)
+        {
+            let now_ms = core.local.clock.now_ms();
+            core.backups.update(|it| it.change_keys(now_ms));
+            super::record(core).await?;
+        }
         write(core, settings, author).await?;
         // The leader's duty repeats it.
         drop(carrier::update(core).await);
@@ -137,7 +145,13 @@ async fn write(core: &Core, settings: Settings, author: &Author) -> Result<(), E
         proposer.propose_for(author, command).await?;
     }
     let stores = settings.stores.join(", ");
-    let written = proposer.propose_for(author, Command::BackupSet(Box::new(settings))).await;
+    let command = match author {
+        Author::Client { .. } if crate::upgrade::has_newest_level(local) => {
+            Command::History(Box::new(HistoryOp::SetBackup(settings)))
+        }
+        Author::Client { .. } | Author::Leader => Command::BackupSet(Box::new(settings)),
+    };
+    let written = proposer.propose_for(author, command).await;
     core.backups.notify();
     written?;
     tracing::info!("the servers' backup has new settings; its stores are [{stores}]");

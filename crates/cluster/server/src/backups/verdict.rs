@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use model::backup::{Destination, DestinationStatus, Problem, Settings, State, Status};
+use model::backup::{
+    Destination, DestinationStatus, Problem, RehearsalDue, Settings, State, Status,
+};
 use model::history::{HistoryState, RecordId};
 
 use super::destinations::{self, Destinations};
@@ -63,7 +65,17 @@ impl Facts<'_> {
             State::Ok
         };
         let rehearsal = self.table.rehearsal().cloned();
-        Status { state, problems, destinations, settings, rehearsal, ..Status::default() }
+        let rehearsal_due =
+            RehearsalDue::after(rehearsal.as_ref(), self.now_ms).filter(|_| state != State::None);
+        Status {
+            state,
+            problems,
+            destinations,
+            settings,
+            rehearsal,
+            rehearsal_due,
+            ..Status::default()
+        }
     }
 
     fn age(&self, time_ms: u64) -> u64 {

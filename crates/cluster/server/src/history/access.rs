@@ -146,6 +146,8 @@ impl<'a> Viewer<'a> {
             | Image::Token(_)
             | Image::Autopilot(_)
             | Image::Limits(_)
+            | Image::Backup(_)
+            | Image::Export(_)
             | Image::Timeline(_) => self.sees_all(image.kind()),
         }
     }
@@ -185,10 +187,11 @@ impl<'a> Viewer<'a> {
             | Image::Token(_)
             | Image::AuthMethod(_)
             | Image::BindingRule(_)
+            | Image::Backup(_)
             | Image::Trust(_) => self.is_management(),
             Image::Autopilot(_) | Image::Limits(_) => writes(Resource::Operator, b""),
             // Events have no versions.
-            Image::Timeline(_) | Image::Purge(_) => true,
+            Image::Timeline(_) | Image::Purge(_) | Image::Export(_) => true,
         }
     }
 

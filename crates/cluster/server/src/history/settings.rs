@@ -20,7 +20,10 @@ pub(crate) fn prepare(local: &LocalServer, op: &mut HistoryOp) -> Result<(), Err
             prepare_settings(settings)
         }
         HistoryOp::Purge(purge) => prepare_purge(purge),
-        HistoryOp::Acknowledge(_) => Ok(()),
+        HistoryOp::Acknowledge(_) | HistoryOp::Exported(_) => Ok(()),
+        HistoryOp::SetBackup(_) => {
+            Err(Error::invalid("only a leader writes the settings of the backup"))
+        }
         HistoryOp::Revert(_) | HistoryOp::UndoRestore(_) | HistoryOp::ForgetRestores(_) => {
             Err(Error::invalid("revert commands are internal to the leader"))
         }
@@ -82,6 +85,8 @@ pub(crate) async fn skip_unchanged(
         | HistoryOp::Revert(_)
         | HistoryOp::Recover(_)
         | HistoryOp::UndoRestore(_)
+        | HistoryOp::SetBackup(_)
+        | HistoryOp::Exported(_)
         | HistoryOp::ForgetRestores(_) => state.is_some(),
     };
     if changes && matches!(op, HistoryOp::Configure(it) if it.enabled == Some(false)) {

@@ -133,6 +133,10 @@ fn record_backups(core: &Core) {
     gauge!("consul.backup.destinations").set(to_f64(status.destinations.len()));
     gauge!("consul.backup.lag").set(destinations().map(|it| it.lag).max().unwrap_or_default());
     gauge!("consul.backup.snapshot_age").set(Duration::from_millis(age_ms));
+    let rehearsed_ms = status.rehearsal.as_ref().and_then(model::backup::Rehearsal::succeeded_ms);
+    let age_ms = now_ms.saturating_sub(rehearsed_ms.unwrap_or(0));
+    gauge!("consul.backup.rehearsal_age").set(Duration::from_millis(age_ms));
+    gauge!("consul.backup.rehearsal_due").set(f64::from(status.rehearsal_due.is_some()));
 }
 
 fn record_members(gossip: &Gossip, datacenter: &str) {

@@ -43,7 +43,12 @@ pub(super) fn hash_image(image: &Image) -> u64 {
         Image::Trust(row) => archive::Record::Trust(Arc::unwrap_or_clone(row)),
         Image::Token(row) => archive::Record::Acl(Arc::unwrap_or_clone(row)),
         Image::Query(row) => archive::Record::Query(Arc::unwrap_or_clone(row)),
-        Image::Autopilot(_) | Image::Limits(_) | Image::Timeline(_) | Image::Purge(_) => return 0,
+        Image::Autopilot(_)
+        | Image::Limits(_)
+        | Image::Timeline(_)
+        | Image::Purge(_)
+        | Image::Backup(_)
+        | Image::Export(_) => return 0,
     };
     let mut encoded = Vec::with_capacity(512);
     record.encode(&mut encoded);

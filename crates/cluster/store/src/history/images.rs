@@ -53,6 +53,8 @@ impl State {
                 | Image::Autopilot(_)
                 | Image::Limits(_)
                 | Image::Timeline(_)
+                | Image::Backup(_)
+                | Image::Export(_)
                 | Image::Purge(_) => {}
             }
         }

@@ -15,7 +15,7 @@ pub(crate) struct Recorder {
     /// The keys, without their new versions yet. There may be millions, so they become the record in place.
     keys: Vec<RowChange>,
     touched: Vec<(RowKey, Option<Image>)>,
-    /// The start of a timeline, or a purge.
+    /// The start of a timeline, a purge, or an export.
     event: Option<Image>,
     noted: Option<RowChange>,
 }
@@ -177,6 +177,8 @@ pub(crate) fn operation(command: &Command) -> &'static str {
         Command::History(op) => match &**op {
             HistoryOp::Configure(_) | HistoryOp::Recover(_) => "history.configure",
             HistoryOp::Purge(_) => "history.purge",
+            HistoryOp::SetBackup(_) => "operator.backup",
+            HistoryOp::Exported(_) => "snapshot.save",
             HistoryOp::UndoRestore(_) => "restore",
             HistoryOp::ForgetRestores(_) | HistoryOp::Acknowledge(_) => "",
             HistoryOp::Revert(revert) => match revert.cause {

@@ -31,6 +31,8 @@ pub(crate) enum RowKey {
     AuthMethod(Text),
     BindingRule(Uuid),
     Trust(Text),
+    Backup,
+    Export,
 }
 
 impl RowKey {
@@ -53,6 +55,8 @@ impl RowKey {
             Image::AuthMethod(row) => Self::AuthMethod(row.name.to_lowercase()),
             Image::BindingRule(row) => Self::BindingRule(row.id),
             Image::Trust(row) => Self::Trust(row.name()),
+            Image::Backup(_) => Self::Backup,
+            Image::Export(_) => Self::Export,
         }
     }
 
@@ -78,6 +82,7 @@ impl RowKey {
             (Kind::Query, _) => by_id(Self::Query),
             (Kind::Operator, b"autopilot") => vec![Self::Autopilot],
             (Kind::Operator, b"limits") => vec![Self::Limits],
+            (Kind::Operator, b"backup") => vec![Self::Backup],
             (Kind::Token | Kind::Operator | Kind::History, _) => Vec::new(),
         }
     }
@@ -105,6 +110,8 @@ impl RowKey {
             (Self::Limits, _) => "limits".into(),
             (Self::Timeline, _) => "timeline".into(),
             (Self::Purge, _) => "purge".into(),
+            (Self::Backup, _) => "backup".into(),
+            (Self::Export, _) => "export".into(),
         }
     }
 }
@@ -142,7 +149,8 @@ impl State {
             RowKey::Limits => {
                 Some(Image::Limits(Lane::ALL.into_iter().zip(self.lane_limits).collect()))
             }
-            RowKey::Timeline | RowKey::Purge => None,
+            RowKey::Backup => self.backup.clone().map(Image::Backup),
+            RowKey::Timeline | RowKey::Purge | RowKey::Export => None,
         }
     }
 

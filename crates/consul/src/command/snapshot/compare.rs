@@ -13,7 +13,7 @@ use snapshots::{Change, Difference, ItemKind, SnapshotError, Verification};
 
 use super::source::{self, SnapshotCopy, Source};
 use super::stores::{self, Found, Wanted};
-use super::{FORMAT, agent, describe_with_file, point, printable, wants_json};
+use super::{FORMAT, agent, describe_with_file, point, printable, verify_all, wants_json};
 use crate::command::http;
 use crate::command::kv::pretty_json;
 use crate::command::outcome::{Failure, OK, Status};
@@ -34,7 +34,7 @@ flags! {
 
 pub(in crate::command) const VERIFY: Syntax = Syntax {
     name: "snapshot verify",
-    arguments: "FILE | STORE latest | -at=POINT STORE",
+    arguments: "FILE | STORE latest | -at=POINT STORE | -all STORE",
     summary: "Verify that a snapshot can be restored",
     about: describe_with_file!(
         "Load a snapshot into a temporary store, as a restore does, and print the number of entries. No agent is \
@@ -46,9 +46,11 @@ pub(in crate::command) const VERIFY: Syntax = Syntax {
     example: "consul snapshot verify backup.snap\n\
               consul snapshot verify -identity=key.txt s3://backups/dc1.snap.age\n\
               consul snapshot verify -at=latest s3://backups/consul-snapshot\n\
+              consul snapshot verify -all -identity=key.txt s3://backups/consul-snapshot\n\
               consul snapshot save - | consul snapshot verify -",
     flags: &[
         FORMAT,
+        verify_all::ALL,
         point::AT,
         point::TIMELINE,
         source::IDENTITY,
@@ -108,6 +110,9 @@ pub(in crate::command) fn verify(
     parsed: &Parsed,
     console: &mut Console<'_>,
 ) -> Result<Status, Failure> {
+    if verify_all::is_wanted(parsed) {
+        return verify_all::verify(parsed, console);
+    }
     let file = Wanted::parse(parsed).map_err(Failure::usage)?;
     let as_json = wants_json(parsed)?;
     let identities = source::identities(parsed, console)?;

@@ -1,5 +1,7 @@
 //! `consul snapshot rehearse`: proves that a cluster can be rebuilt from its backup, and measures how long that takes.
 
+mod age;
+
 use std::collections::BTreeMap;
 use std::io::{BufReader, Seek as _};
 use std::path::PathBuf;
@@ -31,7 +33,7 @@ pub(in crate::command) const REHEARSE: Syntax = Syntax {
     about: "Rebuild a first server from a backup, as 'consul agent -server -init -restore' does, start it from that data, \
             and print the age and the contents of its state and how long all that took. It opens no port and writes \
             nothing to the store. Afterwards it reports the rehearsal to the agent at -http-addr, for \
-            'consul snapshot status'. That needs a management token; if it fails, it is only a warning.\n\n\
+            'consul snapshot status'. That needs operator write; if it fails, it is only a warning.\n\n\
             The data directory is a temporary one in TMPDIR, which needs room for up to three times the uncompressed \
             state. It has the cluster's secrets, and is removed at the end; only SIGKILL leaves a consul-rehearsal-* behind.\n\n\
             STORE is as for 'consul snapshot list'. Without -at, its newest state is used.",
@@ -41,6 +43,7 @@ pub(in crate::command) const REHEARSE: Syntax = Syntax {
         FORMAT,
         point::AT,
         point::TIMELINE,
+        age::MAX_AGE,
         source::IDENTITY,
         http::AGENT,
         http::DATACENTER,
@@ -81,6 +84,7 @@ pub(in crate::command) fn rehearse(
         console.eprintln(format_args!("Warning: {}", printable(warning)));
     }
     console.println(if as_json { report.json() } else { report.text() });
+    age::check(report.store.as_ref().map(|it| &it.0), report.point.time_ms, parsed, console)?;
     if let Some((store, _)) = &report.store {
         let rehearsal = Rehearsal::new(report.point.index, report.point.time_ms, report.duration);
         record(store, &rehearsal, parsed, console);
@@ -107,6 +111,9 @@ fn record(
     parsed: &Parsed,
     console: &mut Console<'_>,
 ) {
+    if age::is_of_the_past(store) {
+        return;
+    }
     // The servers know a directory by the path that its uploader was given.
     let mut spellings = vec![store.clone()];
     if let StoreSettings::Local(dir) = store {

@@ -2,7 +2,8 @@
 
 use anyhow::Context as _;
 use client::{
-    BackupDestination, BackupSettings, BackupStatus, BackupTest, Client, Consistency, QueryOptions,
+    BackupDestination, BackupReread, BackupSettings, BackupStatus, BackupTest, Client, Consistency,
+    QueryOptions,
 };
 use model::backup::StoreLocation;
 
@@ -156,6 +157,17 @@ fn print(status: &BackupStatus, console: &mut Console<'_>) {
     for test in status.tests.iter().flatten().filter(|it| it.unknown) {
         say(console, &unknown_test(test));
     }
+    for (store, it) in
+        status.destinations.iter().filter_map(|it| Some((it.location(), it.reread.as_ref()?)))
+    {
+        let (at, BackupReread { objects, unverified, damaged, .. }) = (time(&it.time), it);
+        say(
+            console,
+            &format!(
+                "Last reread:    {at}, {store}: {objects} objects, {unverified} unverified, {damaged} damaged"
+            ),
+        );
+    }
     if !status.settings.stores.is_empty() {
         print_settings(&status.settings, console);
     }
@@ -171,6 +183,15 @@ fn print(status: &BackupStatus, console: &mut Console<'_>) {
         }
     });
     say(console, &format!("Last rehearsal: {}", rehearsal.as_deref().unwrap_or("never")));
+    let reason = match &*status.rehearsal_due {
+        "" => return,
+        "never" => "None has succeeded",
+        "keys-changed" => "The key has changed",
+        _ => "The last one is more than 90 days old",
+    };
+    console.println(format_args!(
+        "A rehearsal is due. {reason}, so run 'consul snapshot rehearse' with the recovery key."
+    ));
 }
 
 pub(super) fn unknown_test(BackupTest { server, store, .. }: &BackupTest) -> String {

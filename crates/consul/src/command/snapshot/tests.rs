@@ -831,6 +831,7 @@ fn kept_snapshots() -> tempfile::TempDir {
             forks: None,
             purged: Vec::new(),
             host: None,
+            sha256: None,
             id,
             summary: Some(backup::Summary::from_digest(&proof)),
             cluster: None,

@@ -268,16 +268,15 @@ impl Operation {
             // The response is filtered.
             Self::UnattendedChecks => permissions.unresolved_denial().map_or(Ok(()), Err),
             // The status is also the response to a change of the settings.
-            Self::Backup(request)
-                if **request == crate::backup::Request::Status
-                    && !permissions.unobserved().is_management() =>
-            {
-                permissions.require(Resource::Operator, b"", Access::Read)
+            Self::Backup(request) => match request.operator_access() {
+                Some(access) if !permissions.unobserved().is_management() => {
+                    permissions.require(Resource::Operator, b"", access)
+                }
+                Some(_) | None => permissions.require_management(),
+            },
+            Self::Trust(_) | Self::AclReplicationAcceptLoss | Self::ReportArchives(_) => {
+                permissions.require_management()
             }
-            Self::Trust(_)
-            | Self::Backup(_)
-            | Self::AclReplicationAcceptLoss
-            | Self::ReportArchives(_) => permissions.require_management(),
             Self::Revert(request) => {
                 authorize_undo(&UndoRequest::from(&**request).scope, permissions)
             }

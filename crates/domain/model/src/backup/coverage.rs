@@ -17,6 +17,22 @@ pub struct Coverage {
     /// Says which snapshots are held because they precede a loss, and what to do; empty if none is.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub loss: String,
+    /// What its writer has found when it read the objects again; `None` before the first day's share.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reread: Option<Reread>,
+}
+
+/// The state of a store's objects, each as of its last reading.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Reread {
+    /// When the last share was read, in milliseconds since 1970.
+    pub time_ms: u64,
+    /// The number of objects that the store kept then.
+    pub objects: u64,
+    /// Those that have no checksum, or that the store has not given.
+    pub unverified: u64,
+    /// Those that differ from their checksum, and were not repaired.
+    pub damaged: u64,
 }
 
 /// A part of a timeline in which each point can be restored.

@@ -31,6 +31,10 @@ pub enum HistoryOp {
     ForgetRestores(Index),
     /// Ends the report of the [`Loss`](super::Loss) at this index, or of all.
     Acknowledge(Option<Index>),
+    /// Like [`Command::BackupSet`](crate::Command::BackupSet), with a record. Only the leader proposes it.
+    SetBackup(crate::backup::Settings),
+    /// Records that a client has got the snapshot of this index.
+    Exported(Index),
 }
 
 /// A change of the settings of history. What it leaves out stays as it is.

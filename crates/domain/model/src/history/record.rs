@@ -53,9 +53,9 @@ pub enum Kind {
     Token = 7,
     /// A prepared query; its name is the id.
     Query = 8,
-    /// A setting of the cluster; its name is `autopilot` or `limits`.
+    /// A setting of the cluster; its name is `autopilot`, `limits` or `backup`.
     Operator = 9,
-    /// An event of history itself; its name is `timeline` or `purge`.
+    /// An event of history itself; its name is `timeline`, `purge` or `export`.
     History = 10,
     /// An auth method; its name is the method's.
     AuthMethod = 11,
@@ -197,6 +197,10 @@ pub enum Image {
     BindingRule(Arc<BindingRule>),
     /// A row of the certificate authority, with its secrets.
     Trust(Arc<TrustRow>),
+    /// The settings of the servers' backup.
+    Backup(Arc<crate::backup::Settings>),
+    /// The export of the snapshot of this index.
+    Export(Index),
 }
 
 impl Image {
@@ -215,8 +219,8 @@ impl Image {
             Self::AuthMethod(_) => Kind::AuthMethod,
             Self::BindingRule(_) => Kind::BindingRule,
             Self::Trust(_) => Kind::Trust,
-            Self::Autopilot(_) | Self::Limits(_) => Kind::Operator,
-            Self::Timeline(_) | Self::Purge(_) => Kind::History,
+            Self::Autopilot(_) | Self::Limits(_) | Self::Backup(_) => Kind::Operator,
+            Self::Timeline(_) | Self::Purge(_) | Self::Export(_) => Kind::History,
         }
     }
 
@@ -238,6 +242,8 @@ impl Image {
             | Self::Autopilot(_)
             | Self::Limits(_)
             | Self::Timeline(_)
+            | Self::Backup(_)
+            | Self::Export(_)
             | Self::Purge(_) => 0,
         }
     }

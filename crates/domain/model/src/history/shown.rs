@@ -59,6 +59,8 @@ fn hide_secrets(image: &mut Image) {
         | Image::Autopilot(_)
         | Image::Limits(_)
         | Image::Timeline(_)
+        | Image::Backup(_)
+        | Image::Export(_)
         | Image::Purge(_) => {}
     }
 }

@@ -31,7 +31,7 @@ fn archive() -> ArchivePosition {
     ArchivePosition { destination: "s3://a".into(), timeline: id(1), first, last: RECORD }
 }
 
-fn ops() -> [HistoryOp; 7] {
+fn ops() -> [HistoryOp; 9] {
     let row = RowWrite {
         kind: Kind::Kv,
         name: "a".into(),
@@ -57,6 +57,8 @@ fn ops() -> [HistoryOp; 7] {
         }),
         HistoryOp::ForgetRestores(7),
         HistoryOp::Acknowledge(Some(7)),
+        HistoryOp::SetBackup(model::backup::Settings::default()),
+        HistoryOp::Exported(7),
         HistoryOp::Revert(Revert {
             id: id(2),
             sequence: 3,
@@ -244,7 +246,7 @@ fn enums() -> Messages {
     let shown =
         [ShownImage::Row(Image::Purge(Arc::new(purge()))), ShownImage::Token(Arc::default())];
     [
-        encoded(each_variant!(HistoryOp { Configure, Purge, Recover, Revert, UndoRestore, ForgetRestores, Acknowledge } of ops())),
+        encoded(each_variant!(HistoryOp { Configure, Purge, Recover, Revert, UndoRestore, ForgetRestores, Acknowledge, SetBackup, Exported } of ops())),
         encoded(each_variant!(Point { Index, Time, Age } of points)),
         encoded(each_variant!(Position { Point, Cursor } of positions)),
         encoded(each_variant!(RevertTarget { Record, Keys } of targets)),
@@ -315,9 +317,11 @@ fn images() -> Messages {
         Image::AuthMethod(Arc::default()),
         Image::BindingRule(Arc::default()),
         Image::Trust(Arc::new(super::identity::rows()[0].clone())),
+        Image::Backup(Arc::default()),
+        Image::Export(7),
     ];
     encoded(each_variant!(Image {
         Kv, Node, Service, Check, Session, Policy, Role, Token, Query, Autopilot, Limits, Timeline, Purge,
-        AuthMethod, BindingRule, Trust,
+        AuthMethod, BindingRule, Trust, Backup, Export,
     } of images))
 }

@@ -865,6 +865,12 @@ fn backup(kind: &str) -> OperationResponse {
             }],
             is_partial: false,
             loss: "1 snapshot is held".to_owned(),
+            reread: Some(model::backup::Reread {
+                time_ms: 1000,
+                objects: 5,
+                unverified: 2,
+                damaged: 1,
+            }),
         }),
     };
     let rehearsal = Some(Rehearsal { store: "S3".into(), time_ms: 2000, ..Rehearsal::default() });
@@ -872,6 +878,7 @@ fn backup(kind: &str) -> OperationResponse {
     let mut status = Status { state, destinations, rehearsal, ..Status::default() };
     status.settings.stores = vec!["s3://b".to_owned()];
     status.settings.rules.retain = Some(5);
+    status.rehearsal_due = Some(model::backup::RehearsalDue::KeysChanged);
     let test = |(server, is_done): (&str, bool)| {
         let (server, store) = (server.to_owned(), "s3://b".to_owned());
         model::backup::StoreTest { server, store, is_done, failure: None, is_unknown: !is_done }
@@ -887,6 +894,7 @@ fn backup(kind: &str) -> OperationResponse {
             holders: vec!["a".to_owned()],
             damaged: None,
             takes_coverage: true,
+            takes_reread: true,
         }),
         _ => Response::Status(Box::new(status)),
     }))

@@ -192,6 +192,8 @@ fn image(name: &str) -> Image {
         "query" => Image::Query(fixtures::query("q")),
         "autopilot" => Image::Autopilot(AutopilotConfig::default().into()),
         "limits" => Image::Limits(vec![(Lane::Keys, 500)]),
+        "backup" => Image::Backup(model::backup::Settings::default().into()),
+        "export" => Image::Export(11),
         "start" => Image::Timeline(timeline()),
         "purge" => Image::Purge(purge(false).into()),
         "purge-prefix" => Image::Purge(purge(true).into()),

@@ -97,6 +97,8 @@ export function summarize(record, names) {
     return { action: "update", verb: "restored", what: "a snapshot", name: "", rest: "in place of all objects" };
   const more = others ? `and ${number(others)}${first ? "+" : ""} more` : "";
   const rest = record.Operation === "restore" ? `${more} by a partial restore`.trim() : more;
+  if (record.Operation === "snapshot.save")
+    return { action: "update", verb: "saved", what: "a snapshot", name: "", rest };
   if (kind === "history") {
     const [verb, what] = main[0].Name === "purge" ? ["purged", "old versions"] : ["started", "recording history"];
     return { action: "update", verb, what, name: "", rest };

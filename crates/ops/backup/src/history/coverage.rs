@@ -18,7 +18,7 @@ impl Timelines {
             || !self.unreadable.is_empty()
             || self.all.iter().any(|it| it.is_partial);
         let snapshots = snapshots.iter().map(ToString::to_string).collect();
-        Coverage { snapshots, spans: spans.collect(), is_partial, loss: String::new() }.bounded()
+        Coverage { snapshots, spans: spans.collect(), is_partial, ..Coverage::default() }.bounded()
     }
 }
 

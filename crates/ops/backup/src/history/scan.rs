@@ -63,7 +63,11 @@ impl Changes {
                         .list_changes_after(Some(position(last.timeline, Index::MAX)), PAGE)
                         .await?
                 }
-                Some(_) | None => store.list_changes_after(Some(last), PAGE).await?,
+                Some(_) => {
+                    limit = store.page_size();
+                    store.list_changes_after(Some(last), limit).await?
+                }
+                None => store.list_changes_after(Some(last), PAGE).await?,
             };
         }
     }

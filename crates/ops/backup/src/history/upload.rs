@@ -3,11 +3,10 @@
 use std::io;
 
 use bytes::Bytes;
-use futures::TryStreamExt;
-use wire::sha256::Hasher;
 
 use super::{ChangeName, ChangeWriter};
 use crate::stores::{Store, StoreError, Upload};
+use crate::{Checksum, Checksummer};
 use snapshots::seal::Recipient;
 
 /// The upload of a change object. If it is dropped, no object becomes visible.
@@ -23,7 +22,7 @@ struct Sink {
     name: ChangeName,
     upload: Box<dyn Upload>,
     size: u64,
-    hash: Hasher,
+    hash: Checksummer,
 }
 
 impl Sink {
@@ -51,7 +50,7 @@ impl ChangeUpload {
         let writer =
             ChangeWriter::new(name, recipients).map_err(|error| failed("write", name, error))?;
         let upload = store.begin_changes(name).await?;
-        Ok(Self { writer, sink: Sink { name, upload, size: 0, hash: Hasher::default() } })
+        Ok(Self { writer, sink: Sink { name, upload, size: 0, hash: Checksummer::default() } })
     }
 
     /// Stores an object whose records are at hand.
@@ -92,7 +91,7 @@ impl ChangeUpload {
         }
         let Sink { name, upload, size, hash } = sink;
         upload.publish().await?;
-        Ok(Written { name, size, sha256: hash.finish() })
+        Ok(Written { name, size, checksum: hash.finish() })
     }
 
     /// Cancels the upload and removes what was written, if possible.
@@ -102,13 +101,14 @@ impl ChangeUpload {
 }
 
 /// A change object as it was sent to the store.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Written {
     /// Its name.
     pub name: ChangeName,
     /// Its size in bytes.
     pub size: u64,
-    sha256: [u8; 32],
+    /// Its checksum.
+    pub checksum: Checksum,
 }
 
 impl Written {
@@ -117,17 +117,15 @@ impl Written {
     /// # Errors
     /// If it can't be read, or differs.
     pub async fn read_back(&self, store: &dyn Store) -> Result<(), StoreError> {
-        let failed = |error| failed("verify", self.name, error);
-        let mut content = store.get_changes(self.name).await?;
-        let mut hash = Hasher::default();
-        while let Some(piece) = content.try_next().await.map_err(failed)? {
-            hash.update(&piece);
+        let content = store.get_changes(self.name).await?;
+        if Checksum::of(&self.name.to_string(), content).await? == self.checksum {
+            return Ok(());
         }
-        if hash.finish() == self.sha256 {
-            Ok(())
-        } else {
-            Err(failed(io::Error::other("the store returns other bytes than were sent")))
-        }
+        Err(failed(
+            "verify",
+            self.name,
+            io::Error::other("the store returns other bytes than were sent"),
+        ))
     }
 }
 

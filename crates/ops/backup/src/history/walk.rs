@@ -304,6 +304,12 @@ impl<'a> Walk<'a> {
         self.listed_from = Some(after);
         let (_, mut objects) = seek(self.store, timeline, 0, after).await?;
         self.is_partial = objects.len() >= PAGE;
+        let limit = self.store.page_size();
+        if let Some(last) = objects.last().filter(|_| self.is_partial && limit > PAGE) {
+            let more = self.store.list_changes_after(Some(last.name), limit).await?;
+            self.is_partial = more.len() >= limit;
+            objects.extend(more);
+        }
         self.faults.retain(|(_, fault)| !matches!(fault, Fault::Vanished));
         objects.retain(|StoredChanges { name, .. }| {
             name.timeline == self.timeline.id

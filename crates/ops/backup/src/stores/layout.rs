@@ -1,5 +1,7 @@
 //! The keys of a backup's objects.
 
+mod checksums;
+
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
@@ -12,6 +14,7 @@ use locks::Mutex;
 use storage::{Entry, KeyKind, Query, Storage};
 use uuid::Uuid;
 
+pub use self::checksums::{ChecksumList, Kept};
 use super::cache::Cache;
 use super::{
     Content, Directory, Inventory, NOTE_SIZE_MAX, Store, StoreError, StoreSettings, StoredChanges,
@@ -184,8 +187,13 @@ impl Layout {
             self.cache.lock().forget(&key);
             let is_note = key == self.note_key(name);
             let Err(error) = self.storage.delete(key).await else { continue };
+            // The bucket policy in HashiCorp's manual covers only snapshots, so there is no note.
+            let is_denied = |error: &StoreError| matches!(error, StoreError::AccessDenied { .. });
+            if is_note && is_denied(&error) && note.as_ref().is_err_and(is_denied) {
+                break;
+            }
             if let Ok(Some(note)) = note
-                && !(is_note && matches!(error, StoreError::AccessDenied { .. }))
+                && !(is_note && is_denied(&error))
                 && let Err(error) = self.write_note(name, note).await
             {
                 tracing::warn!(
@@ -201,6 +209,10 @@ impl Layout {
 impl Store for Layout {
     fn describe(&self) -> storage::StoreLocation {
         self.storage.describe()
+    }
+
+    fn layout(&self) -> Option<&Layout> {
+        Some(self)
     }
 
     fn has_static_name(&self) -> bool {

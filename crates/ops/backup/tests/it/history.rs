@@ -2,6 +2,7 @@
 
 mod errors;
 mod files;
+mod verify;
 mod world;
 
 use std::fs;

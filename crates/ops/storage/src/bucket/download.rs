@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::{Buf as _, Bytes};
 use futures::stream::{self, BoxStream, StreamExt};
 use object_store::path::Path;
-use object_store::{GetOptions, GetRange, ObjectMeta, ObjectStoreExt};
+use object_store::{GetOptions, GetRange, ObjectMeta};
 
 use super::Service;
 use super::retry::{Failures, Retries};
@@ -21,6 +21,8 @@ pub(super) struct Download {
     store: Arc<dyn Service>,
     retries: Arc<Retries>,
     path: Path,
+    /// Which version is read; `None` for the current one.
+    version: Option<String>,
     /// The operation, for error messages.
     action: String,
     object: ObjectMeta,
@@ -39,14 +41,17 @@ impl Download {
     pub(super) async fn start(
         store: Arc<dyn Service>,
         retries: Arc<Retries>,
-        path: Path,
+        (path, version): (Path, Option<String>),
         action: String,
     ) -> Result<Content, StoreError> {
-        let got = retries.send(&action, retries.timeouts.request, || store.get(&path)).await?;
+        let whole = GetOptions { version: version.clone(), ..GetOptions::default() };
+        let request = || store.get_opts(&path, whole.clone());
+        let got = retries.send(&action, retries.timeouts.request, request).await?;
         let download = Self {
             store,
             retries,
             path,
+            version,
             action,
             object: got.meta.clone(),
             body: got.into_stream(),
@@ -88,13 +93,14 @@ impl Download {
         if self.passed - std::mem::replace(&mut self.failed_at, self.passed) >= PROGRESS_MIN {
             self.failures = Failures::default();
         }
-        let Self { store, retries, path, action, failures, .. } = self;
+        let Self { store, retries, path, version, action, failures, .. } = self;
         retries.pause(failures, action, error).await?;
         let range = (self.passed > 0).then_some(GetRange::Offset(self.passed));
         let request = || async {
-            let options = GetOptions { range: range.clone(), ..GetOptions::default() };
+            let whole = GetOptions { version: version.clone(), ..GetOptions::default() };
+            let options = GetOptions { range: range.clone(), ..whole.clone() };
             match store.get_opts(path, options).await {
-                Err(error) if ignores_range(&error) => store.get(path).await,
+                Err(error) if ignores_range(&error) => store.get_opts(path, whole).await,
                 got => got,
             }
         };

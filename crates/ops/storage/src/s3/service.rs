@@ -24,7 +24,7 @@ use crate::errors::xml_element;
 use crate::http::Connector;
 
 /// Creates HTTP clients for S3.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct S3Connector(pub(super) Connector, pub(super) Arc<Signer>);
 
 impl HttpConnector for S3Connector {

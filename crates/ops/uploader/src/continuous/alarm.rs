@@ -84,7 +84,12 @@ fn alarms(lane: &Lane, now: Instant) -> impl Iterator<Item = String> {
     let behind =
         (lag(lane, now) > LAG_MAX).then(|| format!("is more than {LAG_MAX:?} behind: {cause}"));
     let gap = lane.gap.as_ref().filter(|(found, _)| now < *found + GAP_ALARM);
-    behind.into_iter().chain(gap.map(|(_, gap)| format!("has a gap: {gap}")))
+    let damage = lane.damage.as_ref().filter(|(found, _)| now < *found + GAP_ALARM);
+    let gap = gap.map(|(_, gap)| format!("has a gap: {gap}"));
+    behind
+        .into_iter()
+        .chain(gap)
+        .chain(damage.map(|(_, what)| format!("has damaged stored bytes: {what}")))
 }
 
 /// The text has no position or age, since each new output would be a write to the cluster.

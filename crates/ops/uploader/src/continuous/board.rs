@@ -13,9 +13,9 @@ use super::links::Questions;
 use super::purges::Purges;
 use crate::standing::log_new;
 use crate::watched::Watched;
-use backup::HistoryPlace;
 use backup::history::{ChangeName, StoredTimeline};
 use backup::stores::Store;
+use backup::{Checksum, HistoryPlace};
 
 /// The average time between two snapshots that are taken ahead of the schedule, and how many may follow each other at once.
 const EXTRA_DELAY: Duration = Duration::from_secs(60);
@@ -60,6 +60,10 @@ pub(super) struct Lane {
     pub(super) failure: Option<String>,
     /// When the last gap was found, and its description.
     pub(super) gap: Option<(Instant, String)>,
+    /// When a damaged object was last found, and what became of it.
+    pub(super) damage: Option<(Instant, String)>,
+    /// The checksums of the uploads that no list in the store has yet.
+    pub(super) checksums: BTreeMap<ChangeName, Checksum>,
     /// What is wrong with the store, as sentences.
     pub(super) alarms: Vec<String>,
     /// Whether an audit has found a gap that the next upkeep has to take into account.

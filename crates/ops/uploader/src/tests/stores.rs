@@ -405,3 +405,20 @@ async fn a_bucket_that_forbids_deletes_gets_few_of_them() {
         fixture.log.lines()
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn without_the_right_to_read_only_plain_snapshots_are_rotated() {
+    for (has_other, expected) in [("", 3), ("note", 5), ("changes", 5), ("outage", 5)] {
+        let (fixture, store) = (Fixture::new(), Memory::new("shelf"));
+        (1..=4).for_each(|id| store.put(BEGIN - id));
+        match has_other {
+            "note" => store.write_note(store.names()[0], "{}".into()).await.unwrap(),
+            "changes" => store.put_changes(ChangeName::new(Uuid::nil(), 1, 2)),
+            _ => {}
+        }
+        store.fail(Fault::Note);
+        store.fail(if has_other == "outage" { Fault::Read } else { Fault::ReadDenied });
+        fixture.once(settings(&[&store])).await.unwrap();
+        assert_eq!(store.names().len(), expected, "{has_other}");
+    }
+}

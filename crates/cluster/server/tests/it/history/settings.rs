@@ -149,3 +149,55 @@ async fn a_summary_has_exact_times_after_a_restart() {
         .unwrap();
     assert!(keys.rows[0].metadata.as_ref().unwrap().modified.time.unwrap().is_exact);
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_settings_of_the_backup_and_exports_have_authors_once_the_upgrade_is_finished() {
+    use model::backup::{Change, Rehearsal, RehearsalDue, Request, Response};
+
+    let env = start_three(acl()).await;
+    let root = Client::new(env.cluster(env.follower().await));
+    let ask = async |request| {
+        let options = rpc::OperateOptions { token: "root".into(), ..Default::default() };
+        let asked = root.cluster.operate(model::operation::Backup(Box::new(request)), options);
+        let Response::Status(status) = *asked.await.unwrap() else { panic!() };
+        status.rehearsal_due
+    };
+    let act = async |key: &str, stale| {
+        let (add, recipients) = (vec!["/shelf".to_owned()], Some(vec![key.to_owned()]));
+        let due = ask(Request::Configure(Change { add, recipients, ..Change::default() })).await;
+        let save = root.cluster.save(SaveOptions {
+            token: "root".into(),
+            stale,
+            ..SaveOptions::default()
+        });
+        rpc::with_source(Source::Address([192, 0, 2, 7].into()), save).await.unwrap();
+        due
+    };
+    let rehearse = async |point_time_ms| {
+        ask(Request::Rehearsal(Rehearsal {
+            store: "/shelf".into(),
+            point_time_ms,
+            ..Rehearsal::default()
+        }))
+        .await
+    };
+    assert_eq!(act("first", false).await, Some(RehearsalDue::Never));
+    assert_eq!(rehearse(1).await, None);
+    root.write(Command::FinishUpgrade(model::upgrade::Finish::default())).await.unwrap();
+    let mut request = after(root.end().await, of_kind(Kind::Operator));
+    request.filter.kinds.push(Kind::History);
+    for (key, stale) in [("second", false), ("third", true)] {
+        assert_eq!(act(key, stale).await, Some(RehearsalDue::KeysChanged));
+    }
+    let changes = root.page(request).await.changes;
+    assert_eq!(names(&changes), ["backup", "export", "backup", "export"]);
+    assert!(changes.iter().all(|it| it.author.as_ref().unwrap().description == "Master Token"));
+    assert_eq!(changes[1].author.as_ref().unwrap().address, "192.0.2.7");
+    let keys = [&changes[0].before, &changes[0].after].map(|image| match image {
+        Some(ShownImage::Row(Image::Backup(settings))) => settings.recipients.concat(),
+        other => panic!("{other:?}"),
+    });
+    assert_eq!(keys, ["first", "second"]);
+    assert_eq!(rehearse(changes[0].time_ms - 1).await, Some(RehearsalDue::KeysChanged));
+    assert_eq!(rehearse(changes[2].time_ms).await, None);
+}

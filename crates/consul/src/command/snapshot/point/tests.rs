@@ -129,6 +129,25 @@ fn keys_are_read_from_a_store_without_a_cluster() {
 }
 
 #[test]
+fn a_rehearsal_of_the_latest_point_fails_if_that_is_old() {
+    const NO_AGENT: &str = "-http-addr=unix:///nonexistent/consul.sock";
+    for (flags, status) in [
+        (&[][..], 1),
+        (&["-at=latest"], 1),
+        (&["-at=16", "-max-age=24h"], 1),
+        (&["-max-age=1000000h"], 0),
+        (&["-max-age=0"], 0),
+    ] {
+        let output = snapshot(&[&["rehearse", NO_AGENT], flags, &[STORE]].concat());
+        assert_eq!(
+            (output.status, output.stderr.contains("-max-age of 24h")),
+            (status, status == 1),
+            "{output:?}"
+        );
+    }
+}
+
+#[test]
 fn a_copy_without_its_changes_is_not_taken_for_complete() {
     let dir = tempfile::tempdir().unwrap();
     copy_with_gap(dir.path());
@@ -144,6 +163,27 @@ fn a_copy_without_its_changes_is_not_taken_for_complete() {
     }
     let refused = snapshot(&["verify", "-at=latest", store]);
     assert!(refused.status == 1 && refused.error().contains("is a link"), "{refused:?}");
+}
+
+#[test]
+fn verifying_all_names_damaged_objects_and_lost_points() {
+    assert!(snapshot(&["verify", "-all", STORE]).stdout.contains("1 snapshot(s) and 3 object(s)"));
+    let dir = tempfile::tempdir().unwrap();
+    let store = dir.path().to_str().unwrap();
+    assert!(snapshot(&["verify", "-all", store]).error().contains("no snapshots"));
+    copy_with_gap(dir.path());
+    let output = snapshot(&["verify", "-all", store]);
+    assert!(output.status == 1 && output.stdout.contains("the indexes 13 to 16 of"), "{output:?}");
+    let name = json_of(&snapshot(&["list", "-format=json", store]))[0]["Name"].clone();
+    let path = dir.path().join(name.as_str().unwrap());
+    let mut bytes = fs::read(&path).unwrap();
+    bytes[100] ^= 1;
+    fs::write(path, bytes).unwrap();
+    let report = json_of(&snapshot(&["verify", "-all", "-format=json", store]));
+    assert_eq!(
+        (&report[0]["Failed"][0]["Name"], &report[0]["Lost"][0]["From"]),
+        (&name, &json!(10))
+    );
 }
 
 #[test]
@@ -253,6 +293,76 @@ fn a_denied_request_is_no_gap_and_leads_to_no_earlier_point() {
     // A second listing would find the snapshot, which is older than the changes.
     let mut is_first = true;
     check(run(&["rehearse"], &bucket(move |_| std::mem::take(&mut is_first)), &agent));
+}
+
+/// Serves the store as the version `good` of each key, which was replaced at noon by this element. A page has one version.
+fn attacked_bucket(newer: &'static str) -> MockAgent {
+    let folders = [String::new(), format!("changes/{}/", timeline())];
+    let files = folders.iter().flat_map(|folder| {
+        let files = fs::read_dir(Path::new(STORE).join(folder)).unwrap().flatten();
+        let files = files.filter(|it| it.path().is_file());
+        files.map(move |it| {
+            (format!("p/{folder}{}", it.file_name().display()), it.metadata().unwrap().len())
+        })
+    });
+    let mut rows = Vec::from_iter(files.flat_map(|(key, size)| {
+        [(key.clone(), "bad", newer, 12, 1), (key, "good", "Version", 9, size)]
+    }));
+    rows.sort();
+    MockAgent::tcp(move |request| {
+        let target = request.line.split(' ').nth(1).unwrap().replace("%2F", "/");
+        let (path, query) = target.split_once('?').unwrap();
+        let query = std::collections::BTreeMap::from_iter(
+            query.split('&').filter_map(|it| it.split_once('=')),
+        );
+        let given = |name: &str| query.get(name).copied().unwrap_or("");
+        if given("versionId") == "good" {
+            let content =
+                fs::read(format!("{STORE}/{}", path.trim_start_matches("/b/p/"))).unwrap();
+            let headers = &[("ETag", "\"e\""), ("Last-Modified", "Mon, 01 Jan 2024 09:00:00 GMT")];
+            return MockResponse { headers, ..MockResponse::ok(content) };
+        } else if !query.contains_key("versions") {
+            return MockResponse::ok("<ListBucketResult></ListBucketResult>");
+        }
+        let marker = (given("key-marker"), query.get("version-id-marker").copied().unwrap_or("~"));
+        let is_listed = |key: &str| {
+            key.strip_prefix(given("prefix"))
+                .is_some_and(|it| given("delimiter").is_empty() || !it.contains('/'))
+        };
+        let page = rows.iter().find(|it| is_listed(&it.0) && (&*it.0, it.1) > marker).map_or_else(
+            || "<IsTruncated>false</IsTruncated>".to_owned(),
+            |(key, id, tag, hour, size)| format!(
+                "<IsTruncated>true</IsTruncated><NextKeyMarker>{key}</NextKeyMarker><NextVersionIdMarker>{id}</NextVersionIdMarker>\
+                 <{tag}><Key>{key}</Key><VersionId>{id}</VersionId><Size>{size}</Size>\
+                 <LastModified>2024-01-01T{hour:02}:00:00.000Z</LastModified></{tag}>"
+            ),
+        );
+        MockResponse::ok(format!("<ListVersionsResult>{page}</ListVersionsResult>"))
+    })
+}
+
+#[test]
+fn a_bucket_is_read_as_of_the_time_that_its_error_names() {
+    for newer in ["Version", "DeleteMarker"] {
+        let bucket = attacked_bucket(newer);
+        let store = format!("s3://b/p?endpoint=http://{}", bucket.address);
+        let keys = [("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", "secret")];
+        let run = |words: &[&str], time: &str| {
+            consul(&[&["snapshot"], words, &[&format!("{store}{time}")]].concat(), b"", &keys)
+        };
+        let (refused, before) = (run(&["verify", "-at=latest"], ""), "&as_of=2024-01-01T11:59:59Z");
+        assert!(
+            refused.status == 1 && refused.stderr.contains(&format!("'{store}{before}'")),
+            "{refused:?}"
+        );
+        let verified = run(&["verify", "-at=latest"], before);
+        assert!(verified.status == 0 && verified.stderr.contains("to index 16"), "{verified:?}");
+        assert!(run(&["list"], "&as_of=2024-01-01T08:00:00Z").stdout.contains("No snapshots"));
+        assert!(
+            run(&["list"], "&as_of=2024-01-01T08:00:00").error().contains("a time with its zone")
+        );
+        assert!(bucket.requests().iter().all(|it| it.line.starts_with("GET ")));
+    }
 }
 
 #[test]

@@ -91,6 +91,10 @@ impl Encode for Shown<'_, Image> {
             Image::Token(_) => None::<bool>.encode(out),
             Image::Query(query) => query.encode(out),
             Image::Autopilot(config) => config.encode(out),
+            Image::Backup(settings) => settings.encode(out),
+            Image::Export(index) => object(out, |o| {
+                o.field("SnapshotIndex", index);
+            }),
             Image::Limits(budgets) => object(out, |o| {
                 o.field("Lanes", &budgets.iter().map(Budget).collect::<Vec<_>>());
             }),

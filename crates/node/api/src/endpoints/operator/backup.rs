@@ -108,6 +108,9 @@ impl Encode for backup::Response {
                     .field("Holders", &receipt.holders)
                     .field("Damaged", &receipt.damaged.as_ref().map(StoreLocation::name))
                     .field("TakesCoverage", &receipt.takes_coverage);
+                if receipt.takes_reread {
+                    o.field("TakesReread", &true);
+                }
             }),
             Self::Synced(synced) => object(out, |o| {
                 o.field("Index", &synced.index).field("Warnings", &synced.warnings);
@@ -134,6 +137,9 @@ impl Encode for Status {
                 .field("Settings", &self.settings)
                 .field("Rehearsal", &self.rehearsal)
                 .field("Tests", &self.tests);
+            if let Some(due) = self.rehearsal_due {
+                o.field("RehearsalDue", due.name());
+            }
         });
     }
 }
@@ -182,6 +188,9 @@ impl Encode for DestinationStatus {
             if let Some(coverage) = self.coverage.as_ref().filter(|it| !it.loss.is_empty()) {
                 o.field("Loss", &coverage.loss);
             }
+            if let Some(reread) = self.coverage.as_ref().and_then(|it| it.reread) {
+                o.field("Reread", &reread);
+            }
         });
     }
 }
@@ -192,6 +201,17 @@ impl Encode for backup::Coverage {
             o.field("Snapshots", &self.snapshots)
                 .field("Spans", &self.spans)
                 .field("Partial", &self.is_partial);
+        });
+    }
+}
+
+impl Encode for backup::Reread {
+    fn encode(&self, out: &mut Vec<u8>) {
+        object(out, |o| {
+            o.field("Time", &known_time(self.time_ms))
+                .field("Objects", &self.objects)
+                .field("Unverified", &self.unverified)
+                .field("Damaged", &self.damaged);
         });
     }
 }

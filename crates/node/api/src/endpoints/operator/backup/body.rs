@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use model::backup::{
-    Change, Contents, Coverage, DestinationReport, Newest, Rehearsal, Report, Request, Role, Span,
+    Change, Contents, Coverage, DestinationReport, Newest, Rehearsal, Report, Request, Reread,
+    Role, Span,
 };
 
 use crate::json::{DecodeError, Reader};
@@ -154,12 +155,28 @@ fn coverage(reader: &mut Reader<'_>) -> Result<Coverage, DecodeError> {
             b"snapshots" => coverage.snapshots = list(reader, string)?.unwrap_or_default(),
             b"spans" => coverage.spans = list(reader, span)?.unwrap_or_default(),
             b"loss" => coverage.loss = string(reader)?,
+            b"reread" => coverage.reread = Some(reread(reader)?),
             b"partial" => coverage.is_partial = reader.bool()?.unwrap_or_default(),
             _ => reader.skip()?,
         }
         Ok(())
     })?;
     Ok(coverage)
+}
+
+fn reread(reader: &mut Reader<'_>) -> Result<Reread, DecodeError> {
+    let mut reread = Reread::default();
+    reader.object(|reader, name| {
+        match name {
+            b"time" => reread.time_ms = time_ms(reader)?,
+            b"objects" => reread.objects = reader.u64()?.unwrap_or_default(),
+            b"unverified" => reread.unverified = reader.u64()?.unwrap_or_default(),
+            b"damaged" => reread.damaged = reader.u64()?.unwrap_or_default(),
+            _ => reader.skip()?,
+        }
+        Ok(())
+    })?;
+    Ok(reread)
 }
 
 fn span(reader: &mut Reader<'_>) -> Result<Span, DecodeError> {

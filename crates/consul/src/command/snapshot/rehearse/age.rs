@@ -1,0 +1,73 @@
+//! The flag `-max-age`: a store whose uploads have ended still rebuilds a cluster, but not the present one.
+
+use std::time::Duration;
+
+use anyhow::{Result, bail};
+use backup::stores::StoreSettings;
+use backup::{Depth, Listed};
+use gocompat::GoDuration;
+
+use crate::command::snapshot::{point, stores};
+use crate::console::Console;
+use crate::flags::{Flag, GoTime, Parsed, flags};
+
+flags! {
+    /// Flag for the age of the rehearsed state.
+    struct AgeFlag {
+        /// Fail if the state is older than this; 0 for no limit. The latest point of a store may by default be as old as a day
+        /// or two intervals, whichever is longer. A file and an earlier point have no default.
+        max_age: Option<GoTime> as "duration",
+    }
+}
+
+pub(super) const MAX_AGE: &[Flag] = AgeFlag::TABLE;
+
+const DAY: Duration = Duration::from_secs(24 * 3600);
+
+/// Returns whether it is a bucket as of an earlier time, which shows nothing about the present backup.
+pub(super) fn is_of_the_past(store: &StoreSettings) -> bool {
+    matches!(store, StoreSettings::S3(bucket) if bucket.as_of().is_some())
+}
+
+/// Fails if the rehearsed point, with this time, is too old.
+pub(super) fn check(
+    store: Option<&StoreSettings>,
+    point_ms: u64,
+    parsed: &Parsed,
+    console: &Console<'_>,
+) -> Result<()> {
+    let given =
+        AgeFlag::read(parsed).max_age.map(|it| it.to_std().unwrap_or(Duration::from_nanos(1)));
+    let latest = store.filter(|it| point::is_latest(parsed) && !is_of_the_past(it));
+    let age_of = |time_ms| Duration::from_secs(point::now_ms().saturating_sub(time_ms) / 1000);
+    let Some(mut limit) = given.or(latest.map(|_| DAY)).filter(|it| !it.is_zero()) else {
+        return Ok(());
+    };
+    let mut age = age_of(point_ms);
+    if let Some(store) = latest.filter(|_| age > limit) {
+        let snapshots = stores::read(store.clone(), Depth::Recent, console)?.survey.snapshots;
+        // The last write of an idle cluster is old, and each later snapshot shows that it is still the last.
+        age = snapshots.last().map_or(age, |it| age.min(age_of(it.stored.name.id / 1_000_000)));
+        limit = given.unwrap_or(DAY.max(interval(&snapshots).saturating_mul(2)));
+    }
+    if age > limit {
+        let (age, limit) = (GoDuration::from(age), GoDuration::from(limit));
+        bail!(
+            "Error: the rebuilt state is {age} old, which is more than the -max-age of {limit}. The uploads may have ended, \
+             so run: consul snapshot status"
+        );
+    }
+    Ok(())
+}
+
+/// Returns the interval that the newest note has. A job that saves single snapshots has none, so its last pause counts.
+fn interval(snapshots: &[Listed]) -> Duration {
+    let noted = snapshots
+        .iter()
+        .rev()
+        .find_map(|it| Some(it.note.present()?.rules?.interval).filter(|it| !it.is_zero()));
+    noted.unwrap_or(match snapshots {
+        [.., before, last] => Duration::from_nanos(last.stored.name.id - before.stored.name.id),
+        _ => Duration::ZERO,
+    })
+}

@@ -1,0 +1,134 @@
+//! `consul snapshot verify -all`: opens every object of a store, and names the points that are lost.
+
+use anyhow::{Result, anyhow, bail};
+use backup::Depth;
+use backup::history::{Lost, ShownTimeline, StoreCheck, verify_all};
+use backup::stores::StoreSettings;
+use daemon::snapshot_agent::store_arguments;
+use serde_json::{Value as Json, json};
+use snapshots::seal::Identities;
+
+use super::{human_size, point, source, stores, wants_json};
+use crate::command::http;
+use crate::command::kv::pretty_json;
+use crate::command::outcome::{FAILED, Failure, OK, Status};
+use crate::command::progress::ProgressMeter;
+use crate::console::Console;
+use crate::flags::{Flag, Parsed, flags};
+
+flags! {
+    /// Flag of `snapshot verify` for a whole store.
+    struct AllFlag {
+        /// Open every snapshot and all changes in the store, and name the damaged objects and the points that are lost.
+        all: bool,
+    }
+}
+
+pub(super) const ALL: &[Flag] = AllFlag::TABLE;
+
+pub(super) fn is_wanted(parsed: &Parsed) -> bool {
+    AllFlag::read(parsed).all
+}
+
+pub(super) fn verify(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
+    if parsed.has_any(point::AT) || parsed.has_any(point::TIMELINE) {
+        return Err(Failure::usage("-all excludes -at and -timeline"));
+    }
+    let argument = stores::argument(parsed).map_err(Failure::usage)?;
+    let as_json = wants_json(parsed)?;
+    let identities = source::identities(parsed, console)?;
+    let all = match argument {
+        Some(_) => stores::list_to(Depth::Recent, argument, parsed, console)?
+            .into_iter()
+            .map(|it| it.settings)
+            .collect(),
+        // Unlike a restore, it passes over no store that fails.
+        None => super::agent::storage_settings(parsed, console)?
+            .destinations()
+            .map_err(|why| anyhow!("Error: {why}"))?,
+    };
+    let (mut is_sound, mut values) = (true, Vec::new());
+    for settings in all {
+        let (check, store) =
+            (check(&settings, identities.as_ref(), console)?, store_arguments(&settings));
+        is_sound &= check.flaws.is_empty() && check.lost.is_empty();
+        if as_json {
+            values.push(as_value(&store, &check));
+        } else {
+            print(&store, &check, console);
+        }
+    }
+    if as_json {
+        console.println(pretty_json(&values, b"   "));
+    }
+    Ok(if is_sound { OK } else { FAILED })
+}
+
+fn check(
+    settings: &StoreSettings,
+    identities: Option<&Identities>,
+    console: &Console<'_>,
+) -> Result<StoreCheck> {
+    const PHASE: &str = "Verifying";
+    let (store, progress) =
+        (stores::open(settings, console)?, ProgressMeter::in_percent(PHASE, console));
+    http::block_on(async {
+        let snapshots = store.list().await.map_err(|why| anyhow!("Error: {why}"))?;
+        if snapshots.is_empty() {
+            bail!("Error: the store has no snapshots");
+        }
+        if identities.is_none() && snapshots.iter().any(|it| it.name.encrypted) {
+            bail!("Error: the store is encrypted; specify the key with -identity FILE");
+        }
+        let check = verify_all(&*store, identities, |percent| progress.reach(PHASE, percent)).await;
+        check.map_err(|why| anyhow!("Error: {why}"))
+    })
+}
+
+fn print(store: &str, check: &StoreCheck, console: &mut Console<'_>) {
+    let StoreCheck { snapshots, changes, bytes, flaws, lost, purged } = check;
+    for Lost { timeline, from, to } in purged {
+        let timeline = ShownTimeline(*timeline);
+        console.println(format_args!(
+            "A purge has taken the indexes {from} to {to} of timeline {timeline}."
+        ));
+    }
+    let contents = format!(
+        "{snapshots} snapshot(s) and {changes} object(s) of changes, {}",
+        human_size(*bytes)
+    );
+    if flaws.is_empty() && lost.is_empty() {
+        return console.println(format_args!(
+            "Verified {store}: {contents}. Every kept point can be restored."
+        ));
+    }
+    console.println(format_args!("FAILED: {store} has {contents}."));
+    for (object, flaw) in flaws {
+        console.println(format_args!("  - {object}: {}", super::printable(&flaw.to_string())));
+    }
+    for Lost { timeline, from, to } in lost {
+        let timeline = ShownTimeline(*timeline);
+        console.println(format_args!(
+            "  - the indexes {from} to {to} of timeline {timeline} can't be restored"
+        ));
+    }
+    console.println("Give every key that the store has used, and copy damaged or missing objects from another store.");
+}
+
+fn as_value(store: &str, check: &StoreCheck) -> Json {
+    let flaws = check
+        .flaws
+        .iter()
+        .map(|(object, flaw)| json!({"Name": object.to_string(), "Failure": flaw.to_string()}));
+    let range =
+        |it: &Lost| json!({"Timeline": it.timeline.to_string(), "From": it.from, "To": it.to});
+    json!({
+        "Store": store,
+        "Snapshots": check.snapshots,
+        "Changes": check.changes,
+        "Size": check.bytes,
+        "Failed": Vec::from_iter(flaws),
+        "Lost": Vec::from_iter(check.lost.iter().map(range)),
+        "Purged": Vec::from_iter(check.purged.iter().map(range)),
+    })
+}

@@ -1,0 +1,234 @@
+//! Opens every object of a store with the key, and tells which points are lost.
+//!
+//! An object is decrypted and inflated, and its own checksums are compared. Its records are not decoded: the uploader has done
+//! that with the same bytes.
+
+use std::collections::BTreeMap;
+use std::io::{BufReader, Read};
+
+use futures::{StreamExt as _, stream};
+use model::Index;
+use snapshots::seal::{DecryptionError, Identities, SnapshotReader};
+use tempfile::SpooledTempFile;
+use uuid::Uuid;
+use wire::archive::ArchiveError;
+
+use super::download::{download, is_local};
+use super::walk::batch_length;
+use super::{ChangeName, ChangeReader, ObjectError, ReadError, StoredTimeline, Timelines};
+use crate::stores::{Kept, Store, StoreError, StoredChanges};
+use crate::{Listed, NoteState};
+
+/// The number of objects that are downloaded at once.
+const DOWNLOADS: usize = 32;
+
+/// How often a store is listed, as long as its uploader merges or removes objects in the meantime.
+const LISTINGS_MAX: usize = 4;
+
+/// What is wrong with an object.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Flaw {
+    /// Nothing can be restored from it with these keys.
+    #[error("{0}")]
+    Unusable(String),
+    /// The store doesn't give it, as with an object in an archive class. It may be sound.
+    #[error("it was not verified: {0}")]
+    Unread(String),
+}
+
+/// A range of indexes, with both ends, that a store should restore and doesn't.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Lost {
+    /// Its timeline.
+    pub timeline: Uuid,
+    /// Its first index.
+    pub from: Index,
+    /// Its last index.
+    pub to: Index,
+}
+
+/// The result of [`verify_all`].
+#[derive(Debug, Default)]
+pub struct StoreCheck {
+    /// The number of snapshots.
+    pub snapshots: usize,
+    /// The number of change objects.
+    pub changes: usize,
+    /// The size of all of them, in bytes.
+    pub bytes: u64,
+    /// The objects that have not passed.
+    pub flaws: Vec<(Kept, Flaw)>,
+    /// The points of continuous backups that can't be restored.
+    pub lost: Vec<Lost>,
+    /// The points that a purge has taken on purpose.
+    pub purged: Vec<Lost>,
+}
+
+/// The results so far, by object.
+type Checked = BTreeMap<Kept, Result<(), Flaw>>;
+
+/// Opens every snapshot and change object. `progress` gets the share that is done, in percent.
+///
+/// # Errors
+/// If the store or this machine fails, which says nothing about the objects.
+pub async fn verify_all(
+    store: &dyn Store,
+    identities: Option<&Identities>,
+    mut progress: impl FnMut(u64),
+) -> Result<StoreCheck, ReadError> {
+    let mut checked = Checked::new();
+    for _ in 0..LISTINGS_MAX {
+        let listed = Listed::read_all(store, store.list().await?).await;
+        let objects = store.list_changes().await?;
+        let sizes = listed.iter().map(|it| it.stored.size).chain(objects.iter().map(|it| it.size));
+        let (bytes, mut done, mut is_whole) = (sizes.sum::<u64>(), 0_u64, true);
+        let mut enter = |checked: &mut Checked, (object, size): (Kept, u64), result: Option<_>| {
+            done += size;
+            progress(done.saturating_mul(100) / bytes.max(1));
+            is_whole &= result.is_some();
+            checked.extend(result.map(|result| (object, result)));
+        };
+        for snapshot in &listed {
+            let (name, object) = (snapshot.stored.name, Kept::Snapshot(snapshot.stored.name));
+            if !checked.contains_key(&object) {
+                let copy = download(name, store.get(name).await, drop).await;
+                let result = judge(copy, |copy| open_snapshot(snapshot, copy, identities))?;
+                enter(&mut checked, (object, snapshot.stored.size), result);
+            }
+        }
+        let mut rest = objects.clone();
+        rest.retain(|it| !checked.contains_key(&Kept::Changes(it.name)));
+        let mut rest = &rest[..];
+        while !rest.is_empty() {
+            let (batch, later) = rest.split_at(batch_length(rest.iter()));
+            let fetch =
+                |name| async move { download(name, store.get_changes(name).await, drop).await };
+            let names = Vec::from_iter(batch.iter().map(|it| it.name));
+            let copies: Vec<_> = stream::iter(names).map(fetch).buffered(DOWNLOADS).collect().await;
+            for (&StoredChanges { name, size, .. }, copy) in batch.iter().zip(copies) {
+                let result = judge(copy, |copy| open_changes(name, copy, identities))?;
+                enter(&mut checked, (Kept::Changes(name), size), result);
+            }
+            rest = later;
+        }
+        if is_whole {
+            return Ok(StoreCheck { bytes, ..conclude(&listed, &objects, &checked) });
+        }
+    }
+    let why = "its objects keep vanishing while they are read; try again";
+    Err(StoreError::failed(format_args!("cannot verify {}", store.describe()), why).into())
+}
+
+/// Opens a download; `None` if the object is gone.
+fn judge(
+    copy: Result<Option<SpooledTempFile>, ReadError>,
+    open: impl FnOnce(SpooledTempFile) -> Result<Result<(), Flaw>, ReadError>,
+) -> Result<Option<Result<(), Flaw>>, ReadError> {
+    match copy {
+        Err(ReadError::Store(why @ StoreError::Failed { .. })) => {
+            Ok(Some(Err(Flaw::Unread(why.to_string()))))
+        }
+        copy => copy?.map(open).transpose(),
+    }
+}
+
+fn unusable(why: &dyn std::fmt::Display) -> Result<(), Flaw> {
+    Err(Flaw::Unusable(why.to_string()))
+}
+
+fn open_snapshot(
+    snapshot: &Listed,
+    copy: impl Read,
+    identities: Option<&Identities>,
+) -> Result<Result<(), Flaw>, ReadError> {
+    let opened = SnapshotReader::new(BufReader::with_capacity(64 << 10, copy), identities);
+    let index = match opened.map(wire::archive::verify) {
+        Ok(Ok(contents)) => contents.meta.index,
+        Ok(Err(ArchiveError::Source(error))) | Err(DecryptionError::Read(error))
+            if is_local(&error) =>
+        {
+            return Err(ReadError::Local(error));
+        }
+        Ok(Err(why)) => return Ok(unusable(&why)),
+        Err(why) => return Ok(unusable(&why)),
+    };
+    Ok(match &snapshot.note {
+        NoteState::Unreadable(why) => Err(Flaw::Unread(why.to_string())),
+        NoteState::Invalid(why) => {
+            unusable(&format_args!("no changes can be applied to it: {why}"))
+        }
+        _ if snapshot.summary().is_some_and(|it| it.index != index) => {
+            unusable(&"it is not the snapshot that its note describes")
+        }
+        NoteState::Present(_) | NoteState::Missing => Ok(()),
+    })
+}
+
+fn open_changes(
+    name: ChangeName,
+    copy: impl Read,
+    identities: Option<&Identities>,
+) -> Result<Result<(), Flaw>, ReadError> {
+    let read = ChangeReader::new(name, copy, identities).and_then(|mut reader| {
+        while reader.next_block()?.is_some() {}
+        Ok(())
+    });
+    match read {
+        Ok(()) => Ok(Ok(())),
+        Err(ObjectError::Read(error)) if is_local(&error) => Err(ReadError::Local(error)),
+        Err(why) => Ok(unusable(&why)),
+    }
+}
+
+fn conclude(listed: &[Listed], objects: &[StoredChanges], checked: &Checked) -> StoreCheck {
+    let snapshots = listed.iter().map(|it| Kept::Snapshot(it.stored.name));
+    let all = snapshots.chain(objects.iter().map(|it| Kept::Changes(it.name)));
+    let flaws = all.filter_map(|it| Some((it, checked.get(&it)?.clone().err()?))).collect();
+    let is_usable = |object| !matches!(checked.get(&object), Some(Err(Flaw::Unusable(_))));
+    let (mut lost, mut purged) = (Vec::new(), Vec::new());
+    for it in Timelines::new(listed, objects).all {
+        purged.extend(it.purged.iter().map(|gap| Lost {
+            timeline: it.id,
+            from: gap.from,
+            to: gap.to,
+        }));
+        lost.extend(unreached(it, is_usable));
+    }
+    StoreCheck { snapshots: listed.len(), changes: objects.len(), bytes: 0, flaws, lost, purged }
+}
+
+/// Returns what a timeline's objects promise, and its usable ones don't reach.
+fn unreached(mut timeline: StoredTimeline, is_usable: impl Fn(Kept) -> bool) -> Vec<Lost> {
+    // A base that its uploader couldn't read back was opened now.
+    timeline.bases.append(&mut timeline.failed_bases);
+    timeline.bases.sort_by_key(|base| (base.summary.index, base.name));
+    let mut promised =
+        Vec::from_iter(timeline.restorable().iter().map(|it| (it.first.index, it.last)));
+    // Retention removes the oldest changes and their bases, but none from the middle.
+    let after = timeline.objects.first().map_or(Index::MAX, |it| it.name.after);
+    let base = timeline.bases.iter().find(|it| it.summary.index >= after).or(timeline.bases.last());
+    let last = timeline.objects.iter().map(|it| it.name.last).max();
+    promised.extend(base.map(|it| it.record.index).zip(last));
+    promised.sort_unstable();
+
+    timeline.bases.retain(|it| is_usable(Kept::Snapshot(it.name)));
+    timeline.objects.retain(|it| is_usable(Kept::Changes(it.name)));
+    let (reached, mut lost, mut next) = (timeline.restorable(), Vec::<Lost>::new(), 0);
+    let mut lose = |from: Index, to: Index| match lost.last_mut() {
+        _ if from > to => {}
+        Some(last) if last.to.saturating_add(1) == from => last.to = to,
+        _ => lost.push(Lost { timeline: timeline.id, from, to }),
+    };
+    for (first, last) in promised {
+        next = next.max(first);
+        for range in reached.iter().filter(|it| it.first.index <= last && it.last >= first) {
+            if let Some(before) = range.first.index.checked_sub(1) {
+                lose(next, before);
+            }
+            next = next.max(range.last.saturating_add(1));
+        }
+        lose(next, last);
+        next = next.max(last.saturating_add(1));
+    }
+    lost
+}

@@ -1,0 +1,365 @@
+//! Reads a share of a store's objects each day, compares them with their checksums, and repairs damage. It needs no key.
+//!
+//! An object's name decides its share, so each has its turn every [`SHARES`] days. The store records the last day that is done, and
+//! the next leader makes up for the days that were missed.
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use model::backup::Reread;
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::board::State;
+use super::object::step_timeout;
+use super::{Backup, checksums};
+use crate::take::{LONG_STORE_TIMEOUT, STORE_TIMEOUT, within};
+use crate::{Clock, Destination};
+use backup::history::Written;
+use backup::stores::{ChecksumList, Kept, Layout, Store as _, StoreError};
+use backup::{Checksum, Listed, Name, NoteState};
+
+/// The number of days in which every object is read: those of the shortest month.
+const SHARES: usize = 28;
+
+const DAY_NS: u64 = 24 * 60 * 60 * 1_000_000_000;
+
+/// How long a new leader leaves the store to its first uploads.
+const START_DELAY: Duration = Duration::from_secs(10);
+
+/// The interval at which checksums are written, and the date is looked at.
+const TICK: Duration = Duration::from_secs(5 * 60);
+
+/// The time after which a day's work is repeated if the store has failed.
+const RETRY_DELAY: Duration = Duration::from_secs(60 * 60);
+
+/// The failure in the note of a snapshot that is damaged.
+const DAMAGED: &str = "its stored bytes differ from those that were uploaded";
+
+/// What the store records after a day's work.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct Progress {
+    time_millis: u64,
+    objects: u64,
+    without_checksum: u64,
+    /// The numbers of such objects at the last turn of each share.
+    unverified: [u64; SHARES],
+    damaged: [u64; SHARES],
+}
+
+impl Progress {
+    fn summary(&self) -> Reread {
+        let sum = |counts: &[u64]| counts.iter().fold(0_u64, |sum, it| sum.saturating_add(*it));
+        let unverified = sum(&self.unverified).saturating_add(self.without_checksum);
+        Reread {
+            time_ms: self.time_millis,
+            objects: self.objects,
+            unverified,
+            damaged: sum(&self.damaged),
+        }
+    }
+}
+
+/// An object, and what was recorded of its uploads.
+struct Item {
+    object: Kept,
+    size: u64,
+    hashes: Vec<String>,
+    /// The checksums of a change object, which several uploaders may store.
+    uploads: Vec<Checksum>,
+    /// Whether its note says that it is damaged.
+    is_marked: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Finding {
+    /// It has its checksum, or rotation has removed it.
+    Sound,
+    Unverified,
+    Damaged,
+}
+
+fn share_of_day(day: u64) -> usize {
+    usize::try_from(day % SHARES as u64).unwrap_or(0)
+}
+
+fn share_of(object: Kept) -> usize {
+    let mut hash = wire::sha256::Hasher::default();
+    hash.update(object.to_string().as_bytes());
+    let [high, low, ..] = hash.finish();
+    usize::from(u16::from_be_bytes([high, low])) % SHARES
+}
+
+/// Runs until the future is dropped.
+pub(super) async fn run(backup: &Backup<'_>, position: usize, clock: &Clock) -> Infallible {
+    let place = &backup.settings.destinations[position];
+    let Some(layout) = place.store.layout() else { return std::future::pending().await };
+    let mut reader = Rereader { backup, position, place, layout, unused: BTreeSet::new() };
+    let (mut done, mut retry_at, mut base) = (None, Instant::now(), None);
+    sleep(START_DELAY).await;
+    loop {
+        checksums::flush(backup, position).await;
+        let now = clock.now();
+        if done != Some(now / DAY_NS) && Instant::now() >= retry_at {
+            match reader.catch_up(now).boxed().await {
+                Ok(()) => done = Some(now / DAY_NS),
+                Err(error) => {
+                    tracing::warn!(
+                        "Cannot read the objects of {} again: {error}",
+                        place.store.describe()
+                    );
+                    retry_at = Instant::now() + RETRY_DELAY;
+                }
+            }
+        }
+        // The merged object of a snapshot stays for days, so its checksum doesn't wait.
+        let has_merged = |state: &mut State| {
+            let lane = &state.lanes[position];
+            lane.base.map(|it| it.id).filter(|id| lane.is_in_upkeep && Some(*id) != base)
+        };
+        if let Ok(id) = timeout(TICK, backup.board.until(has_merged)).await {
+            base = Some(id);
+            backup.board.until(|state| (!state.lanes[position].is_in_upkeep).then_some(())).await;
+        }
+    }
+}
+
+struct Rereader<'a> {
+    backup: &'a Backup<'a>,
+    position: usize,
+    place: &'a Destination,
+    layout: &'a Layout,
+    /// The lists that are of no use, and that the store doesn't remove.
+    unused: BTreeSet<ChecksumList>,
+}
+
+impl Rereader<'_> {
+    /// Reads the shares of the days since the last one that is done.
+    async fn catch_up(&mut self, now: u64) -> Result<(), StoreError> {
+        let (layout, today) = (self.layout, now / DAY_NS);
+        let (lists, mut days) = within(LONG_STORE_TIMEOUT, layout.list_checksums()).await?;
+        // Later ones are from a clock that was ahead.
+        days.retain(|day| *day <= today);
+        let (last, mut progress) = match days.last() {
+            Some(&day) => (day, self.progress_of(day).await?),
+            None => {
+                let stored = within(LONG_STORE_TIMEOUT, layout.list()).await?;
+                (stored.first().map_or(today, |it| it.name.id / DAY_NS), Progress::default())
+            }
+        };
+        let due = BTreeSet::from_iter((last + 1..=today).rev().take(SHARES).map(share_of_day));
+        if !due.is_empty() {
+            self.read_shares(lists, &due, &mut progress).await?;
+            progress.time_millis = now / 1_000_000;
+            let text = serde_json::to_vec(&progress).expect("numbers are always JSON");
+            within(STORE_TIMEOUT, layout.write_progress(today, text.into())).await?;
+            for day in days.into_iter().rev() {
+                if within(STORE_TIMEOUT, layout.remove_progress(day)).await.is_err() {
+                    break;
+                }
+            }
+        }
+        *self.place.reread.lock() = (progress.time_millis > 0).then(|| progress.summary());
+        Ok(())
+    }
+
+    /// Only the counts are lost with a record that can't be read.
+    async fn progress_of(&self, day: u64) -> Result<Progress, StoreError> {
+        match within(STORE_TIMEOUT, self.layout.read_progress(day)).await {
+            Err(error @ StoreError::Unavailable { .. }) => Err(error),
+            text => {
+                Ok(text.ok().and_then(|it| serde_json::from_slice(&it).ok()).unwrap_or_default())
+            }
+        }
+    }
+
+    async fn read_shares(
+        &mut self,
+        lists: Vec<ChecksumList>,
+        due: &BTreeSet<usize>,
+        progress: &mut Progress,
+    ) -> Result<(), StoreError> {
+        let mut items = self.items(lists).await?;
+        progress.objects = items.len() as u64;
+        items.retain(|it| !it.hashes.is_empty());
+        progress.without_checksum = progress.objects - items.len() as u64;
+        due.iter()
+            .for_each(|&share| (progress.unverified[share], progress.damaged[share]) = (0, 0));
+        for item in items {
+            let share = share_of(item.object);
+            if due.contains(&share) {
+                match self.audit(&item).await? {
+                    Finding::Sound => {}
+                    Finding::Unverified => progress.unverified[share] += 1,
+                    Finding::Damaged => progress.damaged[share] += 1,
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Lists the objects with their checksums, and removes the lists whose objects are gone.
+    async fn items(&mut self, mut lists: Vec<ChecksumList>) -> Result<Vec<Item>, StoreError> {
+        let layout = self.layout;
+        let listed = async {
+            Ok((Listed::read_all(layout, layout.list().await?).await, layout.list_changes().await?))
+        };
+        let (snapshots, mut changes) = within(LONG_STORE_TIMEOUT, listed).await?;
+        let kept = checksums::outermost(changes.iter().map(|it| it.name));
+        changes.retain(|it| kept.contains(&it.name));
+        self.unused = lists.extract_if(.., |it| self.unused.contains(it)).collect();
+        let (mut recorded, unused) = checksums::read(layout, lists, &kept).await?;
+        let mut may_remove = true;
+        for list in unused {
+            may_remove =
+                may_remove && within(STORE_TIMEOUT, layout.remove_checksums(list)).await.is_ok();
+            self.unused.extend((!may_remove).then_some(list));
+        }
+        let snapshots = snapshots.into_iter().map(|Listed { stored, note, .. }| {
+            let hashes = note.present().and_then(|it| it.sha256.clone()).into_iter().collect();
+            let is_marked = note.present().is_some_and(|it| it.failure.as_deref() == Some(DAMAGED));
+            Item {
+                object: Kept::Snapshot(stored.name),
+                size: stored.size,
+                hashes,
+                uploads: Vec::new(),
+                is_marked,
+            }
+        });
+        let changes = changes.into_iter().map(|it| {
+            let uploads = recorded.remove(&it.name).unwrap_or_default();
+            let hashes = uploads.iter().map(|it| it.sha256.clone()).collect();
+            Item {
+                object: Kept::Changes(it.name),
+                size: it.size,
+                hashes,
+                uploads,
+                is_marked: false,
+            }
+        });
+        Ok(snapshots.chain(changes).collect())
+    }
+
+    /// Compares an object with its checksum, and acts on damage.
+    async fn audit(&self, item: &Item) -> Result<Finding, StoreError> {
+        let mut finding = self.compare(item).await?;
+        // The first download may have been damaged on its way.
+        if finding == Finding::Damaged {
+            finding = self.compare(item).await?;
+        }
+        if finding == Finding::Damaged {
+            let remedy = match self.repair(item).await {
+                Some(source) => {
+                    finding = Finding::Sound;
+                    format!("it was repaired from {}", source.store.describe())
+                }
+                None if item.is_marked => return Ok(finding),
+                None => {
+                    self.backup.board.want_base(self.position);
+                    "a new snapshot protects the latest point, and 'consul snapshot verify -all' names the lost ones".to_owned()
+                }
+            };
+            let text = format!(
+                "{} differs from its upload; {remedy}. This alarm ends after ten minutes",
+                item.object
+            );
+            tracing::error!("{}: {text}", self.place.store.describe());
+            self.backup
+                .board
+                .update(|state| state.lanes[self.position].damage = Some((Instant::now(), text)));
+        }
+        if let Kept::Snapshot(name) = item.object
+            && finding == if item.is_marked { Finding::Sound } else { Finding::Damaged }
+        {
+            within(STORE_TIMEOUT, self.mark(name, !item.is_marked)).await?;
+        }
+        Ok(finding)
+    }
+
+    async fn compare(&self, item: &Item) -> Result<Finding, StoreError> {
+        let read = async {
+            Checksum::of(&item.object.to_string(), self.layout.open_kept(item.object).await?).await
+        };
+        match within(transfer_timeout(item), read).await {
+            Ok(found) if item.hashes.contains(&found.sha256) => Ok(Finding::Sound),
+            Ok(found)
+                if !item.uploads.is_empty()
+                    && item.uploads.iter().all(|it| it.is_of_another_upload(&found)) =>
+            {
+                Ok(Finding::Unverified)
+            }
+            Ok(_) => Ok(Finding::Damaged),
+            Err(StoreError::NotFound(_)) => Ok(Finding::Sound),
+            Err(error @ StoreError::Unavailable { .. }) => Err(error),
+            Err(error) => {
+                tracing::warn!(
+                    "{}: {} stays unverified: {error}",
+                    self.place.store.describe(),
+                    item.object
+                );
+                Ok(Finding::Unverified)
+            }
+        }
+    }
+
+    /// Copies an object from another destination that has it whole, and returns that.
+    async fn repair(&self, item: &Item) -> Option<&Destination> {
+        let settings = self.backup.settings;
+        for (position, other) in settings.destinations.iter().enumerate() {
+            let is_alike = position != self.position
+                && other.recipients(settings) == self.place.recipients(settings);
+            let Some(source) = other.store.layout().filter(|_| is_alike) else { continue };
+            match within(transfer_timeout(item), self.copy(item, source)).await {
+                Ok(true) => return Some(other),
+                Ok(false) | Err(StoreError::NotFound(_)) => {}
+                Err(error) => tracing::warn!(
+                    "Cannot repair {} from {}: {error}",
+                    item.object,
+                    other.store.describe()
+                ),
+            }
+        }
+        None
+    }
+
+    /// All stores get the same bytes of a snapshot, but each has its own encryption of the changes.
+    async fn copy(&self, item: &Item, source: &Layout) -> Result<bool, StoreError> {
+        let mut hashes = item.hashes.clone();
+        if let Kept::Changes(name) = item.object {
+            let (recorded, _) =
+                checksums::read(source, source.list_checksums().await?.0, &[name].into()).await?;
+            hashes.extend(recorded.into_values().flatten().map(|it| it.sha256));
+        }
+        let copied =
+            self.layout.repair(item.object, source.open_kept(item.object).await?, &hashes).await?;
+        let Some(checksum) = copied else { return Ok(false) };
+        if let Kept::Changes(name) = item.object {
+            checksums::remember(
+                self.backup,
+                self.position,
+                &Written { name, size: item.size, checksum },
+            );
+            checksums::flush(self.backup, self.position).await;
+        }
+        Ok(true)
+    }
+
+    /// Says in the note of a snapshot whether it is damaged. Lists, restores and rotation then don't count on it.
+    async fn mark(&self, name: Name, is_damaged: bool) -> Result<(), StoreError> {
+        match NoteState::read(self.layout, name).await {
+            NoteState::Present(mut note) => {
+                note.failure = is_damaged.then(|| DAMAGED.to_owned());
+                self.layout.write_note(name, note.encode().into()).await
+            }
+            NoteState::Unreadable(error) => Err(error),
+            NoteState::Missing | NoteState::Invalid(_) => Ok(()),
+        }
+    }
+}
+
+fn transfer_timeout(item: &Item) -> Duration {
+    STORE_TIMEOUT + step_timeout(usize::try_from(item.size).unwrap_or(usize::MAX))
+}
