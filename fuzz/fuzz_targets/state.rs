@@ -4,7 +4,7 @@
 
 use model::{Command, LogEntry, RestoreBegin, RestoreChunk, RestoreCommit, Uuid};
 use store::Store;
-use store::archive::{Chunks, UnknownRecords, verify};
+use store::archive::{Chunks, UnknownRecords, verify, verify_for_restore};
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     if let Err(error) = verify(bytes, UnknownRecords::Refuse) {
@@ -19,7 +19,7 @@ libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
 
 /// Restores the state and saves it again. Returns `None` if it is rejected.
 fn restore_and_save(bytes: &[u8], unknown: UnknownRecords) -> Option<Vec<u8>> {
-    let verified = verify(bytes, unknown).ok()?;
+    let (verified, hash) = verify_for_restore(bytes, unknown, None, |_, _| {}).ok()?;
     let id = Uuid::from_u128(1);
     let mut store = Store::new();
     let mut index = 0;
@@ -44,7 +44,7 @@ fn restore_and_save(bytes: &[u8], unknown: UnknownRecords) -> Option<Vec<u8>> {
         sequence += 1;
     }
     assert_eq!(sequence, verified.chunks);
-    let commit = RestoreCommit { id, chunks: verified.chunks, hash: verified.hash, terms: None };
+    let commit = RestoreCommit { id, chunks: verified.chunks, hash, terms: None };
     apply(Command::RestoreCommit(commit)).ok()?;
     store.publish();
     let view = store.freeze();

@@ -19,7 +19,7 @@ use rpc::{ByteStream, CallError, Hop, RestoreOptions, RestoreSummary, ServerErro
 use scheduler::{DropInBackground, Priority, offload};
 use store::archive::{
     Chunks, Credentials, MeshAuthority, Revision, SelectionError, TypeName, UnknownRecords,
-    Verified, resolve_source, resolve_target, verify_each, verify_part,
+    Verified, resolve_source, resolve_target, verify_for_restore,
 };
 use uuid::Uuid;
 use wire::archive::pipe::unpack_and_copy;
@@ -277,7 +277,8 @@ async fn send(
     review: Option<Review>,
     terms: Option<RestoreTerms>,
 ) -> Result<RestoreSummary, Error> {
-    let VerifiedArchive { state, snapshot_index, verified, part, credentials, takeover } = checked;
+    let VerifiedArchive { state, snapshot_index, verified, hash, part, credentials, takeover } =
+        checked;
     let proposer = &core.proposer;
     let (last_index, follows) = (verified.last_index, verified.follows);
     let begin = RestoreBegin { id, last_index, snapshot_index, part: part.clone(), follows };
@@ -320,7 +321,7 @@ async fn send(
         None => RestoreSummary::default(),
     };
     // The state machines compare both with what they were sent, so a file that changed in between changes nothing.
-    let commit = RestoreCommit { id, chunks: verified.chunks, hash: verified.hash, terms };
+    let commit = RestoreCommit { id, chunks: verified.chunks, hash, terms };
     match proposer.propose_for(author, Command::RestoreCommit(commit)).await {
         Ok(CommandResponse::Restored(done)) => {
             Ok(RestoreSummary { restored: Some(*done), ..of_access })
@@ -369,6 +370,8 @@ pub(crate) struct VerifiedArchive {
     pub(crate) state: File,
     pub(crate) snapshot_index: Index,
     pub(crate) verified: Verified,
+    /// The hash of the chunks.
+    hash: [u8; 32],
     /// The part to restore; `None` for everything.
     pub(crate) part: Option<RestorePart>,
     /// The tokens in the part, before any revision.
@@ -397,9 +400,8 @@ fn verify(
         BufWriter::with_capacity(READ_SIZE, SpaceCheckedFile { file: &mut state, unchecked: 0 });
     let mut credentials = Credentials::default();
     let mut check = |state: &mut dyn Read, part: Option<&RestorePart>| {
-        verify_each(state, UnknownRecords::Skip, part, |kind, object| {
+        verify_for_restore(state, UnknownRecords::Skip, part, |kind, object| {
             credentials.note(kind, object);
-            Ok(())
         })
     };
     // The names in a part depend on the whole state, so its records are checked afterwards.
@@ -416,14 +418,16 @@ fn verify(
     let part = part.map(|part| resolve_source(reader, &part)).transpose().map_err(refusal)?;
     state.rewind().map_err(failed)?;
     let of_part = || check(&mut BufReader::with_capacity(READ_SIZE, &mut state), part.as_ref());
-    let mut verified = whole.unwrap_or_else(of_part).map_err(refusal)?;
+    let (mut verified, mut hash) = whole.unwrap_or_else(of_part).map_err(refusal)?;
     state.rewind().map_err(failed)?;
     credentials.provenance = verified.provenance.clone();
     let revision = reviser.revise(&credentials)?;
     if revision != Revision::default() {
         state = revised(scratch, state, &revision).map_err(failed)?;
         let reader = BufReader::with_capacity(READ_SIZE, &mut state);
-        verified = verify_part(reader, UnknownRecords::Skip, part.as_ref()).map_err(refusal)?;
+        (verified, hash) =
+            verify_for_restore(reader, UnknownRecords::Skip, part.as_ref(), |_, _| {})
+                .map_err(refusal)?;
         state.rewind().map_err(failed)?;
     }
     let credentials = Arc::new(credentials);
@@ -431,6 +435,7 @@ fn verify(
         state,
         snapshot_index: meta.index,
         verified,
+        hash,
         part,
         credentials,
         takeover: None,

@@ -15,7 +15,7 @@ use model::{
     Check, Command, KvOp, KvVerb, LogEntry, Node, Registration, RestoreBegin, RestoreChunk,
     RestoreCommit, RestoreMode, RestorePart, Section, Service, Text, Uuid,
 };
-use store::archive::{Chunks, UnknownRecords, verify_part, write};
+use store::archive::{Chunks, UnknownRecords, verify_for_restore, write};
 use store::{Applied, Store};
 
 /// A store and its last log index.
@@ -78,7 +78,8 @@ fn measure(what: &str, section: Section, then: Vec<Command>, since: Vec<Command>
         times.push(began.elapsed());
         began = Instant::now();
     };
-    let verified = verify_part(&saved[..], UnknownRecords::Refuse, Some(&part)).unwrap();
+    let (verified, hash) =
+        verify_for_restore(&saved[..], UnknownRecords::Refuse, Some(&part), |_, _| {}).unwrap();
     lap(&mut times);
     let id = Uuid::from_u128(1);
     log.apply(Command::RestoreBegin(RestoreBegin {
@@ -98,7 +99,7 @@ fn measure(what: &str, section: Section, then: Vec<Command>, since: Vec<Command>
     log.apply(Command::RestoreCommit(RestoreCommit {
         id,
         chunks: verified.chunks,
-        hash: verified.hash,
+        hash,
         terms: None,
     }));
     lap(&mut times);

@@ -6,7 +6,7 @@
 //!
 //! To save a snapshot, call [`size`], then [`write()`], with the same view.
 //! To restore one, call [`verify`] on the file, then split it into [`Chunks`], which a [`Loader`] on every server reads.
-//! For a partial restore these are [`resolve_target`], [`resolve_source`], [`verify_part`] and [`Chunks::of_part`], and the loaded part is merged into the current state.
+//! For a partial restore these are [`resolve_target`], [`resolve_source`], [`verify_for_restore`] and [`Chunks::of_part`], and the loaded part is merged into the current state.
 //! A new type of record is a table in `hashicorp`, a function here that decodes and validates it, and a variant of [`RecordKind`]; the compiler then reports what else it needs.
 
 use std::io::{self, Write};
@@ -62,7 +62,7 @@ pub use selection::{SelectionError, resolve_source, resolve_target};
 pub(crate) use validator::INDEX_MAX;
 pub use validator::{Record, RecordValidator};
 pub use verify::{
-    Chunks, RecordStats, UnknownRecords, Verified, load, verify, verify_each, verify_part,
+    Chunks, RecordStats, UnknownRecords, Verified, load, verify, verify_each, verify_for_restore,
 };
 
 /// The size at which the write buffer is flushed, in bytes.

@@ -56,8 +56,6 @@ pub struct Verified {
     pub skipped: BTreeMap<u8, RecordStats>,
     /// The number of chunks that [`Chunks`] will return.
     pub chunks: u32,
-    /// The SHA-256 hash of the records of all chunks.
-    pub hash: [u8; 32],
     /// The level of the last upgrade that its cluster had finished, from the header.
     pub finished: Option<FeatureLevel>,
     /// The ends of the timelines from which it has come, from the header.
@@ -77,22 +75,32 @@ pub struct Verified {
 /// # Errors
 /// [`StateError`] with the position of the first invalid record.
 pub fn verify(state: impl Read, unknown: UnknownRecords) -> Result<Verified, StateError> {
-    verify_part(state, unknown, None)
+    verify_each(state, unknown, None, |_, _| Ok(()))
 }
 
-/// Validates all records for a partial restore. Invalid records outside of the part are errors, too.
+/// Like [`verify_each`], and also returns the SHA-256 hash of all chunks, which the commit of a restore has.
 ///
 /// # Errors
 /// As [`verify`].
-pub fn verify_part(
+pub fn verify_for_restore(
     state: impl Read,
     unknown: UnknownRecords,
     part: Option<&RestorePart>,
-) -> Result<Verified, StateError> {
-    verify_each(state, unknown, part, |_, _| Ok(()))
+    mut each: impl FnMut(u8, &[u8]),
+) -> Result<(Verified, [u8; 32]), StateError> {
+    let mut hash = Hasher::default();
+    let verified = verify_each(state, unknown, part, |kind, object| {
+        hash.update(&[kind]);
+        hash.update(object);
+        each(kind, object);
+        Ok(())
+    })?;
+    Ok((verified, hash.finish()))
 }
 
-/// Like [`verify_part`], and calls `each` with the type byte and the object of every record that the chunks will contain.
+/// Like [`verify`], and calls `each` with the type byte and the object of every record that the chunks will contain.
+///
+/// Invalid records outside of the part are errors, too.
 ///
 /// # Errors
 /// As [`verify`], and the errors of `each`.
@@ -113,7 +121,6 @@ pub fn verify_each(
         records: BTreeMap::new(),
         skipped: BTreeMap::new(),
         chunks: 0,
-        hash: [0; 32],
         finished,
         follows: follows.unwrap_or_default(),
         warnings: Vec::new(),
@@ -125,7 +132,6 @@ pub fn verify_each(
         return Err(StateError::Header(format!("{}", RowError::Index(index))));
     }
     let (mut filter, mut rules) = (RecordFilter::default(), RecordValidator::default());
-    let mut hash = Hasher::default();
     let mut packing = ChunkSplitter::default();
     let mut room = Vec::new();
     while let Some(record) = reader.next_record()? {
@@ -152,20 +158,17 @@ pub fn verify_each(
         each(record.kind, object)?;
         filter.review(&validated);
         verified.records.entry(kind).or_default().add(len);
-        hash.update(&[record.kind]);
-        hash.update(object);
         if packing.starts_chunk(len) {
             verified.chunks = verified.chunks.saturating_add(1);
         }
     }
-    verified.hash = hash.finish();
     verified.warnings = filter.into_warnings();
     verified.provenance =
         Provenance { mesh_root: verified.mesh_authority.active_root(), ..provenance.finish() };
     Ok(verified)
 }
 
-/// Loads a state, or a part of it, and validates all records like [`verify_part`].
+/// Loads a state, or a part of it, and validates all records like [`verify_each`].
 ///
 /// # Errors
 /// As [`verify`].
@@ -266,7 +269,7 @@ impl<R: Read> Chunks<R> {
         Self::of_part(state, None)
     }
 
-    /// Creates the reader for a partial restore, with the part that [`verify_part`] got.
+    /// Creates the reader for a partial restore, with the part that [`verify_for_restore`] got.
     ///
     /// # Errors
     /// As [`Chunks::open`].

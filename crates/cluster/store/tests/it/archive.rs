@@ -44,7 +44,7 @@ fn restore_at(
     unknown: UnknownRecords,
     snapshot_index: u64,
 ) -> Result<Verified, StateError> {
-    let verified = archive::verify(state, unknown)?;
+    let (verified, hash) = archive::verify_for_restore(state, unknown, None, |_, _| {})?;
     let mut chunks = Chunks::open(state)?;
     let id = Uuid::from_u128(1);
     let mut log_index = store.freeze().log_index();
@@ -71,12 +71,7 @@ fn restore_at(
     assert_eq!(sequence, verified.chunks);
     apply(
         store,
-        Command::RestoreCommit(RestoreCommit {
-            id,
-            chunks: verified.chunks,
-            hash: verified.hash,
-            terms: None,
-        }),
+        Command::RestoreCommit(RestoreCommit { id, chunks: verified.chunks, hash, terms: None }),
     );
     store.publish();
     Ok(verified)

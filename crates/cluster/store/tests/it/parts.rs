@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use ::model::*;
 use proptest::prelude::*;
 use serde_json::{Value, json};
-use store::archive::{Chunks, UnknownRecords, Verified, verify_part};
+use store::archive::{Chunks, UnknownRecords, Verified, verify_for_restore};
 use store::{Applied, Store};
 
 use crate::archive::{fixture, restore, restored, written};
@@ -22,9 +22,10 @@ pub(crate) fn restore_part(
     state: &[u8],
     part: &RestorePart,
 ) -> Applied {
-    let verified = verify_part(state, UnknownRecords::Skip, Some(part)).unwrap();
+    let (verified, hash) =
+        verify_for_restore(state, UnknownRecords::Skip, Some(part), |_, _| {}).unwrap();
     let mut last = None;
-    for command in commands(state, part, &verified) {
+    for command in commands(state, part, &verified, hash) {
         *log_index += 1;
         let entry = LogEntry::new(0, command);
         last = Some(store.apply(*log_index, 1, entry));
@@ -32,7 +33,7 @@ pub(crate) fn restore_part(
     last.unwrap()
 }
 
-fn commands(state: &[u8], part: &RestorePart, verified: &Verified) -> Vec<Command> {
+fn commands(state: &[u8], part: &RestorePart, verified: &Verified, hash: [u8; 32]) -> Vec<Command> {
     let id = Uuid::from_u128(1);
     let mut commands = vec![Command::RestoreBegin(RestoreBegin {
         follows: Vec::new(),
@@ -51,7 +52,7 @@ fn commands(state: &[u8], part: &RestorePart, verified: &Verified) -> Vec<Comman
     commands.push(Command::RestoreCommit(RestoreCommit {
         id,
         chunks: verified.chunks,
-        hash: verified.hash,
+        hash,
         terms: None,
     }));
     commands
@@ -111,7 +112,7 @@ proptest! {
         check_reads(&requests, &reader.view(), &reader, &model, &model, &nothing, &mut waiting)?;
 
         // Restoring into the empty prefix can produce an empty key, which is invalid.
-        if verify_part(&saved[..], UnknownRecords::Skip, Some(&part)).is_err() {
+        if verify_for_restore(&saved[..], UnknownRecords::Skip, Some(&part), |_, _| {}).is_err() {
             prop_assert!(part.into_prefix().is_some_and(|into| into.is_empty()));
             return Ok(());
         }

@@ -199,8 +199,13 @@ impl Runner {
         });
         let part = part.unwrap();
         let saved = self.saved.clone();
-        let verified =
-            archive::verify_part(&saved[..], archive::UnknownRecords::Refuse, Some(&part)).unwrap();
+        let (verified, hash) = archive::verify_for_restore(
+            &saved[..],
+            archive::UnknownRecords::Refuse,
+            Some(&part),
+            |_, _| {},
+        )
+        .unwrap();
         let id = self.id("part");
         let mut commands = vec![Command::RestoreBegin(RestoreBegin {
             follows: Vec::new(),
@@ -225,7 +230,7 @@ impl Runner {
         let commit = Command::RestoreCommit(RestoreCommit {
             id,
             chunks: verified.chunks,
-            hash: verified.hash,
+            hash,
             terms: None,
         });
         self.apply(commit, out);
