@@ -12,5 +12,5 @@ mod tests;
 
 pub use self::keys::KeyHistory;
 pub use self::plan::{Plan, Step, Wish};
-pub use self::reader::{Failure, Newest, Reader};
+pub use self::reader::{Failure, Newest, Reader, missing_changes};
 pub use self::revision::Revision;

@@ -170,6 +170,7 @@ pub(crate) async fn found(core: &Core) {
         let inherited =
             founding.inherited.clone().or_else(recorded).filter(|_| founding.is_rebuild);
         let is_same = |one: &str, other: &str| one == other || is_same(core, one, other);
+        let lost = inherited.as_ref().map(|it| it.stores.clone()).unwrap_or_default();
         let Some(settings) = first_settings(founding, inherited, &is_same) else {
             tracing::warn!(
                 "the servers don't back up this rebuilt cluster; start its snapshot agent, or run 'consul snapshot configure'"
@@ -177,7 +178,11 @@ pub(crate) async fn found(core: &Core) {
             break;
         };
         let now_ms = core.local.clock.now_ms();
-        for store in settings.stores.iter().filter(|it| !founding.stores.contains(it)) {
+        // A configuration outlives a disaster, so it doesn't say that a store of the lost cluster is to begin anew.
+        let was_used = |store: &&String| {
+            !founding.stores.contains(store) || (!founding.names_all_stores && lost.contains(store))
+        };
+        for store in settings.stores.iter().filter(was_used) {
             core.backups.update(|table| table.inherit(store, now_ms));
         }
         if let Err(error) = write(core, settings, &Author::Leader).await {

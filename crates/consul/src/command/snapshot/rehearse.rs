@@ -32,7 +32,7 @@ pub(in crate::command) const REHEARSE: Syntax = Syntax {
     summary: "Rehearse the rebuild of a lost cluster",
     about: "Rebuild a first server from a backup, as 'consul agent -server -init -restore' does, start it from that data, \
             and print the age and the contents of its state and how long all that took. It opens no port and writes \
-            nothing to the store. Afterwards it reports the rehearsal to the agent at -http-addr, for \
+            nothing to the store. It reports a rehearsal of the latest point to the agent at -http-addr, for \
             'consul snapshot status'. That needs operator write; if it fails, it is only a warning.\n\n\
             The data directory is a temporary one in TMPDIR, which needs room for up to three times the uncompressed \
             state. It has the cluster's secrets, and is removed at the end; only SIGKILL leaves a consul-rehearsal-* behind.\n\n\
@@ -74,6 +74,7 @@ pub(in crate::command) fn rehearse(
 ) -> Result<Status, Failure> {
     let backup = stores::argument(parsed).map_err(Failure::usage)?;
     point::at(parsed).map_err(Failure::usage)?;
+    let max_age = age::given(parsed).map_err(Failure::usage)?;
     let as_json = wants_json(parsed)?;
     let report = run(backup, parsed, console).inspect_err(|error| {
         if let Some((store, failure)) = finding(error).filter(|_| point::is_latest(parsed)) {
@@ -84,8 +85,15 @@ pub(in crate::command) fn rehearse(
         console.eprintln(format_args!("Warning: {}", printable(warning)));
     }
     console.println(if as_json { report.json() } else { report.text() });
-    age::check(report.store.as_ref().map(|it| &it.0), report.point.time_ms, parsed, console)?;
-    if let Some((store, _)) = &report.store {
+    age::check(
+        max_age,
+        report.store.as_ref().map(|it| &it.0),
+        report.point.time_ms,
+        parsed,
+        console,
+    )?;
+    // An earlier point may have had another key, so it says nothing about the present backup.
+    if let Some((store, _)) = report.store.as_ref().filter(|_| point::is_latest(parsed)) {
         let rehearsal = Rehearsal::new(report.point.index, report.point.time_ms, report.duration);
         record(store, &rehearsal, parsed, console);
     }

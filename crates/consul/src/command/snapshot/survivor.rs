@@ -103,6 +103,8 @@ fn judge(survivor: &Survivor<'_>, stores: &[(&String, Result<Timelines>)]) -> Co
                     "The backup in {store} is good up to index {}.",
                     ShownPoint(last)
                 ));
+                let doubt = listed.as_ref().ok().and_then(backup::rebuild::missing_changes);
+                lines.extend(doubt.map(|it| format!("Warning: {it}")));
                 shown.push(json!({"Store": store, "Index": last.index, "Time": ShownTime(last.time_ms).to_string()}));
             }
             Err(why) => {
@@ -163,7 +165,15 @@ mod tests {
             (2, (9, 90), false),
         ] {
             let (timeline, last) = (Uuid::from_u128(timeline), record(last));
-            let head = Head { timeline, last, store: 0, branch: None, keys: None, host: None };
+            let head = Head {
+                timeline,
+                last,
+                store: 0,
+                branch: None,
+                keys: None,
+                has_later_writes: false,
+                host: None,
+            };
             assert_eq!(survivor.has(&head), expected, "{head:?}");
         }
     }

@@ -51,7 +51,10 @@ pub(super) fn verify(parsed: &Parsed, console: &mut Console<'_>) -> Result<Statu
     for settings in all {
         let (check, store) =
             (check(&settings, identities.as_ref(), console)?, store_arguments(&settings));
-        is_sound &= check.flaws.is_empty() && check.lost.is_empty();
+        is_sound &= check.is_sound();
+        if let Some(warning) = &check.missing_changes {
+            console.eprintln(format_args!("Warning: {warning}"));
+        }
         if as_json {
             values.push(as_value(&store, &check));
         } else {
@@ -86,7 +89,8 @@ fn check(
 }
 
 fn print(store: &str, check: &StoreCheck, console: &mut Console<'_>) {
-    let StoreCheck { snapshots, changes, bytes, flaws, lost, purged } = check;
+    let StoreCheck { snapshots, changes, bytes, flaws, lost, purged, unreadable, missing_changes } =
+        check;
     for Lost { timeline, from, to } in purged {
         let timeline = ShownTimeline(*timeline);
         console.println(format_args!(
@@ -97,12 +101,15 @@ fn print(store: &str, check: &StoreCheck, console: &mut Console<'_>) {
         "{snapshots} snapshot(s) and {changes} object(s) of changes, {}",
         human_size(*bytes)
     );
-    if flaws.is_empty() && lost.is_empty() {
-        return console.println(format_args!(
-            "Verified {store}: {contents}. Every kept point can be restored."
-        ));
+    if check.is_sound() {
+        let claim =
+            if missing_changes.is_none() { " Every kept point can be restored." } else { "" };
+        return console.println(format_args!("Verified {store}: {contents}.{claim}"));
     }
     console.println(format_args!("FAILED: {store} has {contents}."));
+    if let Some(why) = unreadable {
+        console.println(format_args!("  - {}", super::printable(why)));
+    }
     for (object, flaw) in flaws {
         console.println(format_args!("  - {object}: {}", super::printable(&flaw.to_string())));
     }
@@ -127,6 +134,7 @@ fn as_value(store: &str, check: &StoreCheck) -> Json {
         "Snapshots": check.snapshots,
         "Changes": check.changes,
         "Size": check.bytes,
+        "Unreadable": check.unreadable,
         "Failed": Vec::from_iter(flaws),
         "Lost": Vec::from_iter(check.lost.iter().map(range)),
         "Purged": Vec::from_iter(check.purged.iter().map(range)),

@@ -20,12 +20,18 @@ pub(super) fn of_store(
             http::block_on(async { Ok(Encryption::of(&*store).await?.into_recipients()) }).ok()
         });
     let list = |keys: &[Recipient]| Vec::from_iter(keys.iter().map(ToString::to_string)).join(", ");
+    let given = given.map(Identities::recipients).unwrap_or_default();
+    let is_given = |key: &Recipient| given.iter().any(|it| it.to_string() == key.to_string());
     match recorded.filter(|it| !it.is_empty()) {
         None => String::new(),
+        Some(keys) if keys.iter().any(is_given) => {
+            ". -identity has the store's present key, so this is from before a change of the key. Add -identity with the earlier one"
+                .to_owned()
+        }
         Some(keys) => format!(
             ". The store records the public key(s) {}, and -identity has {}. A key's file names its public key in a comment",
             list(&keys),
-            list(&given.map(Identities::recipients).unwrap_or_default())
+            list(&given)
         ),
     }
 }

@@ -42,6 +42,8 @@ pub struct Head {
     pub last: RecordId,
     /// The number of keys in its newest snapshot.
     pub keys: Option<u64>,
+    /// Whether it has writes after that snapshot.
+    pub has_later_writes: bool,
     /// The node that has saved that snapshot.
     pub host: Option<String>,
 }
@@ -56,6 +58,8 @@ impl Head {
             branch: timeline.branch,
             last: timeline.last_mark(),
             keys: keys.map(Option::unwrap_or_default),
+            has_later_writes: (timeline.newest_base())
+                .is_some_and(|it| it.record.index < timeline.last_mark().index),
             host: timeline.host.clone(),
         }
     }
@@ -64,6 +68,9 @@ impl Head {
     pub fn contents(&self) -> String {
         let host = self.host.as_ref().map_or("an unknown host".to_owned(), |it| format!("{it:?}"));
         match self.keys {
+            Some(keys) if self.has_later_writes => format!(
+                "last snapshot with {keys} keys, saved by {host}, and later writes that this count lacks"
+            ),
             Some(keys) => format!("last snapshot with {keys} keys, saved by {host}"),
             None => "no snapshot".to_owned(),
         }

@@ -62,6 +62,17 @@ pub struct StoreCheck {
     pub lost: Vec<Lost>,
     /// The points that a purge has taken on purpose.
     pub purged: Vec<Lost>,
+    /// Why the latest point is unknown, if the owner record or the newest note can't be read.
+    pub unreadable: Option<String>,
+    /// The warning for a store that looks like a copy without its changes.
+    pub missing_changes: Option<String>,
+}
+
+impl StoreCheck {
+    /// Returns whether all that the store has can be restored.
+    pub fn is_sound(&self) -> bool {
+        self.flaws.is_empty() && self.lost.is_empty() && self.unreadable.is_none()
+    }
 }
 
 /// The results so far, by object.
@@ -112,7 +123,13 @@ pub async fn verify_all(
             rest = later;
         }
         if is_whole {
-            return Ok(StoreCheck { bytes, ..conclude(&listed, &objects, &checked) });
+            let recent = Timelines::read_recent(store).await?;
+            return Ok(StoreCheck {
+                bytes,
+                unreadable: recent.unread.as_ref().map(ToString::to_string),
+                missing_changes: crate::rebuild::missing_changes(&recent),
+                ..conclude(&listed, &objects, &checked)
+            });
         }
     }
     let why = "its objects keep vanishing while they are read; try again";
@@ -194,7 +211,8 @@ fn conclude(listed: &[Listed], objects: &[StoredChanges], checked: &Checked) -> 
         }));
         lost.extend(unreached(it, is_usable));
     }
-    StoreCheck { snapshots: listed.len(), changes: objects.len(), bytes: 0, flaws, lost, purged }
+    let (snapshots, changes) = (listed.len(), objects.len());
+    StoreCheck { snapshots, changes, flaws, lost, purged, ..StoreCheck::default() }
 }
 
 /// Returns what a timeline's objects promise, and its usable ones don't reach.

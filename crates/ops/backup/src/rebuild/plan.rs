@@ -66,7 +66,7 @@ impl Plan {
                 }
                 Latest::Timeline(head) => {
                     let holders = furthest(stores, |it| it.get(head.timeline));
-                    plan.incomplete = incomplete(&holders);
+                    plan.incomplete = incomplete(stores, &holders);
                     plan.steps.extend(holders.into_iter().map(|(store, timeline)| {
                         // A store that agrees also says what a restore has left behind.
                         let own = stores[store].latest_timeline();
@@ -78,7 +78,7 @@ impl Plan {
             },
             (Some(prefix), At::Latest) => {
                 let holders = furthest(stores, |it| it.find(prefix).ok());
-                plan.incomplete = incomplete(&holders);
+                plan.incomplete = incomplete(stores, &holders);
                 plan.steps.extend(holders.into_iter().map(|(store, _)| same(store)));
             }
             (Some(prefix), At::Index(_) | At::Time(_)) => {
@@ -117,11 +117,15 @@ fn furthest<'a>(
 
 /// Returns the end of a timeline if each of its holders looks like a copy without the changes: it has none at all, or none
 /// between the timeline's last two snapshots.
-fn incomplete(holders: &[Holder<'_>]) -> Option<TimelineEnd> {
-    let lacks_changes = |(_, timeline): &Holder<'_>| {
+fn incomplete(stores: &[&Timelines], holders: &[Holder<'_>]) -> Option<TimelineEnd> {
+    let lacks_changes = |(store, timeline): &Holder<'_>| {
         let indexes = || timeline.bases.iter().map(|it| it.record.index);
         let earlier = indexes().filter(|it| Some(*it) < indexes().next_back()).max();
-        timeline.objects.iter().all(|it| Some(it.name.last) <= earlier)
+        match earlier {
+            Some(earlier) => timeline.objects.iter().all(|it| it.name.last <= earlier),
+            // A timeline that a restore has just begun has none yet, but those before it have.
+            None => stores[*store].all.iter().all(|it| it.objects.is_empty()),
+        }
     };
     holders.first().filter(|_| holders.iter().all(lacks_changes)).map(|(_, it)| it.end())
 }

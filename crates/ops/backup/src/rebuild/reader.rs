@@ -74,7 +74,11 @@ impl Reader<'_> {
             let error = match self.take(step, report).await {
                 Ok(mut built) => {
                     self.contents.iter().for_each(|it| built.follow(it));
-                    plan.incomplete.map(incomplete).into_iter().for_each(&mut *report);
+                    plan.incomplete
+                        .map(incomplete)
+                        .map(Event::Warning)
+                        .into_iter()
+                        .for_each(&mut *report);
                     return Ok((step.store, built));
                 }
                 Err(error) => error,
@@ -190,11 +194,17 @@ impl Reader<'_> {
     }
 }
 
-fn incomplete(end: TimelineEnd) -> Event {
-    Event::Warning(format!(
+/// Returns the warning that a rebuild from this store alone would give, if it looks like a copy without its changes.
+pub fn missing_changes(store: &Timelines) -> Option<String> {
+    let plan = Plan::new(&[store], &Wish { at: At::Latest, timeline: None });
+    plan.ok()?.incomplete.map(incomplete)
+}
+
+fn incomplete(end: TimelineEnd) -> String {
+    format!(
         "the store has snapshots of timeline {}, but not its changes, so writes after index {} may be missing; \
          if it is a copy, copy the folder changes/ too",
         ShownTimeline(end.timeline),
         end.index
-    ))
+    )
 }

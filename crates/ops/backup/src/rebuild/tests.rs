@@ -87,6 +87,15 @@ fn a_copy_without_its_changes_is_not_complete() {
 }
 
 #[test]
+fn a_timeline_that_has_just_begun_lacks_no_changes() {
+    let mut restored = store(FOREIGN, &[30], &[]);
+    assert!(missing_changes(&restored).unwrap().contains("after index 30 may be missing"));
+    restored.all.splice(..0, store(LOST, &[10], &[(10, 20)]).all);
+    let plan = plan(&[&restored], At::Latest, Some("b")).unwrap();
+    assert_eq!(plan.incomplete, None);
+}
+
+#[test]
 fn the_newest_authority_is_sought_in_the_furthest_store_first() {
     let (stale, whole) = (store(LOST, &[10], &[(10, 20)]), store(LOST, &[10, 25], &[(10, 30)]));
     let searches = later_states(&[&stale, &whole], Some(TimelineEnd { timeline: LOST, index: 15 }));

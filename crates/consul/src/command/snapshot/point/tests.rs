@@ -187,6 +187,31 @@ fn verifying_all_names_damaged_objects_and_lost_points() {
 }
 
 #[test]
+fn verifying_all_notices_missing_changes_and_a_damaged_owner_record() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = dir.path().to_str().unwrap();
+    copy_with_gap(dir.path());
+    fs::remove_dir_all(dir.path().join("changes")).unwrap();
+    let output = snapshot(&["verify", "-all", store]);
+    assert!(output.stderr.contains("but not its changes"), "{output:?}");
+    assert!(!output.stdout.contains("Every kept point"), "{output:?}");
+    fs::write(dir.path().join("owner-0000000009-0123456789abcdef.json"), "x").unwrap();
+    let output = snapshot(&["verify", "-all", store]);
+    assert!(output.status == 1 && output.stdout.contains("owner"), "{output:?}");
+}
+
+#[test]
+fn only_a_rehearsal_of_the_latest_point_is_reported() {
+    for (at, reports) in [("-at=12", 0), ("-at=latest", 1)] {
+        let mock = MockAgent::tcp(|_| MockResponse::ok("{}"));
+        let address = format!("-http-addr={}", mock.address);
+        let output = snapshot(&["rehearse", &address, "-max-age=0", at, STORE]);
+        assert_eq!((output.status, mock.requests().len()), (0, reports), "{output:?}");
+    }
+    assert!(snapshot(&["rehearse", "-max-age=-5s", STORE]).error().contains("can't be negative"));
+}
+
+#[test]
 fn only_a_full_restore_raises_the_index() {
     for (flags, index, what) in [
         (&[][..], 1_000_016..u64::MAX, "Restored timeline"),

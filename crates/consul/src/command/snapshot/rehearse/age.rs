@@ -29,15 +29,20 @@ pub(super) fn is_of_the_past(store: &StoreSettings) -> bool {
     matches!(store, StoreSettings::S3(bucket) if bucket.as_of().is_some())
 }
 
+/// Returns the value of the flag.
+pub(super) fn given(parsed: &Parsed) -> Result<Option<Duration>, &'static str> {
+    let age = AgeFlag::read(parsed).max_age;
+    age.map(|it| it.to_std().ok_or("-max-age can't be negative")).transpose()
+}
+
 /// Fails if the rehearsed point, with this time, is too old.
 pub(super) fn check(
+    given: Option<Duration>,
     store: Option<&StoreSettings>,
     point_ms: u64,
     parsed: &Parsed,
     console: &Console<'_>,
 ) -> Result<()> {
-    let given =
-        AgeFlag::read(parsed).max_age.map(|it| it.to_std().unwrap_or(Duration::from_nanos(1)));
     let latest = store.filter(|it| point::is_latest(parsed) && !is_of_the_past(it));
     let age_of = |time_ms| Duration::from_secs(point::now_ms().saturating_sub(time_ms) / 1000);
     let Some(mut limit) = given.or(latest.map(|_| DAY)).filter(|it| !it.is_zero()) else {
