@@ -67,6 +67,14 @@ async fn start_three(acl: Acl) -> TestServers {
         env.join(id).await;
     }
     env.voters(3).await;
+    // Tests take the last record for that of their own write, so the leader must have registered the servers.
+    let root = Client::new(env.cluster(1));
+    let registered = async {
+        while !root.read(model::CatalogNodes).await.is_ok_and(|nodes| nodes.len() == 3) {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    tokio::time::timeout(120 * SECOND, registered).await.unwrap();
     env
 }
 
