@@ -33,7 +33,7 @@ start s1 1 -server -config-file=stores.hcl
 eventually consul operator keep-generation "$old"
 eventually at 4 consul kv put order 3
 eventually fails 'release -owner' consul snapshot status
-fails 'choose a timeline' consul snapshot verify -identity=recovery.key -at=latest near
+eventually fails 'choose a timeline' consul snapshot verify -identity=recovery.key -at=latest near
 # One printed command covers both stores.
 eval "$({ consul snapshot status || true; } | grep -om1 "consul snapshot release -owner=$old .*")"
 eventually consul snapshot sync
