@@ -111,7 +111,7 @@ fails 'has run since' consul setup restore "${flags[@]}" -identity=recovery.key 
 crash s2 s3
 rm -r s[123] s[123].d
 mv store copy
-before=$(find copy -printf '%p %T@\n')
+untouched=$(find copy -printf '%p %T@\n')
 place s1 1
 fails 'exclude each other' consul setup restore "${flags[@]}" -no-backup -backup=new copy
 prints "also saved to $PWD/store.*missing" consul setup restore "${flags[@]}" -dry-run -identity=recovery.key copy
@@ -128,7 +128,7 @@ boot s1
 eventually consul snapshot status
 prints '^yes$' consul kv get -store=new -identity=recovery.key kept
 [ "$(consul snapshot status -format=json | jq -r '.Settings.Stores | join(" ")')" = "$PWD/new" ]
-[ "$before" = "$(find copy -printf '%p %T@\n')" ]
+[ "$untouched" = "$(find copy -printf '%p %T@\n')" ]
 
 # The mount point of a share is not the store.
 mv new away
