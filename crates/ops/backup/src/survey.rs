@@ -177,19 +177,15 @@ impl Survey {
         self.record.as_ref()?.1.as_ref().ok()
     }
 
-    /// Returns the error with which the store has failed to give the owner record.
-    pub(crate) fn record_failure(&self) -> Option<&StoreError> {
-        match self.record.as_ref()?.1.as_ref().err()? {
-            RecordError::Store(StoreError::TooLarge { .. }) | RecordError::Invalid(_) => None,
-            RecordError::Store(error) => Some(error),
-        }
-    }
-
     /// Returns the conflict if the owner record can't be read.
     pub fn unreadable_record(&self) -> Option<Conflict> {
         let (name, record) = self.record.as_ref()?;
-        let reason = record.as_ref().err()?.to_string();
-        Some(Conflict::Unreadable { name: name.to_string(), reason })
+        let error = record.as_ref().err()?;
+        let has_failed = !matches!(
+            error,
+            RecordError::Store(StoreError::TooLarge { .. }) | RecordError::Invalid(_)
+        );
+        Some(Conflict::Unreadable { name: name.to_string(), reason: error.to_string(), has_failed })
     }
 
     /// Returns the conflict if the owner record or the newest note can't be read. Older notes don't decide what is latest.
@@ -199,7 +195,8 @@ impl Survey {
                 self.snapshots.iter().rfind(|it| !matches!(it.note, NoteState::Missing))?;
             let NoteState::Unreadable(error) = &newest.note else { return None };
             let name = newest.stored.name.note_name();
-            Some(Conflict::Unreadable { name, reason: error.to_string() })
+            let has_failed = !matches!(error, StoreError::TooLarge { .. });
+            Some(Conflict::Unreadable { name, reason: error.to_string(), has_failed })
         })
     }
 

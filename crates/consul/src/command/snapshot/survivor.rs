@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use backup::history::{Conflict, Head, Latest, ShownPoint, ShownTime, Timelines, heads};
 use backup::location::parse_store;
 use backup::stores::{self, Timeouts};
@@ -56,25 +56,17 @@ async fn read(store: &str, console: &Console<'_>) -> Result<Timelines> {
     store.expect_backup(true);
     let read = tokio::time::timeout(TIMEOUT, Timelines::read_recent(&*store)).await;
     let timelines = read.map_err(|_| anyhow!("no response within {TIMEOUT:?}"))??;
-    if let Err(unread @ Conflict::Unreadable { .. }) = heads(&[&timelines]) {
-        bail!(unread);
-    }
-    Ok(timelines)
+    timelines.unread.clone().map_or(Ok(timelines), |it| Err(it.into()))
 }
 
 /// Returns the last record that a store can restore.
 fn last_good(store: &Timelines) -> Result<RecordId> {
-    let head = match heads(&[store]) {
-        Ok(Latest::Timeline(head)) => head,
-        Ok(Latest::Nothing | Latest::Snapshot { .. }) => bail!("it has no continuous backup"),
-        Err(_) => bail!("several timelines compete for its latest point"),
-    };
-    let timeline = store.get(head.timeline);
-    match timeline.and_then(|it| Some((it, it.restorable().pop()?))) {
-        Some((_, range)) if range.last >= head.last.index => Ok(head.last),
-        Some((timeline, range)) => Ok(timeline.point(range.last).0),
-        None => bail!("its latest timeline has no verified snapshot"),
-    }
+    ensure!(store.conflict.is_none(), "several timelines compete for its latest point");
+    let timeline = store.latest_timeline().context("it has no continuous backup")?;
+    let range =
+        timeline.restorable().pop().context("its latest timeline has no verified snapshot")?;
+    let last = timeline.last_mark();
+    Ok(if range.last >= last.index { last } else { timeline.point(range.last).0 })
 }
 
 /// Reads the servers' stores. Those of snapshot agents are only named, since their machines and credentials are unknown.

@@ -99,6 +99,8 @@ pub enum Conflict {
         name: String,
         /// The error.
         reason: String,
+        /// Whether the store has failed to give it. Otherwise it is invalid.
+        has_failed: bool,
     },
 }
 

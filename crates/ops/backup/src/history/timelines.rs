@@ -220,15 +220,13 @@ pub struct Timelines {
     /// The timelines that no other covers.
     pub(crate) heads: Vec<Uuid>,
     /// The conflict if the owner record or the newest note can't be read.
-    pub(super) unread: Option<Conflict>,
+    pub unread: Option<Conflict>,
     /// The edges in the owner record.
     pub(super) settled: Option<Settled>,
     /// The newest verified snapshot of a cluster without history, with its index.
     plain: Option<(Name, Index)>,
     /// The newest snapshot whose note the store has failed to give, with its message.
     failed_note: Option<(Name, String)>,
-    /// The store's message if it has failed to give the owner record.
-    failed_record: Option<String>,
 }
 
 impl Timelines {
@@ -292,7 +290,6 @@ impl Timelines {
             is_partial: survey.is_partial,
             unread: survey.unreadable(),
             settled: record.settled.clone(),
-            failed_record: survey.record_failure().map(ToString::to_string),
             ..Self::new(&survey.snapshots, &changes.objects)
         };
         found.highest_index = found.highest_index.max(record.highest_index);
@@ -341,11 +338,12 @@ impl Timelines {
     /// # Errors
     /// If it has failed to give the owner record or the newest note.
     pub fn check_latest(&self) -> Result<(), ReadError> {
-        if let Some(message) = &self.failed_record {
-            return Err(ReadError::Document(message.clone()));
+        match self.unread.clone() {
+            Some(Conflict::Unreadable { reason, has_failed: true, .. }) => {
+                Err(ReadError::Document(reason))
+            }
+            _ => Ok(()),
         }
-        let bases = self.all.iter().flat_map(StoredTimeline::all_bases).map(|base| base.name);
-        self.check_notes_after(bases.chain(self.other_snapshots.iter().copied()).max())
     }
 
     /// Checks that the store has given the notes of all snapshots, or of those after one.

@@ -20,7 +20,7 @@ use crate::{Destination, metrics};
 use backup::Writer;
 use backup::history::{ChangeName, StoredTimeline, Timelines};
 use backup::stores::{StoreError, StoredChanges};
-use backup::{Conflict, Depth, Survey};
+use backup::{Depth, Survey};
 
 /// The time between audits while changes are uploaded.
 pub(super) const INTERVAL: Duration = Duration::from_secs(30);
@@ -154,7 +154,7 @@ impl<'a> Auditor<'a> {
         place.listed(timelines);
         let mut alarms =
             Vec::from_iter(latest_alarm(backup.settings, place, timelines, Some(timeline)));
-        if matches!(timelines.conflict, Some(Conflict::Unreadable { .. })) {
+        if timelines.unread.is_some() {
             return Ok((alarms, None));
         }
         let based = timelines.get(timeline).filter(|it| it.newest_base().is_some());
