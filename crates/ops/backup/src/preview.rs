@@ -8,17 +8,6 @@ use crate::stores::{Store, StoreError};
 use crate::{Conflict, Defaulted, Depth, Expired, Listed, NoteState, Rules, Stock, Survey, Writer};
 use crate::{Name, Ownership, Reason, Rotator, elapsed_after, retain};
 
-/// Why there is no preview.
-#[derive(Debug, thiserror::Error)]
-pub enum PreviewError {
-    /// The store can't be listed.
-    #[error(transparent)]
-    Store(#[from] StoreError),
-    /// Rotation is suspended.
-    #[error("nothing is removed until this is resolved: {0}")]
-    Conflict(Conflict),
-}
-
 /// Returns what these rules would remove after another snapshot at `now_ns`, in nanoseconds since 1970.
 ///
 /// # Errors
@@ -28,11 +17,11 @@ pub async fn preview(
     rules: Rules,
     defaulted: Defaulted,
     now_ns: u64,
-) -> Result<Expired, PreviewError> {
+) -> Result<Expired, StoreError> {
     let (mut survey, changes) =
         (Survey::read(store, Depth::All).await?, Changes::all(store).await?);
     let rotated = rotate(&mut survey, &changes, (rules, defaulted), Rotator::Servers, Some(now_ns));
-    rotated.map_err(PreviewError::Conflict)
+    rotated.map_err(|it| StoreError::failed("nothing is removed until this is resolved", it))
 }
 
 /// Returns why each snapshot of a store stays under these rules. The others have expired.

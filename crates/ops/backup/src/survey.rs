@@ -41,17 +41,6 @@ enum RecordError {
     Invalid(#[from] serde_json::Error),
 }
 
-/// Why no owner was chosen.
-#[derive(Debug, thiserror::Error)]
-pub enum ChooseError {
-    /// The store can't be read or written.
-    #[error(transparent)]
-    Store(#[from] StoreError),
-    /// The record or the newest note can't be read.
-    #[error(transparent)]
-    Unreadable(Conflict),
-}
-
 impl Survey {
     /// Lists a store, and reads its notes and its newest owner record.
     ///
@@ -140,10 +129,10 @@ impl Survey {
         store: &dyn Store,
         timeline: Option<Uuid>,
         random: u64,
-    ) -> Result<(), ChooseError> {
+    ) -> Result<(), StoreError> {
         let is_invalid = matches!(self.record, Some((_, Err(RecordError::Invalid(_)))));
         if let Some(conflict) = self.unreadable().filter(|_| !is_invalid) {
-            return Err(ChooseError::Unreadable(conflict));
+            return Err(StoreError::failed("nothing was chosen", conflict));
         }
         let changes = self.recent_changes(store).await?;
         let mut record = self.record().cloned().unwrap_or_default();
@@ -154,7 +143,7 @@ impl Survey {
         let name = self.record.take().map_or(RecordName { number: 0, random }, |(name, _)| name);
         self.record = Some((name, Ok(record)));
         let ownership = Ownership::new(&self, &self.timelines(&changes), None);
-        Ok(self.write(store, ownership.next_record(None, &self), random).await?)
+        self.write(store, ownership.next_record(None, &self), random).await
     }
 
     /// Returns what a store with these contents would give.

@@ -12,11 +12,11 @@ use tokio::time::Instant;
 use super::leader_lock::LeaderLock;
 use super::removal::remove_all;
 use super::standing::{Conclusions, Reach};
-use super::take::{DestinationError, LONG_STORE_TIMEOUT, STORE_TIMEOUT, with_timeout};
+use super::take::{LONG_STORE_TIMEOUT, STORE_TIMEOUT, within};
 use super::verify::read_stored;
 use super::{Destination, Settings, VerifyMode, identity, write_only};
 use backup::Writer;
-use backup::stores::StoredSnapshot;
+use backup::stores::{StoreError, StoredSnapshot};
 use backup::{Depth, Hold, HoldReason, Listed, Name, Note, NoteState, Summary, Survey, find_holds};
 use backup::{Stock, holds_to_record, retain};
 use snapshots::SnapshotError;
@@ -47,17 +47,15 @@ pub(super) struct Rotated {
     /// The held snapshots; `None` if not all snapshots could be examined.
     pub(super) holds: Option<BTreeMap<Name, HoldReason>>,
     /// Why snapshots remain that may have expired.
-    pub(super) failures: Vec<DestinationError>,
+    pub(super) failures: Vec<StoreError>,
 }
 
-/// The snapshots that were examined, oldest first.
+/// The snapshots that were examined, newest first.
 #[derive(Default)]
 struct Examined {
     listed: Vec<Listed>,
     /// The files without a note that are no valid archives, so that nothing can be restored from them.
     damaged: Vec<Name>,
-    /// Why the older snapshots are missing here. They stay, since any snapshot can be the reason to hold older ones.
-    failure: Option<DestinationError>,
 }
 
 /// What a file without a note turns out to be.
@@ -88,13 +86,13 @@ impl Rotation<'_> {
                 survey,
             ))
         };
-        let (standing, survey) = match with_timeout(LONG_STORE_TIMEOUT, store, read).await {
+        let (standing, survey) = match within(LONG_STORE_TIMEOUT, read).await {
             Ok(read) => read,
             Err(error) => return Rotated { failures: vec![error], ..Rotated::default() },
         };
         let newest = survey.snapshots.last().map(|snapshot| snapshot.stored.name.id);
         if let Some(conflict) = survey.unreadable_record() {
-            let failures = vec![DestinationError::Conflict(store.describe(), conflict)];
+            let failures = vec![StoreError::failed("nothing is removed", conflict)];
             return Rotated { newest, holds: None, failures };
         }
         let (permit, retention) = (standing.permit(&survey), standing.rules.retention);
@@ -105,7 +103,10 @@ impl Rotation<'_> {
         let Some(saved) = own.pop().filter(|_| !retention.keeps_all()) else {
             return Rotated { newest, holds: Some(BTreeMap::new()), failures: Vec::new() };
         };
-        let Examined { mut listed, damaged, failure } = self.examine(own).await;
+        let mut examined = Examined::default();
+        let failure = self.examine(own, &mut examined).await.err();
+        let Examined { mut listed, damaged } = examined;
+        listed.reverse();
         listed.push(saved);
         let holds = find_holds(&listed);
         let (objects, uploads) = (&standing.changes.objects, self.settings.continuous.is_some());
@@ -128,52 +129,50 @@ impl Rotation<'_> {
     async fn run_by_names(&self, saved: Name) -> Option<Rotated> {
         let store = &self.place.store;
         let expired = write_only::expired(&**store, self.place.retention, saved);
-        let expired = with_timeout(LONG_STORE_TIMEOUT, store, expired).await.ok()??;
+        let expired = within(LONG_STORE_TIMEOUT, expired).await.ok()??;
         Some(Rotated { failures: self.remove(expired).await, ..Rotated::default() })
     }
 
-    /// Reads the snapshots that have no note.
-    async fn examine(&self, listed: Vec<Listed>) -> Examined {
-        let store = &self.place.store;
-        let mut examined = Examined::default();
+    /// Reads the snapshots that have no note, from the newest on.
+    ///
+    /// After an error the older ones are left out. They stay, since any snapshot can be the reason to hold older ones.
+    async fn examine(
+        &self,
+        listed: Vec<Listed>,
+        examined: &mut Examined,
+    ) -> Result<(), StoreError> {
         let begun = Instant::now();
-        let out_of_time = || DestinationError::ExaminationTimedOut(store.describe());
-        for Listed { stored, note } in listed.into_iter().rev() {
-            let content = match note {
-                NoteState::Present(_) => Ok(None),
-                NoteState::Unreadable(error) => {
-                    examined.failure = Some(DestinationError::Store(store.describe(), error));
-                    break;
-                }
+        for Listed { stored, mut note } in listed.into_iter().rev() {
+            match note {
+                NoteState::Present(_) => {}
+                NoteState::Unreadable(error) => return Err(error),
                 NoteState::Missing | NoteState::Invalid(_)
                     if begun.elapsed() > ROTATION_TIMEOUT =>
                 {
-                    Err(out_of_time())
+                    return Err(StoreError::failed("cannot examine all snapshots", "timeout"));
                 }
-                NoteState::Missing | NoteState::Invalid(_) => self.read(stored).await.map(Some),
-            };
-            match content {
-                Ok(None | Some(Content::Unknown)) => examined.listed.push(Listed { stored, note }),
-                Ok(Some(Content::Snapshot(note))) => {
-                    // Without the note, the next rotation reads the snapshot again.
-                    if let Err(error) = self.write_note(stored.name, &note).await {
-                        tracing::debug!("cannot write the note of {}: {error}", stored.name);
+                NoteState::Missing | NoteState::Invalid(_) => match self.read(stored).await? {
+                    Content::Snapshot(found) => {
+                        // Without the note, the next rotation reads the snapshot again.
+                        if let Err(error) = self.write_note(stored.name, &found).await {
+                            tracing::debug!("cannot write the note of {}: {error}", stored.name);
+                        }
+                        note = NoteState::Present(found);
                     }
-                    examined.listed.push(Listed { stored, note: NoteState::Present(note) });
-                }
-                Ok(Some(Content::Damaged)) => examined.damaged.push(stored.name),
-                Err(error) => {
-                    examined.failure = Some(error);
-                    break;
-                }
+                    Content::Damaged => {
+                        examined.damaged.push(stored.name);
+                        continue;
+                    }
+                    Content::Unknown => {}
+                },
             }
+            examined.listed.push(Listed { stored, note });
         }
-        examined.listed.reverse();
-        examined
+        Ok(())
     }
 
     /// Downloads and loads a snapshot.
-    async fn read(&self, stored: StoredSnapshot) -> Result<Content, DestinationError> {
+    async fn read(&self, stored: StoredSnapshot) -> Result<Content, StoreError> {
         if stored.name.encrypted {
             return Ok(Content::Unknown);
         }
@@ -196,24 +195,20 @@ impl Rotation<'_> {
                 }
             }
         };
-        let store = &self.place.store;
-        match read_stored(store, stored.name, self.checking, load).await {
-            Ok((content, size)) if size == stored.size => Ok(content),
-            Ok((_, received)) => Err(DestinationError::Size {
-                store: store.describe(),
-                name: stored.name,
-                listed: stored.size,
-                received,
-            }),
-            Err(error) => Err(DestinationError::Store(store.describe(), error)),
+        let (content, size) =
+            read_stored(&self.place.store, stored.name, self.checking, load).await?;
+        if size != stored.size {
+            let why = format!("it has {} bytes, but {size} were received", stored.size);
+            return Err(StoreError::failed(format_args!("cannot download {}", stored.name), why));
         }
+        Ok(content)
     }
 
     /// Records the holds that later snapshots wouldn't show any more, once the cluster has grown.
     ///
     /// The notes of a cluster with another identity stay as they are: its own agent may be rotating them.
     /// The oldest come first, since a recorded loss says that the snapshots before it were measured.
-    async fn record(&self, listed: &[Listed]) -> Result<(), DestinationError> {
+    async fn record(&self, listed: &[Listed]) -> Result<(), StoreError> {
         let holds = holds_to_record(listed);
         for snapshot in listed {
             let Some(&hold) = holds.get(&snapshot.stored.name) else { continue };
@@ -232,13 +227,12 @@ impl Rotation<'_> {
         Ok(())
     }
 
-    async fn write_note(&self, name: Name, note: &Note) -> Result<(), DestinationError> {
-        let store = &self.place.store;
-        with_timeout(STORE_TIMEOUT, store, store.write_note(name, Bytes::from(note.encode()))).await
+    async fn write_note(&self, name: Name, note: &Note) -> Result<(), StoreError> {
+        within(STORE_TIMEOUT, self.place.store.write_note(name, Bytes::from(note.encode()))).await
     }
 
     /// Removes snapshots, and returns the errors.
-    async fn remove(&self, names: Vec<Name>) -> Vec<DestinationError> {
+    async fn remove(&self, names: Vec<Name>) -> Vec<StoreError> {
         let store = &self.place.store;
         let begun = Instant::now();
         // After the lock is lost, the new leader decides what to remove.
@@ -250,8 +244,7 @@ impl Rotation<'_> {
             };
             store.remove(name).inspect_ok(log).boxed()
         };
-        let errors = remove_all(names.len(), 1, &may_go_on, &remove).await;
-        errors.into_iter().map(|error| DestinationError::Store(store.describe(), error)).collect()
+        remove_all(names.len(), 1, &may_go_on, &remove).await
     }
 }
 

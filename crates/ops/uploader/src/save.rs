@@ -13,7 +13,7 @@ use super::leader_lock::{LeaderLock, NotConfirmed};
 use super::rotate::{Rotated, Rotation, describe_holds};
 use super::standing::{self, Conclusions, Reach};
 use super::take::{
-    LONG_STORE_TIMEOUT, PATIENCE, STORE_TIMEOUT, Share, Taken, Taker, Ticket, with_timeout, within,
+    LONG_STORE_TIMEOUT, PATIENCE, STORE_TIMEOUT, Share, Taken, Taker, Ticket, within,
 };
 use super::term::{LeadershipEnd, Term};
 use super::verify::{Expected, verify};
@@ -219,12 +219,15 @@ impl<'a> Saver<'a> {
         let mut note = Note { failure: outcome.reason().map(status::truncate), ..self.note(fresh) };
         fresh.conflict = Box::pin(self.enter(fresh, &mut note)).await;
         let written =
-            with_timeout(STORE_TIMEOUT, store, store.write_note(name, Bytes::from(note.encode())))
-                .await;
+            within(STORE_TIMEOUT, store.write_note(name, Bytes::from(note.encode()))).await;
         (fresh.is_noted, self.is_note_refused) = (written.is_ok(), written.is_err());
         match (written, self.taker.backup.zip(base(&note))) {
             (Err(error), _) if !is_known => {
-                tracing::warn!("Cannot write the note of snapshot {}: {error}", name.id)
+                tracing::warn!(
+                    "Cannot write the note of snapshot {}: {}: {error}",
+                    name.id,
+                    store.describe()
+                )
             }
             (Ok(()), Some((backup, base))) if !matches!(outcome, Outcome::Invalid(_)) => {
                 backup.board.add_base(self.position, base)
@@ -392,9 +395,10 @@ impl<'a> Saver<'a> {
         if let Some((backup, base)) = taker.backup.zip(base) {
             backup.board.start_upkeep(self.position, base);
         }
+        let store = place.store.describe();
         rotated.failures.split_first().map(|(error, others)| match others.len() {
-            0 => error.to_string(),
-            count => format!("{error}; {count} more old snapshots could not be removed"),
+            0 => format!("{store}: {error}"),
+            count => format!("{store}: {error}; {count} more old snapshots could not be removed"),
         })
     }
 

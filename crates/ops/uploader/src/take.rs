@@ -21,7 +21,7 @@ use super::continuous::{Backup, Source};
 use super::rng::SeededRng;
 use super::watched::Watched;
 use super::{Environment, Settings, generation, identity, metrics, schedule};
-use backup::stores::{Content, Store, StoreError, StoreLocation};
+use backup::stores::{Content, StoreError};
 use backup::{Branch, ClusterId, HistoryPlace, Name};
 use snapshots::SnapshotDigest;
 use snapshots::StreamVerifier;
@@ -39,19 +39,6 @@ pub(super) const PATIENCE: Duration = Duration::from_secs(2);
 
 /// How many pieces a destination may be behind.
 const PIECES_MAX: usize = 16;
-
-/// Why an operation at a destination has failed. Each variant begins with the location of its store.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum DestinationError {
-    #[error("{0}: {1}")]
-    Store(StoreLocation, StoreError),
-    #[error("{0}: timeout while examining the snapshots")]
-    ExaminationTimedOut(StoreLocation),
-    #[error("{0}: {1}")]
-    Conflict(StoreLocation, backup::Conflict),
-    #[error("{store}: {name} has {listed} bytes, but {received} were received")]
-    Size { store: StoreLocation, name: Name, listed: u64, received: u64 },
-}
 
 /// How long a snapshot waits for the name of the local node.
 const NODE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -408,15 +395,6 @@ async fn spread(mut content: Content, outlets: &mut Vec<Outlet>) -> io::Result<u
         let _ = timeout(PATIENCE, others).await;
     }
     Ok(size)
-}
-
-/// Runs an operation on a store with a timeout, and adds the store to its error.
-pub(super) async fn with_timeout<T>(
-    time: Duration,
-    store: &Arc<dyn Store>,
-    work: impl Future<Output = Result<T, StoreError>>,
-) -> Result<T, DestinationError> {
-    within(time, work).await.map_err(|error| DestinationError::Store(store.describe(), error))
 }
 
 /// Runs an operation on a store with a timeout.
