@@ -81,23 +81,19 @@ impl Rotation<'_> {
             let mut survey = Survey::read(&**store, Depth::All).await?;
             survey.insert(saved);
             let (writer, reach) = (Writer::Saved(name), Reach::Retention(u64::MAX));
-            Ok((
-                Conclusions::read(self.settings, self.place, &survey, writer, reach).await?,
-                survey,
-            ))
+            Conclusions::read(self.settings, self.place, survey, writer, reach).await
         };
-        let (standing, survey) = match within(LONG_STORE_TIMEOUT, read).await {
+        let standing = match within(LONG_STORE_TIMEOUT, read).await {
             Ok(read) => read,
             Err(error) => return Rotated { failures: vec![error], ..Rotated::default() },
         };
-        let newest = survey.snapshots.last().map(|snapshot| snapshot.stored.name.id);
-        if let Some(conflict) = survey.unreadable_record() {
+        let newest = standing.survey.snapshots.last().map(|snapshot| snapshot.stored.name.id);
+        if let Some(conflict) = standing.survey.unreadable_record() {
             let failures = vec![StoreError::failed("nothing is removed", conflict)];
             return Rotated { newest, holds: None, failures };
         }
-        let (permit, retention) = (standing.permit(&survey), standing.rules.retention);
-        let mut all = standing.timelines.clone();
-        let mut own = survey.snapshots;
+        let (permit, retention) = (standing.permit(), standing.rules.retention);
+        let (mut all, mut own) = (standing.timelines, standing.survey.snapshots);
         own.retain(|it| it.stored.name <= name && !permit.foreign.contains(&it.stored.name));
         own.retain(|it| it.stored.name == name || it.is_rotated_by(self.settings.rotator()));
         let Some(saved) = own.pop().filter(|_| !retention.keeps_all()) else {

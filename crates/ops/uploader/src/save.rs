@@ -259,23 +259,24 @@ impl<'a> Saver<'a> {
             survey.insert(saved);
             let writer = Writer::Saved(name);
             let mut standing =
-                Conclusions::read(settings, place, &survey, writer, Reach::Latest).await?;
+                Conclusions::read(settings, place, survey, writer, Reach::Latest).await?;
             let links = self.links(&standing.timelines, note).await.after(&fresh.links);
             if links != fresh.links {
                 links.add_to(note);
                 fresh.links = links;
+                let mut survey = standing.survey;
                 survey.insert(self.listed(fresh, note.clone()));
                 standing =
-                    Conclusions::read(settings, place, &survey, writer, Reach::Latest).await?;
+                    Conclusions::read(settings, place, survey, writer, Reach::Latest).await?;
             }
-            Ok((standing, survey, unreadable))
+            Ok((standing, unreadable))
         };
         let (mut alarms, mut conflict) = (Vec::new(), None);
         let read = within(SURVEY_TIMEOUT, read).await;
         match read {
             Err(error) => alarms.push(standing::unlisted_alarm(&error)),
-            Ok((_, _, Some(unreadable))) => alarms.push(standing::unreadable_alarm(&unreadable)),
-            Ok((standing, survey, None)) => {
+            Ok((_, Some(unreadable))) => alarms.push(standing::unreadable_alarm(&unreadable)),
+            Ok((standing, None)) => {
                 note.rules = Some(standing.rules);
                 let retention = standing.rules.retention;
                 if self.rules.replace(standing.rules) != note.rules
@@ -287,7 +288,7 @@ impl<'a> Saver<'a> {
                         retention.newest
                     );
                 }
-                if let Some((older, newer)) = previous(&survey, &standing, name)
+                if let Some((older, newer)) = previous(&standing, name)
                     && own.is_none_or(|(id, _)| id != older.stored.name.id)
                 {
                     note.elapsed = Some(elapsed_after(older, newer, settings.interval));
@@ -296,7 +297,7 @@ impl<'a> Saver<'a> {
                 place.listed(timelines);
                 conflict = standing::latest_alarm(settings, place, timelines, own);
                 alarms.extend(conflict.clone());
-                alarms.extend(standing.record(place, &survey, taker.rng.instance_id()).await);
+                alarms.extend(standing.record(place, taker.rng.instance_id()).await);
             }
         }
         self.noted = Some((name.id, note.elapsed.unwrap_or_default(), fresh.began));
@@ -427,14 +428,10 @@ pub(super) fn base(note: &Note) -> Option<NewBase> {
 }
 
 /// Returns the noted snapshot before a new one, of the same branch if there is any, and the new one.
-fn previous<'a>(
-    survey: &'a Survey,
-    standing: &Conclusions,
-    name: Name,
-) -> Option<(&'a Listed, &'a StoredSnapshot)> {
+fn previous(standing: &Conclusions, name: Name) -> Option<(&Listed, &StoredSnapshot)> {
+    let Conclusions { survey, ownership, .. } = standing;
     let at = survey.snapshots.iter().rposition(|snapshot| snapshot.stored.name == name)?;
     let older = survey.snapshots[..at].iter().filter(|snapshot| snapshot.summary().is_some());
-    let ownership = &standing.ownership;
     let older = older.max_by_key(|snapshot| ownership.branch_of(snapshot) == ownership.writer())?;
     Some((older, &survey.snapshots[at].stored))
 }

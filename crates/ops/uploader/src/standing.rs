@@ -27,6 +27,7 @@ pub(super) enum Reach {
 
 /// What a writer concludes from a [`Survey`].
 pub(super) struct Conclusions {
+    pub(super) survey: Survey,
     pub(super) changes: Changes,
     pub(super) timelines: Timelines,
     pub(super) ownership: Ownership,
@@ -57,12 +58,12 @@ impl Conclusions {
     pub(super) async fn read(
         settings: &Settings,
         place: &Destination,
-        survey: &Survey,
+        survey: Survey,
         writer: Writer,
         reach: Reach,
     ) -> Result<Self, StoreError> {
-        super::retired::learn(settings, survey);
-        let before = Ownership::new(survey, &survey.timelines(&Changes::default()), Some(writer));
+        super::retired::learn(settings, &survey);
+        let before = Ownership::new(&survey, &survey.timelines(&Changes::default()), Some(writer));
         let is_single = settings.interval.is_zero();
         let recorded = if is_single { before.rules_of_single_runs() } else { before.rules() };
         let rules = configured_rules(settings, place).over(recorded, place.defaulted);
@@ -76,7 +77,7 @@ impl Conclusions {
         };
         let changes = survey.changes_since(&*place.store, since, head).await?;
         let timelines = survey.timelines(&changes);
-        let mut ownership = Ownership::new(survey, &timelines, Some(writer));
+        let mut ownership = Ownership::new(&survey, &timelines, Some(writer));
         let keys = texts(&place.recipients(settings));
         let recipients = match survey.record() {
             // A single snapshot without encryption doesn't end that of later ones.
@@ -86,21 +87,16 @@ impl Conclusions {
             _ => keys,
         };
         ownership.set_settings(rules, recipients, is_single);
-        Ok(Self { changes, timelines, ownership, rules })
+        Ok(Self { survey, changes, timelines, ownership, rules })
     }
 
-    pub(super) fn permit(&self, survey: &Survey) -> Permit {
-        self.ownership.permit(&survey.snapshots, self.rules)
+    pub(super) fn permit(&self) -> Permit {
+        self.ownership.permit(&self.survey.snapshots, self.rules)
     }
 
     /// Appends an owner record if the store's is outdated. Returns the alarm if that fails.
-    pub(super) async fn record(
-        &self,
-        place: &Destination,
-        survey: &Survey,
-        random: u64,
-    ) -> Option<String> {
-        let append = survey.append(&*place.store, &self.ownership, random);
+    pub(super) async fn record(&self, place: &Destination, random: u64) -> Option<String> {
+        let append = self.survey.append(&*place.store, &self.ownership, random);
         let error = within(STORE_TIMEOUT, append).await.err()?;
         Some(format!("its owner and rules can't be recorded: {error}"))
     }

@@ -149,8 +149,8 @@ impl<'a> Auditor<'a> {
         let survey = Survey::read(&*place.store, Depth::Recent).await?;
         let writer = Writer::Following(timeline);
         let standing =
-            Conclusions::read(backup.settings, place, &survey, writer, Reach::Latest).await?;
-        let timelines = &standing.timelines;
+            Conclusions::read(backup.settings, place, survey, writer, Reach::Latest).await?;
+        let Conclusions { survey, timelines, .. } = &standing;
         place.listed(timelines);
         let mut alarms =
             Vec::from_iter(latest_alarm(backup.settings, place, timelines, Some(timeline)));
@@ -184,14 +184,12 @@ impl<'a> Auditor<'a> {
         }
         let is_contested = !alarms.is_empty();
         if based.is_some() && survey.is_behind(&standing.ownership) && self.runs(timeline).await {
-            alarms.extend(standing.record(place, &survey, backup.rng.instance_id()).await);
+            alarms.extend(standing.record(place, backup.rng.instance_id()).await);
         }
         match based {
             // Its bases are older than the notes that were read, or their notes can't be read.
             None if survey.is_partial || !timelines.unreadable.is_empty() => self.want_base(),
-            found
-                if !found.is_some_and(|it| restores(it, stored, own) && has_base(it, &survey)) =>
-            {
+            found if !found.is_some_and(|it| restores(it, stored, own) && has_base(it, survey)) => {
                 self.report_gap();
             }
             Some(found) if self.has_resized(found) => self.want_base(),

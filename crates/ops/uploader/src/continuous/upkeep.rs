@@ -88,27 +88,23 @@ impl Upkeep<'_> {
             let survey = Survey::read(store, depth).await?;
             let (writer, reach) =
                 (Writer::Following(base.place.timeline), Reach::Retention(base.id));
-            Ok((
-                Conclusions::read(self.backup.settings, self.place, &survey, writer, reach).await?,
-                survey,
-            ))
+            Conclusions::read(self.backup.settings, self.place, survey, writer, reach).await
         };
-        let (standing, survey) = within(LONG_STORE_TIMEOUT, read).await?;
+        let standing = within(LONG_STORE_TIMEOUT, read).await?;
         // The audit reports these.
         if standing.timelines.conflict.is_some() {
             return Ok(None);
         }
-        let mut all = standing.timelines.clone();
-        if let Some(own) = all.get(base.place.timeline)
+        if let Some(own) = standing.timelines.get(base.place.timeline)
             && !matches!(self.backup.foreign_end(self.position, own).await, Ok(None))
         {
             return Ok(None);
         }
-        let (permit, rules) = (standing.permit(&survey), standing.rules);
+        let permit = standing.permit();
+        let Conclusions { survey, changes, timelines: mut all, rules, .. } = standing;
         let is_partial = survey.is_partial
-            || rules.retention.keeps_all()
-                && standing.changes.partial.contains(&base.place.timeline);
-        let (mut listed, mut objects) = (survey.snapshots, standing.changes.objects);
+            || rules.retention.keeps_all() && changes.partial.contains(&base.place.timeline);
+        let (mut listed, mut objects) = (survey.snapshots, changes.objects);
         // A note that can't be read may be of any cluster.
         let is_unknown = listed.iter().any(|it| matches!(it.note, NoteState::Unreadable(_)));
         listed
