@@ -189,7 +189,7 @@ impl<'a> Auditor<'a> {
         match based {
             // Its bases are older than the notes that were read, or their notes can't be read.
             None if survey.is_partial || !timelines.unreadable.is_empty() => self.want_base(),
-            found if !found.is_some_and(|it| restores(it, stored, own) && has_base(it, survey)) => {
+            found if !found.is_some_and(|it| restores(it, stored, own)) => {
                 self.report_gap();
             }
             Some(found) if self.has_resized(found) => self.want_base(),
@@ -271,11 +271,4 @@ fn restores(timeline: &StoredTimeline, stored: Cursor, own: Option<NewBase>) -> 
     let ends = unverified.map(|base| timeline.reach(base));
     let verified = timeline.restorable().pop().map(|range| range.last);
     ends.chain(verified).any(|last| last >= stored.record.index)
-}
-
-/// Returns whether the newest base still has the size with which it was verified.
-fn has_base(timeline: &StoredTimeline, survey: &Survey) -> bool {
-    let Some(base) = timeline.bases.last() else { return true };
-    let listed = survey.snapshots.iter().rfind(|it| it.stored.name == base.name);
-    listed.and_then(|it| it.note.present()).is_none_or(|note| note.size == base.size)
 }
