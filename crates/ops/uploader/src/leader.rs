@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout};
 
 use super::lane::Lane;
 use super::leader_lock::LeaderLock;
-use super::save::{Saver, timestamp};
+use super::save::Saver;
 use super::service::{CheckKind, CheckReports};
 use super::status::{self, ContinuousStatus, Failure, Status, truncate};
 use super::take::Taker;
@@ -174,7 +174,7 @@ fn summary(state: &State, settings: &Settings) -> Option<Saved> {
 
 /// Writes the status entry, and counts a snapshot that all destinations have.
 async fn sum_up(taker: &Taker<'_>, term: &Term<'_>, status: &mut StatusEntry<'_>) {
-    let now = timestamp(taker.environment.clock.now());
+    let now = taker.now();
     let (failures, next) = term.state.update(|state| {
         state.has_news = false;
         if let Some(reason) = state.failure.take() {

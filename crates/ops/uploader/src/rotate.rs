@@ -6,15 +6,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{FutureExt, TryFutureExt};
-use jiff::Timestamp;
 use tokio::time::Instant;
 
 use super::leader_lock::LeaderLock;
 use super::removal::remove_all;
 use super::standing::{Conclusions, Reach};
-use super::take::{LONG_STORE_TIMEOUT, STORE_TIMEOUT, within};
+use super::take::{LONG_STORE_TIMEOUT, STORE_TIMEOUT, Taker, within};
 use super::verify::read_stored;
-use super::{Destination, Settings, VerifyMode, identity, write_only};
+use super::{Destination, identity, write_only};
 use backup::Writer;
 use backup::stores::{StoreError, StoredSnapshot};
 use backup::{Depth, Hold, HoldReason, Listed, Name, Note, NoteState, Summary, Survey, find_holds};
@@ -28,13 +27,9 @@ const ROTATION_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
 /// The rotation at one destination.
 pub(super) struct Rotation<'a> {
-    pub(super) settings: &'a Settings,
+    pub(super) taker: &'a Taker<'a>,
     pub(super) place: &'a Destination,
     pub(super) lock: &'a LeaderLock<'a>,
-    /// The key of the cluster's identity.
-    pub(super) identity_key: &'a str,
-    pub(super) checking: VerifyMode,
-    pub(super) now: Timestamp,
     /// Whether a snapshot agent without changes has failed to write its last note.
     pub(super) may_be_write_only: bool,
 }
@@ -42,8 +37,6 @@ pub(super) struct Rotation<'a> {
 /// The result of a rotation.
 #[derive(Debug, Default)]
 pub(super) struct Rotated {
-    /// The id of the newest snapshot, which another instance may have saved.
-    pub(super) newest: Option<u64>,
     /// The held snapshots; `None` if not all snapshots could be examined.
     pub(super) holds: Option<BTreeMap<Name, HoldReason>>,
     /// Why snapshots remain that may have expired.
@@ -71,7 +64,7 @@ impl Rotation<'_> {
     ///
     /// `saved` and all newer snapshots are kept in any case, and so are those of another cluster.
     pub(super) async fn run(&self, saved: Listed) -> Rotated {
-        let (store, name) = (&self.place.store, saved.stored.name);
+        let (settings, store, name) = (self.taker.settings, &self.place.store, saved.stored.name);
         if self.may_be_write_only
             && let Some(rotated) = Box::pin(self.run_by_names(name)).await
         {
@@ -81,23 +74,24 @@ impl Rotation<'_> {
             let mut survey = Survey::read(&**store, Depth::All).await?;
             survey.insert(saved);
             let (writer, reach) = (Writer::Saved(name), Reach::Retention(u64::MAX));
-            Conclusions::read(self.settings, self.place, survey, writer, reach).await
+            Conclusions::read(settings, self.place, survey, writer, reach).await
         };
         let standing = match within(LONG_STORE_TIMEOUT, read).await {
             Ok(read) => read,
             Err(error) => return Rotated { failures: vec![error], ..Rotated::default() },
         };
-        let newest = standing.survey.snapshots.last().map(|snapshot| snapshot.stored.name.id);
+        // Another instance may have saved a newer snapshot; the next id must be greater.
+        self.taker.update_newest(standing.survey.snapshots.last().map(|it| it.stored.name.id));
         if let Some(conflict) = standing.survey.unreadable_record() {
             let failures = vec![StoreError::failed("nothing is removed", conflict)];
-            return Rotated { newest, holds: None, failures };
+            return Rotated { holds: None, failures };
         }
         let (permit, retention) = (standing.permit(), standing.rules.retention);
         let (mut all, mut own) = (standing.timelines, standing.survey.snapshots);
         own.retain(|it| it.stored.name <= name && !permit.foreign.contains(&it.stored.name));
-        own.retain(|it| it.stored.name == name || it.is_rotated_by(self.settings.rotator()));
+        own.retain(|it| it.stored.name == name || it.is_rotated_by(settings.rotator()));
         let Some(saved) = own.pop().filter(|_| !retention.keeps_all()) else {
-            return Rotated { newest, holds: Some(BTreeMap::new()), failures: Vec::new() };
+            return Rotated { holds: Some(BTreeMap::new()), failures: Vec::new() };
         };
         let mut examined = Examined::default();
         let failure = self.examine(own, &mut examined).await.err();
@@ -105,7 +99,7 @@ impl Rotation<'_> {
         listed.reverse();
         listed.push(saved);
         let holds = find_holds(&listed);
-        let (objects, uploads) = (&standing.changes.objects, self.settings.continuous.is_some());
+        let (objects, uploads) = (&standing.changes.objects, settings.continuous.is_some());
         let stock = Stock { listed: &listed, damaged: &damaged, objects, uploads };
         let expired = retain(stock, standing.rules, &permit).snapshots;
         all.other_snapshots.retain(|it| !expired.contains(it));
@@ -118,7 +112,7 @@ impl Rotation<'_> {
             Ok(()) => failures.extend(self.remove(expired).await),
             Err(error) => failures.push(error),
         }
-        Rotated { newest, holds: is_complete.then_some(holds), failures }
+        Rotated { holds: is_complete.then_some(holds), failures }
     }
 
     /// Rotates a bucket that [permits no read](write_only); `None` for any other store.
@@ -172,7 +166,8 @@ impl Rotation<'_> {
         if stored.name.encrypted {
             return Ok(Content::Unknown);
         }
-        let (key, blank) = (self.identity_key.to_owned(), Note::unverified(&stored, self.now));
+        let (key, blank) =
+            (identity::key(self.taker.settings), Note::unverified(&stored, self.taker.now()));
         let load = move |input: Box<dyn Read + Send>| {
             let input = match SnapshotReader::new(input, None) {
                 Ok(input) => input,
@@ -191,8 +186,8 @@ impl Rotation<'_> {
                 }
             }
         };
-        let (content, size) =
-            read_stored(&self.place.store, stored.name, self.checking, load).await?;
+        let checking = self.taker.environment.verify_mode;
+        let (content, size) = read_stored(&self.place.store, stored.name, checking, load).await?;
         if size != stored.size {
             let why = format!("it has {} bytes, but {size} were received", stored.size);
             return Err(StoreError::failed(format_args!("cannot download {}", stored.name), why));
@@ -215,7 +210,7 @@ impl Rotation<'_> {
             });
             if !is_evident
                 && self.lock.is_held()
-                && let Some(note) = snapshot.note_with(hold, self.now)
+                && let Some(note) = snapshot.note_with(hold, self.taker.now())
             {
                 self.write_note(snapshot.stored.name, &note).await?;
             }

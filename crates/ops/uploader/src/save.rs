@@ -17,12 +17,12 @@ use super::take::{
 };
 use super::term::{LeadershipEnd, Term};
 use super::verify::{Expected, verify};
-use super::{Destination, Outcome, VerifyMode, identity, metrics, status};
+use super::{Destination, Outcome, VerifyMode, metrics, status};
 use backup::Writer;
 use backup::elapsed_after;
 use backup::history::Timelines;
 use backup::stores::{StoreError, StoredSnapshot, Upload};
-use backup::{Checksummer, Note, Rotator, Summary};
+use backup::{Checksummer, Note, Summary};
 use backup::{Depth, HoldReason, Listed, Name, NoteState, Rules, Survey};
 use snapshots::seal::{Identities, Recipient};
 
@@ -325,7 +325,7 @@ impl<'a> Saver<'a> {
 
     /// Returns a new snapshot as a listing would have it.
     fn listed(&self, fresh: &Fresh, note: Note) -> Listed {
-        let (size, modified_at) = (fresh.taken.size, SystemTime::from(self.now()));
+        let (size, modified_at) = (fresh.taken.size, SystemTime::from(self.taker.now()));
         let stored = StoredSnapshot { name: fresh.name, size, modified_at, has_note: true };
         Listed { stored, note: NoteState::Present(Box::new(note)) }
     }
@@ -340,7 +340,7 @@ impl<'a> Saver<'a> {
             history: origin.history,
             exclude_prefixes: origin.exclude_prefixes.clone(),
             size: *size,
-            checked_at: self.now(),
+            checked_at: self.taker.now(),
             failure: None,
             rules: None,
             generation: origin.generation,
@@ -381,17 +381,10 @@ impl<'a> Saver<'a> {
     ) -> Option<String> {
         let (taker, place, mut rotated) = (self.taker, self.place, Rotated::default());
         if !place.retention.keeps_all() {
-            let (settings, checking, now) =
-                (taker.settings, taker.environment.verify_mode, self.now());
-            let identity_key = &identity::key(settings);
-            let is_agent = settings.rotator() == Rotator::SnapshotAgent && taker.backup.is_none();
-            let may_be_write_only = is_agent && self.is_note_refused;
-            let rotation =
-                Rotation { settings, place, lock, identity_key, checking, now, may_be_write_only };
-            rotated = Box::pin(rotation.run(saved)).await;
+            let may_be_write_only =
+                taker.settings.uses_keys() && taker.backup.is_none() && self.is_note_refused;
+            rotated = Box::pin(Rotation { taker, place, lock, may_be_write_only }.run(saved)).await;
         }
-        // Another instance may have saved a newer snapshot; the next id must be greater.
-        taker.update_newest(rotated.newest);
         rotated.holds.iter().for_each(|holds| self.set_holds(holds));
         if let Some((backup, base)) = taker.backup.zip(base) {
             backup.board.start_upkeep(self.position, base);
@@ -409,10 +402,6 @@ impl<'a> Saver<'a> {
         of_losses.retain(|_, reason| *reason == HoldReason::StateLoss);
         self.place.holds_for_loss(describe_holds(self.place, &of_losses));
         self.held.iter().for_each(|text| tracing::warn!("{}: {text}", self.place.store.describe()));
-    }
-
-    fn now(&self) -> Timestamp {
-        timestamp(self.taker.environment.clock.now())
     }
 }
 

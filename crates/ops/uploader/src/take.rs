@@ -12,7 +12,7 @@ use bytes::Bytes;
 use client::history::{SnapshotHistory, Timeline};
 use client::{Client, Consistency, QueryOptions, SnapshotDownload};
 use futures::stream::{self, FuturesUnordered, StreamExt};
-use jiff::SignedDuration;
+use jiff::{SignedDuration, Timestamp};
 use store::history::RecordedDigest;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout};
@@ -151,6 +151,10 @@ impl<'a> Taker<'a> {
     pub(super) fn announce(&self) -> Ticket<'_> {
         self.state.update(|state| state.announced += 1);
         Ticket(&self.state)
+    }
+
+    pub(super) fn now(&self) -> Timestamp {
+        super::save::timestamp(self.environment.clock.now())
     }
 
     /// Lets later ids exceed this one.
