@@ -16,7 +16,7 @@ use super::take::{
     LONG_STORE_TIMEOUT, PATIENCE, STORE_TIMEOUT, Share, Taken, Taker, Ticket, within,
 };
 use super::term::{LeadershipEnd, Term};
-use super::verify::{Expected, verify};
+use super::verify::verify;
 use super::{Destination, Outcome, VerifyMode, metrics, status};
 use backup::Writer;
 use backup::elapsed_after;
@@ -57,7 +57,7 @@ pub(super) struct Fresh {
     pub(super) taken: Arc<Taken>,
     /// The SHA-256 of what was uploaded.
     sha256: String,
-    identities: Option<Identities>,
+    pub(super) identities: Option<Identities>,
     recipients: Vec<Recipient>,
     /// The id and the elapsed time of the snapshot that this instance has noted before, advanced to this one's start.
     previous: Option<(u64, Duration)>,
@@ -189,15 +189,12 @@ impl<'a> Saver<'a> {
     /// Verifies a snapshot, and writes a note beside it unless the store has that already.
     pub(super) async fn verify(&mut self, fresh: &mut Fresh) {
         let (store, name, began) = (&self.place.store, fresh.name, Instant::now());
-        let Taken { size, ref received, hash, .. } = *fresh.taken;
-        let expected =
-            Expected { name, size, received, hash, identities: fresh.identities.as_ref() };
         let outcome = match self.taker.environment.verify_mode {
             VerifyMode::Thread => match timeout(PATIENCE, self.taker.loading.lock()).await {
-                Ok(_turn) => verify(store, &expected, VerifyMode::Thread).await,
-                Err(_) => verify(store, &expected, VerifyMode::Streamed).await,
+                Ok(_turn) => verify(store, fresh, VerifyMode::Thread).await,
+                Err(_) => verify(store, fresh, VerifyMode::Streamed).await,
             },
-            mode => verify(store, &expected, mode).await,
+            mode => verify(store, fresh, mode).await,
         };
         metrics::record_since(&metrics::VERIFY, began);
         let is_known = fresh

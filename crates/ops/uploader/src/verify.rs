@@ -7,7 +7,8 @@ use std::sync::Arc;
 use futures::StreamExt;
 use tokio::time::timeout;
 
-use super::take::{STORE_TIMEOUT, within};
+use super::save::Fresh;
+use super::take::{STORE_TIMEOUT, Taken, within};
 use super::{Outcome, VerifyMode};
 use backup::Name;
 use backup::stores::{Content, Store, StoreError};
@@ -15,69 +16,19 @@ use snapshots::StreamVerifier;
 use snapshots::seal::{Identities, SnapshotReader};
 use snapshots::{ArchiveError, SnapshotDigest, SnapshotError, verify_restore};
 
-/// The expected properties of a stored snapshot.
-#[derive(Debug)]
-pub(super) struct Expected<'a> {
-    pub(super) name: Name,
-    /// The size of the stored file, in bytes.
-    pub(super) size: u64,
-    /// The metadata and digest of what was received.
-    pub(super) received: &'a SnapshotDigest,
-    /// The SHA-256 of the archive that was received.
-    pub(super) hash: Option<[u8; 32]>,
-    /// The identity that decrypts it, if it is encrypted.
-    pub(super) identities: Option<&'a Identities>,
-}
-
-/// Why verification failed.
-enum VerifyError {
-    /// The snapshot can't be read.
-    Unreadable(String),
-    /// The stored snapshot is invalid or a different one.
-    Mismatch(String),
-}
-
 /// Verifies a stored snapshot.
-pub(super) async fn verify(
-    store: &Arc<dyn Store>,
-    expected: &Expected<'_>,
-    checking: VerifyMode,
-) -> Outcome {
-    match check_stored(store, expected, checking).await {
-        Ok(()) => Outcome::Verified,
-        Err(VerifyError::Unreadable(reason)) => Outcome::Unverified(reason),
-        Err(VerifyError::Mismatch(reason)) => {
-            let place = store.describe();
-            Outcome::Invalid(format!("{place}: {} {reason}", expected.name))
-        }
-    }
-}
-
-async fn check_stored(
-    store: &Arc<dyn Store>,
-    expected: &Expected<'_>,
-    checking: VerifyMode,
-) -> Result<(), VerifyError> {
-    let (identities, hash, received) =
-        (expected.identities.cloned(), expected.hash, expected.received.clone());
-    let work = move |read: Box<dyn Read + Send>| {
-        load(read, identities.as_ref(), (hash, &received), checking)
+pub(super) async fn verify(store: &Arc<dyn Store>, fresh: &Fresh, checking: VerifyMode) -> Outcome {
+    let (identities, taken) = (fresh.identities.clone(), Arc::clone(&fresh.taken));
+    let work = move |read: Box<dyn Read + Send>| load(read, identities.as_ref(), &taken, checking);
+    let (place, name, sent) = (store.describe(), fresh.name, fresh.taken.size);
+    let mismatch = match read_stored(store, name, checking, work).await {
+        // If the download was interrupted, the snapshot may still be valid.
+        Err(error) => return Outcome::Unverified(format!("{place}: {error}")),
+        Ok((Err(error), _)) => Some(format!("can't be restored: {error}")),
+        Ok((Ok(loaded), size)) => difference(&fresh.taken.received, &loaded)
+            .or_else(|| (size != sent).then(|| format!("has {size} bytes, but {sent} were sent"))),
     };
-    // If the download was interrupted, the snapshot may still be valid.
-    let (verdict, size) = read_stored(store, expected.name, checking, work)
-        .await
-        .map_err(|error| VerifyError::Unreadable(format!("{}: {error}", store.describe())))?;
-    let loaded =
-        verdict.map_err(|error| VerifyError::Mismatch(format!("can't be restored: {error}")))?;
-    if let Some(text) = difference(expected.received, &loaded) {
-        return Err(VerifyError::Mismatch(text));
-    }
-    if size != expected.size {
-        let sent = expected.size;
-        let text = format!("has {size} bytes, but {sent} were sent");
-        return Err(VerifyError::Mismatch(text));
-    }
-    Ok(())
+    mismatch.map_or(Outcome::Verified, |it| Outcome::Invalid(format!("{place}: {name} {it}")))
 }
 
 /// Downloads a snapshot into `work`. Returns its result and the number of bytes.
@@ -88,23 +39,14 @@ pub(super) async fn read_stored<T: Send + 'static>(
     work: impl FnOnce(Box<dyn Read + Send>) -> T + Send + 'static,
 ) -> Result<(T, u64), StoreError> {
     let stored = within(STORE_TIMEOUT, store.get(name)).await?;
-    read_content(stored, checking, work).await.map_err(|error| StoreError::Failed {
-        what: format!("cannot download {name}"),
-        why: error.to_string(),
-    })
-}
-
-/// Passes a download into `work`. Returns its result and the number of bytes.
-pub(super) async fn read_content<T: Send + 'static>(
-    stored: Content,
-    checking: VerifyMode,
-    work: impl FnOnce(Box<dyn Read + Send>) -> T + Send + 'static,
-) -> io::Result<(T, u64)> {
     let (verifier, mut content) = StreamVerifier::tee(checking, work, stored);
     let arrived = drain(&mut content).await;
     drop(content);
     let verdict = verifier.await;
-    Ok((verdict, arrived?))
+    Ok((
+        verdict,
+        arrived.map_err(|it| StoreError::failed(format_args!("cannot download {name}"), it))?,
+    ))
 }
 
 /// Reads the whole stream and returns its length.
@@ -122,13 +64,13 @@ async fn drain(content: &mut Content) -> io::Result<u64> {
 fn load(
     mut input: impl Read,
     identities: Option<&Identities>,
-    (hash, received): (Option<[u8; 32]>, &SnapshotDigest),
+    taken: &Taken,
     checking: VerifyMode,
 ) -> Result<SnapshotDigest, SnapshotError> {
     let check = |input: &mut dyn Read| match checking {
         // Each record of these bytes was checked when they arrived.
         VerifyMode::Streamed => match wire::sha256::Reader::new(input).finish() {
-            Ok(found) if Some(found) == hash => Ok(received.clone()),
+            Ok(found) if Some(found) == taken.hash => Ok(taken.received.clone()),
             Ok(_) => {
                 Err(ArchiveError::Source(io::Error::other("it differs from what was sent")).into())
             }
