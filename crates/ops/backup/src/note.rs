@@ -17,7 +17,7 @@ use crate::{Branch, Hold, HoldReason, Loss, Retention};
 use snapshots::SnapshotDigest;
 
 /// The metadata of a stored snapshot.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Note {
     /// The snapshot's id.
     pub id: u64,
@@ -265,24 +265,10 @@ impl Note {
     pub fn unverified(stored: &StoredSnapshot, now: Timestamp) -> Self {
         Self {
             id: stored.name.id,
-            summary: None,
-            cluster: None,
             size: stored.size,
             checked_at: now,
             failure: Some("the snapshot was not verified".to_owned()),
-            rules: None,
-            hold: None,
-            history: None,
-            exclude_prefixes: Vec::new(),
-            generation: None,
-            recipients: Vec::new(),
-            elapsed: None,
-            follows: None,
-            rank: None,
-            forks: None,
-            purged: Vec::new(),
-            host: None,
-            sha256: None,
+            ..Self::default()
         }
     }
 

@@ -21,8 +21,9 @@ pub(super) struct SnapshotFinding {
     pub(super) contents: Option<Contents>,
 }
 
-pub(super) fn contents(size: u64, summary: &backup::Summary) -> Contents {
-    Contents { size, index: summary.index, counts: summary.counts.clone() }
+pub(super) fn contents(note: &backup::Note) -> Option<Contents> {
+    let summary = note.summary.as_ref()?;
+    Some(Contents { size: note.size, index: summary.index, counts: summary.counts.clone() })
 }
 
 /// The state of continuous backup at a destination.

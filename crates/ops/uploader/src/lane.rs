@@ -368,8 +368,7 @@ impl<'a, 't, 's> Lane<'a, 't, 's> {
             Outcome::Unverified(why) => (Some(Some(id)), Some(findings::unverified(why))),
             Outcome::Invalid(why) | Outcome::Failed(why) => (None, Some(findings::failed(why))),
         };
-        let summary = backup::Summary::from_digest(&fresh.taken.received);
-        let contents = Some(findings::contents(fresh.taken.size, &summary));
+        let contents = findings::contents(&fresh.taken.note);
         self.term
             .reports
             .findings

@@ -22,7 +22,7 @@ use backup::Writer;
 use backup::elapsed_after;
 use backup::history::Timelines;
 use backup::stores::{StoreError, StoredSnapshot, Upload};
-use backup::{Checksummer, Note, Summary};
+use backup::{Checksummer, Note};
 use backup::{Depth, HoldReason, Listed, Name, NoteState, Rules, Survey};
 use snapshots::seal::{Identities, Recipient};
 
@@ -329,27 +329,12 @@ impl<'a> Saver<'a> {
 
     /// Returns the note of a snapshot, without the rules and the age.
     fn note(&self, fresh: &Fresh) -> Note {
-        let Taken { size, received, origin, .. } = &*fresh.taken;
         let mut note = Note {
             id: fresh.name.id,
-            summary: Some(Summary::from_digest(received)),
-            cluster: origin.cluster.clone(),
-            history: origin.history,
-            exclude_prefixes: origin.exclude_prefixes.clone(),
-            size: *size,
             checked_at: self.taker.now(),
-            failure: None,
-            rules: None,
-            generation: origin.generation,
-            rank: origin.rank,
-            follows: origin.follows.clone(),
-            forks: None,
-            purged: Vec::new(),
-            host: origin.host.clone(),
             recipients: standing::texts(&fresh.recipients),
-            elapsed: None,
-            hold: None,
             sha256: Some(fresh.sha256.clone()),
+            ..fresh.taken.note.clone()
         };
         fresh.links.add_to(&mut note);
         note

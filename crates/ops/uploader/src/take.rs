@@ -22,7 +22,7 @@ use super::rng::SeededRng;
 use super::watched::Watched;
 use super::{Environment, Settings, generation, identity, metrics, schedule};
 use backup::stores::{Content, StoreError};
-use backup::{Branch, ClusterId, HistoryPlace, Name};
+use backup::{ClusterId, HistoryPlace, Name, Note, Summary};
 use snapshots::SnapshotDigest;
 use snapshots::StreamVerifier;
 use snapshots::digest_with;
@@ -51,26 +51,8 @@ pub(super) struct Taken {
     pub(super) received: SnapshotDigest,
     /// The SHA-256 of that archive.
     pub(super) hash: Option<[u8; 32]>,
-    pub(super) origin: SnapshotOrigin,
-}
-
-/// The cluster and the history that a snapshot belongs to.
-#[derive(Debug)]
-pub(super) struct SnapshotOrigin {
-    /// The identity of the cluster, if the snapshot contains one.
-    pub(super) cluster: Option<ClusterId>,
-    /// The cluster's generation, if it is known.
-    pub(super) generation: Option<Branch>,
-    /// Its rank.
-    pub(super) rank: Option<u64>,
-    /// Its place in history, if that is enabled.
-    pub(super) history: Option<HistoryPlace>,
-    /// The ends that its timeline follows, if the snapshot names them.
-    pub(super) follows: Option<Vec<model::history::TimelineEnd>>,
-    /// The node that saves it, if it has a timeline.
-    pub(super) host: Option<String>,
-    /// The prefixes of the keys that its timeline doesn't record, as far as they are known.
-    pub(super) exclude_prefixes: Vec<String>,
+    /// Its note, without what depends on the destination.
+    pub(super) note: Note,
 }
 
 /// One destination's share of a download.
@@ -270,11 +252,19 @@ impl<'a> Taker<'a> {
         let follows = header.follows.zip(history).map(|(ends, own)| {
             ends.into_iter().filter(|end| end.timeline != own.timeline).collect()
         });
-        let (cluster, rank) = (cluster.filter(|_| self.settings.uses_keys()), rank.flatten());
-        let host = if history.is_some() { self.node().await } else { None };
-        let origin =
-            SnapshotOrigin { cluster, generation, rank, history, follows, host, exclude_prefixes };
-        Ok(Taken { size, received, hash, origin })
+        let note = Note {
+            summary: Some(Summary::from_digest(&received)),
+            cluster: cluster.filter(|_| self.settings.uses_keys()),
+            size,
+            history,
+            exclude_prefixes,
+            generation,
+            follows,
+            rank: rank.flatten(),
+            host: if history.is_some() { self.node().await } else { None },
+            ..Note::default()
+        };
+        Ok(Taken { size, received, hash, note })
     }
 
     /// Returns the name of the local node, if the token may read it.

@@ -86,9 +86,7 @@ fn finding(observation: &Observation) -> SnapshotFinding {
                 Some(note) => note.failure.as_deref(),
                 None => Some("it has no record of a verification"),
             };
-            let contents = note
-                .as_ref()
-                .and_then(|it| Some(findings::contents(it.size, it.summary.as_ref()?)));
+            let contents = note.as_deref().and_then(findings::contents);
             SnapshotFinding {
                 id: Some(Some(*id)),
                 alarm: failure.map(findings::unverified),
