@@ -40,10 +40,14 @@ pub(super) fn plan(
     now: u64,
     interval: Duration,
 ) -> Takeover {
-    let (mut delay, mut verified) = (Duration::ZERO, None);
+    let (mut delay, mut verified, mut finding) = (Duration::ZERO, None, SnapshotFinding::default());
     let (status, text) = match observation {
         Observation::Snapshot { id, note } => {
             delay = initial_delay(Some(*id), now, interval);
+            let unnoted = Some("it has no record of a verification");
+            let failure = note.as_ref().map_or(unnoted, |it| it.failure.as_deref());
+            (finding.id, finding.alarm) = (Some(Some(*id)), failure.map(findings::unverified));
+            finding.contents = note.as_deref().and_then(findings::contents);
             verified = Some(match note.as_ref().map(|note| (&note.failure, note.checked_at)) {
                 Some((None, at)) => {
                     (CheckStatus::Passing, format!("snapshot {id} was verified at {at}"))
@@ -68,34 +72,15 @@ pub(super) fn plan(
             }
         }
         Observation::Empty => {
+            finding.id = Some(None);
             (CheckStatus::Warning, format!("{place}: there is no snapshot of this cluster yet"))
         }
-        Observation::Unknown { error, is_fault } => (
-            if *is_fault { CheckStatus::Critical } else { CheckStatus::Warning },
-            format!("{place}: {error}"),
-        ),
+        Observation::Unknown { error, is_fault } => {
+            finding.alarm = is_fault.then(|| error.clone());
+            let status = if *is_fault { CheckStatus::Critical } else { CheckStatus::Warning };
+            (status, format!("{place}: {error}"))
+        }
     };
     let saving = (status, format!("this instance is now the leader; {text}"));
-    Takeover { delay, saving, verified, finding: finding(observation) }
-}
-
-fn finding(observation: &Observation) -> SnapshotFinding {
-    match observation {
-        Observation::Snapshot { id, note } => {
-            let failure = match note {
-                Some(note) => note.failure.as_deref(),
-                None => Some("it has no record of a verification"),
-            };
-            let contents = note.as_deref().and_then(findings::contents);
-            SnapshotFinding {
-                id: Some(Some(*id)),
-                alarm: failure.map(findings::unverified),
-                contents,
-            }
-        }
-        Observation::Empty => SnapshotFinding { id: Some(None), alarm: None, contents: None },
-        Observation::Unknown { error, is_fault } => {
-            SnapshotFinding { id: None, alarm: is_fault.then(|| error.clone()), contents: None }
-        }
-    }
+    Takeover { delay, saving, verified, finding }
 }
