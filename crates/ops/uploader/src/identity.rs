@@ -6,12 +6,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use client::{Client, Consistency, KvPut, PutCondition, QueryOptions, WriteOptions};
+use client::{Client, KvPut, PutCondition};
 use store::archive::Item;
-use tokio::time::timeout;
 
 use super::Settings;
 use super::status::{Status, sibling_key, status_key};
+use super::take::ask;
 use backup::ClusterId;
 
 /// The timeout for reading or creating the identity, without which snapshots are still saved.
@@ -22,8 +22,6 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) enum IdentityError {
     #[error(transparent)]
     Call(#[from] client::Error),
-    #[error("i/o timeout")]
-    Timeout,
     #[error("its value is invalid, so delete it: {0}")]
     Invalid(#[from] serde_json::Error),
 }
@@ -66,9 +64,7 @@ pub(super) async fn ensure(
         // If another instance was faster, its identity stays.
         condition: PutCondition::Unchanged(0),
     };
-    let options =
-        WriteOptions { datacenter: settings.datacenter.clone(), ..WriteOptions::default() };
-    timeout(TIMEOUT, client.kv_put(&put, &options)).await.map_err(|_| IdentityError::Timeout)??;
+    ask(TIMEOUT, client.kv_put(&put, &settings.writing())).await?;
     Ok(())
 }
 
@@ -77,13 +73,8 @@ async fn get(
     settings: &Settings,
     key: &str,
 ) -> Result<Option<Bytes>, IdentityError> {
-    let options = QueryOptions {
-        datacenter: settings.datacenter.clone(),
-        consistency: if settings.stale { Consistency::Stale } else { Consistency::Leader },
-        ..QueryOptions::default()
-    };
-    let found = timeout(TIMEOUT, client.kv_get(key, &options)).await;
-    Ok(found.map_err(|_| IdentityError::Timeout)??.value.map(|pair| pair.value))
+    let options = settings.reading(settings.consistency());
+    Ok(ask(TIMEOUT, client.kv_get(key, &options)).await?.value.map(|pair| pair.value))
 }
 
 /// Returns a visitor of a snapshot's objects that stores the identity in `found`.

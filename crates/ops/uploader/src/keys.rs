@@ -2,7 +2,7 @@
 
 use backup::Encryption;
 use backup::stores::StoreError;
-use client::{Client, Consistency, QueryOptions};
+use client::Client;
 use snapshots::seal::Recipient;
 
 use super::standing::texts;
@@ -50,9 +50,7 @@ pub(super) async fn adopt(
 }
 
 async fn of_cluster(client: &Client, settings: &Settings) -> Result<Vec<Recipient>, StoreError> {
-    let consistency = if settings.stale { Consistency::Stale } else { Consistency::Leader };
-    let datacenter = settings.datacenter.clone();
-    let options = QueryOptions { datacenter, consistency, ..QueryOptions::default() };
+    let options = settings.reading(settings.consistency());
     let failed = |why: &dyn std::fmt::Display| {
         StoreError::failed("cannot read the keys of the cluster's backup", why)
     };

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use bytes::Bytes;
-use client::{Client, KvPut, PutCondition, QueryOptions, WriteOptions};
+use client::{Client, Consistency, KvPut, PutCondition};
 use futures::FutureExt as _;
 use futures::future::{OptionFuture, join_all};
 use gocompat::GoDuration;
@@ -17,7 +17,7 @@ use super::leader_lock::LeaderLock;
 use super::save::Saver;
 use super::service::{CheckKind, CheckReports};
 use super::status::{self, ContinuousStatus, Failure, Status, truncate};
-use super::take::Taker;
+use super::take::{Taker, ask};
 use super::term::{CHECKS, LeadershipEnd, State, Term};
 use super::{
     AgentError, DestinationOutcome, Outcome, Saved, Settings, StopSignal, metrics, schedule,
@@ -214,10 +214,10 @@ impl<'a> StatusEntry<'a> {
             key: status::status_key(&settings.lock_key),
             status: Status {
                 agent: instance.to_owned(),
-                interval: go_duration(settings.interval),
+                interval: GoDuration::from(settings.interval).to_string(),
                 continuous: settings.continuous.map(|rules| ContinuousStatus {
-                    flush_interval: go_duration(rules.flush_interval),
-                    retain: go_duration(rules.retain),
+                    flush_interval: GoDuration::from(rules.flush_interval).to_string(),
+                    retain: GoDuration::from(rules.retain).to_string(),
                 }),
                 ..Status::default()
             },
@@ -229,18 +229,13 @@ impl<'a> StatusEntry<'a> {
         if !self.settings.uses_keys() {
             return None;
         }
-        let options = QueryOptions {
-            datacenter: self.settings.datacenter.clone(),
-            ..QueryOptions::default()
-        };
-        let reading = self.client.kv_get(&self.key, &options);
-        let before = match timeout(STATUS_TIMEOUT, reading).await {
-            Ok(Ok(answer)) => answer.value,
-            Ok(Err(reason)) => {
+        let options = self.settings.reading(Consistency::Leader);
+        let before = match ask(STATUS_TIMEOUT, self.client.kv_get(&self.key, &options)).await {
+            Ok(answer) => answer.value,
+            Err(reason) => {
                 tracing::debug!("{} can't be read: {reason}", self.key);
                 None
             }
-            Err(_) => None,
         };
         let before = before.map_or_else(Status::default, |pair| Status::decode(&pair.value));
         let newest = before.newest();
@@ -285,19 +280,9 @@ impl<'a> StatusEntry<'a> {
             flags: 0,
             condition: PutCondition::Always,
         };
-        let options = WriteOptions {
-            datacenter: self.settings.datacenter.clone(),
-            ..WriteOptions::default()
-        };
-        let reason = match timeout(STATUS_TIMEOUT, self.client.kv_put(&put, &options)).await {
-            Ok(Ok(_)) => return,
-            Ok(Err(reason)) => reason.to_string(),
-            Err(_) => "i/o timeout".to_owned(),
-        };
-        tracing::warn!("Cannot write the snapshot status to the key {}: {reason}", self.key);
+        let options = self.settings.writing();
+        if let Err(reason) = ask(STATUS_TIMEOUT, self.client.kv_put(&put, &options)).await {
+            tracing::warn!("Cannot write the snapshot status to the key {}: {reason}", self.key);
+        }
     }
-}
-
-fn go_duration(time: Duration) -> String {
-    GoDuration(i64::try_from(time.as_nanos()).unwrap_or(i64::MAX)).to_string()
 }

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use client::{Client, Consistency, HeldLock, Loss, QueryOptions};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
+
+use super::take::ask;
 
 /// The timeout of a read of the lock.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
@@ -58,8 +60,8 @@ impl LeaderLock<'_> {
             if attempt > 0 {
                 sleep(READ_RETRY_DELAY).await;
             }
-            reason = match timeout(READ_TIMEOUT, client.kv_get(key, &options)).await {
-                Ok(Ok(seen)) => {
+            reason = match ask(READ_TIMEOUT, client.kv_get(key, &options)).await {
+                Ok(seen) => {
                     let is_ours = (seen.value).is_some_and(|pair| pair.session == held.session());
                     // The session may have expired during the request.
                     return if is_ours && held.is_held() {
@@ -68,8 +70,7 @@ impl LeaderLock<'_> {
                         Err(NotConfirmed::Lost("the lock was lost".to_owned()))
                     };
                 }
-                Ok(Err(reason)) => reason.to_string(),
-                Err(_) => "i/o timeout".to_owned(),
+                Err(reason) => reason.to_string(),
             };
         }
         Err(NotConfirmed::Unknown(reason))

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use client::{CheckStatus, Client, QueryOptions};
+use client::{CheckStatus, Client, Consistency};
 use futures::future::join_all;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::service::{CheckKind, CheckReports};
-use super::take::{STORE_TIMEOUT, Taker, within};
+use super::take::{STORE_TIMEOUT, Taker, ask, within};
 use super::takeover::Observation;
 use super::{Destination, Settings, generation, identity, keys, standing};
 use backup::stores::{StoreError, StoredSnapshot};
@@ -109,12 +109,8 @@ impl Observer<'_> {
         if let Some(host) = &self.taker.settings.server {
             return Some((host.has_saved)(host.stores.get(position)?));
         }
-        let options = QueryOptions {
-            datacenter: self.taker.settings.datacenter.clone(),
-            ..QueryOptions::default()
-        };
-        let status =
-            timeout(NOTES_TIMEOUT, self.taker.client.backup_status(&options)).await.ok()?.ok()?;
+        let options = self.taker.settings.reading(Consistency::Leader);
+        let status = ask(NOTES_TIMEOUT, self.taker.client.backup_status(&options)).await.ok()?;
         let name = self.place.store.describe().name();
         Some(
             status

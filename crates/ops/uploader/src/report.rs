@@ -11,6 +11,7 @@ use tokio::time::{sleep, timeout};
 
 use super::continuous::Backup;
 use super::findings::{Findings, Known};
+use super::take::ask;
 use super::{Clock, Destination, Settings, heartbeat};
 
 /// The time between two reports while nothing changes. The servers' patience is several times as long.
@@ -39,13 +40,6 @@ fn retry_delay(error: &Error) -> Duration {
         Error::Unexpected { .. } => 3,
         _ => 1,
     })
-}
-
-async fn within<T>(
-    time: Duration,
-    call: impl Future<Output = Result<T, Error>>,
-) -> Result<T, Error> {
-    timeout(time, call).await.unwrap_or_else(|_| Err(Error::Body("i/o timeout".to_owned())))
 }
 
 impl Reporter<'_> {
@@ -85,10 +79,6 @@ impl Reporter<'_> {
         }
     }
 
-    fn options(&self) -> WriteOptions {
-        WriteOptions { datacenter: self.settings.datacenter.clone(), ..WriteOptions::default() }
-    }
-
     fn report(&self, known: &Known, with_coverage: bool) -> Report {
         let (now, host) = (self.clock.now(), self.settings.server.as_ref());
         let part = |(position, place): (usize, &Destination)| DestinationReport {
@@ -111,7 +101,7 @@ impl Reporter<'_> {
     }
 
     async fn send(&self, report: &Report) -> Result<Receipt, Error> {
-        within(TIMEOUT, self.client.backup_report(report, &self.options())).await
+        ask(TIMEOUT, self.client.backup_report(report, &self.settings.writing())).await
     }
 
     async fn keep_reporting(&self, backup: Option<&Backup<'_>>) -> Infallible {
@@ -126,7 +116,7 @@ impl Reporter<'_> {
             let sent = async {
                 let receipt = self.send(&report).await?;
                 if known.role == Role::Standby && self.settings.server.is_none() {
-                    within(TIMEOUT, self.break_restored_lock(&receipt)).await?;
+                    ask(TIMEOUT, self.break_restored_lock(&receipt)).await?;
                 }
                 Ok(receipt)
             };
@@ -194,7 +184,8 @@ impl Reporter<'_> {
                 changed.await;
                 continue;
             }
-            match within(SYNC_TIMEOUT, self.client.backup_await_sync(number, &self.options())).await
+            match ask(SYNC_TIMEOUT, self.client.backup_await_sync(number, &self.settings.writing()))
+                .await
             {
                 // A new leader begins with 0, and a recovered cluster may have lower indexes.
                 Ok(wanted) if wanted.number != number => {

@@ -18,6 +18,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::findings::Findings;
 use super::rng::{SeededRng, backoff};
 use super::status::truncate;
+use super::take::ask;
 
 /// The TTL of the check "Alive".
 const ALIVE_TTL: Duration = Duration::from_secs(30);
@@ -251,7 +252,7 @@ impl<'a> ServiceRegistration<'a> {
             if !self.is_registered {
                 self.sent.clear();
             }
-            with_timeout(client.agent_service_register(&service)).await?;
+            ask(CALL_TIMEOUT, client.agent_service_register(&service)).await?;
             self.is_registered = true;
         }
         for kind in KINDS {
@@ -260,7 +261,7 @@ impl<'a> ServiceRegistration<'a> {
             match (wanted, self.sent.get(&kind)) {
                 (None, None) => {}
                 (None, Some(_)) => {
-                    with_timeout(client.agent_check_deregister(&id)).await?;
+                    ask(CALL_TIMEOUT, client.agent_check_deregister(&id)).await?;
                     self.sent.remove(&kind);
                 }
                 (Some(wanted), Some(synced))
@@ -268,9 +269,9 @@ impl<'a> ServiceRegistration<'a> {
                 (Some(wanted), synced) => {
                     if synced.is_none() || has_new_token {
                         let check = self.check(kind, wanted.status);
-                        with_timeout(client.agent_check_register(&check)).await?;
+                        ask(CALL_TIMEOUT, client.agent_check_register(&check)).await?;
                     }
-                    with_timeout(client.agent_check_update(&id, wanted.status, &wanted.text))
+                    ask(CALL_TIMEOUT, client.agent_check_update(&id, wanted.status, &wanted.text))
                         .await?;
                     self.sent.insert(kind, wanted);
                 }
@@ -317,21 +318,11 @@ impl<'a> ServiceRegistration<'a> {
 
     /// Deregisters the service. If that fails, the local agent does so after `deregister_after`.
     pub(super) async fn deregister(self) {
-        let left = timeout(DEREGISTER_TIMEOUT, self.client.agent_service_deregister(self.id)).await;
-        let reason = match left {
-            Ok(Ok(())) => return,
-            // The service wasn't registered.
-            Ok(Err(_)) if !self.is_registered => return,
-            Ok(Err(reason)) => reason.to_string(),
-            Err(_) => "i/o timeout".to_owned(),
-        };
-        tracing::warn!("Cannot deregister the service {:?}: {reason}", self.name);
+        let left = ask(DEREGISTER_TIMEOUT, self.client.agent_service_deregister(self.id)).await;
+        if let Some(reason) = left.err().filter(|_| self.is_registered) {
+            tracing::warn!("Cannot deregister the service {:?}: {reason}", self.name);
+        }
     }
-}
-
-async fn with_timeout(call: impl Future<Output = Result<(), Error>>) -> Result<(), Error> {
-    let answer = timeout(CALL_TIMEOUT, call).await;
-    answer.unwrap_or_else(|_| Err(Error::Body("i/o timeout".to_owned())))
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use backup::history::Timelines;
+use client::{Consistency, QueryOptions, WriteOptions};
 use locks::Mutex;
 use model::backup::{Coverage, Reread};
 
@@ -125,6 +126,21 @@ impl Destination {
 }
 
 impl Settings {
+    /// Returns which servers may answer for a snapshot, and for what belongs to it.
+    pub(super) fn consistency(&self) -> Consistency {
+        if self.stale { Consistency::Stale } else { Consistency::Leader }
+    }
+
+    /// Returns the options of a read in the datacenter that is saved.
+    pub(super) fn reading(&self, consistency: Consistency) -> QueryOptions {
+        QueryOptions { datacenter: self.datacenter.clone(), consistency, ..QueryOptions::default() }
+    }
+
+    /// Returns the options of a write there.
+    pub(super) fn writing(&self) -> WriteOptions {
+        WriteOptions { datacenter: self.datacenter.clone(), ..WriteOptions::default() }
+    }
+
     /// Returns who rotates the destinations.
     pub(super) fn rotator(&self) -> Rotator {
         if self.server.is_some() { Rotator::Servers } else { Rotator::SnapshotAgent }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use client::history::{SnapshotHistory, Timeline};
-use client::{Client, Consistency, QueryOptions, SnapshotDownload};
+use client::{Client, Consistency, SnapshotDownload};
 use futures::stream::{self, FuturesUnordered, StreamExt};
 use jiff::{SignedDuration, Timestamp};
 use store::history::RecordedDigest;
@@ -332,13 +332,7 @@ impl<'a> Taker<'a> {
     }
 
     async fn download(&self) -> Result<SnapshotDownload, String> {
-        let consistency =
-            if self.settings.stale { Consistency::Stale } else { Consistency::Leader };
-        let options = QueryOptions {
-            datacenter: self.settings.datacenter.clone(),
-            consistency,
-            ..QueryOptions::default()
-        };
+        let options = self.settings.reading(self.settings.consistency());
         let download = self.client.snapshot_save(&options).await;
         download.map_err(|error| {
             let hint = match error {
@@ -389,6 +383,14 @@ async fn spread(mut content: Content, outlets: &mut Vec<Outlet>) -> io::Result<u
         let _ = timeout(PATIENCE, others).await;
     }
     Ok(size)
+}
+
+/// Runs a request to the agent with a timeout.
+pub(super) async fn ask<T>(
+    time: Duration,
+    call: impl Future<Output = Result<T, client::Error>>,
+) -> Result<T, client::Error> {
+    timeout(time, call).await.unwrap_or_else(|_| Err(client::Error::Body("i/o timeout".to_owned())))
 }
 
 /// Runs an operation on a store with a timeout.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::history::Status;
-use client::{Client, Consistency, QueryOptions, Wait, WriteOptions};
+use client::{Client, Consistency, QueryOptions, Wait};
 use model::Index;
 use model::history::{
     ArchivePosition, Configure, Cursor, HistoryExport, Kind, Missing, Point, Position, Record,
@@ -158,12 +158,12 @@ pub(super) struct Request {
 #[derive(Clone, Copy)]
 pub(crate) struct Source<'a> {
     pub(super) client: &'a Client,
-    datacenter: &'a str,
+    settings: &'a Settings,
 }
 
 impl<'a> Source<'a> {
     pub(crate) fn new(client: &'a Client, settings: &'a Settings) -> Self {
-        Self { client, datacenter: &settings.datacenter }
+        Self { client, settings }
     }
 
     /// Returns the current timeline and the status.
@@ -179,8 +179,7 @@ impl<'a> Source<'a> {
     /// Starts a timeline because of a divergence.
     pub(super) async fn start_timeline(self) -> Result<(), ReadError> {
         let change = Configure { new_timeline: true, ..Configure::default() };
-        let options =
-            WriteOptions { datacenter: self.datacenter.to_owned(), ..WriteOptions::default() };
+        let options = self.settings.writing();
         within(TIMEOUT, self.client.history_configure(&change, &options)).await.map(drop)
     }
 
@@ -236,12 +235,8 @@ impl<'a> Source<'a> {
     }
 
     fn options(self, consistency: Consistency, wait: Duration) -> QueryOptions {
-        QueryOptions {
-            datacenter: self.datacenter.to_owned(),
-            consistency,
-            wait: (wait.as_millis() > 0).then_some(Wait { index: 0, time: wait }),
-            ..QueryOptions::default()
-        }
+        let wait = (wait.as_millis() > 0).then_some(Wait { index: 0, time: wait });
+        QueryOptions { wait, ..self.settings.reading(consistency) }
     }
 }
 
