@@ -19,7 +19,7 @@ pub struct Checksum {
     /// Their SHA-256, in hexadecimal digits.
     pub sha256: String,
     /// The characters that tell this encryption from another one of the same content; empty if it has none.
-    pub(crate) salt: String,
+    pub salt: String,
 }
 
 impl Checksum {

@@ -142,15 +142,29 @@ impl Layout {
         is_gone.then(|| self.vanished()).flatten().map_or(Ok(found), Err)
     }
 
-    fn check_size(&self, verb: &str, key: &str, size: usize) -> Result<(), StoreError> {
-        let what = || format!("cannot {verb} {key} ({})", self.describe());
-        let max = NOTE_SIZE_MAX;
-        if size <= max { Ok(()) } else { Err(StoreError::TooLarge { what: what(), max }) }
+    fn too_large(&self, verb: &str, key: &str, max: usize) -> StoreError {
+        StoreError::TooLarge { what: format!("cannot {verb} {key} ({})", self.describe()), max }
+    }
+
+    /// Reads an object of at most `max` bytes.
+    async fn read_whole(&self, key: &str, max: usize) -> Result<Bytes, StoreError> {
+        let (mut pieces, mut content) = (self.storage.get(key.to_owned()).await?, BytesMut::new());
+        while let Some(piece) =
+            pieces.try_next().await.map_err(|it| StoreError::of_content(key, it))?
+        {
+            if content.len() + piece.len() > max {
+                return Err(self.too_large("read", key, max));
+            }
+            content.extend_from_slice(&piece);
+        }
+        Ok(content.freeze())
     }
 
     /// Writes a note or an owner record.
     async fn put_document(&self, key: String, content: Bytes) -> Result<(), StoreError> {
-        self.check_size("write", &key, content.len())?;
+        if content.len() > NOTE_SIZE_MAX {
+            return Err(self.too_large("write", &key, NOTE_SIZE_MAX));
+        }
         self.prepare().await?;
         let written = self.storage.put(key.clone(), content).await;
         self.cache.lock().forget(&key);
@@ -163,16 +177,11 @@ impl Layout {
         if let Some((_, Some(content))) = listed {
             return Ok(content);
         }
-        let (mut pieces, mut content) = (self.storage.get(key.clone()).await?, BytesMut::new());
-        let failed = |error| StoreError::of_content(&key, error);
-        while let Some(piece) = pieces.try_next().await.map_err(failed)? {
-            self.check_size("read", &key, content.len() + piece.len())?;
-            content.extend_from_slice(&piece);
-        }
+        let content = self.read_whole(&key, NOTE_SIZE_MAX).await?;
         if let Some((version, _)) = listed {
             self.cache.lock().insert(&key, &version, &content);
         }
-        Ok(content.freeze())
+        Ok(content)
     }
 
     /// The note is removed first: a snapshot without a note is found again by the next rotation, a note without a snapshot isn't.

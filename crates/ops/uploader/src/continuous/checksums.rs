@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Backup;
 use crate::take::{STORE_TIMEOUT, within};
 use backup::Checksum;
-use backup::history::{ChangeName, Written};
+use backup::history::ChangeName;
 use backup::stores::{ChecksumList, Layout, StoreError};
 
 /// The most checksums that wait for their list: those of five hours, at one upload in 2 s.
@@ -16,10 +16,10 @@ const WAITING_MAX: usize = 9_000;
 pub(super) type Recorded = BTreeMap<ChangeName, Vec<Checksum>>;
 
 /// Keeps the checksum of an upload for the next list.
-pub(super) fn remember(backup: &Backup<'_>, position: usize, written: &Written) {
+pub(super) fn remember(backup: &Backup<'_>, position: usize, name: ChangeName, checksum: Checksum) {
     backup.board.update(|state| {
         let waiting = &mut state.lanes[position].checksums;
-        waiting.insert(written.name, written.checksum.clone());
+        waiting.insert(name, checksum);
         if waiting.len() > WAITING_MAX {
             waiting.pop_last();
         }

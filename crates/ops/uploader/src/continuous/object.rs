@@ -54,7 +54,7 @@ pub(super) async fn copy(
         Ok(bytes) => {
             let written = within(step_timeout(bytes), Box::pin(upload.publish())).await?;
             metrics::CHANGE_BYTES.increment(written.size);
-            super::checksums::remember(backup, position, &written);
+            super::checksums::remember(backup, position, written.name, written.checksum.clone());
             Ok(written)
         }
         Err(error) => {

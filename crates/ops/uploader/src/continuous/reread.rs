@@ -17,7 +17,6 @@ use super::object::step_timeout;
 use super::{Backup, checksums};
 use crate::take::{LONG_STORE_TIMEOUT, STORE_TIMEOUT, within};
 use crate::{Clock, Destination};
-use backup::history::Written;
 use backup::stores::{ChecksumList, Kept, Layout, Store as _, StoreError};
 use backup::{Checksum, Listed, Name, NoteState};
 
@@ -67,8 +66,7 @@ impl Progress {
 struct Item {
     object: Kept,
     size: u64,
-    hashes: Vec<String>,
-    /// The checksums of a change object, which several uploaders may store.
+    /// The checksum of each. Several uploaders may store one change object.
     uploads: Vec<Checksum>,
     /// Whether its note says that it is damaged.
     is_marked: bool,
@@ -184,7 +182,7 @@ impl Rereader<'_> {
     ) -> Result<(), StoreError> {
         let mut items = self.items(lists).await?;
         progress.objects = items.len() as u64;
-        items.retain(|it| !it.hashes.is_empty());
+        items.retain(|it| !it.uploads.is_empty());
         progress.without_checksum = progress.objects - items.len() as u64;
         due.iter()
             .for_each(|&share| (progress.unverified[share], progress.damaged[share]) = (0, 0));
@@ -219,26 +217,15 @@ impl Rereader<'_> {
             self.unused.extend((!may_remove).then_some(list));
         }
         let snapshots = snapshots.into_iter().map(|Listed { stored, note, .. }| {
-            let hashes = note.present().and_then(|it| it.sha256.clone()).into_iter().collect();
+            let sha256 = note.present().and_then(|it| it.sha256.clone());
+            let uploads =
+                Vec::from_iter(sha256.map(|sha256| Checksum { sha256, salt: String::new() }));
             let is_marked = note.present().is_some_and(|it| it.failure.as_deref() == Some(DAMAGED));
-            Item {
-                object: Kept::Snapshot(stored.name),
-                size: stored.size,
-                hashes,
-                uploads: Vec::new(),
-                is_marked,
-            }
+            Item { object: Kept::Snapshot(stored.name), size: stored.size, uploads, is_marked }
         });
         let changes = changes.into_iter().map(|it| {
             let uploads = recorded.remove(&it.name).unwrap_or_default();
-            let hashes = uploads.iter().map(|it| it.sha256.clone()).collect();
-            Item {
-                object: Kept::Changes(it.name),
-                size: it.size,
-                hashes,
-                uploads,
-                is_marked: false,
-            }
+            Item { object: Kept::Changes(it.name), size: it.size, uploads, is_marked: false }
         });
         Ok(snapshots.chain(changes).collect())
     }
@@ -284,11 +271,10 @@ impl Rereader<'_> {
             Checksum::of(&item.object.to_string(), self.layout.open_kept(item.object).await?).await
         };
         match within(transfer_timeout(item), read).await {
-            Ok(found) if item.hashes.contains(&found.sha256) => Ok(Finding::Sound),
-            Ok(found)
-                if !item.uploads.is_empty()
-                    && item.uploads.iter().all(|it| it.is_of_another_upload(&found)) =>
-            {
+            Ok(found) if item.uploads.iter().any(|it| it.sha256 == found.sha256) => {
+                Ok(Finding::Sound)
+            }
+            Ok(found) if item.uploads.iter().all(|it| it.is_of_another_upload(&found)) => {
                 Ok(Finding::Unverified)
             }
             Ok(_) => Ok(Finding::Damaged),
@@ -327,7 +313,7 @@ impl Rereader<'_> {
 
     /// All stores get the same bytes of a snapshot, but each has its own encryption of the changes.
     async fn copy(&self, item: &Item, source: &Layout) -> Result<bool, StoreError> {
-        let mut hashes = item.hashes.clone();
+        let mut hashes = Vec::from_iter(item.uploads.iter().map(|it| it.sha256.clone()));
         if let Kept::Changes(name) = item.object {
             let (recorded, _) =
                 checksums::read(source, source.list_checksums().await?.0, &[name].into()).await?;
@@ -337,11 +323,7 @@ impl Rereader<'_> {
             self.layout.repair(item.object, source.open_kept(item.object).await?, &hashes).await?;
         let Some(checksum) = copied else { return Ok(false) };
         if let Kept::Changes(name) = item.object {
-            checksums::remember(
-                self.backup,
-                self.position,
-                &Written { name, size: item.size, checksum },
-            );
+            checksums::remember(self.backup, self.position, name, checksum);
             checksums::flush(self.backup, self.position).await;
         }
         Ok(true)

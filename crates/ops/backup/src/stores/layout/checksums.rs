@@ -11,7 +11,7 @@ use storage::{KeyKind, Query};
 
 use super::Layout;
 use crate::history::ChangeName;
-use crate::stores::{Content, Store as _, StoreError};
+use crate::stores::{Content, StoreError};
 use crate::{Checksum, Checksummer, Name};
 
 const FOLDER: &str = "checksums/";
@@ -114,7 +114,7 @@ impl Layout {
         &self,
         list: ChecksumList,
     ) -> Result<Vec<(ChangeName, Checksum)>, StoreError> {
-        let text = self.read_whole(list.key()).await?;
+        let text = self.read_whole(&list.key(), SIZE_MAX).await?;
         Ok(String::from_utf8_lossy(&text).lines().filter_map(parse_line).collect())
     }
 
@@ -139,8 +139,8 @@ impl Layout {
     ///
     /// # Errors
     /// If the store fails.
-    pub async fn read_progress(&self, day: u64) -> Result<Vec<u8>, StoreError> {
-        self.read_whole(progress_key(day)).await
+    pub async fn read_progress(&self, day: u64) -> Result<Bytes, StoreError> {
+        self.read_whole(&progress_key(day), SIZE_MAX).await
     }
 
     /// Removes the progress of a day.
@@ -187,19 +187,5 @@ impl Layout {
             Ok(None) | Err(_) => upload.abort().await,
         }
         filled
-    }
-
-    async fn read_whole(&self, key: String) -> Result<Vec<u8>, StoreError> {
-        let (mut pieces, mut content) = (self.storage.get(key.clone()).await?, Vec::new());
-        while let Some(piece) =
-            pieces.try_next().await.map_err(|it| StoreError::of_content(&key, it))?
-        {
-            if content.len() + piece.len() > SIZE_MAX {
-                let what = format!("cannot read {key} ({})", self.describe());
-                return Err(StoreError::TooLarge { what, max: SIZE_MAX });
-            }
-            content.extend_from_slice(&piece);
-        }
-        Ok(content)
     }
 }
