@@ -28,6 +28,7 @@ pub use build::{Built, Event, INDEX_MARGIN, Source, build};
 pub use download::ReadError;
 pub use error::{BuildError, Obstacle, ShownPoint, ShownTimeline, Unrestorable};
 pub use format::{ChangeReader, ChangeWriter, ObjectError};
+pub(crate) use heads::Graph;
 pub use heads::{Conflict, Head, Latest, heads};
 pub use list::{Entry, Query, list};
 pub use name::{ChangeName, ParseChangeNameError};

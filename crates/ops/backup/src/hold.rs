@@ -17,6 +17,7 @@ use uuid::Uuid;
 
 pub use self::losses::Loss;
 use self::losses::Losses;
+use crate::history::{Graph, Timelines};
 use crate::{Listed, Name, Note, NoteState, Summary};
 use snapshots::ItemKind;
 
@@ -160,16 +161,12 @@ pub fn holds_to_record(listed: &[Listed]) -> BTreeMap<Name, Hold> {
 
 /// Returns the timelines of a snapshot's generation, and all that those follow; none unless its note records that.
 fn ancestry(listed: &[Listed], newest: &Listed) -> BTreeSet<Uuid> {
-    let generation = |it: &Listed| it.note.present()?.generation;
-    let mut timelines = BTreeSet::from_iter(newest.follows().and(newest.timeline()));
-    for snapshot in listed.iter().rev().filter(|_| newest.follows().is_some()) {
-        let is_own = generation(snapshot).is_some() && generation(snapshot) == generation(newest);
-        if let Some(timeline) = snapshot.timeline().filter(|it| is_own || timelines.contains(it)) {
-            let followed = snapshot.follows().unwrap_or_default().iter().map(|it| it.timeline);
-            timelines.extend(followed.chain([timeline]));
-        }
-    }
-    timelines
+    let Some(own) = newest.follows().and(newest.timeline()) else { return BTreeSet::new() };
+    let generation = newest.note.present().and_then(|it| it.generation);
+    let timelines = Timelines::new(listed, &[]);
+    let graph = Graph::of(&[&timelines]);
+    let all = timelines.all.iter().filter(|it| it.id == own || it.branch == generation);
+    all.flat_map(|it| graph.ancestors(it.id).into_keys().chain([it.id])).collect()
 }
 
 /// Returns the newest snapshot since which a state has lost most of its keys or tokens, among the held ones and the last.

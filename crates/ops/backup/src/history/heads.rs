@@ -163,10 +163,10 @@ struct Node {
 }
 
 /// The timelines of some stores by their ids.
-pub(super) struct Graph(BTreeMap<Uuid, Node>);
+pub(crate) struct Graph(BTreeMap<Uuid, Node>);
 
 impl Graph {
-    pub(super) fn of(stores: &[&Timelines]) -> Self {
+    pub(crate) fn of(stores: &[&Timelines]) -> Self {
         let mut nodes = BTreeMap::<Uuid, Node>::new();
         for timeline in stores.iter().flat_map(|it| &it.all) {
             let node = nodes.entry(timeline.id).or_default();
@@ -183,7 +183,7 @@ impl Graph {
     }
 
     /// Returns how far the edges of a timeline lead in each other one.
-    pub(super) fn ancestors(&self, id: Uuid) -> BTreeMap<Uuid, Index> {
+    pub(crate) fn ancestors(&self, id: Uuid) -> BTreeMap<Uuid, Index> {
         let (mut reached, mut open) = (BTreeMap::<Uuid, Index>::new(), vec![id]);
         while let Some(next) = open.pop() {
             for end in self.0.get(&next).iter().flat_map(|it| &it.follows) {
