@@ -7,7 +7,9 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, anyhow};
 use backup::history::Changes;
 use backup::stores::StoredSnapshot;
-use backup::{HoldReason, Listed, NoteState, Reason, Retention, Rules, find_holds, location};
+use backup::{
+    Depth, HoldReason, Listed, NoteState, Reason, Retention, Rules, find_holds, location,
+};
 use daemon::snapshot_agent::{store_arguments, store_label};
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value as Json, json};
@@ -102,7 +104,7 @@ pub(in crate::command) fn list(
         return Ok(OK);
     }
     let as_json = wants_json(parsed)?;
-    let listings = stores::list(store, parsed, console)?;
+    let listings = stores::list(Depth::All, store, parsed, console)?;
     let (now, has_several) = (Timestamp::now(), listings.len() > 1);
     let (mut texts, mut values) = (Vec::new(), Vec::new());
     for listing in listings {
@@ -137,8 +139,12 @@ pub(in crate::command) fn show(
         .map_err(|why| anyhow!("Error: {why}"))?;
     let (place, parameters) = location::split_parameters(text);
     let store = place.strip_suffix(&name.to_string()).filter(|store| !store.is_empty());
-    let listings =
-        stores::list(Some(&format!("{}{parameters}", store.unwrap_or("."))), parsed, console)?;
+    let listings = stores::list(
+        Depth::All,
+        Some(&format!("{}{parameters}", store.unwrap_or("."))),
+        parsed,
+        console,
+    )?;
     let rows = listings.into_iter().next().map(|it| rows(it, parsed, console)).transpose()?;
     let (row, now) =
         (rows.into_iter().flatten().find(|it| it.stored.name == name), Timestamp::now());

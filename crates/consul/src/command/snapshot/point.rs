@@ -4,9 +4,7 @@ use std::fs::File;
 use std::io::{self, BufWriter, Seek};
 
 use anyhow::{Result, anyhow};
-use backup::history::{
-    At, BuildError, Built, Event, ReadError, ShownPoint, ShownTimeline, Source, Timelines,
-};
+use backup::history::{At, BuildError, Built, Event, ReadError, ShownPoint, ShownTimeline, Source};
 use backup::rebuild::{Failure, Reader, Wish};
 use backup::stores::StoreSettings;
 use backup::{Conflict, Depth};
@@ -15,6 +13,7 @@ use daemon::snapshot_agent::store_arguments;
 use model::history::Point;
 use snapshots::seal::DecryptionError;
 
+use super::stores::Listing;
 use super::{printable, source, stores, timelines, wrong_key};
 use crate::command::http;
 use crate::command::progress::ProgressMeter;
@@ -152,24 +151,28 @@ fn build_in(
     parsed: &Parsed,
     console: &mut Console<'_>,
 ) -> Result<Built> {
-    let stores = stores::list_ends(depth(wish), store, parsed, console)?;
-    let (used, built) = build_from(&stores, wish, parsed, console)?;
-    if stores.len() > 1 {
-        console.eprintln(format_args!("Reading the store {}", store_arguments(&stores[used].0)));
-    }
-    Ok(built)
+    let mut stores = stores::list(depth(wish), store, parsed, console)?;
+    stores.iter_mut().try_for_each(|it| it.list_ends(console))?;
+    build_from(&stores, wish, parsed, console)
 }
 
-/// Builds a point from stores that are listed, and returns it with the position of its store.
+/// Builds a point from stores whose ends are listed.
 pub(super) fn build_from(
-    stores: &[(StoreSettings, Timelines)],
+    stores: &[Listing],
     wish: &Wish,
     parsed: &Parsed,
     console: &mut Console<'_>,
-) -> Result<(usize, Built)> {
-    read(stores, parsed, console, async |reader, report| {
+) -> Result<Built> {
+    let (used, built) = read(stores, parsed, console, async |reader, report| {
         reader.build(&reader.plan(wish)?, report).await
-    })
+    })?;
+    if stores.len() > 1 {
+        console.eprintln(format_args!(
+            "Reading the store {}",
+            store_arguments(&stores[used].settings)
+        ));
+    }
+    Ok(built)
 }
 
 /// Writes a snapshot to an unnamed temporary file, which no failure or signal leaves behind. Returns it at its start.
@@ -207,20 +210,20 @@ pub(in crate::command) fn read_whole<T>(
 
 /// Runs `work` on at least one listed store, with `-identity`, and prints what it reports.
 pub(super) fn read<T>(
-    stores: &[(StoreSettings, Timelines)],
+    stores: &[Listing],
     parsed: &Parsed,
     console: &mut Console<'_>,
     work: impl AsyncFnOnce(Reader<'_>, &mut dyn FnMut(Event)) -> Result<T, Failure>,
 ) -> Result<T> {
     let (identities, environment) = (source::identities(parsed, console)?, console.env_lookup());
     let opened =
-        stores.iter().map(|it| stores::open(&it.0, console)).collect::<Result<Vec<_>>>()?;
-    let contents = Vec::from_iter(stores.iter().map(|it| &it.1));
+        stores.iter().map(|it| stores::open(&it.settings, console)).collect::<Result<Vec<_>>>()?;
+    let contents = stores::contents(stores);
     let reader = Reader { stores: &opened, contents: &contents, identities: identities.as_ref() };
     let mut reporter = Reporter { console, progress: None, first: None };
     let done = http::block_on(async { Ok(work(reader, &mut |it| reporter.report(it)).await) })?;
     done.map_err(|Failure { store, error }| {
-        let (settings, timelines) = (stores[store].0.clone(), &stores[store].1);
+        let (settings, timelines) = (stores[store].settings.clone(), &stores[store].timelines);
         let message = format!("Error: {}", printable(&error.to_string()));
         match error {
             BuildError::Conflict(why @ Conflict::Heads(_)) => {

@@ -103,7 +103,7 @@ pub(super) fn fetch(
     let is_file = backup.is_some_and(|it| it == "-" || Path::new(it).is_file());
     // The URL of a snapshot can't be told from that of a store, and its reader may have no right to list.
     let listed =
-        if is_file { Ok(Vec::new()) } else { stores::list_to(depth, backup, parsed, console) };
+        if is_file { Ok(Vec::new()) } else { stores::list(depth, backup, parsed, console) };
     let may_be_snapshot = backup.is_some() && is_whole;
     let (listings, unlisted) = match listed {
         Err(error) if !may_be_snapshot || stores::is_unavailable(&error) => return Err(error),
@@ -115,10 +115,8 @@ pub(super) fn fetch(
     let is_directory = backup.is_some_and(|it| stores::is_directory(Path::new(it)));
     let listings = if store.is_some() || is_directory || !is_whole { listings } else { Vec::new() };
     let reach = Reach::new(listings, depth, backup.zip(successor.map(|it| it.settings)), console)?;
-    for (listing, (_, timelines)) in reach.listings.iter().zip(&reach.stores) {
-        timelines.check_latest().map_err(|why| listing.unread(why))?;
-    }
-    if reach.stores.iter().any(|(_, it)| !it.all.is_empty()) || (!is_whole && !is_file) {
+    reach.listings.iter().try_for_each(Listing::check_latest)?;
+    if reach.listings.iter().any(|it| !it.timelines.all.is_empty()) || (!is_whole && !is_file) {
         return build(Execution { reach, parsed, console, successor, has_doubts: false }, &wish);
     }
     if !is_whole {
@@ -169,12 +167,12 @@ fn build(mut execution: Execution<'_, '_>, wish: &Wish) -> Result<Chosen> {
         }
     };
     let Execution { reach, has_doubts, .. } = execution;
-    let (rank, store) = (highest_rank(&reach), Some(reach.stores[store].0.clone()));
+    let (rank, store) = (highest_rank(&reach), Some(reach.listings[store].settings.clone()));
     Ok(Chosen { fetched: Fetched { state, rank }, point, store, inheritance, has_doubts })
 }
 
 fn highest_rank(reach: &Reach<'_>) -> u64 {
-    reach.stores.iter().map(|(_, it)| it.highest_rank).max().unwrap_or(0)
+    reach.listings.iter().map(|it| it.timelines.highest_rank).max().unwrap_or(0)
 }
 
 /// Decrypts a snapshot into an unnamed temporary file.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use backup::history::{ShownTimeline, StoredTimeline, Timelines, heads};
-use backup::{Branch, Conflict, Hold, find_holds};
+use backup::{Branch, Conflict, Depth, Hold, find_holds};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
@@ -55,7 +55,7 @@ pub(in crate::command) fn release(
     let owner = OwnerFlag::read(parsed).owner.map(parse).transpose().map_err(Failure::usage)?;
     let mut listings = Vec::new();
     for store in names {
-        listings.extend(stores::list(store, parsed, console)?);
+        listings.extend(stores::list(Depth::All, store, parsed, console)?);
     }
     if parsed.has_any(OwnerFlag::TABLE) {
         choose(listings, owner, parsed, console)?;
@@ -74,13 +74,13 @@ pub(in crate::command) fn release(
 
 /// Records an operator's choice in each store.
 fn choose(
-    listings: Vec<Listing>,
+    mut listings: Vec<Listing>,
     owner: Option<Branch>,
     parsed: &Parsed,
     console: &mut Console<'_>,
 ) -> Result<()> {
-    let all = listings.iter().map(|it| it.timelines(console)).collect::<Result<Vec<_>>>()?;
-    let chosen = find(&all, owner, OwnerFlag::read(parsed).timeline)?;
+    listings.iter_mut().try_for_each(|it| it.list_ends(console))?;
+    let chosen = find(&stores::contents(&listings), owner, OwnerFlag::read(parsed).timeline)?;
     let (timeline, owner) = (chosen.map(|it| it.id), chosen.and_then(|it| it.branch).or(owner));
     // An empty directory may be a share that isn't mounted.
     for listing in listings.into_iter().filter(|it| !it.survey.snapshots.is_empty()) {
@@ -106,11 +106,11 @@ fn choose(
 }
 
 /// Returns the timeline that the flags select; `None` in stores without any.
-fn find(
-    stores: &[Timelines],
+fn find<'a>(
+    stores: &[&'a Timelines],
     owner: Option<Branch>,
     prefix: Option<String>,
-) -> Result<Option<&StoredTimeline>> {
+) -> Result<Option<&'a StoredTimeline>> {
     if let Some(prefix) = prefix {
         let found = stores.iter().map(|it| it.find(&prefix)).reduce(Result::or).transpose();
         let found = found.map_err(|why| anyhow!("Error: {why}"))?;
@@ -123,7 +123,7 @@ fn find(
     let all = || stores.iter().flat_map(|it| &it.all);
     let last = stores.iter().filter_map(|it| it.all.iter().rfind(|it| it.branch == owner));
     let found = last.max_by_key(|it| it.last_index());
-    if let Err(Conflict::Heads(mut own)) = heads(&Vec::from_iter(stores)) {
+    if let Err(Conflict::Heads(mut own)) = heads(stores) {
         own.retain(|it| it.branch == owner);
         if own.len() > 1 {
             bail!("Error: {}", super::printable_lines(&Conflict::Heads(own).to_string()));

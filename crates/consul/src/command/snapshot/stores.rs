@@ -4,7 +4,7 @@ use std::fs::File;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use backup::history::{At, Changes, Latest, ReadError, Timelines, heads};
+use backup::history::{At, Changes, Latest, Timelines, heads};
 use backup::stores::{self, Store, StoreError, StoreSettings, Timeouts};
 use backup::{Conflict, Depth, Location, Name, Survey, find_holds, location};
 use client::Client;
@@ -23,19 +23,12 @@ pub(super) struct Listing {
     pub(super) settings: StoreSettings,
     has_static_name: bool,
     pub(super) survey: Survey,
+    /// They lack the changes until those are listed.
+    pub(super) timelines: Timelines,
 }
 
 /// Lists the store of the argument, or else all configured ones. Of several stores, those that fail only cause a warning.
 pub(super) fn list(
-    argument: Option<&str>,
-    parsed: &Parsed,
-    console: &mut Console<'_>,
-) -> Result<Vec<Listing>> {
-    list_to(Depth::All, argument, parsed, console)
-}
-
-/// Like [`list`], with the notes up to this depth.
-pub(super) fn list_to(
     depth: Depth,
     argument: Option<&str>,
     parsed: &Parsed,
@@ -76,24 +69,19 @@ pub(super) fn list_timelines(
     argument: Option<&str>,
     parsed: &Parsed,
     console: &mut Console<'_>,
-) -> Result<Vec<(StoreSettings, Timelines)>> {
-    let listings = list(argument, parsed, console)?;
-    let whole = |listing: Listing| {
+) -> Result<Vec<Listing>> {
+    let mut listings = list(Depth::All, argument, parsed, console)?;
+    for listing in &mut listings {
         let store = open(&listing.settings, console)?;
         let changes = http::block_on(async { Changes::all(&*store).await.map_err(failed) })?;
-        Ok((listing.settings, listing.survey.timelines(&changes)))
-    };
-    listings.into_iter().map(whole).collect()
+        listing.timelines = listing.survey.timelines(&changes);
+    }
+    Ok(listings)
 }
 
-/// Lists the timelines with what a build needs at first. With [`Depth::Recent`] that is only enough for the latest point.
-pub(super) fn list_ends(
-    depth: Depth,
-    argument: Option<&str>,
-    parsed: &Parsed,
-    console: &mut Console<'_>,
-) -> Result<Vec<(StoreSettings, Timelines)>> {
-    list_to(depth, argument, parsed, console)?.iter().map(|it| it.for_build(console)).collect()
+/// Returns the timelines of each store.
+pub(super) fn contents(listings: &[Listing]) -> Vec<&Timelines> {
+    listings.iter().map(|it| &it.timelines).collect()
 }
 
 /// Returns whether a path is a directory, also on a share that hides it from root.
@@ -116,47 +104,42 @@ pub(super) fn is_unavailable(error: &anyhow::Error) -> bool {
 }
 
 impl Listing {
-    /// Returns the timelines, each with the changes from its newest base on.
-    pub(super) fn timelines(&self, console: &Console<'_>) -> Result<Timelines> {
+    /// Lists what a build needs at first: the changes from each timeline's newest base on, and the notes up to a base.
+    pub(super) fn list_ends(&mut self, console: &Console<'_>) -> Result<()> {
         let store = open(&self.settings, console)?;
         let listed = async { self.survey.recent_changes(&*store).await.map_err(failed) };
-        Ok(self.survey.timelines(&http::block_on(listed)?))
-    }
-
-    /// Returns the store with the timelines that a build needs at first.
-    pub(super) fn for_build(&self, console: &Console<'_>) -> Result<(StoreSettings, Timelines)> {
-        let mut timelines = self.timelines(console)?;
-        let has_base = timelines.all.last().is_some_and(|newest| !newest.bases.is_empty());
-        if self.survey.is_partial && !has_base {
-            timelines = read(self.settings.clone(), Depth::All, console)?.timelines(console)?;
+        self.timelines = self.survey.timelines(&http::block_on(listed)?);
+        if self.survey.is_partial && self.timelines.all.last().is_none_or(|it| it.bases.is_empty())
+        {
+            *self = read(self.settings.clone(), Depth::All, console)?;
+            return self.list_ends(console);
         }
-        Ok((self.settings.clone(), timelines))
+        Ok(())
     }
 
-    /// Returns the error for something that this store has failed to give.
-    pub(super) fn unread(&self, why: ReadError) -> point::Unread {
-        point::Unread { store: self.settings.clone(), why }
+    /// Fails unless the store has given what decides its latest point.
+    pub(super) fn check_latest(&self) -> Result<()> {
+        self.timelines
+            .check_latest()
+            .map_err(|why| point::Unread { store: self.settings.clone(), why }.into())
     }
 
-    /// Returns the timelines that decide its latest point.
-    fn ends(&self, console: &Console<'_>) -> Result<Timelines> {
+    /// Lists what decides its latest point.
+    fn list_latest(&mut self, console: &Console<'_>) -> Result<()> {
         let note = self.survey.snapshots.iter().rev().find_map(|it| it.note.present());
         let may_have_changes = note.is_some_and(|it| {
             it.history.is_some() && it.rules.is_none_or(|it| it.continuous_retain.is_some())
         });
-        let timelines = match self.timelines(console) {
-            Err(error) if is_unavailable(&error) => return Err(error),
+        match self.list_ends(console) {
+            Err(error) if is_unavailable(&error) => Err(error),
             Err(error) if may_have_changes => {
                 bail!(
                     "{error:#}; to do without the changes, write the name of a snapshot in place of latest"
                 )
             }
             // Credentials may permit reading only the snapshots.
-            Err(_) => self.survey.timelines(&Changes::default()),
-            Ok(timelines) => timelines,
-        };
-        timelines.check_latest().map_err(|why| self.unread(why))?;
-        Ok(timelines)
+            Ok(()) | Err(_) => self.check_latest(),
+        }
     }
 }
 
@@ -180,7 +163,8 @@ pub(super) fn read(
         })?;
     }
     let survey = http::block_on(async { Survey::read(&*store, depth).await.map_err(failed) })?;
-    Ok(Listing { settings, has_static_name: store.has_static_name(), survey })
+    let timelines = survey.timelines(&Changes::default());
+    Ok(Listing { settings, has_static_name: store.has_static_name(), survey, timelines })
 }
 
 /// Returns the STORE argument; `None` if flags or files select the stores.
@@ -219,8 +203,8 @@ pub(super) enum Wanted<'a> {
 /// What a [`Selection`] turns out to be.
 enum Resolved {
     Snapshot(Location),
-    /// The latest point of this store, or of the configured ones, which has changes after its last snapshot.
-    Latest(Option<String>),
+    /// The latest point of these stores, which has changes after its last snapshot.
+    Latest(Vec<Listing>),
 }
 
 /// A snapshot that is ready to be read.
@@ -254,8 +238,8 @@ impl<'a> Wanted<'a> {
         let built = match self {
             Self::Snapshot(selection) => match selection.resolve(parsed, console)? {
                 Resolved::Snapshot(location) => return Ok(Found::Stored(location)),
-                Resolved::Latest(store) => {
-                    point::build(store.as_deref(), At::Latest, parsed, console)?
+                Resolved::Latest(stores) => {
+                    point::build_from(&stores, &point::wish(At::Latest, parsed), parsed, console)?
                 }
             },
             Self::Point(store, at) => point::build(store, at, parsed, console)?,
@@ -306,7 +290,15 @@ impl<'a> Selection<'a> {
     fn resolve(self, parsed: &Parsed, console: &mut Console<'_>) -> Result<Resolved> {
         let word = match self {
             Self::Stored(store, name) => {
-                return choose(store, &list(store, parsed, console)?, name, console);
+                let listings = list(Depth::All, store, parsed, console)?;
+                let Some(name) = name else { return latest(listings, console) };
+                let has =
+                    |it: &&Listing| it.survey.snapshots.iter().any(|it| it.stored.name == name);
+                let listing = listings
+                    .iter()
+                    .find(has)
+                    .with_context(|| format!("Error: snapshot {name} not found"))?;
+                return Ok(Resolved::Snapshot(Location::stored(&listing.settings, name)));
             }
             Self::File(word) | Self::Single(word) => word,
         };
@@ -340,10 +332,9 @@ impl<'a> Selection<'a> {
         if !(is_store && may_be_store) {
             return Ok(Resolved::Snapshot(location));
         }
-        let store = Some(store.as_deref().unwrap_or(word));
-        match list(store, parsed, console) {
+        match list(Depth::All, Some(store.as_deref().unwrap_or(word)), parsed, console) {
             Ok(listings) if listings.iter().any(|it| !it.survey.snapshots.is_empty()) => {
-                choose(store, &listings, None, console)
+                latest(listings, console)
             }
             Err(error) if error.is::<Unlisted>() => Err(error),
             // Opening it says that it is missing, or a directory.
@@ -352,13 +343,31 @@ impl<'a> Selection<'a> {
     }
 }
 
-/// Returns the last snapshot on the way to the latest point of some stores, and whether it has that point.
-fn latest(listings: &[Listing], console: &Console<'_>) -> Result<(Option<Name>, bool)> {
-    let stores = listings.iter().map(|it| it.ends(console)).collect::<Result<Vec<_>>>()?;
-    let head = match heads(&Vec::from_iter(&stores)) {
-        Ok(Latest::Nothing) => return Ok((None, true)),
-        Ok(Latest::Snapshot { name, .. }) => return Ok((Some(name), true)),
-        Ok(Latest::Timeline(head)) => head,
+/// Finds the latest point of some stores.
+fn latest(mut listings: Vec<Listing>, console: &mut Console<'_>) -> Result<Resolved> {
+    listings.iter_mut().try_for_each(|it| it.list_latest(console))?;
+    let found = heads(&contents(&listings));
+    // The last snapshot on the way to the point, and whether it has that point.
+    let (listing, chosen, is_whole) = match found {
+        Ok(Latest::Nothing) => {
+            let only = listings.iter().find(|it| it.has_static_name);
+            let settings = &only.context("Error: the store has no snapshots")?.settings;
+            return Ok(Resolved::Snapshot(Location::stored(
+                settings,
+                Name { id: 0, encrypted: false },
+            )));
+        }
+        Ok(Latest::Snapshot { store, name }) => (&listings[store], name, true),
+        Ok(Latest::Timeline(head)) => {
+            let store = &listings[head.store].timelines;
+            let Some(base) = store.get(head.timeline).and_then(|it| it.bases.last()) else {
+                return Ok(Resolved::Latest(listings));
+            };
+            // A build warns of a newer snapshot that it can't place.
+            let is_whole = base.summary.index >= head.last.index
+                && store.other_snapshots.last() < Some(&base.name);
+            (&listings[head.store], base.name, is_whole)
+        }
         Err(why @ Conflict::Heads(_)) => {
             bail!("Error: {}", super::printable_lines(&why.to_string()))
         }
@@ -367,61 +376,24 @@ fn latest(listings: &[Listing], console: &Console<'_>) -> Result<(Option<Name>, 
             super::printable(&why.to_string())
         ),
     };
-    let store = &stores[head.store];
-    let base = store.get(head.timeline).and_then(|it| it.bases.last());
-    // A build warns of a newer snapshot that it can't place.
-    let is_whole = base.is_some_and(|it| {
-        it.summary.index >= head.last.index && store.other_snapshots.last() < Some(&it.name)
-    });
-    Ok((base.map(|it| it.name), is_whole))
-}
-
-/// Finds a snapshot in the first store that has it; without a name, the latest point of all. `store` has named them.
-fn choose(
-    store: Option<&str>,
-    listings: &[Listing],
-    name: Option<Name>,
-    console: &mut Console<'_>,
-) -> Result<Resolved> {
-    let mut all =
-        listings.iter().rev().flat_map(|it| it.survey.snapshots.iter().map(move |one| (it, one)));
-    let (wanted, is_whole) = if name.is_some() { (name, true) } else { latest(listings, console)? };
-    let point = Resolved::Latest(store.map(str::to_owned));
-    let Some((listing, chosen)) = all.rfind(|(_, one)| Some(one.stored.name) == wanted) else {
-        let only = listings.iter().find(|it| name.is_none() && it.has_static_name);
-        return match (only, name) {
-            _ if !is_whole => Ok(point),
-            (Some(it), _) => Ok(Resolved::Snapshot(Location::stored(
-                &it.settings,
-                Name { id: 0, encrypted: false },
-            ))),
-            (None, Some(name)) => Err(anyhow!("Error: snapshot {name} not found")),
-            (None, None) => Err(anyhow!("Error: the store has no snapshots")),
-        };
-    };
-    let location = Location::stored(&listing.settings, chosen.stored.name);
-    if name.is_some() {
-        return Ok(Resolved::Snapshot(location));
-    }
+    let (location, snapshots) =
+        (Location::stored(&listing.settings, chosen), &listing.survey.snapshots);
     // After a disaster, the newest snapshot may be one of the damage.
-    let holds = find_holds(&listing.survey.snapshots);
+    let (holds, newest) =
+        (find_holds(snapshots), snapshots.iter().find(|it| it.stored.name == chosen));
     let mut larger =
-        listing.survey.snapshots.iter().rev().filter(|older| older.has_more_than(chosen));
+        snapshots.iter().rev().filter(|older| newest.is_some_and(|it| older.has_more_than(it)));
     if let Some((name, reason)) = larger.find_map(|older| holds.get_key_value(&older.stored.name)) {
         bail!(
             "Error: the latest snapshot, {location}, has less data than {}, which is {reason}. \
              After a loss of data you probably want that one: write {name} in place of latest. \
              For the latest one, {}",
             Location::stored(&listing.settings, *name),
-            if is_whole {
-                format!("write {}", chosen.stored.name)
-            } else {
-                "add -at=latest".to_owned()
-            }
+            if is_whole { format!("write {chosen}") } else { "add -at=latest".to_owned() }
         );
     }
     if !is_whole {
-        return Ok(point);
+        return Ok(Resolved::Latest(listings));
     }
     console.eprintln(format_args!("The latest snapshot is {location}"));
     Ok(Resolved::Snapshot(location))

@@ -9,6 +9,7 @@ use daemon::snapshot_agent::{store_arguments, store_label};
 use model::history::{Gap, Origin, RecordId};
 use serde_json::{Value as Json, json};
 
+use super::stores::Listing;
 use super::{source, stores, wants_json};
 use crate::command::http;
 use crate::command::kv::pretty_json;
@@ -31,9 +32,8 @@ pub(super) fn list(
     let identities = source::identities(parsed, console)?;
     let stores = stores::list_timelines(store, parsed, console)?;
     let (mut texts, mut values) = (Vec::new(), Vec::new());
-    for (settings, timelines) in &stores {
-        let unread = |why| super::point::Unread { store: settings.clone(), why };
-        timelines.check_latest().map_err(unread)?;
+    for listing @ Listing { settings, timelines, .. } in &stores {
+        listing.check_latest()?;
         let mut failure = timelines.check_notes_after(None).err();
         let opened = stores::open(settings, console)?;
         let read = http::block_on(async {

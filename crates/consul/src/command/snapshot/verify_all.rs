@@ -38,7 +38,7 @@ pub(super) fn verify(parsed: &Parsed, console: &mut Console<'_>) -> Result<Statu
     let as_json = wants_json(parsed)?;
     let identities = source::identities(parsed, console)?;
     let all = match argument {
-        Some(_) => stores::list_to(Depth::Recent, argument, parsed, console)?
+        Some(_) => stores::list(Depth::Recent, argument, parsed, console)?
             .into_iter()
             .map(|it| it.settings)
             .collect(),

@@ -46,14 +46,14 @@ impl Execution<'_, '_> {
 
     /// Adds the stores that these settings name, and returns whether any can be read.
     fn discover(&mut self, lost: Option<Settings>) -> Result<bool> {
-        let before = self.reach.stores.len();
+        let before = self.reach.listings.len();
         let doubts = self.reach.extend(&lost.unwrap_or_default(), self.parsed, self.console)?;
         doubts.iter().for_each(|it| self.doubt(it));
-        Ok(self.reach.stores.len() > before)
+        Ok(self.reach.listings.len() > before)
     }
 
     fn plan(&self, wish: &Wish) -> Option<Plan> {
-        Plan::new(&Vec::from_iter(self.reach.stores.iter().map(|it| &it.1)), wish).ok()
+        Plan::new(&stores::contents(&self.reach.listings), wish).ok()
     }
 
     /// Builds the point. Only a state names the other stores of its cluster, so each new one is followed by a new plan.
@@ -63,18 +63,23 @@ impl Execution<'_, '_> {
             let plan = self.plan(wish);
             let first = plan.as_ref().and_then(|it| Some((it.steps.first()?.store, it.snapshot)));
             if let Some((store, Some(name))) = first {
-                let location = Location::stored(&self.reach.stores[store].0, name);
+                let location = Location::stored(&self.reach.listings[store].settings, name);
                 return Ok(Found::Snapshot(store, location));
             }
             if let Some((store, _)) = first.filter(|_| wish.is_latest()) {
                 self.announce(store);
             }
-            let (store, mut built) =
-                match point::build_from(&self.reach.stores, wish, self.parsed, self.console) {
-                    Ok(found) => found,
-                    Err(error) if self.discover_after(&error, wish)? => continue,
-                    Err(error) => return Err(self.advise(error, plan.as_ref(), wish)),
-                };
+            let built = point::read(
+                &self.reach.listings,
+                self.parsed,
+                self.console,
+                async |reader, report| reader.build(&reader.plan(wish)?, report).await,
+            );
+            let (store, mut built) = match built {
+                Ok(found) => found,
+                Err(error) if self.discover_after(&error, wish)? => continue,
+                Err(error) => return Err(self.advise(error, plan.as_ref(), wish)),
+            };
             let step = |plan: Option<Plan>| -> Option<Step> {
                 plan.filter(|it| it.snapshot.is_none())?
                     .steps
@@ -86,7 +91,7 @@ impl Execution<'_, '_> {
             let is_incomplete = next.as_ref().is_some_and(|it| it.incomplete.is_some());
             if !has_more || wish.at != At::Latest || step(plan) == step(next) {
                 self.has_doubts |= is_incomplete;
-                self.reach.stores.iter().for_each(|(_, it)| built.follow(it));
+                self.reach.listings.iter().for_each(|it| built.follow(&it.timelines));
                 self.warn_of_loss(store, &built, wish);
                 return Ok(Found::Point(store, Box::new(built)));
             }
@@ -96,7 +101,7 @@ impl Execution<'_, '_> {
     /// Says so if the latest point is not that of the source.
     fn announce(&mut self, store: usize) {
         if store > 0 && self.successor.is_some() {
-            let ahead = store_arguments(&self.reach.stores[store].0);
+            let ahead = store_arguments(&self.reach.listings[store].settings);
             self.warn(&format!("the store {ahead} has later writes, so it is used instead"));
         }
     }
@@ -105,14 +110,16 @@ impl Execution<'_, '_> {
     fn discover_after(&mut self, error: &anyhow::Error, wish: &Wish) -> Result<bool> {
         let lacks_point =
             error.downcast_ref().is_some_and(|it: &point::Unrestorable| !it.has_wrong_key);
-        let is_unknown = |id: &str| self.reach.stores.iter().all(|(_, it)| it.find(id).is_err());
+        let is_unknown =
+            |id: &str| self.reach.listings.iter().all(|it| it.timelines.find(id).is_err());
         let is_absence = lacks_point || wish.timeline.as_deref().is_some_and(is_unknown);
         if !is_absence || self.successor.is_none() {
             return Ok(false);
         }
-        let any = point::read(&self.reach.stores, self.parsed, self.console, async |reader, _| {
-            reader.newest(None, &mut drop).await
-        });
+        let any =
+            point::read(&self.reach.listings, self.parsed, self.console, async |reader, _| {
+                reader.newest(None, &mut drop).await
+            });
         let lost = any?.built.and_then(|it| recorded_backup(&it.view));
         if lost.is_none() {
             self.warn(
@@ -125,7 +132,8 @@ impl Execution<'_, '_> {
     /// Says how to do without a store that is ahead of the source, and has failed. Returns its error.
     fn advise(&mut self, error: anyhow::Error, plan: Option<&Plan>, wish: &Wish) -> anyhow::Error {
         let is_behind = plan.is_some_and(|it| it.steps.iter().all(|step| step.store > 0));
-        let own = self.reach.stores.first().and_then(|(_, it)| it.all.last()).map(|it| it.end());
+        let own =
+            self.reach.listings.first().and_then(|it| it.timelines.all.last()).map(|it| it.end());
         if let Some(end) = own.filter(|_| is_behind && wish.is_latest() && self.successor.is_some())
         {
             self.warn(&format!(
@@ -165,7 +173,7 @@ impl Execution<'_, '_> {
 
     /// Gives the state at a point the newest authority, says what has changed since, and returns what the backup inherits.
     pub(super) fn inherit_at_point(&mut self, built: &mut Built) -> Result<Inheritance> {
-        let (point, stores) = (&*built, &self.reach.stores);
+        let (point, stores) = (&*built, &self.reach.listings);
         let Newest { built: newest, unbuilt } =
             point::read(stores, self.parsed, self.console, async |reader, report| {
                 reader.newest(Some(point), report).await
@@ -183,7 +191,7 @@ impl Execution<'_, '_> {
             )),
             None => {}
         }
-        if heads(&Vec::from_iter(self.reach.stores.iter().map(|it| &it.1))).is_err() {
+        if heads(&stores::contents(&self.reach.listings)).is_err() {
             self.warn(&format!(
                 "the backup has a conflict, and the authority is that of timeline {}; repeat what was revoked in the others",
                 ShownTimeline(end.timeline)
@@ -210,7 +218,7 @@ impl Execution<'_, '_> {
         let Some((successor, mut settings)) = self.successor.zip(recorded) else { return Ok(None) };
         if let Some(store) = unbuilt {
             // The store records them, which needs no key.
-            let store = stores::open(&self.reach.stores[store].0, self.console)?;
+            let store = stores::open(&self.reach.listings[store].settings, self.console)?;
             let keys =
                 http::block_on(async { Ok(Encryption::of(&*store).await?.into_recipients()) })?;
             settings.recipients = keys.iter().map(ToString::to_string).collect();

@@ -4,9 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow};
-use backup::history::Timelines;
-use backup::stores::StoreSettings;
-use backup::{Conflict, Depth, location};
+use backup::{Depth, location};
 use daemon::run::{OtherStore, other_stores};
 use model::backup::Settings;
 
@@ -24,21 +22,19 @@ pub(super) struct Reach<'a> {
     /// The source, and the settings of the server that takes the lost cluster's place.
     successor: Option<(&'a str, &'a config::Settings)>,
     pub(super) listings: Vec<Listing>,
-    /// The timelines of each listing.
-    pub(super) stores: Vec<(StoreSettings, Timelines)>,
     /// The other stores that were read, or named as unread.
     known: BTreeSet<String>,
 }
 
 impl<'a> Reach<'a> {
     pub(super) fn new(
-        listings: Vec<Listing>,
+        mut listings: Vec<Listing>,
         depth: Depth,
         successor: Option<(&'a str, &'a config::Settings)>,
         console: &Console<'_>,
     ) -> Result<Self> {
-        let stores = listings.iter().map(|it| it.for_build(console)).collect::<Result<_>>()?;
-        Ok(Self { depth, successor, listings, stores, known: BTreeSet::new() })
+        listings.iter_mut().try_for_each(|it| it.list_ends(console))?;
+        Ok(Self { depth, successor, listings, known: BTreeSet::new() })
     }
 
     /// Adds the stores of the configuration and of the `lost` cluster. Returns a sentence for each that can't be read.
@@ -80,22 +76,21 @@ impl<'a> Reach<'a> {
 
     /// Lists a store, and returns whether it has a continuous backup.
     fn add(&mut self, url: &str, parsed: &Parsed, console: &mut Console<'_>) -> Result<bool> {
-        let Some(listing) = stores::list_to(self.depth, Some(url), parsed, console)?.pop() else {
+        let Some(mut listing) = stores::list(self.depth, Some(url), parsed, console)?.pop() else {
             return Ok(false);
         };
-        let (settings, timelines) = listing.for_build(console)?;
+        listing.list_ends(console)?;
+        let timelines = &listing.timelines;
         // A store that shows later writes counts, whatever it has failed to give.
-        if self.stores.iter().any(|(_, it)| it.highest_index >= timelines.highest_index) {
-            timelines.check_latest()?;
-            if let Some(conflict @ Conflict::Unreadable { .. }) = &timelines.conflict {
-                return Err(anyhow!("{conflict}"));
-            }
+        let is_behind =
+            self.listings.iter().any(|it| it.timelines.highest_index >= timelines.highest_index);
+        if let Some(unread) = timelines.unread.as_ref().filter(|_| is_behind) {
+            return Err(anyhow!("{unread}"));
         }
         if timelines.all.is_empty() {
             return Ok(false);
         }
         self.listings.push(listing);
-        self.stores.push((settings, timelines));
         Ok(true)
     }
 }
