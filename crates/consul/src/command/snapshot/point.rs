@@ -5,7 +5,7 @@ use std::io::{self, BufWriter, Seek};
 
 use anyhow::{Result, anyhow};
 use backup::history::{At, BuildError, Built, Event, ReadError, ShownPoint, ShownTimeline, Source};
-use backup::rebuild::{Failure, Reader, Wish};
+use backup::rebuild::{Failure, Plan, Reader, Wish};
 use backup::stores::StoreSettings;
 use backup::{Conflict, Depth};
 use config::reason;
@@ -164,7 +164,7 @@ pub(super) fn build_from(
     console: &mut Console<'_>,
 ) -> Result<Built> {
     let (used, built) = read(stores, parsed, console, async |reader, report| {
-        reader.build(&reader.plan(wish)?, report).await
+        reader.build(&Plan::new(reader.contents, wish)?, report).await
     })?;
     if stores.len() > 1 {
         console.eprintln(format_args!(

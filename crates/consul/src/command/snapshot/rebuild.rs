@@ -12,19 +12,17 @@ use std::path::Path;
 use anyhow::{Result, anyhow, bail};
 use backup::Location;
 use backup::history::At;
-use backup::rebuild::Wish;
 use backup::stores::StoreSettings;
-use daemon::run::{BackupPlan, Fetched, Later, State};
+use daemon::run::{BackupPlan, Fetched, State};
 use model::history::RecordId;
 
-use self::execution::{Execution, Found};
+use self::execution::Execution;
 pub(in crate::command) use self::flags::RebuildFlags;
-use self::reach::Reach;
 use super::consent::ConsentFlags;
 use super::point;
 use super::restore::RESTORE;
 use super::source::{self, Source};
-use super::stores::{self, Listing, Selection};
+use super::stores::{self, Selection};
 use crate::console::Console;
 use crate::flags::Parsed;
 
@@ -35,41 +33,36 @@ pub(super) struct Chosen {
     pub(super) point: Option<(RecordId, String)>,
     /// The store that it is from.
     pub(super) store: Option<StoreSettings>,
-    inheritance: Inheritance,
     /// Whether a warning has said that later writes may exist.
     has_doubts: bool,
 }
 
-/// What the backup of the new cluster takes from that of the lost one.
-enum Inheritance {
-    /// The settings in the state.
-    Unchanged,
-    /// Those of the latest state, which has retired these recipients.
-    Latest { retired: Vec<String> },
-    /// What a comparison of the point with the newest state leaves.
-    AtPoint(Box<Later>),
-}
-
 /// The server that is to take the place of a lost cluster.
-#[derive(Clone, Copy)]
 pub(super) struct Successor<'a> {
+    /// The value of its `-restore`.
+    source: &'a str,
     settings: &'a config::Settings,
+    /// The plan for its own backup.
+    plan: Option<&'a mut BackupPlan>,
     /// Whether it has `-keep-later-settings`.
-    keeps_later_settings: bool,
+    keeps_added: bool,
 }
 
 /// Fetches the backup of `-restore`, and completes the plan for the new cluster's backup.
 pub(in crate::command) fn fetch_for_agent(
     backup: &str,
     flags: &RebuildFlags,
-    (settings, plan): (&config::Settings, Option<&mut BackupPlan>),
+    (settings, mut plan): (&config::Settings, Option<&mut BackupPlan>),
     console: &mut Console<'_>,
 ) -> Result<Fetched> {
     let words = [flags.selector(), vec!["--".to_owned(), backup.to_owned()]].concat();
     let parsed = RESTORE.parse(&words).map_err(|_| anyhow!("invalid backup {backup:?}"))?;
-    let successor = Successor { settings, keeps_later_settings: flags.keep_later_settings };
-    let keys = source::identities(&parsed, console)?;
-    let Chosen { fetched, point, inheritance, has_doubts, .. } =
+    if let Some((plan, keys)) = plan.as_mut().zip(source::identities(&parsed, console)?) {
+        plan.default_to(&keys);
+    }
+    let successor =
+        Successor { source: backup, settings, plan, keeps_added: flags.keep_later_settings };
+    let Chosen { fetched, point, has_doubts, .. } =
         fetch(Some(backup), Some(successor).filter(|_| !flags.clone), &parsed, console)?;
     if let Some((_, description)) = point {
         let why = match point::is_latest(&parsed) {
@@ -79,13 +72,6 @@ pub(in crate::command) fn fetch_for_agent(
         };
         console.println(format_args!("    Using {description}"));
         console.println(format_args!("    {why}"));
-    }
-    let Some(plan) = plan.filter(|_| !flags.clone) else { return Ok(fetched) };
-    keys.iter().for_each(|it| plan.default_to(it));
-    match inheritance {
-        Inheritance::Unchanged => {}
-        Inheritance::Latest { retired } => plan.retire(&retired),
-        Inheritance::AtPoint(later) => plan.settle(settings, &later)?,
     }
     Ok(fetched)
 }
@@ -105,19 +91,24 @@ pub(super) fn fetch(
     let listed =
         if is_file { Ok(Vec::new()) } else { stores::list(depth, backup, parsed, console) };
     let may_be_snapshot = backup.is_some() && is_whole;
-    let (listings, unlisted) = match listed {
+    let (mut listings, unlisted) = match listed {
         Err(error) if !may_be_snapshot || stores::is_unavailable(&error) => return Err(error),
         Err(error) => (Vec::new(), Some(error)),
         Ok(listings) => (listings, None),
     };
-    let has_snapshots = |it: &Listing| !it.survey.snapshots.is_empty();
-    let store = listings.iter().find(|it| has_snapshots(it)).map(|it| it.settings.clone());
+    let store = listings.iter().position(|it| !it.survey.snapshots.is_empty());
     let is_directory = backup.is_some_and(|it| stores::is_directory(Path::new(it)));
-    let listings = if store.is_some() || is_directory || !is_whole { listings } else { Vec::new() };
-    let reach = Reach::new(listings, depth, backup.zip(successor.map(|it| it.settings)), console)?;
-    reach.listings.iter().try_for_each(Listing::check_latest)?;
-    if reach.listings.iter().any(|it| !it.timelines.all.is_empty()) || (!is_whole && !is_file) {
-        return build(Execution { reach, parsed, console, successor, has_doubts: false }, &wish);
+    listings.retain(|_| store.is_some() || is_directory || !is_whole);
+    for listing in &mut listings {
+        listing.list_ends(console)?;
+        listing.check_latest()?;
+    }
+    let has_history = listings.iter().any(|it| !it.timelines.all.is_empty());
+    let (known, wish) = (Default::default(), &wish);
+    let execution =
+        Execution { listings, known, wish, parsed, console, successor, has_doubts: false };
+    if has_history || (!is_whole && !is_file) {
+        return execution.run();
     }
     if !is_whole {
         bail!("Error: -at needs a store, but {} is one snapshot", backup.unwrap_or_default());
@@ -131,6 +122,7 @@ pub(super) fn fetch(
         Some(word) if store.is_none() => Selection::File(word),
         _ => Selection::Stored(backup, None),
     };
+    let console = &mut *execution.console;
     let copied = selection.locate(parsed, console).and_then(|it| decrypt(&it, parsed, console));
     let state = copied.map_err(|error| match unlisted {
         Some(cause) if backup.is_some_and(|it| it.contains("://")) => {
@@ -138,41 +130,7 @@ pub(super) fn fetch(
         }
         _ => error,
     })?;
-    let fetched = Fetched { state, rank: highest_rank(&reach) };
-    Ok(Chosen {
-        fetched,
-        point: None,
-        store,
-        inheritance: Inheritance::Unchanged,
-        has_doubts: false,
-    })
-}
-
-/// Builds a point of continuous backups.
-fn build(mut execution: Execution<'_, '_>, wish: &Wish) -> Result<Chosen> {
-    let (store, state, point, inheritance) = match execution.find(wish)? {
-        Found::Snapshot(store, location) => {
-            execution.console.eprintln(format_args!("The latest snapshot is {location}"));
-            let state = decrypt(&location, execution.parsed, execution.console)?;
-            (store, state, None, Inheritance::Unchanged)
-        }
-        Found::Point(store, mut built) => {
-            let inheritance = match wish.is_latest() {
-                true => execution.inherit_latest(&built),
-                false => execution.inherit_at_point(&mut built)?,
-            };
-            let (view, index) = built.for_restore(point::now_ms());
-            let point = Some((built.point, point::describe(&built)));
-            (store, State::Built(view, index), point, inheritance)
-        }
-    };
-    let Execution { reach, has_doubts, .. } = execution;
-    let (rank, store) = (highest_rank(&reach), Some(reach.listings[store].settings.clone()));
-    Ok(Chosen { fetched: Fetched { state, rank }, point, store, inheritance, has_doubts })
-}
-
-fn highest_rank(reach: &Reach<'_>) -> u64 {
-    reach.listings.iter().map(|it| it.timelines.highest_rank).max().unwrap_or(0)
+    Ok(execution.chosen(store, state, None))
 }
 
 /// Decrypts a snapshot into an unnamed temporary file.

@@ -156,9 +156,7 @@ impl Timelines {
     pub fn choose(&self, at: At) -> Result<&StoredTimeline, BuildError> {
         // Only an index can name a point of one branch alone.
         if let Some(conflict) = self.conflict.as_ref().filter(|_| !matches!(at, At::Index(_))) {
-            self.check_latest()?;
-            // A note that was not read may link the timelines.
-            self.check_notes_after(None)?;
+            self.check_links()?;
             return Err(BuildError::Conflict(conflict.clone()));
         }
         let newest = self.all.last().ok_or(BuildError::NoHistory)?;

@@ -346,6 +346,11 @@ impl Timelines {
         }
     }
 
+    /// Checks that no error explains a conflict: a note that was not read may link the timelines.
+    pub(crate) fn check_links(&self) -> Result<(), ReadError> {
+        self.check_latest().and_then(|()| self.check_notes_after(None))
+    }
+
     /// Checks that the store has given the notes of all snapshots, or of those after one.
     ///
     /// # Errors

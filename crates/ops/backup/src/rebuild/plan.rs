@@ -7,6 +7,7 @@ use model::Index;
 use model::history::TimelineEnd;
 use uuid::Uuid;
 
+use super::Failure;
 use crate::Name;
 use crate::history::{At, BuildError, Latest, StoredTimeline, Timelines, heads};
 
@@ -50,32 +51,41 @@ impl Plan {
     /// Plans a point. `stores` are all that can be read, at least one, and the first is preferred.
     ///
     /// # Errors
-    /// If the latest point is asked for, and the stores have several, or if the timeline is ambiguous.
-    pub fn new(stores: &[&Timelines], wish: &Wish) -> Result<Self, BuildError> {
+    /// If the latest point is asked for, and the stores have several or have failed to give what decides that, or if the
+    /// timeline is ambiguous.
+    pub fn new(stores: &[&Timelines], wish: &Wish) -> Result<Self, Failure> {
+        let refuse = |error| {
+            let unread =
+                |(store, it): (usize, &&Timelines)| Some((store, it.check_links().err()?.into()));
+            let (store, error) = stores.iter().enumerate().find_map(unread).unwrap_or((0, error));
+            Failure { store, error }
+        };
         let named = wish.timeline.iter().flat_map(|id| stores.iter().flat_map(|it| it.find(id)));
         if BTreeSet::from_iter(named.map(|it| it.id)).len() > 1 {
-            return Err(BuildError::SeveralTimelines);
+            return Err(refuse(BuildError::SeveralTimelines));
         }
         let same = |store| Step { store, wish: wish.clone() };
         let mut plan = Self { steps: Vec::new(), snapshot: None, incomplete: None };
         match (&wish.timeline, wish.at) {
-            (None, At::Latest) => match heads(stores).map_err(BuildError::Conflict)? {
-                Latest::Nothing => {}
-                Latest::Snapshot { store, name } => {
-                    (plan.steps, plan.snapshot) = (vec![same(store)], Some(name));
+            (None, At::Latest) => {
+                match heads(stores).map_err(BuildError::Conflict).map_err(refuse)? {
+                    Latest::Nothing => {}
+                    Latest::Snapshot { store, name } => {
+                        (plan.steps, plan.snapshot) = (vec![same(store)], Some(name));
+                    }
+                    Latest::Timeline(head) => {
+                        let holders = furthest(stores, |it| it.get(head.timeline));
+                        plan.incomplete = incomplete(stores, &holders);
+                        plan.steps.extend(holders.into_iter().map(|(store, timeline)| {
+                            // A store that agrees also says what a restore has left behind.
+                            let own = stores[store].latest_timeline();
+                            let agrees = own.is_some_and(|it| it.id == timeline.id);
+                            let timeline = (!agrees).then(|| timeline.id.to_string());
+                            Step { store, wish: Wish { at: At::Latest, timeline } }
+                        }));
+                    }
                 }
-                Latest::Timeline(head) => {
-                    let holders = furthest(stores, |it| it.get(head.timeline));
-                    plan.incomplete = incomplete(stores, &holders);
-                    plan.steps.extend(holders.into_iter().map(|(store, timeline)| {
-                        // A store that agrees also says what a restore has left behind.
-                        let own = stores[store].latest_timeline();
-                        let agrees = own.is_some_and(|it| it.id == timeline.id);
-                        let timeline = (!agrees).then(|| timeline.id.to_string());
-                        Step { store, wish: Wish { at: At::Latest, timeline } }
-                    }));
-                }
-            },
+            }
             (Some(prefix), At::Latest) => {
                 let holders = furthest(stores, |it| it.find(prefix).ok());
                 plan.incomplete = incomplete(stores, &holders);

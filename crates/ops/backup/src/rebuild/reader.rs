@@ -44,22 +44,6 @@ pub struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// Plans a point.
-    ///
-    /// # Errors
-    /// If the stores have a conflict, or have failed to give what decides that.
-    pub fn plan(&self, wish: &Wish) -> Result<Plan, Failure> {
-        Plan::new(self.contents, wish).map_err(|error| {
-            // A note that was not read may link the timelines.
-            let check =
-                |it: &Timelines| it.check_latest().and_then(|()| it.check_notes_after(None));
-            let mut all = self.contents.iter().enumerate();
-            let unread = all.find_map(|(store, it)| Some((store, check(it).err()?.into())));
-            let (store, error) = unread.unwrap_or((0, error));
-            Failure { store, error }
-        })
-    }
-
     /// Builds the point of a plan, and returns it with the position of its store. It follows the ends of all stores.
     ///
     /// # Errors

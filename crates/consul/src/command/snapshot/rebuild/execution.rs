@@ -1,25 +1,30 @@
 //! Carries out the plan of a rebuild from continuous backups, and says what it has found.
 
+use std::collections::BTreeSet;
+
 use anyhow::{Result, bail};
 use backup::history::{At, Built, ShownTimeline, heads};
 use backup::rebuild::{KeyHistory, Newest, Plan, Revision, Step, Wish};
 use backup::{Encryption, Location, much_larger};
-use daemon::run::{Later, recorded_backup};
+use daemon::run::{Fetched, Later, State, recorded_backup};
 use daemon::snapshot_agent::store_arguments;
-use model::backup::Settings;
-use model::history::TimelineEnd;
+use model::history::{RecordId, TimelineEnd};
 use snapshots::{TokenRule, View};
 
-use super::reach::Reach;
-use super::{Inheritance, Successor};
+use super::{Chosen, Successor, decrypt};
 use crate::command::http;
+use crate::command::snapshot::stores::Listing;
 use crate::command::snapshot::{consent, point, printable, source, stores};
 use crate::console::Console;
 use crate::flags::Parsed;
 
 /// A rebuild, a clone or a rehearsal while it reads the stores.
 pub(super) struct Execution<'a, 'c> {
-    pub(super) reach: Reach<'a>,
+    /// The stores in reach. Those of the command line come first.
+    pub(super) listings: Vec<Listing>,
+    /// The other stores that were read, or named as unread.
+    pub(super) known: BTreeSet<String>,
+    pub(super) wish: &'a Wish,
     pub(super) parsed: &'a Parsed,
     pub(super) console: &'a mut Console<'c>,
     pub(super) successor: Option<Successor<'a>>,
@@ -27,99 +32,94 @@ pub(super) struct Execution<'a, 'c> {
     pub(super) has_doubts: bool,
 }
 
-/// What a plan has led to, with the position of its store.
-pub(super) enum Found {
-    Point(usize, Box<Built>),
-    /// No history leads to the latest state.
-    Snapshot(usize, Location),
-}
-
 impl Execution<'_, '_> {
     fn warn(&mut self, text: &str) {
         self.console.eprintln(format_args!("Warning: {}", printable(text)));
     }
 
-    fn doubt(&mut self, text: &str) {
+    pub(super) fn doubt(&mut self, text: &str) {
         self.has_doubts = true;
         self.warn(text);
     }
 
-    /// Adds the stores that these settings name, and returns whether any can be read.
-    fn discover(&mut self, lost: Option<Settings>) -> Result<bool> {
-        let before = self.reach.listings.len();
-        let doubts = self.reach.extend(&lost.unwrap_or_default(), self.parsed, self.console)?;
-        doubts.iter().for_each(|it| self.doubt(it));
-        Ok(self.reach.listings.len() > before)
-    }
-
-    fn plan(&self, wish: &Wish) -> Option<Plan> {
-        Plan::new(&stores::contents(&self.reach.listings), wish).ok()
-    }
-
-    /// Builds the point. Only a state names the other stores of its cluster, so each new one is followed by a new plan.
-    pub(super) fn find(&mut self, wish: &Wish) -> Result<Found> {
+    /// Builds the point. Only a state names the other stores of its cluster, so each one is followed by a new plan.
+    pub(super) fn run(mut self) -> Result<Chosen> {
         self.discover(None)?;
+        let (wish, mut last) = (self.wish, None::<(Step, Built)>);
         loop {
-            let plan = self.plan(wish);
-            let first = plan.as_ref().and_then(|it| Some((it.steps.first()?.store, it.snapshot)));
-            if let Some((store, Some(name))) = first {
-                let location = Location::stored(&self.reach.listings[store].settings, name);
-                return Ok(Found::Snapshot(store, location));
+            let plan =
+                point::read(&self.listings, self.parsed, self.console, async |reader, _| {
+                    Plan::new(reader.contents, wish)
+                })?;
+            let first = plan.steps[0].store;
+            if let Some(name) = plan.snapshot {
+                let location = Location::stored(&self.listings[first].settings, name);
+                self.console.eprintln(format_args!("The latest snapshot is {location}"));
+                let state = decrypt(&location, self.parsed, self.console)?;
+                return Ok(self.chosen(Some(first), state, None));
             }
-            if let Some((store, _)) = first.filter(|_| wish.is_latest()) {
-                self.announce(store);
+            let stays =
+                |(step, _): &(Step, Built)| wish.at != At::Latest || plan.steps.contains(step);
+            if let Some((step, built)) = last.take().filter(stays) {
+                return self.conclude(step.store, built);
             }
-            let built = point::read(
-                &self.reach.listings,
-                self.parsed,
-                self.console,
-                async |reader, report| reader.build(&reader.plan(wish)?, report).await,
-            );
-            let (store, mut built) = match built {
-                Ok(found) => found,
-                Err(error) if self.discover_after(&error, wish)? => continue,
-                Err(error) => return Err(self.advise(error, plan.as_ref(), wish)),
-            };
-            let step = |plan: Option<Plan>| -> Option<Step> {
-                plan.filter(|it| it.snapshot.is_none())?
-                    .steps
-                    .into_iter()
-                    .find(|it| it.store == store)
-            };
-            let has_more = self.discover(recorded_backup(&built.view))?;
-            let next = self.plan(wish);
-            let is_incomplete = next.as_ref().is_some_and(|it| it.incomplete.is_some());
-            if !has_more || wish.at != At::Latest || step(plan) == step(next) {
-                self.has_doubts |= is_incomplete;
-                self.reach.listings.iter().for_each(|it| built.follow(&it.timelines));
-                self.warn_of_loss(store, &built, wish);
-                return Ok(Found::Point(store, Box::new(built)));
+            if first > 0 && wish.is_latest() && self.successor.is_some() {
+                let ahead = store_arguments(&self.listings[first].settings);
+                self.warn(&format!("the store {ahead} has later writes, so it is used instead"));
+            }
+            let built =
+                point::read(&self.listings, self.parsed, self.console, async |reader, report| {
+                    reader.build(&plan, report).await
+                });
+            match built {
+                Ok((store, built)) => {
+                    self.has_doubts |= plan.incomplete.is_some();
+                    self.discover(recorded_backup(&built.view))?;
+                    last = plan.steps.into_iter().find(|it| it.store == store).zip(Some(built));
+                }
+                Err(error) if self.discover_after(&error)? => {}
+                Err(error) => return Err(self.advise(error, &plan)),
             }
         }
     }
 
-    /// Says so if the latest point is not that of the source.
-    fn announce(&mut self, store: usize) {
-        if store > 0 && self.successor.is_some() {
-            let ahead = store_arguments(&self.reach.listings[store].settings);
-            self.warn(&format!("the store {ahead} has later writes, so it is used instead"));
+    /// Completes a state with what all stores know.
+    fn conclude(mut self, store: usize, mut built: Built) -> Result<Chosen> {
+        self.listings.iter().for_each(|it| built.follow(&it.timelines));
+        self.warn_of_loss(store, &built);
+        match self.wish.is_latest() {
+            true => self.inherit_latest(&built),
+            false => self.inherit_at_point(&mut built)?,
         }
+        let (view, index) = built.for_restore(point::now_ms());
+        let point = (built.point, point::describe(&built));
+        Ok(self.chosen(Some(store), State::Built(view, index), Some(point)))
+    }
+
+    /// Returns the result. `store` is the position of the one that the state is from.
+    pub(super) fn chosen(
+        self,
+        store: Option<usize>,
+        state: State,
+        point: Option<(RecordId, String)>,
+    ) -> Chosen {
+        let rank = self.listings.iter().map(|it| it.timelines.highest_rank).max().unwrap_or(0);
+        let store = store.map(|at| self.listings[at].settings.clone());
+        Chosen { fetched: Fetched { state, rank }, point, store, has_doubts: self.has_doubts }
     }
 
     /// Looks for further stores after an error that one of them may not have, and returns whether there are any.
-    fn discover_after(&mut self, error: &anyhow::Error, wish: &Wish) -> Result<bool> {
+    fn discover_after(&mut self, error: &anyhow::Error) -> Result<bool> {
         let lacks_point =
             error.downcast_ref().is_some_and(|it: &point::Unrestorable| !it.has_wrong_key);
-        let is_unknown =
-            |id: &str| self.reach.listings.iter().all(|it| it.timelines.find(id).is_err());
-        let is_absence = lacks_point || wish.timeline.as_deref().is_some_and(is_unknown);
+        let is_unknown = |id: &str| self.listings.iter().all(|it| it.timelines.find(id).is_err());
+        let is_absence = lacks_point || self.wish.timeline.as_deref().is_some_and(is_unknown);
         if !is_absence || self.successor.is_none() {
             return Ok(false);
         }
-        let any =
-            point::read(&self.reach.listings, self.parsed, self.console, async |reader, _| {
-                reader.newest(None, &mut drop).await
-            });
+        let any = point::read(&self.listings, self.parsed, self.console, async |reader, _| {
+            reader.newest(None, &mut drop).await
+        });
         let lost = any?.built.and_then(|it| recorded_backup(&it.view));
         if lost.is_none() {
             self.warn(
@@ -130,11 +130,11 @@ impl Execution<'_, '_> {
     }
 
     /// Says how to do without a store that is ahead of the source, and has failed. Returns its error.
-    fn advise(&mut self, error: anyhow::Error, plan: Option<&Plan>, wish: &Wish) -> anyhow::Error {
-        let is_behind = plan.is_some_and(|it| it.steps.iter().all(|step| step.store > 0));
-        let own =
-            self.reach.listings.first().and_then(|it| it.timelines.all.last()).map(|it| it.end());
-        if let Some(end) = own.filter(|_| is_behind && wish.is_latest() && self.successor.is_some())
+    fn advise(&mut self, error: anyhow::Error, plan: &Plan) -> anyhow::Error {
+        let is_behind = plan.steps.iter().all(|step| step.store > 0);
+        let own = self.listings.first().and_then(|it| it.timelines.all.last()).map(|it| it.end());
+        if let Some(end) =
+            own.filter(|_| is_behind && self.wish.is_latest() && self.successor.is_some())
         {
             self.warn(&format!(
                 "to give up the later writes of that store, add: -timeline={} -at={}",
@@ -145,10 +145,10 @@ impl Execution<'_, '_> {
         error
     }
 
-    fn warn_of_loss(&mut self, store: usize, built: &Built, wish: &Wish) {
-        let larger = much_larger(&self.reach.listings[store].survey.snapshots, &built.view);
+    fn warn_of_loss(&mut self, store: usize, built: &Built) {
+        let larger = much_larger(&self.listings[store].survey.snapshots, &built.view);
         let index = larger.and_then(|it| Some(it.summary()?.index));
-        if let Some(index) = index.filter(|_| wish.at == At::Latest) {
+        if let Some(index) = index.filter(|_| self.wish.at == At::Latest) {
             self.warn(&format!(
                 "the state at index {index} has much more data than this one; if that was lost by accident, \
                  rebuild with -at={index}"
@@ -159,21 +159,23 @@ impl Execution<'_, '_> {
     /// Returns what the stores know of the recipients.
     fn key_history(&self) -> KeyHistory {
         let mut history = KeyHistory::default();
-        self.reach.listings.iter().for_each(|it| history.learn(&it.survey.snapshots));
+        self.listings.iter().for_each(|it| history.learn(&it.survey.snapshots));
         history
     }
 
-    /// Returns what the backup inherits from the latest state.
-    pub(super) fn inherit_latest(&self, built: &Built) -> Inheritance {
+    /// Keeps the recipients that the latest state has retired out of the new backup.
+    fn inherit_latest(&mut self, built: &Built) {
         let current = recorded_backup(&built.view).unwrap_or_default().recipients;
         let history = self.key_history();
         let retired = history.used().filter(|it| !current.is_empty() && !current.contains(it));
-        Inheritance::Latest { retired: retired.cloned().collect() }
+        if let Some(Successor { plan: Some(plan), .. }) = &mut self.successor {
+            plan.retire(&Vec::from_iter(retired.cloned()));
+        }
     }
 
-    /// Gives the state at a point the newest authority, says what has changed since, and returns what the backup inherits.
-    pub(super) fn inherit_at_point(&mut self, built: &mut Built) -> Result<Inheritance> {
-        let (point, stores) = (&*built, &self.reach.listings);
+    /// Gives the state at a point the newest authority, says what has changed since, and settles what the backup inherits.
+    fn inherit_at_point(&mut self, built: &mut Built) -> Result<()> {
+        let (point, stores) = (&*built, &self.listings);
         let Newest { built: newest, unbuilt } =
             point::read(stores, self.parsed, self.console, async |reader, report| {
                 reader.newest(Some(point), report).await
@@ -191,34 +193,36 @@ impl Execution<'_, '_> {
             )),
             None => {}
         }
-        if heads(&stores::contents(&self.reach.listings)).is_err() {
+        if heads(&stores::contents(&self.listings)).is_err() {
             self.warn(&format!(
                 "the backup has a conflict, and the authority is that of timeline {}; repeat what was revoked in the others",
                 ShownTimeline(end.timeline)
             ));
         }
-        let later = self.later(&built.view, (&newest.view, end), unbuilt.map(|it| it.0))?;
+        self.settle(&built.view, (&newest.view, end), unbuilt.map(|it| it.0))?;
         let Revision { view, tokens, members } =
             Revision::new(&built.view, &newest.view, rule, point::now_ms());
         built.view = view;
         let is_successor = self.successor.is_some();
         members.iter().filter(|_| is_successor).chain(&tokens).for_each(|it| self.warn(it));
-        Ok(later.map_or(Inheritance::Unchanged, |it| Inheritance::AtPoint(Box::new(it))))
+        Ok(())
     }
 
-    /// Returns the settings at the point and the newest ones. `unbuilt` is a store with a later state than `newest`.
-    fn later(
+    /// Compares the settings at the point with the newest ones. `unbuilt` is a store with a later state than `newest`.
+    fn settle(
         &mut self,
         point: &View,
         (newest, end): (&View, TimelineEnd),
         unbuilt: Option<usize>,
-    ) -> Result<Option<Later>> {
+    ) -> Result<()> {
         let at_point = recorded_backup(point);
         let recorded = recorded_backup(newest).or(at_point.clone());
-        let Some((successor, mut settings)) = self.successor.zip(recorded) else { return Ok(None) };
+        let Some(mut settings) = recorded.filter(|_| self.successor.is_some()) else {
+            return Ok(());
+        };
         if let Some(store) = unbuilt {
             // The store records them, which needs no key.
-            let store = stores::open(&self.reach.listings[store].settings, self.console)?;
+            let store = stores::open(&self.listings[store].settings, self.console)?;
             let keys =
                 http::block_on(async { Ok(Encryption::of(&*store).await?.into_recipients()) })?;
             settings.recipients = keys.iter().map(ToString::to_string).collect();
@@ -228,11 +232,17 @@ impl Execution<'_, '_> {
             settings.recipients.retain(|it| !retired.contains(it));
         }
         let keys = source::identities(self.parsed, self.console)?.map(|it| it.recipients());
-        Ok(Some(Later {
+        let Some(Successor { settings: own, plan: Some(plan), keeps_added, .. }) =
+            &mut self.successor
+        else {
+            return Ok(());
+        };
+        let later = Later {
             at_point: at_point.unwrap_or_default(),
             newest: settings,
             matched: keys.iter().flatten().map(ToString::to_string).collect(),
-            keeps_added: successor.keeps_later_settings,
-        }))
+            keeps_added: *keeps_added,
+        };
+        plan.settle(own, &later)
     }
 }
