@@ -70,10 +70,13 @@ macro_rules! describe_with_file {
 use describe_with_file;
 
 fn file_argument(parsed: &Parsed) -> Result<&str> {
+    only_argument(parsed, "FILE")
+}
+
+fn only_argument<'a>(parsed: &'a Parsed, what: &str) -> Result<&'a str> {
     match &parsed.arguments[..] {
-        [] => Err(anyhow!("Missing FILE argument")),
-        [file] if file.is_empty() => Err(anyhow!("Missing FILE argument")),
-        [file] => Ok(file),
+        [text] if !text.is_empty() => Ok(text),
+        [] | [_] => Err(anyhow!("Missing {what} argument")),
         more => Err(anyhow!("Too many arguments (expected 1, got {})", more.len())),
     }
 }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow};
 use backup::history::Changes;
@@ -16,7 +15,7 @@ use serde_json::{Value as Json, json};
 
 use super::agent::{FILES, STORAGE_FLAGS};
 use super::stores::Listing;
-use super::{FORMAT, human_size, printable, stores, timelines, wants_json};
+use super::{FORMAT, human_size, only_argument, printable, stores, timelines, wants_json};
 use crate::command::http;
 use crate::command::kv::pretty_json;
 use crate::command::outcome::{Failure, OK, Status};
@@ -133,7 +132,7 @@ pub(in crate::command) fn show(
     parsed: &Parsed,
     console: &mut Console<'_>,
 ) -> Result<Status, Failure> {
-    let text = required_argument(parsed, "STORE/NAME").map_err(Failure::usage)?;
+    let text = only_argument(parsed, "STORE/NAME").map_err(Failure::usage)?;
     let as_json = wants_json(parsed)?;
     let (_, name) = location::parse_stored_snapshot(text, &console.env_lookup())
         .map_err(|why| anyhow!("Error: {why}"))?;
@@ -157,41 +156,6 @@ pub(in crate::command) fn show(
     Ok(OK)
 }
 
-fn required_argument<'a>(parsed: &'a Parsed, what: &str) -> Result<&'a str> {
-    match &parsed.arguments[..] {
-        [text] if !text.is_empty() => Ok(text),
-        [] | [_] => Err(anyhow!("Missing {what} argument")),
-        more => Err(anyhow!("Too many arguments (expected 1, got {})", more.len())),
-    }
-}
-
-/// Retention rules from the command line.
-#[derive(Debug, Default)]
-struct RetentionOverrides {
-    retention: Option<Retention>,
-    interval: Option<Duration>,
-}
-
-impl RetentionOverrides {
-    fn read(parsed: &Parsed) -> Self {
-        let flags = RulesFlags::read(parsed);
-        let counts = [
-            flags.retain,
-            flags.retain_hourly,
-            flags.retain_daily,
-            flags.retain_weekly,
-            flags.retain_monthly,
-        ];
-        let [newest, hourly, daily, weekly, monthly] =
-            counts.map(|count| usize::try_from(count.unwrap_or(0)).unwrap_or(usize::MAX));
-        let retention = Retention { newest, hourly, daily, weekly, monthly };
-        Self {
-            retention: counts.iter().any(Option::is_some).then_some(retention),
-            interval: flags.interval.and_then(|interval| interval.to_std()),
-        }
-    }
-}
-
 /// A snapshot with its note and the reason to keep it.
 #[derive(Debug)]
 struct Row {
@@ -204,12 +168,24 @@ struct Row {
 
 /// Asks the rotation about each snapshot; returns the newest first.
 fn rows(mut listing: Listing, parsed: &Parsed, console: &Console<'_>) -> Result<Vec<Row>> {
-    let (overrides, survey) = (RetentionOverrides::read(parsed), &mut listing.survey);
+    let (flags, survey) = (RulesFlags::read(parsed), &mut listing.survey);
+    let counts = [
+        flags.retain,
+        flags.retain_hourly,
+        flags.retain_daily,
+        flags.retain_weekly,
+        flags.retain_monthly,
+    ];
+    let [newest, hourly, daily, weekly, monthly] =
+        counts.map(|count| usize::try_from(count.unwrap_or(0)).unwrap_or(usize::MAX));
+    let given = Retention { newest, hourly, daily, weekly, monthly };
+    let given = counts.iter().any(Option::is_some).then_some(given);
+    let interval = flags.interval.and_then(|interval| interval.to_std());
     // The newest note has the current rules. The newest snapshot may not have a note yet.
     let noted = survey.snapshots.iter().rev().find_map(|it| it.note.present()?.rules);
-    let rules = overrides.retention.or(noted.map(|it| it.retention)).map(|retention| Rules {
+    let rules = given.or(noted.map(|it| it.retention)).map(|retention| Rules {
         retention,
-        interval: overrides.interval.or(noted.map(|it| it.interval)).unwrap_or_default(),
+        interval: interval.or(noted.map(|it| it.interval)).unwrap_or_default(),
         continuous_retain: noted.and_then(|it| it.continuous_retain),
     });
     let keeps_all = rules.is_some_and(|it| it.retention.keeps_all());

@@ -173,10 +173,8 @@ pub(super) fn argument(parsed: &Parsed) -> Result<Option<&str>> {
         [text] if text == "-" => {
             Err(anyhow!("STORE must be a directory or a URL, not standard input"))
         }
-        [text] if !text.is_empty() => Ok(Some(text)),
         [] if has_storage_settings(parsed) => Ok(None),
-        [] | [_] => Err(anyhow!("Missing STORE argument")),
-        more => Err(anyhow!("Too many arguments (expected 1, got {})", more.len())),
+        _ => super::only_argument(parsed, "STORE").map(Some),
     }
 }
 
