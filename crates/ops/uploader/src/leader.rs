@@ -40,9 +40,7 @@ impl<'a> Leader<'a> {
     pub(super) fn new(taker: &'a Taker<'a>, reports: &'a CheckReports, instance: &str) -> Self {
         let savers =
             (0..taker.settings.destinations.len()).map(|at| Saver::new(taker, at)).collect();
-        let mut status = StatusEntry::new(taker.client, taker.settings, instance);
-        status.status.node =
-            taker.settings.server.as_ref().map(|it| it.node.clone()).unwrap_or_default();
+        let status = StatusEntry::new(taker.client, taker.settings, instance);
         Self { taker, reports, savers, failures: Vec::new(), status }
     }
 
