@@ -8,6 +8,9 @@ use backup::{Summary, VERSION};
 /// The maximum length of an error message in the entry, in bytes.
 const TEXT_MAX: usize = 1000;
 
+/// That of a message with several lines, such as the choices in a conflict. The output of a check has room for it.
+const LINES_MAX: usize = 4000;
+
 /// The entry's value. Times are in UTC, in the format of RFC 3339.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
@@ -94,13 +97,16 @@ pub(super) fn sibling_key(lock_key: &str, name: &str) -> String {
     if key == lock_key { format!("{lock_key}-{name}") } else { key }
 }
 
-/// Truncates an error message to the maximum length.
+/// Truncates an error message to the maximum length. One with several lines, which may be commands, loses only whole ones.
 pub(super) fn truncate(text: &str) -> String {
-    let mut end = text.len().min(TEXT_MAX);
-    while !text.is_char_boundary(end) {
-        end -= 1;
-    }
-    text[..end].to_owned()
+    let ends = text.match_indices('\n').map(|(at, _)| at).chain([text.len()]);
+    let end = ends.take_while(|it| *it <= LINES_MAX).last().filter(|_| text.contains('\n'));
+    text[..end.unwrap_or_else(|| text.floor_char_boundary(TEXT_MAX))].to_owned()
+}
+
+/// Joins alarms. Nothing follows a command on its line.
+pub(super) fn join(alarms: &[String]) -> String {
+    alarms.join(if alarms.iter().any(|it| it.contains('\n')) { "\n" } else { "; " })
 }
 
 impl Status {
@@ -188,5 +194,13 @@ mod tests {
         assert_eq!(truncate(&"ü".repeat(600)).len(), 1000);
         let odd = format!("a{}", "ü".repeat(600));
         assert_eq!(truncate(&odd).len(), 999);
+    }
+
+    #[test]
+    fn no_command_of_an_alarm_is_cut_or_continued() {
+        let alarm = |heads| vec!["x".repeat(299); heads].join("\n");
+        assert_eq!(truncate(&alarm(10)), alarm(10));
+        assert_eq!(truncate(&alarm(20)), alarm(13));
+        assert_eq!(join(&[alarm(2), alarm(1)]), alarm(3));
     }
 }

@@ -131,11 +131,9 @@ impl<'a> Term<'a> {
         let mut texts =
             Vec::from_iter(parts.into_iter().flatten().filter(|it| it.0 == status).map(|it| it.1));
         texts.dedup();
-        self.reports.set(
-            kind,
-            status,
-            &texts.join(if kind == CheckKind::Held { "\n" } else { "; " }),
-        );
+        let text =
+            if kind == CheckKind::Held { texts.join("\n") } else { super::status::join(&texts) };
+        self.reports.set(kind, status, &text);
     }
 }
 

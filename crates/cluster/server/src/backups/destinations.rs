@@ -16,7 +16,7 @@ pub(super) const DESTINATIONS_MAX: usize = 32;
 pub(super) const NAME_MAX: usize = 400;
 const SENTENCE_MAX: usize = 400;
 /// The size of an alarm with several lines, such as the choices in a conflict.
-const LINES_MAX: usize = 2_000;
+const LINES_MAX: usize = 4_000;
 
 /// The bytes that a destination keeps of the failure of a rehearsal.
 const DAMAGE_MAX: usize = 200;

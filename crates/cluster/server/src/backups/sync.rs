@@ -80,7 +80,7 @@ pub(super) async fn sync(core: &Core, time: Duration, saves: bool) -> Result<Syn
     }
     let contested = core.backups.read(|table| {
         let (key, entry) = table.live().find(|(_, it)| it.audit.is_contested)?;
-        Some(format!("{}: {}", entry.location(key), entry.alarms.join("; ")))
+        Some(format!("{}: {}", entry.location(key), entry.alarms.join("\n")))
     });
     if let Some(why) = contested {
         return Err(Error::Invalid(format!("a rebuild would not find the writes in {why}")));

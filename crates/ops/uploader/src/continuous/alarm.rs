@@ -100,7 +100,7 @@ fn judge(state: &State, places: &[String], now: Instant) -> (CheckStatus, String
     });
     let alarms = Vec::from_iter(disproof(state).into_iter().chain(of_lanes));
     if !alarms.is_empty() {
-        return (CheckStatus::Critical, alarms.join("; "));
+        return (CheckStatus::Critical, crate::status::join(&alarms));
     }
     match state.lanes.iter().zip(places).find(|(lane, _)| lane.first.is_none()) {
         Some((_, place)) => (CheckStatus::Warning, format!("uploads to {place} have not begun")),
