@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, anyhow};
+use anyhow::{Result, anyhow, ensure};
 use backup::location;
 use daemon::run::{OtherStore, other_stores};
 use model::backup::Settings;
@@ -27,10 +27,14 @@ impl Execution<'_, '_> {
         let answers = http::block_on(async { Ok(futures::future::join_all(answers).await) })?;
         let before = self.listings.len();
         for (OtherStore { url, was_used, .. }, answer) in others.into_iter().zip(answers) {
+            let has_snapshots = matches!(answer, Ok(true));
             let why = match answer.and_then(|has_backup| Ok(has_backup && self.add(&url)?)) {
                 Ok(true) => None,
                 // The configuration names a new store.
                 Ok(false) if !was_used => continue,
+                Ok(false) if has_snapshots => {
+                    Some("it has only snapshots without history".to_owned())
+                }
                 Ok(false) => Some("it is missing or empty; is its volume mounted?".to_owned()),
                 Err(error) => Some(first_line(&error)),
             };
@@ -73,9 +77,16 @@ async fn wait_for_answer(other: &OtherStore, console: &Console<'_>) -> Result<bo
         return Err(anyhow!("this server may not read it; add it to backup.allow"));
     }
     let store = stores::open(&location::parse_store(&other.url, &console.env_lookup())?, console)?;
-    let listed = tokio::time::timeout(ANSWER_TIMEOUT, store.list()).await;
-    let listed = listed.map_err(|_| anyhow!("it has not responded within {ANSWER_TIMEOUT:?}"))?;
-    Ok(!listed?.is_empty())
+    let has_snapshots = async {
+        if !store.list().await?.is_empty() {
+            return Ok(true);
+        }
+        let has_changes = !store.list_changes_after(None, 1).await?.is_empty();
+        ensure!(!has_changes, "it has changes, but no snapshot to apply them to");
+        Ok(false)
+    };
+    let answer = tokio::time::timeout(ANSWER_TIMEOUT, has_snapshots).await;
+    answer.map_err(|_| anyhow!("it has not responded within {ANSWER_TIMEOUT:?}"))?
 }
 
 fn first_line(error: &anyhow::Error) -> String {
