@@ -172,10 +172,8 @@ fn warnings(source: Source<'_>, timeline: &StoredTimeline, at: At) -> impl Itera
             "keys below {prefixes:?} are not recorded; they are as the preceding snapshot has them"
         )
     });
-    let newest = timeline.all_bases().map(|base| base.name).max();
-    let other = source.timelines.other_snapshots.last().copied();
-    let other =
-        other.filter(|other| Some(*other) > newest && (at == At::Latest || newest.is_none()));
+    let other = source.timelines.unplaced_after(timeline);
+    let other = other.filter(|_| at == At::Latest || timeline.newest_id().is_none());
     let other = other.map(|name| {
         format!(
             "the newer snapshot {name} is not used, since it has no note that names its timeline"

@@ -373,6 +373,11 @@ impl Timelines {
         (Some(name.id) > timeline.newest_id() && index > timeline.last_index()).then_some(name)
     }
 
+    /// Returns the newest snapshot after the bases of a timeline that no note places in one.
+    pub fn unplaced_after(&self, timeline: &StoredTimeline) -> Option<Name> {
+        self.other_snapshots.last().copied().filter(|it| Some(it.id) > timeline.newest_id())
+    }
+
     /// Returns the edges that cover all timelines, those to the heads last.
     pub fn ends(&self) -> impl DoubleEndedIterator<Item = TimelineEnd> {
         self.all.iter().map(StoredTimeline::edge)

@@ -86,6 +86,10 @@ impl Execution<'_, '_> {
     /// Completes a state with what all stores know.
     fn conclude(mut self, store: usize, mut built: Built) -> Result<Chosen> {
         self.listings.iter().for_each(|it| built.follow(&it.timelines));
+        // The build has warned of such a snapshot.
+        let timelines = &self.listings[store].timelines;
+        let newer = timelines.get(built.timeline).and_then(|it| timelines.unplaced_after(it));
+        self.has_doubts |= newer.is_some() && self.wish.at == At::Latest;
         self.warn_of_loss(store, &built);
         match self.wish.is_latest() {
             true => self.inherit_latest(&built),
