@@ -177,6 +177,16 @@ pub(crate) async fn found(core: &Core) {
             );
             break;
         };
+        let is_named = |it: &&String| {
+            founding.stores.contains(it) || founding.restored_from.as_ref() == Some(*it)
+        };
+        for store in settings.stores.iter().filter(|it| !is_named(it)) {
+            let fate = match check_store(core, &settings.url(store)) {
+                Ok(()) => "where the backup goes on".to_owned(),
+                Err(why) => format!("which gets no backup while {why}"),
+            };
+            tracing::warn!("the lost cluster also saved to {store}, {fate}");
+        }
         let now_ms = core.local.clock.now_ms();
         // A configuration outlives a disaster, so it doesn't say that a store of the lost cluster is to begin anew.
         let was_used = |store: &&String| {
@@ -222,7 +232,6 @@ fn first_settings(
         .retain(|old| !settings.stores.iter().any(|it| is_same(&lost.url(old), &settings.url(it))));
     let has_source = source.is_some_and(|it| settings.stores.contains(it));
     let continues = others.len() < lost.stores.len() || (has_source && others.len() > 1);
-    let names = others.join(", ");
     if others.is_empty() {
         return Some(settings);
     }
@@ -232,10 +241,10 @@ fn first_settings(
             .with_parameters
             .extend(lost.with_parameters.into_iter().filter(|it| others.contains(it)));
         settings.stores.append(&mut others);
-        tracing::warn!("the lost cluster also saved to {names}, where the backup goes on");
     } else {
         tracing::warn!(
-            "the lost cluster saved to {names}, but this one doesn't; 'consul snapshot configure' adds a store"
+            "the lost cluster saved to {}, but this one doesn't; 'consul snapshot configure' adds a store",
+            others.join(", ")
         );
     }
     Some(settings)
