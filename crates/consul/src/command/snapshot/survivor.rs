@@ -91,10 +91,14 @@ fn judge(survivor: &Survivor<'_>, stores: &[(&String, Result<Timelines>)]) -> Co
     for (store, listed) in stores {
         match listed.as_ref().map_err(|why| anyhow!("{why}")).and_then(last_good) {
             Ok(last) => {
+                let mut bases = listed.iter().flat_map(|it| &it.all).flat_map(|it| &it.bases);
+                let is_encrypted = bases.any(|it| it.name.encrypted);
                 lines.push(format!(
-                    "The backup in {store} is good up to index {}.",
-                    ShownPoint(last)
-                ));
+"The backup in {store} goes up to index {}, by its listing and its notes. To check its contents, run: consul snapshot verify -all {}{}",
+ShownPoint(last),
+if is_encrypted { "-identity=recovery.key " } else { "" },
+wire::shell::quote(store)
+));
                 let doubt = listed.as_ref().ok().and_then(backup::rebuild::missing_changes);
                 lines.extend(doubt.map(|it| format!("Warning: {it}")));
                 shown.push(json!({"Store": store, "Index": last.index, "Time": ShownTime(last.time_ms).to_string()}));

@@ -41,6 +41,7 @@ eventually consul snapshot sync
 crash s1
 cp -a s1 image
 prints 'has all writes of the backup' consul operator recover -data-dir=s1
+prints 'by its listing and its notes.* verify -all -identity=' consul operator recover -data-dir=s1
 start s1 1 -server -config-file=stores.hcl
 eventually consul kv put order 4
 for order in {5..30}; do consul kv put order "$order"; done
