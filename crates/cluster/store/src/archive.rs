@@ -77,7 +77,7 @@ const WRITE_SIZE: usize = 64 << 10;
 pub fn write(view: &View, out: &mut impl Write) -> io::Result<u64> {
     let mut written = 0;
     let mut gathered = Vec::with_capacity(2 * WRITE_SIZE);
-    for_each_record(view.state(), |encode| {
+    for_each_record(view.state(), view.state().kv.iter(), |encode| {
         encode(&mut gathered);
         if gathered.len() >= WRITE_SIZE {
             out.write_all(&gathered)?;
@@ -92,9 +92,10 @@ pub fn write(view: &View, out: &mut impl Write) -> io::Result<u64> {
 
 /// Returns the number of bytes that [`write()`] will write, which the archive's metadata and tar header contain.
 pub fn size(view: &View) -> u64 {
-    let mut size = 0;
+    // Most bytes are values of keys, which need not be read for this.
+    let mut size = view.state().kv.heads().map(|it| 1 + kv::size(&it.parts()) as u64).sum();
     let mut record = Vec::new();
-    let counted = for_each_record(view.state(), |encode| {
+    let counted = for_each_record(view.state(), std::iter::empty(), |encode| {
         encode(&mut record);
         size += record.len() as u64;
         record.clear();
@@ -106,8 +107,9 @@ pub fn size(view: &View) -> u64 {
 }
 
 /// Calls `emit` for the header and every record, in the original's order, with a function that encodes it.
-fn for_each_record<E>(
+fn for_each_record<'a, E>(
     state: &State,
+    keys: impl Iterator<Item = &'a model::KvEntry>,
     mut emit: impl FnMut(&dyn Fn(&mut Vec<u8>)) -> Result<(), E>,
 ) -> Result<(), E> {
     emit(&|out| Header::of(state).encode(out))?;
@@ -149,7 +151,7 @@ fn for_each_record<E>(
     for row in state.trust.iter() {
         emit(&|out| trust::encode(begin(out, RecordKind::Trust), row))?;
     }
-    for row in state.kv.iter() {
+    for row in keys {
         emit(&|out| kv::encode(begin(out, RecordKind::Kvs), &row.parts()))?;
     }
     for (key, index) in state.tombstones.iter() {

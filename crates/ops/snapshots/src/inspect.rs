@@ -13,7 +13,7 @@ use store::archive::{RecordKind, StateError, TypeName, UnknownRecords};
 use wire::archive::{self, ArchiveError, Contents, Meta};
 use wire::msgpack::{DecodeError, Decoder, RecordError, RecordReader};
 
-use crate::pipe::{PipeReader, join_thread, pipe};
+use crate::pipe::{PipeReader, join_thread, pipe, unpack};
 
 /// What to count in addition to the types.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -92,6 +92,18 @@ pub fn inspect(input: impl Read, options: &Options) -> Result<Report, ArchiveErr
             keys: sorted(counts.keys),
         })
     })
+}
+
+/// Verifies an archive like [`inspect`] without counting, and returns the first reason why a restore would reject it.
+///
+/// # Errors
+/// If the archive is invalid.
+pub fn find_fault(input: impl Read) -> Result<Option<String>, ArchiveError> {
+    let (contents, verdict) =
+        unpack(input, |state| store::archive::verify(state, UnknownRecords::Skip));
+    let Contents { meta, state_size } = contents?;
+    let fault = meta.check_restorable(state_size).err().map(|error| error.to_string());
+    Ok(fault.or_else(|| verdict.err().map(|error| error.to_string())))
 }
 
 fn named((byte, count, size): (u8, u64, u64)) -> Usage {

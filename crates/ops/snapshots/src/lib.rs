@@ -40,7 +40,7 @@ pub use decode::{DecodeError, decode};
 pub use diff::diff;
 pub use digest::{Digest, SnapshotDigest, Verification, digest, verify, verify_restore};
 pub use digest::{digest_with, load, verify_with};
-pub use inspect::{KeyDetails, Options, Report, Usage, inspect};
+pub use inspect::{KeyDetails, Options, Report, Usage, find_fault, inspect};
 pub use items::{SnapshotError, has_data};
 pub use part::{diff_part, load_state, state_of_keys};
 pub use redact::{RedactError, Redacted, redact};

@@ -11,6 +11,9 @@ use super::invalid_record::{InvalidRecord, RowError, reference_uuid};
 const FIELDS: [&str; 7] =
     ["LockIndex", "Key", "Flags", "Value", "Session", "CreateIndex", "ModifyIndex"];
 
+/// The length of a session's id as text.
+const UUID_LEN: usize = 36;
+
 pub(super) fn encode(out: &mut Vec<u8>, entry: &KvParts<'_>) {
     let mut out = Encoder::new(out);
     out.map_len(7);
@@ -30,6 +33,26 @@ pub(super) fn encode(out: &mut Vec<u8>, entry: &KvParts<'_>) {
     } else {
         out.raw(entry.value);
     }
+}
+
+/// Returns the number of bytes that [`encode`] writes.
+pub(super) fn size(entry: &KvParts<'_>) -> usize {
+    let uint = |value: u64| match value {
+        0..=0x7f => 1,
+        0x80..=0xff => 2,
+        0x100..=0xffff => 3,
+        0x1_0000..=0xffff_ffff => 5,
+        _ => 9,
+    };
+    let raw = |len: usize| match len {
+        0..=31 => 1 + len,
+        32..=0xffff => 3 + len,
+        _ => 5 + len,
+    };
+    let numbers = [entry.create_index, entry.flags, entry.lock_index, entry.modify_index].map(uint);
+    let session = entry.session.map_or(0, |_| UUID_LEN);
+    let texts = [entry.key.len(), session, entry.value.len()].map(raw);
+    1 + FIELDS.map(|it| raw(it.len())).iter().chain(&numbers).chain(&texts).sum::<usize>()
 }
 
 pub(super) fn encode_tombstone(out: &mut Vec<u8>, key: &[u8], index: Index) {
@@ -69,4 +92,23 @@ fn decode_as<'a>(bytes: &'a [u8], step: &'static str) -> Result<KvParts<'a>, Inv
     }
     entry.session = reference_uuid("session", session).map_err(refuse)?;
     Ok(entry)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_size_is_that_of_the_encoding() {
+        let bytes = vec![b'k'; 0x1_0001];
+        let numbers = (0..64).flat_map(|bit| [(1_u64 << bit) - 1, 1 << bit]);
+        for (number, len) in numbers.zip([0, 1, 31, 32, 0xffff, 0x1_0000, 7].into_iter().cycle()) {
+            let (key, value) = (&bytes[..=len], &bytes[..len]);
+            let session = (len < 32).then(Uuid::max);
+            let entry = KvParts { key, value, session, flags: number, ..KvParts::default() };
+            let mut out = Vec::new();
+            encode(&mut out, &entry);
+            assert_eq!(size(&entry), out.len());
+        }
+    }
 }

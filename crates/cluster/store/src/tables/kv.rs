@@ -86,6 +86,11 @@ impl Kv {
         self.rows.iter()
     }
 
+    /// Like [`Self::iter`], for a visit that reads no value.
+    pub(crate) fn heads(&self) -> impl Iterator<Item = &KvEntry> {
+        self.rows.heads()
+    }
+
     /// Returns the entries with this key prefix, sorted by key.
     pub(crate) fn with_prefix<'a>(&'a self, prefix: &'a [u8]) -> impl Iterator<Item = &'a KvEntry> {
         self.rows.from(prefix).take_while(move |entry| entry.key().starts_with(prefix))

@@ -182,6 +182,11 @@ impl<E: Keyed> Rows<E> {
         })
     }
 
+    /// Like [`Self::iter`], for a visit that reads no value.
+    pub(super) fn heads(&self) -> impl Iterator<Item = &E> {
+        self.leaves.values().flat_map(|leaf| leaf.iter())
+    }
+
     /// Returns the entries whose key is at least `key`.
     pub(super) fn from(&self, key: &[u8]) -> impl Iterator<Item = &E> {
         let first = self.leaves.get_prev(key).map_or(key, |(separator, _)| separator.as_bytes());

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use client::SnapshotDownload;
 use config::reason;
 use futures::{StreamExt, TryStreamExt, stream};
-use snapshots::{Options, Report, StreamVerifier};
+use snapshots::StreamVerifier;
 
 use crate::command::progress::ProgressMeter;
 
@@ -41,7 +41,7 @@ pub(super) fn read_chunks(file: File) -> Content {
 ///
 /// The errors are complete messages for the user.
 pub(super) fn verified_content(download: SnapshotDownload, progress: ProgressMeter) -> Content {
-    let verifier = StreamVerifier::start(|input| snapshots::inspect(input, &Options::default()));
+    let verifier = StreamVerifier::start(snapshots::find_fault);
     let state = (download, progress, verifier);
     let pieces = stream::try_unfold(state, async |(mut download, mut progress, mut verifier)| {
         let piece = download
@@ -57,8 +57,8 @@ pub(super) fn verified_content(download: SnapshotDownload, progress: ProgressMet
         progress.finish();
         let fault = match verifier.finish().await {
             // The verifier stopped reading early but found no error.
-            Ok(Report { fault: None, .. }) if piece.is_some() => Some("trailing data".to_owned()),
-            Ok(report) => report.fault,
+            Ok(None) if piece.is_some() => Some("trailing data".to_owned()),
+            Ok(fault) => fault,
             Err(error) => Some(error.to_string()),
         };
         match fault {
