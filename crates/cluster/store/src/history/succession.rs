@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use model::history::TimelineEnd;
+use protocol::FeatureLevel;
 
 use crate::state::State;
 use crate::view::View;
@@ -21,7 +22,15 @@ impl State {
             let index = known.map(|it| it.index).fold(end.index, u64::max);
             all.push(TimelineEnd { index, ..*end });
         }
-        all.drain(..all.len().saturating_sub(TimelineEnd::KEPT));
+        // A store that is away learns from these ends that the cluster has all of its writes, however many restores it misses.
+        let rows = self.backup_rows.iter().filter(|_| self.finished >= Some(FeatureLevel::Eight));
+        let stores = rows.flat_map(|it| it.destinations.values()).filter(|it| !it.is_removed);
+        let stored = Vec::from_iter(stores.filter_map(|it| Some(it.position?.0)));
+        while all.len() > TimelineEnd::KEPT {
+            let mut earlier = all.iter().take(all.len() - 1);
+            let oldest = earlier.position(|it| !stored.contains(&it.timeline));
+            all.remove(oldest.unwrap_or(0));
+        }
     }
 
     /// Notes that the current timeline ends here.
@@ -56,6 +65,7 @@ impl View {
 #[cfg(test)]
 mod tests {
     use model::Uuid;
+    use model::backup::{Destination, Rows};
 
     use super::*;
 
@@ -68,5 +78,19 @@ mod tests {
         assert_eq!(state.ends(), Some(vec![end(2, 3), end(1, 9)]));
         state.follow(&Vec::from_iter((3..=17).map(|id| end(id, 1))));
         assert_eq!((state.follows.len(), state.follows[0]), (TimelineEnd::KEPT, end(1, 9)));
+    }
+
+    #[test]
+    fn the_end_at_which_a_store_stands_is_kept_after_an_upgrade() {
+        let end = |id| TimelineEnd { timeline: Uuid::from_u128(id), index: 1 };
+        let store = Destination { position: Some((end(2).timeline, 1)), ..Destination::default() };
+        let rows = Rows { destinations: [("/a".to_owned(), store)].into(), ..Rows::default() };
+        for (level, oldest) in [(FeatureLevel::Seven, 25), (FeatureLevel::Eight, 2)] {
+            let backup_rows = Some(Arc::new(rows.clone()));
+            let mut state = State { finished: Some(level), backup_rows, ..State::default() };
+            (1..=40).for_each(|id| state.follow(&[end(id)]));
+            let kept = [oldest].into_iter().chain(26..=40).map(end);
+            assert_eq!(*state.follows, Vec::from_iter(kept));
+        }
     }
 }
