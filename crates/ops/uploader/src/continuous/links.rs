@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use super::audit::ENDS_MAX;
 use super::source::{After, ReadError, Request, Source};
-use backup::history::Timelines;
+use backup::history::{StoredTimeline, Timelines};
 use backup::{Conflict, Note};
 
 /// What the note of a snapshot says beyond the snapshot, since it depends on the store.
@@ -44,21 +44,59 @@ impl Links {
 /// The marks of a store that only the servers can place.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Questions {
-    /// The end of a recovered log, and the marks that it must have.
-    recovered: Option<(TimelineEnd, Vec<Cursor>)>,
+    /// The ends that may be those of a recovered log.
+    ends: Vec<End>,
     /// The last marks of the heads that no timeline names.
     unnamed: Vec<Cursor>,
+}
+
+/// The end of a timeline that the cluster follows.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct End {
+    end: TimelineEnd,
+    /// Whether a note says that a recovery followed. Otherwise the store has missed what did.
+    is_recovered: bool,
+    /// The marks of the store, which a log with that end must have.
+    marks: Vec<Cursor>,
+}
+
+impl End {
+    fn all(timelines: &Timelines, own: &StoredTimeline) -> Vec<Self> {
+        let others = || timelines.all.iter().filter(|it| it.id != own.id);
+        let is_missed = |end: &TimelineEnd| {
+            own.follows.last() != Some(end) && others().all(|it| !it.follows.contains(end))
+        };
+        let question = |&end: &TimelineEnd| {
+            let is_recovered = own.recovered_from == Some(end);
+            let left = timelines.get(end.timeline).filter(|it| it.edge().index <= end.index)?;
+            let marks = left.loose_ends().into_iter().rev().take(ENDS_MAX);
+            let marks = marks.map(|it| Cursor::after(left.id, it)).collect();
+            (is_recovered || is_missed(&end)).then_some(Self { end, is_recovered, marks })
+        };
+        own.follows.iter().filter_map(question).collect()
+    }
+
+    /// Returns whether the cluster's log has other records than the store.
+    async fn forks(&self, source: Source<'_>) -> Result<bool, ReadError> {
+        // A restore also follows the ends that an operator has given up, and those aren't in its log.
+        if !self.is_recovered && !source.has_end(self.end).await? {
+            return Ok(false);
+        }
+        // What has expired from the journal was committed long before the recovery.
+        let first = source.status(Consistency::Consistent).await?.1.first.index;
+        for mark in self.marks.iter().filter(|it| it.record.index >= first) {
+            if source.has(*mark).await? == Some(false) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
 }
 
 impl Questions {
     /// Returns those of the cluster with this timeline.
     pub(crate) fn of(timelines: &Timelines, own: Uuid) -> Self {
-        let recovered = timelines.get(own).and_then(|own| {
-            let end = own.recovered_from?;
-            let left = timelines.get(end.timeline).filter(|it| it.edge().index <= end.index)?;
-            let marks = left.loose_ends().into_iter().rev().take(ENDS_MAX);
-            Some((end, marks.map(|it| Cursor::after(left.id, it)).collect()))
-        });
+        let ends = timelines.get(own).map(|own| End::all(timelines, own)).unwrap_or_default();
         let heads = match &timelines.conflict {
             Some(Conflict::Heads(heads)) => &heads[..],
             Some(Conflict::Unreadable { .. }) | None => &[],
@@ -66,20 +104,15 @@ impl Questions {
         let named = || timelines.all.iter().flat_map(|it| &it.follows).map(|it| it.timeline);
         let unnamed =
             heads.iter().filter(|it| it.timeline != own && named().all(|id| id != it.timeline));
-        Self { recovered, unnamed: unnamed.map(|it| Cursor::after(it.timeline, it.last)).collect() }
+        Self { ends, unnamed: unnamed.map(|it| Cursor::after(it.timeline, it.last)).collect() }
     }
 
     /// Asks the servers.
     pub(crate) async fn ask(&self, source: Source<'_>) -> Result<Links, ReadError> {
         let mut links = Links::default();
-        if let Some((end, marks)) = &self.recovered {
-            // What has expired from the journal was committed long before the recovery.
-            let first = source.status(Consistency::Consistent).await?.1.first.index;
-            for mark in marks.iter().filter(|it| it.record.index >= first) {
-                if source.has(*mark).await? == Some(false) {
-                    links.forks = Some(*end);
-                    break;
-                }
+        for it in &self.ends {
+            if links.forks.is_none() && it.forks(source).await? {
+                links.forks = Some(it.end);
             }
         }
         for mark in &self.unnamed {
@@ -94,6 +127,17 @@ impl Questions {
 }
 
 impl Source<'_> {
+    /// Returns whether the journal has a record of that timeline at that index.
+    async fn has_end(self, end: TimelineEnd) -> Result<bool, ReadError> {
+        let (after, upto) =
+            (After::Index(end.timeline, end.index.saturating_sub(1)), Some(end.index));
+        let request = Request { after, upto, wait: std::time::Duration::ZERO, stored: None };
+        match self.read_with(&request, Consistency::Consistent).await {
+            Err(error) if error.is_final() => Ok(false),
+            page => Ok(page?.is_some()),
+        }
+    }
+
     /// Returns whether the journal has the record of a mark; `None` if it has a gap there.
     pub(super) async fn has(self, mark: Cursor) -> Result<Option<bool>, ReadError> {
         let (after, upto) = (After::Cursor(mark), Some(mark.record.index));

@@ -228,7 +228,7 @@ async fn a_restarted_agent_continues_at_a_mark_and_takes_a_base_without_one() {
 
 #[tokio::test(start_paused = true)]
 async fn a_recovered_log_follows_the_store_only_if_it_has_its_records() {
-    for has_lost in [false, true] {
+    for (has_lost, missed) in [(false, 0), (true, 0), (false, 2), (true, 2)] {
         let store = Memory::new("shelf");
         let (fixture, agent) = Fixture::with_backup(encrypted(&store)).await;
         let stored = fixture.write_slowly(3).await;
@@ -239,6 +239,9 @@ async fn a_recovered_log_follows_the_store_only_if_it_has_its_records() {
         }
         let tail = (0..5).map(|_| fixture.write()).max().unwrap();
         fixture.cluster.journal(|journal| journal.start_timeline_after(Origin::Diverged, tail));
+        for _ in 0..missed {
+            fixture.cluster.journal(|journal| journal.start_timeline(Origin::Restore));
+        }
         let _agent = fixture.start(fixture.cluster.client("a"), 2, encrypted(&store));
         // A restore of the cluster's own state inherits the longer tail.
         for _ in 0..2 {

@@ -183,7 +183,8 @@ impl Journal {
     pub(super) fn export(&self, after: &str, upto: Index) -> Exported {
         let at_index = || {
             let record = RecordId { index: after.parse().unwrap(), time_ms: 0 };
-            Cursor::after(self.timeline.id, record)
+            let before = self.records.iter().rfind(|it| it.index <= record.index);
+            Cursor::after(before.map_or(self.timeline.id, |it| it.timeline), record)
         };
         let mut cursor = after.parse().unwrap_or_else(|_| at_index());
         let from = cursor;
