@@ -430,6 +430,7 @@ impl Client {
             "Role": role,
             "Interval": duration(report.interval),
             "FlushInterval": duration(report.flush_interval),
+            "Retired": report.retired,
             "Destinations": Vec::from_iter(report.destinations.iter().map(destination)),
         });
         let request = request(Method::PUT, "/report", options).body(body.to_string());

@@ -107,6 +107,12 @@ fn record_report(core: &Core, report: &Report) -> Result<Receipt, Error> {
     let stores = view.backup().map_or(&[][..], |it| &it.stores);
     core.backups.update(|table| {
         table.follow(stores, now_ms);
+        if own::is_current() && crate::upgrade::has_newest_level(&core.local) {
+            let recipients = view.backup().map_or(&[][..], |it| &it.recipients);
+            let is_retired =
+                |it: &&String| table.0.retired.contains(it) || report.retired.contains(it);
+            table.0.retired = recipients.iter().filter(is_retired).cloned().collect();
+        }
         table.report(report, own::is_current(), now_ms)
     })?;
     core.backups.note_coverage(report);

@@ -36,7 +36,7 @@ pub(crate) fn backup_rows(disk: &Arc<dyn Disk>) -> Rows {
     let bytes = SideFile::new(Arc::clone(disk), "backups").read().ok().flatten();
     let file = bytes.and_then(|it| wire::compact::from_slice_skipping(&it).ok());
     let BackupsFile { destinations, rehearsal, rehearsal_version } = file.unwrap_or_default();
-    Rows { destinations, rehearsal: rehearsal.map(|it| (it, rehearsal_version)) }
+    Rows { destinations, rehearsal: rehearsal.map(|it| (it, rehearsal_version)), ..Rows::default() }
 }
 
 /// Returns `None` for a cluster without an authority, which `-init` can't rebuild.

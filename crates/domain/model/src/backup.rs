@@ -144,6 +144,9 @@ pub struct Report {
     pub flush_interval: Duration,
     /// Its destinations.
     pub destinations: Vec<DestinationReport>,
+    /// The recipients that a store shows to be retired. They count only in the leader's own reports.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub retired: Vec<String>,
 }
 
 /// The part of a [`Report`] about one destination.

@@ -33,10 +33,11 @@ impl Leveled for Command {
                 FeatureLevel::NEWEST
             }
             Self::BackupRows(rows)
-                if rows
-                    .rehearsal
-                    .iter()
-                    .any(|(it, _)| it.passed_ms > 0 || it.keys_changed_ms > 0) =>
+                if !rows.retired.is_empty()
+                    || rows
+                        .rehearsal
+                        .iter()
+                        .any(|(it, _)| it.passed_ms > 0 || it.keys_changed_ms > 0) =>
             {
                 FeatureLevel::NEWEST
             }

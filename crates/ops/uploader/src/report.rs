@@ -97,6 +97,7 @@ impl Reporter<'_> {
             interval: self.settings.interval,
             flush_interval: self.settings.continuous.map_or(Duration::ZERO, |it| it.flush_interval),
             destinations: self.settings.destinations.iter().enumerate().map(part).collect(),
+            retired: super::retired::known(self.settings),
         }
     }
 

@@ -25,6 +25,8 @@ const OTHERS_TIMEOUT: Duration = Duration::from_secs(3);
 pub struct Predecessors {
     followed: Vec<TimelineEnd>,
     own: Branch,
+    /// The recipients that an earlier leader has found to be retired.
+    recorded: Vec<String>,
     seen: Mutex<Seen>,
     first_look: OnceCell<()>,
 }
@@ -37,10 +39,10 @@ struct Seen {
 }
 
 impl Predecessors {
-    /// Takes the ends of a cluster's timelines, and the id of its generation.
-    pub fn new(followed: Vec<TimelineEnd>, generation: u32) -> Self {
+    /// Takes the ends of a cluster's timelines, the id of its generation, and the recipients that are known to be retired.
+    pub fn new(followed: Vec<TimelineEnd>, generation: u32, recorded: Vec<String>) -> Self {
         let (seen, first_look) = Default::default();
-        Self { followed, own: Branch::Generation(generation), seen, first_look }
+        Self { followed, own: Branch::Generation(generation), recorded, seen, first_look }
     }
 
     /// Reads a store, unless it has shown its snapshots before.
@@ -84,13 +86,17 @@ pub(super) fn learn(settings: &Settings, survey: &Survey) {
     }
 }
 
+/// Returns the recipients of the settings that are known to be retired.
+pub(super) fn known(settings: &Settings) -> Vec<String> {
+    let Some(it) = &settings.predecessors else { return Vec::new() };
+    let retired = it.seen.lock().keys.retired_after(&it.followed, Some(it.own));
+    let is_retired = |key: &String| retired.contains(key) || it.recorded.contains(key);
+    texts(&settings.recipients).into_iter().filter(is_retired).collect()
+}
+
 /// Fails if a recipient is known to be retired.
 pub(super) fn check(settings: &Settings) -> Result<(), StoreError> {
-    let Some(Predecessors { followed, own, seen, .. }) = settings.predecessors.as_deref() else {
-        return Ok(());
-    };
-    let retired = seen.lock().keys.retired_after(followed, Some(*own));
-    match texts(&settings.recipients).into_iter().find(|it| retired.contains(it)) {
+    match known(settings).first() {
         None => Ok(()),
         Some(key) => Err(StoreError::failed(
             format_args!(

@@ -156,6 +156,11 @@ impl Backups {
         self.0.backups.read(newest).filter(|id| *id > 0)
     }
 
+    /// Returns the recipients that a leader has found to be retired.
+    pub fn retired_recipients(&self) -> Vec<String> {
+        self.0.backups.read(|it| it.0.retired.clone())
+    }
+
     /// Returns whether the cluster has saved to a store since it was added.
     pub fn has_saved(&self, store: &str) -> bool {
         self.0.backups.read(|it| it.of_store(store).is_some_and(|it| it.is_used || it.snapshot > 0))

@@ -14,6 +14,9 @@ pub struct Rows {
     pub destinations: BTreeMap<String, Destination>,
     /// The last rehearsal of any of them, with its version.
     pub rehearsal: Option<(Rehearsal, u64)>,
+    /// The recipients in the settings that the lost cluster has retired. The store that has shown it may go away again.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub retired: Vec<String>,
 }
 
 /// What a snapshot has.

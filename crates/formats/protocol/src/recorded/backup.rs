@@ -23,7 +23,11 @@ pub(super) fn rows() -> Command {
     let destination = model::backup::Destination { contents, last_failure, ..Default::default() };
     let (destinations, rehearsal) =
         ([("/b".to_owned(), destination)].into(), Some(Default::default()));
-    Command::BackupRows(Box::new(model::backup::Rows { destinations, rehearsal }))
+    Command::BackupRows(Box::new(model::backup::Rows {
+        destinations,
+        rehearsal,
+        retired: Vec::new(),
+    }))
 }
 
 pub(super) fn operation() -> Operation {

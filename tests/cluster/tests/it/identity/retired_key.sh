@@ -35,3 +35,13 @@ before=$(find near far -name '*.age')
 consul kv put secret 1
 fails '' consul snapshot sync -snapshot -timeout=1s
 [ "$before" = "$(find near far -name '*.age')" ]
+
+# The next leader knows it without that store. A change of the settings waits for the log.
+consul snapshot configure -retain=20
+crash s1
+mv near away
+start s1 1 -server -config-file=allow.hcl
+before=$(find far -name '*.age')
+eventually consul kv put secret 2
+fails '' consul snapshot sync -snapshot -timeout=3s
+[ "$before" = "$(find far -name '*.age')" ]

@@ -125,8 +125,9 @@ async fn save(
     let (defaults, continuous) = (engine::Settings::default(), Continuous::default());
     let retain = rules.continuous_retain.unwrap_or(continuous.retain);
     let ends = host.backups.timeline_ends().unwrap_or_default();
+    let retired = host.backups.retired_recipients();
     let predecessors = (ends.len() > 1 && !recipients.is_empty())
-        .then(|| Arc::new(engine::Predecessors::new(ends.clone(), generation.id.0)));
+        .then(|| Arc::new(engine::Predecessors::new(ends.clone(), generation.id.0, retired)));
     let settings = engine::Settings {
         interval: rules.interval.unwrap_or(defaults.interval),
         recipients: recipients.iter().map(|it| it.parse()).collect::<Result<_, _>>()?,

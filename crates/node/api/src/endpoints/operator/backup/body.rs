@@ -84,6 +84,7 @@ pub(super) fn report(reader: &mut Reader<'_>) -> Result<Request, DecodeError> {
             }
             b"interval" => report.interval = duration(reader)?.unwrap_or_default(),
             b"flushinterval" => report.flush_interval = duration(reader)?.unwrap_or_default(),
+            b"retired" => report.retired = list(reader, string)?.unwrap_or_default(),
             b"destinations" => report.destinations = list(reader, destination)?.unwrap_or_default(),
             _ => reader.skip()?,
         }
