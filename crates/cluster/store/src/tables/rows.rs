@@ -9,16 +9,17 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use imbl::OrdMap;
-use model::{KvEntry, Text};
+use model::KvEntry;
+
+use self::separator::Separator;
+
+mod separator;
 
 /// The maximum length of a leaf. Longer leaves cost more to copy on write, shorter ones need more separators.
 pub(super) const LEAF_MAX: usize = 16;
 
 /// The length below which a leaf is merged with the next one, if both fit into one leaf.
 const LEAF_MIN: usize = LEAF_MAX / 4;
-
-/// A prefix of a real key that separates two leaves. Most are short enough to be stored inline.
-type Separator = Text;
 
 /// An entry that contains its key.
 pub(super) trait Keyed: Clone {
