@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 
-use bytes::Bytes;
+use bytes::BytesMut;
 
 use super::segment::{self, Header, Outcome, SEGMENT_HEADER, Scan, Segment};
 use super::{EntryId, Sizes};
@@ -116,8 +116,9 @@ fn read(disk: &dyn Disk, sizes: Sizes, ends_at_damage: bool) -> Result<Recovered
     let mut recovered = RecoveredLog::default();
     // The ids of all entries, needed only while reading.
     let mut ids: VecDeque<EntryId> = VecDeque::new();
+    let mut room = BytesMut::new();
     for (candidate, limit) in candidates.into_iter().zip(limits) {
-        add_segment(&mut recovered, &mut ids, candidate, limit, ends_at_damage)?;
+        add_segment(&mut recovered, &mut ids, candidate, limit, ends_at_damage, &mut room)?;
     }
     recovered.last = ids.back().copied().or(recovered.dropped);
     // A commit mark may be beyond the last entry if the tail was lost.
@@ -143,6 +144,7 @@ fn add_segment(
     candidate: SegmentFile,
     limit: Option<u64>,
     ends_at_damage: bool,
+    room: &mut BytesMut,
 ) -> Result<(), RecoverError> {
     let SegmentFile { name, header, file } = candidate;
     let next = ids.back().or(recovered.dropped.as_ref()).map_or(0, |last| last.index + 1);
@@ -164,7 +166,7 @@ fn add_segment(
             return damaged(name, 0, "it does not continue the segment before it");
         }
     }
-    let scan = scan_file(&*file, &header, limit)?;
+    let scan = scan_file(&*file, &header, limit, room)?;
     recovered.tail = match scan.outcome {
         Outcome::Clean => Tail::Clean,
         Outcome::Torn => Tail::Torn { file: name, offset: scan.end },
@@ -187,19 +189,28 @@ fn add_segment(
     Ok(())
 }
 
-fn scan_file(file: &dyn File, header: &Header, limit: Option<u64>) -> io::Result<Scan> {
+/// Reads a segment into `room`, which the next one uses again: fresh memory costs more than the read.
+fn scan_file(
+    file: &dyn File,
+    header: &Header,
+    limit: Option<u64>,
+    room: &mut BytesMut,
+) -> io::Result<Scan> {
     // The actual length of the file, not the one in its header.
     let length = usize::try_from(file.len()?).map_err(io::Error::other)?;
-    let mut bytes = vec![0; length];
-    file.read_at(0, &mut bytes)?;
-    Ok(segment::scan(&Bytes::from(bytes), header, limit))
+    room.resize(length, 0);
+    file.read_at(0, room)?;
+    let bytes = std::mem::take(room).freeze();
+    let scan = segment::scan(&bytes, header, limit);
+    *room = bytes.try_into_mut().unwrap_or_default();
+    Ok(scan)
 }
 
 /// Returns the file and the offset of each torn write that has ended a segment; `None` if damage has ended one.
 pub(crate) fn torn_writes(recovered: &RecoveredLog) -> io::Result<Option<Vec<(String, u64)>>> {
     let mut torn = Vec::new();
     for Segment { header, file, .. } in &recovered.segments {
-        let scan = scan_file(&**file, header, None)?;
+        let scan = scan_file(&**file, header, None, &mut BytesMut::new())?;
         match scan.outcome {
             Outcome::Clean => {}
             Outcome::Torn => torn.push((segment::file_name(header.sequence), scan.end)),
