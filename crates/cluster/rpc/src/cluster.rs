@@ -114,6 +114,13 @@ impl Cluster {
         self.subscriptions.has_refused_token.swap(false, std::sync::atomic::Ordering::Relaxed)
     }
 
+    /// Calls `listener` whenever a request of any clone shows that its token doesn't exist, before that request returns.
+    ///
+    /// It gets the token, and the datacenter that the request has named. Only the first listener counts.
+    pub fn on_unknown_token(&self, listener: impl Fn(&Text, &Text) + Send + Sync + 'static) {
+        self.subscriptions.token_listener.get_or_init(|| Box::new(listener));
+    }
+
     fn is_too_stale(&self, consistency: Consistency, meta: &Meta) -> bool {
         consistency == Consistency::Stale && self.max_stale.is_some_and(|it| meta.last_contact > it)
     }
@@ -213,8 +220,27 @@ impl Cluster {
         operation: O,
         options: OperateOptions,
     ) -> Result<O::Response, Error> {
-        let response = self.backend.operate(operation.into(), options).await?;
+        let response = self.operate_any(operation.into(), options).await?;
         O::from_response(response).ok_or_else(unexpected_response)
+    }
+
+    fn operate_any(
+        &self,
+        operation: Operation,
+        options: OperateOptions,
+    ) -> impl Future<Output = Result<OperationResponse, Error>> {
+        let is_logout = matches!(operation, Operation::Logout);
+        let is_caller = is_logout || operation.token_check() != model::TokenCheck::Skip;
+        let caller = is_caller.then(|| (options.token.clone(), options.datacenter.clone()));
+        futures::FutureExt::inspect(self.backend.operate(operation, options), move |result| {
+            let has_ended = match result {
+                Ok(_) => is_logout,
+                Err(error) => *error.kind() == Error::AclNotFound,
+            };
+            if let Some((token, datacenter)) = caller.filter(|_| has_ended) {
+                self.subscriptions.announce_unknown(&token, &datacenter);
+            }
+        })
     }
 
     /// Returns the leader and the voters, without a request to the leader.

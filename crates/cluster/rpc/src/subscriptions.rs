@@ -114,10 +114,14 @@ impl Drop for Table {
     }
 }
 
+/// Hears a token that the servers don't know, and the datacenter that its request has named.
+pub(crate) type TokenListener = Box<dyn Fn(&Text, &Text) + Send + Sync>;
+
 /// All subscriptions to one backend. Dropping it ends their tasks.
 pub(crate) struct Subscriptions {
     /// Set by each request whose token doesn't exist.
     pub(crate) has_refused_token: AtomicBool,
+    pub(crate) token_listener: OnceLock<TokenListener>,
     backend: Arc<dyn Backend>,
     table: Mutex<Table>,
     /// The size of all lists, which the subscriptions keep up to date.
@@ -128,6 +132,7 @@ impl Subscriptions {
     pub(crate) fn new(backend: Arc<dyn Backend>) -> Self {
         Self {
             has_refused_token: AtomicBool::default(),
+            token_listener: OnceLock::new(),
             backend,
             table: Mutex::default(),
             bytes: Arc::default(),
@@ -206,12 +211,20 @@ impl Subscriptions {
         is_over
     }
 
+    /// Tells the listener that a token doesn't exist.
+    pub(crate) fn announce_unknown(&self, token: &Text, datacenter: &Text) {
+        if let Some(listener) = self.token_listener.get() {
+            listener(token, datacenter);
+        }
+    }
+
     /// Forgets what a token has read if this error says that the token doesn't exist.
     pub(crate) fn note_error(&self, token: &Text, datacenter: &Text, error: &Error) {
         if *error.kind() != Error::AclNotFound {
             return;
         }
         self.has_refused_token.store(true, Relaxed);
+        self.announce_unknown(token, datacenter);
         let table = self.lock();
         let slots = table.slots.iter();
         // A local token is unknown in other datacenters.

@@ -4,22 +4,36 @@
 //! services and log. The servers decide what a token allows. [`AclResolver`] asks them, caches the
 //! response for its TTL, and applies `acl_down_policy` while they are unreachable. Requests that
 //! are forwarded to the servers are authorized there.
+//!
+//! `outage.rs` decides what goes on without servers, from the `records.rs` that `recorder.rs` keeps.
 
-use std::collections::BTreeMap;
+mod outage;
+mod recorder;
+mod records;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use acl::DenialLog;
 use locks::{Mutex, MutexGuard};
-use model::{Access, DownPolicy, Error, Grant, Permissions, Policy, ResolvedToken, Resource, Text};
+use model::{
+    Access, CatalogNode, DownPolicy, Error, Grant, Permissions, Policy, ResolvedToken, Resource,
+    Text,
+};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use ring::hmac;
-use rpc::Cluster;
+use rpc::{Cluster, ReadOptions};
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use self::records::{Folder, Name, Record};
 use crate::SharedToken;
+use crate::local::Subject;
 
 /// The number of cached tokens. The least recently used one is evicted.
 const TOKENS_MAX: usize = 1024;
@@ -86,6 +100,8 @@ pub struct Config {
     /// The token with full access to this agent, even while no server is reachable; empty (the
     /// default) for none.
     pub agent_master_token: SharedToken,
+    /// The directory for the records of tokens; `None` keeps them in memory only.
+    pub data_dir: Option<PathBuf>,
     /// Seeds the random generator.
     pub seed: u64,
 }
@@ -102,7 +118,12 @@ impl fmt::Debug for Config {
 
 /// Resolves ACL tokens for the agent's own endpoints. Clones share the cache.
 #[derive(Clone)]
-pub struct AclResolver(Option<Arc<Inner>>, Option<Announcements>);
+pub struct AclResolver {
+    inner: Option<Arc<Inner>>,
+    /// Whether permissions apply to the agent's own endpoints, unless the announcements say otherwise.
+    is_enforced: bool,
+    announced: Option<Announcements>,
+}
 
 /// What a client agent's servers announce about their access control.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -119,6 +140,7 @@ type Announcements = Arc<dyn Fn() -> ServerAcls + Send + Sync>;
 
 struct Inner {
     cluster: Cluster,
+    node: Text,
     /// Keys the hashes by which tokens are cached and compared. So neither memory dumps nor timing
     /// reveal a token.
     key: hmac::Key,
@@ -128,6 +150,23 @@ struct Inner {
     /// Never locked across an await.
     cache: Mutex<Cache>,
     denial_log: DenialLog,
+    folder: Option<Folder>,
+    /// Notified when a record is to be saved.
+    records_changed: Notify,
+    /// Notified when the servers have said something about a token that its record lacks.
+    verdict_changed: Notify,
+    /// Whether DNS's token is not known to be valid.
+    is_dns_token_in_doubt: AtomicBool,
+    /// Notified when the servers have accepted it all the same.
+    dns_token_accepted: Notify,
+}
+
+/// The outcome of a question about a token.
+enum Answer {
+    /// The servers have granted permissions, or refused the token.
+    Definite(Result<Authorization, Error>),
+    /// No server could tell, for this reason.
+    Missing(Error),
 }
 
 /// The keyed hash of a token.
@@ -141,13 +180,21 @@ struct Cache {
     /// How long ACLs are known to be disabled.
     disabled_until: Option<Instant>,
     warned_at: Option<Instant>,
+    /// What outlasts a restart. An entry of `tokens` is newer.
+    records: BTreeMap<Name, Record>,
+    /// The records that differ from their files.
+    unsaved: BTreeSet<Name>,
+    /// The tokens about which a heartbeat has asked, and that lack an answer yet.
+    asked: BTreeSet<TokenDigest>,
+    /// How long heartbeats don't wait for such answers, because one was late.
+    silent_until: Option<Instant>,
 }
 
 /// The permissions of a token, as resolved by the servers.
 struct CachedToken {
     permissions: Permissions,
     expires: Instant,
-    /// When the token itself expires. No outage extends this.
+    /// When the token itself expires, or when the agent has heard of its end. No outage extends this.
     valid_until: Option<Instant>,
     last_used: u64,
 }
@@ -161,7 +208,7 @@ impl CachedToken {
 impl AclResolver {
     /// A resolver that allows every request, for agents without `acl_enforce_version_8`.
     pub fn unenforced() -> Self {
-        Self(None, None)
+        Self { inner: None, is_enforced: false, announced: None }
     }
 
     /// A resolver that enforces the permissions that the servers grant to a token.
@@ -169,29 +216,47 @@ impl AclResolver {
         let mut rng = StdRng::seed_from_u64(config.seed);
         let secret: [u8; 32] = rng.random();
         let key = hmac::Key::new(hmac::HMAC_SHA256, &secret);
-        Self(
-            Some(Arc::new(Inner {
-                cluster,
-                key,
-                master_token: config.agent_master_token,
-                master_permissions: master_permissions(config.node),
-                down_policy: config.down_policy,
-                cache: Mutex::new(Cache::default()),
-                denial_log: DenialLog::default(),
-            })),
-            None,
-        )
+        let folder = config.data_dir.as_deref().map(Folder::within);
+        let records = folder.as_ref().map(Folder::load).unwrap_or_default();
+        let inner = Inner {
+            cluster,
+            node: config.node.clone(),
+            key,
+            master_token: config.agent_master_token,
+            master_permissions: master_permissions(config.node),
+            down_policy: config.down_policy,
+            cache: Mutex::new(Cache { records, ..Cache::default() }),
+            denial_log: DenialLog::default(),
+            folder,
+            records_changed: Notify::new(),
+            verdict_changed: Notify::new(),
+            is_dns_token_in_doubt: AtomicBool::new(false),
+            dns_token_accepted: Notify::new(),
+        };
+        Self { inner: Some(Arc::new(inner)), is_enforced: true, announced: None }
+    }
+
+    /// Allows every request, but still follows DNS's token, which the servers check.
+    #[must_use]
+    pub fn without_enforcement(self) -> Self {
+        Self { is_enforced: false, ..self }
     }
 
     /// Enforces permissions only while the servers announce that they do. So a cluster without ACLs needs no server for it.
     #[must_use]
     pub fn following(self, announced: impl Fn() -> ServerAcls + Send + Sync + 'static) -> Self {
-        Self(self.0, Some(Arc::new(announced)))
+        Self { announced: Some(Arc::new(announced)), ..self }
     }
 
     /// Returns what the servers announce; `None` if the agent's own settings decide.
     pub fn followed(&self) -> Option<ServerAcls> {
-        self.1.as_ref().map(|announced| announced())
+        self.announced.as_ref().map(|announced| announced())
+    }
+
+    /// Returns the resolver's state if permissions are enforced now.
+    fn enforcing(&self) -> Option<&Arc<Inner>> {
+        let is_announced = self.followed().is_none_or(|it| it == ServerAcls::Enforced);
+        self.inner.as_ref().filter(|_| self.is_enforced && is_announced)
     }
 
     /// Returns the authorization for a token. An empty token stands for the anonymous one.
@@ -200,52 +265,40 @@ impl AclResolver {
     /// [`Error::AclNotFound`] if the servers know no such token, and other errors with which they
     /// refuse it.
     pub async fn resolve(&self, token: &Text) -> Result<Authorization, Error> {
-        let is_enforced = self.followed().is_none_or(|it| it == ServerAcls::Enforced);
-        let Some(inner) = self.0.as_ref().filter(|_| is_enforced) else {
+        let Some(inner) = self.enforcing() else {
             return Ok(Authorization::Unenforced);
         };
-        let digest = hmac::sign(&inner.key, token).as_ref().to_vec();
-        if let Some(authorization) = inner.cached(&digest) {
-            metrics::counter!("consul.acl.token.cache_hit").increment(1);
-            return Ok(authorization);
+        let digest = inner.digest(token);
+        match inner.cached(&digest) {
+            Some(authorization) => Ok(authorization),
+            None => inner.look_up(token, &digest).await,
         }
-        metrics::counter!("consul.acl.token.cache_miss").increment(1);
-        match inner.cluster.resolve_token(token.clone()).await {
-            Ok(resolved) => inner.store(digest, resolved),
-            Err(error) => match error.kind() {
-                // A definite response of the servers.
-                Error::PermissionDenied
-                | Error::PermissionDeniedBecause(_)
-                | Error::AclNotFound
-                | Error::NotFound(_)
-                | Error::Invalid(_)
-                | Error::Unenrolled(_)
-                | Error::Conflict(_)
-                | Error::AclsDisabled => {
-                    let mut cache = inner.cache();
-                    cache.tokens.remove(&digest);
-                    // Servers deny a lookup if they can't reach the ACL datacenter.
-                    if let Error::PermissionDeniedBecause(reason) = error.kind()
-                        && cache.is_warning_due(Instant::now())
-                    {
-                        tracing::warn!("cannot resolve an ACL token: {reason}");
-                    }
-                    Err(error)
-                }
-                Error::NoLeader
-                | Error::NoServers
-                | Error::NoPath
-                | Error::Restored
-                | Error::NotServing(_)
-                | Error::OutcomeUnknown
-                | Error::Unavailable(_)
-                | Error::Busy(_)
-                | Error::Overloaded { .. }
-                | Error::Unsupported(_)
-                | Error::Internal(_)
-                | Error::Remote(_) => inner.fallback(&digest, &error),
-            },
-        }
+    }
+}
+
+/// Whether an error is the servers' verdict on a token, and not the lack of one.
+fn is_definite(error: &Error) -> bool {
+    match error.kind() {
+        Error::PermissionDenied
+        | Error::PermissionDeniedBecause(_)
+        | Error::AclNotFound
+        | Error::NotFound(_)
+        | Error::Invalid(_)
+        | Error::Unenrolled(_)
+        | Error::Conflict(_)
+        | Error::AclsDisabled => true,
+        Error::NoLeader
+        | Error::NoServers
+        | Error::NoPath
+        | Error::Restored
+        | Error::NotServing(_)
+        | Error::OutcomeUnknown
+        | Error::Unavailable(_)
+        | Error::Busy(_)
+        | Error::Overloaded { .. }
+        | Error::Unsupported(_)
+        | Error::Internal(_)
+        | Error::Remote(_) => false,
     }
 }
 
@@ -266,8 +319,17 @@ impl Inner {
         Authorization::Enforced(self.denial_log.observe(permissions))
     }
 
+    fn digest(&self, token: &Text) -> TokenDigest {
+        hmac::sign(&self.key, token).as_ref().to_vec()
+    }
+
     /// Returns the authorization if it is known without a request to the servers.
     fn cached(&self, digest: &TokenDigest) -> Option<Authorization> {
+        let found = self.find(digest);
+        found.inspect(|_| metrics::counter!("consul.acl.token.cache_hit").increment(1))
+    }
+
+    fn find(&self, digest: &TokenDigest) -> Option<Authorization> {
         let now = Instant::now();
         let mut cache = self.cache();
         if cache.disabled_until.is_some_and(|until| now < until) {
@@ -285,8 +347,72 @@ impl Inner {
             .then(|| self.for_request(known.permissions.clone()))
     }
 
-    /// Caches the response of the servers, and converts it to an authorization.
-    fn store(&self, digest: TokenDigest, resolved: ResolvedToken) -> Result<Authorization, Error> {
+    /// Asks the servers, and applies the down policy if none answers.
+    async fn look_up(&self, token: &Text, digest: &TokenDigest) -> Result<Authorization, Error> {
+        match self.ask(token, digest).await {
+            Answer::Definite(result) => result,
+            Answer::Missing(error) => self.fallback(token, digest, &error),
+        }
+    }
+
+    /// Asks the servers, and caches their answer.
+    async fn ask(&self, token: &Text, digest: &TokenDigest) -> Answer {
+        metrics::counter!("consul.acl.token.cache_miss").increment(1);
+        let (name, asked) = (Name::of(token), Instant::now());
+        let resolved = Box::pin(self.fetch(token, digest, &name)).await;
+        let result = resolved.and_then(|it| self.store(digest, &name, it, asked));
+        match &result {
+            Ok(_) => {}
+            Err(error) if !is_definite(error) => return Answer::Missing(error.clone()),
+            Err(error) if *error.kind() == Error::AclNotFound => self.end(token),
+            Err(error) => {
+                let (mut cache, now) = (self.cache(), Instant::now());
+                if cache.tokens.get(digest).is_some_and(|known| known.is_valid(now)) {
+                    cache.tokens.remove(digest);
+                }
+                // Servers deny a lookup if they can't reach the ACL datacenter.
+                if let Error::PermissionDeniedBecause(reason) = error.kind()
+                    && cache.is_warning_due(now)
+                {
+                    tracing::warn!("cannot resolve an ACL token: {reason}");
+                }
+            }
+        }
+        self.cache().silent_until = None;
+        Answer::Definite(result)
+    }
+
+    /// Returns what the servers grant a token.
+    ///
+    /// Any server answers that, also one that has missed a revocation. So a token that has ended counts again only after the
+    /// leader has accepted a read with it.
+    async fn fetch(
+        &self,
+        token: &Text,
+        digest: &TokenDigest,
+        name: &Name,
+    ) -> Result<ResolvedToken, Error> {
+        let resolved = self.cluster.resolve_token(token.clone()).await?;
+        if resolved.grant != Grant::Unknown && self.cache().has_ended(digest, name) {
+            let options = ReadOptions { token: token.clone(), ..ReadOptions::default() };
+            let read = self.cluster.read(CatalogNode { node: self.node.clone() }, options).await;
+            if let Err(error) = read
+                && (!is_definite(&error) || *error.kind() == Error::AclNotFound)
+            {
+                return Err(error);
+            }
+        }
+        Ok(resolved)
+    }
+
+    /// Caches the response to a question that was sent at `asked`, and converts it to an authorization.
+    fn store(
+        &self,
+        digest: &TokenDigest,
+        name: &Name,
+        resolved: ResolvedToken,
+        asked: Instant,
+    ) -> Result<Authorization, Error> {
         let now = Instant::now();
         let mut cache = self.cache();
         if resolved.grant == Grant::Disabled {
@@ -295,29 +421,43 @@ impl Inner {
             return Ok(Authorization::Unenforced);
         }
         cache.disabled_until = None;
-        let authority = match resolved.grant.permissions(true) {
-            Ok(authority) => authority,
-            Err(error) => {
-                cache.tokens.remove(&digest);
-                return Err(error);
-            }
+        let permissions = resolved.grant.permissions(true)?;
+        // The token may have ended while the response was on its way.
+        let earlier = cache.tokens.get(digest);
+        if earlier.is_some_and(|known| known.is_valid(asked) && !known.is_valid(now)) {
+            return Err(Error::AclNotFound);
+        }
+        let is_lost = |subject: &Subject| {
+            let (resource, name) = subject.resource(&self.node);
+            !permissions.allows(resource, name, Access::Write)
         };
-        cache.evict_for(&digest);
+        let is_outdated = cache.records.get(name).is_some_and(|record| match record {
+            Record::Valid { subjects, .. } => subjects.iter().any(is_lost),
+            Record::Ended => true,
+        });
+        if is_outdated {
+            self.verdict_changed.notify_one();
+        }
         let known = CachedToken {
-            permissions: authority.clone(),
+            permissions: permissions.clone(),
             expires: now + resolved.ttl.min(TTL_MAX),
             valid_until: resolved.expires_in.and_then(|rest| now.checked_add(rest)),
             last_used: cache.uses,
         };
-        cache.tokens.insert(digest, known);
-        Ok(self.for_request(authority))
+        cache.insert(digest.clone(), known);
+        Ok(self.for_request(permissions))
     }
 
     /// Applies the down policy while the servers are unreachable.
-    fn fallback(&self, digest: &TokenDigest, error: &Error) -> Result<Authorization, Error> {
-        let now = Instant::now();
+    fn fallback(
+        &self,
+        token: &Text,
+        digest: &TokenDigest,
+        error: &Error,
+    ) -> Result<Authorization, Error> {
+        let (name, now) = (Name::of(token), Instant::now());
         let mut cache = self.cache();
-        if cache.tokens.get(digest).is_some_and(|known| !known.is_valid(now)) {
+        if cache.has_ended(digest, &name) {
             return Err(Error::AclNotFound);
         }
         if cache.is_warning_due(now) {
@@ -358,20 +498,20 @@ impl Cache {
         is_due
     }
 
-    fn evict_for(&mut self, digest: &TokenDigest) {
-        if self.tokens.len() < TOKENS_MAX || self.tokens.contains_key(digest) {
-            return;
+    fn insert(&mut self, digest: TokenDigest, known: CachedToken) {
+        if self.tokens.len() >= TOKENS_MAX && !self.tokens.contains_key(&digest) {
+            let oldest = self.tokens.iter().min_by_key(|(_, known)| known.last_used);
+            if let Some(oldest) = oldest.map(|(mark, _)| mark.clone()) {
+                self.tokens.remove(&oldest);
+            }
         }
-        let oldest = self.tokens.iter().min_by_key(|(_, known)| known.last_used);
-        if let Some(oldest) = oldest.map(|(mark, _)| mark.clone()) {
-            self.tokens.remove(&oldest);
-        }
+        self.tokens.insert(digest, known);
     }
 }
 
 impl fmt::Debug for AclResolver {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if self.0.is_some() { "Enforced" } else { "Unenforced" })
+        f.write_str(if self.is_enforced { "Enforced" } else { "Unenforced" })
     }
 }
 

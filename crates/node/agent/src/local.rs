@@ -27,10 +27,12 @@ mod fallback;
 mod files;
 mod lookup;
 #[cfg(test)]
-mod mock_servers;
+pub(crate) mod mock_servers;
+mod registrants;
 mod rejections;
 mod results;
 mod schedule;
+mod silence;
 mod state;
 mod superseded;
 mod sync;
@@ -39,6 +41,8 @@ mod unregistered;
 
 pub(crate) use files::fuzz as fuzz_files;
 pub use lookup::ServiceHealth;
+pub use registrants::Registrant;
+pub(crate) use registrants::Subject;
 pub use rejections::Rejection;
 pub use task::LocalStateTask;
 pub use unregistered::{Registrations, ServiceSync, TokenSetting, Unregistered};
@@ -195,6 +199,8 @@ struct Shared {
     changed: Notify,
     /// Notified when one of the agent's tokens was replaced.
     tokens_changed: Notify,
+    /// Notified when the tokens of the registrations may have changed.
+    registrants_changed: Notify,
 }
 
 impl Shared {
@@ -249,6 +255,7 @@ impl LocalState {
             catalog_replaced: Notify::new(),
             changed: Notify::new(),
             tokens_changed: Notify::new(),
+            registrants_changed: Notify::new(),
         });
         let task = LocalStateTask::new(config, receiver, Arc::clone(&shared));
         let authorization = Authorization::Unenforced;
@@ -434,6 +441,7 @@ impl LocalState {
     /// soon.
     pub fn servers_changed(&self) {
         self.shared.servers_changed.notify_one();
+        self.shared.registrants_changed.notify_one();
     }
 
     /// Signals a restore, a rebuild or a recovery, so that the catalog is compared within seconds.
@@ -444,6 +452,7 @@ impl LocalState {
     /// Starts a full comparison with the catalog, which retries what the former tokens were denied.
     pub fn tokens_changed(&self) {
         self.shared.tokens_changed.notify_one();
+        self.shared.registrants_changed.notify_one();
     }
 
     async fn request(&self, change: Change) -> Result<(), LocalError> {

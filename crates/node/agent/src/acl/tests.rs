@@ -7,6 +7,8 @@ use rpc::{
 
 use super::*;
 
+mod outage;
+
 const TTL: Duration = Duration::from_secs(30);
 
 /// Mock servers that return the same result for each token, and record the tokens.
@@ -18,6 +20,10 @@ struct State {
     response: Option<Result<Grant, Error>>,
     requests: Vec<Text>,
     expires_in: Option<Duration>,
+    /// Whether questions about tokens get no response.
+    is_silent: bool,
+    /// How the leader refuses reads.
+    read_error: Option<Error>,
 }
 
 impl Servers {
@@ -39,8 +45,8 @@ impl Servers {
     }
 
     fn tokens(&self, down_policy: DownPolicy) -> AclResolver {
-        let config =
-            Config { node: "n1".into(), down_policy, agent_master_token: "master".into(), seed: 7 };
+        let (node, agent_master_token) = ("n1".into(), "master".into());
+        let config = Config { node, down_policy, agent_master_token, data_dir: None, seed: 7 };
         AclResolver::enforced(config, Cluster::new(self.clone()))
     }
 }
@@ -55,6 +61,9 @@ impl Backend for Servers {
         assert_eq!(operation.name(), "ResolveRules");
         let expires_in = state.expires_in;
         state.requests.push(options.token);
+        if state.is_silent {
+            return Box::pin(std::future::pending());
+        }
         let response = state.response.clone().unwrap();
         Box::pin(async move {
             response.map(|grant| {
@@ -68,7 +77,9 @@ impl Backend for Servers {
         _: ReadRequest,
         _: ReadOptions,
     ) -> BoxFuture<'static, Result<WithMeta<ReadResponse>, Error>> {
-        unreachable!()
+        let read =
+            WithMeta { response: ReadResponse::CatalogNode(None), meta: rpc::Meta::default() };
+        Box::pin(std::future::ready(self.state().read_error.clone().map_or(Ok(read), Err)))
     }
 
     fn write(
@@ -130,7 +141,7 @@ async fn resolved_tokens_are_cached_for_their_ttl() {
     assert_eq!(unknown.unwrap_err(), Error::AclNotFound);
     // A definite response is not replaced by an older cache entry.
     servers.fail(Error::NoServers);
-    assert_eq!(is_allowed(&tokens, "t").await, (false, false));
+    assert_eq!(tokens.resolve(&"t".into()).await.unwrap_err(), Error::AclNotFound);
     servers.fail(Error::invalid("Cannot resolve root ACL").into_remote());
     let root = tokens.resolve(&"allow".into()).await.unwrap_err();
     assert_eq!(root.to_string(), "rpc error: Cannot resolve root ACL");
@@ -210,7 +221,7 @@ async fn token_cache_is_bounded() {
         // Keeps `t0` recently used.
         is_allowed(&tokens, "t0").await;
     }
-    let inner = tokens.0.as_ref().unwrap();
+    let inner = tokens.inner.as_ref().unwrap();
     assert_eq!(inner.cache().tokens.len(), TOKENS_MAX);
     servers.requests();
     is_allowed(&tokens, "t0").await;

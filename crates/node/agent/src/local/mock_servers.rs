@@ -102,7 +102,7 @@ impl ModelCatalog {
 
 /// Mock servers with such a catalog.
 #[derive(Clone, Default)]
-pub(super) struct MockServers(pub(super) Arc<Mutex<Inner>>);
+pub(crate) struct MockServers(pub(super) Arc<Mutex<Inner>>);
 
 /// The catalog, the configured faults, and a log of requests.
 #[derive(Default)]
@@ -114,12 +114,14 @@ pub(super) struct Inner {
     pub(super) refused: Option<Text>,
     /// The delay of writes.
     pub(super) delay: Duration,
+    /// Whether the question for the leader gets no response.
+    pub(super) is_silent: bool,
     /// All requests in order, with their tokens.
     pub(super) requests: Vec<String>,
 }
 
 impl MockServers {
-    pub(super) fn cluster(&self) -> Cluster {
+    pub(crate) fn cluster(&self) -> Cluster {
         Cluster::new(self.clone())
     }
 
@@ -218,9 +220,14 @@ impl Backend for MockServers {
 
     fn operate(
         &self,
-        _: Operation,
+        operation: Operation,
         _: OperateOptions,
     ) -> BoxFuture<'static, Result<OperationResponse, Error>> {
-        unreachable!("the agent does not use this")
+        assert_eq!(operation, Operation::Peers);
+        if self.with(|inner| inner.is_silent) {
+            return Box::pin(std::future::pending());
+        }
+        let peers = model::Peers { leader: "s1".to_owned(), servers: Vec::new(), ids: Vec::new() };
+        Box::pin(std::future::ready(Ok(OperationResponse::Peers(peers))))
     }
 }

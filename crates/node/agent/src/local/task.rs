@@ -25,6 +25,7 @@ use super::fallback::{Fallback, Retry, is_denied};
 use super::files::{self, Batch, PersistedState};
 use super::results;
 use super::schedule::{Schedule, Task};
+use super::silence::Silence;
 use super::state::{Effect, State};
 use super::sync::{Outcome, Push};
 use super::{Change, Definitions, LocalConfig, LocalError, Request, Shared};
@@ -143,6 +144,7 @@ struct RunningTask {
     /// The write that is in progress.
     writing: Option<BoxFuture<'static, io::Result<()>>>,
     waiters: Vec<Waiter>,
+    silence: Silence,
     stopped: BoxFuture<'static, ()>,
     /// Whether the task was stopped.
     is_stopped: bool,
@@ -170,6 +172,8 @@ struct Waiter {
     position: u64,
     /// Whether no request to the servers may be in progress.
     awaits_idle: bool,
+    /// Whether it is a heartbeat or a deregistration, which don't wait for servers that are away.
+    is_impatient: bool,
     outcome: Result<(), LocalError>,
 }
 
@@ -186,6 +190,21 @@ enum Event {
     Timer,
     /// The task should stop, or all handles were dropped.
     Closed,
+}
+
+impl Event {
+    /// Whether it shows that the servers answer, or may do so now.
+    fn ends_silence(&self) -> bool {
+        match self {
+            Self::CallFinished(CallResult::Compared(result)) => {
+                Outcome::of(result) != Outcome::Failed
+            }
+            Self::CallFinished(CallResult::Pushed(answers)) => {
+                answers.iter().any(|(_, answer)| Outcome::of(answer) != Outcome::Failed)
+            }
+            _ => matches!(self, Self::ServersChanged | Self::CatalogReplaced),
+        }
+    }
 }
 
 impl RunningTask {
@@ -210,6 +229,7 @@ impl RunningTask {
             batch_number: 1,
             writing: None,
             waiters: Vec::new(),
+            silence: Silence::default(),
             stopped,
             is_stopped: false,
         }
@@ -264,7 +284,12 @@ impl RunningTask {
         if self.writing.is_none() && self.is_batch_due(now) {
             self.writing = self.start_write();
         }
+        if self.silence.is_found() {
+            self.waiters.iter_mut().filter(|it| it.is_impatient).for_each(|it| it.position = 0);
+        }
         self.reply_to_waiters();
+        let is_awaited = self.waiters.iter().any(|it| it.is_impatient && it.position > 0);
+        self.silence.watch(&self.cluster, is_awaited && self.call.is_some());
     }
 
     /// Waits for the next event. Results that requests wait for take precedence over new requests.
@@ -291,6 +316,7 @@ impl RunningTask {
             () = self.shared.tokens_changed.notified() => Event::TokensChanged,
             Some(report) = self.incoming_reports.recv() => Event::CheckReport(report),
             request = self.requests.recv(), if has_capacity => request.map_or(Event::Closed, Event::Request),
+            () = self.silence.begins() => Event::Timer,
             () = sleep_until(timer) => Event::Timer,
         }
     }
@@ -298,6 +324,9 @@ impl RunningTask {
     /// Applies an event to the state.
     fn handle_event(&mut self, event: Event, members: usize) {
         let now = Instant::now();
+        if event.ends_silence() {
+            self.silence.end();
+        }
         match event {
             Event::CallFinished(CallResult::Compared(catalog)) => {
                 self.finish_comparison(catalog, now, members)
@@ -387,6 +416,9 @@ impl RunningTask {
         self.state().resolve_check_id(&mut change, &authorization);
         let is_reload = matches!(change, Change::Reload { .. });
         let awaits_idle = matches!(change, Change::AwaitSync);
+        let is_heartbeat = matches!(change, Change::UpdateTtl { .. });
+        let is_impatient = is_heartbeat
+            || matches!(change, Change::DeregisterService(_) | Change::DeregisterCheck(_));
         let outcome = self.change(|state| {
             state.authorize(&change, &authorization)?;
             state.queue.current_requester = requester;
@@ -398,6 +430,9 @@ impl RunningTask {
             Ok(position) => (Ok(()), position),
             Err(error) => (Err(error), 0),
         };
+        if !is_heartbeat && outcome.is_ok() {
+            self.shared.registrants_changed.notify_one();
+        }
         if is_reload && outcome.is_ok() {
             self.schedule.request_comparison(now);
         }
@@ -406,6 +441,7 @@ impl RunningTask {
             batch: if self.batch_is_urgent { self.batch_number } else { 0 },
             position: if is_reload { 0 } else { position },
             awaits_idle,
+            is_impatient,
             outcome,
         });
     }

@@ -81,8 +81,8 @@ impl Components {
             control,
             stats: Box::new(stats::collector(&node, settings, &local)),
             metrics: Box::new(process.metrics.clone()),
+            acl: local::acl_resolver(settings, &tokens, &node, &local),
             local,
-            acl: local::acl_resolver(settings, &tokens, &node),
             events: events.clone(),
         };
         let agent = Agent::new(identity, reported, parts);

@@ -169,21 +169,36 @@ pub(super) fn start_external_checks(
     node.add_task(|stopped| spawn_until(stopped, run));
 }
 
-/// Builds the ACL resolver for the endpoints that the agent answers itself.
-pub(super) fn acl_resolver(settings: &Settings, tokens: &TokenStore, node: &Node) -> AclResolver {
+/// Builds the ACL resolver for the endpoints that the agent answers itself, and starts its records of tokens.
+pub(super) fn acl_resolver(
+    settings: &Settings,
+    tokens: &TokenStore,
+    node: &Node,
+    local: &LocalState,
+) -> AclResolver {
+    let resolver = configured_resolver(settings, tokens, node);
+    let datacenter = settings.node.datacenter.as_str().into();
+    let recording = resolver.record(local.clone(), tokens.shared(TokenKind::Dns), datacenter);
+    node.add_task(|stopped| spawn_until(stopped, recording));
+    resolver
+}
+
+fn configured_resolver(settings: &Settings, tokens: &TokenStore, node: &Node) -> AclResolver {
     let acl = &settings.acl;
-    if !acl.server.enforce_version_8 && !acl.follows_servers {
-        return AclResolver::unenforced();
-    }
     let config = acl::Config {
         node: settings.node.name.as_str().into(),
         down_policy: acl.server.down_policy,
         agent_master_token: tokens.shared(TokenKind::AgentRecovery),
+        data_dir: settings.node.data_dir.clone(),
         seed: rand::random(),
     };
     let resolver = AclResolver::enforced(config, node.cluster.clone());
     if !acl.follows_servers {
-        return resolver;
+        return if acl.server.enforce_version_8 {
+            resolver
+        } else {
+            resolver.without_enforcement()
+        };
     }
     let (gossip, data_dir) = (node.gossip.clone(), settings.node.data_dir.as_deref());
     if let Some(data_dir) = data_dir {

@@ -107,6 +107,30 @@ async fn until(what: &str, condition: impl Fn() -> bool) {
 }
 
 #[tokio::test(start_paused = true)]
+async fn heartbeats_and_deregistrations_do_not_wait_for_silent_servers() {
+    let servers = MockServers::default();
+    let agent = Agent::start(&servers, config()).await;
+    agent.register("web", 80).await.unwrap();
+    agent.register("old", 81).await.unwrap();
+    servers.with(|inner| (inner.delay, inner.is_silent) = (10 * SECOND, true));
+    let report = |status| agent.local.update_ttl("service:web".into(), status, Text::default());
+    let began = Instant::now();
+    report(Status::Passing).await.unwrap();
+    let noticed = began.elapsed();
+    assert!(noticed < SECOND, "{noticed:?}");
+    report(Status::Warning).await.unwrap();
+    agent.local.deregister_service("old".into()).await.unwrap();
+    assert_eq!(began.elapsed(), noticed);
+
+    // The changes reach the catalog later, and servers that are only slow are waited for again.
+    servers.with(|inner| inner.is_silent = false);
+    let lines = || servers.with(|inner| inner.model.lines());
+    until("synced", || lines() == ["web 80", "service:web warning"]).await;
+    report(Status::Passing).await.unwrap();
+    assert_eq!(lines(), ["web 80", "service:web passing"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn registration_completes_when_the_catalog_has_it() {
     let servers = MockServers::default();
     let agent = Agent::start(&servers, config()).await;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use agent::checks::OUTPUT_BYTES_DEFAULT;
 use agent::definition::{Status, Timing};
-use agent::local::{LocalError, LocalState, RegisterOptions, ServiceSync};
+use agent::local::{LocalError, LocalState, RegisterOptions, Registrant, ServiceSync};
 use http_server::{Response, StatusCode};
 use model::{Service, Text};
 
@@ -28,6 +28,20 @@ impl Call<'_> {
         let (local, authorization) = (self.api.agent.local().clone(), self.authorization());
         let token = self.request_token();
         async move { Ok(local.authorized_as(authorization.await?).requested_by(token)) }
+    }
+
+    /// Like [`Self::local`], for a heartbeat or a deregistration of the id in the path. These go on without servers.
+    fn local_for(
+        &self,
+        registrant: fn(&LocalState, &Text) -> Option<Registrant>,
+    ) -> impl Future<Output = Result<LocalState, Response>> + Send + use<> {
+        let (agent, id) = (self.api.agent.clone(), Text::from(self.path_param));
+        let (token, author) = (self.token(), self.request_token());
+        async move {
+            let resolved = agent.acl().resolve_for(&token, registrant(agent.local(), &id)).await;
+            let authorization = resolved.map_err(|error| permission_denied(&error))?;
+            Ok(agent.local().authorized_as(authorization).requested_by(author))
+        }
     }
 }
 
@@ -136,7 +150,7 @@ pub(crate) fn register_check(call: Call<'_>) -> Result<ResponseFuture, Response>
 /// Deregisters a service and its checks.
 pub(crate) fn deregister_service(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let id = Text::from(call.path_param);
-    let local = call.local();
+    let local = call.local_for(LocalState::registrant_of_service);
     let (reports, pretty) = (call.query.is_on("report"), call.pretty());
     Ok(ResponseFuture::new(async move {
         let local = local.await?;
@@ -149,7 +163,7 @@ pub(crate) fn deregister_service(call: Call<'_>) -> Result<ResponseFuture, Respo
 /// Deregisters a check.
 pub(crate) fn deregister_check(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let id = Text::from(call.path_param);
-    let local = call.local();
+    let local = call.local_for(LocalState::registrant_of_check);
     Ok(ResponseFuture::new(async move {
         let local = local.await?;
         local.require_check(&id).map_err(refusal)?;
@@ -175,7 +189,7 @@ pub(crate) fn fail(call: Call<'_>) -> Result<ResponseFuture, Response> {
 fn update_ttl_check(call: &Call<'_>, status: Status) -> Result<ResponseFuture, Response> {
     let id = Text::from(call.path_param);
     let note = Text::from(call.query.get("note").unwrap_or_default());
-    let local = call.local();
+    let local = call.local_for(LocalState::registrant_of_check);
     Ok(ResponseFuture::new(async move {
         let local = local.await?;
         local.require_check(&id).map_err(refusal)?;
@@ -186,7 +200,7 @@ fn update_ttl_check(call: &Call<'_>, status: Status) -> Result<ResponseFuture, R
 /// Sets status and output of a TTL check from the body.
 pub(crate) fn update(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let (api, id) = (call.api.clone(), Text::from(call.path_param));
-    let local = call.local();
+    let local = call.local_for(LocalState::registrant_of_check);
     Ok(ResponseFuture::new(async move {
         let body = collect_json(&api, call.body).await?;
         let CheckUpdate { status, output } = decode_body(&body, CheckUpdate::read)?;
