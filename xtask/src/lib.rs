@@ -157,8 +157,8 @@ const COMMANDS: &[Command] = &[
     #[cfg(target_os = "linux")]
     Command {
         name: "bench",
-        operands: "[NAME…] [--cluster] [--runs N] [--quick] [--no-build] [--binary PATH] [--original PATH] [--list] | --page [--peer PATH]… [--quick] [--binary PATH]",
-        about: "run benchmarks and print a table of targets and measured values; --cluster: only those with several servers; --page: measure the production set-up beside each peer (HashiCorp's Consul or etcd), and write the page of benchmarks and the README's figures",
+        operands: "[NAME…] [--cluster] [--runs N] [--quick] [--no-build] [--binary PATH] [--original PATH] [--list] | --page [requests | failover | applications | sizes]… [--peer PATH]… [--quick] [--binary PATH]",
+        about: "run benchmarks and print a table of targets and measured values; --cluster: only those with several servers; --page: measure the production set-up beside each peer (HashiCorp's Consul or etcd), and write the page of benchmarks and the README's figures; with parts, the other figures stay",
         run: in_drills,
     },
     #[cfg(target_os = "linux")]
@@ -173,6 +173,13 @@ const COMMANDS: &[Command] = &[
         name: "drill",
         operands: "[--disasters N | --stores | --way-back] [--seed S] [--binary PATH]",
         about: "set up a production cluster with the manual's commands, and under constant writes lose all its servers and rebuild them from an S3 server (default 20 times), or let each of three stores fail, or rebuild one of two datacenters from a stale store and go back; requires rclone and curl, and for --stores FUSE and SeaweedFS",
+        run: in_drills,
+    },
+    #[cfg(target_os = "linux")]
+    Command {
+        name: "unnoticed",
+        operands: "[EVENT… | --ci] [--binary PATH]",
+        about: "check that applications' lookups, heartbeats and locks go on through restarts, outages, a rebuild and a restore; --ci: the short form among the tests, without limits of time",
         run: in_drills,
     },
 ];

@@ -15,7 +15,7 @@ pub(crate) mod connection;
 mod connection_limit;
 mod console;
 mod datacenter;
-mod dns;
+pub(crate) mod dns;
 mod event_loop;
 mod external;
 mod filter;

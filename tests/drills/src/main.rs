@@ -11,6 +11,8 @@ mod bench;
 #[cfg(target_os = "linux")]
 mod disasters;
 #[cfg(target_os = "linux")]
+mod hosts;
+#[cfg(target_os = "linux")]
 mod issuer;
 #[cfg(target_os = "linux")]
 mod rolling;
@@ -18,6 +20,8 @@ mod rolling;
 mod soak;
 #[cfg(target_os = "linux")]
 mod takeover;
+#[cfg(target_os = "linux")]
+mod unnoticed;
 #[cfg(target_os = "linux")]
 mod writer;
 
@@ -43,6 +47,7 @@ fn main() -> std::process::ExitCode {
         ("rolling", rolling::rolling),
         ("soak", soak::soak),
         ("takeover", takeover::takeover),
+        ("unnoticed", unnoticed::unnoticed),
     ];
     xtask::main(&drills)
 }

@@ -32,7 +32,7 @@ pub(crate) fn cluster(config: &ClusterConfig, folder: &Path) -> Result<Cluster> 
 }
 
 /// Lets the anonymous token, which DNS has, read services.
-pub(super) fn open_dns(server: &Agent) -> Result<()> {
+pub(crate) fn open_dns(server: &Agent) -> Result<()> {
     let rules = r#"node_prefix "" { policy = "read" } service_prefix "" { policy = "read" }"#;
     put_acl(server, "policy", &json!({"Name": "dns", "Rules": rules}))?;
     let anonymous = "token/00000000-0000-0000-0000-000000000002";
@@ -40,7 +40,7 @@ pub(super) fn open_dns(server: &Agent) -> Result<()> {
 }
 
 /// Writes to a path below `/v1/acl/`, and returns the response. HashiCorp's servers refuse that for their first seconds.
-pub(super) fn put_acl(server: &Agent, path: &str, body: &Value) -> Result<Value> {
+pub(crate) fn put_acl(server: &Agent, path: &str, body: &Value) -> Result<Value> {
     let (path, body) = (format!("/v1/acl/{path}"), body.to_string());
     Ok(retry(TIMEOUT, &path, || server.try_request("PUT", &path, body.as_bytes()))?.json())
 }

@@ -24,7 +24,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// The labels of a service's name.
 const WEB: [&str; 3] = ["web", "service", "consul"];
 
-pub(super) const A: u8 = 1;
+pub(crate) const A: u8 = 1;
 const SRV: u8 = 33;
 
 pub(super) fn few(setup: &Setup) -> Result<Vec<Measure>> {
@@ -159,7 +159,7 @@ fn over_udp(setup: &Setup, agent: &Agent, names: SocketAddr, asked: &[&str]) -> 
 }
 
 /// Encodes a query for one name and record type.
-pub(super) fn question(labels: &[&str], kind: u8) -> Vec<u8> {
+pub(crate) fn question(labels: &[&str], kind: u8) -> Vec<u8> {
     let mut bytes = vec![0, 0, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0];
     for label in labels {
         bytes.push(u8::try_from(label.len()).unwrap_or(0));

@@ -1,8 +1,9 @@
 //! `bench --page`: measures the production set-up beside the peers, and writes the manual's page of benchmarks.
 //!
 //! A run ends in one file of figures. The page, its chart and the README's section on speed are
-//! rendered from that file alone.
+//! rendered from that file alone. A run of some parts keeps the figures of the others.
 
+mod applications;
 mod chart;
 mod failover;
 mod figures;
@@ -20,18 +21,22 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow, ensure};
 use harness::namespace;
 use serde_json::{Value, json};
-use xtask::arguments::Arguments;
+use xtask::arguments::{Arguments, unknown_name};
 use xtask::build_for_host;
 use xtask::cargo::root;
 
-use self::figures::{OURS, Samples};
+use self::figures::{Figures, OURS, Samples};
 use self::loads::LOADS;
 use self::program::Program;
-use self::site::{CLIENT, Network, Site};
+use self::site::{CLIENT, Site};
 use super::datacenter::{Instance, instances};
 use super::load::{Until, run};
 use super::million::{self, MEGABYTE};
 use super::{Setup, raise_open_files};
+use crate::hosts::Network;
+
+/// The parts of the page. Each has a fact of its name, which says when it was measured.
+const PARTS: [&str; 4] = ["requests", "failover", "applications", "sizes"];
 
 /// The time by which the last round of loads should end. On a slow machine there are fewer rounds.
 const ROUNDS_TIME: Duration = Duration::from_secs(260);
@@ -110,7 +115,15 @@ pub(super) fn page(mut arguments: Arguments) -> Result<()> {
         );
         peers.push(peer);
     }
-    arguments.expect_no_operands()?;
+    let named = arguments.operands()?;
+    if let Some(name) = named.iter().find(|name| !PARTS.contains(&name.as_str())) {
+        return Err(unknown_name(name, &PARTS));
+    }
+    let names = Vec::from_iter(peers.iter().map(|it| it.name.clone()));
+    let earlier = (!named.is_empty()).then(Figures::load).transpose()?;
+    if let Some(listed) = earlier.as_ref().map(|it| Vec::from_iter(it.peers())) {
+        ensure!(listed == names, "the page has the peers {listed:?}; name these, or no part");
+    }
     let path = binary.map_or_else(build_for_host, Ok)?;
     if !namespace::enter()? {
         return Ok(());
@@ -119,21 +132,33 @@ pub(super) fn page(mut arguments: Arguments) -> Result<()> {
     let (rounds, time) = if quick { (1, 250) } else { (3, 1_000) };
     let setup = Setup { time: Duration::from_millis(time), ..Setup::new(path, quick)? };
     let mut facts = facts(&setup)?;
-    let programs = [Program::ours(&setup.program)?, peers.clone()].concat();
+    let programs = [Program::ours(&setup.program)?, peers].concat();
 
-    let (start, mut samples) = (Instant::now(), Samples::default());
-    let heading = |text: &str| println!("== {text}, after {:.0?}", start.elapsed());
-    heading("requests");
-    facts["rounds"] = json!(requests(&programs, &setup, rounds, &mut samples));
-    heading("failover");
-    failover::measure(&programs, &setup, rounds, &mut samples);
-    facts["faults"] = json!(rounds);
-    heading("one server");
-    let sizes = reported(&programs[0], || sizes(&setup));
-    samples.add(OURS, ["program.size", "million.memory", "million.save", "catalog.memory"], sizes);
-    heading("done");
+    let mut samples = Samples::default();
+    for part in PARTS.into_iter().filter(|it| named.is_empty() || named.iter().any(|n| n == it)) {
+        println!("== {part}");
+        let start = Instant::now();
+        match part {
+            "requests" => {
+                facts["rounds"] = json!(requests(&programs, &setup, rounds, &mut samples));
+                facts["seconds"] = json!(setup.time.as_secs_f64().to_string());
+            }
+            "failover" => {
+                failover::measure(&programs, &setup, rounds, &mut samples);
+                facts["faults"] = json!(rounds);
+            }
+            "applications" => applications::measure(&programs, &mut samples),
+            _ => samples.add(OURS, SIZES, reported(&programs[0], || sizes(&setup))),
+        }
+        facts[part] = json!(build(&setup)?);
+        println!("== {part} took {:.0?}", start.elapsed());
+    }
 
-    let figures = samples.into_figures(facts, &Vec::from_iter(peers.into_iter().map(|it| it.name)));
+    let mut figures = samples.into_figures(facts, &names);
+    if let Some(mut earlier) = earlier {
+        earlier.update(&figures);
+        figures = earlier;
+    }
     figures.save()?;
     for (file, text) in render::files(&figures)? {
         std::fs::write(root().join(file), text).with_context(|| format!("writing {file}"))?;
@@ -151,10 +176,10 @@ fn requests(programs: &[Program], setup: &Setup, rounds: u32, samples: &mut Samp
     sleep(setup.time * 5);
     for contender in &mut all {
         if contender.program.is_compared() {
-            contender.measure(["idle.server"], |it| Ok([it.memory(it.leader()?)? / MEGABYTE]));
+            contender.measure(["idle.server", "idle.server.private"], |it| it.memory(it.leader()?));
         }
         if contender.program.has_all_rows() {
-            contender.measure(["idle.client"], |it| Ok([it.memory(CLIENT)? / MEGABYTE]));
+            contender.measure(["idle.client", "idle.client.private"], |it| it.memory(CLIENT));
         }
         contender.measure([], |it| loads::fill(it).map(|()| []));
     }
@@ -173,13 +198,16 @@ fn requests(programs: &[Program], setup: &Setup, rounds: u32, samples: &mut Samp
     // Each program ends after its turn, which frees its memory.
     for mut contender in all {
         if contender.program.has_all_rows() {
-            contender.measure(["keys.memory", "restore.cpu", "restore"], |it| loads::restore(it));
+            let rows = ["keys.memory", "keys.memory.private", "restore.cpu", "restore"];
+            contender.measure(rows, |it| loads::restore(it));
         }
         contender.site.iter().for_each(Site::print_event_loop);
         samples.merge(contender.samples);
     }
     done
 }
+
+const SIZES: [&str; 4] = ["program.size", "million.memory", "million.save", "catalog.memory"];
 
 /// Measures the size of the program, and a single server with a million keys and with a catalog of 10,000 nodes.
 fn sizes(setup: &Setup) -> Result<[f64; 4]> {
@@ -195,7 +223,19 @@ fn sizes(setup: &Setup) -> Result<[f64; 4]> {
     Ok([program / MEGABYTE, keys / MEGABYTE, save.as_secs_f64(), server.memory()? / MEGABYTE])
 }
 
-/// Describes the machine and the build.
+/// Names the release, its commit and the date.
+fn build(setup: &Setup) -> Result<String> {
+    let version: Value = printed(&setup.program, &["version", "-format=json"])?.parse()?;
+    // Only a packaged program knows its commit.
+    let commit = match version["Revision"].as_str().filter(|it| !it.is_empty()) {
+        Some(commit) => commit.to_owned(),
+        None => printed(Path::new("git"), &["rev-parse", "--short=8", "HEAD"])?,
+    };
+    let release = version["Build"].as_str().context("the program's release")?;
+    Ok(format!("{release} (`{commit}`), {}", printed(Path::new("date"), &["+%F"])?))
+}
+
+/// Describes the machine and the profile.
 fn facts(setup: &Setup) -> Result<Value> {
     let field = |file: &str, name: &str| {
         let text = std::fs::read_to_string(file).ok()?;
@@ -205,23 +245,13 @@ fn facts(setup: &Setup) -> Result<Value> {
     let memory = field("/proc/meminfo", "MemTotal").context("reading /proc/meminfo")?;
     let kilobytes: f64 = memory.trim_end_matches(" kB").parse()?;
     let is_virtual = field("/proc/cpuinfo", "flags").is_some_and(|it| it.contains("hypervisor"));
-    let version: Value = printed(&setup.program, &["version", "-format=json"])?.parse()?;
-    // Only a packaged program knows its commit.
-    let commit = match version["Revision"].as_str().filter(|it| !it.is_empty()) {
-        Some(commit) => commit.to_owned(),
-        None => printed(Path::new("git"), &["rev-parse", "--short=8", "HEAD"])?,
-    };
     Ok(json!({
-        "release": version["Build"],
-        "commit": commit,
         // Cargo names the directory of a build after its profile.
         "profile": setup.program.parent().and_then(Path::file_name).and_then(|it| it.to_str()),
-        "date": printed(Path::new("date"), &["+%F"])?,
         "processor": field("/proc/cpuinfo", "model name").as_deref().unwrap_or(std::env::consts::ARCH),
         "cores": format!("{}{}", std::thread::available_parallelism()?, if is_virtual { " virtual" } else { "" }),
         "memory": format!("{:.0}", kilobytes / 1024.0 / 1024.0),
         "kernel": printed(Path::new("uname"), &["-sr"])?.split('-').next(),
-        "seconds": setup.time.as_secs_f64().to_string(),
     }))
 }
 

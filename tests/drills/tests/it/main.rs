@@ -9,3 +9,18 @@ fn a_rolling_upgrade_needs_the_older_programs() {
     assert!(!output.status.success(), "{text}");
     assert!(text.contains("two older binaries are required"), "{text}");
 }
+
+#[cfg(target_os = "linux")]
+#[test]
+fn applications_notice_no_restart_and_no_outage() {
+    use harness::namespace::{Router, run_test};
+
+    let drill = || {
+        let mut command = harness::command(env!("CARGO_BIN_EXE_drills"));
+        command.args(["unnoticed", "--ci", "--binary"]);
+        assert!(command.arg(harness::program()).status().unwrap().success());
+    };
+    if let Err(error) = run_test(&Router::probe(), drill) {
+        testkit::skip(format!("no network namespaces on this machine: {error:#}"));
+    }
+}

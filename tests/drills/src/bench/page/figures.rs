@@ -1,4 +1,4 @@
-//! The results of one run, and their file.
+//! The measured figures, and their file.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ const FILE: &str = "docs/reference/benchmarks.json";
 /// The columns of this program. A peer's column has its name and version.
 pub(super) const OURS: &str = "this program";
 pub(super) const EIGHT_CORES: &str = "with 8 cores' threads";
-pub(super) const NO_HISTORY: &str = "without history";
+pub(super) const NO_HISTORY: &str = "without history and backup";
 pub(super) const RELAY: &str = "relay";
 
 /// All measured values, by row and column.
@@ -65,9 +65,17 @@ pub(super) enum Figure {
 pub(super) struct Figures(pub(super) Value);
 
 impl Figures {
-    #[cfg(test)]
     pub(super) fn load() -> Result<Self> {
         Ok(Self(std::fs::read_to_string(root().join(FILE))?.parse()?))
+    }
+
+    /// Takes the rows and the facts of a later run. Each row is replaced as a whole, so that its cells stay comparable.
+    pub(super) fn update(&mut self, later: &Self) {
+        for group in ["facts", "samples"] {
+            for (name, value) in later.0[group].as_object().into_iter().flatten() {
+                self.0[group][name] = value.clone();
+            }
+        }
     }
 
     /// Writes the file, with a line for each row.

@@ -14,7 +14,7 @@ use crate::bench::connection::Pool;
 use crate::bench::dns;
 use crate::bench::kv::{PER_TRANSACTION, key};
 use crate::bench::load::{Until, run};
-use crate::bench::million::{MEGABYTE, SIZE};
+use crate::bench::million::SIZE;
 use crate::bench::process::cpu_of;
 use crate::bench::random::Rng;
 use crate::bench::services::registration;
@@ -275,9 +275,9 @@ fn deregister(site: &Site) -> Result<()> {
     site.settle(Duration::from_secs(1))
 }
 
-/// Writes many keys, saves a snapshot and restores it. Returns the leader's megabytes with these keys, and the CPU time of all
-/// agents and the duration of the restore, in seconds.
-pub(super) fn restore(site: &Site) -> Result<[f64; 3]> {
+/// Writes many keys, saves a snapshot and restores it. Returns the leader's resident and private megabytes with these keys, and
+/// the CPU time of all agents and the duration of the restore, in seconds.
+pub(super) fn restore(site: &Site) -> Result<[f64; 4]> {
     const SETTLE_MAX: Duration = Duration::from_secs(10);
     let mut rng = new_values();
     send(site, 4, Until::Count(SNAPSHOT_KEYS / PER_TRANSACTION), |number, out| {
@@ -285,7 +285,7 @@ pub(super) fn restore(site: &Site) -> Result<[f64; 3]> {
         transaction(site, out, first..first + PER_TRANSACTION, (&mut rng, SIZE));
     })?;
     site.settle(SETTLE_MAX)?;
-    let memory = site.memory(site.leader()?)?;
+    let [resident, private] = site.memory(site.leader()?)?;
     let (agent, last) = (&site.agents[CLIENT], format!("/v1/kv/{}", key(SNAPSHOT_KEYS - 1)));
     let snapshot = |method: &str, body: &[u8]| {
         let response = agent.connect()?.request(method, "/v1/snapshot", body, TIMEOUT)?;
@@ -306,5 +306,5 @@ pub(super) fn restore(site: &Site) -> Result<[f64; 3]> {
     let used = cpu()? - before;
     harness::retry(SETTLE_MAX, "the deleted key is back", || read(site, &last))?;
     println!("   restore, {}: {took:.1?}, {used:.1?} of CPU time", site.program.name);
-    Ok([memory / MEGABYTE, used.as_secs_f64(), took.as_secs_f64()])
+    Ok([resident, private, used.as_secs_f64(), took.as_secs_f64()])
 }

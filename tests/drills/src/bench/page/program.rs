@@ -12,6 +12,7 @@ pub(super) enum Kind {
     /// This program, with the threads of so many cores, or of this machine.
     Ours {
         cores: Option<u32>,
+        /// Whether it has history, and its backup.
         has_history: bool,
     },
     HashiCorp,
@@ -24,6 +25,8 @@ pub(super) struct Program {
     pub(super) name: String,
     pub(super) path: PathBuf,
     pub(super) kind: Kind,
+    /// Replaces the default timing of Consul.
+    pub(super) raft_multiplier: Option<u32>,
 }
 
 impl Program {
@@ -33,12 +36,14 @@ impl Program {
             name: name.to_owned(),
             path: path.to_owned(),
             kind: Kind::Ours { cores, has_history },
+            raft_multiplier: None,
         };
+        let relay = variant(RELAY, None, false);
         Ok(vec![
             variant(OURS, None, true),
             variant(EIGHT_CORES, Some(8), true),
             variant(NO_HISTORY, None, false),
-            Self { name: RELAY.to_owned(), path: std::env::current_exe()?, kind: Kind::Relay },
+            Self { path: std::env::current_exe()?, kind: Kind::Relay, ..relay },
         ])
     }
 
@@ -47,7 +52,7 @@ impl Program {
         let (name, kind) = identify(&printed(&path, &["--version"])?).with_context(|| {
             format!("{} is neither HashiCorp's Consul, from 1.0 on, nor etcd", path.display())
         })?;
-        Ok(Self { name, path, kind })
+        Ok(Self { name, path, kind, raft_multiplier: None })
     }
 
     pub(super) fn is_consul(&self) -> bool {

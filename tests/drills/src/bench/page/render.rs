@@ -4,10 +4,11 @@
 //! | --- | --- |
 //! | `{NAME}` | a fact about the run |
 //! | `{ROW: COLUMNS}` | the cells of a row; the rows `heading` and `rule` begin a table |
+//! | `{heading TEXT: COLUMNS}` | headings that begin with this text |
 //!
-//! The columns are `ours`, `peers` (ours and the peers), `all` (also with the threads of eight cores) or `writes` (ours with
-//! and without history, and the relay). The templates are read at run time. After a change to one, run the test below with
-//! `UPDATE_DOCS=1`.
+//! The columns are `ours`, `consuls` (ours and HashiCorp's), `peers` (ours and all peers), `all` (also with the threads of
+//! eight cores) or `writes` (ours with and without history, and the relay). The templates are read at run time. After a
+//! change to one, run the test below with `UPDATE_DOCS=1`.
 
 use anyhow::{Context, Result, bail, ensure};
 use xtask::cargo::root;
@@ -57,17 +58,22 @@ fn expand(name: &str, figures: &Figures) -> Result<String> {
     let Some((row, columns)) = name.split_once(": ") else {
         return figures.fact(name).context("the run has no such fact");
     };
+    let (row, prefix) = row.split_once(' ').unwrap_or((row, ""));
     let is_known = ["heading", "rule"].contains(&row) || figures.rows().any(|it| it.0 == row);
     ensure!(is_known, "the run has no such row");
     let columns: Vec<&str> = match columns {
         "ours" => vec![OURS],
+        "consuls" => [OURS]
+            .into_iter()
+            .chain(figures.peers().filter(|it| it.starts_with("Consul")))
+            .collect(),
         "peers" => [OURS].into_iter().chain(figures.peers()).collect(),
         "all" => [OURS, EIGHT_CORES].into_iter().chain(figures.peers()).collect(),
         "writes" => vec![OURS, NO_HISTORY, RELAY],
         _ => bail!("there are no such columns"),
     };
     let cell = |column: &str| match row {
-        "heading" => column.to_owned(),
+        "heading" => format!("{prefix} {column}").trim_start().to_owned(),
         "rule" => "---:".to_owned(),
         _ => figures.get(row, column).to_string(),
     };
@@ -97,11 +103,21 @@ mod tests {
         for (template, expected) in [
             ("{release} in {rounds} rounds", "0.5.0 in 3 rounds"),
             ("| {get: peers} |", "| 12 | 12,300 | failed | – |"),
-            ("{heading: writes}\n{rule: ours}", "this program | without history | relay\n---:"),
+            ("{heading: ours}\n{rule: writes}", "this program\n---: | ---: | ---:"),
+            ("{heading a,: consuls}", "a, this program | a, Consul 1.7.3 | a, Consul 1.14.0"),
         ] {
             assert_eq!(fill(template, &figures()).unwrap(), expected);
         }
         assert_eq!(figures().failures("Consul 1.14.0"), ["get"]);
+    }
+
+    #[test]
+    fn a_later_run_replaces_only_its_own_rows() {
+        let (mut figures, mut samples) = (figures(), Samples::default());
+        samples.add(OURS, ["put"], Some([7.0]));
+        figures.update(&samples.into_figures(json!({"rounds": 1}), &[]));
+        let filled = fill("{release} {rounds} {get: ours} {put: ours}", &figures).unwrap();
+        assert_eq!(filled, "0.5.0 1 12 7");
     }
 
     #[test]

@@ -2,12 +2,11 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use harness::namespace::Router;
-use harness::{Agent, AgentSpec, Cluster, ClusterConfig, Host, Ports, TIMEOUT, leader_of, retry};
+use harness::{Agent, AgentSpec, Cluster, ClusterConfig, Host, TIMEOUT, leader_of, retry};
 use serde_json::json;
 use tempfile::TempDir;
 
@@ -15,8 +14,10 @@ use super::program::{Kind, Program};
 use crate::bench::connection::request;
 use crate::bench::event_loop::{self, LoopMetrics};
 use crate::bench::load::{Until, run};
+use crate::bench::million::MEGABYTE;
 use crate::bench::process::{cpu_since, status_of, thread_times};
 use crate::bench::{by_hand, relay};
+use crate::hosts::{Network, hosts};
 
 const SERVERS: usize = 3;
 
@@ -35,14 +36,6 @@ const RULES: &str = r#"
     node_prefix "" { policy = "write" }
     session_prefix "" { policy = "write" }"#;
 
-/// How the processes reach each other.
-#[derive(Debug, Clone, Copy)]
-pub(super) enum Network {
-    Loopback,
-    /// Each has a network namespace, behind a router that can drop its packets. Routing costs CPU time of its own.
-    Routed,
-}
-
 pub(super) struct Site {
     pub(super) program: Program,
     /// The servers, and then the client agent. Their methods send the management token.
@@ -59,7 +52,7 @@ pub(super) struct Site {
 impl Site {
     pub(super) fn start(program: &Program, scratch: &Path, network: Network) -> Result<Self> {
         let (folder, router) = (tempfile::tempdir_in(scratch)?, Router::start()?);
-        let hosts = hosts(&router, network)?;
+        let hosts = hosts(&router, network, SERVERS + 1)?;
         let agents = match program.kind {
             Kind::Ours { .. } | Kind::HashiCorp => consul(program, hosts, folder.path())?,
             Kind::Etcd => etcd(program, &hosts[..SERVERS], folder.path())?,
@@ -101,15 +94,23 @@ impl Site {
 
     /// Writes a key at one process, on a new connection.
     pub(super) fn write(&self, at: usize, timeout: Duration) -> Result<()> {
+        self.writer(at)(timeout)
+    }
+
+    /// Returns a function that does what [`Self::write`] does.
+    pub(super) fn writer(&self, at: usize) -> impl Fn(Duration) -> Result<()> + Send + use<> {
         let (method, path) = match self.program.kind {
             Kind::Etcd => ("POST", "/v3/kv/put"),
             Kind::Ours { .. } | Kind::HashiCorp | Kind::Relay => ("PUT", "/v1/kv/probe"),
         };
         let agent = &self.agents[at];
-        let mut client = agent.spec.connect(self.token.as_deref().or(agent.token.as_deref()))?;
-        let response = client.request(method, path, br#"{"key": "cHJvYmU="}"#, timeout)?;
-        ensure!(response.status == 200, "{}: {}", response.status, response.text());
-        Ok(())
+        let (spec, token) = (agent.spec.clone(), self.token.clone().or(agent.token.clone()));
+        move |timeout| {
+            let mut client = spec.connect(token.as_deref())?;
+            let response = client.request(method, path, br#"{"key": "cHJvYmU="}"#, timeout)?;
+            ensure!(response.status == 200, "{}: {}", response.status, response.text());
+            Ok(())
+        }
     }
 
     pub(super) fn leader(&self) -> Result<usize> {
@@ -183,9 +184,11 @@ impl Site {
         self.agents.iter().map(|agent| agent.process().id())
     }
 
-    /// Returns the resident memory of a process, in bytes.
-    pub(super) fn memory(&self, at: usize) -> Result<f64> {
-        status_of(self.agents[at].process().id(), "VmRSS:")
+    /// Returns the resident memory of a process and its private part, in megabytes. The rest is pages of files, such as the
+    /// program, which the kernel shares and can drop; see proc_pid_status(5).
+    pub(super) fn memory(&self, at: usize) -> Result<[f64; 2]> {
+        let id = self.agents[at].process().id();
+        Ok([status_of(id, "VmRSS:")? / MEGABYTE, status_of(id, "RssAnon:")? / MEGABYTE])
     }
 
     /// Returns the result of some work, and the CPU time of each process for it.
@@ -227,28 +230,6 @@ impl Site {
     }
 }
 
-/// Returns four hosts that no other site has.
-fn hosts(router: &Router, network: Network) -> Result<Vec<Host>> {
-    // It stays locked, so that only one site at a time changes the mounts of `ip netns`.
-    static SITES: Mutex<u8> = Mutex::new(0);
-    let mut site = SITES.lock().unwrap_or_else(PoisonError::into_inner);
-    *site += 1;
-    let host = |number: u8| {
-        let (address, namespace) = match network {
-            Network::Loopback => (Ipv4Addr::new(127, *site, 0, number), None),
-            Network::Routed => {
-                let (name, address) =
-                    (format!("p{site}-{number}"), Ipv4Addr::new(10, 41, *site, number));
-                let file = router.add_host(&name)?;
-                router.add_address(&name, address)?;
-                (address, Some(file))
-            }
-        };
-        Ok(Host { address, ports: Ports::DEFAULT, command_prefix: Vec::new(), namespace })
-    };
-    (1..=4).map(host).collect()
-}
-
 /// Returns the agents of a cluster. Ours are started, since each needs a join token from the first.
 fn consul(program: &Program, hosts: Vec<Host>, folder: &Path) -> Result<Vec<Agent>> {
     let config = ClusterConfig::servers(SERVERS)
@@ -259,7 +240,11 @@ fn consul(program: &Program, hosts: Vec<Host>, folder: &Path) -> Result<Vec<Agen
         .with(&json!({"limits": {"http_max_conns_per_client": 10_000}}));
     // Their directories move to the disk, since temporary files may be in memory.
     let moved = |agent: &Agent, cores| {
-        let mut moved = Agent::new(folder, AgentSpec { cores, ..agent.spec.clone() });
+        let mut spec = AgentSpec { cores, ..agent.spec.clone() };
+        if let Some(multiplier) = program.raft_multiplier {
+            spec = spec.with(&json!({"performance": {"raft_multiplier": multiplier}}));
+        }
+        let mut moved = Agent::new(folder, spec);
         moved.token.clone_from(&agent.token);
         moved
     };
@@ -267,7 +252,13 @@ fn consul(program: &Program, hosts: Vec<Host>, folder: &Path) -> Result<Vec<Agen
         let cluster = by_hand::cluster(&config, folder)?;
         return Ok(cluster.agents.iter().map(|agent| moved(agent, None)).collect());
     };
-    let mut cluster = Cluster::new(&config.with(&json!({"history": {"bootstrap": has_history}})));
+    let mut config = config.with(&json!({"history": {"bootstrap": has_history}}));
+    if has_history {
+        let store = folder.join("store");
+        std::fs::create_dir(&store)?;
+        config = config.with_on_servers(&json!({"backup": {"stores": [store]}}));
+    }
+    let mut cluster = Cluster::new(&config);
     cluster.agents = cluster.agents.iter().map(|agent| moved(agent, cores)).collect();
     (0..=CLIENT).for_each(|at| cluster.start(at));
     Ok(std::mem::take(&mut cluster.agents))

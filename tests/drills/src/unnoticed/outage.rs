@@ -1,0 +1,197 @@
+//! The events in which all servers lose power.
+
+use std::sync::atomic::Ordering::SeqCst;
+use std::thread::{scope, sleep};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use harness::{TIMEOUT, retry};
+
+use super::events::restart_client;
+use super::lookup::{SERVFAIL, look_up};
+use super::site::{AFFECTED, Maker, OTHER, Site};
+use super::verdict::Phase;
+
+/// How long the servers are away. Gossip has called them failed by then, and cached tokens have expired.
+pub(super) const DURATION: Duration = Duration::from_secs(30);
+
+/// The time for responses that the servers have sent before their end.
+const IN_FLIGHT: Duration = Duration::from_millis(500);
+
+/// What happens during an outage.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Course {
+    /// An operator looks at the affected agent, and its application asks for what only servers may tell.
+    pub(super) inspects: bool,
+    /// That agent restarts.
+    pub(super) restarts: bool,
+    /// Its `job` fails.
+    pub(super) fails: bool,
+    /// The servers' disks are lost too.
+    pub(super) rebuilds: bool,
+}
+
+pub(super) fn run(site: &mut Site, course: Course) -> Result<()> {
+    let is_ours = site.maker == Maker::Ours;
+    let revoked = is_ours.then(|| revoked_token(site)).transpose()?;
+    let strict_requests = strict_requests(site)?;
+    let snapshot = course.rebuilds.then(|| back_up(site)).transpose()?;
+    let began = Instant::now();
+    site.power_off(site.servers())?;
+    begin_alone(site, &[AFFECTED, OTHER]);
+    site.applications.iter().try_for_each(|it| it.wait_for_round())?;
+    if course.inspects && is_ours {
+        inspect(site, &strict_requests)?;
+    } else if site.layout.is_timed {
+        sleep((DURATION / 3).saturating_sub(began.elapsed()));
+    }
+    if course.restarts {
+        restart_client(site)?;
+        site.applications[AFFECTED].wait_for_round()?;
+    }
+    if let Some(token) = revoked {
+        let status = status_with(site, &token, "PUT", "/v1/agent/check/pass/service:old")?;
+        ensure!(status == 403, "a heartbeat with a revoked token gets {status}");
+    }
+    if course.fails {
+        fail_job(site)?;
+    }
+    if site.layout.is_timed {
+        sleep(DURATION.saturating_sub(began.elapsed()));
+    }
+    site.phases.end(AFFECTED, Phase::Gone("job"));
+    site.applications[AFFECTED].is_failing.store(false, SeqCst);
+    for client in [AFFECTED, OTHER] {
+        site.phases.end(client, Phase::Alone);
+    }
+    site.reconnect()?;
+    match snapshot {
+        Some(snapshot) => rebuild(site, &snapshot)?,
+        None => site.servers().try_for_each(|server| site.boot(server))?,
+    }
+    site.wait_until_writable()
+}
+
+/// Notes that no server answers these agents any more.
+pub(super) fn begin_alone(site: &mut Site, clients: &[usize]) {
+    sleep(IN_FLIGHT);
+    clients.iter().for_each(|client| site.phases.begin(*client, Phase::Alone));
+}
+
+fn status_with(site: &Site, token: &str, method: &str, path: &str) -> Result<u16> {
+    let mut client = site.agent(AFFECTED).spec.connect(Some(token))?;
+    Ok(client.request(method, path, b"", TIMEOUT)?.status)
+}
+
+/// Returns a token that has registered the service `old`, and whose revocation the agent has seen in a read of a key.
+fn revoked_token(site: &Site) -> Result<String> {
+    let ((accessor, token), agent) = (site.new_token()?, site.agent(AFFECTED));
+    retry(TIMEOUT, "a registration", || {
+        let body = br#"{"Name": "old", "Check": {"TTL": "10m"}}"#;
+        let mut client = agent.spec.connect(Some(&token))?;
+        let response = client.request("PUT", "/v1/agent/service/register", body, TIMEOUT)?;
+        ensure!(response.status == 200, "{}", response.text());
+        Ok(())
+    })?;
+    agent.try_request("DELETE", &format!("/v1/acl/token/{accessor}"), b"")?;
+    retry(TIMEOUT, "the token is refused", || {
+        ensure!(status_with(site, &token, "GET", "/v1/kv/ready")? == 403, "it is not");
+        Ok(())
+    })?;
+    Ok(token)
+}
+
+/// Returns the requests that need a server. Each has succeeded twice, so that the agent could have kept its response.
+fn strict_requests(site: &Site) -> Result<Vec<(&'static str, String)>> {
+    let application = &site.applications[AFFECTED];
+    let session = application.session().context("a session")?;
+    let requests = vec![
+        ("GET", "health/service/web".to_owned()),
+        ("GET", "catalog/service/web?consistent".to_owned()),
+        ("GET", format!("kv/lock/{session}")),
+        ("GET", "kv/lock/?recurse".to_owned()),
+        ("GET", format!("session/info/{session}")),
+        ("PUT", format!("session/renew/{session}")),
+    ];
+    for (method, path) in requests.iter().chain(&requests) {
+        retry(TIMEOUT, path, || application.succeed(method, path, ""))?;
+    }
+    // The agent then knows the operator's token.
+    site.agent(AFFECTED).try_request("GET", "/v1/agent/self", b"")?;
+    Ok(requests)
+}
+
+/// Checks that the affected agent hides nothing. Each check may wait for the servers, so all run at once.
+fn inspect(site: &Site, strict_requests: &[(&str, String)]) -> Result<()> {
+    let (agent, application) = (site.agent(AFFECTED), &site.applications[AFFECTED]);
+    scope(|scope| {
+        let mut checks = Vec::new();
+        for (method, path) in strict_requests {
+            checks.push(scope.spawn(move || {
+                let status = application.request(method, path, "")?.status;
+                ensure!(status >= 500, "{method} {path} gets {status} without a server");
+                Ok(())
+            }));
+        }
+        for command in ["status", "doctor"] {
+            checks.push(scope.spawn(move || {
+                let ended = agent.run(&[command])?;
+                let text = [ended.out, ended.err].concat().to_lowercase();
+                let is_told = text.lines().any(|it| it.contains("dns") && it.contains("stale"));
+                ensure!(is_told, "`consul {command}` hides the stale answers: {text}");
+                Ok(())
+            }));
+        }
+        checks.push(scope.spawn(move || {
+            retry(TIMEOUT, "a metric of stale answers", || {
+                let text = agent.try_request("GET", "/v1/agent/metrics?format=prometheus", b"")?;
+                let counts = |it: &str| it.starts_with("consul_dns_stale") && !it.ends_with(" 0");
+                ensure!(text.text().lines().any(counts), "there is none");
+                Ok(())
+            })
+        }));
+        let answer = look_up(agent.spec.dns(), "never-asked", TIMEOUT);
+        let code = answer.as_ref().map(|it| it.code);
+        ensure!(code == Some(SERVFAIL), "a name without a copy gets {answer:?}");
+        checks.into_iter().try_for_each(|check| check.join().ok().context("a panic")?)
+    })
+}
+
+/// Lets the affected machine's `job` report a failure, after which its own agent must not serve it.
+fn fail_job(site: &mut Site) -> Result<()> {
+    for client in [AFFECTED, OTHER] {
+        site.phases.begin(client, Phase::Unsure("job"));
+    }
+    site.applications[AFFECTED].is_failing.store(true, SeqCst);
+    site.applications[AFFECTED].wait_for_round()?;
+    site.phases.begin(AFFECTED, Phase::Gone("job"));
+    site.applications[AFFECTED].wait_for_round()
+}
+
+/// Brings the backup up to date. HashiCorp's program has none, so its snapshot is returned.
+fn back_up(site: &Site) -> Result<Vec<u8>> {
+    let first = &site.cluster.agents[0];
+    if site.maker == Maker::HashiCorp {
+        return Ok(first.try_request("GET", "/v1/snapshot", b"")?.body);
+    }
+    std::fs::copy(first.data_dir().join("recovery.key"), site.path("recovery.key"))?;
+    retry(TIMEOUT, "the backup", || first.run_ok(&["snapshot", "sync"])).map(|_| Vec::new())
+}
+
+/// Starts the servers with empty disks.
+fn rebuild(site: &mut Site, snapshot: &[u8]) -> Result<()> {
+    site.cluster.agents[site.servers()].iter().for_each(|server| server.wipe());
+    if site.maker == Maker::HashiCorp {
+        site.servers().try_for_each(|server| site.boot(server))?;
+        let first = &site.cluster.agents[0];
+        let restore = || first.try_request("PUT", "/v1/snapshot", snapshot);
+        return retry(TIMEOUT, "the restore", restore).map(drop);
+    }
+    let flags = [("restore", "store"), ("identity", "recovery.key")]
+        .map(|(flag, file)| format!("-{flag}={}", site.path(file).display()));
+    let first = &mut site.cluster.agents[0];
+    first.spec.flags = flags.to_vec();
+    first.try_start()?;
+    first.wait_until_answers("PUT", "/v1/kv/ready")?;
+    site.servers().skip(1).try_for_each(|server| site.boot(server))
+}
