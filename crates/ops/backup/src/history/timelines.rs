@@ -144,9 +144,7 @@ impl StoredTimeline {
 
     /// Returns the mark of its last record. Without one in a name, the time is that of the upload.
     pub fn last_mark(&self) -> RecordId {
-        let index = self.end().index;
-        let object = self.objects.iter().rfind(|it| it.name.last == index);
-        object.and_then(|it| it.name.end()).unwrap_or_else(|| self.point(index).0)
+        self.point(self.end().index).0
     }
 
     /// Returns the base with the highest index.
@@ -176,6 +174,11 @@ impl StoredTimeline {
 
     /// Returns an index with its time, and whether that is exact. Otherwise it is the time of the upload.
     pub fn point(&self, index: Index) -> (RecordId, bool) {
+        if let Some(mark) =
+            self.objects.iter().rfind(|it| it.name.last == index).and_then(|it| it.name.end())
+        {
+            return (mark, true);
+        }
         let base =
             self.all_bases().find(|it| (it.record.index..=it.summary.index).contains(&index));
         let uploaded = || {

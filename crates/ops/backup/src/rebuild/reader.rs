@@ -6,8 +6,7 @@ use snapshots::seal::Identities;
 use super::plan::later_states;
 use super::{Plan, Step, Wish};
 use crate::history::{
-    self, At, BuildError, Built, Event, Obstacle, ReadError, ShownPoint, ShownTimeline, Source,
-    StoredTimeline, Timelines,
+    self, At, BuildError, Built, Event, ReadError, ShownPoint, ShownTimeline, Source, Timelines,
 };
 use crate::stores::Store;
 
@@ -161,20 +160,7 @@ impl Reader<'_> {
         let (Wish { at, timeline }, timelines) = (&step.wish, self.contents[step.store]);
         let (store, timeline) = (&*self.stores[step.store], timeline.as_deref());
         let source = Source { store, timelines, timeline, identities: self.identities };
-        let refused = match Box::pin(history::build(source, *at, &mut *report)).await {
-            Err(BuildError::Unrestorable(refused)) => refused,
-            outcome => return outcome,
-        };
-        // Without the key, the list of timelines has only the time of the last upload for the last index.
-        let is_listed = |it: &&StoredTimeline| *at == At::Time(it.point(it.last_index()).0.time_ms);
-        match timelines.get(refused.timeline).filter(is_listed) {
-            Some(timeline) if matches!(refused.obstacle, Obstacle::BeyondEnd) => {
-                let id = timeline.id.to_string();
-                let source = Source { timeline: Some(&id), ..source };
-                Box::pin(history::build(source, At::Latest, &mut *report)).await
-            }
-            _ => Err(BuildError::Unrestorable(refused)),
-        }
+        Box::pin(history::build(source, *at, report)).await
     }
 }
 
