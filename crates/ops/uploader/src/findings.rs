@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use locks::Mutex;
 use model::backup::{Audit, Contents, Newest, Role};
 use tokio::sync::Notify;
-use tokio::sync::futures::Notified;
 
 use super::status::truncate;
+use super::watched::Watched;
 
 /// The newest snapshot at a destination, as a new leader has found it or this instance has saved it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -86,31 +85,21 @@ impl Known {
 /// The shared findings; every change wakes those that wait.
 #[derive(Debug, Default)]
 pub(super) struct Findings {
-    known: Mutex<Known>,
-    changed: Notify,
+    known: Watched<Known>,
     /// Notified when the servers answer again, or a lock that stood in the way is gone.
     pub(super) recovered: Notify,
 }
 
 impl Findings {
-    /// Returns what is known, and a future that completes at the next change.
-    pub(super) fn watch(&self) -> (Known, Notified<'_>) {
-        let changed = self.changed.notified();
-        (self.known.lock().clone(), changed)
-    }
-
-    fn update(&self, change: impl FnOnce(&mut Known)) {
-        let mut known = self.known.lock();
-        let before = known.clone();
-        change(&mut known);
-        if *known != before {
-            self.changed.notify_waiters();
-        }
+    /// Returns what is known, and a future that completes once that has changed.
+    pub(super) fn watch(&self) -> (Known, impl Future<Output = ()>) {
+        let known = self.known.get(Known::clone);
+        (known.clone(), self.known.until(move |it| (*it != known).then_some(())))
     }
 
     /// Begins a role, in which nothing is known about the snapshots of these destinations yet.
     pub(super) fn begin(&self, role: Role, destinations: usize) {
-        self.update(|it| {
+        self.known.update(|it| {
             (it.role, it.snapshots, it.destinations) = (role, BTreeMap::new(), destinations)
         });
     }
@@ -119,7 +108,7 @@ impl Findings {
     pub(super) fn found(&self, position: usize, mut finding: SnapshotFinding) {
         // Errors name objects, and each new text is a write to the cluster.
         let words = |text: &String| text.replace(|it: char| it.is_ascii_hexdigit(), "");
-        self.update(|known| {
+        self.known.update(|known| {
             let before = known.snapshots.remove(&position).and_then(|it| it.alarm);
             finding.alarm = before
                 .filter(|it| Some(words(it)) == finding.alarm.as_ref().map(words))
@@ -133,14 +122,12 @@ impl Findings {
 
     /// Records that every destination has this snapshot or a recent one, and returns whether that is new.
     pub(super) fn complete(&self, id: u64) -> bool {
-        let is_new = self.known.lock().saved != id;
-        self.update(|known| known.saved = id);
-        is_new
+        self.known.update(|known| std::mem::replace(&mut known.saved, id)) != id
     }
 
     /// Records the state of continuous backup.
     pub(super) fn set_changes(&self, changes: Vec<ChangesFinding>) {
-        self.update(|known| known.changes = changes);
+        self.known.update(|known| known.changes = changes);
     }
 }
 
