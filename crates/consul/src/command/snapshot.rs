@@ -105,11 +105,6 @@ pub(super) fn printable(name: &str) -> String {
         .collect()
 }
 
-/// Like [`printable`], for a message of several lines.
-fn printable_lines(text: &str) -> String {
-    Vec::from_iter(text.lines().map(printable)).join("\n")
-}
-
 /// Formats a size in the largest unit that fits, with at most one decimal: `1.5KB`.
 pub(super) fn human_size(size: u64) -> String {
     const UNITS: [&str; 4] = ["KB", "MB", "GB", "TB"];

@@ -226,9 +226,7 @@ pub(super) fn read<T>(
         let (settings, timelines) = (stores[store].settings.clone(), &stores[store].timelines);
         let message = format!("Error: {}", printable(&error.to_string()));
         match error {
-            BuildError::Conflict(why @ Conflict::Heads(_)) => {
-                anyhow!("Error: {}", super::printable_lines(&why.to_string()))
-            }
+            BuildError::Conflict(why @ Conflict::Heads(_)) => anyhow!("Error: {why}"),
             BuildError::UnknownTimeline(_)
             | BuildError::Conflict(_)
             | BuildError::SeveralTimelines

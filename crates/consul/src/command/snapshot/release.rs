@@ -126,7 +126,7 @@ fn find<'a>(
     if let Err(Conflict::Heads(mut own)) = heads(stores) {
         own.retain(|it| it.branch == owner);
         if own.len() > 1 {
-            bail!("Error: {}", super::printable_lines(&Conflict::Heads(own).to_string()));
+            bail!("Error: {}", Conflict::Heads(own));
         }
     }
     let known = BTreeSet::from_iter(all().filter_map(|it| it.branch.map(String::from)));

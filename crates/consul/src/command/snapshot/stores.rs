@@ -366,9 +366,7 @@ fn latest(mut listings: Vec<Listing>, console: &mut Console<'_>) -> Result<Resol
                 && store.other_snapshots.last() < Some(&base.name);
             (&listings[head.store], base.name, is_whole)
         }
-        Err(why @ Conflict::Heads(_)) => {
-            bail!("Error: {}", super::printable_lines(&why.to_string()))
-        }
+        Err(why @ Conflict::Heads(_)) => bail!("Error: {why}"),
         Err(why @ Conflict::Unreadable { .. }) => bail!(
             "Error: {}; write the name of a snapshot in place of latest",
             super::printable(&why.to_string())

@@ -69,7 +69,7 @@ fn conflict_text(timelines: &Timelines, store: &str) -> String {
             "{head}\n  To make it the latest, run: consul snapshot release -timeline={id} {store}"
         )
     });
-    format!("\n\nConflict: {}", super::printable_lines(&text))
+    format!("\n\nConflict: {text}")
 }
 
 /// Formats the timelines, newest first.
