@@ -89,7 +89,7 @@ impl<'a> BuildRequest<'a> {
     }
 
     fn run(&self, parsed: &Parsed, console: &mut Console<'_>) -> Result<Summary> {
-        let built = point::build(self.store, self.at, parsed, console)?;
+        let built = point::build(self.store, &point::wish(self.at, parsed), parsed, console)?;
         let mut lines = vec![format!("Built {}", point::describe(&built))];
         let mut snapshot = point::to_file(|file| built.write(file))?;
         let mut json = json!({"Timeline": built.timeline.to_string(), "Index": built.point.index, "File": self.output.to_string(), "Losses": []});

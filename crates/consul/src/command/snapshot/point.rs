@@ -122,16 +122,6 @@ pub(super) fn depth(wish: &Wish) -> Depth {
     if wish.is_latest() { Depth::Recent } else { Depth::All }
 }
 
-/// Builds the state at a point, from the store of the argument or else from the configured ones.
-pub(super) fn build(
-    store: Option<&str>,
-    at: At,
-    parsed: &Parsed,
-    console: &mut Console<'_>,
-) -> Result<Built> {
-    build_in(store, &wish(at, parsed), parsed, console)
-}
-
 /// Like [`build`], for a value of `-at`.
 pub(in crate::command) fn build_named(
     store: Option<&str>,
@@ -141,11 +131,13 @@ pub(in crate::command) fn build_named(
 ) -> Result<Built> {
     let timeline =
         split_timeline(text).0.map(str::to_owned).or(TimelineFlag::read(parsed).timeline);
-    build_in(store, &Wish { at: parse(text)?, timeline }, parsed, console)
+    build(store, &Wish { at: parse(text)?, timeline }, parsed, console)
 }
 
+/// Builds the state at a point, from the store of the argument or else from the configured ones.
+///
 /// Older objects are listed only when the point needs them.
-fn build_in(
+pub(super) fn build(
     store: Option<&str>,
     wish: &Wish,
     parsed: &Parsed,

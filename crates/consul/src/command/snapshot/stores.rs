@@ -240,7 +240,9 @@ impl<'a> Wanted<'a> {
                     point::build_from(&stores, &point::wish(At::Latest, parsed), parsed, console)?
                 }
             },
-            Self::Point(store, at) => point::build(store, at, parsed, console)?,
+            Self::Point(store, at) => {
+                point::build(store, &point::wish(at, parsed), parsed, console)?
+            }
         };
         let file = point::to_file(|file| {
             if is_full_restore {
