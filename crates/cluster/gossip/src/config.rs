@@ -182,7 +182,7 @@ pub struct Timing {
     pub probe_interval: Duration,
     /// Time without an ack after which indirect probes begin.
     pub probe_timeout: Duration,
-    /// In a pool with fewer members than this the failure detector runs at double speed.
+    /// In a pool with fewer members than this probes run at double speed.
     pub small_pool: usize,
     /// Interval at which queued broadcasts are sent.
     pub gossip_interval: Duration,
@@ -201,7 +201,7 @@ impl Timing {
             stream_timeout: Duration::from_secs(10),
             indirect_probes: 3,
             retransmit_factor: 4,
-            suspicion_factor: 5,
+            suspicion_factor: 4,
             suspicion_factor_max: 6,
             sync_interval: Duration::from_secs(30),
             reconnect_interval: Duration::from_secs(30),

@@ -25,21 +25,27 @@ pub(crate) struct Suspicion {
 
 impl Suspicion {
     /// Begins a suspicion. `size` is the number of members that are not down. The minimum timeout is multiplied
-    /// by `stretch`, which is at least 1.
+    /// by `stretch`, which is at least 1. `check` is the time for which a verdict is checked before it counts.
+    ///
+    /// A member may be silent for as long as among HashiCorp's agents, and is noticed no later. In a small pool, the quicker
+    /// probes make up for the check. In a larger one, the timeout is shorter by that time.
     pub(crate) fn new(
         timing: &Timing,
         size: usize,
         stretch: u32,
+        check: Duration,
         first: Id,
         run_time: Instant,
     ) -> Self {
         let expected = timing.suspicion_factor.saturating_sub(2) as usize;
         let wanted = if size < expected + 2 { 0 } else { expected };
-        let shortest = probe_interval(timing, size) * timing.suspicion_factor * log10_ceil(size);
-        let longest = shortest * timing.suspicion_factor_max;
+        let (theirs, rate) = (memberlist_timeout(timing, size), probe_rate(timing, size));
+        let saved = if rate == 1 { check.min(theirs / 2) } else { Duration::ZERO };
+        let shortest = theirs - saved;
+        let longest = theirs * timing.suspicion_factor_max - saved;
         Self {
             started: run_time,
-            timeout_min: (shortest * stretch).min(longest),
+            timeout_min: (shortest * stretch / rate).max(shortest).min(longest),
             timeout_max: longest,
             confirmations_expected: wanted,
             suspected_by: vec![first],
@@ -87,13 +93,13 @@ impl Suspicion {
     }
 }
 
-/// Returns the probe interval in a pool of this size.
-pub(crate) fn probe_interval(timing: &Timing, size: usize) -> Duration {
-    timing.probe_interval / probe_rate(timing, size)
+/// Returns the timeout of a confirmed suspicion, as `suspicionTimeout` in `memberlist/util.go` does.
+fn memberlist_timeout(timing: &Timing, size: usize) -> Duration {
+    let scale = f64::from(u32::try_from(size).unwrap_or(u32::MAX)).log10().max(1.0);
+    (timing.probe_interval * timing.suspicion_factor).mul_f64(scale)
 }
 
-/// Returns the factor of the probe rate. In a small pool the failure detector runs at double speed: that costs
-/// next to nothing there, and few members take longer to confirm a suspicion.
+/// Returns the factor of the probe rate. A small pool probes at double speed, which costs next to nothing there.
 pub(crate) const fn probe_rate(timing: &Timing, size: usize) -> u32 {
     if size < timing.small_pool { SMALL_POOL_PROBE_RATE } else { 1 }
 }
@@ -113,21 +119,20 @@ mod tests {
     async fn each_confirmation_shortens_the_timeout() {
         let cases = [
             // size, suspecting members, milliseconds
-            (3, 1, 2500),
-            (4, 1, 2500),
-            (5, 1, 15_000),
-            (5, 2, 8750),
-            (5, 3, 5093),
-            (5, 4, 2500),
-            (5, 9, 2500),
-            (16, 4, 10_000),
-            (100, 1, 90_000),
-            (100, 4, 15_000),
-            (1000, 4, 20_000),
+            (3, 1, 4000),
+            (5, 1, 24_000),
+            (5, 2, 11_381),
+            (5, 3, 4000),
+            (5, 9, 4000),
+            (15, 3, 4704),
+            (16, 3, 3816),
+            (100, 1, 47_000),
+            (100, 3, 7000),
+            (10_000, 3, 15_000),
         ];
-        let now = Instant::now();
+        let (now, check) = (Instant::now(), Duration::from_secs(1));
         for (size, witnesses, expected) in cases {
-            let mut suspicion = Suspicion::new(&Timing::lan(), size, 1, Id(0), now);
+            let mut suspicion = Suspicion::new(&Timing::lan(), size, 1, check, Id(0), now);
             for witness in 1..witnesses {
                 suspicion.confirm(Id(witness));
                 assert!(!suspicion.confirm(Id(witness)), "a member counts once");

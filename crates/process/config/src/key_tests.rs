@@ -484,8 +484,8 @@ fn writing_a_declared_default_changes_nothing() {
 fn the_declared_defaults_are_those_of_the_crates() {
     let Settings { server, gossip, acl, dns, api, local, telemetry, .. } = settings(&[]);
     assert_eq!(server.autopilot, model::AutopilotConfig::default());
+    let lan = ::gossip::Timing::lan();
     // Failure detection has the pace of HashiCorp's agents (`memberlist/config.go`) instead.
-    let lan = ::gossip::Timing { suspicion_factor: 4, ..::gossip::Timing::lan() };
     let wan = ::gossip::Timing {
         suspicion_factor: 6,
         probe_interval: std::time::Duration::from_secs(5),

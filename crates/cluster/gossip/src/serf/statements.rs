@@ -12,6 +12,7 @@ use super::message::{Accusation, Alive, Message};
 use super::tags::Record;
 use super::verdicts::PendingDeath;
 use super::{Pool, Timer};
+use crate::config::PoolKind;
 use crate::error::SyncError;
 use crate::id::Id;
 use crate::limits::{CLAIM_DOUBLINGS, CLAIM_INTERVAL, CLAIM_RESET, MEMBERS_MAX, is_plausible};
@@ -144,6 +145,9 @@ impl Pool {
             return self.refute(now, suspect);
         }
         let (timing, size, run_time) = (self.timing(), self.size(), self.timers.run_time(now));
+        // Locks wait for a verdict in the LAN pool. HashiCorp's agents act on one without a check.
+        let is_urgent = self.config.kind == PoolKind::Lan && !self.members.has_hashicorp();
+        let check = self.verdict_delay() * u32::from(is_urgent);
         // This member's own suspicions last longer while its health score is above 0.
         let stretch = if from == self.id { self.prober.health + 1 } else { 1 };
         let Some(entry) =
@@ -159,7 +163,7 @@ impl Pool {
                 }
                 it.0.clone()
             }
-            _ => Suspicion::new(&timing, size, stretch, from, run_time),
+            _ => Suspicion::new(&timing, size, stretch, check, from, run_time),
         };
         let timer = self.timers.schedule_run(suspicion.deadline(), Timer::Suspicion(id));
         self.outdating.note_suspicion(id, Some(&suspicion));

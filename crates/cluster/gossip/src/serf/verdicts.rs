@@ -76,9 +76,13 @@ impl Pool {
     /// Pings the subject of a verdict, which tells it of the verdict, and gives it time to refute that.
     pub(super) fn check_verdict(&mut self, now: Instant, verdict: PendingDeath) {
         if self.is_pending(verdict) {
-            let delay = self.config.timing.gossip_interval * (1 + 2 * log10_ceil(self.size()));
-            self.ping_dead(verdict, self.timers.run_time(now) + delay);
+            self.ping_dead(verdict, self.timers.run_time(now) + self.verdict_delay());
         }
+    }
+
+    /// Returns the time that the subject of a verdict has to refute it.
+    pub(super) fn verdict_delay(&self) -> Duration {
+        self.config.timing.gossip_interval * (1 + 2 * log10_ceil(self.size()))
     }
 
     /// Handles an ack of a verdict's subject. It runs, so its refutation is on its way.

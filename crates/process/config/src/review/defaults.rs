@@ -36,7 +36,7 @@ pub(super) const DELIBERATE: &[(&str, Scope, &str)] = &[
     (
         known("gossip_lan.probe_interval"),
         Scope::All,
-        "with fewer than 16 members, failures are detected at double speed",
+        "with fewer than 16 members, probes run at double speed",
     ),
     (
         known("telemetry.disable_hostname"),

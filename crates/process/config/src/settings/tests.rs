@@ -115,7 +115,7 @@ fn pools() {
             advertise: socket("10.0.0.1:8301"),
             retry_join: Vec::new(),
             providers: Vec::new(),
-            timing: gossip::Timing { suspicion_factor: 4, ..gossip::Timing::lan() },
+            timing: gossip::Timing::lan(),
             retry: Retry { interval: Duration::from_secs(30), retries_max: None },
             reconnect_timeout: Duration::from_secs(72 * 3600),
         }
