@@ -398,6 +398,7 @@ impl Driver {
                 Output::NameConflict(conflict) => {
                     self.shared.roster().name_conflicts.record(conflict)
                 }
+                Output::RefutedDeparture => self.shared.refuted_departure.notify_one(),
                 Output::Joined(join, result) => self.joins.finish(now, join, result, &self.shared),
                 Output::Vet(encounter, vetted) => {
                     let verdict = self.gate.as_ref().map(|gate| gate(encounter));

@@ -207,6 +207,12 @@ impl Gossip {
         self.shared.state.subscribers.subscribe()
     }
 
+    /// Waits until this member has heard that it has left or failed, at any time since the last call. It objects to that, but
+    /// others may have acted on it. Only one caller wakes.
+    pub async fn refuted_departure(&self) {
+        self.shared.state.refuted_departure.notified().await;
+    }
+
     /// Joins the pool through members at these addresses. One successful address is enough.
     ///
     /// With `replay_events`, subscribers also get recent user events that were sent before the join.
@@ -419,6 +425,7 @@ pub(crate) struct SharedState {
     roster: Mutex<Roster>,
     pub(crate) subscribers: Subscribers,
     pub(crate) settings_changed: tokio::sync::Notify,
+    pub(crate) refuted_departure: tokio::sync::Notify,
 }
 
 /// Members and statistics that handles read without asking the task.

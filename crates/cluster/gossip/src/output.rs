@@ -33,6 +33,8 @@ pub(crate) enum Output {
     Event(UserEvent),
     /// Record that two members claim one name.
     NameConflict(NameConflict),
+    /// Report that another member has taken this one for dead or gone.
+    RefutedDeparture,
     /// Report the result of a join.
     Joined(Join, Result<(), SyncError>),
     /// Ask the gate, and pass its verdict to the pool.

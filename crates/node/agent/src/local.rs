@@ -195,6 +195,8 @@ struct Shared {
     servers_changed: Notify,
     /// Notified when the servers have gone back to an earlier state.
     catalog_replaced: Notify,
+    /// Notified when other members have taken this agent for dead or gone.
+    departure_refuted: Notify,
     /// Wakes all waiters when a service or the status of a check may have changed.
     changed: Notify,
     /// Notified when one of the agent's tokens was replaced.
@@ -253,6 +255,7 @@ impl LocalState {
             state: RwLock::new(State::new(&config)),
             servers_changed: Notify::new(),
             catalog_replaced: Notify::new(),
+            departure_refuted: Notify::new(),
             changed: Notify::new(),
             tokens_changed: Notify::new(),
             registrants_changed: Notify::new(),
@@ -447,6 +450,11 @@ impl LocalState {
     /// Signals a restore, a rebuild or a recovery, so that the catalog is compared within seconds.
     pub fn catalog_replaced(&self) {
         self.shared.catalog_replaced.notify_one();
+    }
+
+    /// Signals that the leader may have removed this node with its services, so that the catalog is compared within seconds.
+    pub fn departure_refuted(&self) {
+        self.shared.departure_refuted.notify_one();
     }
 
     /// Starts a full comparison with the catalog, which retries what the former tokens were denied.

@@ -130,12 +130,21 @@ fn generation_of(member: &Member) -> Option<GenerationTag> {
 }
 
 /// Tells the local state about the servers, until gossip stops: when one joins or is elected, writes that failed before may
-/// succeed, and after a restore the catalog has to be compared.
+/// succeed, and after a restore or a refuted departure the catalog has to be compared.
 pub async fn watch(gossip: Gossip, datacenter: String, local: LocalState) {
     let mut events = gossip.subscribe();
     let servers = gossip.members_tagged(SERVER.name, SERVER.value);
     let mut generation = servers.iter().find_map(|it| generation_in(it, &datacenter));
-    while let Some(event) = events.next().await {
+    loop {
+        let event = tokio::select! {
+            biased;
+            () = gossip.refuted_departure() => {
+                local.departure_refuted();
+                continue;
+            }
+            event = events.next() => event,
+        };
+        let Some(event) = event else { return };
         if may_end_outage(&event, &datacenter) {
             local.servers_changed();
         }

@@ -8,6 +8,7 @@ use super::{Pool, Timer, witness_message};
 use crate::handle::BROADCAST_TIMEOUT;
 use crate::id::Id;
 use crate::member::Status;
+use crate::output::Output;
 use crate::queue::Subject;
 
 /// The number of pruned members that are remembered.
@@ -66,7 +67,7 @@ impl Pool {
             if self.leave_phase == LeavePhase::NotLeaving {
                 self.announce_join();
             }
-            return;
+            return self.note_departure();
         };
         entry.intent_time = ltime;
         let is_down = entry.is_down();
@@ -76,6 +77,13 @@ impl Pool {
             self.pruned.truncate(PRUNED_REMEMBERED - 1);
             self.pruned.push_front(id);
             self.remove(id);
+        }
+    }
+
+    /// Reports that another member has taken this one for dead or gone, unless it is leaving.
+    pub(super) fn note_departure(&mut self) {
+        if self.leave_phase == LeavePhase::NotLeaving {
+            self.outputs.push(Output::RefutedDeparture);
         }
     }
 

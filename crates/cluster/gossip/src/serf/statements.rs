@@ -217,6 +217,7 @@ impl Pool {
     pub(super) fn handle_dead(&mut self, now: Instant, dead: Accusation<'_>) {
         let (id, has_left) = (Id::of(dead.name), dead.name == dead.from);
         if id == self.id {
+            self.note_departure();
             return self.refute(now, dead);
         }
         if has_left {

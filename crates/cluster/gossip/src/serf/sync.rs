@@ -444,6 +444,9 @@ impl Pool {
         if *state < SwimState::Dead {
             self.handle_alive(now, id, alive, true);
         }
+        if id == self.id && *state >= SwimState::Dead {
+            self.note_departure();
+        }
         let Some(entry) = self.entry(id) else {
             return self.add_down_member(now, id, node, has_left);
         };

@@ -82,6 +82,24 @@ fn a_graceful_leave_is_not_a_failure() {
 }
 
 #[test]
+fn a_member_reports_that_it_has_refuted_its_departure() {
+    simulate(async {
+        let pool = Pool::of(3, 5).await;
+        let reports = async |index: usize| {
+            timeout(Duration::from_secs(90), pool.members[index].refuted_departure()).await.is_ok()
+        };
+        pool.net.starve(address(3), Duration::from_secs(3));
+        assert!(!reports(3).await, "a suspicion is no departure");
+        pool.members[0].force_leave("m3").await;
+        assert!(reports(3).await);
+        pool.net.starve(address(4), Duration::from_secs(20));
+        assert!(reports(4).await);
+        pool.members[2].leave().await;
+        assert!(!reports(2).await, "it has really left");
+    });
+}
+
+#[test]
 fn force_leave_affects_only_failed_members() {
     simulate(async {
         let mut pool = Pool::of(3, 5).await;

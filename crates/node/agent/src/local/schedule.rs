@@ -20,6 +20,9 @@ const STAGGER: Duration = Duration::from_secs(3);
 const RESTORE_RETRIES: u8 = 10;
 const RESTORE_RETRY_DELAY: Duration = Duration::from_secs(1);
 
+/// The time in which gossip brings the statement of a departure, and its refutation, to the leader.
+const SPREADING_TIME: Duration = Duration::from_secs(5);
+
 /// The number of members above which the intervals grow.
 const SCALE_THRESHOLD: usize = 128;
 
@@ -44,6 +47,8 @@ pub(super) struct Schedule {
     restored_at: Option<Instant>,
     /// How often that comparison is still repeated soon if it fails.
     restore_retries: u8,
+    /// The time of the second comparison after a refuted departure.
+    second_look_at: Option<Instant>,
     rng: StdRng,
 }
 
@@ -69,6 +74,7 @@ impl Schedule {
             servers_changed: false,
             restored_at: None,
             restore_retries: 0,
+            second_look_at: None,
             rng: StdRng::seed_from_u64(seed),
         }
     }
@@ -81,6 +87,7 @@ impl Schedule {
     /// Returns the next task, if no other is running. `pending` is whether items are queued.
     pub(super) fn next(&mut self, now: Instant, pending: bool) -> Option<Task> {
         self.is_compare_requested |= self.restored_at.take_if(|at| now >= *at).is_some();
+        self.is_compare_requested |= self.second_look_at.take_if(|at| now >= *at).is_some();
         if std::mem::take(&mut self.is_compare_requested) || now >= self.compare_at {
             self.servers_changed = false;
             return Some(Task::Compare);
@@ -101,7 +108,8 @@ impl Schedule {
 
     /// The next time at which a task may be due without further events.
     pub(super) fn next_at(&self) -> Instant {
-        self.retry_at.into_iter().chain(self.restored_at).fold(self.compare_at, Instant::min)
+        let times = [self.retry_at, self.restored_at, self.second_look_at];
+        times.into_iter().flatten().fold(self.compare_at, Instant::min)
     }
 
     /// Requests a push at once.
@@ -142,6 +150,12 @@ impl Schedule {
         let soon = now + self.stagger(members);
         self.restored_at.get_or_insert(soon);
         self.restore_retries = RESTORE_RETRIES;
+    }
+
+    /// Schedules two comparisons, because the leader may remove this node before the first one, or after it.
+    pub(super) fn departure_refuted(&mut self, now: Instant, members: usize) {
+        self.catalog_replaced(now, members);
+        self.second_look_at = Some(now + SPREADING_TIME + self.stagger(members));
     }
 
     /// Schedules a retry of a failed push, for all queued items.

@@ -185,6 +185,7 @@ enum Event {
     Request(Request),
     ServersChanged,
     CatalogReplaced,
+    DepartureRefuted,
     TokensChanged,
     /// A deadline has passed.
     Timer,
@@ -313,6 +314,7 @@ impl RunningTask {
             }
             () = self.shared.servers_changed.notified() => Event::ServersChanged,
             () = self.shared.catalog_replaced.notified() => Event::CatalogReplaced,
+            () = self.shared.departure_refuted.notified() => Event::DepartureRefuted,
             () = self.shared.tokens_changed.notified() => Event::TokensChanged,
             Some(report) = self.incoming_reports.recv() => Event::CheckReport(report),
             request = self.requests.recv(), if has_capacity => request.map_or(Event::Closed, Event::Request),
@@ -346,6 +348,7 @@ impl RunningTask {
             Event::TokensChanged => self.schedule.request_compare(),
             Event::ServersChanged => self.schedule.servers_changed(now, members),
             Event::CatalogReplaced => self.schedule.catalog_replaced(now, members),
+            Event::DepartureRefuted => self.schedule.departure_refuted(now, members),
             Event::Timer | Event::Closed => {}
         }
     }
