@@ -26,6 +26,7 @@ use crate::{
 };
 
 mod attempt;
+mod joining;
 mod leader_path;
 mod monitor;
 mod routes;
@@ -52,6 +53,8 @@ pub struct RemoteBackend {
     /// The last datacenter that a server could not reach.
     unreachable: watch::Sender<Text>,
     has_lost_contact: Arc<AtomicBool>,
+    /// Until when calls wait for the first server.
+    joins_by: watch::Sender<Option<Instant>>,
     /// The error of all calls, once this agent knows that it is revoked.
     revocation: Arc<OnceLock<Error>>,
 }
@@ -74,6 +77,7 @@ impl RemoteBackend {
             hold_timeout: RPC_HOLD_TIMEOUT,
             unreachable: watch::Sender::default(),
             has_lost_contact: Arc::default(),
+            joins_by: watch::Sender::default(),
             revocation: Arc::default(),
         }
     }
@@ -199,7 +203,7 @@ impl RemoteBackend {
             let attempt_start = Instant::now();
             let build = || request(begun.elapsed());
             let request = build();
-            let server = self.first().inspect_err(|_| {
+            let server = self.first_after_join().await.inspect_err(|_| {
                 client_metrics::count_request();
                 client_metrics::count_failure(None);
             })?;
@@ -248,7 +252,7 @@ impl RemoteBackend {
     async fn live_server(&self) -> Result<ServerAddress, Error> {
         let mut failures = FailureStreak::default();
         loop {
-            let server = self.first()?;
+            let server = self.first_after_join().await?;
             let attempt_start = Instant::now();
             let Err(error) = self.ping(&server).await else {
                 return Ok(server);

@@ -87,10 +87,14 @@ pub async fn track(
         let failed = failed_servers(&own, &datacenter);
         let strangers = claimed.iter().filter(|it| !is_own(it) && !is_former_name(it, &claimed));
         strangers.filter_map(|it| address(it, &datacenter)).for_each(|it| servers.abandon(&it));
+        let has_server = !known.is_empty();
         {
             let mut servers = servers.servers();
             servers.set_has_hashicorp(has_hashicorp);
             servers.set_with_failed(known, failed);
+        }
+        if has_server {
+            servers.note_joined();
         }
         if saved != *follower.memory() {
             saved.clone_from(follower.memory());

@@ -126,6 +126,31 @@ fn names(asked: Vec<(String, Option<Duration>)>) -> Vec<String> {
 const NOW: Duration = Duration::ZERO;
 
 #[tokio::test(start_paused = true)]
+async fn the_first_calls_wait_for_the_join() {
+    let script = ScriptedClient::default().then(NOW, Outcome::Done).then(NOW, Outcome::Done);
+    let (remote, started) = (remote(&script, &[]), Instant::now());
+    remote.expect_join();
+    let join = async {
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        remote.servers().add(server("a"));
+        remote.note_joined();
+    };
+    let (read, written, ()) = tokio::join!(read(&remote, 0), write(&remote), join);
+    assert!(read.is_ok() && written.is_ok());
+    assert_eq!(started.elapsed(), Duration::from_millis(500));
+}
+
+#[tokio::test(start_paused = true)]
+async fn calls_wait_for_the_join_only_in_the_first_two_seconds() {
+    let (remote, started) = (remote(&ScriptedClient::default(), &[]), Instant::now());
+    remote.expect_join();
+    for _ in 0..2 {
+        assert_eq!(write(&remote).await, Err(Error::NoServers));
+        assert_eq!(started.elapsed(), Duration::from_secs(2));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn calls_fail_immediately_without_servers() {
     let started = Instant::now();
     let remote = remote(&ScriptedClient::default(), &[]);

@@ -221,6 +221,7 @@ impl Node {
         } else {
             let remote =
                 RemoteBackend::new(Arc::new(calls.clone()), ServerList::new(rand::random()));
+            remote.expect_join();
             let file = settings.node.data_dir.as_ref().map(|dir| dir.join(GENERATION_FILE));
             let datacenter = settings.node.datacenter.clone();
             let track = track_servers(gossip.clone(), datacenter, remote.clone(), file);
