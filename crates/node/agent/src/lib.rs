@@ -83,6 +83,7 @@ pub mod member_events;
 pub mod process;
 pub mod servers;
 
+mod boot;
 mod control;
 mod gossip_pool;
 mod membership;
@@ -100,6 +101,7 @@ use model::member_tags::{CLIENT, DATACENTER, PORT, ROLE, SERVER};
 use tokio::sync::{mpsc, oneshot};
 
 pub use acl::{AclResolver, Authorization};
+pub use boot::Boot;
 pub use control::{ControlError, ControlReply, ControlRequest};
 pub use discovery::join;
 pub use events::{EventBuffer, EventList};

@@ -14,11 +14,11 @@ use locks::{RwLock, RwLockReadGuard};
 use model::{Access, Check, Resource, Service, Text, TextMap};
 use tokio::sync::{Notify, mpsc, oneshot};
 
-use crate::SharedToken;
 use crate::acl::Authorization;
 use crate::checks;
 pub use crate::definition::Definitions;
 use crate::definition::{CheckDefinition, ServiceDefinition, Status};
+use crate::{Boot, SharedToken};
 
 mod alias;
 mod authorize;
@@ -78,6 +78,8 @@ pub struct LocalConfig {
     pub check_update_interval: Duration,
     /// The directory for registrations made over the API; `None` keeps them in memory only.
     pub data_dir: Option<PathBuf>,
+    /// Whether the machine has rebooted since the agent's last run.
+    pub boot: Boot,
     /// The agent's own service: `consul` on servers. Clients of the agent don't see it, and can't deregister it.
     pub own_service: Option<Service>,
     /// Whether script checks registered over the API are run.
@@ -189,6 +191,7 @@ pub struct LocalState {
 
 /// State shared by the handles and the task.
 struct Shared {
+    boot: Boot,
     /// Written only by the task, and never locked across an await.
     state: RwLock<State>,
     /// Notified when a server has joined or a leader was elected.
@@ -252,6 +255,7 @@ impl LocalState {
     pub fn new(config: LocalConfig) -> (Self, LocalStateTask) {
         let (requests, receiver) = mpsc::channel(REQUESTS_MAX);
         let shared = Arc::new(Shared {
+            boot: config.boot.clone(),
             state: RwLock::new(State::new(&config)),
             servers_changed: Notify::new(),
             catalog_replaced: Notify::new(),
@@ -278,6 +282,11 @@ impl LocalState {
     #[must_use]
     pub fn requested_by(self, token: Text) -> Self {
         Self { requester_token: Some(token), ..self }
+    }
+
+    /// Whether the machine has rebooted since the agent's last run.
+    pub fn boot(&self) -> &Boot {
+        &self.shared.boot
     }
 
     /// The services by id.

@@ -54,6 +54,8 @@ pub(crate) fn create(call: Call<'_>) -> Result<ResponseFuture, Response> {
         if is_here && session.node.eq_ignore_ascii_case(api.agent.node().as_bytes()) {
             let ids = session.checks.into_iter();
             session.checks = ids.map(|id| api.agent.local().check_id(id)).collect();
+            let admitted = api.agent.local().boot().admit_session().await;
+            admitted.map_err(|error| cluster_error(&error))?;
         }
         let result = api.cluster.write(Command::SessionCreate(Box::new(session)), options).await;
         let response = result.map_err(|error| cluster_error(&error))?;

@@ -73,6 +73,7 @@ impl Components {
                 return Err(error);
             }
         };
+        local::end_former_sessions(&local, &identity, &node, &tokens);
         let (control, requests) = mpsc::channel(CONTROL_REQUESTS_MAX);
         let events = EventBuffer::default();
         let parts = Parts {

@@ -1,7 +1,7 @@
 //! Configures and runs the local state: this node's services and checks.
 
 use agent::{
-    AclResolver, ApiScripts, Identity, LocalConfig, LocalError, LocalState, LocalStateTask,
+    AclResolver, ApiScripts, Boot, Identity, LocalConfig, LocalError, LocalState, LocalStateTask,
     RemoteExecConfig, TokenKind, acl,
 };
 use config::Settings;
@@ -118,6 +118,7 @@ pub(super) fn config(
         file_token: tokens.shared(TokenKind::FileRegistration),
         check_update_interval: settings.local.check_update_interval,
         data_dir: settings.node.data_dir.clone(),
+        boot: settings.node.data_dir.as_deref().map(Boot::read).unwrap_or_default(),
         // This must match the leader's registration, or the two would overwrite each other.
         own_service: settings.server.enabled.then(|| Service {
             id: "consul".into(),
@@ -146,6 +147,19 @@ fn checks_config(settings: &Settings, tls: &Tls) -> agent::checks::Config {
     checks.discards_output = settings.local.discard_check_output;
     checks.agent_tls = settings.local.enable_agent_tls_for_checks.then(|| tls.clone());
     checks
+}
+
+/// Starts ending the sessions of the former boot, if the machine has rebooted.
+pub(super) fn end_former_sessions(
+    local: &LocalState,
+    identity: &Identity,
+    node: &Node,
+    tokens: &TokenStore,
+) {
+    let (name, id) = (identity.node.as_str().into(), identity.id.as_str().into());
+    let (own, boot) = (model::Node { name, id, ..model::Node::default() }, local.boot().clone());
+    let end = boot.end_former_sessions(node.cluster.clone(), own, tokens.shared(TokenKind::Agent));
+    node.add_task(|stopped| spawn_until(stopped, end));
 }
 
 /// Starts running the checks of nodes without an agent, if that is enabled.
