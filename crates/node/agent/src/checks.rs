@@ -169,13 +169,26 @@ pub(crate) fn start(
     reports: mpsc::Sender<Report>,
     random: u64,
 ) -> Runner {
+    start_within(Duration::MAX, id, generation, kind, config, reports, random)
+}
+
+/// Like [`start`], with a first run no later than `latest`.
+pub(crate) fn start_within(
+    latest: Duration,
+    id: Text,
+    generation: u64,
+    kind: &CheckKind,
+    config: &Config,
+    reports: mpsc::Sender<Report>,
+    random: u64,
+) -> Runner {
     let Some((timing, probe)) = new_probe(kind, config) else {
         return Runner { task: None };
     };
     let interval = timing.interval.max(INTERVAL_MIN);
     let output_max = config.output_max;
     Runner::spawn(async move {
-        sleep(fraction(interval, random)).await;
+        sleep(fraction(interval.min(latest), random)).await;
         loop {
             let ProbeResult { status, output } = probe.check().await;
             log_status(&id, status);

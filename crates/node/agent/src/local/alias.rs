@@ -50,11 +50,17 @@ impl AliasCheck {
         loop {
             let changed = self.shared.changed.notified();
             let checks = self.shared.state().aliased_checks(&self.alias.service);
-            let health = match checks {
-                Ok(checks) => worst(&checks),
-                Err(id) => (Status::Critical, format!("Service {id} could not be found")),
+            let is_unknown = |it: &Arc<Check>| {
+                self.shared.state().is_status_unknown(&it.check_id.to_lowercase())
             };
-            self.report(health).await;
+            let health = match checks {
+                Ok(checks) if checks.iter().any(is_unknown) => None,
+                Ok(checks) => Some(worst(&checks)),
+                Err(id) => Some((Status::Critical, format!("Service {id} could not be found"))),
+            };
+            if let Some(health) = health {
+                self.report(health).await;
+            }
             sleep(INTERVAL_MIN).await;
             changed.await;
         }

@@ -1,7 +1,7 @@
 //! Persists the latest check results from a clean shutdown to the next start.
 //!
-//! Otherwise a healthy service would be missing from DNS after each restart until its checks have
-//! run, which takes up to an interval. `docs/internals/data-directory.md` describes the file. It is
+//! The agent then knows the health of its services at once, also without servers.
+//! `docs/internals/data-directory.md` describes the file. It is
 //! written once at shutdown and removed at the next startup, so it does not exist after a
 //! crash. Times are relative to the boot of the machine, because the wall clock may jump, and
 //! results expire with a reboot.
@@ -90,7 +90,7 @@ pub(super) fn write(data_dir: &Path, results: &[LastResult]) {
     });
     if let Err(error) = written {
         tracing::warn!(
-            "cannot write {}: {error}; after the next start checks are critical until they have run",
+            "cannot write {}: {error}; the next start has to run all checks again",
             path.display()
         );
     }

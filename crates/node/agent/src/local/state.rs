@@ -21,6 +21,7 @@ mod check_table;
 mod load;
 mod maintenance;
 mod queue;
+mod resume;
 mod service_checks;
 mod service_table;
 mod status;
@@ -87,6 +88,8 @@ pub(super) struct State {
     own_service: Option<Service>,
     pub(super) services: BTreeMap<Text, LocalService>,
     pub(super) checks: BTreeMap<Text, LocalCheck>,
+    /// The keys of the checks that were resumed without a result, until the first comparison.
+    resumed: BTreeSet<Text>,
     /// The checks by service: the keys of both. Checks of the node have an empty service key.
     checks_of: BTreeSet<(Text, Text)>,
     /// Updates to send to the catalog, in order.
@@ -253,6 +256,7 @@ impl State {
             own_service: config.own_service.clone(),
             services: BTreeMap::new(),
             checks: BTreeMap::new(),
+            resumed: BTreeSet::new(),
             checks_of: BTreeSet::new(),
             queue: Queue::default(),
             sending: Vec::new(),

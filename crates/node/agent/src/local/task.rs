@@ -92,7 +92,14 @@ impl LocalStateTask {
         };
         let mut running = RunningTask::new(self, cluster);
         let now = Instant::now();
-        let loaded = running.change(|state| state.load(definitions, persisted, now));
+        let is_same_boot = running.config.boot.is_same();
+        let loaded = running.change(|state| {
+            state.load(definitions, persisted, now)?;
+            if is_same_boot {
+                state.resume_checks();
+            }
+            Ok(())
+        });
         let is_loaded = loaded.is_ok();
         // The receiver may be gone, in which case this task is dropped soon.
         let _ = started.send(loaded);
@@ -271,10 +278,9 @@ impl RunningTask {
             let has_pending = !self.state().queue.is_empty();
             self.call = match self.schedule.next(now, has_pending) {
                 Some(Task::Compare) => Some(self.start_comparison()),
-                // The push would overwrite tags that were set in the catalog while the agent was stopped.
+                // The push would overwrite tags that were set in the catalog while the agent was stopped, or its last results.
                 Some(Task::Push)
-                    if !self.schedule.is_comparison_refused
-                        && self.state().lacks_catalog_tags() =>
+                    if !self.schedule.is_comparison_refused && self.state().needs_catalog() =>
                 {
                     Some(self.start_comparison())
                 }
@@ -395,7 +401,9 @@ impl RunningTask {
                 } else {
                     let mut config = self.config.checks.clone();
                     config.output_max = output_max;
-                    checks::start(id, generation, &kind, &config, reports, self.rng.random())
+                    let (latest, random) =
+                        (self.shared.state().first_run_within(&key), self.rng.random());
+                    checks::start_within(latest, id, generation, &kind, &config, reports, random)
                 };
                 self.runners.insert(key, runner);
             }
@@ -520,6 +528,7 @@ impl RunningTask {
         match catalog {
             Ok(catalog) => {
                 self.change(|state| {
+                    state.adopt_statuses(&catalog.checks);
                     let differences = compare(state, &catalog);
                     state.apply_differences(differences);
                 });
@@ -627,6 +636,11 @@ impl RunningTask {
 }
 
 impl State {
+    /// Whether something has to be read from the catalog before the first push.
+    fn needs_catalog(&self) -> bool {
+        self.lacks_catalog_tags() || self.has_unknown_statuses()
+    }
+
     /// Replaces `service:ID` by the id of that service's check, unless a denial would then reveal that id.
     fn resolve_check_id(&self, change: &mut Change, authorization: &Authorization) {
         let (Change::UpdateTtl { id, .. } | Change::DeregisterCheck(id)) = change else { return };

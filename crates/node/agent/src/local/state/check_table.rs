@@ -318,6 +318,7 @@ impl State {
             return;
         };
         let id = local_check.check.check_id.clone();
+        self.resumed.remove(key);
         self.effects.push(Effect::StopCheck(key.clone()));
         if self.is_persistent && local_check.origin == Origin::Api {
             self.effects.push(Effect::Persist(FileChange::RemoveCheck(id.clone())));
