@@ -31,6 +31,11 @@ test "$(agent_pid)" = "$before"
 rm -r /run/systemd/system/consul.service.d
 systemctl daemon-reload
 systemctl restart consul.service
+# The older release would die of the signal for a restart.
+prints "Caught signal: terminated" journalctl --unit consul.service
+systemctl restart consul.service
+prints "stopping for a restart" journalctl --unit consul.service
+eventually consul kv get greeting
 prints hello consul kv get greeting
 prints "Build $(dpkg-deb --field /test/new.deb Version)" consul version
 prints "is the leader" consul doctor

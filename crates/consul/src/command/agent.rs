@@ -20,7 +20,7 @@ pub(super) const SYNTAX: Syntax = Syntax {
     about: "Run a Consul agent until it is stopped. Flags override configuration files, and later files override earlier \
             ones.\n\n\
             SIGHUP reloads the configuration. SIGINT and SIGTERM stop the agent; by default a client leaves the cluster \
-            first and a server doesn't.",
+            first and a server doesn't. SIGUSR2 stops the agent for a restart, without leaving.",
     example: "consul agent -dev\n\
               consul agent -server -init -backup=s3://bucket/prod -data-dir=/var/lib/consul -bind=10.0.0.1\n\
               consul agent -join-token-file=token -data-dir=/var/lib/consul",

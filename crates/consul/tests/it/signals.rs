@@ -37,10 +37,12 @@ fn signals_stop_a_server_and_leave_is_explicit() {
     let file = dir.path().join("leave.json");
     std::fs::write(&file, r#"{"leave_on_terminate": true}"#).unwrap();
     let file = file.display().to_string();
-    let agent = Agent::start_as(dir.path(), "one", &["-config-file", &file]);
-    agent.signal(Signal::TERM);
-    let (status, log) = agent.wait_for_exit();
-    assert_eq!(status, Some(0), "{log}");
+    for (signal, expected) in [(Signal::USR2, 1), (Signal::TERM, 0)] {
+        let agent = Agent::start_as(dir.path(), "one", &["-config-file", &file]);
+        agent.signal(signal);
+        let (status, log) = agent.wait_for_exit();
+        assert_eq!(status, Some(expected), "{log}");
+    }
 
     let agent = Agent::start(dir.path());
     agent.request_ok("PUT", "/v1/agent/leave", b"");

@@ -6,11 +6,12 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::run::say;
 
-/// Listeners for SIGINT, SIGTERM, SIGHUP and SIGUSR1.
+/// Listeners for SIGINT, SIGTERM, SIGHUP, SIGUSR1 and SIGUSR2.
 #[derive(Debug)]
 pub struct Signals {
     interrupt: tokio::signal::unix::Signal,
     terminate: tokio::signal::unix::Signal,
+    restart: tokio::signal::unix::Signal,
     hang_up: tokio::signal::unix::Signal,
     dump: tokio::signal::unix::Signal,
     metrics: Registry,
@@ -19,7 +20,7 @@ pub struct Signals {
 /// A signal that the caller must act on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Signal {
-    /// SIGINT or SIGTERM: shut down.
+    /// SIGINT, SIGTERM or SIGUSR2: shut down.
     Stop(Stop),
     /// SIGHUP: reload the configuration.
     Reload,
@@ -32,6 +33,8 @@ pub enum Stop {
     Interrupt,
     /// SIGTERM.
     Terminate,
+    /// SIGUSR2, which says that the agent is started again at once.
+    Restart,
 }
 
 impl Signals {
@@ -40,6 +43,7 @@ impl Signals {
         Ok(Self {
             interrupt: signal(SignalKind::interrupt())?,
             terminate: signal(SignalKind::terminate())?,
+            restart: signal(SignalKind::user_defined2())?,
             hang_up: signal(SignalKind::hangup())?,
             dump: signal(SignalKind::user_defined1())?,
             metrics,
@@ -51,7 +55,7 @@ impl Signals {
         loop {
             tokio::select! {
                 biased;
-                stop = stop(&mut self.interrupt, &mut self.terminate) => return Signal::Stop(stop),
+                stop = stop(&mut self.interrupt, &mut self.terminate, &mut self.restart) => return Signal::Stop(stop),
                 _ = self.hang_up.recv() => {
                     say("==> Caught signal: hangup");
                     return Signal::Reload;
@@ -63,7 +67,7 @@ impl Signals {
 
     /// Waits for a stop signal. Other signals stay pending.
     pub async fn next_stop(&mut self) -> Stop {
-        stop(&mut self.interrupt, &mut self.terminate).await
+        stop(&mut self.interrupt, &mut self.terminate, &mut self.restart).await
     }
 
     /// Waits for a stop signal. Reload signals are discarded.
@@ -75,6 +79,7 @@ impl Signals {
 async fn stop(
     interrupt: &mut tokio::signal::unix::Signal,
     terminate: &mut tokio::signal::unix::Signal,
+    restart: &mut tokio::signal::unix::Signal,
 ) -> Stop {
     tokio::select! {
         biased;
@@ -85,6 +90,10 @@ async fn stop(
         _ = terminate.recv() => {
             say("==> Caught signal: terminated");
             Stop::Terminate
+        }
+        _ = restart.recv() => {
+            say("==> Caught signal: SIGUSR2; stopping for a restart");
+            Stop::Restart
         }
     }
 }

@@ -22,6 +22,7 @@ mod namespaces;
 mod partition;
 mod patterns;
 mod resolvers;
+mod restarts;
 mod restore;
 mod rounds;
 mod secured;

@@ -256,5 +256,6 @@ fn leaves(settings: &Settings, signal: Stop) -> bool {
     match signal {
         Stop::Interrupt => !settings.process.skip_leave_on_interrupt,
         Stop::Terminate => settings.process.leave_on_terminate,
+        Stop::Restart => false,
     }
 }

@@ -1,4 +1,4 @@
-//! A thread that ends the process when its event loop hangs, or when it doesn't stop after SIGTERM.
+//! A thread that ends the process when its event loop hangs, or when it doesn't stop after SIGTERM or SIGUSR2.
 //!
 //! A hung agent keeps its ports and its lock on the data directory, and no supervisor restarts it. The thread shares only
 //! atomics with the rest of the process. It doesn't leave the cluster: acknowledged writes are on disk, and the restart
@@ -15,7 +15,7 @@ use std::thread;
 use std::time::Duration;
 
 use scheduler::current_task::{self, LastTask};
-use signal_hook::consts::SIGTERM;
+use signal_hook::consts::{SIGTERM, SIGUSR2};
 use telemetry::logging::Stream;
 
 use crate::run::EXIT_STOPPED;
@@ -49,11 +49,13 @@ impl LoopPulse {
     }
 }
 
-/// Starts the watchdog for the event loop of the calling thread. Without a `timeout` it only enforces SIGTERM.
+/// Starts the watchdog for the event loop of the calling thread. Without a `timeout` it only enforces the signals.
 pub(crate) fn start(timeout: Option<Duration>) -> io::Result<LoopPulse> {
     current_task::follow_this_thread();
     let is_terminated = Arc::new(AtomicBool::new(false));
-    signal_hook::flag::register(SIGTERM, Arc::clone(&is_terminated))?;
+    for signal in [SIGTERM, SIGUSR2] {
+        signal_hook::flag::register(signal, Arc::clone(&is_terminated))?;
+    }
     let progress = LoopPulse::default();
     let reported = Arc::clone(&progress.0);
     let watch = move || end(watch(Rules::new(timeout), &reported, &is_terminated));
@@ -118,10 +120,10 @@ fn message(verdict: ExitReason, task: Option<LastTask>) -> String {
             "The event loop has stood still for {time:?}, {place}. The agent exits so that it can be restarted; please report this as a bug"
         ),
         ExitReason::IgnoresStop(time) => format!(
-            "The event loop has stood still for {time:?}, {place}. The agent exits on SIGTERM without leaving the cluster"
+            "The event loop has stood still for {time:?}, {place}. The agent exits on the signal without leaving the cluster"
         ),
         ExitReason::StopsTooSlowly(time) => {
-            format!("The agent has not stopped within {time:?} of SIGTERM, and exits now")
+            format!("The agent has not stopped within {time:?} of the signal, and exits now")
         }
     }
 }

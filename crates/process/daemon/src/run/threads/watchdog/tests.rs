@@ -86,5 +86,5 @@ fn sigterm_ends_a_hung_process_without_a_timeout() {
     kill_process(Pid::from_child(&child), Signal::TERM).unwrap();
     let (status, said) = ending(child);
     assert_eq!(status, Some(1), "{said}");
-    assert!(said.contains("exits on SIGTERM"), "{said}");
+    assert!(said.contains("exits on the signal"), "{said}");
 }
