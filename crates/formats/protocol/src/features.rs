@@ -4,7 +4,7 @@
 //! variant belongs to the newest level. So does a variant with a new field, for values in which the field is set.
 
 use model::history::HistoryOp;
-use model::{Command, Operation};
+use model::{Command, Operation, ReadRequest};
 
 use crate::{FeatureLevel, Request};
 
@@ -51,6 +51,9 @@ impl Leveled for Request {
         match self {
             Self::Write(command, _) => command.level(),
             Self::Operate(Operation::Undo(undo), _) if !model::is_default(&undo.restore) => {
+                FeatureLevel::NEWEST
+            }
+            Self::Read(ReadRequest::ServiceLookup(lookup), _) if lookup.port.is_some() => {
                 FeatureLevel::NEWEST
             }
             Self::Operate(..) | Self::Read(..) | Self::Ping => FeatureLevel::PREVIOUS,

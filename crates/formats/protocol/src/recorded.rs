@@ -432,6 +432,7 @@ fn read_requests() -> Vec<ReadRequest> {
             prefer_wan: false,
             limit: 3,
             seed: 30,
+            port: None,
         }
         .into(),
     ]

@@ -36,6 +36,8 @@ pub(crate) struct AnswerSource<'a> {
     pub(crate) datacenter: &'a Text,
     /// Whether nodes are returned with their WAN address.
     pub(crate) prefer_wan: bool,
+    /// The name of the port that SRV records have; `None` for the default one.
+    pub(crate) port: Option<&'a Text>,
 }
 
 /// Returns the filter for service instances that have records of this type.

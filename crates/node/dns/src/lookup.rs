@@ -14,8 +14,8 @@ pub(crate) enum Lookup {
     Apex,
     /// `<node>.node[.<dc>]`.
     Node { name: Text, datacenter: Option<Text> },
-    /// `[<tag>.]<service>.service[.<dc>]` or `_<service>._<tag>[.service][.<dc>]`.
-    Service { name: Text, tag: Option<Text>, datacenter: Option<Text> },
+    /// `[<tag>.]<service>.service` or `_<service>._<tag>[.service]`, followed by `[.<port>.port][.<dc>]`.
+    Service { name: Text, tag: Option<Text>, port: Option<Text>, datacenter: Option<Text> },
     /// `<id or name>.query[.<dc>]` or `_<id or name>._<protocol>.query[.<dc>]`.
     PreparedQuery { name: Text, datacenter: Option<Text> },
     /// `<hex>.addr[.<dc>]`, an SRV target that encodes an IP address.
@@ -24,7 +24,7 @@ pub(crate) enum Lookup {
     Reverse(Option<IpAddr>),
     /// The reverse name of a network prefix, such as `10.in-addr.arpa`. It has no records, but the names of addresses in this network are below it.
     ReverseNetwork(Network),
-    /// `service`, `node`, `query` or `addr` without a name before it, or a datacenter alone: it has no records, but there are names below it.
+    /// `service`, `node`, `query` or `addr` without a name before it, or a location alone: it has no records, but there are names below it.
     EmptyNonTerminal { datacenter: Option<Text> },
     /// A name in the domain that can't exist.
     NoSuchName,
@@ -50,29 +50,31 @@ pub(crate) fn parse(name: &Name, domain: &Name) -> Lookup {
 
 /// Parses the labels before the domain. The rightmost keyword separates a name from its location.
 fn parse_in_domain(labels: &[&[u8]]) -> Lookup {
-    let is_keyword = |label: &&[u8]| matches!(*label, b"service" | b"node" | b"query" | b"addr");
-    let (name, keyword, location) = if let Some(at) = labels.iter().rposition(is_keyword) {
+    let is_keyword = |at: &usize| {
+        let is_port = matches!(labels.split_at(*at), ([.., b"service"], [_, b"port", ..]));
+        matches!(labels[*at], b"service" | b"node" | b"query" | b"addr") && !is_port
+    };
+    let (name, keyword, location) = if let Some(at) = (0..labels.len()).rfind(is_keyword) {
         (&labels[..at], labels[at], &labels[at + 1..])
     } else if let Some(at) = labels.iter().rposition(|label| label.starts_with(b"_")) {
         // Names of RFC 2782 may omit the keyword.
         (&labels[..=at], &b"service"[..], &labels[at + 1..])
+    } else if labels.is_empty() {
+        return Lookup::Apex;
     } else {
-        return match labels {
-            [] => Lookup::Apex,
-            [b"dc"] => Lookup::EmptyNonTerminal { datacenter: None },
-            [name] | [name, b"dc"] => Lookup::EmptyNonTerminal { datacenter: Some((*name).into()) },
-            _ => Lookup::NoSuchName,
-        };
+        return parse_end_of_location(labels);
     };
-    let datacenter = match location {
-        [] => None,
-        [name] | [name, b"dc"] => Some(Text::from(*name)),
-        // Namespaces, partitions, peers and sameness groups don't exist here.
-        _ => return Lookup::NoSuchName,
+    // A port may have the name of a keyword.
+    if name.is_empty() && matches!(location, [b"port", ..]) {
+        return parse_end_of_location(location);
+    }
+    let Some(Location { port, datacenter }) = parse_location(location) else {
+        return Lookup::NoSuchName;
     };
     match (keyword, name) {
+        (b"service", [_, ..]) => parse_service(name, port, datacenter),
+        (b"node" | b"query" | b"addr", _) if port.is_some() => Lookup::NoSuchName,
         (_, []) => Lookup::EmptyNonTerminal { datacenter },
-        (b"service", _) => parse_service(name, datacenter),
         (b"node", _) => Lookup::Node { name: join_labels(name), datacenter },
         (b"query", [[b'_', first @ ..], middle @ .., [b'_', ..]]) => {
             let name = join_labels(&[&[first], middle].concat());
@@ -84,7 +86,38 @@ fn parse_in_domain(labels: &[&[u8]]) -> Lookup {
     }
 }
 
-fn parse_service(labels: &[&[u8]], datacenter: Option<Text>) -> Lookup {
+/// The labels behind a keyword.
+struct Location {
+    port: Option<Text>,
+    datacenter: Option<Text>,
+}
+
+/// Parses `[<port>.port][.<dc>]`, as in <https://developer.hashicorp.com/consul/docs/reference/dns>.
+fn parse_location(labels: &[&[u8]]) -> Option<Location> {
+    let (port, rest) = match labels {
+        [port, b"port", rest @ ..] => (Some(Text::from(*port)), rest),
+        _ => (None, labels),
+    };
+    let datacenter = match rest {
+        [] => None,
+        [name] | [name, b"dc"] => Some(Text::from(*name)),
+        // Namespaces, partitions, peers and sameness groups don't exist here.
+        _ => return None,
+    };
+    Some(Location { port, datacenter })
+}
+
+/// Parses a location or its last labels, with nothing before them.
+fn parse_end_of_location(labels: &[&[u8]]) -> Lookup {
+    let location = match labels {
+        [b"dc"] | [b"port", b"dc"] => parse_location(&[]),
+        [b"port", rest @ ..] => parse_location(rest),
+        _ => parse_location(labels),
+    };
+    location.map_or(Lookup::NoSuchName, |it| Lookup::EmptyNonTerminal { datacenter: it.datacenter })
+}
+
+fn parse_service(labels: &[&[u8]], port: Option<Text>, datacenter: Option<Text>) -> Lookup {
     let (name, tag) = match labels {
         [] => return Lookup::NoSuchName,
         [[b'_', name @ ..], [b'_', protocol @ ..]] => {
@@ -98,7 +131,7 @@ fn parse_service(labels: &[&[u8]], datacenter: Option<Text>) -> Lookup {
     if name.is_empty() {
         return Lookup::NoSuchName;
     }
-    Lookup::Service { name: Text::from(name), tag, datacenter }
+    Lookup::Service { name: Text::from(name), tag, port, datacenter }
 }
 
 /// Joins labels with dots, since names of nodes and tags may contain dots.

@@ -337,8 +337,9 @@ impl Resolver {
                 let chains = self.resolve_hosts(host_name, query, limits).await;
                 zone.node(query, &node, source, &chains)
             }
-            Lookup::Service { name, tag, datacenter } => {
-                let source = self.source(datacenter.as_ref());
+            Lookup::Service { name, tag, port, datacenter } => {
+                let source =
+                    AnswerSource { port: port.as_ref(), ..self.source(datacenter.as_ref()) };
                 let scope = self.scope(datacenter.as_ref(), limits);
                 let request = ServiceLookup {
                     service: name.clone(),
@@ -348,6 +349,7 @@ impl Resolver {
                     prefer_wan: source.prefer_wan,
                     limit: self.limit(query),
                     seed: self.next_seed(),
+                    port: port.clone(),
                 };
                 let instances = self.read_service(request, scope).await?;
                 let has_names_below = !instances.has_healthy
@@ -450,6 +452,7 @@ impl Resolver {
             prefer_wan: false,
             limit: NAME_SERVERS_MAX,
             seed: self.next_seed(),
+            port: None,
         };
         self.read_service(request, Scope::default()).await
     }
@@ -466,6 +469,7 @@ impl Resolver {
         AnswerSource {
             datacenter,
             prefer_wan: self.zone.translate_wan_addrs && *datacenter != self.zone.datacenter,
+            port: None,
         }
     }
 

@@ -57,6 +57,7 @@ fn srv_lookup() -> ServiceLookup {
         prefer_wan: false,
         limit: 3,
         seed: 1,
+        port: None,
     }
 }
 

@@ -5,7 +5,7 @@
 use model::{AddressLookup, AddressOwner, NodeLookup, ReverseLookup, Row, ServiceLookup, Text};
 
 use crate::reads::catalog::has_tag;
-use crate::reads::selection::{EndpointFilter, Selection, select_endpoints};
+use crate::reads::selection::{EndpointFilter, Selection, candidate};
 use crate::tables::Table;
 use crate::tables::catalog::HealthyInstance;
 use crate::view::{IndexedResponse, Read, ReadContext, View};
@@ -41,14 +41,15 @@ impl Read for ServiceLookup {
     fn execute(&self, view: &View, cx: ReadContext<'_>) -> IndexedResponse<Self::Response> {
         let catalog = &view.state().catalog;
         let tag = self.tag.as_ref().map(Text::to_lowercase);
-        let matches = |candidate: &HealthyInstance| {
-            (candidate.is_passing || !self.only_passing)
-                && has_tag(&candidate.instance.service, tag.as_ref())
-                && candidate.instance.is_visible(cx.permissions)
+        let matches = |HealthyInstance { instance, is_passing, .. }: &HealthyInstance| {
+            (*is_passing || !self.only_passing)
+                && has_tag(&instance.service, tag.as_ref())
+                && instance.service.port_number(self.port.as_ref(), false).is_some()
+                && instance.is_visible(cx.permissions)
         };
         let selection = Selection::new(catalog, &self.service, &matches, self.seed, cx.budget);
         let filter = EndpointFilter { record_type: self.record_type, prefer_wan: self.prefer_wan };
-        let response = select_endpoints(catalog, selection.for_records(filter), filter, self.limit);
+        let response = self.select(selection.for_records(filter).map(|it| candidate(catalog, it)));
         let tables = [Table::Nodes, Table::Services, Table::Checks];
         IndexedResponse::for_tables(view, cx.watch, &tables, response)
     }

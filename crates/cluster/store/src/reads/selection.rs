@@ -1,8 +1,9 @@
 //! Random selection of healthy instances, for DNS and prepared queries.
 
 use std::iter;
+use std::sync::Arc;
 
-use model::{RecordType, ServiceEndpoints, Shuffle, Text};
+use model::{Node, RecordType, Service, ServiceEndpoints, Shuffle, Text};
 
 use crate::budget::RowBudget;
 use crate::tables::catalog::{AddressGroup, Catalog, HealthyInstance, HealthyInstances};
@@ -91,9 +92,16 @@ pub(super) fn select_endpoints<'a>(
     EndpointFilter { record_type, prefer_wan }: EndpointFilter,
     limit: usize,
 ) -> ServiceEndpoints {
-    let candidates =
-        candidates.map(|it| (catalog.node_of(it), &it.instance.service, it.is_passing));
+    let candidates = candidates.map(|it| candidate(catalog, it));
     ServiceEndpoints::select(candidates, record_type, prefer_wan, limit)
+}
+
+/// Returns an instance as [`ServiceEndpoints::select`] takes it.
+pub(super) fn candidate<'a>(
+    catalog: &'a Catalog,
+    healthy: &'a HealthyInstance,
+) -> (&'a Arc<Node>, &'a Arc<Service>, bool) {
+    (catalog.node_of(healthy), &healthy.instance.service, healthy.is_passing)
 }
 
 /// The criteria for suitable and distinct endpoints.

@@ -88,8 +88,16 @@ fn a_host_name_is_selected_only_without_addresses() {
         let nodes = |store: &Store, record_type| {
             let (service, tag) = ("web".into(), None);
             let (only_passing, prefer_wan, limit, seed) = (false, false, 3, 7);
-            let lookup =
-                ServiceLookup { service, tag, only_passing, record_type, prefer_wan, limit, seed };
+            let lookup = ServiceLookup {
+                service,
+                tag,
+                only_passing,
+                record_type,
+                prefer_wan,
+                limit,
+                seed,
+                port: None,
+            };
             let found = read(store, &lookup);
             assert!(!is_long(store, &lookup));
             Vec::from_iter(

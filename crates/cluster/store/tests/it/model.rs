@@ -268,6 +268,7 @@ pub(crate) fn unlimited_lookup(
         prefer_wan: false,
         limit: usize::MAX,
         seed: 7,
+        port: None,
     }
 }
 

@@ -166,6 +166,7 @@ fn a_lookup_finds_rare_addresses_without_visiting_every_instance() {
             prefer_wan: false,
             limit: 3,
             seed: 7,
+            port: None,
         };
         let found = read(store, &lookup);
         assert!(found.has_healthy);

@@ -66,6 +66,9 @@ pub struct ServiceLookup {
     pub limit: usize,
     /// The seed of the random selection and order.
     pub seed: u64,
+    /// Returns only instances that have a port of this name, ignoring case.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub port: Option<Text>,
 }
 
 /// The type of the DNS records that are built from endpoints, which decides the endpoints that are suitable.
@@ -111,10 +114,18 @@ impl ServiceEndpoints {
         prefer_wan: bool,
         limit: usize,
     ) -> Self {
+        Self::select_distinct(candidates, Distinct::new(record_type, prefer_wan, None), limit)
+    }
+
+    fn select_distinct<'a>(
+        candidates: impl Iterator<Item = (&'a Arc<Node>, &'a Arc<Service>, bool)>,
+        mut selection: Distinct<'a>,
+        limit: usize,
+    ) -> Self {
+        let Distinct { record_type, prefer_wan, .. } = selection;
         let endpoint = |(node, service, is_passing)| {
             Endpoint::new(Arc::clone(node), Arc::clone(service), is_passing)
         };
-        let mut selection = Distinct::new(record_type, prefer_wan);
         let (mut response, mut with_host) = (Self::default(), None);
         for candidate @ (node, service, _) in candidates {
             response.has_healthy = true;
@@ -139,14 +150,15 @@ impl ServiceEndpoints {
 struct Distinct<'a> {
     record_type: RecordType,
     prefer_wan: bool,
-    ports: BTreeSet<(&'a Text, DualStack<'a>, i64)>,
+    port_name: Option<Text>,
+    ports: BTreeSet<(&'a Text, DualStack<'a>, Option<i64>)>,
     ips: BTreeSet<IpAddr>,
 }
 
 impl<'a> Distinct<'a> {
-    fn new(record_type: RecordType, prefer_wan: bool) -> Self {
+    fn new(record_type: RecordType, prefer_wan: bool, port_name: Option<Text>) -> Self {
         let (ports, ips) = Default::default();
-        Self { record_type, prefer_wan, ports, ips }
+        Self { record_type, prefer_wan, port_name, ports, ips }
     }
 
     /// Adds the records of an instance, and returns whether any of them is new.
@@ -154,7 +166,7 @@ impl<'a> Distinct<'a> {
         let Self { record_type, prefer_wan, .. } = *self;
         let mut is_new = false;
         if record_type == RecordType::Srv {
-            let (_, port) = service.address_and_port(prefer_wan);
+            let port = service.port_number(self.port_name.as_ref(), prefer_wan);
             let addresses = DualStack::of_service(service, prefer_wan);
             is_new = self.ports.insert((&node.name, addresses, port));
         } else {
@@ -176,7 +188,18 @@ impl ServiceLookup {
             (is_passing || !(self.only_passing || is_critical))
                 .then_some((node, service, is_passing))
         });
-        ServiceEndpoints::select(healthy, self.record_type, self.prefer_wan, self.limit)
+        self.select(healthy)
+    }
+
+    /// Like [`ServiceEndpoints::select`], with the request's record type, port and limit.
+    pub fn select<'a>(
+        &self,
+        candidates: impl Iterator<Item = (&'a Arc<Node>, &'a Arc<Service>, bool)>,
+    ) -> ServiceEndpoints {
+        let candidates = candidates
+            .filter(|(_, service, _)| service.port_number(self.port.as_ref(), false).is_some());
+        let selection = Distinct::new(self.record_type, self.prefer_wan, self.port.clone());
+        ServiceEndpoints::select_distinct(candidates, selection, self.limit)
     }
 }
 

@@ -140,6 +140,19 @@ impl Service {
         &self.details().ports
     }
 
+    /// Returns the number of the port with a name, ignoring case, or else the service's port; `None` if no port has the name.
+    ///
+    /// The port of the `wan` address stands for the default port only.
+    pub fn port_number(&self, name: Option<&Text>, prefer_wan: bool) -> Option<i64> {
+        if let Some(name) = name.map(Text::to_lowercase) {
+            let named = self.ports().iter().find(|it| it.name.to_lowercase() == name)?;
+            if !named.is_default {
+                return Some(named.port);
+            }
+        }
+        Some(self.address_and_port(prefer_wan).1)
+    }
+
     /// Sets the named ports. Without another [`port`](Self::port) the default becomes that, for all who know only one.
     pub fn set_ports(&mut self, ports: Vec<ServicePort>) {
         if let Some(default) = ports.iter().find(|it| it.is_default && self.port == 0) {

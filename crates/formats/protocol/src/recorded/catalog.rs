@@ -43,7 +43,18 @@ pub(super) fn fields() -> Messages {
     let report = Registration { mode: RegistrationMode::Report, ..Registration::default() };
     let bound = Session { service_checks: Some(Arc::new(vec!["c".into()])), ..session() };
     let endpoint = Endpoint::new(Arc::default(), Arc::new(weighted_service(service())), true);
+    let lookup = ServiceLookup {
+        service: "api".into(),
+        tag: None,
+        only_passing: false,
+        record_type: RecordType::Srv,
+        prefer_wan: false,
+        limit: 3,
+        seed: 30,
+        port: Some("admin".into()),
+    };
     [
+        encoded(vec![("ServiceLookup.port".to_owned(), lookup)]),
         encoded(registrations),
         encoded(vec![("Service.placement".to_owned(), placed_service(service()))]),
         encoded(vec![("Registration.Report".to_owned(), report)]),

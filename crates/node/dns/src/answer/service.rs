@@ -114,9 +114,9 @@ impl Zone {
         let mut seen = BTreeSet::new();
         for endpoint in &instances.endpoints {
             let Endpoint { node, service, weight } = endpoint;
+            let Some(port) = service.port_number(source.port, source.prefer_wan) else { continue };
             // Larger numbers can be registered; like the original, send the lower 16 bits.
-            let port = service.address_and_port(source.prefer_wan).1 & 0xffff;
-            let port = u16::try_from(port).unwrap_or(0);
+            let port = u16::try_from(port & 0xffff).unwrap_or(0);
             let addresses = addresses_of(endpoint, query, source);
             // The name of a node with a host name is an alias, which a target must not be (RFC 2782).
             let is_node = addresses.host.is_none()

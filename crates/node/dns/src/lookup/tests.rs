@@ -21,8 +21,16 @@ fn service(tag: &str, name: &str, datacenter: &str) -> Lookup {
     Lookup::Service {
         name: Text::from(name),
         tag: non_empty(tag),
+        port: None,
         datacenter: non_empty(datacenter),
     }
+}
+
+fn at_port(name: &str, mut service: Lookup) -> Lookup {
+    if let Lookup::Service { port, .. } = &mut service {
+        *port = Some(Text::from(name));
+    }
+    service
 }
 
 fn query(name: &str, datacenter: Option<&str>) -> Lookup {
@@ -145,6 +153,38 @@ fn names_in_the_domain_and_reverse_names() {
         ("10.ip6.arpa", Lookup::Reverse(None)),
         ("arpa", Lookup::Reverse(None)),
         ("example.arpa", Lookup::Reverse(None)),
+    ] {
+        assert_eq!(lookup(name), expected, "{name}");
+    }
+}
+
+#[test]
+fn named_ports() {
+    let web = |datacenter| service("", "web", datacenter);
+    for (name, expected) in [
+        ("web.service.Admin.PORT.consul", at_port("admin", web(""))),
+        ("v1.web.service.admin.port.dc2.consul", at_port("admin", service("v1", "web", "dc2"))),
+        ("web.service.admin.port.dc2.dc.consul", at_port("admin", web("dc2"))),
+        ("_web._tcp.service.admin.port.consul", at_port("admin", web(""))),
+        ("_web._tcp.admin.port.consul", at_port("admin", web(""))),
+        // ports and datacenters whose names are keywords
+        ("web.service.query.port.consul", at_port("query", web(""))),
+        ("web.service.service.port.consul", at_port("service", web(""))),
+        ("web.service.port.port.consul", at_port("port", web(""))),
+        ("web.service.port.consul", web("port")),
+        ("web.service.port.dc.consul", web("port")),
+        // the ends of these names
+        ("service.admin.port.consul", empty_non_terminal("")),
+        ("admin.port.dc2.consul", empty_non_terminal("dc2")),
+        ("port.consul", empty_non_terminal("")),
+        ("port.dc2.dc.consul", empty_non_terminal("dc2")),
+        ("port.dc.consul", empty_non_terminal("")),
+        ("service.query.port.consul", empty_non_terminal("")),
+        ("query.port.consul", empty_non_terminal("")),
+        // only services have ports
+        ("foo.node.admin.port.consul", Lookup::NoSuchName),
+        ("nearest.query.admin.port.consul", Lookup::NoSuchName),
+        ("web.service.a.b.port.consul", Lookup::NoSuchName),
     ] {
         assert_eq!(lookup(name), expected, "{name}");
     }

@@ -136,8 +136,7 @@ fn draw(found: &Found, lookup: &ServiceLookup) -> Found {
         let is_passing = endpoint.weight.unwrap_or(1) == endpoint.service.weights().passing;
         (&endpoint.node, &endpoint.service, is_passing)
     });
-    let drawn =
-        ServiceEndpoints::select(candidates, lookup.record_type, lookup.prefer_wan, lookup.limit);
+    let drawn = lookup.select(candidates);
     let response = ServiceEndpoints { has_healthy: *has_healthy, ..drawn };
     WithMeta { response, meta: found.meta }
 }

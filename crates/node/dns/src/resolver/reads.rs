@@ -213,6 +213,7 @@ impl Resolver {
             prefer_wan: false,
             limit: INSTANCES_MAX,
             seed: self.next_seed(),
+            port: None,
         };
         let Ok(instances) = self.read_service(request, scope).await else {
             return false;

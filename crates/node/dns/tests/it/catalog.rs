@@ -195,6 +195,7 @@ impl State {
             prefer_wan: translates_wan && datacenter != source.datacenter,
             limit: *limit,
             seed: *seed,
+            port: None,
         };
         Ok(QueryResult {
             service: Text::from(query.service),
@@ -216,6 +217,7 @@ impl State {
                 || *status == "critical"
                 || (question.only_passing && *status != "passing")
                 || !question.tag.as_ref().is_none_or(has_tag)
+                || service.port_number(question.port.as_ref(), false).is_none()
             {
                 continue;
             }

@@ -13,6 +13,7 @@ mod datacenters;
 mod hostile;
 mod limits;
 mod names;
+mod ports;
 mod records;
 mod recursors;
 mod settings;
