@@ -235,7 +235,7 @@ mod tests {
             failovers: 0,
             instances: QueryInstances::Endpoints(ServiceEndpoints {
                 has_healthy,
-                endpoints: Vec::new(),
+                ..ServiceEndpoints::default()
             }),
         }
     }

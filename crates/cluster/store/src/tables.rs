@@ -22,6 +22,7 @@ pub(crate) mod lock_delay;
 mod op_error;
 pub(crate) mod query;
 pub(crate) mod removed_tokens;
+mod reversed_name;
 mod rows;
 pub(crate) mod session;
 mod takeover;

@@ -79,7 +79,7 @@ pub use catalog::health_report::{
 pub use catalog::locality::Locality;
 pub use catalog::lookup::{
     AddressLookup, AddressOwner, Endpoint, NodeLookup, RecordType, ReverseLookup, ServiceEndpoints,
-    ServiceLookup, WAN, parse_address,
+    ServiceLookup, WAN, is_name_below, parse_address,
 };
 pub use catalog::node_meta;
 pub use catalog::service_details::{

@@ -179,6 +179,11 @@ pub enum ResultDetail {
         record_type: RecordType,
         /// Whether nodes outside of the caller's datacenter are returned with their WAN address if they have one.
         translate_wan: bool,
+        /// Whether an unknown query may give a result with [`ServiceEndpoints::has_names_below`] in place of an error.
+        ///
+        /// It needs no feature level, since a server that skips it responds with the error.
+        #[serde(default, skip_serializing_if = "crate::is_default")]
+        reports_miss: bool,
     },
 }
 

@@ -356,7 +356,11 @@ fn execution(portion: ResultDetail) -> ExecuteOptions {
 }
 
 fn read_requests() -> Vec<ReadRequest> {
-    let places = ResultDetail::Endpoints { record_type: RecordType::Srv, translate_wan: true };
+    let places = ResultDetail::Endpoints {
+        record_type: RecordType::Srv,
+        translate_wan: true,
+        reports_miss: false,
+    };
     vec![
         KvGet { key: "a".into() }.into(),
         KvList { prefix: "a/".into() }.into(),
@@ -442,6 +446,7 @@ fn placements() -> ServiceEndpoints {
     ServiceEndpoints {
         has_healthy: true,
         endpoints: vec![Endpoint::new(Arc::new(node()), Arc::new(service()), true)],
+        has_names_below: None,
     }
 }
 
@@ -849,7 +854,11 @@ fn parts() -> Vec<Messages> {
         [QueryInstances::Full(Vec::new()), QueryInstances::Endpoints(ServiceEndpoints::default())];
     let portions = [
         ResultDetail::Full,
-        ResultDetail::Endpoints { record_type: RecordType::Other, translate_wan: false },
+        ResultDetail::Endpoints {
+            record_type: RecordType::Other,
+            translate_wan: false,
+            reports_miss: false,
+        },
     ];
     let access = [Access::Deny, Access::Read, Access::List, Access::Write];
     let behaviors = [Behavior::Release, Behavior::Delete];

@@ -353,10 +353,11 @@ impl Resolver {
                 };
                 let instances = self.read_service(request, scope).await?;
                 let has_names_below = !instances.has_healthy
-                    && match &tag {
+                    && match (&tag, instances.has_names_below) {
                         // `_tcp`, above `_web._tcp`.
-                        None => name.starts_with(b"_"),
-                        Some(tag) => self.has_longer_tag(&name, tag, scope).await,
+                        (None, _) => name.starts_with(b"_"),
+                        (Some(_), Some(known)) => known,
+                        (Some(tag), None) => self.has_longer_tag(&name, tag, scope).await,
                     };
                 if has_names_below {
                     return Ok(zone.no_data(query));
@@ -377,6 +378,7 @@ impl Resolver {
                         detail: ResultDetail::Endpoints {
                             record_type: answer::service_record_type(query.record_type),
                             translate_wan: zone.translate_wan_addrs,
+                            reports_miss: true,
                         },
                         seed: self.next_seed(),
                     },
@@ -388,10 +390,8 @@ impl Resolver {
                 }
                 let result = match self.read(request, scope).await? {
                     Err(Error::NotFound(_)) => {
-                        // `_tcp` is above `_<query>._tcp`.
-                        let last_label = name.rsplit(|byte| *byte == b'.').next();
-                        let has_names_below = last_label.is_some_and(|it| it.starts_with(b"_"))
-                            || self.has_longer_query(&name, scope).await;
+                        let has_names_below =
+                            ends_with_protocol(&name) || self.has_longer_query(&name, scope).await;
                         return Ok(if has_names_below {
                             zone.no_data(query)
                         } else {
@@ -403,6 +403,9 @@ impl Resolver {
                 let QueryInstances::Endpoints(instances) = &result.instances else {
                     return Ok(Message::new(ResponseCode::ServFail));
                 };
+                if instances.has_names_below.is_some_and(|it| it || ends_with_protocol(&name)) {
+                    return Ok(zone.no_data(query));
+                }
                 let source = self.source(Some(&result.datacenter));
                 let host_names = answer::host_names(query, instances, source);
                 let chains = self.resolve_hosts(host_names, query, limits).await;
@@ -574,6 +577,11 @@ impl Resolver {
         const STEP: u64 = 0xd134_2543_de82_ef95;
         self.seed.fetch_add(STEP, Ordering::Relaxed)
     }
+}
+
+/// Whether the name of a query ends with a label such as `_tcp`, which is above `_<query>._tcp`.
+fn ends_with_protocol(name: &[u8]) -> bool {
+    name.rsplit(|byte| *byte == b'.').next().is_some_and(|it| it.starts_with(b"_"))
 }
 
 /// Bounds the records of a host name. Aliases count apart, so that they don't take the place of addresses.

@@ -618,7 +618,14 @@ async fn a_query_finds_what_its_own_token_may_see() {
         for (detail, limit) in [
             (ResultDetail::Full, 1),
             (ResultDetail::Full, 0),
-            (ResultDetail::Endpoints { record_type: RecordType::Srv, translate_wan: false }, 1),
+            (
+                ResultDetail::Endpoints {
+                    record_type: RecordType::Srv,
+                    translate_wan: false,
+                    reports_miss: false,
+                },
+                1,
+            ),
         ] {
             let options = ExecuteOptions {
                 datacenter: text("dc1"),

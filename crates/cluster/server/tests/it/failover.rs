@@ -41,7 +41,11 @@ fn execute(detail: ResultDetail) -> QueryExecute {
 
 #[tokio::test(start_paused = true)]
 async fn datacenters_that_drop_packets_are_skipped_in_time() {
-    let dns = ResultDetail::Endpoints { record_type: RecordType::A, translate_wan: false };
+    let dns = ResultDetail::Endpoints {
+        record_type: RecordType::A,
+        translate_wan: false,
+        reports_miss: false,
+    };
     for (detail, millis_max) in [(ResultDetail::Full, 2000), (dns, 900)] {
         let env = with_query().await;
         let request = execute(detail);

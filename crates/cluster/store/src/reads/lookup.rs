@@ -7,7 +7,7 @@ use model::{AddressLookup, AddressOwner, NodeLookup, ReverseLookup, Row, Service
 use crate::reads::catalog::has_tag;
 use crate::reads::selection::{EndpointFilter, Selection, candidate};
 use crate::tables::Table;
-use crate::tables::catalog::HealthyInstance;
+use crate::tables::catalog::{HealthyInstance, Label};
 use crate::view::{IndexedResponse, Read, ReadContext, View};
 
 impl Read for NodeLookup {
@@ -40,16 +40,27 @@ impl Read for ReverseLookup {
 impl Read for ServiceLookup {
     fn execute(&self, view: &View, cx: ReadContext<'_>) -> IndexedResponse<Self::Response> {
         let catalog = &view.state().catalog;
+        let name = self.service.to_lowercase();
         let tag = self.tag.as_ref().map(Text::to_lowercase);
-        let matches = |HealthyInstance { instance, is_passing, .. }: &HealthyInstance| {
-            (*is_passing || !self.only_passing)
-                && has_tag(&instance.service, tag.as_ref())
-                && instance.service.port_number(self.port.as_ref(), false).is_some()
-                && instance.is_visible(cx.permissions)
+        let counts = |it: &HealthyInstance| {
+            (it.is_passing || !self.only_passing) && it.instance.is_visible(cx.permissions)
         };
-        let selection = Selection::new(catalog, &self.service, &matches, self.seed, cx.budget);
+        let matches = |it: &HealthyInstance| {
+            let service = &it.instance.service;
+            has_tag(service, tag.as_ref())
+                && service.port_number(self.port.as_ref(), false).is_some()
+                && counts(it)
+        };
+        let selection = Selection::new(catalog, &name, &matches, self.seed, cx.budget);
+        let few = (tag.iter().map(Label::tag).chain(self.port.iter().map(Label::port)))
+            .find_map(|label| catalog.healthy_instances_with(&name, label, self.limit, cx.budget));
+        let selection = few.as_ref().map_or(selection, |few| selection.among(few));
         let filter = EndpointFilter { record_type: self.record_type, prefer_wan: self.prefer_wan };
-        let response = self.select(selection.for_records(filter).map(|it| candidate(catalog, it)));
+        let candidates = selection.for_records(filter).map(|it| candidate(catalog, it));
+        let mut response = self.select(candidates);
+        if let Some(tag) = tag.as_ref().filter(|_| !response.has_healthy) {
+            response.has_names_below = Some(catalog.has_longer_tag(&name, tag, counts, cx.budget));
+        }
         let tables = [Table::Nodes, Table::Services, Table::Checks];
         IndexedResponse::for_tables(view, cx.watch, &tables, response)
     }

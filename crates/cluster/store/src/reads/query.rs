@@ -9,14 +9,14 @@ use std::sync::Arc;
 use model::{
     Error, ExecuteOptions, ExplainedQuery, PreparedQuery, QueryExecute, QueryExecuteRemote,
     QueryExplain, QueryGet, QueryInstances, QueryList, QueryResult, QueryService, ResultDetail,
-    Row, THIS_AGENT, THIS_CLIENT, Text,
+    Row, ServiceEndpoints, THIS_AGENT, THIS_CLIENT, Text,
 };
 
 use crate::budget::RowBudget;
 use crate::changes::ChangeKind;
 use crate::reads::selection::{EndpointFilter, Selection, select_endpoints};
 use crate::tables::Table;
-use crate::tables::catalog::{Catalog, HealthyInstance, eq_lowercase};
+use crate::tables::catalog::{Catalog, HealthyInstance, Label, eq_lowercase};
 use crate::view::{IndexedResponse, Read, ReadContext, View};
 
 /// The number of leading results among which the reference node's instance is moved to the front, as in the original.
@@ -71,6 +71,12 @@ impl Read for QueryExecute {
             let dns_ttl = resolved.query.dns_ttl.clone();
             execute(view, service, dns_ttl, near, &self.options, &cx)
         });
+        let executed = match (executed, self.options.detail) {
+            (Err(Error::NotFound(_)), ResultDetail::Endpoints { reports_miss: true, .. }) => {
+                Ok(miss(view, self, &cx))
+            }
+            (executed, _) => executed,
+        };
         IndexedResponse::for_tables(view, cx.watch, &TABLES, executed)
     }
 }
@@ -92,6 +98,20 @@ impl View {
     }
 }
 
+/// Returns the result for DNS of a query that doesn't exist.
+fn miss(view: &View, request: &QueryExecute, cx: &ReadContext<'_>) -> QueryResult {
+    let mut longer = cx.budget.take(view.state().queries.below(&request.query));
+    let has_names_below = Some(longer.any(|query| query.is_visible(cx.permissions)));
+    let endpoints = ServiceEndpoints { has_names_below, ..ServiceEndpoints::default() };
+    QueryResult {
+        service: Text::default(),
+        dns_ttl: Text::default(),
+        datacenter: request.options.datacenter.clone(),
+        failovers: 0,
+        instances: QueryInstances::Endpoints(endpoints),
+    }
+}
+
 /// Executes a query. The instances are sorted by distance from `near` if coordinates are known, and random otherwise.
 fn execute(
     view: &View,
@@ -108,9 +128,15 @@ fn execute(
     };
     let selection = Selection::new(catalog, &service.service, &matches, options.seed, cx.budget);
     let ignored = &service.details().ignore_check_ids;
-    let healthy = (!ignored.is_empty()).then(|| {
-        catalog.healthy_instances_ignoring(&service.service.to_lowercase(), ignored, cx.budget)
-    });
+    let name = service.service.to_lowercase();
+    let healthy = if ignored.is_empty() {
+        let limit = if near.is_empty() { limit(options) } else { usize::MAX };
+        cx.budget.take(wanted.required.iter()).find_map(|tag| {
+            catalog.healthy_instances_with(&name, Label::tag(tag), limit, cx.budget)
+        })
+    } else {
+        Some(catalog.healthy_instances_ignoring(&name, ignored, cx.budget))
+    };
     let selection = healthy.as_ref().map_or(selection, |healthy| selection.among(healthy));
     let no_node = Text::default();
     let near = match near {
@@ -152,10 +178,7 @@ fn take_instances<'a>(
     candidates: impl Iterator<Item = &'a HealthyInstance>,
     options: &ExecuteOptions,
 ) -> QueryInstances {
-    let limit = match options.limit {
-        0 => usize::MAX,
-        limit => limit,
-    };
+    let limit = limit(options);
     match endpoint_filter(options) {
         Some(filter) => {
             QueryInstances::Endpoints(select_endpoints(catalog, candidates, filter, limit))
@@ -166,11 +189,19 @@ fn take_instances<'a>(
     }
 }
 
+/// Returns the most instances that an execution returns.
+fn limit(options: &ExecuteOptions) -> usize {
+    match options.limit {
+        0 => usize::MAX,
+        limit => limit,
+    }
+}
+
 /// Returns the filter for a DNS query; `None` if whole instances are requested.
 fn endpoint_filter(options: &ExecuteOptions) -> Option<EndpointFilter> {
     match options.detail {
         ResultDetail::Full => None,
-        ResultDetail::Endpoints { record_type, translate_wan } => {
+        ResultDetail::Endpoints { record_type, translate_wan, reports_miss: _ } => {
             Some(EndpointFilter { record_type, prefer_wan: translate_wan && !options.is_local() })
         }
     }

@@ -16,6 +16,7 @@ mod failing;
 mod healthy;
 mod ids;
 mod instances;
+mod labels;
 mod names;
 mod part;
 mod revert;
@@ -29,6 +30,8 @@ use addresses::AddressIndex;
 pub(crate) use healthy::{AddressGroup, HealthyInstance, HealthyInstances};
 pub(crate) use ids::is_id_prefix;
 use instances::InstanceRow;
+pub(crate) use labels::Label;
+use labels::Labels;
 use names::ServiceNames;
 pub(crate) use rows::CatalogRows;
 use sums::{CatalogSums, hash_service};
@@ -52,6 +55,7 @@ pub(crate) struct Catalog {
     instances: OrdMap<IndexKey, InstanceRow>,
     /// The healthy instances by lower-case service name.
     healthy: OrdMap<Text, HealthyInstances>,
+    labels: Labels,
     service_names: ServiceNames,
     tallies: Tallies,
     addresses: AddressIndex,

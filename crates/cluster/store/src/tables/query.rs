@@ -17,6 +17,7 @@ use crate::digest::{RowSum, hash_row};
 use crate::history::RowKey;
 use crate::restore::deletes_missing;
 use crate::tables::Table;
+use crate::tables::reversed_name::ReversedName;
 use crate::template::{Template, TemplateError, check_template};
 
 /// The queries by id, by name and by session.
@@ -27,6 +28,8 @@ pub(crate) struct Queries {
     by_name: OrdMap<Text, Uuid>,
     /// The templates in `by_name`. Each matches all names that start with its own.
     templates: OrdMap<Text, Uuid>,
+    /// The queries in `by_name` whose names have a dot.
+    dotted: OrdMap<ReversedName, Uuid>,
     /// The queries that are bound to a session, as (session, query).
     by_session: OrdSet<(Uuid, Uuid)>,
     /// The digest of the rows.
@@ -68,6 +71,9 @@ impl Queries {
             if is_template(&query) {
                 self.templates.insert(name.clone(), query.id);
             }
+            if name.contains(&b'.') {
+                self.dotted.insert(ReversedName::new(&name), query.id);
+            }
             self.by_name.insert(name, query.id);
         }
         if let Some(session) = query.session {
@@ -86,6 +92,7 @@ impl Queries {
         {
             self.by_name.remove(&name);
             self.templates.remove(&name);
+            self.dotted.remove(&ReversedName::new(&name));
         }
         if let Some(session) = query.session {
             self.by_session.remove(&(session, id));
@@ -101,6 +108,11 @@ impl Queries {
     /// Returns the query with this name, ignoring case. The empty name belongs to the template that matches all names.
     pub(crate) fn by_name(&self, name: &Text) -> Option<&Arc<PreparedQuery>> {
         self.get(*self.by_name.get(&name.to_lowercase())?)
+    }
+
+    /// Returns the queries whose names end with a dot and `name`, ignoring case.
+    pub(crate) fn below(&self, name: &Text) -> impl Iterator<Item = &Arc<PreparedQuery>> {
+        self.dotted.range(ReversedName::below(name)).filter_map(|(_, id)| self.get(*id))
     }
 
     /// Returns all queries, sorted by id.

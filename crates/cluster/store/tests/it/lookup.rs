@@ -132,7 +132,11 @@ fn a_query_near_the_client_begins_with_its_node() {
     apply(&mut store, Command::QuerySet(Box::new(QuerySet { query, create: true })));
     for (name, address) in nodes {
         let client = address.parse::<IpAddr>().ok();
-        let detail = ResultDetail::Endpoints { record_type: RecordType::A, translate_wan: false };
+        let detail = ResultDetail::Endpoints {
+            record_type: RecordType::A,
+            translate_wan: false,
+            reports_miss: false,
+        };
         let (datacenter, source) =
             (Text::default(), QuerySource { client, ..QuerySource::default() });
         let options = ExecuteOptions { datacenter, source, limit: 1, detail, seed: 1 };

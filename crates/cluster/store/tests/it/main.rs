@@ -13,6 +13,7 @@ mod history;
 mod import;
 mod kv_pages;
 mod kv_replication;
+mod labels;
 mod lookup;
 mod model;
 mod naive;

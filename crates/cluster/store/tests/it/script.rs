@@ -792,6 +792,7 @@ fn execution(named: &Arguments<'_>, words: &[String]) -> ExecuteOptions {
         detail: shown.map_or(ResultDetail::Full, |shown| ResultDetail::Endpoints {
             record_type: shown,
             translate_wan: words.iter().any(|word| word == "translating"),
+            reports_miss: false,
         }),
         seed: named.get("seed").unwrap_or("1").parse().unwrap(),
     }

@@ -101,6 +101,11 @@ pub struct ServiceEndpoints {
     pub has_healthy: bool,
     /// The selected endpoints.
     pub endpoints: Vec<Endpoint>,
+    /// After a miss of a tag or a prepared query: whether another one ends with a dot and the name that was asked for.
+    ///
+    /// The name then exists in DNS, without records (RFC 8020). `None` if the server hasn't looked.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub has_names_below: Option<bool>,
 }
 
 impl ServiceEndpoints {
@@ -234,6 +239,13 @@ impl Node {
             .filter(|address| !address.is_empty())
             .unwrap_or(&self.address)
     }
+}
+
+/// Returns whether a name ends with a dot and `suffix`, which must be in lower case.
+pub fn is_name_below(name: &Text, suffix: &[u8]) -> bool {
+    let name = name.to_lowercase();
+    let before = name.strip_suffix(suffix);
+    before.is_some_and(|before| before.len() > 1 && before.ends_with(b"."))
 }
 
 /// Parses an IP address; `None` if the text is a host name. IPv4-mapped IPv6 addresses become IPv4 addresses.

@@ -53,7 +53,12 @@ pub(super) fn fields() -> Messages {
         seed: 30,
         port: Some("admin".into()),
     };
+    let (record_type, translate_wan) = (RecordType::Srv, false);
+    let detail = ResultDetail::Endpoints { record_type, translate_wan, reports_miss: true };
+    let miss = ServiceEndpoints { has_names_below: Some(false), ..ServiceEndpoints::default() };
     [
+        encoded(vec![("ResultDetail.reports_miss".to_owned(), detail)]),
+        encoded(vec![("ServiceEndpoints.has_names_below".to_owned(), miss)]),
         encoded(vec![("ServiceLookup.port".to_owned(), lookup)]),
         encoded(registrations),
         encoded(vec![("Service.placement".to_owned(), placed_service(service()))]),

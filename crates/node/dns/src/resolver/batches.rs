@@ -129,7 +129,7 @@ impl Drop for InFlight<'_> {
 
 /// Selects the instances of one request from those of its batch.
 fn draw(found: &Found, lookup: &ServiceLookup) -> Found {
-    let ServiceEndpoints { has_healthy, endpoints } = &found.response;
+    let ServiceEndpoints { has_healthy, ref endpoints, has_names_below } = found.response;
     let candidates = Shuffle::new(endpoints.len(), lookup.seed).map(|at| {
         let endpoint = &endpoints[at];
         // The health of an instance only decides which of its two weights it has.
@@ -137,6 +137,6 @@ fn draw(found: &Found, lookup: &ServiceLookup) -> Found {
         (&endpoint.node, &endpoint.service, is_passing)
     });
     let drawn = lookup.select(candidates);
-    let response = ServiceEndpoints { has_healthy: *has_healthy, ..drawn };
+    let response = ServiceEndpoints { has_healthy, has_names_below, ..drawn };
     WithMeta { response, meta: found.meta }
 }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use model::subscription::{ListQuery, Rows};
 use model::{
     AddressLookup, AddressOwner, CatalogNodes, Error, HealthService, Node, NodeLookup, QueryList,
-    ReverseLookup, ServiceEndpoints, ServiceLookup, Text, TypedRead,
+    ReverseLookup, ServiceEndpoints, ServiceLookup, Text, TypedRead, is_name_below,
 };
 use rpc::{Consistency, List, ReadOptions};
 
@@ -199,6 +199,8 @@ impl Resolver {
     }
 
     /// Whether an instance of a service has a tag that ends with a dot and `tag`.
+    ///
+    /// It reads all instances, so it is only for a miss that doesn't tell: from a subscription, or from HashiCorp's servers.
     pub(super) async fn has_longer_tag(
         &self,
         service: &Text,
@@ -219,13 +221,13 @@ impl Resolver {
             return false;
         };
         let mut tags = instances.endpoints.iter().flat_map(|it| it.service.tags.iter().flatten());
-        tags.any(|longer| is_below(longer, tag))
+        tags.any(|longer| is_name_below(longer, tag))
     }
 
-    /// Whether a prepared query has a name that ends with a dot and `name`.
+    /// Whether a prepared query has a name that ends with a dot and `name`. It reads all queries, as a last resort.
     pub(super) async fn has_longer_query(&self, name: &Text, scope: Scope<'_>) -> bool {
         let queries = self.read(QueryList, scope).await;
-        queries.is_ok_and(|queries| queries.iter().any(|it| is_below(&it.name, name)))
+        queries.is_ok_and(|queries| queries.iter().any(|it| is_name_below(&it.name, name)))
     }
 
     /// Whether the datacenter of `scope`, which must be in lower case, is known.
@@ -242,11 +244,4 @@ impl Resolver {
 /// Whether nodes may be readable although a [`ReverseLookup`] failed. Before version 8 of the ACLs, they need no token.
 fn leaves_nodes_readable(error: &Error) -> bool {
     *error.kind() == Error::AclNotFound
-}
-
-/// Whether a name ends with a dot and `suffix`, which must be in lower case.
-fn is_below(name: &Text, suffix: &[u8]) -> bool {
-    let name = name.to_lowercase();
-    let before = name.strip_suffix(suffix);
-    before.is_some_and(|before| before.len() > 1 && before.ends_with(b"."))
 }

@@ -27,6 +27,8 @@ pub(crate) struct State {
     queries: Vec<Query>,
     /// The staleness that followers report.
     pub(crate) last_contact: Duration,
+    /// What each miss says about the names below it; `None` as with HashiCorp's servers.
+    pub(crate) has_names_below: Option<bool>,
     /// Whether all reads fail.
     pub(crate) is_down: bool,
     /// Whether reads are pending when first polled.
@@ -172,13 +174,15 @@ impl State {
     /// Executes a prepared query. Instances are in catalog order, not sorted by distance.
     fn execute(&self, question: &QueryExecute) -> Result<QueryResult, Error> {
         let mut queries = self.queries.iter();
+        let unknown = Query { name: "", service: "-", ttl: "", failover_datacenter: "" };
         let query = queries.find(|it| question.query == *it.name);
+        let query = query.or(self.has_names_below.map(|_| &unknown));
         let query = query.ok_or_else(|| Error::NotFound("Query not found".to_owned()))?;
         if query.service.is_empty() {
             return Err(Error::invalid("a template that can't be filled in"));
         }
         let ExecuteOptions { datacenter, source, limit, detail: portion, seed } = &question.options;
-        let ResultDetail::Endpoints { record_type: shown, translate_wan: translates_wan } =
+        let ResultDetail::Endpoints { record_type: shown, translate_wan: translates_wan, .. } =
             *portion
         else {
             panic!("names show places");
@@ -236,6 +240,7 @@ impl State {
                 answer.endpoints.push(placement.clone());
             }
         }
+        answer.has_names_below = self.has_names_below.filter(|_| !answer.has_healthy);
         answer
     }
 }

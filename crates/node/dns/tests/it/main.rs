@@ -12,6 +12,7 @@ mod client;
 mod datacenters;
 mod hostile;
 mod limits;
+mod misses;
 mod names;
 mod ports;
 mod records;

@@ -89,7 +89,7 @@ fn result(response: ExecuteResponse, options: &ExecuteOptions) -> QueryResult {
     let rows = catalog::instances(instances);
     let instances = match options.detail {
         ResultDetail::Full => QueryInstances::Full(rows),
-        ResultDetail::Endpoints { record_type, translate_wan } => {
+        ResultDetail::Endpoints { record_type, translate_wan, reports_miss: _ } => {
             let prefer_wan = translate_wan && datacenter != options.source.datacenter;
             let limit = if options.limit == 0 { usize::MAX } else { options.limit };
             let healthy = rows.iter().map(|it| (&it.node, &it.service, catalog::is_passing(it)));

@@ -33,6 +33,11 @@ impl InstanceRow {
         Self { instance, changed, may_have_stale_node: false, healthy_position: None }
     }
 
+    /// Returns the entry for the list of healthy instances, unless a check is critical.
+    pub(super) fn if_healthy(&self) -> Option<HealthyInstance> {
+        self.healthy_instance(|_| true)
+    }
+
     /// Returns the entry for the list of healthy instances, unless a check that counts is critical.
     fn healthy_instance(&self, counts: impl Fn(&Check) -> bool) -> Option<HealthyInstance> {
         let checks = &self.instance.checks;
@@ -75,15 +80,18 @@ impl Catalog {
         self.instances
             .range((name_lower.clone(), Text::default(), Text::default())..)
             .take_while(move |((name, _, _), _)| name == name_lower)
-            .map(|((_, node, _), row)| {
-                match row.may_have_stale_node.then(|| self.nodes.get(node)).flatten() {
-                    Some(node) if !Arc::ptr_eq(node, &row.instance.node) => {
-                        let Instance { service, checks, .. } = &*row.instance;
-                        InstanceRow::new(Arc::clone(node), Arc::clone(service), checks.clone())
-                    }
-                    Some(_) | None => row.clone(),
-                }
-            })
+            .map(|((_, node, _), row)| self.with_current_node(node, row))
+    }
+
+    /// Returns a row with the current version of its node.
+    pub(super) fn with_current_node(&self, node_lower: &Text, row: &InstanceRow) -> InstanceRow {
+        match row.may_have_stale_node.then(|| self.nodes.get(node_lower)).flatten() {
+            Some(node) if !Arc::ptr_eq(node, &row.instance.node) => {
+                let Instance { service, checks, .. } = &*row.instance;
+                InstanceRow::new(Arc::clone(node), Arc::clone(service), checks.clone())
+            }
+            Some(_) | None => row.clone(),
+        }
     }
 
     /// Returns the healthy instances of the service with a lower-case name.
@@ -182,7 +190,7 @@ impl Catalog {
 
     /// Inserts an instance, and updates the list of healthy instances. `row` has the position of the row that it replaces.
     pub(super) fn insert_instance(&mut self, key: IndexKey, mut row: InstanceRow) {
-        match (row.healthy_position.take(), row.healthy_instance(|_| true)) {
+        match (row.healthy_position.take(), row.if_healthy()) {
             (position, Some(instance)) => {
                 let healthy = self.healthy.entry(key.0.clone()).or_default();
                 row.healthy_position = Some(healthy.put(position, instance));
@@ -191,13 +199,16 @@ impl Catalog {
             (None, None) => {}
         }
         let instance = Arc::clone(&row.instance);
-        let before = self.instances.insert(key, row);
-        self.tallies.replace(before.as_ref().map(|row| &*row.instance), Some(&instance));
+        let before = self.instances.insert(key.clone(), row);
+        let before = before.as_ref().map(|row| &*row.instance);
+        self.tallies.replace(before, Some(&instance));
+        self.relabel(&key, [before.map(|it| &*it.service), Some(&instance.service)]);
     }
 
     pub(super) fn remove_instance(&mut self, key: &IndexKey) {
         let Some(row) = self.instances.remove(key) else { return };
         self.tallies.replace(Some(&row.instance), None);
+        self.relabel(key, [Some(&row.instance.service), None]);
         if let Some(position) = row.healthy_position {
             self.remove_healthy(&key.0, position);
         }
