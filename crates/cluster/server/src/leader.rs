@@ -10,6 +10,7 @@ mod lock_delays;
 mod peers;
 mod promotion;
 mod reconcile;
+mod restored_nodes;
 mod sessions;
 mod token_expiry;
 
@@ -222,12 +223,16 @@ async fn run_restartable_duties(
         announce(local, RESTORED).await;
     }
     let mut replaced = signals.replaced.clone();
+    let mut is_own_catalog = false;
     loop {
         while !local.hold.is_serving() {
             Box::pin(pause_duties(core)).await;
         }
         replaced.borrow_and_update();
         Box::pin(crate::backups::orphans::release(local, proposer)).await;
+        if is_own_catalog {
+            Box::pin(restored_nodes::reconcile(&catalog)).await;
+        }
         tokio::select! {
             biased;
             changed = replaced.changed() => if changed.is_err() { return },
@@ -247,6 +252,7 @@ async fn run_restartable_duties(
             () = label("acl replication", acl_replicator.run()) => {}
             () = label("kv replication", kv_replication::run(core)) => {}
         }
+        is_own_catalog = snapshots.take_own_catalog() && local.hold.is_serving();
         if local.hold.is_serving() {
             tracing::info!("a snapshot was restored; restarting the leader duties");
             announce(local, RESTORED).await;

@@ -13,7 +13,7 @@ use model::history::RestoreTerms;
 use model::takeover::Phase;
 use model::{
     Command, CommandResponse, Error, Index, RestoreBegin, RestoreChunk, RestoreCommit, RestorePart,
-    TokenCheck,
+    Section, TokenCheck,
 };
 use rpc::{ByteStream, CallError, Hop, RestoreOptions, RestoreSummary, ServerError};
 use scheduler::{DropInBackground, Priority, offload};
@@ -33,7 +33,7 @@ use crate::leader;
 use crate::local::LocalServer;
 use crate::proposer::Proposer;
 use crate::restore_preview;
-use crate::restore_review::Review;
+use crate::restore_review::{Review, is_own};
 use crate::route::{self, Target};
 use crate::snapshots::Snapshots;
 
@@ -280,6 +280,7 @@ async fn send(
     let VerifiedArchive { state, snapshot_index, verified, hash, part, credentials, takeover } =
         checked;
     let proposer = &core.proposer;
+    let has_catalog = part.as_ref().is_none_or(|it| it.includes(Section::Catalog));
     let (last_index, follows) = (verified.last_index, verified.follows);
     let begin = RestoreBegin { id, last_index, snapshot_index, part: part.clone(), follows };
     proposer.propose_for(author, Command::RestoreBegin(begin)).await.map_err(
@@ -316,6 +317,7 @@ async fn send(
     while let Some(proposed) = sent.next().await {
         proposed.map_err(interrupted)?;
     }
+    core.snapshots.note_own_catalog(has_catalog && is_own(&core.local, &credentials.provenance));
     let of_access = match review {
         Some(review) => review.conclude(credentials).await?,
         None => RestoreSummary::default(),

@@ -6,9 +6,10 @@ use model::takeover::Phase;
 use model::{Error, Index, Text};
 use rpc::RestoreSummary;
 use scheduler::{Priority, offload};
-use store::archive::{Credentials, Revision, TokenReview, TokenRule};
+use store::archive::{Credentials, Provenance, Revision, TokenReview, TokenRule};
 use store::{StoreReader, View, WatchSet};
 
+use crate::directory;
 use crate::local::LocalServer;
 use crate::restore::Reviser;
 
@@ -16,6 +17,21 @@ use crate::restore::Reviser;
 const OTHER_AUTHORITY: &str = "the snapshot is from another cluster that -init has made, and this restore brings back neither \
     its authority nor its gossip key, so the agents of that cluster can't join this one. If its servers are lost, stop these \
     servers, and start one on an empty data directory with 'consul agent -server -init -restore=BACKUP'";
+
+/// Returns whether a snapshot is known to be from this cluster, so that its agents that still run are in this pool.
+///
+/// It then has the authority with which they have joined, or one of the present servers. Shared timelines and tokens prove
+/// nothing, since the restore of another cluster's snapshot leaves those behind too.
+pub(crate) fn is_own(local: &LocalServer, snapshot: &Provenance) -> bool {
+    let Some(gossip) = local.gossip.as_ref().filter(|_| local.hold.is_serving()) else {
+        return false;
+    };
+    let has_authority = local.config.trust.is_enrolled
+        && snapshot.trust.shares_authority(local.state.view().trust());
+    let servers = directory::server_members(gossip);
+    let mut ids = servers.iter().filter_map(directory::node_id);
+    has_authority || ids.any(|id| snapshot.server_ids.contains(&Text::from(id)))
+}
 
 /// The comparison of a snapshot with the running cluster.
 pub(crate) struct Review {

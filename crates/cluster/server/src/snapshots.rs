@@ -1,6 +1,7 @@
 //! Limits the saves, restores and dry runs that run at the same time.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use model::Error;
 use tokio::sync::{Mutex, MutexGuard, Notify, OwnedSemaphorePermit, Semaphore};
@@ -24,6 +25,8 @@ pub(crate) struct Snapshots {
     restoring: Mutex<()>,
     /// Notified when an interrupted restore is left open.
     restore_abandoned: Notify,
+    /// Whether the restore that this leader is committing brings back an earlier catalog of its own cluster.
+    restores_own_catalog: AtomicBool,
 }
 
 impl Snapshots {
@@ -34,6 +37,7 @@ impl Snapshots {
             saves: Arc::new(Semaphore::new(SAVES_MAX)),
             restoring: Mutex::new(()),
             restore_abandoned: Notify::new(),
+            restores_own_catalog: AtomicBool::new(false),
         }
     }
 
@@ -64,6 +68,16 @@ impl Snapshots {
     /// Returns the guard of a restore whose entries may be in the log.
     pub(crate) fn open_restore(&self) -> OpenRestore<'_> {
         OpenRestore { abandoned: &self.restore_abandoned, is_closed: false }
+    }
+
+    /// Notes whether a restore brings back an earlier catalog of this cluster, for the duties that restart after its commit.
+    pub(crate) fn note_own_catalog(&self, is_own: bool) {
+        self.restores_own_catalog.store(is_own, Relaxed);
+    }
+
+    /// Returns and clears that note.
+    pub(crate) fn take_own_catalog(&self) -> bool {
+        self.restores_own_catalog.swap(false, Relaxed)
     }
 
     /// Waits until a guard is dropped while its restore is open.

@@ -273,12 +273,27 @@ impl Catalog<'_> {
         Ok(())
     }
 
-    /// Whether gossip sees a majority of the voters as alive.
-    fn gossip_sees_quorum(&self, gossip: &Gossip) -> bool {
+    /// Deregisters a node that gossip doesn't know, unless it has joined meanwhile.
+    pub(super) async fn deregister_unknown(
+        &self,
+        gossip: &Gossip,
+        name: Text,
+    ) -> Result<(), Error> {
+        if !gossip.members_named(&name.to_str_lossy()).is_empty() {
+            return Ok(());
+        }
+        tracing::info!("member '{}' is unknown, deregistering", name.to_str_lossy());
+        let gone = Deregistration { node: name, target: DeregisterTarget::Node };
+        self.proposer.propose(Command::Deregister(gone)).await.map(drop)
+    }
+
+    /// Whether gossip has seen a majority of the voters as alive for at least `age`.
+    pub(super) fn gossip_sees_quorum(&self, gossip: &Gossip, age: Duration) -> bool {
         let servers = directory::servers(gossip, &self.local.config.datacenter);
+        let is_old = |name: &str| gossip.member(name).is_some_and(|it| it.since.elapsed() >= age);
         let alive: BTreeSet<_> = servers
             .iter()
-            .filter(|server| server.is_alive())
+            .filter(|server| server.is_alive() && is_old(&server.name))
             .filter_map(|server| server.id)
             .collect();
         let voters = self.local.consensus.status().voters;
@@ -420,19 +435,13 @@ impl Sweep {
                 None => pause = autopilot::UNKNOWN_TIMEOUT,
             }
         }
-        if !catalog.gossip_sees_quorum(gossip) {
+        if !catalog.gossip_sees_quorum(gossip, Duration::ZERO) {
             // Gossip may be partitioned, so a missing member proves nothing.
             self.unknown.clear();
             return Ok(pause);
         }
         for name in self.due(unknown, Instant::now()) {
-            if !gossip.members_named(&name.to_str_lossy()).is_empty() {
-                // The member has joined during this sweep.
-                continue;
-            }
-            tracing::info!("member '{}' is unknown, deregistering", name.to_str_lossy());
-            let gone = Deregistration { node: name, target: DeregisterTarget::Node };
-            catalog.proposer.propose(Command::Deregister(gone)).await?;
+            catalog.deregister_unknown(gossip, name).await?;
         }
         Ok(pause)
     }
@@ -479,7 +488,11 @@ async fn member_names(gossip: &Gossip, rows_max: usize) -> Vec<String> {
 }
 
 /// Runs [`unknown`], off the event loop if there are more than `rows_max` members or checks.
-async fn find_unknown(members: Vec<String>, view: View, rows_max: usize) -> BTreeSet<Text> {
+pub(super) async fn find_unknown(
+    members: Vec<String>,
+    view: View,
+    rows_max: usize,
+) -> BTreeSet<Text> {
     if members.len() <= rows_max {
         let budget = RowBudget::new(rows_max);
         let nodes = unknown(&members, &view, &budget);

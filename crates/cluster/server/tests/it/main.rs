@@ -36,6 +36,7 @@ mod remote_tokens;
 mod replacements;
 mod reports;
 mod restore_previews;
+mod restored_nodes;
 mod restores;
 mod rotations;
 mod rpc_network;

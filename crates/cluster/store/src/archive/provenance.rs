@@ -1,5 +1,6 @@
 //! Where a snapshot comes from, and whether that makes it the wrong file for a cluster.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use model::history::TimelineEnd;
@@ -31,6 +32,8 @@ pub struct Provenance {
     pub mesh_root: Option<Text>,
     /// The ends of the timelines from which it has come, with its own last.
     pub ends: Vec<TimelineEnd>,
+    /// The node ids of its servers.
+    pub server_ids: BTreeSet<Text>,
 }
 
 /// Collects the [`Provenance`] from the records of a snapshot.
@@ -64,6 +67,9 @@ impl ProvenanceReader {
                     // A current Consul writes the name with each node.
                     let name = Some(text(object, "Datacenter")).filter(|it| !it.is_empty());
                     self.found.datacenter = self.found.datacenter.take().or(name);
+                }
+                if registration.service.as_ref().is_some_and(|it| it.id == CONSUL) {
+                    self.found.server_ids.insert(registration.node.id.clone());
                 }
                 self.has_covered_output |= registration.checks.iter().any(|check| {
                     check.check_id == "serfHealth"
@@ -135,7 +141,7 @@ impl View {
 
     /// Returns whether a token is neither built in, nor an administrator's, nor issued by the authority.
     fn has_application_tokens(&self) -> bool {
-        let issued = std::collections::BTreeSet::from_iter(self.trust().issued().map(|it| &it.0));
+        let issued = BTreeSet::from_iter(self.trust().issued().map(|it| &it.0));
         self.tokens().any(|token| {
             token.id != ANONYMOUS
                 && !issued.contains(&token.id)

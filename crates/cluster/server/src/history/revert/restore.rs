@@ -76,6 +76,7 @@ async fn commit(
     undo: UndoRestore,
     author: &Author,
 ) -> Result<(Reverted, bool), Error> {
+    core.snapshots.note_own_catalog(true);
     let command = Command::History(Box::new(HistoryOp::UndoRestore(undo)));
     let CommandResponse::Restored(restored) = core.proposer.propose_for(author, command).await?
     else {
