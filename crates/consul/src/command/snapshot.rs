@@ -12,6 +12,7 @@ mod earlier;
 mod encryption;
 mod inspect;
 mod list;
+mod lost_tokens;
 pub(super) mod point;
 mod rebuild;
 mod redact;

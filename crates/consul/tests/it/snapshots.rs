@@ -359,6 +359,54 @@ fn a_dry_run_predicts_the_restore() {
 }
 
 #[test]
+fn a_dry_run_names_the_instances_whose_tokens_the_snapshot_lacks() {
+    let dir = tempfile::tempdir().unwrap();
+    let agent = start_with_tokens(dir.path(), "s1");
+    let new_token = |description: &str, service: &str| {
+        let identities = json!([{"ServiceName": service}]);
+        let node = json!([{"NodeName": "n", "Datacenter": "dc1"}]);
+        let body = json!({"Description": description, "ServiceIdentities": identities, "NodeIdentities": node});
+        agent.request("PUT", "/v1/acl/token", body.to_string().as_bytes()).json()
+    };
+    let register = |id: &str, service: &str, token: &Value| {
+        let body =
+            json!({"Node": "n", "Address": "10.0.0.1", "Service": {"ID": id, "Service": service}});
+        let path = format!("/v1/catalog/register?token={}", token["SecretID"].as_str().unwrap());
+        agent.request_ok("PUT", &path, body.to_string().as_bytes());
+    };
+    let (web, db) = (new_token("old", "web"), new_token("old", "db"));
+    register("web1", "web", &web);
+    register("db1", "db", &db);
+    let file = dir.path().join("old.snap");
+    let file = file.to_str().unwrap();
+    assert_eq!(snapshot(&agent, &["save", file]).0, Some(0));
+    let warnings = |flags: &[&str]| {
+        let (_, text) = snapshot(&agent, &[&["restore", "-dry-run"], flags, &[file]].concat());
+        Vec::from_iter(text.lines().filter(|it| it.contains(" the token ")).map(str::to_owned))
+    };
+    register("web2", "web", &web);
+    assert_eq!(warnings(&[]), [""; 0]);
+
+    // The second token may have replaced that of `db1` without a write.
+    let (web, db) = (new_token("new", "web"), new_token("rotated", "db"));
+    register("web3", "web", &web);
+    let [web, db] = [&web, &db].map(|it| it["AccessorID"].as_str().unwrap());
+    let expected = [
+        format!(
+            "  n/web3 of the service web has the token {web} \"new\", which the snapshot lacks"
+        ),
+        format!(
+            "  n/db1 of the service db may have the token {db} \"rotated\", which the snapshot lacks"
+        ),
+    ];
+    // The journal is written in the background.
+    agent.wait_for_body("/v1/history/changes?kind=service", "n/web3");
+    assert_eq!(warnings(&[]), expected);
+    assert_eq!(warnings(&["-names=1"]), expected[..1]);
+    assert_eq!(warnings(&["-skip=acl"]), [""; 0]);
+}
+
+#[test]
 fn compare_responds_with_the_json_of_a_dry_run() {
     let dir = tempfile::tempdir().unwrap();
     let agent = Agent::start(dir.path());

@@ -26,6 +26,7 @@ mod fingerprints;
 pub mod fixtures;
 mod inspect;
 mod items;
+mod lost_tokens;
 mod part;
 mod pipe;
 mod redact;
@@ -42,6 +43,7 @@ pub use digest::{Digest, SnapshotDigest, Verification, digest, verify, verify_re
 pub use digest::{digest_with, load, verify_with};
 pub use inspect::{KeyDetails, Options, Report, Usage, find_fault, inspect};
 pub use items::{SnapshotError, has_data};
+pub use lost_tokens::{Authors, InstanceWithoutToken, LostTokens};
 pub use part::{diff_part, load_state, state_of_keys};
 pub use redact::{RedactError, Redacted, redact};
 pub use revise::revise;

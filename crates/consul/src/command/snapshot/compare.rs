@@ -9,11 +9,13 @@ use client::{Client, QueryOptions};
 use model::RestorePart;
 use serde_json::json;
 use snapshots::seal::Identities;
-use snapshots::{Change, Difference, ItemKind, SnapshotError, Verification};
+use snapshots::{Change, Difference, ItemKind, LostTokens, SnapshotError, Verification};
 
 use super::source::{self, SnapshotCopy, Source};
 use super::stores::{self, Found, Wanted};
-use super::{FORMAT, agent, describe_with_file, point, printable, verify_all, wants_json};
+use super::{
+    FORMAT, agent, describe_with_file, lost_tokens, point, printable, verify_all, wants_json,
+};
 use crate::command::http;
 use crate::command::kv::pretty_json;
 use crate::command::outcome::{Failure, OK, Status};
@@ -211,10 +213,17 @@ pub(super) fn dry_run(
         stores::disconnect(&client, console);
         return Ok(print_difference(&difference?, as_json, (flags.names, true), console));
     }
-    let present = live_snapshot(&client, &leader, console);
+    let loaded = live_snapshot(&client, &leader, console).and_then(|present| {
+        let state = present.open(identities).and_then(snapshots::load_state).map_err(would_fail)?;
+        if lost_tokens::are_removed(part) {
+            let index = verification.loaded.meta.index;
+            let lost = LostTokens::new(&state, &verification.credentials, index);
+            lost_tokens::warn(lost, (&client, &leader), flags.names, console);
+        }
+        Ok((present, state))
+    });
     stores::disconnect(&client, console);
-    let present = present?;
-    let state = present.open(identities).and_then(snapshots::load_state).map_err(would_fail)?;
+    let (present, state) = loaded?;
     let snapshot = (wanted, &verification.credentials);
     let wanted = super::consent::foresee(&state, snapshot, (part, identities), parsed, console)?;
     let difference = match part {
