@@ -189,7 +189,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} answers DNS queries from stale data"
-          description: Check that every server reaches the leader.
+          description: Check that this agent reaches a server, and every server the leader.
       - alert: ConsulKeyReplicationLagging
         expr: consul_kv_replication_lag > 900 and on (job, instance) consul_raft_isLeader == 1
         labels: {severity: warning}

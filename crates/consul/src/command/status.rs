@@ -175,7 +175,7 @@ pub(super) fn no_server(error: &anyhow::Error) -> Option<Finding> {
         return None;
     };
     let finding = Critical.finding("servers", format!("this agent reaches no server: {error:#}"));
-    Some(finding.remedy("Check that the servers run, and that their RPC port is open. The agent's log has a diagnosis"))
+    Some(finding.remedy("Check that the servers run, and that their RPC port is open. Meanwhile DNS has only stale answers. The agent's log has a diagnosis"))
 }
 
 async fn ask<T>(request: impl Future<Output = Result<T, client::Error>>) -> Result<T> {

@@ -49,6 +49,19 @@ pub struct Agent {
     pub uses_no_server: bool,
     /// Whether it is a client agent whose servers give their reports only to servers.
     pub gets_no_reports: bool,
+    /// The stale DNS answers that it gives in a present outage.
+    pub stale_dns: Option<StaleDns>,
+}
+
+/// The DNS answers that an agent has given from old data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct StaleDns {
+    /// Their number.
+    pub answers: u64,
+    /// The time since the first.
+    pub since: Duration,
+    /// The greatest age of their data.
+    pub oldest: Duration,
 }
 
 /// The servers' verdict on backups.

@@ -32,6 +32,7 @@ mod registrants;
 mod rejections;
 mod results;
 mod schedule;
+mod served;
 mod silence;
 mod state;
 mod superseded;

@@ -1,6 +1,7 @@
 //! The DNS interface of the catalog.
 //!
-//! A question about the domain is answered from a read through [`rpc::Cluster`], which equal questions of one burst share. Answers are not cached, and the servers decide which instances are healthy enough to be returned.
+//! A question about the domain is answered from a read through [`rpc::Cluster`], which equal questions of one burst share. The servers decide which instances are healthy enough to be returned.
+//! While no server answers, which `contact.rs` notices, the last answers are served from [`Copies`].
 //! Questions about other names are forwarded to the recursors.
 //!
 //! Start with [`Listener`] and its [`Config`], then follow a request: `server.rs` receives it, `message.rs` decodes it, `lookup.rs` parses the name, `resolver.rs` reads from the catalog, `answer.rs` builds the records, and `message.rs` encodes them.
@@ -8,7 +9,10 @@
 
 mod answer;
 mod config;
+mod contact;
+mod copies;
 mod datagrams;
+mod found;
 mod lookup;
 mod message;
 mod name;
@@ -20,6 +24,7 @@ mod timings;
 mod zone;
 
 pub use config::{Config, SoaTimes};
+pub use copies::{Copies, CopiesFile, Host, StaleAnswers};
 pub use server::{Listener, Responder};
 
 /// Entry points for the fuzz targets only.
@@ -46,6 +51,11 @@ pub mod fuzzing {
             let again = message::decode(&encoded);
             assert!(matches!(again, Decoded::Request(again) if again.question == request.question));
         }
+    }
+
+    /// Decodes a file of copies, and answers from it.
+    pub fn read_copies(bytes: &[u8]) {
+        crate::copies::fuzz(bytes);
     }
 
     /// Parses a name and what it asks for.

@@ -35,6 +35,14 @@ const TYPE_OPT: u16 = 41;
 /// The code of the EDNS option with the client's subnet (RFC 7871).
 const OPTION_CLIENT_SUBNET: u16 = 8;
 
+/// The code of the EDNS option with an extended error (RFC 8914), and its size without a text, in bytes.
+const OPTION_EXTENDED_ERROR: u16 = 15;
+pub(crate) const EXTENDED_ERROR_SIZE: u16 = 6;
+
+/// The extended errors "Stale Answer" and "Stale NXDomain Answer" (RFC 8914, sections 4.4 and 4.20).
+const STALE_ANSWER: u16 = 3;
+const STALE_NX_DOMAIN: u16 = 19;
+
 /// The longest string in a TXT record, in bytes (RFC 1035, section 3.3). A longer text takes several.
 const STRING_MAX: usize = 255;
 
@@ -376,6 +384,8 @@ pub(crate) struct Message {
     pub(crate) is_truncated: bool,
     /// Whether the answer depends on the client's subnet, so that resolvers cache it for that subnet only.
     pub(crate) depends_on_client: bool,
+    /// Whether it rests on old data, which an extended error then says.
+    pub(crate) is_stale: bool,
     pub(crate) answers: Vec<Record>,
     pub(crate) authority: Vec<Record>,
     pub(crate) additional: Vec<Record>,
@@ -389,6 +399,7 @@ impl Message {
             is_authoritative: true,
             is_truncated: false,
             depends_on_client: false,
+            is_stale: false,
             answers: Vec::new(),
             authority: Vec::new(),
             additional: Vec::new(),
@@ -498,7 +509,10 @@ fn encode_whole(request: &Request, message: &Message, options: EncodeOptions) ->
     }
     if let Some(edns) = edns {
         let edns = Edns { udp_payload_size: UDP_PAYLOAD_MAX, ..edns };
-        encoder.opt(edns, response_code >> 4, message.depends_on_client);
+        let is_absent = message.response_code == ResponseCode::NxDomain;
+        let error =
+            message.is_stale.then_some(if is_absent { STALE_NX_DOMAIN } else { STALE_ANSWER });
+        encoder.opt(edns, response_code >> 4, message.depends_on_client, error);
     }
     encoder.out
 }
@@ -547,7 +561,7 @@ pub(crate) fn encode_request(
     encoder.u16(u16::from(request.edns.is_some()));
     encoder.question(question);
     if let Some(edns) = request.edns {
-        encoder.opt(Edns { udp_payload_size, ..edns }, 0, false);
+        encoder.opt(Edns { udp_payload_size, ..edns }, 0, false, None);
     }
     encoder.out
 }
@@ -638,15 +652,22 @@ impl Encoder {
 
     /// Appends an OPT record; `response_code_high` are the upper 8 bits of the extended response code.
     ///
-    /// With `is_scoped` the answer is valid for the client's subnet only, and otherwise for all clients.
-    fn opt(&mut self, edns: Edns, response_code_high: u16, is_scoped: bool) {
+    /// With `is_scoped` the answer is valid for the client's subnet only, and otherwise for all clients. `error` is an extended error.
+    fn opt(&mut self, edns: Edns, response_code_high: u16, is_scoped: bool, error: Option<u16>) {
         self.out.push(0);
         self.u16(TYPE_OPT);
         self.u16(edns.udp_payload_size);
         // The lower byte is the version, 0.
         self.u16(response_code_high << 8);
         self.u16(u16::from(edns.dnssec_ok) << 15);
-        self.u16(edns.subnet.map_or(0, ClientSubnet::size));
+        self.u16(
+            edns.subnet.map_or(0, ClientSubnet::size) + error.map_or(0, |_| EXTENDED_ERROR_SIZE),
+        );
+        if let Some(error) = error {
+            for value in [OPTION_EXTENDED_ERROR, EXTENDED_ERROR_SIZE - 4, error] {
+                self.u16(value);
+            }
+        }
         let Some(subnet) = edns.subnet else { return };
         self.u16(OPTION_CLIENT_SUBNET);
         self.u16(subnet.size() - 4);

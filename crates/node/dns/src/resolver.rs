@@ -1,27 +1,29 @@
 //! Resolves requests: names in the domain from the catalog, other names through the recursors.
 
 mod batches;
+mod find;
 mod reads;
+mod stale;
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, join, join_all};
 use gocompat::GoDuration;
 use metrics::Counter;
-use model::{
-    DualStack, Error, ExecuteOptions, NodeLookup, QueryExecute, QueryInstances, QuerySource,
-    ResultDetail, ServiceEndpoints, ServiceLookup, Text,
-};
+use model::{DualStack, Error, QuerySource, ServiceEndpoints, ServiceLookup, Text};
 use rpc::Cluster;
 
 use self::batches::Batches;
 use self::reads::{REMOTE_TIMEOUT, Scope};
+use self::stale::Outcome;
 use crate::Config;
 use crate::answer::{self, AnswerSource, CnameChains, Query};
+use crate::copies::{self, Copies};
+use crate::found::Found;
 use crate::lookup::{self, Lookup};
 use crate::message::{
     self, Decoded, EncodeOptions, MESSAGE_MAX, Message, Question, Record, RecordType, Request,
@@ -57,16 +59,6 @@ const ZONE_TRANSFERS: [RecordType; 2] = [RecordType::Other(251), RecordType::Oth
 /// The service under which the servers are registered.
 const SERVER_SERVICE: &str = "consul";
 
-/// Returns the current ACL token for lookups.
-#[derive(Clone)]
-pub(crate) struct TokenSource(pub(crate) Arc<dyn Fn() -> Text + Send + Sync>);
-
-impl std::fmt::Debug for TokenSource {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("TokenSource")
-    }
-}
-
 /// Answers DNS requests.
 #[derive(Debug)]
 pub(crate) struct Resolver {
@@ -75,7 +67,9 @@ pub(crate) struct Resolver {
     alt_zone: Option<Zone>,
     a_record_limit: usize,
     cluster: Cluster,
-    token: TokenSource,
+    copies: Copies,
+    /// The age at which copies end; `None` if none are kept.
+    copy_age_max: Option<Duration>,
     /// The empty text, which stands for the agent's datacenter in reads.
     local_datacenter: Text,
     /// The origin from which prepared queries sort by distance if they are near this agent.
@@ -95,6 +89,8 @@ pub(crate) struct Resolver {
     stale_queries: Counter,
     /// When the log last said that the token hides a service.
     token_warned: locks::Mutex<Option<tokio::time::Instant>>,
+    /// When it last said that no server could answer.
+    outage_warned: locks::Mutex<Option<tokio::time::Instant>>,
 }
 
 /// The limits that all lookups of a request share.
@@ -103,10 +99,12 @@ struct RecursionLimits {
     hosts: AtomicUsize,
     /// The deadline of reads that may involve other datacenters.
     deadline: tokio::time::Instant,
+    /// Whether one of the lookups has used old data.
+    is_stale: AtomicBool,
 }
 
 impl Resolver {
-    pub(crate) fn new(config: Config, cluster: Cluster, token: TokenSource) -> Self {
+    pub(crate) fn new(config: Config, cluster: Cluster, copies: Copies) -> Self {
         let zone = Zone::new(&config);
         let node = config.node.to_str_lossy();
         Self {
@@ -136,6 +134,8 @@ impl Resolver {
             seed: AtomicU64::new(config.seed),
             timings: Timings::new(&node),
             token_warned: locks::Mutex::default(),
+            outage_warned: locks::Mutex::default(),
+            copy_age_max: copies::age_max(&config),
             stale_queries: metrics::counter!("consul.dns.stale_queries"),
             recursors: Recursors::new(
                 config.recursors,
@@ -144,7 +144,7 @@ impl Resolver {
             ),
             node_cache: NodeCache::default(),
             batches: Batches::default(),
-            token,
+            copies,
         }
     }
 
@@ -206,8 +206,13 @@ impl Resolver {
             }
             lookup => {
                 let deadline = tokio::time::Instant::now() + REMOTE_TIMEOUT;
-                let limits = RecursionLimits { hosts: AtomicUsize::new(HOSTS_MAX), deadline };
-                let message = self.resolve(query, lookup, &limits).await;
+                let (hosts, is_stale) = (AtomicUsize::new(HOSTS_MAX), AtomicBool::new(false));
+                let limits = RecursionLimits { hosts, deadline, is_stale };
+                let mut message = self.resolve(query, lookup, &limits).await;
+                if limits.is_stale.load(Ordering::Relaxed) {
+                    message.is_stale = true;
+                    self.stale_queries.increment(1);
+                }
                 let bytes = encode(message);
                 self.timings.record_domain(question.record_type.code(), milliseconds(start));
                 bytes
@@ -302,7 +307,7 @@ impl Resolver {
         limits: &RecursionLimits,
     ) -> Result<Message, Error> {
         let zone = self.zone_of(query.name);
-        Ok(match lookup {
+        Ok(match &lookup {
             Lookup::Apex => match query.record_type {
                 RecordType::Ns => zone.apex(query, &self.servers().await?),
                 RecordType::Any | RecordType::Soa => {
@@ -320,106 +325,67 @@ impl Resolver {
                 let exists = self.has_datacenter(self.scope(datacenter.as_ref(), limits)).await?;
                 if exists { zone.no_data(query) } else { zone.nx_domain(query) }
             }
-            Lookup::Node { name, datacenter } => {
-                // Like the original, return an empty answer for these types even if the node doesn't exist.
-                if !answer::nodes_have(query.record_type) {
-                    return Ok(zone.empty(query));
-                }
-                let source = self.source(datacenter.as_ref());
-                let scope = self.scope(datacenter.as_ref(), limits);
-                let request = NodeLookup { node: name.clone() };
-                let Some(node) = self.read_node(request, scope).await? else {
-                    let exists = self.nodes(scope).await.is_some_and(|it| it.has_below(&name));
-                    return Ok(if exists { zone.no_data(query) } else { zone.nx_domain(query) });
-                };
-                let addresses = DualStack::of_node(&node, source.prefer_wan);
-                let host_name = answer::alias(addresses, query.record_type);
-                let chains = self.resolve_hosts(host_name, query, limits).await;
-                zone.node(query, &node, source, &chains)
-            }
-            Lookup::Service { name, tag, port, datacenter } => {
-                let source =
-                    AnswerSource { port: port.as_ref(), ..self.source(datacenter.as_ref()) };
-                let scope = self.scope(datacenter.as_ref(), limits);
-                let request = ServiceLookup {
-                    service: name.clone(),
-                    tag: tag.clone(),
-                    only_passing: self.only_passing,
-                    record_type: answer::service_record_type(query.record_type),
-                    prefer_wan: source.prefer_wan,
-                    limit: self.limit(query),
-                    seed: self.next_seed(),
-                    port: port.clone(),
-                };
-                let instances = self.read_service(request, scope).await?;
-                let has_names_below = !instances.has_healthy
-                    && match (&tag, instances.has_names_below) {
-                        // `_tcp`, above `_web._tcp`.
-                        (None, _) => name.starts_with(b"_"),
-                        (Some(_), Some(known)) => known,
-                        (Some(tag), None) => self.has_longer_tag(&name, tag, scope).await,
-                    };
-                if has_names_below {
-                    return Ok(zone.no_data(query));
-                }
-                let host_names = answer::host_names(query, &instances, source);
-                let chains = self.resolve_hosts(host_names, query, limits).await;
-                let ttl = zone.service_ttl(&name);
-                zone.service(query, ttl, &instances, source, &chains)
-            }
-            Lookup::PreparedQuery { name, datacenter } => {
-                let request = QueryExecute {
-                    query: name.clone(),
-                    options: ExecuteOptions {
-                        datacenter: self.source(datacenter.as_ref()).datacenter.clone(),
-                        source: QuerySource { client: Some(query.client), ..self.source.clone() },
-                        // In prepared queries, 0 means no limit.
-                        limit: self.limit(query).max(1),
-                        detail: ResultDetail::Endpoints {
-                            record_type: answer::service_record_type(query.record_type),
-                            translate_wan: zone.translate_wan_addrs,
-                            reports_miss: true,
-                        },
-                        seed: self.next_seed(),
-                    },
-                };
+            // Like the original, return an empty answer for these types even if the node doesn't exist.
+            Lookup::Node { .. } if !answer::nodes_have(query.record_type) => zone.empty(query),
+            Lookup::Node { name, datacenter }
+            | Lookup::Service { name, datacenter, .. }
+            | Lookup::PreparedQuery { name, datacenter } => {
                 let mut scope = self.scope(datacenter.as_ref(), limits);
-                if self.allow_stale {
+                if self.allow_stale && matches!(lookup, Lookup::PreparedQuery { .. }) {
                     // The server limits one failover, but a result that is too stale causes a second one.
                     scope.deadline = Some(limits.deadline);
                 }
-                let result = match self.read(request, scope).await? {
-                    Err(Error::NotFound(_)) => {
-                        let has_names_below =
-                            ends_with_protocol(&name) || self.has_longer_query(&name, scope).await;
-                        return Ok(if has_names_below {
-                            zone.no_data(query)
-                        } else {
-                            zone.nx_domain(query)
-                        });
-                    }
-                    result => result?,
-                };
-                let QueryInstances::Endpoints(instances) = &result.instances else {
-                    return Ok(Message::new(ResponseCode::ServFail));
-                };
-                if instances.has_names_below.is_some_and(|it| it || ends_with_protocol(&name)) {
-                    return Ok(zone.no_data(query));
+                let Outcome { found, is_stale } = self.find_or_copy(query, &lookup, scope).await?;
+                let mut query = query;
+                if is_stale {
+                    limits.is_stale.store(true, Ordering::Relaxed);
+                    query.udp_limit = query.udp_limit.map(UdpLimit::with_extended_error);
                 }
-                let source = self.source(Some(&result.datacenter));
-                let host_names = answer::host_names(query, instances, source);
-                let chains = self.resolve_hosts(host_names, query, limits).await;
-                let ttl = zone.query_ttl(&result);
-                // The result doesn't tell whether the query sorts by the distance from the client.
-                let message = zone.service(query, ttl, instances, source, &chains);
-                Message { depends_on_client: instances.has_healthy, ..message }
+                let port =
+                    if let Lookup::Service { port, .. } = &lookup { port.as_ref() } else { None };
+                let source = AnswerSource { port, ..self.source(datacenter.as_ref()) };
+                match found {
+                    Some(found) => self.answer_with(query, name, &found, source, limits).await,
+                    None => zone.nx_domain(query),
+                }
             }
-            Lookup::Address(address) => zone.address(query, address),
+            Lookup::Address(address) => zone.address(query, *address),
             Lookup::NoSuchName => zone.nx_domain(query),
             Lookup::Reverse(_) | Lookup::ReverseNetwork(_) | Lookup::External => {
                 Message::new(ResponseCode::ServFail)
             }
         })
+    }
+
+    /// Builds the answer for the name of a node, a service or a prepared query that exists.
+    async fn answer_with(
+        &self,
+        query: Query<'_>,
+        name: &Text,
+        found: &Found,
+        source: AnswerSource<'_>,
+        limits: &RecursionLimits,
+    ) -> Message {
+        let zone = self.zone_of(query.name);
+        let (source, ttl) = match found {
+            Found::EmptyNonTerminal => return zone.no_data(query),
+            Found::Node(node) => {
+                let addresses = DualStack::of_node(node, source.prefer_wan);
+                let host_name = answer::alias(addresses, query.record_type);
+                let chains = self.resolve_hosts(host_name, query, limits).await;
+                return zone.node(query, node, source, &chains);
+            }
+            Found::Service(_) => (source, zone.service_ttl(name)),
+            Found::Query(result) => (self.source(Some(&result.datacenter)), zone.query_ttl(result)),
+        };
+        let Some(instances) = found.instances() else {
+            return Message::new(ResponseCode::ServFail);
+        };
+        let host_names = answer::host_names(query, instances, source);
+        let chains = self.resolve_hosts(host_names, query, limits).await;
+        let message = zone.service(query, ttl, instances, source, &chains);
+        // The result doesn't tell whether the query sorts by the distance from the client.
+        Message { depends_on_client: matches!(found, Found::Query(_)), ..message }
     }
 
     /// The largest number of instances to read from the catalog.
@@ -463,7 +429,7 @@ impl Resolver {
     /// Returns the scope of reads in a datacenter. Local reads have no deadline, so that they outlast an election.
     fn scope<'a>(&self, datacenter: Option<&'a Text>, limits: &RecursionLimits) -> Scope<'a> {
         let is_remote = datacenter.is_some_and(|name| *name != self.zone.datacenter);
-        Scope { datacenter, deadline: is_remote.then_some(limits.deadline) }
+        Scope { datacenter, deadline: is_remote.then_some(limits.deadline), age: None }
     }
 
     /// Returns the datacenter from which an answer comes, and whether it needs WAN addresses.
@@ -577,11 +543,6 @@ impl Resolver {
         const STEP: u64 = 0xd134_2543_de82_ef95;
         self.seed.fetch_add(STEP, Ordering::Relaxed)
     }
-}
-
-/// Whether the name of a query ends with a label such as `_tcp`, which is above `_<query>._tcp`.
-fn ends_with_protocol(name: &[u8]) -> bool {
-    name.rsplit(|byte| *byte == b'.').next().is_some_and(|it| it.starts_with(b"_"))
 }
 
 /// Bounds the records of a host name. Aliases count apart, so that they don't take the place of addresses.

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use futures::future::{BoxFuture, FutureExt};
+use futures::future::{BoxFuture, FutureExt, select};
 use futures::stream::{FuturesUnordered, StreamExt};
 use locks::watch;
 use platform::sockets::{Families, canonical, tcp_and_udp};
@@ -23,9 +23,9 @@ use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::task::{JoinSet, yield_now};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::Config;
 use crate::datagrams::{Client, Datagrams};
-use crate::resolver::{Resolver, Response, TokenSource};
+use crate::resolver::{Resolver, Response};
+use crate::{Config, Copies};
 
 /// The length of the kernel's queue of connections to accept.
 const BACKLOG: i32 = 128;
@@ -58,8 +58,13 @@ pub struct Responder(Arc<Resolver>);
 impl Responder {
     /// Creates one that reads from `cluster`.
     pub fn new(config: Config, cluster: Cluster) -> Self {
-        let token = config.token.clone();
-        Self(Arc::new(Resolver::new(config, cluster, TokenSource(Arc::new(move || token.clone())))))
+        let copies = Copies::without_agent(config.token.clone());
+        Self::with_copies(config, cluster, copies)
+    }
+
+    /// Creates one that uses these copies and their token.
+    pub fn with_copies(config: Config, cluster: Cluster, copies: Copies) -> Self {
+        Self(Arc::new(Resolver::new(config, cluster, copies)))
     }
 
     /// Returns the answer to a datagram from `peer`; `None` if it gets none.
@@ -132,38 +137,40 @@ impl Listener {
         cluster: Cluster,
         shutdown: impl Future<Output = ()> + Send + 'static,
     ) {
-        let token = config.token.clone();
-        self.serve_reloading(watch::channel(config).1, move || token.clone(), cluster, shutdown)
-            .await;
+        let copies = Copies::without_agent(config.token.clone());
+        let config = watch::channel(config).1;
+        let upkeep =
+            copies.clone().run(config.clone(), cluster.clone(), Box::pin(std::future::pending()));
+        select(self.serve_reloading(config, copies, cluster, shutdown), upkeep).await;
     }
 
-    /// Like [`serve`](Self::serve), but new requests follow the latest settings, and each lookup calls `token` instead of
-    /// using [`Config::token`].
+    /// Like [`serve`](Self::serve), but new requests follow the latest settings, and use the token of `copies` instead of
+    /// [`Config::token`]. The caller drives [`Copies::run`].
     pub fn serve_reloading(
         self,
         config: watch::Receiver<Config>,
-        token: impl Fn() -> model::Text + Send + Sync + 'static,
+        copies: Copies,
         cluster: Cluster,
         shutdown: impl Future<Output = ()> + Send + 'static,
     ) -> BoxFuture<'static, ()> {
-        self.serve_boxed(config, TokenSource(Arc::new(token)), cluster, Box::pin(shutdown))
+        self.serve_boxed(config, copies, cluster, Box::pin(shutdown))
     }
 
     /// Neither generic nor `async`, so that requests are compiled once, in this crate and with its optimization.
     fn serve_boxed(
         self,
         config: watch::Receiver<Config>,
-        token: TokenSource,
+        copies: Copies,
         cluster: Cluster,
         shutdown: BoxFuture<'static, ()>,
     ) -> BoxFuture<'static, ()> {
-        Box::pin(self.answer_until(config, token, cluster, shutdown))
+        Box::pin(self.answer_until(config, copies, cluster, shutdown))
     }
 
     async fn answer_until(
         self,
         mut config: watch::Receiver<Config>,
-        token: TokenSource,
+        copies: Copies,
         cluster: Cluster,
         mut shutdown: BoxFuture<'static, ()>,
     ) {
@@ -172,7 +179,7 @@ impl Listener {
         let latest = |config: &mut watch::Receiver<Config>| {
             let mut config = config.borrow_and_update().clone();
             config.recursors.retain(|it| !local.is_some_and(|local| is_self(*it, local)));
-            Arc::new(Resolver::new(config, cluster.clone(), token.clone()))
+            Arc::new(Resolver::new(config, cluster.clone(), copies.clone()))
         };
         let (replace, resolver) = watch::channel(latest(&mut config));
         let reloads = async {

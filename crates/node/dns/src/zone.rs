@@ -36,6 +36,13 @@ pub(crate) struct UdpLimit {
     pub(crate) counts_compression: bool,
 }
 
+impl UdpLimit {
+    /// Returns the limits of an answer that has an extended error.
+    pub(crate) fn with_extended_error(self) -> Self {
+        Self { overhead: self.overhead + usize::from(message::EXTENDED_ERROR_SIZE), ..self }
+    }
+}
+
 /// The zone for which this agent is authoritative.
 #[derive(Debug)]
 pub(crate) struct Zone {

@@ -497,9 +497,9 @@ declare! {
     "DNS" {
         /// name servers for other domains, in this order: `ip` or `ip:port`; a host name is looked up when the file is read
         recursors: List => DNS_CONFIG;
-        /// let any server answer from its own state
+        /// let any server answer from its own state, and serve [copies](dns.md#without-servers) while none answers
         dns_config_allow_stale "dns_config.allow_stale": Bool = "true" => DNS_CONFIG;
-        /// longest time since such a server heard from the leader; beyond it the leader is asked
+        /// longest time since such a server heard from the leader; beyond it the leader is asked, and a copy ends
         dns_config_max_stale "dns_config.max_stale": Duration = "87600h" => DNS_CONFIG;
         /// answer for services and nodes from the agent's [own copy](../concepts/subscriptions.md#cached-reads)
         dns_config_use_cache "dns_config.use_cache": Bool = "false" => DNS_CONFIG;

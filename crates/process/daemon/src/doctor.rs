@@ -68,6 +68,7 @@ pub(crate) struct Examiner {
     /// The servers of a client agent.
     pub(crate) remote: Option<RemoteBackend>,
     pub(crate) agent: Agent,
+    pub(crate) dns_copies: dns::Copies,
     pub(crate) limits: Limits,
     pub(crate) protection: Protection,
 }
@@ -140,6 +141,11 @@ impl Examiner {
             takeover,
             upgrade,
             generations,
+            stale_dns: self.dns_copies.stale_answers().map(|it| facts::StaleDns {
+                answers: it.count,
+                since: it.since,
+                oldest: it.oldest,
+            }),
             gets_no_reports: self.reporter.gets_no_reports(),
             uses_no_server: self.remote.as_ref().is_some_and(|it| it.servers().all().is_empty()),
         }

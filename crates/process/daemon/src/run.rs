@@ -15,6 +15,7 @@ use crate::signals::Signals;
 mod backups;
 mod components;
 pub(crate) mod data_dir;
+mod dns_copies;
 mod followed_acls;
 pub(crate) mod hashicorp;
 mod identity;
@@ -184,6 +185,7 @@ async fn run(
     }
 
     let dns = locks::watch::Sender::new(listeners::dns_config(&settings));
+    dns_copies::start(&components.dns_copies, dns.subscribe(), &components.node);
     let servers = listeners.serve(&dns, &components, settings.process.cores());
     let mut reload = Reload {
         current: settings.clone(),

@@ -27,5 +27,6 @@ mod restore;
 mod rounds;
 mod secured;
 mod snapshot_agent;
+mod stale_dns;
 mod subscriptions;
 mod vanished;

@@ -37,6 +37,7 @@ fn healthy() -> Agent {
         hashicorp: Default::default(),
         generations: Vec::new(),
         uses_no_server: false,
+        stale_dns: None,
         takeover: Ok(crate::facts::TakeoverPhase::Serving),
         upgrade: upgrade(true, &[]),
         gets_no_reports: false,
@@ -272,6 +273,13 @@ fn faults_beside_a_leader() {
             (
                 |it| (it.generations, it.uses_no_server) = (vec![("a".into(), Vec::new())], true),
                 "CRITICAL  generations: this agent uses none of the alive servers",
+            ),
+            (
+                |it| {
+                    let [since, oldest] = [30, 600].map(std::time::Duration::from_secs);
+                    it.stale_dns = Some(crate::facts::StaleDns { answers: 7, since, oldest });
+                },
+                "WARNING   dns: this agent's DNS answers are stale: 7 in the last 30 s, from data up to 10 min old",
             ),
             (|it| drop(it.servers.pop()), "0 more of 3 voters may fail: s2 does not respond"),
             (

@@ -1,9 +1,11 @@
 //! The resolver's reads from the catalog: consistency, deadlines, and checks for empty non-terminals.
 
 use std::net::IpAddr;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures::FutureExt as _;
 use model::subscription::{ListQuery, Rows};
 use model::{
     AddressLookup, AddressOwner, CatalogNodes, Error, HealthService, Node, NodeLookup, QueryList,
@@ -11,10 +13,12 @@ use model::{
 };
 use rpc::{Consistency, List, ReadOptions};
 
+use super::stale::Age;
 use super::{INSTANCES_MAX, Resolver};
+use crate::contact::{is_outage, silence};
 use crate::node_cache::{Network, NodeNames};
 
-/// The age from which answers count in the metric `consul.dns.stale_queries`.
+/// The time without a leader from which a server's answers are stale.
 const STALE_AFTER: Duration = Duration::from_secs(5);
 
 /// The time for all reads of a request that may involve other datacenters, so that it is answered within a second.
@@ -25,11 +29,16 @@ pub(super) const REMOTE_TIMEOUT: Duration = Duration::from_millis(900);
 pub(super) struct Scope<'a> {
     pub(super) datacenter: Option<&'a Text>,
     pub(super) deadline: Option<tokio::time::Instant>,
+    /// Where the age of old data is recorded, if the lookup can have a copy.
+    pub(super) age: Option<&'a Age>,
 }
 
 impl Scope<'_> {
     /// Waits for a response until the deadline.
-    async fn wait<T>(self, response: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+    async fn wait<T>(
+        self,
+        response: Pin<&mut impl Future<Output = Result<T, Error>>>,
+    ) -> Result<T, Error> {
         let Some(deadline) = self.deadline else {
             return response.await;
         };
@@ -40,34 +49,85 @@ impl Scope<'_> {
     }
 }
 
-/// The shortest time between two warnings about the token.
-const TOKEN_WARNING_INTERVAL: std::time::Duration = std::time::Duration::from_secs(600);
+/// The shortest time between two warnings about the token, and about an outage.
+const TOKEN_WARNING_INTERVAL: Duration = Duration::from_secs(600);
+const OUTAGE_WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
-fn log_error(error: &Error) {
-    tracing::warn!("cannot read from the catalog for a DNS request: {error}");
+/// Returns whether a warning is due, and then records its time.
+fn is_due(last: &locks::Mutex<Option<tokio::time::Instant>>, interval: Duration) -> bool {
+    let mut last = last.lock();
+    let is_due = last.is_none_or(|at| at.elapsed() >= interval);
+    if is_due {
+        *last = Some(tokio::time::Instant::now());
+    }
+    is_due
 }
 
 impl Resolver {
+    /// Waits for a response until the deadline, or with `allow_stale` until the servers count as silent.
+    async fn wait<T>(
+        &self,
+        scope: Scope<'_>,
+        response: Pin<&mut impl Future<Output = Result<T, Error>>>,
+    ) -> Result<T, Error> {
+        let response = pin!(scope.wait(response));
+        let result = if self.allow_stale {
+            self.copies.contact().wait(response).await
+        } else {
+            response.await
+        };
+        result.inspect_err(|error| self.log_error(error))
+    }
+
+    fn log_error(&self, error: &Error) {
+        // Silence is logged at its beginning and at its end.
+        let is_repeated = is_outage(error)
+            && (self.copies.contact().is_silent()
+                || !is_due(&self.outage_warned, OUTAGE_WARNING_INTERVAL));
+        if !is_repeated {
+            tracing::warn!("cannot read from the catalog for a DNS request: {error}");
+        }
+    }
+
     fn options(&self, scope: Scope<'_>) -> ReadOptions {
         ReadOptions {
-            token: (self.token.0)(),
+            token: self.copies.token(),
             datacenter: scope.datacenter.unwrap_or(&self.local_datacenter).clone(),
             consistency: if self.allow_stale { Consistency::Stale } else { Consistency::Default },
             ..ReadOptions::default()
         }
     }
 
-    /// Reads a list from the agent's subscription; `None` if the servers keep none for it.
+    /// Reads a list from the agent's subscription. Returns `None` if the servers have to be asked.
+    ///
+    /// They have to if they keep no subscription for it, or if an old list has nothing that `has_name`: that proves no absence.
     async fn read_cached(
         &self,
         query: ListQuery,
         scope: Scope<'_>,
+        has_name: impl Fn(&Rows) -> bool,
     ) -> Result<Option<Arc<List>>, Error> {
         let (cluster, mut options) =
             (self.cluster.with_max_stale(self.max_stale), self.options(scope));
-        let read =
-            async { cluster.read_subscribed(&query, &mut options, self.cache).await.transpose() };
-        Ok(Box::pin(scope.wait(read)).await.inspect_err(log_error)?.map(|found| found.list))
+        let mut read = Box::pin(async {
+            cluster.read_subscribed(&query, &mut options, self.cache).await.transpose()
+        });
+        let is_silent = self.copies.contact().is_silent();
+        let found = if is_silent {
+            read.now_or_never().ok_or_else(silence)??
+        } else {
+            self.wait(scope, read.as_mut()).await?
+        };
+        let Some(found) = found else { return Ok(None) };
+        let lost = found.age.filter(|age| is_silent || !age.is_zero());
+        if let Some((lost, age)) = lost.zip(scope.age) {
+            if !has_name(&found.list.rows) {
+                age.note_absence();
+                return Ok(None);
+            }
+            age.note(lost);
+        }
+        Ok(Some(found.list))
     }
 
     /// Looks up a node.
@@ -77,7 +137,8 @@ impl Resolver {
         scope: Scope<'_>,
     ) -> Result<Option<Arc<Node>>, Error> {
         if self.cache.is_some()
-            && let Some(list) = self.read_cached(request.clone().into(), scope).await?
+            && let Some(list) =
+                self.read_cached(request.clone().into(), scope, |it| it.count() > 0).await?
             && let Rows::Nodes(nodes) = &list.rows
         {
             return Ok(nodes.first().cloned());
@@ -96,8 +157,9 @@ impl Resolver {
             tag: request.tag.clone(),
             passing_only: false,
         };
+        let has_healthy = |rows: &Rows| matches!(rows, Rows::Instances(instances) if request.among(instances).has_healthy);
         if self.cache.is_some()
-            && let Some(list) = self.read_cached(all().into(), scope).await?
+            && let Some(list) = self.read_cached(all().into(), scope, has_healthy).await?
             && let Rows::Instances(instances) = &list.rows
         {
             return Ok(request.among(instances));
@@ -111,22 +173,23 @@ impl Resolver {
         if found.meta.is_filtered && found.response.endpoints.is_empty() {
             self.warn_of_token();
         }
-        Ok(self.count_if_stale(found))
+        Ok(self.note_age(found, scope))
     }
 
-    /// Returns the response, and counts it in a metric if it is old.
-    fn count_if_stale<T>(&self, found: rpc::WithMeta<T>) -> T {
+    /// Returns the response, and records its age if it is old.
+    fn note_age<T>(&self, found: rpc::WithMeta<T>, scope: Scope<'_>) -> T {
         if self.allow_stale && found.meta.last_contact > STALE_AFTER {
-            self.stale_queries.increment(1);
+            match scope.age {
+                Some(age) => age.note(found.meta.last_contact),
+                None => self.stale_queries.increment(1),
+            }
         }
         found.response
     }
 
     /// Says now and then that ACLs make a service look absent.
     fn warn_of_token(&self) {
-        let mut last = self.token_warned.lock();
-        if last.is_none_or(|at| at.elapsed() >= TOKEN_WARNING_INTERVAL) {
-            *last = Some(tokio::time::Instant::now());
+        if is_due(&self.token_warned, TOKEN_WARNING_INTERVAL) {
             tracing::warn!(
                 "ACLs hide the instances of a service from DNS; set acl.tokens.dns to a token from 'consul acl token create \
                  -templated-policy=builtin/dns'"
@@ -140,7 +203,7 @@ impl Resolver {
         request: Q,
         scope: Scope<'_>,
     ) -> Result<Q::Response, Error> {
-        self.read_with_meta(request, scope).await.map(|found| self.count_if_stale(found))
+        self.read_with_meta(request, scope).await.map(|found| self.note_age(found, scope))
     }
 
     async fn read_with_meta<Q: TypedRead + Clone>(
@@ -149,21 +212,16 @@ impl Resolver {
         scope: Scope<'_>,
     ) -> Result<rpc::WithMeta<Q::Response>, Error> {
         let mut options = self.options(scope);
-        if !self.allow_stale {
-            let result = scope.wait(self.cluster.read(request, options)).await;
-            return result.inspect_err(log_error);
-        }
-        let mut result = scope
-            .wait(self.cluster.read(request.clone(), options.clone()))
-            .await
-            .inspect_err(log_error)?;
-        if result.meta.last_contact > self.max_stale {
+        loop {
+            let may_be_stale = options.consistency == Consistency::Stale;
+            let read = pin!(self.cluster.read(request.clone(), options.clone()));
+            let result = self.wait(scope, read).await?;
+            if !may_be_stale || result.meta.last_contact <= self.max_stale {
+                return Ok(result);
+            }
             tracing::warn!("Query results too stale, re-requesting");
             options.consistency = Consistency::Default;
-            result =
-                scope.wait(self.cluster.read(request, options)).await.inspect_err(log_error)?;
         }
-        Ok(result)
     }
 
     /// Returns the node or service with an address; `None` if there is none or the catalog can't be read.
@@ -236,7 +294,7 @@ impl Resolver {
         let Some(name) = scope.datacenter.filter(|name| **name != local) else {
             return Ok(true);
         };
-        let listed = scope.wait(self.cluster.datacenters()).await?;
+        let listed = self.wait(scope, pin!(self.cluster.datacenters())).await?;
         Ok(listed.is_some_and(|names| names.contains(name)))
     }
 }

@@ -70,7 +70,8 @@ async fn each_request_of_a_burst_gets_the_answer_that_it_gets_alone() {
         "alias.service.consul A",
         "absent.service.consul A",
     ];
-    for is_down in [false, true] {
+    // The outage comes first, since it would be answered from copies.
+    for is_down in [true, false] {
         catalog.state().is_down = is_down;
         let mut alone = Vec::new();
         for question in questions {

@@ -31,6 +31,8 @@ pub(crate) struct State {
     pub(crate) has_names_below: Option<bool>,
     /// Whether all reads fail.
     pub(crate) is_down: bool,
+    /// The error with which the servers refuse all reads.
+    pub(crate) refusal: Option<Error>,
     /// Whether reads are pending when first polled.
     pub(crate) is_slow: bool,
     /// How long reads take. Only tests with `start_paused` may set it.
@@ -121,6 +123,9 @@ impl State {
     fn answer(&self, question: &ReadRequest, options: &ReadOptions) -> Result<ReadResponse, Error> {
         if self.is_down {
             return Err(Error::NoLeader);
+        }
+        if let Some(refusal) = &self.refusal {
+            return Err(refusal.clone());
         }
         if !options.datacenter.is_empty()
             && !["dc1", "dc2"].iter().any(|dc| options.datacenter == *dc)

@@ -172,6 +172,9 @@ pub(crate) fn show(message: &Message) -> String {
             write!(out, " subnet={}/{}/{}", it.addr(), it.source_prefix(), it.scope_prefix())
                 .unwrap();
         }
+        if let Some(EdnsOption::Unknown(_, error)) = edns.option(EdnsCode::from(15)) {
+            write!(out, " ede={}", u16::from_be_bytes([error[0], error[1]])).unwrap();
+        }
     }
     out.push('\n');
     for (records, mark) in [

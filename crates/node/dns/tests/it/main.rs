@@ -14,6 +14,7 @@ mod hostile;
 mod limits;
 mod misses;
 mod names;
+mod outage;
 mod ports;
 mod records;
 mod recursors;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dns::{Config, Listener, SoaTimes};
+use dns::{Config, Copies, Listener, SoaTimes};
 use locks::watch;
 use model::Text;
 
@@ -83,7 +83,12 @@ async fn new_settings_apply_while_the_server_runs() {
     let (config, receiver) = watch::channel(Config::default());
     let listener = Listener::bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let server = TestServer::start(listener, |listener, stopped| {
-        listener.serve_reloading(receiver, Text::default, catalog.cluster(), stopped)
+        listener.serve_reloading(
+            receiver,
+            Copies::without_agent(Text::default()),
+            catalog.cluster(),
+            stopped,
+        )
     });
     assert!(server.ask("n.node.consul A").await.contains(" 0 A"));
     config.send_modify(|config| config.node_ttl = Duration::from_secs(9));

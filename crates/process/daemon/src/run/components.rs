@@ -10,7 +10,6 @@ use tls::Tls;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-use super::Process;
 use super::hashicorp::handover::{Handover, Release};
 use super::local::{self, LocalTasks};
 use super::node::{Node, Role};
@@ -18,6 +17,7 @@ use super::process::open_files::{http_config, limit_clients, rpc_config};
 use super::reports::{describe, outage, readiness, stats};
 use super::threads::tasks::spawn_until;
 use super::tokens::TokenStore;
+use super::{Process, dns_copies};
 use crate::doctor::{Examiner, Limits, Protection};
 
 /// The capacity of the queue of leave and reload requests. Senders wait while it is full.
@@ -29,6 +29,7 @@ pub(super) struct Components {
     pub(super) local_tasks: LocalTasks,
     pub(super) agent: Agent,
     pub(super) tokens: TokenStore,
+    pub(super) dns_copies: dns::Copies,
     pub(super) api: Router,
     pub(super) http: Arc<http_server::Server<Router>>,
     /// Leave and reload requests from the HTTP API.
@@ -52,6 +53,7 @@ impl Components {
         let (identity, reported) =
             (describe::identity(settings), describe::agent_settings(settings));
         let mut tokens = TokenStore::open(&settings.acl, settings.node.data_dir.as_deref())?;
+        let copies_file = dns_copies::file(settings, enrolled.as_ref());
         let starting = Node::start(
             settings,
             &identity,
@@ -87,6 +89,8 @@ impl Components {
             events: events.clone(),
         };
         let agent = Agent::new(identity, reported, parts);
+        let dns_token = tokens.shared(agent::TokenKind::Dns);
+        let dns_copies = dns_copies::open(copies_file, dns_token, &node, &agent).await;
         let mut limits =
             http_config(process.open_files, settings.server.enabled, settings.api.connections_max);
         limit_clients(&mut limits, settings.api.limits.client_connections);
@@ -98,6 +102,7 @@ impl Components {
                 Role::Server(_) => None,
             },
             agent: agent.clone(),
+            dns_copies: dns_copies.clone(),
             limits: Limits::new(settings, &limits),
             protection: Protection::new(
                 settings,
@@ -135,6 +140,7 @@ impl Components {
             local_tasks,
             agent,
             tokens,
+            dns_copies,
             api,
             http,
             requests,

@@ -57,7 +57,10 @@ pub(crate) fn collector(
 ///
 /// It is empty until there is exactly one, and `None` with servers of a release without generations.
 #[expect(clippy::option_option, reason = "unknown is not absent")]
-fn generation(role: &node::Role, gossip: &Gossip) -> Option<Option<GenerationTag>> {
+pub(in crate::run) fn generation(
+    role: &node::Role,
+    gossip: &Gossip,
+) -> Option<Option<GenerationTag>> {
     let servers: Vec<Member> = match role {
         node::Role::Server(_) => vec![gossip.local()],
         node::Role::Client(remote) => {

@@ -8,12 +8,6 @@ use_quick_alerts() {
   sed -i 's|/usr/share/consul-rs/prometheus/||; s/5s/2s/g' /etc/prometheus/prometheus.yml
 }
 
-# Follows the advice of "Run in production", to which the page links.
-cache_dns() {
-  echo 'dns_config { use_cache = true }' > /etc/consul.d/dns.hcl
-  systemctl reload consul
-}
-
 # Registers the database again, as a program without the command does.
 register_over_http() {
   curl -fsS -X PUT -H "X-Consul-Token: $CONSUL_HTTP_TOKEN" localhost:8500/v1/catalog/register -d '{
