@@ -23,7 +23,7 @@ mod op_error;
 pub(crate) mod query;
 pub(crate) mod removed_tokens;
 mod reversed_name;
-mod rows;
+pub(crate) mod rows;
 pub(crate) mod session;
 mod takeover;
 pub(crate) mod tombstone;

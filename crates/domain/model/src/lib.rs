@@ -145,7 +145,7 @@ pub use session::{
     SessionStatus,
 };
 pub use shuffle::Shuffle;
-pub use text::{Text, to_lowercase};
+pub use text::{Text, first_beyond, to_lowercase};
 pub use trust::Secret;
 pub use uuid::Uuid;
 

@@ -207,6 +207,14 @@ impl<'de> Deserialize<'de> for Text {
     }
 }
 
+/// Returns the lowest text that sorts after all texts with this prefix; `None` if there is none.
+pub fn first_beyond(prefix: &[u8]) -> Option<Vec<u8>> {
+    let at = prefix.iter().rposition(|byte| *byte < u8::MAX)?;
+    let mut text = prefix[..=at].to_vec();
+    text[at] += 1;
+    Some(text)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

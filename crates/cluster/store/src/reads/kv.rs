@@ -3,14 +3,15 @@
 //! Keys that the caller may not read have no part in a response, neither in its folders nor in its indexes.
 
 mod page;
+pub(super) mod readable;
 
 use std::borrow::Cow;
 
 use model::{Access, Index, KvEntry, KvGet, KvKeys, KvList, Permissions, Resource, Text};
 
-use crate::budget::RowBudget;
 use crate::state::State;
 use crate::tables::Table;
+use crate::tables::rows::KeyRange;
 use crate::view::{IndexedResponse, Read, ReadContext, View};
 
 impl Read for KvGet {
@@ -46,50 +47,39 @@ impl Read for KvList {
         let prefix = view.resolve_prefix(&self.prefix, cx.permissions);
         // The filter of the response reports what unenforced rules would deny.
         let permissions = cx.permissions.unobserved();
+        let range = KeyRange::of_prefix(&prefix);
         let entries: Vec<KvEntry> =
-            readable_entries(view, &prefix, &permissions, cx.budget).cloned().collect();
+            readable::entries(view, range, (0, b""), &permissions, cx.budget).cloned().collect();
         let newest = entries.iter().map(KvEntry::modify_index).max();
-        response_for_prefix(view, cx, (&self.prefix, &*prefix), newest, entries)
+        response_for_span(view, cx, (&self.prefix, &*prefix), Span::ALL, newest, entries)
     }
 }
 
 impl Read for KvKeys {
     fn execute(&self, view: &View, cx: ReadContext<'_>) -> IndexedResponse<Self::Response> {
         let prefix = view.resolve_prefix(&self.prefix, cx.permissions);
-        let mut newest = None;
         let mut keys: Vec<Text> = Vec::new();
-        for entry in readable_entries(view, &prefix, cx.permissions, cx.budget) {
-            newest = newest.max(Some(entry.modify_index()));
+        for entry in listed_entries(view, &prefix, &self.separator, &cx) {
             let key = truncate_at_separator(entry.key(), prefix.len(), &self.separator);
             if keys.last().is_none_or(|last| **last != *key) {
                 keys.push(Text::from(key));
             }
         }
-        response_for_prefix(view, cx, (&self.prefix, &*prefix), newest, keys)
+        response_for_prefix(view, cx, (&self.prefix, &*prefix), keys)
     }
 }
 
-/// Returns the entries with a prefix that the caller may read, sorted by key.
-pub(super) fn readable_entries<'a>(
+/// Returns the readable entries with a prefix, sorted by key, but of each folder possibly only the first.
+pub(super) fn listed_entries<'a>(
     view: &'a View,
     prefix: &'a Text,
-    permissions: &'a Permissions,
-    budget: &'a RowBudget,
+    separator: &'a [u8],
+    cx: &ReadContext<'a>,
 ) -> impl Iterator<Item = &'a KvEntry> {
-    readable(view.state().kv.with_prefix(prefix), |entry| entry.key(), prefix, permissions, budget)
-}
-
-/// Skips the rows below a prefix that the caller may not read. If the rules hide all of them, it visits none.
-fn readable<T>(
-    rows: impl Iterator<Item = T>,
-    key: fn(&T) -> &[u8],
-    prefix: &Text,
-    permissions: &Permissions,
-    budget: &RowBudget,
-) -> impl Iterator<Item = T> {
-    let may_read_some = permissions.allows_some(Resource::Key, prefix, Access::Read);
-    let mut may_read = permissions.allows_in_order(Resource::Key, Access::Read);
-    budget.take(rows.take_while(move |_| may_read_some)).filter(move |row| may_read(key(row)))
+    // An unenforced policy has to report each key that it would hide.
+    let separator = if cx.permissions.as_partly_enforced().is_some() { &[] } else { separator };
+    let range = KeyRange::of_prefix(prefix);
+    readable::entries(view, range, (prefix.len(), separator), cx.permissions, cx.budget)
 }
 
 /// Truncates a key after the first separator that follows the prefix.
@@ -108,15 +98,24 @@ pub(super) fn truncate_at_separator<'a>(
     }
 }
 
-/// Creates the response for all keys with a prefix. `newest` is the index of the last change of the readable ones.
+/// Creates a response that depends on all readable keys with a prefix.
 pub(super) fn response_for_prefix<A>(
     view: &View,
     cx: ReadContext<'_>,
-    names: (&Text, &Text),
-    newest: Option<Index>,
+    (path, prefix): (&Text, &Text),
     response: A,
 ) -> IndexedResponse<A> {
-    response_for_span(view, cx, names, Span { from: &[], upto: None }, newest, response)
+    let newest = if reads_whole_table(prefix, cx.permissions) {
+        None
+    } else {
+        let range = KeyRange::of_prefix(prefix);
+        readable::newest(view.state().kv.rows(), range, cx.permissions, cx.budget)
+    };
+    response_for_span(view, cx, (path, prefix), Span::ALL, newest, response)
+}
+
+fn reads_whole_table(prefix: &Text, permissions: &Permissions) -> bool {
+    prefix.is_empty() && permissions.unobserved().allows_prefix(Resource::Key, b"", Access::Read)
 }
 
 /// The range of keys on which a response depends, with both ends.
@@ -126,7 +125,11 @@ struct Span<'a> {
     upto: Option<&'a [u8]>,
 }
 
-/// Like [`response_for_prefix`], for the keys with the prefix that are within a span.
+impl Span<'_> {
+    const ALL: Self = Self { from: &[], upto: None };
+}
+
+/// Like [`response_for_prefix`], for the keys within a span. `newest` is the index of the last change of the readable ones.
 fn response_for_span<A>(
     view: &View,
     cx: ReadContext<'_>,
@@ -139,19 +142,15 @@ fn response_for_span<A>(
     if path != prefix {
         cx.watch.prefix(path);
     }
-    let permissions = cx.permissions.unobserved();
-    let reads_all = permissions.allows_prefix(Resource::Key, prefix, Access::Read);
-    if prefix.is_empty() && reads_all {
+    if reads_whole_table(prefix, cx.permissions) {
         let index = table_index(view);
         return IndexedResponse::new(view, response, index, index);
     }
+    let reads_all = cx.permissions.unobserved().allows_prefix(Resource::Key, prefix, Access::Read);
     let deleted = |prefix: &Text| {
-        let rows = view.state().tombstones.starting_at(span.from.max(&prefix[..]));
-        let rows = rows.take_while(|(key, _)| {
-            key.starts_with(prefix) && span.upto.is_none_or(|upto| &key[..] <= upto)
-        });
-        let rows = readable(rows, |(key, _)| key, prefix, &permissions, cx.budget);
-        rows.map(|(_, index)| index).max()
+        let until = span.upto.map(|upto| [upto, &[0]].concat());
+        let range = KeyRange::of_prefix(prefix).within(span.from, until);
+        readable::newest(view.state().tombstones.rows(), range, cx.permissions, cx.budget)
     };
     let replaced = if path == prefix { None } else { deleted(path) };
     let changed = deleted(prefix).max(replaced).max(newest).unwrap_or(0);

@@ -26,6 +26,8 @@ pub(crate) struct Kv {
     rows: Rows<KvEntry>,
     /// The locked keys, as (session, key).
     locked: OrdSet<(Uuid, Text)>,
+    /// The same keys without their sessions.
+    locked_keys: OrdSet<Text>,
     /// The digest of the rows.
     pub(crate) sum: RowSum,
 }
@@ -43,8 +45,10 @@ impl Kv {
             && let Some(old) = &old
         {
             self.locked.remove(&(before, Text::from(old.key())));
+            self.locked_keys.remove(old.key());
         }
         if let Some(locked) = locked {
+            self.locked_keys.insert(locked.1.clone());
             self.locked.insert(locked);
         }
         old
@@ -56,6 +60,7 @@ impl Kv {
         self.sum.subtract(hash_entry(&entry));
         if let Some(session) = entry.session() {
             self.locked.remove(&(session, Text::from(entry.key())));
+            self.locked_keys.remove(entry.key());
         }
         Some(entry)
     }
@@ -66,6 +71,7 @@ impl Kv {
             self.sum.subtract(hash_entry(entry));
             if let Some(session) = entry.session() {
                 self.locked.remove(&(session, Text::from(entry.key())));
+                self.locked_keys.remove(entry.key());
             }
             removed(entry);
         });
@@ -74,6 +80,10 @@ impl Kv {
     /// Returns the entry with this key.
     pub(crate) fn get(&self, key: &[u8]) -> Option<&KvEntry> {
         self.rows.get(key)
+    }
+
+    pub(crate) fn rows(&self) -> &Rows<KvEntry> {
+        &self.rows
     }
 
     /// Returns the number of entries.
@@ -99,6 +109,12 @@ impl Kv {
     /// Returns the entries from this key on, sorted by key.
     pub(crate) fn starting_at<'a>(&'a self, key: &'a [u8]) -> impl Iterator<Item = &'a KvEntry> {
         self.rows.from(key)
+    }
+
+    /// Returns the locked entries with this key prefix, sorted by key.
+    pub(crate) fn locked_with_prefix(&self, prefix: &Text) -> impl Iterator<Item = &KvEntry> {
+        let keys = self.locked_keys.range(prefix.clone()..);
+        keys.take_while(move |key| key.starts_with(prefix)).filter_map(|key| self.get(key))
     }
 
     /// Returns the keys that a session has locked, sorted.

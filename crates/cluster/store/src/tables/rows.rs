@@ -9,11 +9,16 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use imbl::OrdMap;
-use model::KvEntry;
+use model::{Index, KvEntry};
 
 use self::separator::Separator;
+use self::spans::Spans;
 
+mod range;
 mod separator;
+mod spans;
+
+pub(crate) use range::KeyRange;
 
 /// The maximum length of a leaf. Longer leaves cost more to copy on write, shorter ones need more separators.
 pub(super) const LEAF_MAX: usize = 16;
@@ -22,8 +27,11 @@ pub(super) const LEAF_MAX: usize = 16;
 const LEAF_MIN: usize = LEAF_MAX / 4;
 
 /// An entry that contains its key.
-pub(super) trait Keyed: Clone {
+pub(crate) trait Keyed: Clone {
     fn key(&self) -> &[u8];
+
+    /// Returns the index of its last change.
+    fn index(&self) -> Index;
 
     /// Returns the other bytes that a visit of all entries reads.
     fn value(&self) -> &[u8] {
@@ -37,6 +45,10 @@ impl Keyed for KvEntry {
         Self::key(self)
     }
 
+    fn index(&self) -> Index {
+        self.modify_index()
+    }
+
     #[inline]
     fn value(&self) -> &[u8] {
         Self::value(self)
@@ -45,16 +57,17 @@ impl Keyed for KvEntry {
 
 /// The entries, sorted by key.
 #[derive(Debug, Clone)]
-pub(super) struct Rows<E> {
+pub(crate) struct Rows<E> {
     /// The leaves by separator. All keys of a leaf are at least its separator, and all keys of earlier leaves are less. No
     /// leaf is empty.
     leaves: OrdMap<Separator, Arc<Vec<E>>>,
     len: usize,
+    spans: Spans,
 }
 
 impl<E> Default for Rows<E> {
     fn default() -> Self {
-        Self { leaves: OrdMap::new(), len: 0 }
+        Self { leaves: OrdMap::new(), len: 0, spans: Spans::default() }
     }
 }
 
@@ -71,6 +84,7 @@ impl<E: Keyed> Rows<E> {
 
     /// Inserts an entry. Returns the one that it replaces.
     pub(super) fn insert(&mut self, entry: E) -> Option<E> {
+        self.spans.note_write(entry.key());
         let Some((_, leaf)) = self.leaves.get_prev_mut(entry.key()) else {
             // The map is empty, or the key is less than all separators.
             self.leaves.insert(Separator::default(), Arc::new(vec![entry]));
@@ -107,6 +121,7 @@ impl<E: Keyed> Rows<E> {
 
     /// Adds a leaf for which [`Self::can_append`] holds, without a search for each entry.
     pub(super) fn append(&mut self, entries: Vec<E>) {
+        self.spans.note_append(entries.iter().map(E::key));
         let last = self.leaves.get_max().map_or(&[][..], |(_, leaf)| &leaf[..]);
         self.len += entries.len();
         self.leaves.insert(separator_between(last, &entries), Arc::new(entries));
@@ -116,6 +131,7 @@ impl<E: Keyed> Rows<E> {
     pub(super) fn remove(&mut self, key: &[u8]) -> Option<E> {
         let (_, leaf) = self.leaves.get_prev(key)?;
         let at = search(leaf, key).ok()?;
+        self.spans.note_removal(key);
         let (separator, leaf) = self.leaves.get_prev_mut(key)?;
         let leaf = Arc::make_mut(leaf);
         let entry = leaf.remove(at);
@@ -134,6 +150,7 @@ impl<E: Keyed> Rows<E> {
 
     /// Removes the entries with a key prefix, and passes them to `removed` in order. Whole leaves go in one step.
     pub(super) fn remove_prefix(&mut self, prefix: &[u8], mut removed: impl FnMut(&E)) {
+        self.spans.note_removal_of_prefix(prefix);
         let has_prefix = |entry: &E| entry.key().starts_with(prefix);
         loop {
             let Some(first) = self.from(prefix).next().filter(|entry| has_prefix(entry)).cloned()
@@ -189,7 +206,7 @@ impl<E: Keyed> Rows<E> {
     }
 
     /// Returns the entries whose key is at least `key`.
-    pub(super) fn from(&self, key: &[u8]) -> impl Iterator<Item = &E> {
+    pub(crate) fn from<'a>(&'a self, key: &[u8]) -> impl Iterator<Item = &'a E> + use<'a, E> {
         let first = self.leaves.get_prev(key).map_or(key, |(separator, _)| separator.as_bytes());
         let skipped =
             self.leaves.get(first).map_or(0, |leaf| search(leaf, key).unwrap_or_else(|at| at));

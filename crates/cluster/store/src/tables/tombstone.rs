@@ -9,6 +9,10 @@ impl Keyed for (Text, Index) {
     fn key(&self) -> &[u8] {
         &self.0
     }
+
+    fn index(&self) -> Index {
+        self.1
+    }
 }
 
 /// The deleted keys with the index of their deletion, until they are reaped.
@@ -30,6 +34,10 @@ impl Tombstones {
     /// Returns the index of the key's last deletion, unless it was reaped.
     pub(crate) fn get(&self, key: &[u8]) -> Option<Index> {
         self.rows.get(key).map(|(_, index)| *index)
+    }
+
+    pub(crate) fn rows(&self) -> &Rows<(Text, Index)> {
+        &self.rows
     }
 
     pub(crate) fn is_empty(&self) -> bool {

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::Bound;
 
 use gocompat::go_quoted;
 use serde::{Deserialize, Serialize};
 
-use crate::{Access, Resource, Text};
+use crate::{Access, Resource, Text, first_beyond};
 
 /// What a rule applies to: the kind of resource, the name, and whether the name is a prefix. It sorts like [`Rule`].
 pub(crate) type Target<'a> = (Resource, &'a [u8], bool);
@@ -284,6 +285,23 @@ impl Policy {
             });
             found.unwrap_or(fallback)
         }
+    }
+
+    /// Returns the lowest name after this one about which another rule may decide; `None` if there is none.
+    pub fn next_boundary(&self, resource: Resource, name: &[u8]) -> Option<Vec<u8>> {
+        let (exact, rules) = (self.exact.get(&resource), self.rules.get(&resource));
+        if exact.is_some_and(|it| it.contains_key(name)) {
+            return Some([name, &[0]].concat());
+        }
+        let later = (Bound::Excluded(name), Bound::Unbounded);
+        let next_exact = exact.and_then(|it| it.range::<[u8], _>(later).next());
+        let next_prefix = rules.and_then(|it| it.0.get(it.upper_bound(name)));
+        let boundaries = [
+            next_exact.map(|(name, _)| name.to_vec()),
+            next_prefix.map(|rule| rule.prefix.to_vec()),
+            rules.and_then(|it| it.matching(name).next()).and_then(first_beyond),
+        ];
+        boundaries.into_iter().flatten().min()
     }
 
     /// Returns the access to a name without regard to exact rules.

@@ -4,6 +4,7 @@ use model::{Index, KvEntry, KvListPage, KvListed, KvRowForm, KvRows, Permissions
 
 use super::{Span, readable, response_for_span, truncate_at_separator};
 use crate::budget::RowBudget;
+use crate::tables::rows::KeyRange;
 use crate::view::{IndexedResponse, Read, ReadContext, View};
 
 impl Read for KvListPage {
@@ -48,26 +49,18 @@ impl Page {
         };
         let mut page = Self { rows, last: request.after.clone(), following: None, newest: None };
         let (mut room, mut bytes) = (request.size.clamp(1, KvListPage::SIZE_MAX), 0);
-        let mut start = Some(prefix.max(&request.after).to_vec());
-        while let Some(from) = start.take() {
-            let entries = view.state().kv.starting_at(&from);
-            let entries = entries.take_while(|entry| entry.key().starts_with(prefix));
-            for entry in readable(entries, |entry| entry.key(), prefix, permissions, budget) {
-                let name = truncate_at_separator(entry.key(), prefix.len(), separator);
-                if name > &page.last[..] {
-                    page.newest = page.newest.max(Some(entry.modify_index()));
-                    if room == 0 || bytes >= KvListPage::BYTES_MAX {
-                        page.following = Some(Text::from(entry.key()));
-                        break;
-                    }
-                    room -= 1;
-                    bytes += page.push(name, entry);
-                }
-                if name.len() < entry.key().len() {
-                    // All other keys of this folder have the same name.
-                    start = first_beyond(name);
+        let range = KeyRange::of_prefix(prefix).within(&request.after, None);
+        for entry in readable::entries(view, range, (prefix.len(), separator), permissions, budget)
+        {
+            let name = truncate_at_separator(entry.key(), prefix.len(), separator);
+            if name > &page.last[..] {
+                page.newest = page.newest.max(Some(entry.modify_index()));
+                if room == 0 || bytes >= KvListPage::BYTES_MAX {
+                    page.following = Some(Text::from(entry.key()));
                     break;
                 }
+                room -= 1;
+                bytes += page.push(name, entry);
             }
         }
         page
@@ -87,12 +80,4 @@ impl Page {
             }
         }
     }
-}
-
-/// Returns the lowest key that sorts after all keys with this prefix; `None` if there is none.
-fn first_beyond(prefix: &[u8]) -> Option<Vec<u8>> {
-    let at = prefix.iter().rposition(|byte| *byte < u8::MAX)?;
-    let mut key = prefix[..=at].to_vec();
-    key[at] += 1;
-    Some(key)
 }

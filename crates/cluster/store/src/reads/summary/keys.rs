@@ -1,10 +1,10 @@
 //! Lists and searches of keys without their values.
 
 use model::{
-    Access, KeyMetadata, KeySummaries, KeySummary, KvEntry, LastChange, Resource, Summary,
+    Access, KeyMetadata, KeySummaries, KeySummary, KvEntry, LastChange, Resource, Row as _, Summary,
 };
 
-use crate::reads::kv::{readable_entries, response_for_prefix, truncate_at_separator};
+use crate::reads::kv::{listed_entries, response_for_prefix, truncate_at_separator};
 use crate::view::{IndexedResponse, Read, ReadContext, View};
 
 /// The bytes that a search compares in the time of visiting one row.
@@ -19,12 +19,22 @@ impl Read for KeySummaries {
         let is_filtered =
             !cx.permissions.unobserved().allows_prefix(Resource::Key, prefix, Access::Read);
         let mut summary = Summary { rows: Vec::new(), total: 0, is_filtered };
-        let (mut newest, mut previous) = (None, None);
-        for entry in readable_entries(view, prefix, cx.permissions, cx.budget) {
-            newest = newest.max(Some(entry.modify_index()));
+        let entries: Box<dyn Iterator<Item = &KvEntry> + '_> = if *locked_only {
+            let locked = cx.budget.take(view.state().kv.locked_with_prefix(prefix));
+            Box::new(locked.filter(|entry| entry.is_visible(cx.permissions)))
+        } else {
+            // Any key of a folder may be the one that has the words.
+            Box::new(listed_entries(
+                view,
+                prefix,
+                if words.is_empty() { separator.as_bytes() } else { &[] },
+                &cx,
+            ))
+        };
+        let mut previous = None;
+        for entry in entries {
             let name = &entry.key()[prefix.len()..];
-            let is_match = (!locked_only || entry.session().is_some())
-                && cx.budget.spend(name.len() * words.len() / SEARCHED_BYTES_PER_ROW)
+            let is_match = cx.budget.spend(name.len() * words.len() / SEARCHED_BYTES_PER_ROW)
                 && words.iter().all(|word| contains_word(name, word));
             let key = truncate_at_separator(entry.key(), prefix.len(), separator);
             if !is_match || previous.replace(key) == Some(key) {
@@ -37,7 +47,7 @@ impl Read for KeySummaries {
                 summary.rows.push(KeySummary { key: key.into(), metadata });
             }
         }
-        response_for_prefix(view, cx, (prefix, prefix), newest, summary)
+        response_for_prefix(view, cx, (prefix, prefix), summary)
     }
 }
 
