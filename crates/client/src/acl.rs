@@ -133,6 +133,19 @@ impl Client {
         self.read(ApiRequest::new(Method::GET, path), options).await
     }
 
+    /// Lists the tokens whose accessors begin with a text. An agent before 0.7.0 lists all.
+    ///
+    /// # Errors
+    /// If the request fails.
+    pub async fn acl_tokens_by_prefix(
+        &self,
+        prefix: &str,
+        options: &QueryOptions,
+    ) -> Result<Answer<Vec<AclObject>>, Error> {
+        let request = ApiRequest::new(Method::GET, "/v1/acl/tokens");
+        self.read(request.parameter("accessor-prefix", prefix), options).await
+    }
+
     /// Deletes an object.
     ///
     /// # Errors

@@ -45,6 +45,7 @@ pub fn sample(name: &str) -> ReadResponse {
             node: Arc::new(Node { name: "b".into(), ..Node::default() }),
             services: vec![Arc::new(Service { name: "web".into(), ..Service::default() })],
             checks: vec![check],
+            omitted_services: 0,
         }])),
         "no-nodes" => ReadResponse::NodeSummaries(Summary { is_filtered: true, ..summary(vec![]) }),
         "problems" => ReadResponse::FailingChecks(summary(vec![check])),

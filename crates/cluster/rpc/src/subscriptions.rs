@@ -1,4 +1,4 @@
-//! An agent's subscriptions: one for each distinct query, token, datacenter and consistency mode.
+//! An agent's subscriptions: one for each distinct list, token, datacenter and consistency mode.
 //!
 //! A subscription keeps a list, and its task (`driver`) asks the servers only for changes. All reads of that list (`reader`) share
 //! its `state` and its requests. A read for which there is no subscription goes to the servers as it is.
@@ -160,8 +160,8 @@ impl Subscriptions {
         is_cached: bool,
     ) -> Option<Reader> {
         let ReadOptions { token, datacenter, consistency, .. } = options.clone();
-        let key =
-            Key { token, datacenter, consistency, query: protocol::subscription::identify(query) };
+        let list = protocol::subscription::identify(query, options.subscribed_criteria(query));
+        let key = Key { token, datacenter, consistency, query: list };
         let mut table = self.lock();
         if let Some(slot) = table.slots.get(&key) {
             return Some(Reader::new(Arc::clone(&slot.subscription)));

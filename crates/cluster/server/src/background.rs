@@ -35,6 +35,7 @@ pub(crate) async fn run(core: Arc<Core>, signals: MachineSignals, mut stop: watc
         () = job(label("subscriptions", subscriptions::run(&core))) => {}
         () = job(label("coordinates", coordinates::run(&core))) => {}
         () = job(core.lists.run()) => {}
+        () = job(core.reads.recent_matches.run()) => {}
         () = job(core.change_times.run()) => {}
         () = job(state_age::run(local)) => {}
         () = job(local.journal.fill_gaps(&*local.transport, || local.peers())) => {}

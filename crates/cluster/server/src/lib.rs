@@ -57,6 +57,7 @@ mod restore_preview;
 mod restore_review;
 mod route;
 mod save;
+mod selection;
 mod server;
 mod snapshots;
 mod space;

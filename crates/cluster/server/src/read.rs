@@ -18,6 +18,7 @@ use crate::metrics;
 use crate::read_executor::{Attempt, Outcome};
 use crate::registry;
 use crate::route::{self, ForwardOutcome, LeaderRequest, Target};
+use crate::selection::Selection;
 use crate::subscriptions;
 
 /// A blocking query that was served for this long before it lost its leader gets a new hold
@@ -191,7 +192,9 @@ async fn read_local(
         let is_due = deadline.is_none_or(|at| Instant::now() >= at);
         let after = if is_due { 0 } else { options.index };
         let times = core.change_times.for_request(request);
-        let attempt = Attempt { view, times, permissions, after, started };
+        let selection =
+            Selection::of(request, options.criteria.as_ref(), &core.reads.recent_matches);
+        let attempt = Attempt { view, times, permissions, selection, after, started };
         let mut subscription = match core.reads.execute(request, attempt).await? {
             Outcome::Ready { found, is_filtered } => {
                 let meta = Meta { is_filtered, ..meta(core, age, found.index) };

@@ -15,6 +15,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Duration, Instant, timeout};
 
 use crate::change_times::ChangeTimes;
+use crate::selection::{self, RecentMatches, Selection};
 use crate::{metrics, registry};
 
 /// The most reads of more than [`backlog::SHORT_ROWS_MAX`] rows that run at a time.
@@ -32,6 +33,7 @@ pub(crate) struct ReadExecutor {
     filter_permits: Arc<Semaphore>,
     longest_permits: Arc<Semaphore>,
     backlog: Arc<BacklogWait>,
+    pub(crate) recent_matches: Arc<RecentMatches>,
 }
 
 /// The wait of the longest reads for the backlog.
@@ -46,6 +48,7 @@ pub(crate) struct Attempt {
     /// The times of the view's indexes, if the response needs them.
     pub(crate) times: Option<Arc<ChangeTimes>>,
     pub(crate) permissions: Permissions,
+    pub(crate) selection: Option<Selection>,
     /// The index that the result must be newer than; 0 accepts any result.
     pub(crate) after: Index,
     /// The start of the attempt, for metrics.
@@ -70,6 +73,7 @@ impl ReadExecutor {
             filter_permits: Arc::new(Semaphore::new(1)),
             longest_permits: Arc::new(Semaphore::new(LONGEST_READS_MAX)),
             backlog: Arc::default(),
+            recent_matches: Arc::default(),
         }
     }
 
@@ -110,7 +114,8 @@ impl ReadExecutor {
         mut request: ReadRequest,
         mut attempt: Attempt,
     ) -> Result<Option<Outcome>, Error> {
-        let is_filter = matches!(request, ReadRequest::MatchingServices(_));
+        let is_filter =
+            attempt.selection.as_ref().is_some_and(|it| !it.criteria.expression.is_empty());
         if !registry::is_table_summary(&request) {
             let work = move || {
                 let budget = RowBudget::new(backlog::SHORT_ROWS_MAX);
@@ -174,8 +179,9 @@ impl Attempt {
             }
             watch.clear();
         }
-        let mut found =
-            registry::read(request, &self.view, ReadContext { watch, permissions, budget });
+        let cx = ReadContext { watch, permissions, budget };
+        let (mut found, remainder) =
+            selection::read(request, self.selection.as_ref(), &self.view, cx);
         if budget.is_exceeded() {
             return None;
         }
@@ -188,6 +194,7 @@ impl Attempt {
             times.add_times(&mut found.response, self.view.restore_index());
         }
         let is_filtered = found.response.filter_for(request, permissions) || is_concealed;
+        let is_filtered = remainder.apply(&mut found.response) || is_filtered;
         Some(Outcome::Ready { found, is_filtered })
     }
 }
@@ -203,14 +210,16 @@ mod tests {
         let store = store::Store::new();
         let executor = ReadExecutor::new(store.reader(), 1);
         let read = || {
+            let expression = "Node == a".into();
+            let request = model::MatchingServices { expression, ..Default::default() }.into();
             let attempt = Attempt {
+                selection: Selection::of(&request, None, &executor.recent_matches),
                 view: store.reader().view(),
                 times: None,
                 permissions: Permissions::unlimited(),
                 after: 0,
                 started: Instant::now(),
             };
-            let request = ReadRequest::MatchingServices(Default::default());
             Box::pin(executor.run_in_background(request, attempt))
         };
         let (running, mut suspended) = (executor.filter_permits.acquire().await, read());

@@ -23,6 +23,7 @@ use crate::access;
 use crate::core::Core;
 use crate::metrics;
 use crate::read::{ensure_consistency, meta};
+use crate::selection::Selection;
 
 /// The time in which changes of ACLs are collected before the tokens of subscribers are resolved again.
 const ACL_PAUSE: Duration = Duration::from_millis(50);
@@ -46,6 +47,8 @@ pub(crate) async fn read(
 ) -> Result<WithMeta<ReadResponse>, Error> {
     let (plain, state) = (ReadRequest::from(request.query.clone()), &core.local.state);
     let check = plain.token_check();
+    let criteria = options.subscribed_criteria(&request.query);
+    let selection = Selection::of(&plain, criteria, &core.reads.recent_matches);
     let respond = |outcome, meta| WithMeta { response: ReadResponse::ListChanges(outcome), meta };
     loop {
         metrics::QUERIES.increment(1);
@@ -63,7 +66,10 @@ pub(crate) async fn read(
         let acl_index = view.acl_index(&mut WatchSet::disabled());
         drop(view);
         let feeds = &core.subscriptions.feeds;
-        let found = match feeds.read(&core.local, request, &permissions, acl_index).await {
+        let found = match feeds
+            .read(&core.local, request, selection.as_ref(), &permissions, acl_index)
+            .await
+        {
             Reading::Found(found) => found,
             Reading::AclsChanged => continue,
             Reading::Declined => {

@@ -25,6 +25,11 @@ impl RowBudget {
         self.spent.get() > self.limit
     }
 
+    /// Returns the budget for the filter expressions of the same request.
+    pub(crate) fn for_expressions(&self) -> filter::Budget {
+        filter::Budget::for_rows(self.limit)
+    }
+
     /// Returns the number of rows that were granted.
     pub fn spent(&self) -> usize {
         self.spent.get().min(self.limit)

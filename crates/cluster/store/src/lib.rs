@@ -61,6 +61,7 @@ pub use apply::Effect;
 pub use budget::RowBudget;
 pub use checkpoint::LoadError;
 pub use digest::Digest;
+pub use reads::{MatchedTable, Matches, RowSelection};
 pub use store::{Applied, Store};
 pub use tables::acl_policy::AclDefinitions;
 pub use tables::acl_replica::AclReplica;

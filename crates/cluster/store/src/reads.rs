@@ -15,18 +15,23 @@ mod acl_token;
 mod catalog;
 mod catalog_filter;
 mod coordinate;
+mod criteria;
 mod external;
 mod health;
 pub(crate) mod key_path;
 mod kv;
 mod kv_replication;
 mod lookup;
+mod matches;
 mod query;
 mod selection;
 mod session;
 mod summary;
 mod txn;
 mod usage;
+
+pub use criteria::RowSelection;
+pub use matches::{MatchedTable, Matches};
 
 impl<A> IndexedResponse<A> {
     /// Creates a response that depends on whole tables.

@@ -7,6 +7,7 @@ use model::Index;
 
 pub(crate) mod acl;
 pub(crate) mod acl_accessor;
+mod acl_links;
 pub(crate) mod acl_login;
 pub(crate) mod acl_policy;
 pub(crate) mod acl_replica;

@@ -7,6 +7,12 @@ use crate::{Error, Predicate};
 /// The number of bytes whose comparison or search counts as one step.
 const BYTES_PER_STEP: usize = 32;
 
+/// The most steps of an evaluation.
+const STEPS_MAX: usize = 32_000_000;
+
+/// The steps that take about as long as reading a row of the state.
+const STEPS_PER_ROW: usize = 16;
+
 /// The steps that an evaluation may still take. A step is about one comparison of short strings.
 #[derive(Debug)]
 pub struct Budget {
@@ -22,7 +28,12 @@ impl Budget {
 
     /// Creates the budget of an evaluation on a background thread.
     pub fn background() -> Self {
-        Self { left: Cell::new(Some(32_000_000)) }
+        Self { left: Cell::new(Some(STEPS_MAX)) }
+    }
+
+    /// Creates the budget of a read that may visit so many rows. It never exceeds that of [`Self::background`].
+    pub fn for_rows(rows: usize) -> Self {
+        Self { left: Cell::new(Some(rows.saturating_mul(STEPS_PER_ROW).min(STEPS_MAX))) }
     }
 
     /// Returns whether the predicate holds for a row.

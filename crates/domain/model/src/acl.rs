@@ -9,6 +9,7 @@ pub(crate) mod permissions;
 pub(crate) mod policy;
 pub(crate) mod replication;
 pub(crate) mod rules;
+pub(crate) mod selection;
 pub(crate) mod token;
 
 use std::time::Duration;

@@ -17,6 +17,7 @@ pub mod backup;
 mod catalog;
 mod command;
 mod coordinate;
+mod criteria;
 mod error;
 mod event;
 pub mod history;
@@ -54,6 +55,7 @@ pub use acl::replication::{
     Retention,
 };
 pub use acl::rules::{Policy, Rule};
+pub use acl::selection::{TokenSelection, has_link};
 pub use acl::token::{
     ANONYMOUS_ACCESSOR, AclOp, AclWritten, BOOTSTRAP_TOKEN_NAME, LinkedObjects, NOT_BOOTSTRAPPED,
     OwnToken, RULES_ELSEWHERE, TimeDetail, Token, TokenDetails, TokenGet, TokenLinks, TokenList,
@@ -106,6 +108,7 @@ pub use command::{ApplyResult, Command, CommandResponse, LogEntry};
 pub use coordinate::{
     Coordinate, CoordinateLookup, CoordinateNodes, DatacenterCoordinates, NodeCoordinate,
 };
+pub use criteria::Criteria;
 pub use error::{Error, Lacks, OlderServer};
 pub use event::{EVENT_VERSION, EventFilters, NewEvent, UserEvent};
 pub use kv::page::{KvListPage, KvListed, KvRowForm, KvRows};

@@ -1,9 +1,11 @@
 //! The options of requests, and the metadata of responses.
 
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
-use model::{Index, RestoreChanges, RestorePart, Text};
+use model::subscription::ListQuery;
+use model::{Criteria, Index, RestoreChanges, RestorePart, Text};
 use serde::{Deserialize, Serialize};
 
 use crate::Source;
@@ -36,6 +38,17 @@ pub struct ReadOptions {
     pub wait: Duration,
     /// Whether a list may be answered by its first [page](model::pages).
     pub accepts_pages: bool,
+    /// The rows that the caller wants. They need no feature level, since the caller selects again.
+    pub criteria: Option<Arc<Criteria>>,
+}
+
+impl ReadOptions {
+    /// Returns the criteria of a subscription to this list.
+    ///
+    /// Only the checks of the whole catalog have any. Other lists are shorter, and all their filters share one subscription.
+    pub fn subscribed_criteria(&self, query: &ListQuery) -> Option<&Arc<Criteria>> {
+        self.criteria.as_ref().filter(|_| matches!(query, ListQuery::HealthState(_)))
+    }
 }
 
 /// Options of a write.
@@ -67,21 +80,32 @@ struct SentReadOptions {
     behavior: Behavior,
     #[serde(rename = "pages", default, skip_serializing_if = "model::is_default")]
     accepts_pages: bool,
+    #[serde(default, skip_serializing_if = "model::is_default")]
+    criteria: Option<Arc<Criteria>>,
 }
 
 impl From<ReadOptions> for SentReadOptions {
     fn from(options: ReadOptions) -> Self {
-        let ReadOptions { token, datacenter, consistency, index, wait, accepts_pages } = options;
+        let ReadOptions { token, datacenter, consistency, index, wait, accepts_pages, criteria } =
+            options;
         let behavior = Behavior::V1_22;
-        Self { token, datacenter, consistency, index, wait, behavior, accepts_pages }
+        Self { token, datacenter, consistency, index, wait, behavior, accepts_pages, criteria }
     }
 }
 
 impl From<SentReadOptions> for ReadOptions {
     fn from(sent: SentReadOptions) -> Self {
-        let SentReadOptions { token, datacenter, consistency, index, wait, accepts_pages, .. } =
-            sent;
-        Self { token, datacenter, consistency, index, wait, accepts_pages }
+        let SentReadOptions {
+            token,
+            datacenter,
+            consistency,
+            index,
+            wait,
+            accepts_pages,
+            criteria,
+            ..
+        } = sent;
+        Self { token, datacenter, consistency, index, wait, accepts_pages, criteria }
     }
 }
 
@@ -224,7 +248,7 @@ macro_rules! shown_without_token {
 }
 
 shown_without_token! {
-    ReadOptions { datacenter, consistency, index, wait, accepts_pages }
+    ReadOptions { datacenter, consistency, index, wait, accepts_pages, criteria }
     WriteOptions { datacenter }
     SaveOptions { datacenter, stale }
     RestoreOptions { datacenter, skip_unknown, part, dry_run, keeps_deleted_tokens, takeover, foreign, revives_deleted_tokens, no_undo; without source }

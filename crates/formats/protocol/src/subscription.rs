@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use model::subscription::{ListChanges, ListDigest, ListQuery, Rows, Splice};
-use model::{Check, Instance, KvEntry, Node, Text};
+use model::{Check, Criteria, Instance, KvEntry, Node, Text};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use sha2::{Digest as _, Sha256};
@@ -28,10 +28,13 @@ const LOG_BYTES_MIN: usize = 16 << 10;
 /// The memory of a splice without its rows.
 const SPLICE_OVERHEAD: usize = 64;
 
-/// Returns bytes that equal those of another query only if the queries are equal.
-pub fn identify(query: &ListQuery) -> Vec<u8> {
+/// Returns bytes that equal those of another query only if the queries and their criteria are equal.
+pub fn identify(query: &ListQuery, criteria: Option<&Arc<Criteria>>) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(64);
     append(&mut bytes, Format::One, query);
+    if let Some(criteria) = criteria {
+        append(&mut bytes, Format::Two, criteria);
+    }
     bytes
 }
 

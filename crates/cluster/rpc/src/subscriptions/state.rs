@@ -142,7 +142,12 @@ impl Subscription {
         Self {
             number,
             query: query.clone(),
-            options: ReadOptions { index: 0, wait: Duration::ZERO, ..options.clone() },
+            options: ReadOptions {
+                index: 0,
+                wait: Duration::ZERO,
+                criteria: options.subscribed_criteria(query).cloned(),
+                ..options.clone()
+            },
             state: Mutex::new(state),
             needed: Notify::new(),
             answered: Notify::new(),

@@ -12,6 +12,7 @@ use tokio::sync::Mutex;
 
 use crate::local::LocalServer;
 use crate::registry;
+use crate::selection::{self, Selection};
 
 /// The most bytes of encoded rows in a list.
 const LIST_BYTES_MAX: usize = 16 << 20;
@@ -59,6 +60,7 @@ pub(super) struct Feed(Arc<Mutex<State>>);
 
 struct State {
     request: ReadRequest,
+    selection: Option<Selection>,
     permissions: Permissions,
     /// `None` once it has exceeded a limit.
     list: Option<Published>,
@@ -93,11 +95,17 @@ struct Effort {
 }
 
 impl Feed {
-    pub(super) fn new(query: &ListQuery, permissions: Permissions, sum: Arc<AtomicUsize>) -> Self {
+    pub(super) fn new(
+        query: &ListQuery,
+        selection: Option<Selection>,
+        permissions: Permissions,
+        sum: Arc<AtomicUsize>,
+    ) -> Self {
         let (request, list) = (query.clone().into(), Some(Published::new(query)));
         let services = Arc::default();
         let state = State {
             request,
+            selection,
             permissions,
             list,
             services,
@@ -209,12 +217,14 @@ impl State {
         if basis.is_some() {
             let (permissions, budget) = (&self.permissions, &RowBudget::new(effort.rows));
             let cx = ReadContext { watch: &mut WatchSet::disabled(), permissions, budget };
-            let mut found = registry::read(&self.request, view, cx);
+            let (mut found, remainder) =
+                selection::read(&self.request, self.selection.as_ref(), view, cx);
             if budget.is_exceeded() {
                 return Err(TooLarge);
             }
             let is_concealed = found.conceal_for(&self.request, view, permissions);
             let is_filtered = found.response.filter_for(&self.request, permissions) || is_concealed;
+            let is_filtered = remainder.apply(&mut found.response) || is_filtered;
             // No client waits for a lookup, whose indexes change with every node.
             let is_lookup = matches!(request.query, ListQuery::NodeLookup(_));
             let (index, recency) =

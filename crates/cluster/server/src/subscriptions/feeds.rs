@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use super::feed::{Feed, Reading};
 use crate::local::LocalServer;
+use crate::selection::Selection;
 
 /// The most feeds of a server.
 const FEEDS_MAX: usize = 65_536;
@@ -58,13 +59,16 @@ impl Feeds {
         &self,
         local: &LocalServer,
         request: &ListChanges,
+        selection: Option<&Selection>,
         permissions: &Permissions,
         acl_index: Index,
     ) -> Reading {
+        // An expression could probe the credentials of checks, which a shared feed has.
         if permissions.is_unlimited()
-            || hides_nothing(&request.query, &local.state.view(), permissions)
+            || (selection.is_none()
+                && hides_nothing(&request.query, &local.state.view(), permissions))
         {
-            let Some(feed) = self.find(&request.query, &Permissions::unlimited()) else {
+            let Some(feed) = self.find(&request.query, selection, &Permissions::unlimited()) else {
                 return Reading::Declined;
             };
             match feed.read(local, request, acl_index).await {
@@ -76,15 +80,21 @@ impl Feeds {
                 reading => return reading,
             }
         }
-        match self.find(&request.query, permissions) {
+        match self.find(&request.query, selection, permissions) {
             Some(feed) => feed.read(local, request, acl_index).await,
             None => Reading::Declined,
         }
     }
 
     /// Returns the feed of a query and permissions; `None` beyond the limits.
-    fn find(&self, query: &ListQuery, permissions: &Permissions) -> Option<Feed> {
-        let (key, now) = (protocol::subscription::identify(query), Instant::now());
+    fn find(
+        &self,
+        query: &ListQuery,
+        selection: Option<&Selection>,
+        permissions: &Permissions,
+    ) -> Option<Feed> {
+        let criteria = selection.map(|it| &it.criteria);
+        let (key, now) = (protocol::subscription::identify(query, criteria), Instant::now());
         let mut table = self.lock();
         let slots = table.by_query.get_mut(&key).map_or(&mut [][..], Vec::as_mut_slice);
         if let Some(slot) = slots.iter_mut().find(|slot| slot.permissions == *permissions) {
@@ -98,7 +108,8 @@ impl Feeds {
         if slots.len() >= VIEWS_MAX || table.count >= FEEDS_MAX {
             return None;
         }
-        let feed = Feed::new(query, permissions.clone(), Arc::clone(&self.memory));
+        let feed =
+            Feed::new(query, selection.cloned(), permissions.clone(), Arc::clone(&self.memory));
         let slot = Slot { permissions: permissions.clone(), feed: feed.clone(), used: now };
         table.by_query.entry(key).or_default().push(slot);
         table.count += 1;

@@ -9,6 +9,7 @@ mod backups;
 mod behavior;
 mod catalog;
 mod comparison;
+mod criteria;
 mod datacenters;
 mod events;
 mod eviction;

@@ -7,7 +7,8 @@ use acl::RuleSources;
 use model::{
     ANONYMOUS, AclKey, AclObjects, AclPolicy, AclRole, AclToken, AuthMethodGet, AuthMethodList,
     BindingRuleGet, BindingRuleList, LinkedObjects, OwnToken, PolicyGet, PolicyList, Privileges,
-    Retention, RoleGet, RoleList, Text, TokenGet, TokenLinks, TokenList, TokenSelf, Uuid,
+    Retention, RoleGet, RoleList, Text, Token, TokenGet, TokenLinks, TokenList, TokenSelection,
+    TokenSelf, Uuid,
 };
 
 use crate::AclDefinitions;
@@ -105,13 +106,34 @@ impl Read for TokenLinks {
 
 impl Read for TokenList {
     fn execute(&self, view: &View, cx: ReadContext<'_>) -> IndexedResponse<Self::Response> {
-        let state = view.state();
-        respond(view, cx, view.tokens(), || {
-            let mut tokens: Vec<_> = view.tokens().map(|row| describe(state, row)).collect();
-            tokens.sort_by_key(|token| (token.create_index, token.details.accessor));
-            tokens
-        })
+        list_tokens(view, cx, view.tokens())
     }
+}
+
+impl View {
+    /// Like [`TokenList`], without most of the tokens that aren't selected.
+    pub fn token_candidates(
+        &self,
+        selection: &TokenSelection,
+        cx: ReadContext<'_>,
+    ) -> IndexedResponse<Vec<Arc<Token>>> {
+        list_tokens(self, cx, self.state().acls.candidates(selection))
+    }
+}
+
+fn list_tokens<'a>(
+    view: &View,
+    cx: ReadContext<'_>,
+    rows: impl Iterator<Item = &'a Arc<AclToken>>,
+) -> IndexedResponse<Vec<Arc<Token>>> {
+    let mut rows = Vec::from_iter(rows.take_while(|_| cx.budget.spend(OBJECT)));
+    if cx.budget.is_exceeded() {
+        rows.clear();
+    }
+    rows.sort_by_cached_key(|row| (row.create_index, accessor(row), row.id.clone()));
+    rows.dedup_by(|one, other| one.id == other.id);
+    let tokens = rows.into_iter().map(|row| describe(view.state(), row)).collect();
+    IndexedResponse::for_tables(view, cx.watch, &[Table::Acls], tokens)
 }
 
 impl Read for PolicyGet {

@@ -7,9 +7,10 @@ use model::{
     Text,
 };
 
+use crate::budget::RowBudget;
 use crate::changes::{ChangeKey, ChangeKind};
 use crate::tables::Table;
-use crate::tables::catalog::{eq_lowercase, is_id_prefix};
+use crate::tables::catalog::{Catalog, InstanceRow, eq_lowercase, is_id_prefix};
 use crate::view::{IndexedResponse, Read, ReadContext, View};
 
 impl Read for CatalogNodes {
@@ -31,16 +32,26 @@ impl Read for CatalogService {
         let state = view.state();
         let name = self.service.to_lowercase();
         let tag = self.tag.as_ref().map(Text::to_lowercase);
-        let instances = cx
-            .budget
-            .take(state.catalog.instances_of(&name))
+        let instances = tagged_instances(&state.catalog, &name, tag.as_ref(), cx.budget)
             .map(|row| row.instance)
-            .filter(|instance| has_tag(&instance.service, tag.as_ref()))
             .collect();
         let subject = ChangeKey::new(ChangeKind::Instances, &name);
         let header = state.indexes.max(&[Table::Nodes, Table::Services]);
         IndexedResponse::for_name(view, cx.watch, &subject, header, instances)
     }
+}
+
+/// Returns the instances of a service that have a tag, or all, sorted by node and id. Both names are in lower case.
+pub(super) fn tagged_instances<'a>(
+    catalog: &'a Catalog,
+    name: &'a Text,
+    tag: Option<&'a Text>,
+    budget: &'a RowBudget,
+) -> impl Iterator<Item = InstanceRow> {
+    let indexed = tag.and_then(|tag| catalog.instances_with_tag(name, tag));
+    let all = indexed.is_none().then(|| catalog.instances_of(name));
+    let rows = indexed.into_iter().flatten().chain(all.into_iter().flatten());
+    budget.take(rows).filter(move |row| has_tag(&row.instance.service, tag))
 }
 
 /// Returns whether a service has the tag, given in lower case. True without a tag.

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use model::{Check, HealthChecks, HealthNode, HealthService, HealthState, Text};
 
 use crate::changes::{ChangeKey, ChangeKind};
-use crate::reads::catalog::has_tag;
+use crate::reads::catalog::tagged_instances;
 use crate::tables::Table;
 use crate::view::{IndexedResponse, Read, ReadContext, View};
 use crate::watch::WatchSet;
 
 /// The value of the parameter that selects all states.
-const ANY: &str = "any";
+pub(super) const ANY: &str = "any";
 
 impl Read for HealthNode {
     fn execute(&self, view: &View, cx: ReadContext<'_>) -> IndexedResponse<Self::Response> {
@@ -60,12 +60,12 @@ impl Read for HealthService {
         let tag = self.tag.as_ref().map(Text::to_lowercase);
         let mut changed = 0;
         let mut instances = Vec::new();
-        for row in cx.budget.take(state.catalog.instances_of(&name)) {
-            // Instances that don't match count as well, since they may have matched before the change.
+        for row in tagged_instances(&state.catalog, &name, tag.as_ref(), cx.budget) {
+            // Failing instances count as well, since they may have passed before. A lost tag is a change of `Instances`.
             changed = row.changed.max(changed);
             let instance = row.instance;
             let is_passing = || instance.checks.iter().all(|check| check.is_passing());
-            if has_tag(&instance.service, tag.as_ref()) && (!self.passing_only || is_passing()) {
+            if !self.passing_only || is_passing() {
                 instances.push(instance);
             }
         }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 use model::{
     ANONYMOUS, AclToken, ApplyResult, CommandResponse, Error, RestoreMode, Text, TokenId,
-    TokenKind, Uuid,
+    TokenKind, TokenSelection, Uuid, parse_uuid,
 };
 use sha2::{Digest as _, Sha256};
 
@@ -17,6 +17,7 @@ use crate::restore::deletes_missing;
 use crate::state::State;
 use crate::tables::Table;
 use crate::tables::acl_accessor::accessor;
+use crate::tables::acl_links::TokensByLink;
 use crate::tables::acl_replica::AclReplica;
 use crate::tables::removed_tokens::Removal;
 use crate::view::View;
@@ -30,6 +31,7 @@ pub(crate) struct Acls {
     by_digest: OrdMap<Digest, Arc<AclToken>>,
     /// An accessor can occur twice in a replica that retains the tokens of a former source.
     accessors: OrdSet<(Uuid, Digest)>,
+    by_link: TokensByLink,
     /// The tokens that expire, by whether they are local and by time.
     expiring: OrdMap<(bool, u64, Digest), Arc<AclToken>>,
     /// The digest of the rows.
@@ -39,7 +41,7 @@ pub(crate) struct Acls {
 }
 
 /// The SHA-256 hash of a token's id.
-type Digest = [u8; 32];
+pub(super) type Digest = [u8; 32];
 
 fn digest(id: &[u8]) -> Digest {
     Sha256::digest(id).into()
@@ -54,6 +56,7 @@ impl Acls {
         let (digest, token) = (digest(&token.id), Arc::new(token));
         self.by_digest.insert(digest, Arc::clone(&token));
         self.accessors.insert((accessor(&token), digest));
+        self.by_link.insert(&token, digest);
         if let Some(at_ms) = token.expires_ms() {
             self.expiring.insert((token.is_local(), at_ms, digest), Arc::clone(&token));
         }
@@ -66,6 +69,7 @@ impl Acls {
         let token = self.by_digest.remove(&digest)?;
         self.sum.subtract(hash_token(&token));
         self.accessors.remove(&(accessor(&token), digest));
+        self.by_link.remove(&token, digest);
         if let Some(at_ms) = token.expires_ms() {
             self.expiring.remove(&(token.is_local(), at_ms, digest));
         }
@@ -92,6 +96,28 @@ impl Acls {
     pub(crate) fn by_accessor(&self, accessor: Uuid) -> Option<&Arc<AclToken>> {
         let mut holders = self.holders(accessor);
         self.by_digest.get(holders.next().filter(|_| holders.next().is_none())?)
+    }
+
+    /// Returns at least the selected tokens, in no order, and some possibly twice.
+    pub(crate) fn candidates<'a>(
+        &'a self,
+        selection: &'a TokenSelection,
+    ) -> Box<dyn Iterator<Item = &'a Arc<AclToken>> + 'a> {
+        if let Some(prefix) = &selection.accessor_prefix {
+            let complete = |id: Uuid| {
+                let rest = id.to_string();
+                parse_uuid(&[prefix.as_bytes(), rest.as_bytes().get(prefix.len()..)?].concat())
+            };
+            let Some((first, last)) = complete(Uuid::nil()).zip(complete(Uuid::max())) else {
+                return Box::new(std::iter::empty());
+            };
+            let found = self.accessors.range((first, [0_u8; 32])..=(last, [u8::MAX; 32]));
+            return Box::new(found.filter_map(|(_, digest)| self.by_digest.get(digest)));
+        }
+        match self.by_link.candidates(selection) {
+            Some(found) => Box::new(found.filter_map(|digest| self.by_digest.get(digest))),
+            None => Box::new(self.iter()),
+        }
     }
 
     /// Returns the local or global tokens that expire, with their times, earliest first.

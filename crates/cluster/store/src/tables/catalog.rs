@@ -17,6 +17,7 @@ mod healthy;
 mod ids;
 mod instances;
 mod labels;
+mod meta;
 mod names;
 mod part;
 mod revert;
@@ -25,11 +26,12 @@ mod sums;
 pub(crate) mod tallies;
 mod txn;
 mod unchanged;
+pub(crate) mod version;
 
 use addresses::AddressIndex;
 pub(crate) use healthy::{AddressGroup, HealthyInstance, HealthyInstances};
 pub(crate) use ids::is_id_prefix;
-use instances::InstanceRow;
+pub(crate) use instances::InstanceRow;
 pub(crate) use labels::Label;
 use labels::Labels;
 use names::ServiceNames;
@@ -38,7 +40,7 @@ use sums::{CatalogSums, hash_service};
 use tallies::Tallies;
 
 /// The key of a service or a check: lower-case node name and lower-case id.
-type Key = (Text, Text);
+pub(crate) type Key = (Text, Text);
 
 /// The key of a secondary index: the indexed value, lower-case node name and lower-case id.
 type IndexKey = (Text, Text, Text);
@@ -60,6 +62,9 @@ pub(crate) struct Catalog {
     tallies: Tallies,
     addresses: AddressIndex,
     node_ids: ids::NodeIds,
+    nodes_by_meta: meta::NodesByMeta,
+    /// Tells the versions of one catalog from those of another.
+    origin: Arc<()>,
     /// The checks by exact status.
     by_status: OrdSet<IndexKey>,
     /// The checks of services by lower-case service name.
@@ -84,6 +89,7 @@ impl Catalog {
         self.sums.nodes.add(hash_node(&node));
         if !is_equal {
             self.addresses.replace_node(&key, [self.nodes.get(&key).map(Arc::as_ref), Some(&node)]);
+            self.nodes_by_meta.replace(&key, [self.nodes.get(&key).map(Arc::as_ref), Some(&node)]);
         }
         self.node_ids.replace(&key, self.nodes.get(&key).map(Arc::as_ref), Some(&node));
         let before = self.nodes.insert(key.clone(), Arc::new(node));
@@ -130,6 +136,7 @@ impl Catalog {
         self.sums.nodes.subtract(hash_node(&node));
         self.addresses.replace_node(node_lower, [Some(&node), None]);
         self.node_ids.replace(node_lower, Some(&node), None);
+        self.nodes_by_meta.replace(node_lower, [Some(&node), None]);
         Some(node)
     }
 

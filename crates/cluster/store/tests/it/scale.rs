@@ -78,11 +78,11 @@ fn reads_of_many_rows_exceed_the_budget() {
     let mut store = large_store();
     let tree = KvList { prefix: "tree/".into() };
     assert!(is_long(&store, &tree));
-    assert!(is_long(&store, &KvKeys { prefix: "".into(), separator: "/".into() }));
+    assert!(is_long(&store, &KvKeys { prefix: "tree/".into(), separator: "/".into() }));
     assert!(is_long(&store, &TxnRead { ops: vec![op(KvVerb::GetTree, "tree/")] }));
     assert!(is_long(&store, &CatalogNodes));
     assert!(is_long(&store, &CatalogNode { node: HOST.0.into() }));
-    assert!(is_long(&store, &CatalogService { service: "db".into(), tag: Some("unused".into()) }));
+    assert!(is_long(&store, &CatalogService { service: "db".into(), tag: None }));
     assert!(is_long(&store, &HealthNode { node: HOST.0.into() }));
     assert!(is_long(&store, &HealthChecks { service: "db".into() }));
     assert!(is_long(&store, &HealthState { state: "any".into() }));
@@ -93,6 +93,8 @@ fn reads_of_many_rows_exceed_the_budget() {
     assert!(!is_long(&store, &KvList { prefix: "tree/19".into() }));
     assert!(!is_long(&store, &HealthState { state: CRITICAL.into() }));
     assert!(!is_long(&store, &CatalogServices));
+    assert!(!is_long(&store, &KvKeys { prefix: "".into(), separator: "/".into() }));
+    assert!(!is_long(&store, &CatalogService { service: "db".into(), tag: Some("unused".into()) }));
 
     apply(&mut store, Command::Kv(op(KvVerb::DeleteTree, "tree/")));
     assert!(is_long(&store, &tree), "tombstones are rows, too");

@@ -8,6 +8,9 @@ use serde_json::Value;
 use super::syntax::{Accessor, Id, Name, ReadToken};
 use crate::flags::Parsed;
 
+/// The most characters of a prefix by which the servers select tokens.
+const SENT_PREFIX_MAX: usize = 4;
+
 /// A client with the options of the command's reads.
 pub(super) struct Lookup<'a> {
     pub(super) client: &'a Client,
@@ -50,7 +53,13 @@ impl Lookup<'_> {
         if let Some(id) = built_in.or_else(|| parse_uuid(prefix.as_bytes())) {
             return Ok(id.to_string());
         }
-        let all = self.client.acl_list(kind, &self.options).await?.value;
+        let all = if kind == AclKind::Token {
+            // The text may be a secret that was given by mistake, and URLs end up in logs.
+            let start: String = prefix.chars().take(SENT_PREFIX_MAX).collect();
+            self.client.acl_tokens_by_prefix(&start, &self.options).await?.value
+        } else {
+            self.client.acl_list(kind, &self.options).await?.value
+        };
         let is_meant =
             |id: &&str| id.get(..prefix.len()).is_some_and(|it| it.eq_ignore_ascii_case(prefix));
         let mut ids = all.iter().map(|it| id_of(kind, it)).filter(is_meant);

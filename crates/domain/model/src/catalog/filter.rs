@@ -1,4 +1,4 @@
-//! Reads that servers filter, because their results lack the fields to select by. Agents filter all other lists.
+//! Reads that servers filter, because their results lack the fields to select by. Other lists take [`Criteria`](crate::Criteria).
 
 use serde::{Deserialize, Serialize};
 

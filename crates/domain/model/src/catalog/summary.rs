@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Check, Filter, Index, Node, Permissions, Service, Text, Uuid};
+use crate::{CONSUL, Check, Filter, Index, Node, Permissions, Service, Text, Uuid};
 
 /// Lists all services with their health, sorted by name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -148,6 +148,17 @@ pub struct NodeSummary {
     pub services: Vec<Arc<Service>>,
     /// The checks of the node and of these services, sorted by id.
     pub checks: Vec<CheckSummary>,
+    /// The number of services that [`Self::abridge`] has left out.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub omitted_services: usize,
+}
+
+impl NodeSummary {
+    /// Leaves out the passing checks, and all services but the one that marks a server.
+    pub fn abridge(&mut self) {
+        self.omitted_services += self.services.extract_if(.., |it| it.name != CONSUL).count();
+        self.checks.retain(|it| !it.check.is_passing());
+    }
 }
 
 /// A check with the last change of its status.

@@ -1,6 +1,6 @@
 //! Samples of the fields of requests that only format 2 has.
 
-use model::{CheckLists, QuerySource, Session};
+use model::{CheckLists, Criteria, QuerySource, Session, TokenSelection, Uuid};
 use serde::Serialize;
 
 use super::{Messages, session};
@@ -12,7 +12,26 @@ pub(super) fn fields() -> Messages {
     }
     let lists = Some(CheckLists { checks: 1, node_checks: 0 });
     let client = Some([10, 0, 0, 1].into());
+    let tokens = TokenSelection {
+        includes_local: true,
+        includes_global: false,
+        policy: Some(Uuid::max()),
+        role: None,
+        service: Some("s".into()),
+        auth_method: None,
+        accessor_prefix: Some("a".into()),
+    };
+    let criteria = Criteria {
+        expression: "e".into(),
+        datacenter: "d".into(),
+        node_meta: [("k".into(), "v".into())].into(),
+        tags: vec!["t".into()],
+        tokens: Some(tokens),
+        is_abridged: true,
+    };
+    let selecting = ReadOptions { criteria: Some(criteria.into()), ..ReadOptions::default() };
     vec![
+        sample("ReadOptions.criteria", &selecting),
         sample("ReadOptions.behavior", &ReadOptions::default()),
         sample("WriteOptions.behavior", &WriteOptions::default()),
         sample("Session.lists", &Session { lists, ..session() }),

@@ -32,10 +32,10 @@ impl Call<'_> {
             let show = move |list| std::future::ready(Ok(json_array(list, encode, pretty)));
             return ResponseFuture::new(read.respond((request, options), read_error, show));
         }
-        let cluster = self.read_cluster();
+        let (cluster, options) = (self.read_cluster(), self.with_criteria(options, &selection));
         ResponseFuture::new(async move {
             let filter = selection.compile().await?;
-            let distances = options.clone();
+            let distances = ReadOptions { criteria: None, ..options.clone() };
             let show = |list| async move {
                 let list = match list {
                     ListBody::Streamed(list) if source.is_none() => {

@@ -19,6 +19,7 @@ impl Call<'_> {
         let (index, wait) = self.wait()?;
         Ok(ReadOptions {
             accepts_pages: false,
+            criteria: None,
             token: self.token(),
             datacenter: self.datacenter(),
             consistency,

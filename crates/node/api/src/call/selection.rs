@@ -1,4 +1,4 @@
-//! `?filter`, `?node-meta` and repeated `?tag`: the agent selects among the rows that the token may read.
+//! `?filter`, `?node-meta` and repeated `?tag`: they travel to the servers, and the agent selects among the rows that come back.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use filter::catalog::{has_node_meta, has_tag};
 use filter::{Budget, Schema};
 use futures::future::BoxFuture;
 use http_server::Response;
-use model::{Error, Instance, Node, Text, TextMap, TypedRead};
+use model::{Criteria, Error, Instance, Node, Text, TextMap, TypedRead};
 use rpc::{ReadOptions, WithMeta};
 
 use crate::call::Call;
@@ -29,6 +29,27 @@ impl Call<'_> {
         }
     }
 
+    /// Lets the servers leave out the rows that a selection will reject, unless the options have criteria of their own.
+    pub(crate) fn with_criteria<T: 'static>(
+        &self,
+        mut options: ReadOptions,
+        selection: &Selection<T>,
+    ) -> ReadOptions {
+        if options.criteria.is_none() && !selection.is_empty() {
+            let mut criteria = Criteria {
+                expression: selection.expression.clone(),
+                datacenter: selection.datacenter.clone(),
+                ..Criteria::default()
+            };
+            if !selection.predicates.is_empty() {
+                criteria.node_meta = self.node_meta();
+                criteria.tags = self.query.all("tag").skip(1).map(Text::from).collect();
+            }
+            options.criteria = Some(Arc::new(criteria));
+        }
+        options
+    }
+
     /// Reads a list from the cluster, and applies `?filter` to it. `on_error` renders a failed read.
     pub(crate) fn read_selected<Q, T>(
         &self,
@@ -42,6 +63,7 @@ impl Call<'_> {
         T: Send + Sync + 'static,
     {
         let (cluster, selection) = (self.read_cluster(), self.selection(schema));
+        let options = self.with_criteria(options, &selection);
         Box::pin(async move {
             let filter = selection.compile().await?;
             let list = cluster.read(request, options).await.map_err(|error| on_error(&error))?;

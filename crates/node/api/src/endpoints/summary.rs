@@ -1,8 +1,11 @@
 //! `/v1/internal/ui/`: the summaries that the web console shows.
 
+use std::sync::Arc;
+
 use http_server::{Response, StatusCode};
 use model::{
-    Error, FailingChecks, KeySummaries, NodeSummaries, ServiceSummaries, Summary, Text, TypedRead,
+    Criteria, Error, FailingChecks, KeySummaries, NodeSummaries, NodeSummary, ServiceSummaries,
+    Summary, Text, TypedRead,
 };
 use rpc::{Consistency, ReadOptions, WithMeta};
 use scheduler::Priority;
@@ -41,7 +44,15 @@ pub(crate) fn nodes(call: Call<'_>) -> Result<ResponseFuture, Response> {
         (None, Some(service)) => NodeSummaries::Service(service.into()),
         (Some(_), Some(_)) => return Err(bad_request("Cannot specify ?node with ?service")),
     };
-    read(&call, request, |summary, pretty| json_list(summary.rows, pretty))
+    if !call.query.has("brief") {
+        return read(&call, request, |summary, pretty| json_list(summary.rows, pretty));
+    }
+    let criteria = Some(Arc::new(Criteria { is_abridged: true, ..Criteria::default() }));
+    let options = ReadOptions { criteria, ..call.read_options()? };
+    Ok(read_with(&call, request, options, |mut summary, pretty| {
+        summary.rows.iter_mut().for_each(NodeSummary::abridge);
+        json_list(summary.rows, pretty)
+    }))
 }
 
 /// Returns one node. As in the original, the body is empty if it doesn't exist.
@@ -99,10 +110,22 @@ where
     Q: TypedRead<Response = Summary<T>> + Clone + 'static,
     T: SummaryRow,
 {
-    let options = call.read_options()?;
+    Ok(read_with(call, request, call.read_options()?, show))
+}
+
+fn read_with<Q, T>(
+    call: &Call<'_>,
+    request: Q,
+    options: ReadOptions,
+    show: fn(Summary<T>, bool) -> Response,
+) -> ResponseFuture
+where
+    Q: TypedRead<Response = Summary<T>> + Clone + 'static,
+    T: SummaryRow,
+{
     let cluster = call.read_cluster();
     let (pretty, accepts_gzip) = (call.pretty(), gzip::is_accepted(call.request));
-    Ok(ResponseFuture::new(async move {
+    ResponseFuture::new(async move {
         let mut result = cluster.read(request.clone(), options.clone()).await;
         let has_no_leader = result.as_ref().is_err_and(|error| *error.kind() == Error::NoLeader);
         if has_no_leader && options.consistency == Consistency::Default {
@@ -119,7 +142,7 @@ where
         let response = with_meta(response, &meta).with_header("Vary", "Accept-Encoding");
         let response = mark_filtered(response, is_filtered);
         Ok(if accepts_gzip { gzip::compress(response) } else { response })
-    }))
+    })
 }
 
 /// Returns whether even the first chunk belongs in the background: a single row can have thousands of nested ones.

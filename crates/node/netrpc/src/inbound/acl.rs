@@ -191,13 +191,14 @@ pub(super) async fn tokens(call: Call<'_>, request: TokenListRequest) -> Reply {
             "the replication of tokens requires acl = \"write\"".to_owned(),
         ));
     }
-    let selection = acl::TokenSelection {
+    let selection = model::TokenSelection {
         includes_local: request.include_local,
         includes_global: request.include_global,
         policy: non_empty(request.policy),
         role: non_empty(request.role),
         service: non_empty(request.service),
         auth_method: non_empty(request.auth_method),
+        accessor_prefix: None,
     };
     token_reply(call, response, meta, move |token| selection.matches(token)).await
 }
@@ -346,7 +347,7 @@ pub(super) async fn roles(
 ) -> Reply {
     let WithMeta { response, meta } = read_complete(call, RoleList, options).await?;
     let policy = non_empty(policy);
-    role_reply(call, response, meta, move |role| acl::has_link(&role.privileges.policies, policy))
+    role_reply(call, response, meta, move |role| model::has_link(&role.privileges.policies, policy))
         .await
 }
 

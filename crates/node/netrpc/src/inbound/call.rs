@@ -57,6 +57,7 @@ impl<'a> Call<'a> {
             index: options.index,
             wait: self.wait(options),
             accepts_pages: false,
+            criteria: None,
         }
     }
 

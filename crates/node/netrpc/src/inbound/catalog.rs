@@ -229,7 +229,7 @@ pub(super) async fn read_summaries(
 async fn dump(call: Call<'_>, request: NodeSummaries, options: &QueryOptions) -> Reply {
     let (rows, size, meta) = read_summaries(call, request, options).await?;
     let datacenter = call.datacenter(&options.datacenter);
-    let info = move |NodeSummary { node, services, checks }| NodeInfo {
+    let info = move |NodeSummary { node, services, checks, omitted_services: _ }| NodeInfo {
         services: services.iter().map(|service| service.shown_on(&node)).collect(),
         checks: with_tags(checks, &services),
         node: Node::new(&node, &datacenter),

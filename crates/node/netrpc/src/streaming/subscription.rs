@@ -95,6 +95,7 @@ async fn read(
         index,
         wait: WAIT + WAIT.mul_f64(rand::random::<f64>() / 4.0),
         accepts_pages: false,
+        criteria: None,
     };
     tokio::select! {
         biased;

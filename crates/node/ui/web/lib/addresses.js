@@ -7,6 +7,9 @@
 
 import { endpoint } from "./health.js";
 
+/** How often a page with a search reads them again. */
+export const ADDRESSES_INTERVAL_MS = 30_000;
+
 /** Only such a search is worth loading the whole catalog. @param {string} search */
 export const mayBeAddress = (search = "") => /[.:]|\d\d/.test(search);
 

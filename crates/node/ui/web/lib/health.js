@@ -9,7 +9,7 @@
  *   Meta?: Record<string, string>, Weights?: { Passing: number, Warning: number },
  *   TaggedAddresses?: Record<string, { Address: string, Port: number }> }} Instance
  * @typedef {{ Node: string, Address: string, TaggedAddresses: Record<string, string> | null,
- *   Meta?: Record<string, string>, Services: Instance[], Checks: Check[] }} CatalogNode
+ *   Meta?: Record<string, string>, Services: Instance[], OmittedServices?: number, Checks: Check[] }} CatalogNode
  * @typedef {{ Name: string, Nodes: string[], Tags: string[], InstanceCount: number, InstancesWarning: number,
  *   InstancesHealthy: number, InstancesCritical: number, FailingCheck?: Check, FailingNodes?: string[] }} ServiceSummary
  */

@@ -10,11 +10,9 @@ import { tokenNeeded } from "../components/sign-in.js";
 import { reason, tags } from "../components/status.js";
 import { STATUS_COLUMN, statusList } from "../components/status-list.js";
 import { table } from "../components/table.js";
-import { mayBeAddress, readAddresses } from "../lib/addresses.js";
+import { ADDRESSES_INTERVAL_MS, mayBeAddress, readAddresses } from "../lib/addresses.js";
 import { abridge, plural } from "../lib/format.js";
 import { healthyShare, isDown, statusOf, withMaintenance } from "../lib/health.js";
-
-const ADDRESSES_INTERVAL_MS = 30_000;
 
 /** @param {import("../lib/page.js").Page} page */
 export function open(page) {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use model::{HealthService, Instance, Node, NodeSummaries, NodeSummary, Summary};
+use model::{CONSUL, HealthService, Instance, Node, NodeSummaries, NodeSummary, Summary};
 
 use super::{CATALOG_TABLES, Scan};
 use crate::changes::{ChangeKey, ChangeKind};
@@ -36,6 +36,30 @@ impl Read for NodeSummaries {
     }
 }
 
+impl View {
+    /// Like [`NodeSummaries::All`], with each row [abridged](NodeSummary::abridge).
+    pub fn abridged_nodes(&self, cx: ReadContext<'_>) -> IndexedResponse<Summary<NodeSummary>> {
+        let scan = Scan::new(self, &cx);
+        let rows = scan.visible(scan.catalog.nodes()).map(|node| {
+            let name = node.name.to_lowercase();
+            let all = scan.visible(scan.catalog.services_of(&name).map(|(_, service)| service));
+            let mut count = 0;
+            let services =
+                Vec::from_iter(all.inspect(|_| count += 1).filter(|it| it.name == CONSUL).cloned());
+            let failing = scan.visible(scan.catalog.checks_of(&name)).filter(|it| !it.is_passing());
+            let checks = failing.map(|check| scan.check(check)).collect();
+            NodeSummary {
+                node: Arc::clone(node),
+                omitted_services: count - services.len(),
+                services,
+                checks,
+            }
+        });
+        let summary = scan.summary(rows.collect());
+        IndexedResponse::for_tables(self, cx.watch, CATALOG_TABLES, summary)
+    }
+}
+
 fn whole_nodes<'a>(
     scan: &Scan<'_>,
     nodes: impl IntoIterator<Item = &'a Arc<Node>>,
@@ -47,6 +71,7 @@ fn whole_nodes<'a>(
             node: Arc::clone(node),
             services: scan.visible(services).cloned().collect(),
             checks: scan.checks(scan.catalog.checks_of(&name)),
+            omitted_services: 0,
         }
     });
     scan.summary(rows.collect())
@@ -63,6 +88,7 @@ fn group_by_node(scan: &Scan<'_>, instances: &[Arc<Instance>]) -> Summary<NodeSu
             node: Arc::clone(&group[0].node),
             services: group.iter().map(|instance| Arc::clone(&instance.service)).collect(),
             checks: scan.checks(checks.into_values()),
+            omitted_services: 0,
         }
     });
     scan.summary(rows.collect())

@@ -12,7 +12,7 @@ use crate::view::View;
 const DERIVED_ROW: usize = 2;
 
 impl Catalog {
-    pub(super) fn add_service_tags(&self, check: &mut Arc<Check>) {
+    pub(crate) fn add_service_tags(&self, check: &mut Arc<Check>) {
         if check.service_id.is_empty() {
             return;
         }

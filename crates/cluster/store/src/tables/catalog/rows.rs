@@ -112,6 +112,7 @@ impl CatalogRows {
         for (lower, node) in &self.nodes {
             catalog.addresses.replace_node(lower, [None, Some(node)]);
             catalog.node_ids.replace(lower, None, Some(node));
+            catalog.nodes_by_meta.replace(lower, [None, Some(node)]);
         }
         catalog.nodes = self.nodes.into_iter().collect();
         catalog.services = self.services.into_iter().collect();

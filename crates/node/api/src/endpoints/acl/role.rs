@@ -36,7 +36,7 @@ pub(crate) fn get(call: Call<'_>) -> Result<ResponseFuture, Response> {
 pub(crate) fn list(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let policy = id_parameter(call.query.non_empty("policy"), "policy")?;
     requests::read_list(&call, RoleList, selectors::role, move |mut roles, pretty| {
-        roles.retain(|role| acl::has_link(&role.privileges.policies, policy));
+        roles.retain(|role| model::has_link(&role.privileges.policies, policy));
         json_list(roles, pretty)
     })
 }

@@ -1,15 +1,22 @@
 //! `/v1/acl/token`, `/v1/acl/tokens` and `/v1/acl/bootstrap`.
 
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use http_server::Response;
-use model::{Access, AclOp, Error, Resource, Text, Token, TokenGet, TokenId, TokenList, TokenSelf};
+use model::{
+    Access, AclOp, Criteria, Error, Resource, Text, Token, TokenGet, TokenId, TokenList,
+    TokenSelection, TokenSelf,
+};
+use rpc::{ReadOptions, WithMeta};
 
 use super::body::{TokenBody, read_bootstrap, read_token};
 use super::requests::{self, id_parameter, parse_id, same_id};
 use super::rows::encode_listed_token;
 use super::{expanded, selectors};
-use crate::call::{Call, ResponseFuture, decode_body, decode_optional_body, json, json_rows};
+use crate::call::{
+    Call, ResponseFuture, decode_body, decode_optional_body, json, json_rows, with_meta,
+};
 use crate::error::{acl_error, bad_request, cluster_error, internal_error};
 use crate::json::Envelope;
 use crate::state::Api;
@@ -101,22 +108,25 @@ pub(crate) fn list(call: Call<'_>) -> Result<ResponseFuture, Response> {
             "can only filter by one of policy, role, serviceName, or authMethod at a time",
         ));
     }
-    let selection = acl::TokenSelection {
+    let selection = TokenSelection {
         includes_local: true,
         includes_global: true,
         policy: id_parameter(call.query.non_empty("policy"), "policy")?,
         role: id_parameter(call.query.non_empty("role"), "role")?,
         service: call.query.non_empty("servicename").map(Text::from),
         auth_method: call.query.non_empty("authmethod").map(Text::from),
+        accessor_prefix: call.query.non_empty("accessor-prefix").map(Text::from),
     };
-    let is_redacted = call.query.has("redact");
-    requests::read_list(&call, TokenList, selectors::token, move |mut tokens, pretty| {
+    let (is_redacted, pretty) = (call.query.has("redact"), call.pretty());
+    let criteria = Criteria { tokens: Some(selection.clone()), ..Criteria::default() };
+    let options = ReadOptions { criteria: Some(Arc::new(criteria)), ..call.read_options()? };
+    let list = call.read_selected(TokenList, options, selectors::token, acl_error);
+    Ok(ResponseFuture::new(async move {
+        let WithMeta { response: mut tokens, meta } = list.await?;
         tokens.retain(|token| selection.matches(token));
-        json_rows(
-            Envelope::array(),
-            tokens,
-            move |token, out| encode_listed_token(&token, is_redacted, out),
-            pretty,
-        )
-    })
+        let encode = move |token: Arc<Token>, out: &mut Vec<u8>| {
+            encode_listed_token(&token, is_redacted, out)
+        };
+        Ok(with_meta(json_rows(Envelope::array(), tokens, encode, pretty), &meta))
+    }))
 }

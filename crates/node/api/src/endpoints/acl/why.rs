@@ -7,8 +7,8 @@ use acl::{Action, Defaults, Question, SourcedRule, TokenRules, Verdict};
 use http_server::Response;
 use jiff::Timestamp;
 use model::{
-    ANONYMOUS, AclPolicy, AclRole, DefaultPolicy, Error, Grant, PolicyGet, Resource, RoleGet, Text,
-    Token, TokenGet, TokenKind, TokenList, Uuid, operation,
+    ANONYMOUS, AclPolicy, AclRole, Criteria, DefaultPolicy, Error, Grant, PolicyGet, Resource,
+    RoleGet, Text, Token, TokenGet, TokenKind, TokenList, TokenSelection, Uuid, operation,
 };
 use rpc::{OperateOptions, ReadOptions};
 use scheduler::Priority;
@@ -135,7 +135,18 @@ async fn is_listed(api: &Api, accessor: Uuid, options: &ReadOptions) -> Result<b
     if status.replicated_index == 0 {
         return Ok(false);
     }
-    let tokens = api.cluster.read(TokenList, options.clone()).await?.response;
+    let selection = TokenSelection {
+        includes_local: true,
+        includes_global: true,
+        policy: None,
+        role: None,
+        service: None,
+        auth_method: None,
+        accessor_prefix: Some(accessor.to_string().into()),
+    };
+    let criteria = Some(Arc::new(Criteria { tokens: Some(selection), ..Criteria::default() }));
+    let tokens =
+        api.cluster.read(TokenList, ReadOptions { criteria, ..options.clone() }).await?.response;
     Ok(tokens.iter().any(|token| token.details.accessor == accessor))
 }
 

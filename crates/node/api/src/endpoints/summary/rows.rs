@@ -62,6 +62,9 @@ impl Encode for NodeSummary {
                 o.field("Meta", &*meta);
             }
             o.field("Services", &services).field("Checks", &self.checks);
+            if self.omitted_services > 0 {
+                o.field("OmittedServices", &self.omitted_services);
+            }
         });
     }
 }

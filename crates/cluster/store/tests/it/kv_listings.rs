@@ -1,0 +1,90 @@
+//! Listings of keys skip folders and what the rules hide, and still have the indexes of all readable keys.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use model::*;
+use proptest::prelude::*;
+use store::{IndexedResponse, Read, ReadContext, RowBudget, Store, WatchSet};
+
+use crate::summary::apply;
+
+fn op(verb: KvVerb, key: &str) -> KvOp {
+    KvOp { verb, key: key.into(), value: Text::default(), flags: 0 }
+}
+
+/// Returns the response, and the rows that it has cost.
+fn read<Q: Read>(
+    store: &Store,
+    request: &Q,
+    permissions: &Permissions,
+) -> (IndexedResponse<Q::Response>, usize) {
+    let (watch, budget) = (&mut WatchSet::disabled(), &RowBudget::unlimited());
+    (request.execute(&store.freeze(), ReadContext { watch, permissions, budget }), budget.spent())
+}
+
+#[test]
+fn the_cost_of_a_listing_follows_its_answer() {
+    let mut store = Store::new();
+    let keys = (0..20_000).map(|number| format!("top/f{}/k{number}", number % 10));
+    apply(&mut store, Command::Txn(keys.map(|key| op(KvVerb::Set, &key)).collect()));
+    apply(&mut store, Command::Kv(op(KvVerb::DeleteTree, "top/f1/")));
+    let own = apply(&mut store, Command::Kv(op(KvVerb::Set, "top/own/state")));
+    let all = &Permissions::unlimited();
+    let folders = KvKeys { prefix: "top/".into(), separator: "/".into() };
+    read(&store, &folders, all);
+    let newest = apply(&mut store, Command::Kv(op(KvVerb::Set, "top/f5/k10005")));
+
+    let (found, cost) = read(&store, &folders, all);
+    assert_eq!((found.response.len(), found.index), (10, newest));
+    assert!(cost < 1500, "{cost}");
+    for (locked_only, total) in [(false, 1), (true, 0)] {
+        let top = KeySummaries {
+            separator: "/".into(),
+            locked_only,
+            limit: 200,
+            ..KeySummaries::default()
+        };
+        let (found, cost) = read(&store, &top, all);
+        assert_eq!((found.response.total, found.index), (total, newest));
+        assert!(cost < 10, "{cost}");
+    }
+    let rules = [Rule::prefix(Resource::Key, "top/own/", Access::Read)];
+    let limited = Permissions::limited(Policy::merge(rules, Access::Deny), true);
+    let (found, cost) = read(&store, &KvList { prefix: Text::default() }, &limited);
+    assert_eq!((found.response.len(), found.last_change), (1, own));
+    assert!(cost < 20, "{cost}");
+}
+
+proptest! {
+    #[test]
+    fn a_listing_has_exactly_the_readable_keys(
+        writes in proptest::collection::vec((any::<bool>(), "[ab]{1,2}(/[ab]{1,2}){0,2}"), 0..40),
+        rules in proptest::collection::vec((any::<bool>(), any::<bool>(), "[ab]{0,2}(/[ab]{0,2})?"), 0..6),
+        prefix in "([ab]/?)?",
+    ) {
+        let (mut store, mut changes) = (Store::new(), BTreeMap::new());
+        for (is_deleted, key) in writes {
+            let mut index = apply(&mut store, Command::Kv(op(KvVerb::Set, &key)));
+            if is_deleted {
+                index = apply(&mut store, Command::Kv(op(KvVerb::Delete, &key)));
+            }
+            changes.insert(key, (index, is_deleted));
+        }
+        let rules = rules.into_iter().map(|(is_prefix, is_allowed, name)| {
+            let access = if is_allowed { Access::Read } else { Access::Deny };
+            Rule { is_prefix, ..Rule::exact(Resource::Key, name, access) }
+        });
+        let permissions = &Permissions::limited(Policy::merge(rules, Access::Deny), true);
+        changes.retain(|key, _| key.starts_with(&prefix) && permissions.allows(Resource::Key, key.as_bytes(), Access::Read));
+        let newest = changes.values().map(|it| it.0).max().unwrap_or(0);
+        changes.retain(|_, (_, is_deleted)| !*is_deleted);
+        let folder = |key: &String| key[prefix.len()..].find('/').map_or(key.clone(), |at| key[..=prefix.len() + at].to_owned());
+        let folders = BTreeSet::from_iter(changes.keys().map(folder));
+
+        let (list, _) = read(&store, &KvList { prefix: prefix.as_str().into() }, permissions);
+        prop_assert!(list.response.iter().map(KvEntry::key).eq(changes.keys().map(String::as_bytes)));
+        let (keys, _) = read(&store, &KvKeys { prefix: prefix.as_str().into(), separator: "/".into() }, permissions);
+        prop_assert!(keys.response.iter().map(Text::to_string).eq(folders));
+        prop_assert_eq!((list.last_change, keys.last_change), (newest, newest));
+    }
+}
