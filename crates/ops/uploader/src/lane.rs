@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::findings::{self, SnapshotFinding};
 use super::leader_lock::LeaderLock;
-use super::observe::{Found, Observer};
+use super::observe::Found;
 use super::save::{self, Fresh, SaveError, Saver};
 use super::service::CheckKind;
 use super::take::Ticket;
@@ -75,17 +75,13 @@ impl<'a, 't, 's> Lane<'a, 't, 's> {
     pub(super) async fn run_once(mut self) -> Result<(), LeadershipEnd> {
         let (taker, place) = (self.saver.taker, self.saver.place);
         let ticket = taker.announce();
-        drop(self.term.run(self.observer().find(self.term.reported)).await?);
+        drop(self.term.run(self.saver.find(self.term.reported)).await?);
         match self.term.run(keys::adopt(taker.client, taker.settings, place, true)).await? {
             Ok(()) => self.save(ticket, Instant::now()).await?,
             Err(error) => self.fail_at_store(Instant::now(), &error),
         }
         self.update(|lane| lane.is_busy = false);
         Ok(())
-    }
-
-    fn observer(&self) -> Observer<'a> {
-        Observer { taker: self.saver.taker, place: self.saver.place }
     }
 
     fn update<T>(&self, change: impl FnOnce(&mut LaneState) -> T) -> T {
@@ -175,12 +171,12 @@ impl<'a, 't, 's> Lane<'a, 't, 's> {
     }
 
     async fn examine(&mut self, is_first: bool) -> Result<bool, StoreError> {
-        let (observer, position) = (self.observer(), self.saver.position);
-        let Observer { taker, place } = observer;
-        let is_used = observer.has_saved(position).await;
+        let Saver { taker, place, .. } = *self.saver;
+        let is_used = self.saver.has_saved().await;
         is_used.iter().for_each(|it| place.store.expect_backup(*it));
         let unconfirmed = self.unsettled.take().filter(|it| it.outcome.is_none());
-        let found = match observer
+        let found = match self
+            .saver
             .find(unconfirmed.as_ref().map(|it| it.name.id).or(self.term.reported))
             .await
         {
@@ -189,7 +185,7 @@ impl<'a, 't, 's> Lane<'a, 't, 's> {
         };
         if let Ok(Found { newest, stored }) = &found {
             if let Some(error) = place.store.vanished().filter(|_| is_used == Some(true))
-                && observer.is_foreign(stored).await
+                && self.saver.is_foreign(stored).await
             {
                 return Err(error);
             }
@@ -202,7 +198,7 @@ impl<'a, 't, 's> Lane<'a, 't, 's> {
         }
         keys::adopt(taker.client, taker.settings, place, true).await?;
         let anchor = match &found {
-            Ok(found) if !is_first => observer.newest_own(&found.stored).await,
+            Ok(found) if !is_first => self.saver.newest_own(&found.stored).await,
             Ok(_) | Err(_) => None,
         };
         let newest = found.as_ref().ok().and_then(|it| it.newest);
@@ -224,8 +220,8 @@ impl<'a, 't, 's> Lane<'a, 't, 's> {
 
     /// Reports what the store has, and returns whether that is a snapshot of the last interval.
     async fn take_over(&mut self, found: Result<Found, StoreError>, is_first: bool) -> bool {
-        let (Observer { taker, place }, position) = (self.observer(), self.saver.position);
-        let (observation, holds) = self.observer().observe(found, self.saver.published).await;
+        let Saver { taker, place, position, .. } = *self.saver;
+        let (observation, holds) = self.saver.observe(found).await;
         if matches!(observation, Observation::Snapshot { .. }) {
             place.store.expect_backup(taker.backup.is_some());
         }
@@ -285,7 +281,7 @@ impl<'a, 't, 's> Lane<'a, 't, 's> {
 
     fn record_published(&mut self, fresh: Box<Fresh>) {
         let (&Fresh { name, began, ref taken, .. }, position) = (&*fresh, self.saver.position);
-        let Observer { taker, place } = self.observer();
+        let Saver { taker, place, .. } = *self.saver;
         (self.must_look, self.seen, self.saver.published) = (false, Some(name), Some(name.id));
         place.store.expect_backup(taker.backup.is_some());
         let outcome = self.outcome(Outcome::Unverified("not verified yet".to_owned()), None);

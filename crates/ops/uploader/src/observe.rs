@@ -8,6 +8,7 @@ use client::{CheckStatus, Client, Consistency};
 use futures::future::join_all;
 use tokio::time::{Instant, sleep_until, timeout};
 
+use super::save::Saver;
 use super::service::{CheckKind, CheckReports};
 use super::take::{STORE_TIMEOUT, Taker, ask, within};
 use super::takeover::Observation;
@@ -84,15 +85,9 @@ async fn holds(place: &Destination, found: Found, rotator: Rotator) -> BTreeMap<
 }
 
 /// The leader's look at one destination.
-#[derive(Clone, Copy)]
-pub(super) struct Observer<'a> {
-    pub(super) taker: &'a Taker<'a>,
-    pub(super) place: &'a Destination,
-}
-
-impl Observer<'_> {
+impl Saver<'_> {
     /// Finds the snapshots, so that later ids exceed theirs. `expected` is an id to look for without the right to list.
-    pub(super) async fn find(self, expected: Option<u64>) -> Result<Found, StoreError> {
+    pub(super) async fn find(&self, expected: Option<u64>) -> Result<Found, StoreError> {
         let encrypted = !self.place.recipients(self.taker.settings).is_empty();
         let found = find(self.place, expected.map(|id| Name { id, encrypted })).await;
         self.taker.update_newest(found.as_ref().ok().and_then(|it| Some(it.newest?.id)));
@@ -104,10 +99,10 @@ impl Observer<'_> {
     /// Returns whether the servers know that this cluster has saved to the directory of a continuous backup.
     ///
     /// Other backups go on in an empty directory, since a job may move their snapshots away.
-    pub(super) async fn has_saved(self, position: usize) -> Option<bool> {
+    pub(super) async fn has_saved(&self) -> Option<bool> {
         self.taker.backup.and(self.place.store.vanished())?;
         if let Some(host) = &self.taker.settings.server {
-            return Some((host.has_saved)(host.stores.get(position)?));
+            return Some((host.has_saved)(host.stores.get(self.position)?));
         }
         let options = self.taker.settings.reading(Consistency::Leader);
         let status = ask(NOTES_TIMEOUT, self.taker.client.backup_status(&options)).await.ok()?;
@@ -121,7 +116,7 @@ impl Observer<'_> {
     }
 
     /// Returns whether every snapshot is known to be of another cluster.
-    pub(super) async fn is_foreign(self, stored: &[StoredSnapshot]) -> bool {
+    pub(super) async fn is_foreign(&self, stored: &[StoredSnapshot]) -> bool {
         let Taker { client, settings, .. } = *self.taker;
         let (Ok(cluster), Some(generation)) =
             (identity::read(client, settings).await, generation::read(client, settings).await)
@@ -145,7 +140,7 @@ impl Observer<'_> {
     }
 
     /// Returns the newest snapshot with a note, if it is verified and of this cluster.
-    pub(super) async fn newest_own(self, stored: &[StoredSnapshot]) -> Option<Listed> {
+    pub(super) async fn newest_own(&self, stored: &[StoredSnapshot]) -> Option<Listed> {
         let Taker { client, settings, .. } = *self.taker;
         let newest = vec![*stored.iter().rfind(|it| it.has_note)?];
         let listed = timeout(NOTES_TIMEOUT, Listed::read_all(&*self.place.store, newest))
@@ -162,13 +157,12 @@ impl Observer<'_> {
         is_own.then_some(listed)
     }
 
-    /// Examines the newest snapshot, and finds the held ones. `published` is the id of this instance's last one.
+    /// Examines the newest snapshot, and finds the held ones.
     pub(super) async fn observe(
-        self,
+        &self,
         found: Result<Found, StoreError>,
-        published: Option<u64>,
     ) -> (Observation, BTreeMap<Name, HoldReason>) {
-        let Self { taker, place } = self;
+        let Self { taker, place, published, .. } = *self;
         let without_holds = |observation| (observation, BTreeMap::new());
         let found = match (found, published) {
             (Ok(found), _) => found,
@@ -206,7 +200,7 @@ impl Observer<'_> {
     }
 
     /// Returns whether a stored snapshot may be of this cluster, and the key of each of today's recipients opens it.
-    async fn is_usable(self, name: Name, note: Option<&Note>) -> bool {
+    async fn is_usable(&self, name: Name, note: Option<&Note>) -> bool {
         let Taker { client, settings, .. } = *self.taker;
         let recipients = standing::texts(&self.place.recipients(settings));
         let Some(note) = note else {

@@ -10,8 +10,9 @@ use tokio::time::Instant;
 
 use super::leader_lock::LeaderLock;
 use super::removal::remove_all;
+use super::save::Saver;
 use super::standing::{Conclusions, Reach};
-use super::take::{LONG_STORE_TIMEOUT, STORE_TIMEOUT, Taker, within};
+use super::take::{LONG_STORE_TIMEOUT, STORE_TIMEOUT, within};
 use super::verify::read_stored;
 use super::{Destination, identity, write_only};
 use backup::Writer;
@@ -24,15 +25,6 @@ use snapshots::verify_with;
 
 /// The time after which a step of a rotation leaves the rest to the next one.
 const ROTATION_TIMEOUT: Duration = Duration::from_secs(15 * 60);
-
-/// The rotation at one destination.
-pub(super) struct Rotation<'a> {
-    pub(super) taker: &'a Taker<'a>,
-    pub(super) place: &'a Destination,
-    pub(super) lock: &'a LeaderLock<'a>,
-    /// Whether a snapshot agent without changes has failed to write its last note.
-    pub(super) may_be_write_only: bool,
-}
 
 /// The result of a rotation.
 #[derive(Debug, Default)]
@@ -59,14 +51,17 @@ enum Content {
     Unknown,
 }
 
-impl Rotation<'_> {
+/// The rotation at one destination.
+impl Saver<'_> {
     /// Removes the snapshots that are neither held nor kept by the retention rules, as long as the lock is held.
     ///
     /// `saved` and all newer snapshots are kept in any case, and so are those of another cluster.
-    pub(super) async fn run(&self, saved: Listed) -> Rotated {
+    pub(super) async fn remove_expired(&self, saved: Listed, lock: &LeaderLock<'_>) -> Rotated {
         let (settings, store, name) = (self.taker.settings, &self.place.store, saved.stored.name);
-        if self.may_be_write_only
-            && let Some(rotated) = Box::pin(self.run_by_names(name)).await
+        let is_plain_agent = settings.uses_keys() && self.taker.backup.is_none();
+        if is_plain_agent
+            && self.is_note_refused
+            && let Some(rotated) = Box::pin(self.run_by_names(name, lock)).await
         {
             return rotated;
         }
@@ -108,19 +103,19 @@ impl Rotation<'_> {
         let is_complete = failure.is_none();
         let mut failures = Vec::from_iter(failure);
         // Until the holds are recorded, the snapshots that show the loss must stay too.
-        match self.record(&listed).await {
-            Ok(()) => failures.extend(self.remove(expired).await),
+        match self.record(&listed, lock).await {
+            Ok(()) => failures.extend(self.remove(expired, lock).await),
             Err(error) => failures.push(error),
         }
         Rotated { holds: is_complete.then_some(holds), failures }
     }
 
     /// Rotates a bucket that [permits no read](write_only); `None` for any other store.
-    async fn run_by_names(&self, saved: Name) -> Option<Rotated> {
+    async fn run_by_names(&self, saved: Name, lock: &LeaderLock<'_>) -> Option<Rotated> {
         let store = &self.place.store;
         let expired = write_only::expired(&**store, self.place.retention, saved);
         let expired = within(LONG_STORE_TIMEOUT, expired).await.ok()??;
-        Some(Rotated { failures: self.remove(expired).await, ..Rotated::default() })
+        Some(Rotated { failures: self.remove(expired, lock).await, ..Rotated::default() })
     }
 
     /// Reads the snapshots that have no note, from the newest on.
@@ -199,7 +194,7 @@ impl Rotation<'_> {
     ///
     /// The notes of a cluster with another identity stay as they are: its own agent may be rotating them.
     /// The oldest come first, since a recorded loss says that the snapshots before it were measured.
-    async fn record(&self, listed: &[Listed]) -> Result<(), StoreError> {
+    async fn record(&self, listed: &[Listed], lock: &LeaderLock<'_>) -> Result<(), StoreError> {
         let holds = holds_to_record(listed);
         for snapshot in listed {
             let Some(&hold) = holds.get(&snapshot.stored.name) else { continue };
@@ -209,7 +204,7 @@ impl Rotation<'_> {
                     || (hold == Hold::Held(HoldReason::OtherCluster) && note.cluster.is_some())
             });
             if !is_evident
-                && self.lock.is_held()
+                && lock.is_held()
                 && let Some(note) = snapshot.note_with(hold, self.taker.now())
             {
                 self.write_note(snapshot.stored.name, &note).await?;
@@ -223,11 +218,11 @@ impl Rotation<'_> {
     }
 
     /// Removes snapshots, and returns the errors.
-    async fn remove(&self, names: Vec<Name>) -> Vec<StoreError> {
+    async fn remove(&self, names: Vec<Name>, lock: &LeaderLock<'_>) -> Vec<StoreError> {
         let store = &self.place.store;
         let begun = Instant::now();
         // After the lock is lost, the new leader decides what to remove.
-        let may_go_on = || self.lock.is_held() && begun.elapsed() <= ROTATION_TIMEOUT;
+        let may_go_on = || lock.is_held() && begun.elapsed() <= ROTATION_TIMEOUT;
         let remove = |at: usize| {
             let name = names[at];
             let log = move |(): &()| {

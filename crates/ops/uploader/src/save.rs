@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::continuous::{Links, NewBase, Questions, Source};
 use super::leader_lock::{LeaderLock, NotConfirmed};
-use super::rotate::{Rotated, Rotation, describe_holds};
+use super::rotate::{Rotated, describe_holds};
 use super::standing::{self, Conclusions, Reach};
 use super::take::{
     LONG_STORE_TIMEOUT, PATIENCE, STORE_TIMEOUT, Share, Taken, Taker, Ticket, within,
@@ -86,7 +86,7 @@ pub(super) struct Saver<'a> {
     /// The id, the elapsed time and the start of the last snapshot that this instance has noted.
     noted: Option<(u64, Duration, Instant)>,
     /// Whether the last note could not be written.
-    is_note_refused: bool,
+    pub(super) is_note_refused: bool,
     /// What was logged last.
     alarms: Vec<String>,
     rules: Option<Rules>,
@@ -363,9 +363,7 @@ impl<'a> Saver<'a> {
     ) -> Option<String> {
         let (taker, place, mut rotated) = (self.taker, self.place, Rotated::default());
         if !place.retention.keeps_all() {
-            let may_be_write_only =
-                taker.settings.uses_keys() && taker.backup.is_none() && self.is_note_refused;
-            rotated = Box::pin(Rotation { taker, place, lock, may_be_write_only }.run(saved)).await;
+            rotated = Box::pin(self.remove_expired(saved, lock)).await;
         }
         rotated.holds.iter().for_each(|holds| self.set_holds(holds));
         if let Some((backup, base)) = taker.backup.zip(base) {
