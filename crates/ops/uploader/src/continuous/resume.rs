@@ -215,11 +215,10 @@ impl Follower<'_, '_> {
         end: &End<'_>,
         status: &Status,
     ) -> Result<Start, ReadError> {
-        let objects = timeline.objects.iter().map(|object| object.name.last);
-        let highest = objects.chain(timeline.all_bases().map(|base| base.record.index)).max();
-        if highest > Some(status.last.index) {
+        let highest = timeline.end().index;
+        if highest > status.last.index {
             let (current, status) = self.backup.source.status(Consistency::Consistent).await?;
-            if current.id == timeline.id && highest > Some(status.last.index) {
+            if current.id == timeline.id && highest > status.last.index {
                 return Err(ReadError::Diverged);
             }
         }
