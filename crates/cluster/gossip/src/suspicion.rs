@@ -27,8 +27,8 @@ impl Suspicion {
     /// Begins a suspicion. `size` is the number of members that are not down. The minimum timeout is multiplied
     /// by `stretch`, which is at least 1. `check` is the time for which a verdict is checked before it counts.
     ///
-    /// A member may be silent for as long as among HashiCorp's agents, and is noticed no later. In a small pool, the quicker
-    /// probes make up for the check. In a larger one, the timeout is shorter by that time.
+    /// The probe, the suspicion and that check together last as long as a probe and a suspicion among HashiCorp's agents.
+    /// So a member survives the same pause, and a dead one is noticed no later.
     pub(crate) fn new(
         timing: &Timing,
         size: usize,
@@ -40,7 +40,8 @@ impl Suspicion {
         let expected = timing.suspicion_factor.saturating_sub(2) as usize;
         let wanted = if size < expected + 2 { 0 } else { expected };
         let (theirs, rate) = (memberlist_timeout(timing, size), probe_rate(timing, size));
-        let saved = if rate == 1 { check.min(theirs / 2) } else { Duration::ZERO };
+        let quicker_probe = timing.probe_interval - timing.probe_interval / rate;
+        let saved = check.saturating_sub(quicker_probe).min(theirs / 2);
         let shortest = theirs - saved;
         let longest = theirs * timing.suspicion_factor_max - saved;
         Self {
@@ -119,12 +120,12 @@ mod tests {
     async fn each_confirmation_shortens_the_timeout() {
         let cases = [
             // size, suspecting members, milliseconds
-            (3, 1, 4000),
-            (5, 1, 24_000),
-            (5, 2, 11_381),
-            (5, 3, 4000),
-            (5, 9, 4000),
-            (15, 3, 4704),
+            (3, 1, 3500),
+            (5, 1, 23_500),
+            (5, 2, 10_881),
+            (5, 3, 3500),
+            (5, 9, 3500),
+            (15, 3, 4204),
             (16, 3, 3816),
             (100, 1, 47_000),
             (100, 3, 7000),

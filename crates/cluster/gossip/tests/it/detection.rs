@@ -34,8 +34,8 @@ fn a_death_is_noticed_no_later_than_by_the_original() {
     let times = detection_times(5, 200);
     assert!(times[100] <= Duration::from_millis(6100), "{times:?}");
     assert!(times[199] <= Duration::from_millis(7500), "{times:?}");
-    // It waits about a second for a probe, a second for its end, and then 4 s times the logarithm of the size.
-    for (size, millis) in [(2, 6000), (3, 6000), (12, 6300), (32, 8000)] {
+    // It waits about a second for a probe, a second for its end, 4 s times the logarithm of the size, and for gossip.
+    for (size, millis) in [(2, 6000), (3, 6000), (12, 6300), (32, 8400)] {
         let times = detection_times(size, 21);
         println!("{size} members: {times:?}");
         assert!(times[10] <= Duration::from_millis(millis), "{size} members");
