@@ -76,7 +76,9 @@ proptest! {
         });
         let permissions = &Permissions::limited(Policy::merge(rules, Access::Deny), true);
         changes.retain(|key, _| key.starts_with(&prefix) && permissions.allows(Resource::Key, key.as_bytes(), Access::Read));
-        let newest = changes.values().map(|it| it.0).max().unwrap_or(0);
+        // The whole table has an index even before its first write.
+        let is_whole = prefix.is_empty() && permissions.allows_prefix(Resource::Key, b"", Access::Read);
+        let newest = changes.values().map(|it| it.0).max().unwrap_or(is_whole.into());
         changes.retain(|_, (_, is_deleted)| !*is_deleted);
         let folder = |key: &String| key[prefix.len()..].find('/').map_or(key.clone(), |at| key[..=prefix.len() + at].to_owned());
         let folders = BTreeSet::from_iter(changes.keys().map(folder));

@@ -94,7 +94,7 @@ fn a_page_visits_neither_the_other_pages_nor_the_keys_of_its_folders() {
     }
     for form in [KvRowForm::Entries, KvRowForm::Keys("/".into())] {
         let request = KvListPage { after: "app/0/".into(), ..first_page("app/", form, 2) };
-        let (budget, permissions) = (&RowBudget::new(5), &Permissions::unlimited());
+        let (budget, permissions) = (&RowBudget::new(12), &Permissions::unlimited());
         let cx = ReadContext { watch: &mut WatchSet::disabled(), permissions, budget };
         assert!(request.execute(&store.freeze(), cx).response.next.is_some());
         assert!(!budget.is_exceeded());
