@@ -56,3 +56,15 @@ eventually fails 'the store has later writes' consul snapshot status
 consul snapshot restore -identity=recovery.key -at=latest -timeline="$lost" near
 eventually consul snapshot sync
 prints 30 consul kv get order
+
+# A rebuild says what it has left out, and promises no backup that it can't make.
+crash s1 c1
+cp -a near copy
+touch "copy/consul-$(date +%s%N).snap.age"
+init clone 2 -restore="$PWD/copy" -clone -identity=recovery.key
+grep -q 'may have a later state' clone.log
+crash clone
+rm -r s1 far/consul-*
+init s1 1 -restore="$PWD/near" -identity=recovery.key
+grep -q 'far, which may have later writes: it has changes, but no snapshot' s1.log
+eventually grep -q 'far, which gets no backup' s1.log
