@@ -4,6 +4,11 @@
 //! A benchmark is a function in the file of its subject and an entry in [`BENCHMARKS`].
 //! Most measure the CPU time per request (user and system time of the server process), because it depends little on other
 //! load on the machine.
+//!
+//! To count what a write does, take wake-ups from the voluntary context switches in `/proc`, and system calls from
+//! `perf stat`, where `writev` stands for messages. Allocations are the hits of a uprobe on `mi_malloc_aligned`. The
+//! probe slows the agents down, so the count includes more heartbeats. For shares of CPU time, add up the samples of
+//! `perf record` in all agents by crate.
 
 mod acl;
 mod agent_path;

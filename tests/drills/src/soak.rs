@@ -1,6 +1,26 @@
 //! The command `soak`: a production cluster under churn and a fault a minute, whose use of resources must stop growing.
 //!
-//! `docs/internals/testing.md` describes the method.
+//! A restart would hide leaks, so the server `s0` and the client agent `c0` run throughout.
+//!
+//! The soak takes a sample each minute. The first 30 minutes are the warm-up, in which caches fill and tombstones
+//! collect. The rest is divided into thirds, and a run below 60 minutes doesn't judge growth. The *peak* of a third is
+//! its third highest sample. The last peak may exceed the first by 10 % and by this slack:
+//!
+//! | quantity | slack |
+//! | --- | --- |
+//! | private memory of `s0` and `c0` | 512 kB |
+//! | their open files, and their tasks | 8 |
+//! | their threads | 4 |
+//! | size of `raft/` | 51 MB |
+//! | size of the other files | 512 kB |
+//! | number of files | 16 |
+//!
+//! The soak misses growth below the allowance, and a leak that ends with a leader's term. No certificate gets old
+//! enough to be renewed. A client agent's private memory rises by 10 to 25 kB a minute, mostly as free space in the
+//! allocator, and two hours don't show where that ends.
+//!
+//! A run can also fail without a leak. A client agent can grow by 1.5 MB when a connection moves to another thread, and
+//! a server's memory varies by 20 MB. Other work on the machine that ends during a run looks like growth too.
 
 mod faults;
 mod growth;

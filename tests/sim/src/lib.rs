@@ -19,6 +19,17 @@
 //!
 //! HTTP parsing, TLS, threads and processes are left out on purpose; `crates/consul/tests`
 //! covers them.
+//!
+//! A new fault goes into `tests/sim/src/faults.rs`, and a new property is a function in `tests/sim/src/check.rs`. A new
+//! scenario is a module beside them, with a flag in `tests/sim/src/main.rs` and an entry in `xtask/src/sim.rs`. Follow
+//! these rules:
+//!
+//! - No checker may rely on the code that it checks. The checker of history, for example, derives each record from the
+//!   difference of two states.
+//! - Use the real agents and clients behind `client::Transport`, because a promise is a property of client and servers
+//!   together.
+//! - Random faults rarely coincide, so combine the dangerous ones on purpose.
+//! - Count a repair without a fault of the disk as a failure, since it would hide a missing sync.
 
 pub mod check;
 pub mod history;

@@ -1,4 +1,7 @@
 //! The path that applications use: through a client agent, with TLS and a token. Ratios are to one plain server in the same run.
+//!
+//! The `agent` benchmarks ask a client agent of three servers, with TLS and ACLs. A ratio compares the CPU time of all
+//! agents with that of one plain server, as the median of five alternating pairs.
 
 mod churn;
 mod costs;

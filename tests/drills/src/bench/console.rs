@@ -1,4 +1,7 @@
 //! The web console in Chromium; `tests/console/bench.js` takes the measurements.
+//!
+//! Loading and typing are measured as CPU time of the page's main thread, from a trace. A load has an empty cache, and
+//! is the median of five. A changed check is measured as wall time from the request to the frame that shows it.
 
 use anyhow::{Context, Result};
 use serde_json::Value;

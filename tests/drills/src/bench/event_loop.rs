@@ -1,4 +1,8 @@
 //! The metrics `runtime.delay` and `runtime.longest_step` of the measured agents. A step is in CPU time of the thread.
+//!
+//! Every benchmark ends with the values of its worst agent, over that agent's whole life. A value is the upper bound of
+//! a bucket, and shows as `?` above 1 s. A step above 10 ms names its task, or `other` if no labelled poll has taken
+//! half of it.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};

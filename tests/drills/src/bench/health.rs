@@ -1,4 +1,7 @@
 //! `consul health` and the scrapes of `/v1/health/metrics`, on the largest catalog of `large`.
+//!
+//! `health-report` takes the median of five runs of `consul health` on the largest catalog, with every 37th instance
+//! critical.
 
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};

@@ -1,4 +1,7 @@
 //! History: its cost for writes, the speed of its reads, and what a continuous backup loses and takes to rebuild.
+//!
+//! `history` alternates seven loads with and without history, and takes the median of the pairs. `strace` counts the
+//! syncs.
 
 mod backup;
 mod loss;

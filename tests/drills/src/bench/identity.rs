@@ -1,4 +1,7 @@
 //! Clusters from `-init` and join tokens, and logins.
+//!
+//! `join` measures the time from four empty directories to three voters and a write. Its 1,000 applicants are
+//! connections of one process, and don't gossip.
 
 use std::io::{BufRead as _, BufReader};
 use std::process::{Command, Stdio};

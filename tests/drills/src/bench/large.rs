@@ -1,4 +1,7 @@
 //! A large datacenter: one server at three sizes of the catalog, then three servers at the largest.
+//!
+//! `large` grows a catalog to 100, 1,000 and 10,000 nodes. A figure's *slope* is its last value divided by its first.
+//! Writes are the median of nine batches, which leaves out checkpoints.
 
 use std::time::{Duration, Instant};
 

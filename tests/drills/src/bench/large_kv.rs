@@ -1,4 +1,8 @@
 //! One server with a million keys, loaded once: listings, a restore, a restart, bytes written, and a tree deletion.
+//!
+//! `large-kv` holds a million keys of 256 B. It polls memory until that meets its target, for at most a minute. A start
+//! is measured with the longest log and a warm page cache. Written bytes are `wchar`, less the preallocation of
+//! segments.
 
 use std::time::{Duration, Instant};
 

@@ -1,6 +1,10 @@
 //! The longest gaps that applications at client agents see during each kind of outage, in the production set-up.
 //!
 //! `site.rs` gives each agent a network namespace, `probes.rs` are the applications, and this file has the faults.
+//!
+//! `outages` runs only if it is named. Applications at three client agents write and ask DNS every 50 ms, and watch
+//! keys. A figure is the longest gap at the worst agent. A fault is observed until all have worked for 4 s, and for at
+//! most 45 s.
 
 mod probes;
 mod site;

@@ -1,4 +1,8 @@
 //! Sessions and locks while 64 clients write as fast as they can.
+//!
+//! Two sources write as fast as they can. A third renews 1,000 sessions with a TTL of 3 s, and takes locks. No session
+//! may be lost. A latency counts from when the request was due, and its ceiling is the same percentile without bulk
+//! writes. All agents share one disk, so a single stall can decide a run.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::thread::{self, ScopedJoinHandle};

@@ -1,4 +1,7 @@
 //! Our servers with HashiCorp's client agents: the pause of a takeover, and the servers' costs before and after it.
+//!
+//! `their-clients` measures the servers' CPU time and memory for the same six client agents before and after a
+//! takeover, less their use at rest.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};

@@ -1,4 +1,7 @@
 //! Constant changes of a large service that agents watch, while one of them takes nothing.
+//!
+//! `churn` measures the growth of memory during five minutes of 100 changes a second, with 100 watchers and one stopped
+//! agent.
 
 use std::time::{Duration, Instant};
 

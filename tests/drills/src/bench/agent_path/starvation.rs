@@ -1,4 +1,7 @@
 //! The elections that a busy machine causes.
+//!
+//! `starvation` counts the elections with the fast failover and with `raft_multiplier` 5, under the same pauses and
+//! busy cores.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread::{scope, sleep};
