@@ -24,16 +24,16 @@ mod profiles;
 mod provider;
 mod query;
 mod region;
-mod signature;
+mod signer;
 mod sts;
 
 pub use chain::{Authorization, Container, Settings, Source};
 pub use endpoint::{Endpoint, Hosts, Service, endpoint};
 pub use metadata::{MetadataService, Session};
 pub use provider::Provider;
-pub use query::{Signer, query_request, signing_time};
+pub use query::query_request;
 pub use region::{domain, is_region, region};
-pub use signature::{Request, sha256, sign};
+pub use signer::Signer;
 pub use sts::{Role, Sts};
 
 use crate::{Error, Secret, is_visible_ascii};

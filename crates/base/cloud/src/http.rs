@@ -228,7 +228,7 @@ fn clock_skew(date: &str, now: Timestamp) -> Option<String> {
 }
 
 /// Makes received text fit for a log line.
-fn sanitize(text: &str, length_max: usize, is_allowed: fn(char) -> bool) -> String {
+pub(crate) fn sanitize(text: &str, length_max: usize, is_allowed: fn(char) -> bool) -> String {
     text.chars()
         .map(|c| if c.is_whitespace() { ' ' } else { c })
         .filter(|c| is_allowed(*c))

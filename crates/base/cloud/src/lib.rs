@@ -4,8 +4,8 @@
 //! [`aws::Provider`], [`google::TokenSource`] and [`azure::ManagedIdentity`].
 //! Every response has a size limit and every request a timeout. No secret appears in an error or in `Debug` output.
 //!
-//! The `aws-config` crate would add generated clients for three AWS services, a second HTTP client and a second TLS library
-//! to a program that has to stay small. It also supports neither Google Cloud nor Azure.
+//! Apache's `reqsign` signs requests and speaks the protocols of the sources. This crate chooses the source, because the
+//! library's chains go on after a failure: a mistyped `AWS_PROFILE` would become the machine's role.
 
 pub mod aws;
 pub mod azure;
@@ -15,6 +15,7 @@ mod error;
 pub mod google;
 pub mod http;
 pub mod kubernetes;
+mod library;
 pub mod proxy;
 mod variables;
 pub mod xml;

@@ -4,7 +4,9 @@
 
 use std::time::Duration;
 
-use http::Method;
+use bytes::Bytes;
+use http::{Method, Request};
+use reqsign_aws_v4::IMDSv2CredentialProvider;
 use tokio::sync::OnceCell;
 
 use super::Credentials;
@@ -12,7 +14,7 @@ use super::region::setting;
 use crate::http::{
     HttpClient, REQUEST_TIMEOUT, RESPONSE_SIZE_MAX, into_text, no_error_details, send,
 };
-use crate::{EnvLookup, Error, Expiring, Secret, credential_cache, is_visible_ascii};
+use crate::{EnvLookup, Error, Expiring, Secret, is_visible_ascii, library};
 
 const SERVICE: &str = "the EC2 metadata service";
 
@@ -98,27 +100,24 @@ impl Session<'_> {
     /// # Errors
     /// If the request fails or the instance has no role.
     pub async fn credentials(&self) -> Result<Expiring<Credentials>, Error> {
-        self.credentials_at("/latest/meta-data/iam/security-credentials/").await
+        let provider = IMDSv2CredentialProvider::new();
+        match library::fetch(provider, library::context(), |it| self.answer(it)).await {
+            Ok(fetched) => super::provider::expiring(SERVICE, fetched),
+            Err(Error::Status { status: 404, .. }) => {
+                Err(Error::Credentials("this instance has no IAM role".to_owned()))
+            }
+            Err(error) => Err(error),
+        }
     }
 
-    /// Returns the credentials of the instance's role from another path.
+    /// Answers a request of the library from this session's endpoint, with this session's token.
     ///
-    /// # Errors
-    /// If the request fails or the instance has no role.
-    pub async fn credentials_at(&self, path: &str) -> Result<Expiring<Credentials>, Error> {
-        let none = || Error::Credentials("this instance has no IAM role".to_owned());
-        let roles = match self.get(path).await {
-            Err(Error::Status { status: 404, .. }) => return Err(none()),
-            answer => answer?,
-        };
-        let role = roles.lines().next().unwrap_or_default().trim();
-        let is_role = (1..=128).contains(&role.len())
-            && role.bytes().all(|b| b.is_ascii_alphanumeric() || b"+=,.@_-".contains(&b));
-        if !is_role {
-            return Err(none());
+    /// The library would give up if the response with a token doesn't arrive, as in a container.
+    async fn answer(&self, request: Request<Bytes>) -> Result<Vec<u8>, Error> {
+        if request.method() == Method::PUT {
+            return Ok(Vec::new());
         }
-        let answer = self.get(&format!("{}/{role}", path.trim_end_matches('/'))).await?;
-        super::provider::parse_response(SERVICE, answer.as_bytes())
+        Ok(self.get(request.uri().path()).await?.into_bytes())
     }
 
     /// Requests a path and returns the trimmed response.
@@ -190,9 +189,4 @@ impl Session<'_> {
                 .context("AWS_EC2_METADATA_V1_DISABLED disables requests without a session token"))
         }
     }
-}
-
-/// Returns the lifetime of credentials that expire at `expiration`, a timestamp as AWS services write it.
-pub(super) fn time_until_expiration(expiration: Option<&str>) -> Option<Duration> {
-    expiration?.parse().ok().map(credential_cache::time_until)
 }

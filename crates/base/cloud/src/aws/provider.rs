@@ -3,14 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt as _};
-use http::Method;
+use http::{Method, Request};
+use reqsign_aws_v4::{Credential, ECSCredentialProvider};
 use serde::Deserialize;
 
 use super::chain::{Authorization, Container};
 use super::{Credentials, Source, Sts};
 use crate::http::{HttpClient, RESPONSE_SIZE_MAX, no_error_details, send_with_retries};
-use crate::{CredentialCache, Error, Expiring, Secret, command, read_file};
+use crate::{CredentialCache, Error, Expiring, Secret, command, library, read_file};
 
 const SERVICE: &str = "the container's credentials service";
 
@@ -95,10 +97,12 @@ async fn fetch_from_container(
     http: &HttpClient,
     container: &Container,
 ) -> Result<Expiring<Credentials>, Error> {
-    let mut request = http.local_request(SERVICE, Method::GET, &container.url)?;
-    let authorization = match &container.authorization {
-        None => None,
-        Some(Authorization::Value(value)) => Some(value.clone()),
+    let mut provider = ECSCredentialProvider::new().with_endpoint(&container.url);
+    match &container.authorization {
+        None => {}
+        Some(Authorization::Value(value)) => {
+            provider = provider.with_auth_token(value.reveal().trim());
+        }
         Some(Authorization::File(file)) => {
             let text = read_file(file).map_err(|error| {
                 Error::Credentials(format!(
@@ -106,55 +110,37 @@ async fn fetch_from_container(
                     file.display()
                 ))
             })?;
-            Some(Secret::new(text))
+            provider = provider.with_auth_token(text.trim());
         }
-    };
-    if let Some(value) = &authorization {
-        request = request.header("authorization", value.reveal().trim());
     }
-    let answer =
-        send_with_retries(SERVICE, request, RESPONSE_SIZE_MAX, no_error_details, RETRY_PERIOD)
-            .await?;
-    parse_response(SERVICE, &answer)
+    let send = |request: Request<Bytes>| async move {
+        let ours = http.local_request(SERVICE, Method::GET, &container.url)?;
+        let ours = library::with_content(ours, &request);
+        send_with_retries(SERVICE, ours, RESPONSE_SIZE_MAX, no_error_details, RETRY_PERIOD).await
+    };
+    match library::fetch(provider, library::context(), send).await {
+        Ok(fetched) => expiring(SERVICE, fetched),
+        Err(error @ Error::Credentials(_)) => Err(error.context(SERVICE)),
+        Err(error) => Err(error),
+    }
 }
 
-/// Parses the credentials in a response of the container or instance metadata service.
-pub(super) fn parse_response(
-    service: &'static str,
-    answer: &[u8],
-) -> Result<Expiring<Credentials>, Error> {
-    #[derive(Deserialize)]
-    #[serde(rename_all = "PascalCase")]
-    struct Given {
-        access_key_id: String,
-        secret_access_key: String,
-        token: Option<String>,
-        expiration: Option<String>,
-    }
-    // serde's errors quote the input, which may contain the secret.
-    let given: Given = serde_json::from_slice(answer).map_err(|_| {
-        // If the role can't be assumed, the metadata service returns an error code with status 200.
-        let code = serde_json::from_slice::<serde_json::Value>(answer).ok();
-        let code = code.as_ref().and_then(|answer| answer["Code"].as_str());
-        let code = code.filter(|code| *code != "Success" && crate::is_visible_ascii(code));
-        Error::Malformed {
-            service,
-            reason: match code {
-                Some(code) => format!("no credentials, error code {code:.64}"),
-                None => "no credentials".to_owned(),
-            },
-        }
-    })?;
-    expiring_credentials(
-        service,
-        given.access_key_id,
-        given.secret_access_key,
-        given.token,
-        given.expiration.as_deref(),
-    )
+/// Converts the credentials that the library has fetched from `source`.
+pub(super) fn expiring(source: &str, fetched: Credential) -> Result<Expiring<Credentials>, Error> {
+    let value = Credentials {
+        access_key_id: fetched.access_key_id,
+        secret_access_key: Secret::new(fetched.secret_access_key),
+        session_token: fetched.session_token.filter(|token| !token.is_empty()).map(Secret::new),
+    };
+    Ok(Expiring {
+        value: value.validated(source)?,
+        expires_in: fetched.expires_in.map(library::time_until),
+    })
 }
 
 /// Parses the output of a `credential_process` ("Process credential provider").
+///
+/// The library's provider splits a command line differently from the AWS CLI, and hides the program's error output.
 fn parse_output(output: &[u8]) -> Result<Expiring<Credentials>, Error> {
     #[derive(Deserialize)]
     #[serde(rename_all = "PascalCase")]
@@ -172,35 +158,17 @@ fn parse_output(output: &[u8]) -> Result<Expiring<Credentials>, Error> {
     if printed.version != 1 {
         return Err(wrong("its output has an unsupported Version: expected 1"));
     }
-    let lease = expiring_credentials(
-        "its output",
-        printed.access_key_id,
-        printed.secret_access_key,
-        printed.session_token,
-        printed.expiration.as_deref(),
-    )?;
+    let fetched = Credential {
+        access_key_id: printed.access_key_id,
+        secret_access_key: printed.secret_access_key,
+        session_token: printed.session_token,
+        expires_in: printed.expiration.and_then(|text| text.parse().ok()),
+    };
+    let lease = expiring("its output", fetched)?;
     match lease.expires_in {
         Some(Duration::ZERO) => Err(wrong("its credentials have expired")),
         _ => Ok(lease),
     }
-}
-
-fn expiring_credentials(
-    source: &'static str,
-    access_key_id: String,
-    secret: String,
-    token: Option<String>,
-    expiration: Option<&str>,
-) -> Result<Expiring<Credentials>, Error> {
-    let value = Credentials {
-        access_key_id,
-        secret_access_key: Secret::new(secret),
-        session_token: token.filter(|token| !token.is_empty()).map(Secret::new),
-    };
-    Ok(Expiring {
-        value: value.validated(source)?,
-        expires_in: super::metadata::time_until_expiration(expiration),
-    })
 }
 
 #[cfg(test)]

@@ -1,14 +1,19 @@
 //! Assumes roles at the Security Token Service (AWS STS API Reference, `AssumeRole` and `AssumeRoleWithWebIdentity`).
+//!
+//! `reqsign` only signs these requests. Its own `AssumeRole` refuses every ARN that lacks an Amazon account of twelve digits,
+//! such as `arn:aws:iam:::role/backup` of Ceph. Both actions share the form and the response.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::Credentials;
+use reqsign_aws_v4::Credential;
+
 use super::endpoint::{Endpoint, Service, endpoint};
-use super::query::{Signer, query_request};
+use super::query::query_request;
 use super::region::setting;
+use super::{Credentials, Signer};
 use crate::http::{HttpClient, RESPONSE_SIZE_MAX, send_with_retries};
-use crate::{EnvLookup, Error, Expiring, Secret, read_file, xml};
+use crate::{EnvLookup, Error, Expiring, read_file, xml};
 
 const SERVICE: &str = "STS";
 
@@ -121,8 +126,8 @@ impl Sts {
         let what = || format!("cannot assume role {}", role.arn);
         let signer =
             own.map(|credentials| Signer { credentials, region: &self.region, service: "sts" });
-        let endpoint = self.endpoint.clone();
-        let request = endpoint.and_then(|it| query_request(http, SERVICE, &it, &fields, signer));
+        let endpoint = self.endpoint.clone().map_err(|error| error.context(what()))?;
+        let request = query_request(http, SERVICE, &endpoint, &fields, signer).await;
         let request = request.map_err(|error| error.context(what()))?;
         let answer = send_with_retries(
             SERVICE,
@@ -138,7 +143,7 @@ impl Sts {
 
 fn parse_credentials(answer: &[u8]) -> Result<Expiring<Credentials>, Error> {
     let malformed = |cause: String| Error::Malformed { service: SERVICE, reason: cause };
-    let (mut id, mut secret, mut token, mut expiration) = (None, None, None, None);
+    let [mut id, mut secret, mut token, mut expiration] = [const { None::<String> }; 4];
     xml::for_each_element(answer, |path, text| {
         let [.., parent, name] = path else { return };
         if parent == "Credentials" {
@@ -156,15 +161,13 @@ fn parse_credentials(answer: &[u8]) -> Result<Expiring<Credentials>, Error> {
     let (Some(access_key_id), Some(secret)) = (id, secret) else {
         return Err(malformed("no credentials".to_owned()));
     };
-    let value = Credentials {
+    let fetched = Credential {
         access_key_id,
-        secret_access_key: Secret::new(secret),
-        session_token: token.map(Secret::new),
+        secret_access_key: secret,
+        session_token: token,
+        expires_in: expiration.and_then(|text| text.parse().ok()),
     };
-    Ok(Expiring {
-        value: value.validated("the response of STS")?,
-        expires_in: super::metadata::time_until_expiration(expiration.as_deref()),
-    })
+    super::provider::expiring("the response of STS", fetched)
 }
 
 #[cfg(test)]

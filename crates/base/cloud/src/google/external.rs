@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use http::Method;
+use http::{Method, Request};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{PLATFORM_SCOPE, RETRY_PERIOD, TokenRequest};
-use crate::aws::{self, Credentials, MetadataService, Request};
+use crate::aws::{self, Credentials, MetadataService, Signer};
 use crate::http::{
-    RESPONSE_SIZE_MAX, into_text, no_error_details, percent_encode, send_with_retries, urlencode,
+    RESPONSE_SIZE_MAX, into_text, no_error_details, percent_encode, send_with_retries,
 };
 use crate::{Error, Expiring, Secret, command, read_file};
 
@@ -182,8 +182,8 @@ impl ExternalAccount {
             }
             .validated("the environment")?,
             (None, Some(url)) => {
-                let (metadata, path) = metadata(url)?;
-                let lease = metadata.session(request.http).credentials_at(&path).await?;
+                let (metadata, _) = metadata(url)?;
+                let lease = metadata.session(request.http).credentials().await?;
                 lease.value
             }
             (None, None) => return Err(wrong("url or AWS_ACCESS_KEY_ID must be set")),
@@ -192,9 +192,11 @@ impl ExternalAccount {
         let url = url
             .ok_or_else(|| wrong("regional_cred_verification_url is missing"))?
             .replace("{region}", &region);
-        signed_caller_identity(&url, &self.audience, &credentials, &region, &aws::signing_time())
-            .map(Secret::new)
-            .ok_or_else(|| wrong("regional_cred_verification_url must be an https:// URL"))
+        if !url.starts_with("https://") {
+            return Err(wrong("regional_cred_verification_url must be an https:// URL"));
+        }
+        let signer = Signer { credentials: &credentials, region: &region, service: "sts" };
+        signed_caller_identity(&url, &self.audience, signer).await
     }
 
     /// Returns the token that an executable prints, or the cached one in its output file.
@@ -280,39 +282,22 @@ fn metadata(url: &str) -> Result<(MetadataService, String), Error> {
 
 /// Creates a signed `GetCallerIdentity` request in the form that Google requires: percent-encoded JSON, with the audience as a
 /// signed header.
-fn signed_caller_identity(
-    address: &str,
+async fn signed_caller_identity(
+    url: &str,
     audience: &str,
-    credentials: &Credentials,
-    region: &str,
-    time: &str,
-) -> Option<String> {
-    let url = reqwest::Url::parse(address).ok()?;
-    let host = url.host_str().filter(|_| url.scheme() == "https")?;
-    let mut query: Vec<(String, String)> = url.query_pairs().into_owned().collect();
-    query.sort();
-    let query: Vec<(&str, &str)> =
-        query.iter().map(|(name, value)| (&name[..], &value[..])).collect();
-    let headers = [("host", host), ("x-goog-cloud-target-resource", audience)];
-    let request = Request {
-        method: "POST",
-        path: url.path(),
-        query: &urlencode(&query),
-        headers: &headers,
-        body: b"",
-    };
-    let added = aws::sign(request, credentials, region, "sts", time);
-    let added = added.iter().map(|(name, value)| match *name {
-        "authorization" => ("Authorization", &value[..]),
-        name => (name, &value[..]),
-    });
-    let headers: Vec<Value> = headers
-        .into_iter()
-        .chain(added)
-        .map(|(name, value)| json!({"key": name, "value": value}))
-        .collect();
-    let question = json!({"url": address, "method": "POST", "headers": headers});
-    Some(percent_encode(&question.to_string()))
+    signer: Signer<'_>,
+) -> Result<Secret, Error> {
+    let request = Request::post(url).header("x-goog-cloud-target-resource", audience).body(());
+    let invalid =
+        |_| Error::Credentials("invalid audience or regional_cred_verification_url".to_owned());
+    let (mut parts, ()) = request.map_err(invalid)?.into_parts();
+    signer.sign(&mut parts, &[]).await?;
+    let headers = Vec::from_iter(parts.headers.iter().map(|(name, value)| {
+        let name = if name == "authorization" { "Authorization" } else { name.as_str() };
+        json!({"key": name, "value": String::from_utf8_lossy(value.as_bytes())})
+    }));
+    let question = json!({"url": url, "method": "POST", "headers": headers});
+    Ok(Secret::new(percent_encode(&question.to_string())))
 }
 
 /// Parses the output of an executable and returns its token, unless it has expired.

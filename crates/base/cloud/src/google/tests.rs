@@ -179,10 +179,15 @@ fn federation(request: &Request) -> Response {
             say(json!({"accessToken": token, "expireTime": "2099-01-01T00:00:00Z"}).to_string())
         }
         "/zone" => say("us-east-1b".to_owned()),
-        "/roles" => say("role".to_owned()),
-        "/roles/role" => {
-            say(r#"{"AccessKeyId": "AKID", "SecretAccessKey": "s", "Token": "t"}"#.to_owned())
-        }
+        "/latest/meta-data/iam/security-credentials/" => say("role".to_owned()),
+        "/latest/meta-data/iam/security-credentials/role" => say(json!({
+            "Code": "Success",
+            "AccessKeyId": "AKID",
+            "SecretAccessKey": "s",
+            "Token": "t",
+            "Expiration": "2099-01-01T00:00:00Z",
+        })
+        .to_string()),
         _ => Response::status(404, ""),
     }
 }
@@ -256,7 +261,7 @@ async fn exchanges_an_aws_identity() {
     let source = json!({
         "environment_id": "aws1",
         "region_url": format!("{}/zone", cloud.url()),
-        "url": format!("{}/roles", cloud.url()),
+        "url": format!("{}/latest/meta-data/iam/security-credentials", cloud.url()),
         "regional_cred_verification_url":
             "https://sts.{region}.amazonaws.com?Action=GetCallerIdentity&Version=2011-06-15",
     });
@@ -285,33 +290,22 @@ async fn exchanges_an_aws_identity() {
     assert_eq!(header("host"), "sts.us-east-1.amazonaws.com");
     assert_eq!(header("x-goog-cloud-target-resource"), "//iam.googleapis.com/pool");
     assert_eq!(header("x-amz-security-token"), "t");
-    assert!(
-        header("Authorization")
-            .contains("/us-east-1/sts/aws4_request, SignedHeaders=host;x-amz-date;")
-    );
-    // The signature covers the query in its canonical form.
-    let signed = aws_signature(header("x-amz-date"));
-    assert!(header("Authorization").ends_with(&signed), "{question}");
-}
+    let covered =
+        "SignedHeaders=host;x-amz-date;x-amz-security-token;x-goog-cloud-target-resource,";
+    let scope = format!("/us-east-1/sts/aws4_request, {covered}");
+    assert!(header("Authorization").contains(&scope), "{question}");
 
-/// Computes the signature of that request from its parts.
-fn aws_signature(time: &str) -> String {
-    let request = crate::aws::Request {
-        method: "POST",
-        path: "/",
-        query: "Action=GetCallerIdentity&Version=2011-06-15",
-        headers: &[
-            ("host", "sts.us-east-1.amazonaws.com"),
-            ("x-goog-cloud-target-resource", "//iam.googleapis.com/pool"),
-        ],
-        body: b"",
-    };
+    // The signature covers the request that Google will send.
+    let again = ::http::Request::post(question["url"].as_str().unwrap())
+        .header("x-goog-cloud-target-resource", "//iam.googleapis.com/pool");
+    let (mut again, ()) = again.body(()).unwrap().into_parts();
     let credentials = crate::aws::Credentials {
         access_key_id: "AKID".to_owned(),
         secret_access_key: Secret::new("s"),
         session_token: Some(Secret::new("t")),
     };
-    let added = crate::aws::sign(request, &credentials, "us-east-1", "sts", time);
-    let (_, signature) = added[0].1.rsplit_once("Signature=").unwrap();
-    signature.to_owned()
+    let signer =
+        crate::aws::Signer { credentials: &credentials, region: "us-east-1", service: "sts" };
+    signer.sign_at(&mut again, &[], header("x-amz-date").parse().unwrap()).await.unwrap();
+    assert_eq!(again.headers["authorization"], header("Authorization"));
 }

@@ -222,7 +222,7 @@ impl Search<'_> {
             fields.push(("NextToken", next));
         }
         let signer = Signer { credentials, region, service: "ec2" };
-        let request = aws::query_request(&self.http, API, url, &fields, Some(signer))?;
+        let request = aws::query_request(&self.http, API, url, &fields, Some(signer)).await?;
         let answer = send_with_retries(API, request, PAGE_SIZE_MAX, refusal, RETRY_PERIOD).await?;
         parse_page(&answer, self.of.config.address_type)
             .map_err(|error| malformed(error.to_string()))

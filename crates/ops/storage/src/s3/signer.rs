@@ -1,13 +1,14 @@
 //! Signs a request to S3 when it has all its headers.
 //!
-//! Amazon refuses a request with an unsigned `Content-MD5` or `x-amz-…` header ([signature]), so the library's signature would
-//! come too early. A bucket with Object Lock requires a checksum for objects and parts ([PutObject], [UploadPart]), and
+//! Amazon refuses a request with an unsigned `Content-MD5` or `x-amz-…` header ([signature]), so the signature of `object_store`
+//! would come too early. A bucket with Object Lock requires a checksum for objects and parts ([PutObject], [UploadPart]), and
 //! `Content-MD5` is the only one that all compatible services take.
 //!
 //! [signature]: https://docs.aws.amazon.com/AmazonS3/latest/API/sig-v4-header-based-auth.html
 //! [PutObject]: https://docs.aws.amazon.com/AmazonS3/latest/API/API_PutObject.html
 //! [UploadPart]: https://docs.aws.amazon.com/AmazonS3/latest/API/API_UploadPart.html
 
+use bytes::Bytes;
 use cloud::aws::{self, Provider};
 use http::header::{ACCEPT, CONTENT_LENGTH};
 use http::{HeaderValue, Method};
@@ -72,17 +73,14 @@ impl Signer {
         let query = canonical_query(&url);
         url.set_query(Some(query.as_str()).filter(|it| !it.is_empty()));
         *request.uri_mut() = url.as_str().parse().map_err(unsent)?;
-        add_headers(request).await?;
+        // The clone shares the bytes.
+        let body = pieces(request.body().clone()).await?;
+        add_headers(request, &body)?;
 
-        let host = request.uri().authority().map_or("", |it| it.as_str());
-        let given = request.headers().iter().map(|(name, it)| Ok((name.as_str(), it.to_str()?)));
-        let headers: Result<Vec<_>, http::header::ToStrError> =
-            given.chain([Ok(("host", host))]).collect();
-        let (method, headers) = (request.method().as_str(), &headers.map_err(unsent)?);
-        let signed = aws::Request { method, path: url.path(), query: &query, headers, body: &[] };
-        for (name, value) in aws::sign(signed, &credentials, &region, "s3", &aws::signing_time()) {
-            request.headers_mut().insert(name, value.try_into().map_err(unsent)?);
-        }
+        let (mut parts, _) = request.clone().into_parts();
+        let signer = aws::Signer { credentials: &credentials, region: &region, service: "s3" };
+        signer.sign(&mut parts, &body).await.map_err(unsent)?;
+        *request.headers_mut() = parts.headers;
         Ok(region)
     }
 }
@@ -95,18 +93,14 @@ fn canonical_query(url: &reqwest::Url) -> String {
     Vec::from_iter(pairs.iter().map(|(name, value)| format!("{name}={value}"))).join("&")
 }
 
-/// Adds the checksums, and the headers that the HTTP client would add later.
-async fn add_headers(request: &mut HttpRequest) -> Result<(), HttpError> {
+/// Adds the checksum, and the headers that the HTTP client would add later.
+fn add_headers(request: &mut HttpRequest, body: &[Bytes]) -> Result<(), HttpError> {
     let (length, is_put) = (request.body().content_length(), request.method() == Method::PUT);
-    // The clone shares the bytes.
-    let body = pieces(request.body().clone()).await?;
     let headers = request.headers_mut();
     headers.insert(ACCEPT, HeaderValue::from_static("*/*"));
     if length > 0 {
         headers.insert(CONTENT_LENGTH, length.into());
     }
-    let sha256 = aws::sha256(body.iter().map(|piece| &piece[..]));
-    headers.insert("x-amz-content-sha256", sha256.try_into().map_err(unsent)?);
     if is_put {
         let md5 = body.iter().fold(Md5::new(), Digest::chain_update).finalize();
         let md5 = base64_simd::STANDARD.encode_to_string(md5);

@@ -75,14 +75,15 @@ async fn imds_v2_requests_carry_the_token() {
 
 #[tokio::test]
 async fn an_instance_without_a_role_is_reported() {
+    let refusal = r#"{"Code": "AssumeRoleUnauthorizedAccess", "Message": "no\ntrust"}"#;
     for (answer, expected) in [
         (Response::status(404, ""), "this instance has no IAM role"),
-        (
-            Response::status(200, r#"{"Code": "AssumeRoleUnauthorizedAccess", "Message": "x"}"#),
-            "this instance has no IAM role",
-        ),
+        (Response::status(200, refusal), "not authorized to assume role: no trust"),
     ] {
-        let service = MockServer::start(move |_| answer.clone());
+        let service = MockServer::start(move |request| match request.target.ends_with("/role") {
+            true => answer.clone(),
+            false => role(request),
+        });
         let reason = of(instance(&service, true), &service).await;
         assert!(reason.ends_with(expected), "{reason}");
         assert!(
@@ -116,11 +117,24 @@ async fn container_requests_carry_the_token() {
 }
 
 #[tokio::test]
+async fn temporary_credentials_have_their_lifetime() {
+    let service = MockServer::start(|request| match &request.target[..] {
+        "/v1/credentials" => Response::status(200, TEMPORARY_CREDENTIALS),
+        _ => role(request),
+    });
+    for source in [container(&service, None), instance(&service, true)] {
+        let provider = Provider::new(source, sts(&service));
+        let lease = provider.fetch(&HttpClient::default(), &provider.source).await.unwrap();
+        assert!(lease.expires_in > Some(Duration::from_secs(86_400)), "{lease:?}");
+    }
+}
+
+#[tokio::test]
 async fn damaged_credentials_are_not_quoted() {
     for answer in [
         r#"{"AccessKeyId": "A", "SecretAccessKey": 17, "Token": "secret"}"#,
-        r#"{"AccessKeyId": "A\nB", "SecretAccessKey": "secret"}"#,
-        r#"{"AccessKeyId": "A", "SecretAccessKey": "secret", "Token": "secret\u0000"}"#,
+        r#"{"AccessKeyId": "A\nB", "SecretAccessKey": "secret", "Token": "t", "Expiration": "2099-01-01T00:00:00Z"}"#,
+        r#"{"AccessKeyId": "A", "SecretAccessKey": "secret", "Token": "secret\u0000", "Expiration": "2099-01-01T00:00:00Z"}"#,
         "secret",
         "",
     ] {
