@@ -10,11 +10,15 @@ use http::{Request, Response};
 use reqsign_core::crypto::CryptoProvider;
 use reqsign_core::time::Timestamp;
 use reqsign_core::{Context, HttpSend, ProvideCredential};
+use ring::rand::SystemRandom;
+use ring::signature::{RSA_PKCS1_SHA256, RsaKeyPair};
 use ring::{digest, hmac};
+use rustls::pki_types::PrivateKeyDer;
+use rustls::pki_types::pem::PemObject as _;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::Error;
 use crate::http::sanitize;
+use crate::{Error, Expiring, Secret, is_visible_ascii};
 
 /// Returns a context that has only cryptography.
 pub(crate) fn context() -> Context {
@@ -63,6 +67,15 @@ pub(crate) fn error(error: reqsign_core::Error) -> Error {
     Error::Credentials(sanitize(&error.to_string(), 300, |c| !c.is_control()))
 }
 
+/// Converts an access token that the library has fetched.
+pub(crate) fn token(text: &str, expires_at: Option<Timestamp>) -> Result<Expiring<Secret>, Error> {
+    // The token is sent in a header.
+    if !is_visible_ascii(text) {
+        return Err(Error::Credentials("the response has no valid token".to_owned()));
+    }
+    Ok(Expiring { value: Secret::new(text), expires_in: expires_at.map(time_until) })
+}
+
 /// Returns the time from now until `moment`, or zero if that has passed.
 pub(crate) fn time_until(moment: Timestamp) -> Duration {
     moment.as_system_time().duration_since(SystemTime::now()).unwrap_or_default()
@@ -103,5 +116,23 @@ impl CryptoProvider for Ring {
     fn hmac_sha256(&self, key: &[u8], input: &[u8]) -> reqsign_core::Result<[u8; 32]> {
         let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), input);
         Ok(tag.as_ref().try_into().expect("SHA-256 has 32 bytes"))
+    }
+
+    fn rsa_pkcs1v15_sha256_sign(
+        &self,
+        pem: &[u8],
+        message: &[u8],
+    ) -> reqsign_core::Result<Vec<u8>> {
+        let invalid = |reason: &str| reqsign_core::Error::credential_invalid(reason);
+        let key = match PrivateKeyDer::from_pem_slice(pem) {
+            Ok(PrivateKeyDer::Pkcs8(key)) => RsaKeyPair::from_pkcs8(key.secret_pkcs8_der()),
+            Ok(PrivateKeyDer::Pkcs1(key)) => RsaKeyPair::from_der(key.secret_pkcs1_der()),
+            _ => return Err(invalid("the private key is not an RSA key in PEM format")),
+        };
+        let key = key.map_err(|error| invalid(&format!("invalid private key: {error}")))?;
+        let mut signature = vec![0; key.public().modulus_len()];
+        key.sign(&RSA_PKCS1_SHA256, &SystemRandom::new(), message, &mut signature)
+            .map_err(|_| invalid("signing with the private key failed"))?;
+        Ok(signature)
     }
 }

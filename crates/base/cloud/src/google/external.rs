@@ -1,24 +1,20 @@
-//! External accounts: workload identity federation with other clouds and identity providers.
+//! The token with which an external account proves its identity at another cloud or provider. `reqsign` exchanges it.
 //!
 //! "Workload identity federation with other clouds / providers" describes the files. Their use follows
-//! google-auth-library-python (`identity_pool.py`, `aws.py` and `pluggable.py`).
+//! google-auth-library-python (`aws.py` and `pluggable.py`), from which the library's own sources differ. For AWS it signs
+//! `UNSIGNED-PAYLOAD` instead of the body, and doesn't percent-encode the token. It runs executables in a shell, hides their
+//! reasons, and refuses an `id_token` for an account of the type `jwt`.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use http::{Method, Request};
+use http::Request;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{PLATFORM_SCOPE, RETRY_PERIOD, TokenRequest};
 use crate::aws::{self, Credentials, MetadataService, Signer};
-use crate::http::{
-    RESPONSE_SIZE_MAX, into_text, no_error_details, percent_encode, send_with_retries,
-};
-use crate::{Error, Expiring, Secret, command, read_file};
-
-const SOURCE: &str = "the source of the external account's token";
+use crate::http::{HttpClient, percent_encode};
+use crate::{Error, Secret, Variables, command, read_file};
 
 /// The environment variables that external accounts use.
 pub(super) const VARIABLES: &[&str] = &[
@@ -39,19 +35,8 @@ const ALLOW_EXECUTABLES: &str = "GOOGLE_EXTERNAL_ACCOUNT_ALLOW_EXECUTABLES";
 pub(super) struct ExternalAccount {
     audience: String,
     subject_token_type: String,
-    token_url: String,
     credential_source: Source,
     service_account_impersonation_url: Option<String>,
-    #[serde(default)]
-    service_account_impersonation: Impersonation,
-    client_id: Option<String>,
-    client_secret: Option<String>,
-    workforce_pool_user_project: Option<String>,
-}
-
-#[derive(Default, Deserialize)]
-struct Impersonation {
-    token_lifetime_seconds: Option<u32>,
 }
 
 /// The source of the provider's token: exactly one of `file`, `url`, `executable` and `environment_id` is set.
@@ -59,20 +44,11 @@ struct Impersonation {
 struct Source {
     file: Option<PathBuf>,
     url: Option<String>,
-    #[serde(default)]
-    headers: BTreeMap<String, String>,
-    #[serde(default)]
-    format: Format,
+    format: Option<Value>,
     executable: Option<Executable>,
     environment_id: Option<String>,
     region_url: Option<String>,
     regional_cred_verification_url: Option<String>,
-}
-
-#[derive(Default, Deserialize)]
-struct Format {
-    r#type: Option<String>,
-    subject_token_field_name: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -83,89 +59,56 @@ struct Executable {
 }
 
 impl ExternalAccount {
-    pub(super) async fn token(&self, request: TokenRequest<'_>) -> Result<Expiring<Secret>, Error> {
-        let subject = self.subject_token(request).await?;
-        let impersonated = self.service_account_impersonation_url.as_deref();
-        let mut fields = vec![
-            ("grant_type", "urn:ietf:params:oauth:grant-type:token-exchange"),
-            ("audience", &self.audience),
-            ("scope", impersonated.map_or(request.scope, |_| PLATFORM_SCOPE)),
-            ("requested_token_type", "urn:ietf:params:oauth:token-type:access_token"),
-            ("subject_token", subject.reveal()),
-            ("subject_token_type", &self.subject_token_type),
-        ];
-        let client = self
-            .client_id
-            .as_deref()
-            .map(|id| (id, self.client_secret.as_deref().unwrap_or_default()));
-        let options = self.workforce_pool_user_project.as_ref();
-        let options =
-            options.map(|project| percent_encode(&json!({"userProject": project}).to_string()));
-        // The client id already identifies the project.
-        if client.is_none() {
-            fields.extend(options.as_deref().map(|options| ("options", options)));
-        }
-        let own = request.exchange(&self.token_url, &fields, client).await?;
-        let Some(url) = impersonated else {
-            return Ok(own);
-        };
-        let seconds = self.service_account_impersonation.token_lifetime_seconds;
-        request.impersonate(url, &[], seconds.unwrap_or(3600), &own.value).await
-    }
-
-    async fn subject_token(&self, request: TokenRequest<'_>) -> Result<Secret, Error> {
+    /// Returns the text with the token; `None` for a URL, which the library requests.
+    pub(super) async fn subject(
+        &self,
+        http: &HttpClient,
+        variables: &Variables,
+    ) -> Result<Option<Secret>, Error> {
         let source = &self.credential_source;
         if source.environment_id.is_some() {
-            return self.aws_subject_token(request).await;
+            return self.aws_subject_token(http, variables).await.map(Some);
         }
         if let Some(executable) = &source.executable {
-            return self.executable_subject_token(executable, request).await;
+            return self.executable_subject_token(executable, variables).await.map(Some);
         }
-        let content = match (&source.file, &source.url) {
-            (Some(file), None) => read_file(file).map_err(|error| {
+        match (&source.file, &source.url) {
+            (Some(file), None) => read_file(file).map(|it| Some(Secret::new(it))).map_err(|error| {
                 Error::Credentials(format!("cannot read the token in {}: {error}", file.display()))
-            })?,
-            (None, Some(url)) => {
-                let mut request = request.http.request(SOURCE, Method::GET, url)?;
-                for (name, value) in &source.headers {
-                    request = request.header(name, value);
-                }
-                into_text(
-                    SOURCE,
-                    send_with_retries(
-                        SOURCE,
-                        request,
-                        RESPONSE_SIZE_MAX,
-                        no_error_details,
-                        RETRY_PERIOD,
-                    )
-                    .await?,
-                )?
-            }
-            _ => {
-                return Err(Error::Credentials(
-                    "credential_source requires file, url, executable or environment_id; certificates are not supported"
-                        .to_owned(),
-                ));
-            }
-        };
-        source.format.token(&content)
+            }),
+            (None, Some(_)) => Ok(None),
+            _ => Err(Error::Credentials(
+                "credential_source requires file, url, executable or environment_id; certificates are not supported"
+                    .to_owned(),
+            )),
+        }
+    }
+
+    /// Returns the format of the text from [`Self::subject`].
+    pub(super) fn format(&self) -> Value {
+        let source = &self.credential_source;
+        let of_file = source.format.clone().filter(|_| source.file.is_some());
+        of_file.filter(|it| it["type"].is_string()).unwrap_or_else(|| json!({"type": "text"}))
     }
 
     /// Creates the subject token for AWS: a signed `GetCallerIdentity` request, which Google sends to AWS.
-    async fn aws_subject_token(&self, request: TokenRequest<'_>) -> Result<Secret, Error> {
+    async fn aws_subject_token(
+        &self,
+        http: &HttpClient,
+        variables: &Variables,
+    ) -> Result<Secret, Error> {
         let source = &self.credential_source;
         let wrong = |reason: &str| Error::Credentials(format!("credential_source: {reason}"));
         if source.environment_id.as_deref() != Some("aws1") {
             return Err(wrong("environment_id must be aws1"));
         }
-        let var = |name| request.environment.variables.get(name);
+        let var = |name| variables.get(name);
         let region =
             match (var("AWS_REGION").or_else(|| var("AWS_DEFAULT_REGION")), &source.region_url) {
                 (Some(region), _) => region,
                 (None, Some(url)) => {
                     let (metadata, path) = metadata(url)?;
-                    let zone = metadata.session(request.http).get(&path).await?;
+                    let zone = metadata.session(http).get(&path).await?;
                     zone.trim_end_matches(|c: char| c.is_ascii_lowercase()).to_owned()
                 }
                 (None, None) => return Err(wrong("region_url or AWS_REGION must be set")),
@@ -183,7 +126,7 @@ impl ExternalAccount {
             .validated("the environment")?,
             (None, Some(url)) => {
                 let (metadata, _) = metadata(url)?;
-                let lease = metadata.session(request.http).credentials().await?;
+                let lease = metadata.session(http).credentials().await?;
                 lease.value
             }
             (None, None) => return Err(wrong("url or AWS_ACCESS_KEY_ID must be set")),
@@ -203,9 +146,9 @@ impl ExternalAccount {
     async fn executable_subject_token(
         &self,
         executable: &Executable,
-        request: TokenRequest<'_>,
+        environment: &Variables,
     ) -> Result<Secret, Error> {
-        if request.environment.variables.get(ALLOW_EXECUTABLES).as_deref() != Some("1") {
+        if environment.get(ALLOW_EXECUTABLES).as_deref() != Some("1") {
             return Err(Error::Credentials(format!(
                 "executables are not allowed; set {ALLOW_EXECUTABLES} to 1 to allow it"
             )));
@@ -245,29 +188,6 @@ impl ExternalAccount {
             Error::Credentials("the output of the executable is not JSON".to_owned())
         })?;
         parse_subject_token(&output, now)
-    }
-}
-
-impl Format {
-    /// Extracts the token from a file or response.
-    fn token(&self, content: &str) -> Result<Secret, Error> {
-        let wrong = |reason: &str| Error::Credentials(format!("credential_source: {reason}"));
-        let token = match self.r#type.as_deref() {
-            None | Some("text") => content.trim().to_owned(),
-            Some("json") => {
-                let name = self.subject_token_field_name.as_deref();
-                let name =
-                    name.ok_or_else(|| wrong("the format json requires subject_token_field_name"))?;
-                let content: Value = serde_json::from_str(content)
-                    .map_err(|_| wrong("the file or response with the token is not JSON"))?;
-                content[name].as_str().unwrap_or_default().to_owned()
-            }
-            Some(_) => return Err(wrong("the format must be text or json")),
-        };
-        if token.is_empty() {
-            return Err(wrong("no token in the file or response"));
-        }
-        Ok(Secret::new(token))
     }
 }
 

@@ -1,11 +1,22 @@
 use fakes::http::{MockServer, Request, Response};
-use serde_json::json;
+use ring::signature::{RSA_PKCS1_2048_8192_SHA256, UnparsedPublicKey};
+use serde_json::{Value, json};
 
-use super::jwt::tests::{PRIVATE_KEY, is_ours};
 use super::*;
 
-const TOKEN: &str =
-    r#"{"access_token": "the-token", "expires_in": "3599", "token_type": "Bearer"}"#;
+const TOKEN: &str = r#"{"access_token": "the-token", "expires_in": 3599, "token_type": "Bearer"}"#;
+
+/// A key that only these tests use.
+const PRIVATE_KEY: &str = include_str!("../../tests/fixtures/private-key.pem");
+const PUBLIC_KEY: &[u8] = include_bytes!("../../tests/fixtures/public-key.der");
+
+/// Returns whether `token` is signed with the test key.
+fn is_ours(token: &str) -> bool {
+    let (signed, proof) = token.rsplit_once('.').unwrap();
+    let proof = base64_simd::URL_SAFE_NO_PAD.decode_to_vec(proof).unwrap();
+    let key = UnparsedPublicKey::new(&RSA_PKCS1_2048_8192_SHA256, PUBLIC_KEY);
+    key.verify(signed.as_bytes(), &proof).is_ok()
+}
 
 /// An environment with all of Google's services at one mock server, and without credentials.
 fn around(cloud: &MockServer) -> Environment {
@@ -71,7 +82,7 @@ async fn a_service_account_signs_for_itself() {
     assert_eq!(parts[1]["scope"], "the-scope");
     assert_eq!(parts[1]["aud"], url);
     let lasts = parts[1]["exp"].as_i64().unwrap() - parts[1]["iat"].as_i64().unwrap();
-    assert_eq!(lasts, 600);
+    assert_eq!(lasts, 3600);
 }
 
 const USER: &str = r#"{"type": "authorized_user", "client_id": "id", "client_secret": "cs", "refresh_token": "rt"}"#;
@@ -80,13 +91,17 @@ const USER: &str = r#"{"type": "authorized_user", "client_id": "id", "client_sec
 async fn files_take_precedence_over_the_metadata_service() {
     let cloud = MockServer::start(|request| match request.target.as_str() {
         "/token" => {
-            assert_eq!(
-                request.text(),
-                "grant_type=refresh_token&client_id=id&client_secret=cs&refresh_token=rt"
-            );
+            let sent: Value = serde_json::from_str(request.text()).unwrap();
+            let expected = json!({
+                "grant_type": "refresh_token",
+                "client_id": "id",
+                "client_secret": "cs",
+                "refresh_token": "rt",
+            });
+            assert_eq!(sent, expected);
             Response::status(200, r#"{"access_token": "of-the-user"}"#)
         }
-        "/computeMetadata/v1/instance/service-accounts/default/token" => {
+        "/computeMetadata/v1/instance/service-accounts/default/token?scopes=the-scope" => {
             assert_eq!(request.header("metadata-flavor"), "Google");
             Response::status(200, TOKEN)
         }
@@ -126,6 +141,11 @@ async fn damaged_files_are_not_quoted() {
         r#"{"type": "secret"}"#,
         r#"{"type": "service_account", "client_email": "e", "private_key": ["secret"]}"#,
         r#"{"type": "service_account", "client_email": "e", "private_key": "secret"}"#,
+        r#"{"type": "service_account", "client_email": "e",
+            "private_key": "-----BEGIN PRIVATE KEY-----\nsecretAA\n-----END PRIVATE KEY-----"}"#,
+        r#"{"type": "authorized_user", "client_secret": ["secret"]}"#,
+        r#"{"type": "impersonated_service_account", "source_credentials": "secret"}"#,
+        r#"["secret"]"#,
         &"secret  ".repeat(200_000),
     ] {
         std::fs::write(&path, file).unwrap();
@@ -168,6 +188,16 @@ fn federation(request: &Request) -> Response {
             assert_eq!(field(request, "audience"), "%2F%2Fiam.googleapis.com%2Fpool");
             say(json!({"access_token": format!("for-{subject:.20}"), "expires_in": 3600})
                 .to_string())
+        }
+        "/token" => say(TOKEN.to_owned()),
+        // The client is `id:cs`.
+        "/workforce" if request.header("authorization") == "Basic aWQ6Y3M=" => {
+            assert_eq!(request.text(), "grant_type=refresh_token&refresh_token=rt");
+            say(json!({"access_token": "worker", "expires_in": 3600}).to_string())
+        }
+        "/sa/denied:generateAccessToken" => {
+            let refusal = json!({"error": {"status": "PERMISSION_DENIED", "message": "No."}});
+            Response::status(403, refusal.to_string())
         }
         "/idp" if request.header("x-own") == "yes" => say(r#"{"value": "from-url"}"#.to_owned()),
         "/sa/a@b:generateAccessToken" => {
@@ -219,6 +249,13 @@ async fn identities_of_other_providers() {
 
     let by_file = external(&cloud, json!({"file": subject}));
     assert_eq!(token(by_file.clone(), none()).await, "for-from-file");
+    let of_json = room.path().join("subject.json");
+    std::fs::write(&of_json, r#"{"value": "from-json"}"#).unwrap();
+    let format = json!({"type": "json", "subject_token_field_name": "value"});
+    let by_json = external(&cloud, json!({"file": of_json, "format": format}));
+    assert_eq!(token(by_json, none()).await, "for-from-json");
+    let missing = token(external(&cloud, json!({"file": "/nowhere"})), none()).await;
+    assert!(missing.contains("cannot read the token in /nowhere: No such file"), "{missing}");
     let by_url = json!({
         "url": format!("{url}/idp"),
         "headers": {"X-Own": "yes"},
@@ -251,6 +288,51 @@ async fn identities_of_other_providers() {
 
     let certificate = token(external(&cloud, json!({"certificate": {}})), none()).await;
     assert!(certificate.ends_with("certificates are not supported"), "{certificate}");
+}
+
+#[tokio::test]
+async fn each_kind_of_account_can_impersonate() {
+    let cloud = MockServer::start(federation);
+    let room = tempfile::tempdir().unwrap();
+    let path = room.path().join("file.json");
+    let user: Value = serde_json::from_str(USER).unwrap();
+    let mut worker = user.clone();
+    worker["type"] = json!("external_account_authorized_user");
+    worker["token_url"] = json!(format!("{}/workforce", cloud.url()));
+    let account =
+        json!({"type": "service_account", "client_email": "e", "private_key": PRIVATE_KEY});
+    let impersonating = |target: &str, source: &Value| {
+        let url = format!("{}/sa/{target}:generateAccessToken", cloud.url());
+        json!({
+            "type": "impersonated_service_account",
+            "service_account_impersonation_url": url,
+            "source_credentials": source,
+        })
+    };
+    for (file, expected) in [
+        (worker.clone(), "worker"),
+        (impersonating("a@b", &worker), "as-worker-3600s"),
+        (impersonating("a@b", &user), "as-the-token-3600s"),
+        (impersonating("a@b", &account), "as-the-token-3600s"),
+        (
+            impersonating("denied", &user),
+            "Google's IAM credentials service returned status 403: PERMISSION_DENIED: No.",
+        ),
+    ] {
+        std::fs::write(&path, file.to_string()).unwrap();
+        assert_eq!(token_of(around(&cloud), Some(path.clone())).await, expected);
+    }
+}
+
+#[tokio::test]
+async fn a_busy_service_is_asked_again_and_the_token_has_its_lifetime() {
+    let cloud = MockServer::start_counting(|_, before| match before {
+        0 => Response::status(503, ""),
+        _ => Response::status(200, TOKEN),
+    });
+    let identity = TokenSource::new(around(&cloud), None);
+    let token = identity.token(&HttpClient::default(), "the-scope").await.unwrap();
+    assert!((3000..3600).contains(&token.expires_in.unwrap().as_secs()), "{token:?}");
 }
 
 #[tokio::test]

@@ -40,7 +40,7 @@ fn cloud_of_two_zones(request: &Request) -> Response {
         assert_eq!(request.header("metadata-flavor"), "Google");
         return match key {
             "project/project-id" => ok("found-project"),
-            "instance/service-accounts/default/token" => ok(TOKEN),
+            _ if key.starts_with("instance/service-accounts/default/token?") => ok(TOKEN),
             _ => Response::status(404, ""),
         };
     }
@@ -113,7 +113,7 @@ async fn a_pattern_chooses_zones_by_their_whole_names() {
 #[tokio::test]
 async fn empty_result_is_not_an_error() {
     let cloud = MockServer::start(|request| {
-        let token = request.target.ends_with("/token");
+        let token = request.target.contains("/token?");
         Response::status(200, if token { TOKEN } else { "{}" })
     });
     let found = Gce::new(config(), &around(&cloud)).addresses().await;
@@ -174,7 +174,7 @@ async fn rejected_malformed_and_oversized_responses_are_errors() {
     for (reply, expected) in cases {
         let shown = format!("{reply:.60?}");
         let cloud = MockServer::start(move |request| {
-            if request.target.ends_with("/token") {
+            if request.target.contains("/token?") {
                 Response::status(200, TOKEN)
             } else {
                 reply.clone()
