@@ -5,13 +5,17 @@
 
 mod credential;
 
+use std::collections::HashMap;
 use std::time::Duration;
 
-use http::Method;
+use bytes::Bytes;
+use http::{Method, Request};
+use reqsign_azure_storage::{Credential as Fetched, ImdsCredentialProvider};
+use reqsign_core::StaticEnv;
 use serde_json::Value;
 
-use crate::http::{ErrorDetails, HttpClient, RESPONSE_SIZE_MAX, send, urlencode};
-use crate::{EnvLookup, Error, Expiring, Secret, is_visible_ascii};
+use crate::http::{ErrorDetails, HttpClient, RESPONSE_SIZE_MAX, send};
+use crate::{EnvLookup, Error, Expiring, Secret, library};
 
 pub use credential::{Credential, Proof};
 
@@ -44,31 +48,38 @@ impl ManagedIdentity {
     /// # Errors
     /// If there is no such service or no such identity.
     pub async fn token(&self, resource: &str) -> Result<Expiring<Secret>, Error> {
+        let mut provider = ImdsCredentialProvider::new().with_resource(resource);
+        // The library takes the client and App Service only from variables.
+        let mut envs = HashMap::new();
+        envs.extend(self.client_id.clone().map(|id| ("AZURE_CLIENT_ID".to_owned(), id)));
+        if let Some(secret) = &self.secret {
+            envs.insert("IDENTITY_ENDPOINT".to_owned(), self.endpoint.clone());
+            envs.insert("IDENTITY_HEADER".to_owned(), secret.reveal().to_owned());
+        } else {
+            provider = provider.with_endpoint(&self.endpoint);
+        }
+        let context = library::context().with_env(StaticEnv { home_dir: None, envs });
         let http = HttpClient::default();
-        let mut fields = vec![("api-version", "2019-08-01"), ("resource", resource)];
-        fields.extend(self.client_id.as_deref().map(|id| ("client_id", id)));
-        let separator = if self.endpoint.contains('?') { '&' } else { '?' };
-        let url = format!("{}{separator}{}", self.endpoint, urlencode(&fields));
-        let mut tried = 0;
-        loop {
-            let mut request =
-                http.local_request(SERVICE, Method::GET, &url)?.header("metadata", "true");
-            if let Some(secret) = &self.secret {
-                request = request.header("x-identity-header", secret.reveal());
-            }
-            tried += 1;
-            match send(SERVICE, request, RESPONSE_SIZE_MAX, error_details).await {
-                Ok(answer) => return parse_token(SERVICE, &answer),
-                Err(error) if tried <= retries(&error) => {
-                    tokio::time::sleep(backoff(tried)).await;
-                }
-                Err(error) => {
-                    return Err(error.context(
-                        "no credentials are configured, and this machine provides none; set them in the settings \
-                         or the environment",
-                    ));
-                }
-            }
+        let fetched = library::fetch(provider, context, |it| ask(&http, it)).await;
+        fetched.and_then(access_token).map_err(|error| {
+            error.context(
+                "no credentials are configured, and this machine provides none; set them in the settings or the \
+                 environment",
+            )
+        })
+    }
+}
+
+/// Sends a request of the library to the managed identity service, with the retries that Azure asks for.
+async fn ask(http: &HttpClient, request: Request<Bytes>) -> Result<Vec<u8>, Error> {
+    let url = request.uri().to_string();
+    let mut tried = 0;
+    loop {
+        let ours = library::with_content(http.local_request(SERVICE, Method::GET, &url)?, &request);
+        tried += 1;
+        match send(SERVICE, ours, RESPONSE_SIZE_MAX, error_details).await {
+            Err(error) if tried <= retries(&error) => tokio::time::sleep(backoff(tried)).await,
+            answer => return answer,
         }
     }
 }
@@ -91,23 +102,13 @@ fn backoff(tried: u32) -> Duration {
     Duration::from_secs(1 << (tried - 1).min(4))
 }
 
-fn parse_token(service: &'static str, answer: &[u8]) -> Result<Expiring<Secret>, Error> {
-    let malformed = || Error::Malformed { service, reason: "no token".to_owned() };
-    let answer: Value = serde_json::from_slice(answer).map_err(|_| malformed())?;
-    let token = answer["access_token"].as_str().filter(|text| is_visible_ascii(text));
-    // Both are sent either as a number or as a string.
-    let number = |name: &str| match &answer[name] {
-        Value::String(text) => text.parse().ok(),
-        value => value.as_i64(),
-    };
-    let lasts = match (number("expires_on"), number("expires_in")) {
-        (Some(at), _) => {
-            jiff::Timestamp::from_second(at).ok().map(crate::credential_cache::time_until)
+fn access_token(fetched: Fetched) -> Result<Expiring<Secret>, Error> {
+    match fetched {
+        Fetched::BearerToken { token, expires_in } => library::token(&token, expires_in),
+        Fetched::SharedKey { .. } | Fetched::SasToken { .. } => {
+            Err(Error::Credentials("the response has no access token".to_owned()))
         }
-        (None, Some(seconds)) => Some(Duration::from_secs(seconds.unsigned_abs())),
-        (None, None) => None,
-    };
-    Ok(Expiring { value: Secret::new(token.ok_or_else(malformed)?), expires_in: lasts })
+    }
 }
 
 /// `{"error": "invalid_request", "error_description": "Identity not found"}`.
@@ -131,12 +132,12 @@ mod tests {
         ManagedIdentity::from_env(&|name| variables.get(name), Some("me".to_owned()))
     }
 
-    const TOKEN: &str = r#"{"access_token": "t", "expires_in": "3600", "token_type": "Bearer"}"#;
+    const TOKEN: &str =
+        r#"{"access_token": "t", "expires_on": "32503680000", "token_type": "Bearer"}"#;
 
     #[tokio::test]
     async fn retries_while_the_service_is_updating() {
         let service = MockServer::start_counting(|request, before| {
-            assert_eq!(request.header("metadata"), "true");
             assert_eq!(request.header("x-identity-header"), "hello");
             assert!(request.target.ends_with(
                 "/token?api-version=2019-08-01&resource=https%3A%2F%2Fstorage.azure.com&client_id=me"
@@ -148,7 +149,7 @@ mod tests {
         });
         let token = at(&service).token("https://storage.azure.com").await.unwrap();
         assert_eq!(token.value.reveal(), "t");
-        assert_eq!(token.expires_in, Some(Duration::from_secs(3600)));
+        assert!(token.expires_in.unwrap().as_secs() > 1 << 30);
     }
 
     #[tokio::test]
@@ -183,15 +184,18 @@ mod tests {
         assert_eq!(period(403), 0);
     }
 
-    #[test]
-    fn parses_token_expiry() {
-        let lasts = |rest: &str| {
-            let answer = format!(r#"{{"access_token": "t", {rest}}}"#);
-            parse_token(SERVICE, answer.as_bytes()).unwrap().expires_in
-        };
-        assert_eq!(lasts(r#""expires_in": 60"#), Some(Duration::from_secs(60)));
-        assert_eq!(lasts(r#""expires_on": "1000""#), Some(Duration::ZERO));
-        assert!(lasts(r#""expires_on": 32503680000"#).unwrap().as_secs() > 1 << 30);
-        assert!(parse_token(SERVICE, br#"{"access_token": "a b"}"#).is_err());
+    #[tokio::test]
+    async fn a_virtual_machine_gets_a_token_with_its_expiry() {
+        for (answer, expected) in [
+            (r#"{"access_token": "t", "expires_on": "1000"}"#, Some(Duration::ZERO)),
+            (r#"{"access_token": "t", "expires_on": 1000}"#, Some(Duration::ZERO)),
+            (r#"{"access_token": "a b", "expires_on": 1000}"#, None),
+        ] {
+            let service = MockServer::start(move |_| Response::status(200, answer));
+            let identity = ManagedIdentity { secret: None, ..at(&service) };
+            let token = identity.token("r").await;
+            assert_eq!(token.ok().and_then(|it| it.expires_in), expected, "{answer}");
+            assert_eq!(service.requests()[0].header("metadata"), "true");
+        }
     }
 }

@@ -100,11 +100,6 @@ fn refresh_after(expires_in: Option<Duration>) -> Duration {
     lasts.saturating_sub(REFRESH_MARGIN).max(lasts / 2).max(REFRESH_AFTER_MIN)
 }
 
-/// Returns the time from now until `moment`, or zero if that has passed.
-pub(crate) fn time_until(moment: jiff::Timestamp) -> Duration {
-    Duration::try_from(moment.duration_since(jiff::Timestamp::now())).unwrap_or_default()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -4,11 +4,13 @@
 
 use std::path::PathBuf;
 
-use http::Method;
+use bytes::Bytes;
+use http::{Method, Request};
+use reqsign_azure_storage::{ClientSecretCredentialProvider, WorkloadIdentityCredentialProvider};
 
-use super::{ManagedIdentity, error_details, parse_token};
-use crate::http::{HttpClient, RESPONSE_SIZE_MAX, percent_encode, send, urlencode};
-use crate::{Error, Secret, Variables, read_file};
+use super::{ManagedIdentity, access_token, error_details};
+use crate::http::{HttpClient, RESPONSE_SIZE_MAX, percent_encode, send};
+use crate::{Error, Secret, Variables, library, read_file};
 
 const SERVICE: &str = "Microsoft Entra ID";
 
@@ -77,26 +79,34 @@ impl Credential {
             Self::Managed(identity) => return Ok(identity.token(resource).await?.value),
         };
         let scope = format!("{}/.default", resource.trim_end_matches('/'));
-        let mut fields =
-            vec![("grant_type", "client_credentials"), ("client_id", client_id), ("scope", &scope)];
-        let assertion;
-        match proof {
-            Proof::Secret(secret) => fields.push(("client_secret", secret.reveal())),
+        let ask = |request: Request<Bytes>| async move {
+            let ours = http.request(SERVICE, Method::POST, &request.uri().to_string())?;
+            let ours = library::with_content(ours, &request);
+            send(SERVICE, ours, RESPONSE_SIZE_MAX, error_details).await
+        };
+        let fetched = match proof {
+            Proof::Secret(secret) => {
+                let provider = ClientSecretCredentialProvider::new()
+                    .with_authority_host(authority)
+                    .with_tenant_id(percent_encode(tenant_id))
+                    .with_client_id(client_id)
+                    .with_scope(scope)
+                    .with_client_secret(secret.reveal());
+                library::fetch(provider, library::context(), ask).await
+            }
             Proof::FederatedToken(path) => {
-                assertion = read_file(path).map_err(|error| {
+                let assertion = read_file(path).map_err(|error| {
                     Error::Credentials(format!("{}: {error}", wire::secrets::shown_path(path)))
                 })?;
-                let kind = "urn:ietf:params:oauth:client-assertion-type:jwt-bearer";
-                fields.push(("client_assertion_type", kind));
-                fields.push(("client_assertion", assertion.trim()));
+                let provider = WorkloadIdentityCredentialProvider::new()
+                    .with_authority_host(authority)
+                    .with_tenant_id(percent_encode(tenant_id))
+                    .with_client_id(client_id)
+                    .with_scope(scope)
+                    .with_subject_token(assertion.trim());
+                library::fetch(provider, library::context(), ask).await
             }
-        }
-        let (authority, tenant) = (authority.trim_end_matches('/'), percent_encode(tenant_id));
-        let request = http
-            .request(SERVICE, Method::POST, &format!("{authority}/{tenant}/oauth2/v2.0/token"))?
-            .header("content-type", "application/x-www-form-urlencoded")
-            .body(urlencode(&fields));
-        let response = send(SERVICE, request, RESPONSE_SIZE_MAX, error_details).await?;
-        Ok(parse_token(SERVICE, &response)?.value)
+        };
+        Ok(access_token(fetched?)?.value)
     }
 }

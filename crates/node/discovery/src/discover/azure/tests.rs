@@ -18,7 +18,9 @@ fn respond(request: &Request) -> Response {
         _ if request.text().contains("wrong") => {
             return Response::status(401, r#"{"error": "invalid_client"}"#);
         }
-        target if target.contains("/token") => json!({"access_token": "hidden", "expires_in": 60}),
+        target if target.contains("/token") => {
+            json!({"access_token": "hidden", "expires_in": 60, "expires_on": "32503680000"})
+        }
         target if target.contains("/denied/") => {
             return Response::status(403, r#"{"error": {"code": "AuthorizationFailed"}}"#);
         }
@@ -78,7 +80,7 @@ async fn credentials_come_from_the_first_complete_source() {
     let (tenant, client) = (("AZURE_TENANT_ID", "az"), ("AZURE_CLIENT_ID", "c"));
     let arm = [("ARM_TENANT_ID", "arm"), ("ARM_CLIENT_ID", "c"), ("ARM_CLIENT_SECRET", "hidden-2")];
     let federated = ("AZURE_FEDERATED_TOKEN_FILE", file.path().to_str().unwrap());
-    for (options, variables, path, end) in [
+    for (options, variables, path, field) in [
         ("tenant_id=t secret_access_key='hidden-1='", &arm[..], "/t/", "secret=hidden-1%3D"),
         ("", &arm, "/arm/oauth2/v2.0/token", "client_secret=hidden-2"),
         ("", &[tenant, client, ("AZURE_CLIENT_SECRET", "hidden-3")], "/az/", "secret=hidden-3"),
@@ -86,8 +88,8 @@ async fn credentials_come_from_the_first_complete_source() {
         ("", &[client], "/managed/", "&client_id=c"),
     ] {
         let (_, requests) = search_with(&format!("{TAG} {options}"), variables).await;
-        let sent = format!("{}{}", requests[0].target, requests[0].text());
-        assert!(sent.starts_with(path) && sent.ends_with(end), "{sent}");
+        let sent = format!("{}{}&", requests[0].target, requests[0].text());
+        assert!(sent.starts_with(path) && sent.contains(&format!("{field}&")), "{sent}");
     }
 }
 
