@@ -22,8 +22,11 @@ use super::{Discover, DiscoverError, Found, Options, OptionsError, RETRY_PERIOD,
 pub(super) const OPTIONS: &[&str] =
     &["access_key_id", "addr_type", "region", "secret_access_key", "tag_key", "tag_value"];
 
-/// The number of pages that a search reads. A page has up to a thousand instances.
-const PAGES_MAX: usize = 100;
+/// The number of instances in a page. EC2 can't leave out fields, and an instance with many interfaces has tens of kilobytes.
+const PAGE_INSTANCES: &str = "200";
+
+/// The number of pages that a search reads.
+const PAGES_MAX: usize = 250;
 
 const API: &str = "EC2";
 
@@ -216,7 +219,7 @@ impl Search<'_> {
             ("Filter.1.Value.1", self.of.config.tag_value.as_str()),
             ("Filter.2.Name", "instance-state-name"),
             ("Filter.2.Value.1", "running"),
-            ("MaxResults", "1000"),
+            ("MaxResults", PAGE_INSTANCES),
         ];
         if let Some(next) = next {
             fields.push(("NextToken", next));

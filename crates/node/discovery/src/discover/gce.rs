@@ -6,7 +6,8 @@
 //!
 //! The Compute Engine API on `zones.list` and `instances.list`: a page has up to 500 entries and
 //! may be empty, and it is the last one only if it has no `nextPageToken`. Instances in networks
-//! without IPv4 have no `networkIP`.
+//! without IPv4 have no `networkIP`. The parameter `fields` selects parts of the response
+//! ("API performance tips", Partial response).
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -28,8 +29,14 @@ use super::{Discover, DiscoverError, Found, Options, OptionsError, RETRY_PERIOD,
 pub(super) const OPTIONS: &[&str] =
     &["credentials_file", "project_name", "tag_value", "zone_pattern"];
 
-/// The number of pages that a search reads of each list. A page has up to 500 entries.
-const PAGES_MAX: usize = 100;
+/// The number of entries in a page.
+const PAGE_ENTRIES: usize = 200;
+
+/// The number of pages that a search reads of each list.
+const PAGES_MAX: usize = 250;
+
+/// The fields of [`Instance`]. A whole instance has up to 512 KB of metadata, such as its startup script.
+const INSTANCE_FIELDS: &str = "name,status,tags/items,networkInterfaces(networkIP,ipv6Address)";
 
 /// The number of zones that are queried concurrently. There are more than a hundred.
 const ZONES_AT_ONCE: usize = 8;
@@ -157,7 +164,8 @@ impl Search<'_> {
         let identity =
             TokenSource::new(self.of.environment.clone(), self.of.config.credentials_file.clone());
         let token = identity.token(&self.http, SCOPE).await?.value;
-        let zones: Vec<Zone> = self.list(&format!("projects/{project}/zones"), &token).await?;
+        let zones: Vec<Zone> =
+            self.list(&format!("projects/{project}/zones"), "name", &token).await?;
         let wanted =
             zones.into_iter().map(|zone| zone.name).filter(|zone| is_name(zone)).filter(|zone| {
                 let pattern = self.of.config.zone_pattern.as_ref();
@@ -208,7 +216,7 @@ impl Search<'_> {
     /// Returns the addresses of the running instances with the tag in a zone.
     async fn zone(&self, project: &str, zone: &str, token: &Secret) -> Result<Vec<IpAddr>, Error> {
         let path = format!("projects/{project}/zones/{zone}/instances");
-        let instances: Vec<Instance> = self.list(&path, token).await?;
+        let instances: Vec<Instance> = self.list(&path, INSTANCE_FIELDS, token).await?;
         let mut addresses = Vec::new();
         for instance in instances {
             let carries_tag = instance.tags.items.contains(&self.of.config.tag_value);
@@ -226,14 +234,21 @@ impl Search<'_> {
         Ok(addresses)
     }
 
-    /// Requests all pages of a list.
-    async fn list<T: DeserializeOwned>(&self, path: &str, token: &Secret) -> Result<Vec<T>, Error> {
+    /// Requests all pages of a list, with these fields of each entry.
+    async fn list<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        fields: &str,
+        token: &Secret,
+    ) -> Result<Vec<T>, Error> {
         let base = self.of.api_url.trim_end_matches('/');
         let malformed = |error: String| Error::Malformed { service: API, reason: error };
+        let fields = percent_encode(&format!("items({fields}),nextPageToken"));
         let mut items = Vec::new();
         let mut page_token = String::new();
         for _ in 0..PAGES_MAX {
-            let mut url = format!("{base}/compute/v1/{path}?maxResults=500");
+            let mut url =
+                format!("{base}/compute/v1/{path}?fields={fields}&maxResults={PAGE_ENTRIES}");
             if !page_token.is_empty() {
                 url.push_str(&format!("&pageToken={}", percent_encode(&page_token)));
             }

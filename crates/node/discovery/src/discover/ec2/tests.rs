@@ -64,7 +64,7 @@ async fn finds_running_instances_on_every_page() {
     assert_eq!(
         first.text(),
         "Action=DescribeInstances&Version=2016-11-15&Filter.1.Name=tag%3Arole\
-         &Filter.1.Value.1=consul%20server&Filter.2.Name=instance-state-name&Filter.2.Value.1=running&MaxResults=1000"
+         &Filter.1.Value.1=consul%20server&Filter.2.Name=instance-state-name&Filter.2.Value.1=running&MaxResults=200"
     );
     let authorization = first.header("authorization");
     assert!(authorization.starts_with("AWS4-HMAC-SHA256 Credential=AKID/"));
@@ -102,7 +102,7 @@ async fn rejected_malformed_and_oversized_responses_are_errors() {
             Response::status(200, deep),
             "invalid response from EC2: elements are nested more than 32 levels deep",
         ),
-        (Response::status(200, endless), "invalid response from EC2: more than 100 pages"),
+        (Response::status(200, endless), "invalid response from EC2: more than 250 pages"),
         (Response::endless(), "response from EC2 exceeds 8388608 bytes"),
         (Response::status(200, "half of it").cut_off(6), "request to EC2 failed: "),
     ];

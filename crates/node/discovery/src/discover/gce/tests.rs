@@ -52,14 +52,24 @@ fn cloud_of_two_zones(request: &Request) -> Response {
     }
     let path = request.target.strip_prefix("/compute/v1/projects/").unwrap();
     let (_, path) = path.split_once('/').unwrap();
-    match path {
-        "zones?maxResults=500" => {
+    // Whole instances with large startup scripts would exceed the size of a page.
+    let fields = match path.contains("/instances?") {
+        true => {
+            "items(name,status,tags/items,networkInterfaces(networkIP,ipv6Address)),nextPageToken"
+        }
+        false => "items(name),nextPageToken",
+    };
+    let Some((list, rest)) = path.split_once(&format!("fields={}&", percent_encode(fields))) else {
+        return Response::endless();
+    };
+    match &format!("{list}{rest}")[..] {
+        "zones?maxResults=200" => {
             ok(r#"{"items": [{"name": "europe-west1-b"}], "nextPageToken": "p/2"}"#)
         }
-        "zones?maxResults=500&pageToken=p%2F2" => {
+        "zones?maxResults=200&pageToken=p%2F2" => {
             ok(r#"{"items": [{"name": "us-east1-c"}, {"name": "../../evil"}]}"#)
         }
-        "zones/europe-west1-b/instances?maxResults=500" => {
+        "zones/europe-west1-b/instances?maxResults=200" => {
             let items = [
                 instance("10.0.0.1", "RUNNING", "consul"),
                 instance("10.0.0.2", "TERMINATED", "consul"),
@@ -69,10 +79,10 @@ fn cloud_of_two_zones(request: &Request) -> Response {
             ];
             ok(&format!(r#"{{"items": [{}], "nextPageToken": "more"}}"#, items.join(",")))
         }
-        "zones/europe-west1-b/instances?maxResults=500&pageToken=more" => {
+        "zones/europe-west1-b/instances?maxResults=200&pageToken=more" => {
             ok(&format!(r#"{{"items": [{}]}}"#, instance("10.0.0.4", "RUNNING", "consul")))
         }
-        "zones/us-east1-c/instances?maxResults=500" => {
+        "zones/us-east1-c/instances?maxResults=200" => {
             ok(&format!(r#"{{"items": [{}]}}"#, instance("10.0.1.1", "RUNNING", "consul")))
         }
         other => panic!("asked for {other}"),
@@ -166,7 +176,7 @@ async fn rejected_malformed_and_oversized_responses_are_errors() {
         (Response::status(200, "[".repeat(100_000)), "invalid response from GCE: "),
         (
             Response::status(200, r#"{"nextPageToken": "again"}"#),
-            "invalid response from GCE: more than 100 pages",
+            "invalid response from GCE: more than 250 pages",
         ),
         (Response::endless(), "response from GCE exceeds 8388608 bytes"),
         (Response::status(200, "half of it").cut_off(6), "request to GCE failed: "),
