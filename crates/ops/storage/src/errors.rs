@@ -143,18 +143,21 @@ pub(super) fn is_immutable(error: &StoreError) -> bool {
 
 /// Returns the message for users, and whether it includes a hint.
 pub(super) fn explain(text: &str) -> (String, bool) {
-    let code = xml_element(text, "Code").unwrap_or_default();
-    let message = xml_element(text, "Message");
-    let Some(advice) = hint(code, text) else {
-        let description = message.map(|message| format!("{code}: {message}"));
-        return (truncate(description.as_deref().unwrap_or(text)), false);
+    let code = truncate(xml_element(text, "Code").unwrap_or_default());
+    // Google's message is the same for each code, and the reason is in `Details`.
+    // <https://cloud.google.com/storage/docs/xml-api/reference-status>
+    let parts = ["Message", "Details"].into_iter().filter_map(|name| xml_element(text, name));
+    let message = Vec::from_iter(parts.map(truncate)).join(" ");
+    let Some(advice) = hint(&code, text) else {
+        let description =
+            if message.is_empty() { truncate(text) } else { format!("{code}: {message}") };
+        return (description, false);
     };
-    let description = match message {
-        Some(message) => format!("{advice} (the store returned: {})", truncate(message)),
-        None if code.is_empty() => advice.to_owned(),
-        None => format!("{advice} (the store returned: {})", truncate(code)),
-    };
-    (description, true)
+    let returned = if message.is_empty() { code } else { message };
+    if returned.is_empty() {
+        return (advice.to_owned(), true);
+    }
+    (format!("{advice} (the store returned: {returned})"), true)
 }
 
 /// Returns a hint for a common error. It looks at the error code first, since messages change more often.
@@ -311,6 +314,12 @@ mod tests {
                 "status code: 403 Forbidden: <Code>InvalidObjectState</Code>",
                 "cannot x: the object is in an archive storage class; restore it there first (the store returned: \
                  InvalidObjectState)",
+            ),
+            (
+                "status code: 403 Forbidden: <Code>AccessDenied</Code><Message>Access denied.</Message>\
+                 <Details>Provided scope(s) are not authorized</Details>",
+                "cannot x: AccessDenied: Access denied. Provided scope(s) are not authorized; check the credentials \
+                 and their permissions",
             ),
             ("a\n  b", "cannot x: Generic S3 error: a b"),
             (
