@@ -210,6 +210,26 @@ async fn search<T: Into<Found>>(
     Ok(addresses.into_iter().map(Into::into).collect())
 }
 
+/// Returns whether the cloud doesn't know the credentials, or denies them the search.
+fn is_refusal(error: &cloud::Error) -> bool {
+    matches!(error.status(), Some(401 | 403)) && !error.is_transient()
+}
+
+/// Runs a second search, without the credentials of `variable` that were refused in the first.
+///
+/// The agent has one environment, so those may be meant only for the bucket of its backup.
+async fn search_without(
+    variable: &str,
+    refusal: cloud::Error,
+    second: BoxFuture<'_, Result<Vec<IpAddr>, cloud::Error>>,
+) -> Result<Vec<IpAddr>, cloud::Error> {
+    let found = second
+        .await
+        .map_err(|error| error.context(format!("with {variable}: {refusal}; without it")))?;
+    tracing::info!("agent: searched without {variable}, since it was refused: {refusal}");
+    Ok(found)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -6,14 +6,17 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use cloud::azure::{Credential, Proof};
+use cloud::azure::{Credential, ManagedIdentity, Proof};
 use cloud::http::{ErrorDetails, HttpClient, PAGE_SIZE_MAX, percent_encode, send_with_retries};
 use cloud::{Error, Secret, Variables};
 use futures::future::BoxFuture;
 use http::Method;
 use serde::Deserialize;
 
-use super::{Discover, DiscoverError, Found, Options, OptionsError, RETRY_PERIOD, search};
+use super::{
+    Discover, DiscoverError, Found, Options, OptionsError, RETRY_PERIOD, is_refusal, search,
+    search_without,
+};
 
 /// The options of `provider=azure`. `msft_telemetry_opt_in` permits reports that this program never sends.
 pub(super) const OPTIONS: &[&str] = &[
@@ -157,11 +160,27 @@ impl Azure {
         Ok(format!("subscriptions/{}/{list}", percent_encode(&subscription)))
     }
 
-    async fn list(&self) -> Result<Vec<IpAddr>, DiscoverError> {
+    /// Searches with the credentials, and as the machine if those of the `AZURE_*` variables are refused.
+    async fn run(&self) -> Result<Vec<IpAddr>, DiscoverError> {
+        const VARIABLE: &str = "AZURE_CLIENT_ID";
+        let credential = self.credential()?;
+        let is_of_environment = self.variables.get(VARIABLE).is_some()
+            && Credential::from_env(&self.variables).is_ok_and(|it| it == credential);
+        match self.list(credential).await {
+            Err(error) if is_of_environment && is_refusal(&error) => {
+                let machine = ManagedIdentity::from_env(&|name| self.variables.get(name), None);
+                let second = Box::pin(self.list(Credential::Managed(machine)));
+                Ok(search_without(VARIABLE, error, second).await?)
+            }
+            found => Ok(found?),
+        }
+    }
+
+    async fn list(&self, credential: Credential) -> Result<Vec<IpAddr>, Error> {
         let malformed = |reason: String| Error::Malformed { service: API, reason };
         let ((authority, api), http) = (self.endpoints()?, HttpClient::default());
         let mut url = format!("{api}{}", self.target()?);
-        let token = self.credential()?.token(&http, &authority, &api).await?;
+        let token = credential.token(&http, &authority, &api).await?;
         let mut addresses = Vec::new();
         for _ in 0..PAGES_MAX {
             let request = http.request(API, Method::GET, &url)?.bearer_auth(token.reveal());
@@ -175,10 +194,10 @@ impl Azure {
                 None => return Ok(addresses),
                 // The token must not be sent to another host.
                 Some(link) if has_origin(&link, &api) => link,
-                Some(_) => return Err(malformed("nextLink leads to another host".into()).into()),
+                Some(_) => return Err(malformed("nextLink leads to another host".into())),
             };
         }
-        Err(malformed(format!("more than {PAGES_MAX} pages")).into())
+        Err(malformed(format!("more than {PAGES_MAX} pages")))
     }
 }
 
@@ -188,7 +207,7 @@ impl Discover for Azure {
     }
 
     fn addresses(&self) -> BoxFuture<'_, Result<Vec<Found>, DiscoverError>> {
-        Box::pin(search(self.name(), self.list()))
+        Box::pin(search(self.name(), self.run()))
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! The region comes from the configuration, the instance's metadata service, or the environment.
 //! Credentials come from the configuration, or else from the default chain of Amazon's tools
-//! ([`cloud::aws`]).
+//! ([`cloud::aws`]). If EC2 refuses the keys of the environment, the chain is followed without them.
 //!
 //! The EC2 API Reference on `DescribeInstances`: a page has up to 1000 instances and may be empty,
 //! and it is the last one only if it has no `nextToken`. Instances in subnets without IPv4 have no
@@ -16,7 +16,10 @@ use cloud::http::{ErrorDetails, HttpClient, PAGE_SIZE_MAX, send_with_retries};
 use cloud::{Error, Variables, xml};
 use futures::future::BoxFuture;
 
-use super::{Discover, DiscoverError, Found, Options, OptionsError, RETRY_PERIOD, Secret, search};
+use super::{
+    Discover, DiscoverError, Found, Options, OptionsError, RETRY_PERIOD, Secret, is_refusal,
+    search, search_without,
+};
 
 /// The options under `retry_join_ec2`.
 pub(super) const OPTIONS: &[&str] =
@@ -29,6 +32,10 @@ const PAGE_INSTANCES: &str = "200";
 const PAGES_MAX: usize = 250;
 
 const API: &str = "EC2";
+
+/// The variables with the keys of the environment.
+const KEY_VARIABLES: [&str; 4] =
+    ["AWS_ACCESS_KEY_ID", "AWS_ACCESS_KEY", "AWS_SECRET_ACCESS_KEY", "AWS_SECRET_KEY"];
 
 /// The search criteria and credentials.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -150,18 +157,31 @@ impl Search<'_> {
     async fn run(&self) -> Result<Vec<IpAddr>, DiscoverError> {
         let region = self.region().await?;
         let url = aws::endpoint(Service::Ec2, &|name| self.of.variables.get(name))?.url(&region)?;
-        let credentials = self.credentials(&region).await?;
+        let is_configured = self.of.config.credentials.is_some();
+        let variable = KEY_VARIABLES.into_iter().find(|name| self.of.variables.get(name).is_some());
+        match (self.list(&url, &region, &[]).await, variable) {
+            (Err(error), Some(variable)) if !is_configured && is_refusal(&error) => {
+                let second = Box::pin(self.list(&url, &region, &KEY_VARIABLES));
+                Ok(search_without(variable, error, second).await?)
+            }
+            (found, _) => Ok(found?),
+        }
+    }
+
+    /// Requests all pages, with the credentials that the chain finds without the `ignored` variables.
+    async fn list(&self, url: &str, region: &str, ignored: &[&str]) -> Result<Vec<IpAddr>, Error> {
+        let credentials = self.credentials(region, ignored).await?;
         let mut addresses = Vec::new();
         let mut next = None;
         for _ in 0..PAGES_MAX {
-            let page = self.page(&url, &region, &credentials, next.as_deref()).await?;
+            let page = self.page(url, region, &credentials, next.as_deref()).await?;
             addresses.extend(page.addresses);
             next = page.next;
             if next.is_none() {
                 return Ok(addresses);
             }
         }
-        Err(malformed(format!("more than {PAGES_MAX} pages")).into())
+        Err(malformed(format!("more than {PAGES_MAX} pages")))
     }
 
     /// Returns the configured region, that of this instance, or that of the environment.
@@ -187,8 +207,9 @@ impl Search<'_> {
         }
     }
 
-    async fn credentials(&self, region: &str) -> Result<Credentials, Error> {
-        let environment = |name: &str| self.of.variables.get(name);
+    async fn credentials(&self, region: &str, ignored: &[&str]) -> Result<Credentials, Error> {
+        let environment =
+            |name: &str| self.of.variables.get(name).filter(|_| !ignored.contains(&name));
         let keys = self.of.config.credentials.as_ref();
         let settings = aws::Settings {
             keys: keys.map(|(id, secret)| Credentials {

@@ -2,7 +2,7 @@
 //!
 //! The project comes from the configuration, or from the instance's metadata service. Credentials
 //! come from the configured file, or else from the default chain of Google's tools
-//! ([`cloud::google`]).
+//! ([`cloud::google`]). If the file of the environment is refused, the chain is followed without it.
 //!
 //! The Compute Engine API on `zones.list` and `instances.list`: a page has up to 500 entries and
 //! may be empty, and it is the last one only if it has no `nextPageToken`. Instances in networks
@@ -23,7 +23,10 @@ use http::Method;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use super::{Discover, DiscoverError, Found, Options, OptionsError, RETRY_PERIOD, search};
+use super::{
+    Discover, DiscoverError, Found, Options, OptionsError, RETRY_PERIOD, is_refusal, search,
+    search_without,
+};
 
 /// The options under `retry_join_gce`.
 pub(super) const OPTIONS: &[&str] =
@@ -161,8 +164,21 @@ struct Search<'a> {
 impl Search<'_> {
     async fn run(&self) -> Result<Vec<IpAddr>, DiscoverError> {
         let project = self.project().await?;
-        let identity =
-            TokenSource::new(self.of.environment.clone(), self.of.config.credentials_file.clone());
+        let environment = &self.of.environment;
+        let file = &self.of.config.credentials_file;
+        let is_of_environment = file.is_none() && environment.named_file.is_some();
+        match self.find(&project, TokenSource::new(environment.clone(), file.clone())).await {
+            Err(error) if is_of_environment && is_refusal(&error) => {
+                let rest = Environment { named_file: None, ..environment.clone() };
+                let second = Box::pin(self.find(&project, TokenSource::new(rest, None)));
+                Ok(search_without("GOOGLE_APPLICATION_CREDENTIALS", error, second).await?)
+            }
+            found => Ok(found?),
+        }
+    }
+
+    /// Searches the zones of the project as this identity.
+    async fn find(&self, project: &str, identity: TokenSource) -> Result<Vec<IpAddr>, Error> {
         let token = identity.token(&self.http, SCOPE).await?.value;
         let zones: Vec<Zone> =
             self.list(&format!("projects/{project}/zones"), "name", &token).await?;
@@ -173,7 +189,7 @@ impl Search<'_> {
             });
         let answers: Vec<(String, Result<Vec<IpAddr>, Error>)> = stream::iter(wanted)
             .map(async |zone| {
-                let found = self.zone(&project, &zone, &token).await;
+                let found = self.zone(project, &zone, &token).await;
                 (zone, found)
             })
             .buffered(ZONES_AT_ONCE)
@@ -189,7 +205,7 @@ impl Search<'_> {
             }
         }
         match failed {
-            Some((_, error)) if addresses.is_empty() => Err(error.into()),
+            Some((_, error)) if addresses.is_empty() => Err(error),
             Some((zone, error)) => {
                 tracing::warn!("agent: cannot list the instances in GCE zone {zone}: {error}");
                 Ok(addresses)

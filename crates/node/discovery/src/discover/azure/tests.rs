@@ -18,6 +18,10 @@ fn respond(request: &Request) -> Response {
         _ if request.text().contains("wrong") => {
             return Response::status(401, r#"{"error": "invalid_client"}"#);
         }
+        "/bucket/oauth2/v2.0/token" => json!({"access_token": "of-the-bucket", "expires_in": 60}),
+        _ if request.header("authorization") == "Bearer of-the-bucket" => {
+            return Response::status(403, r#"{"error": {"code": "AuthorizationFailed"}}"#);
+        }
         target if target.contains("/token") => {
             json!({"access_token": "hidden", "expires_in": 60, "expires_on": "32503680000"})
         }
@@ -91,6 +95,20 @@ async fn credentials_come_from_the_first_complete_source() {
         let sent = format!("{}{}&", requests[0].target, requests[0].text());
         assert!(sent.starts_with(path) && sent.contains(&format!("{field}&")), "{sent}");
     }
+}
+
+#[tokio::test]
+async fn the_application_of_a_bucket_gives_way_to_the_machine() {
+    let variables =
+        [("AZURE_TENANT_ID", "bucket"), ("AZURE_CLIENT_ID", "c"), ("AZURE_CLIENT_SECRET", "s")];
+    let (found, requests) = search_with(TAG, &variables).await;
+    assert_eq!(found, "10.0.0.1:1 [fd00::1]:1");
+    let target = &requests[2].target;
+    assert!(target.starts_with("/managed/") && !target.contains("client_id"), "{target}");
+
+    let configured = format!("{TAG} tenant_id=bucket client_id=own secret_access_key=own");
+    let (error, _) = search_with(&configured, &variables).await;
+    assert!(error.ends_with("status 403: AuthorizationFailed"), "{error}");
 }
 
 #[tokio::test]

@@ -185,6 +185,34 @@ async fn instance_metadata_is_read_for_each_search() {
 }
 
 #[tokio::test]
+async fn the_keys_of_a_bucket_give_way_to_the_role_of_the_machine() {
+    let cloud = MockServer::start(|request| instance_cloud(request, 1));
+    let url = cloud.url();
+    let search = async |config: Config, more: (&str, &str)| {
+        let variables = Variables::from([
+            ("AWS_ENDPOINT_URL_EC2", &url[..]),
+            ("AWS_EC2_METADATA_SERVICE_ENDPOINT", &url),
+            ("AWS_ACCESS_KEY_ID", "BUCKET"),
+            ("AWS_SECRET_ACCESS_KEY", "s"),
+            more,
+        ]);
+        Ec2::new(config, variables).addresses().await.map_err(|error| error.to_string())
+    };
+    let without = || Config { credentials: None, ..config() };
+    let nothing = ("AWS_PROFILE", "");
+    assert_eq!(search(without(), nothing).await, Ok(ips(&["10.0.0.1"])));
+
+    let both = search(without(), ("AWS_EC2_METADATA_DISABLED", "true")).await.unwrap_err();
+    let expected = "with AWS_ACCESS_KEY_ID: EC2 returned status 403: RequestExpired; without it: no credentials";
+    assert!(both.starts_with(expected), "{both}");
+    // Neither configured keys nor a mistyped profile give way.
+    let configured = search(config(), nothing).await.unwrap_err();
+    assert_eq!(configured, "EC2 returned status 403: RequestExpired");
+    let mistyped = search(without(), ("AWS_PROFILE", "wrok")).await.unwrap_err();
+    assert!(mistyped.contains("\"wrok\""), "{mistyped}");
+}
+
+#[tokio::test]
 async fn imds_v1_needs_no_token() {
     let cloud = MockServer::start(|request| match request.target.as_str() {
         "/latest/meta-data/placement/region" => Response::status(200, "us-east-1"),

@@ -121,6 +121,26 @@ async fn a_pattern_chooses_zones_by_their_whole_names() {
 }
 
 #[tokio::test]
+async fn the_account_of_a_bucket_gives_way_to_that_of_the_machine() {
+    let cloud = MockServer::start(|request| match &request.target[..] {
+        "/token" => Response::status(200, r#"{"access_token": "of-the-bucket"}"#),
+        _ => cloud_of_two_zones(request),
+    });
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let user = r#"{"type": "authorized_user", "client_id": "i", "client_secret": "s", "refresh_token": "r"}"#;
+    std::fs::write(&file, user).unwrap();
+    let search = async |config: Config| {
+        let mut gce = Gce::new(config, &around(&cloud));
+        gce.environment.token_url = format!("{}/token", cloud.url());
+        gce.environment.named_file = Some(file.path().to_owned());
+        gce.addresses().await.map_err(|error| error.to_string())
+    };
+    assert_eq!(search(config()).await, Ok(ips(&["10.0.0.1", "10.0.0.4", "10.0.1.1"])));
+    let configured = Config { credentials_file: Some(file.path().to_owned()), ..config() };
+    assert_eq!(search(configured).await.unwrap_err(), "GCE returned status 401: authError");
+}
+
+#[tokio::test]
 async fn empty_result_is_not_an_error() {
     let cloud = MockServer::start(|request| {
         let token = request.target.contains("/token?");
