@@ -17,6 +17,8 @@
 //!
 //! [targets]: https://docs.azure.cn/storage/blobs/scalability-targets
 
+mod connection_string;
+
 use std::fmt;
 use std::sync::Arc;
 
@@ -29,6 +31,7 @@ use object_store::azure::{
     AzureAccessKey, AzureAuthorizer, AzureConfigKey, AzureCredential, MicrosoftAzureBuilder,
 };
 
+pub(crate) use self::connection_string::ConnectionString;
 use crate::bucket::no_retries;
 use crate::errors::credentials_error;
 use crate::parameters::Parameter;
@@ -118,14 +121,20 @@ impl fmt::Debug for Azure {
     }
 }
 
-/// The environment variables for the library's credentials.
-const VARIABLES: [(&str, AzureConfigKey); 8] = [
-    ("AZURE_STORAGE_ACCOUNT_KEY", AzureConfigKey::AccessKey),
-    ("AZURE_STORAGE_ACCESS_KEY", AzureConfigKey::AccessKey),
+/// The environment variables with a secret of the account, in their order of precedence.
+const ACCOUNT_SECRETS: [(&str, AzureConfigKey); 4] = [
     ("AZURE_STORAGE_KEY", AzureConfigKey::AccessKey),
+    ("AZURE_STORAGE_ACCESS_KEY", AzureConfigKey::AccessKey),
+    ("AZURE_STORAGE_ACCOUNT_KEY", AzureConfigKey::AccessKey),
     ("AZURE_STORAGE_SAS_TOKEN", AzureConfigKey::SasKey),
+];
+
+const CLIENT_SECRET: &str = "AZURE_CLIENT_SECRET";
+
+/// The environment variables with an identity. Auto-join reads them too, so a secret of the account outranks them.
+const IDENTITY: [(&str, AzureConfigKey); 4] = [
     ("AZURE_CLIENT_ID", AzureConfigKey::ClientId),
-    ("AZURE_CLIENT_SECRET", AzureConfigKey::ClientSecret),
+    (CLIENT_SECRET, AzureConfigKey::ClientSecret),
     ("AZURE_TENANT_ID", AzureConfigKey::AuthorityId),
     ("AZURE_FEDERATED_TOKEN_FILE", AzureConfigKey::FederatedTokenFile),
 ];
@@ -164,19 +173,51 @@ impl Azure {
         if let Some(endpoint) = self.parameters.get("endpoint") {
             it.endpoint = http::full_endpoint(endpoint)?;
         }
-        let Some(id) = self.parameters.get("client_id") else {
-            return it.connect(environment, timeouts);
+        // An invalid string is an error only if its secret is needed.
+        let string = ConnectionString::from_env(environment)
+            .map(|found| found.filter(|string| string.is_for(&it.account_name, &it.endpoint)));
+        if let Ok(Some(string)) = &string
+            && it.endpoint.is_empty()
+        {
+            it.endpoint.clone_from(&string.endpoint);
+        }
+        if let Some(id) = self.parameters.get("client_id") {
+            // The id selects an identity of the machine or the pod, so the secrets of others don't apply.
+            (it.service_principal_id, it.service_principal_secret, it.account_key) =
+                (id.to_owned(), String::new(), String::new());
+            let rest = |name: &str| environment(name).filter(|_| name != CLIENT_SECRET);
+            return it.connect(None, &rest, timeouts);
+        }
+        let secret = match it.account_secret(environment) {
+            None if !it.has_own_principal(environment) => {
+                string.map_err(StoreError::settings)?.map(|string| string.secret)
+            }
+            found => found,
         };
-        // The id selects an identity of the machine or the pod, so the secrets of others don't apply.
-        (it.service_principal_id, it.service_principal_secret, it.account_key) =
-            (id.to_owned(), String::new(), String::new());
-        let is_secret =
-            |name: &str| ["_KEY", "_SAS_TOKEN", "_SECRET"].iter().any(|it| name.ends_with(it));
-        it.connect(&|name| environment(name).filter(|_| !is_secret(name)), timeouts)
+        it.connect(secret, environment, timeouts)
+    }
+
+    /// Returns the key or the SAS token of the settings or of a variable. The settings' credentials take precedence.
+    fn account_secret(&self, environment: EnvLookup<'_>) -> Option<(AzureConfigKey, Secret)> {
+        if !self.account_key.is_empty() {
+            return Some((AzureConfigKey::AccessKey, Secret::new(&self.account_key)));
+        }
+        if self.has_own_principal(environment) {
+            return None;
+        }
+        let mut variables = ACCOUNT_SECRETS.into_iter();
+        variables.find_map(|(name, key)| Some((key, Secret::new(environment(name)?))))
+    }
+
+    /// Returns whether the settings have a client secret other than their default, which is that of the environment.
+    fn has_own_principal(&self, environment: EnvLookup<'_>) -> bool {
+        let secret = &self.service_principal_secret;
+        !secret.is_empty() && environment(CLIENT_SECRET).as_ref() != Some(secret)
     }
 
     fn connect(
         &self,
+        account_secret: Option<(AzureConfigKey, Secret)>,
         environment: EnvLookup<'_>,
         timeouts: Timeouts,
     ) -> Result<Bucket, StoreError> {
@@ -185,7 +226,7 @@ impl Azure {
                 "Azure Blob Storage requires an account name and a container name",
             ));
         }
-        let has_principal = !self.service_principal_secret.is_empty();
+        let has_principal = account_secret.is_none() && !self.service_principal_secret.is_empty();
         if has_principal && (self.service_principal_id.is_empty() || self.tenant_id.is_empty()) {
             return Err(StoreError::settings(
                 "an Azure service principal requires an id, a secret and a tenant",
@@ -204,9 +245,8 @@ impl Azure {
             .with_container_name(&self.container_name)
             .with_authority_host(authority.trim_end_matches('/'))
             .with_endpoint(endpoint);
-        // Credentials in the settings take precedence over the environment.
-        if !self.account_key.is_empty() {
-            builder = builder.with_access_key(&self.account_key);
+        if let Some((key, secret)) = account_secret {
+            builder = builder.with_config(key, secret.reveal());
         } else if has_principal {
             builder = builder.with_client_secret_authorization(
                 &self.service_principal_id,
@@ -214,7 +254,7 @@ impl Azure {
                 &self.tenant_id,
             );
         } else {
-            for (name, key) in VARIABLES {
+            for (name, key) in IDENTITY {
                 if let Some(value) = environment(name) {
                     builder = builder.with_config(key, value);
                 }
@@ -228,7 +268,7 @@ impl Azure {
                     builder = builder.with_config(key, value);
                 }
             }
-            if !has_credentials(&builder) {
+            if !has_application(&builder) {
                 let client_id = builder.get_config_value(&AzureConfigKey::ClientId);
                 let identity = ManagedIdentityTokens {
                     identity: ManagedIdentity::from_env(environment, client_id),
@@ -251,13 +291,11 @@ impl Azure {
     }
 }
 
-/// Returns whether the settings or the environment have credentials; otherwise the managed identity is used.
-fn has_credentials(builder: &MicrosoftAzureBuilder) -> bool {
+/// Returns whether the settings or the environment have an application; otherwise the managed identity is used.
+fn has_application(builder: &MicrosoftAzureBuilder) -> bool {
     use AzureConfigKey as Key;
     let has = |keys: &[Key]| keys.iter().all(|key| builder.get_config_value(key).is_some());
-    has(&[Key::AccessKey])
-        || has(&[Key::SasKey])
-        || has(&[Key::ClientId, Key::AuthorityId, Key::ClientSecret])
+    has(&[Key::ClientId, Key::AuthorityId, Key::ClientSecret])
         || has(&[Key::ClientId, Key::AuthorityId, Key::FederatedTokenFile])
 }
 

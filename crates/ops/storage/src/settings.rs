@@ -229,6 +229,11 @@ impl Cloud {
                 settings.endpoint = var(&["AZURE_STORAGE_ENDPOINT", "AZURE_ENDPOINT"]);
                 settings.parameters.apply("account", &mut settings.account_name);
                 if settings.account_name.is_empty() {
+                    let string = azure::ConnectionString::from_env(environment);
+                    let string = string.map_err(|error| InvalidLocation::new(error.to_string()))?;
+                    settings.account_name = string.and_then(|it| it.account).unwrap_or_default();
+                }
+                if settings.account_name.is_empty() {
                     return Err(InvalidLocation::new(format!(
                         "{url} has no storage account; set AZURE_STORAGE_ACCOUNT_NAME, or append ?account=NAME"
                     )));

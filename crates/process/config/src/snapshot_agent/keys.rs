@@ -181,7 +181,7 @@ declare! {
         /// AZURE_STORAGE_ACCOUNT_KEY]
         azure_blob_storage_account_key "azure_blob_storage.account_key": Text => Rebuild,
             flag("azure-blob-account-key", "key"), env(&["AZURE_STORAGE_ACCOUNT_KEY"]), secret,
-            note("`AZURE_STORAGE_SAS_TOKEN` comes between those two.");
+            note("[All sources](backup.md#credentials-for-azure).");
         /// Container for snapshots on Azure Blob Storage.
         azure_blob_storage_container_name "azure_blob_storage.container_name": Text => Rebuild,
             flag("azure-blob-container-name", "name");

@@ -1,0 +1,69 @@
+//! The order of Azure's sources of credentials.
+
+use backup::location::parse_store;
+use backup::stores::{Azure, StoreSettings, open_with};
+
+use crate::emulations::{ACCOUNT, Container, KEY_TEXT, azure_server_with};
+use crate::server::{BUCKET, Server, timeouts};
+
+/// Lists a store, and returns the result. The services of tokens are the store too, which refuses their requests.
+async fn list(
+    server: &Server,
+    url: &str,
+    variables: &[(&str, &str)],
+    change: impl FnOnce(&mut Azure),
+) -> Result<usize, String> {
+    let environment = |name: &str| match name {
+        "AZURE_AUTHORITY_HOST" | "IDENTITY_ENDPOINT" => Some(server.url.clone()),
+        _ => variables.iter().find(|it| it.0 == name).map(|it| it.1.to_owned()),
+    };
+    let mut settings = parse_store(url, &environment).map_err(|error| error.to_string())?;
+    let StoreSettings::Azure(azure) = &mut settings else { panic!("{settings:?}") };
+    change(azure);
+    let store = open_with(&settings, &environment, timeouts()).map_err(|it| it.to_string())?;
+    store.list().await.map(|it| it.len()).map_err(|error| error.to_string())
+}
+
+#[tokio::test]
+async fn a_connection_string_gives_the_account_the_endpoint_and_the_secret() {
+    const NAME: &str = "AZURE_STORAGE_CONNECTION_STRING";
+    let server = azure_server_with(Container::default()).await;
+    let place = format!("AccountName={ACCOUNT};BlobEndpoint={}/", server.url);
+    let url = format!("az://{BUCKET}/p");
+    for secret in [format!("AccountKey={KEY_TEXT}"), "SharedAccessSignature=sv=1&sig=valid".into()]
+    {
+        let string = format!("{place};{secret}");
+        assert_eq!(list(&server, &url, &[(NAME, &string)], |_| {}).await, Ok(0));
+
+        // Neither another account nor a chosen identity gets the secret.
+        for parameter in ["account=other", "client_id=mine"] {
+            let url = format!("{url}?endpoint={}&{parameter}", server.url);
+            let error = list(&server, &url, &[(NAME, &string)], |_| {}).await.unwrap_err();
+            assert!(error.contains("the Azure managed identity service"), "{error}");
+        }
+    }
+    let error = list(&server, &url, &[(NAME, &place)], |_| {}).await.unwrap_err();
+    assert!(error.contains("AZURE_STORAGE_CONNECTION_STRING has neither"), "{error}");
+}
+
+#[tokio::test]
+async fn a_sas_token_outranks_the_client_secret_of_the_environment() {
+    let server = azure_server_with(Container::default()).await;
+    let url = format!("az://{BUCKET}/p?account={ACCOUNT}&endpoint={}", server.url);
+    let variables = [
+        ("AZURE_STORAGE_SAS_TOKEN", "sv=1&sig=valid"),
+        ("AZURE_TENANT_ID", "tenant"),
+        ("AZURE_CLIENT_ID", "joiner"),
+        ("AZURE_CLIENT_SECRET", "of the environment"),
+    ];
+    // The snapshot agent copies the variable into its setting.
+    for (setting, uses_token) in [("", true), ("of the environment", true), ("configured", false)] {
+        let listed = list(&server, &url, &variables, |azure| {
+            azure.tenant_id = "tenant".into();
+            azure.service_principal_id = "joiner".into();
+            azure.service_principal_secret = setting.into();
+        });
+        let listed = listed.await;
+        assert_eq!(listed.is_ok(), uses_token, "{setting}: {listed:?}");
+    }
+}
