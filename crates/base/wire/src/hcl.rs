@@ -194,7 +194,7 @@ impl<'a> Reader<'a> {
     fn unexpected(&self, expected: &str) -> Malformed {
         self.malformed(format!(
             "expected {expected}, found {}",
-            crate::text::describe_start(self.rest())
+            crate::typography::describe_start(self.rest())
         ))
     }
 

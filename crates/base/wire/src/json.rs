@@ -6,7 +6,7 @@ use std::fmt;
 use serde::de::{self, Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 
 use crate::hcl::Size;
-use crate::text::describe_start;
+use crate::typography::describe_start;
 
 /// Describes the limit that a configuration exceeds, if it has too many values to be parsed into a tree.
 pub fn excess(text: &str) -> Option<String> {

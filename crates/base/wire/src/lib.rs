@@ -47,3 +47,5 @@ pub mod sha256;
 pub mod shell;
 
 pub mod text;
+
+mod typography;

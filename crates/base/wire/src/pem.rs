@@ -1,9 +1,11 @@
 //! Reads certificates and keys from PEM files, for the members and for the client library.
 
+use std::borrow::Cow;
+
 use rustls_pki_types::pem::{Error, PemObject};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
-use crate::text::{TextError, decode_ascii};
+use crate::text::decode_lossy;
 
 /// Maximum size of a PEM file that callers should read.
 pub const FILE_BYTES_MAX: u64 = 4 << 20;
@@ -24,9 +26,11 @@ pub enum PemError {
     /// A section has no end, or its content isn't base64.
     #[error("damaged PEM")]
     Damaged,
-    /// The file has an unsupported text encoding.
-    #[error("{0}")]
-    Text(#[from] TextError),
+    /// There is no PEM section, but a character that no text has.
+    #[error(
+        "no PEM in it, but zero bytes, as in DER or in UTF-16 without a byte-order mark; save it as PEM in UTF-8"
+    )]
+    Binary,
 }
 
 /// Returns all certificates of a file in their order, at least one.
@@ -34,11 +38,12 @@ pub enum PemError {
 /// # Errors
 /// If the file has no certificate, or is damaged.
 pub fn certificates(bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, PemError> {
-    let found: Vec<_> = CertificateDer::pem_slice_iter(&normalize(bytes)?)
+    let text = separate_boundaries(&decode_lossy(bytes));
+    let found: Vec<_> = CertificateDer::pem_slice_iter(text.as_bytes())
         .collect::<Result<_, _>>()
         .map_err(|_| PemError::Damaged)?;
     if found.is_empty() {
-        return Err(PemError::NoCertificate);
+        return Err(if text.contains('\0') { PemError::Binary } else { PemError::NoCertificate });
     }
     Ok(found)
 }
@@ -48,68 +53,37 @@ pub fn certificates(bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, PemErr
 /// # Errors
 /// If the file has no key, or is damaged, or the key is encrypted.
 pub fn private_key(bytes: &[u8]) -> Result<PrivateKeyDer<'static>, PemError> {
-    let bytes = normalize(bytes)?;
+    let text = separate_boundaries(&decode_lossy(bytes));
     // The older form of an encrypted key has the label of a plain one, and a header for the encryption.
-    let contains = |words: &[u8]| bytes.windows(words.len()).any(|window| window == words);
-    if contains(b"BEGIN ENCRYPTED PRIVATE KEY") || contains(b"Proc-Type: 4,ENCRYPTED") {
+    if text.contains("-----BEGIN ENCRYPTED PRIVATE KEY") || text.contains("Proc-Type: 4,ENCRYPTED")
+    {
         return Err(PemError::Encrypted);
     }
-    PrivateKeyDer::from_pem_slice(&bytes).map_err(|error| match error {
+    PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|error| match error {
+        Error::NoItemsFound if text.contains('\0') => PemError::Binary,
         Error::NoItemsFound => PemError::NoKey,
         _ => PemError::Damaged,
     })
 }
 
-const BEGIN: &[u8] = b"-----BEGIN ";
-const END: &[u8] = b"-----END ";
-const DASHES: &[u8] = b"-----";
-
-/// Normalizes a file to RFC 7468: puts each boundary on a line of its own, and removes text outside of sections.
+/// Puts each boundary on a line of its own, as RFC 7468 has it.
 ///
-/// The library silently ignores boundaries that aren't at the start of a line. Files that were concatenated without a line
-/// end, or with a byte-order mark each, would lose certificates.
-fn normalize(bytes: &[u8]) -> Result<Vec<u8>, TextError> {
-    let bytes = decode_ascii(bytes)?;
-    let mut sections = Vec::with_capacity(bytes.len() + 1);
-    let mut inside = false;
-    for line in bytes.split(|byte| matches!(byte, b'\n' | b'\r')) {
-        let mut rest = line;
-        loop {
-            rest = trim(rest);
-            let boundary = if inside { END } else { BEGIN };
-            let starts =
-                if inside { find(rest, boundary) } else { rest.starts_with(boundary).then_some(0) };
-            let Some(start) = starts else { break };
-            // The library rejects a boundary without an end.
-            let label = start + boundary.len();
-            let end =
-                find(&rest[label..], DASHES).map_or(rest.len(), |at| label + at + DASHES.len());
-            for part in [&rest[..start], &rest[start..end]] {
-                sections.extend_from_slice(part);
-                sections.push(b'\n');
-            }
-            rest = &rest[end..];
-            inside = !inside;
+/// The library silently ignores any other. So files that were concatenated without a line end, or with a byte-order mark
+/// each, would lose certificates.
+fn separate_boundaries(text: &str) -> String {
+    let mut lines = Vec::new();
+    for line in text.split(['\n', '\r', '\u{feff}']).map(str::trim) {
+        // A boundary in a comment must stay without effect.
+        if !line.starts_with("-----") {
+            lines.push(Cow::Borrowed(line));
+            continue;
         }
-        if inside {
-            sections.extend_from_slice(rest);
-            sections.push(b'\n');
+        for part in line.split("-----") {
+            let is_label = part.starts_with("BEGIN ") || part.starts_with("END ");
+            lines.push(if is_label { format!("-----{part}-----").into() } else { part.into() });
         }
     }
-    Ok(sections)
-}
-
-/// Removes leading whitespace and byte-order marks from a line.
-fn trim(line: &[u8]) -> &[u8] {
-    let mut line = line.trim_ascii_start();
-    while let Some(rest) = line.strip_prefix(b"\xef\xbb\xbf") {
-        line = rest.trim_ascii_start();
-    }
-    line
-}
-
-fn find(bytes: &[u8], wanted: &[u8]) -> Option<usize> {
-    bytes.windows(wanted.len()).position(|at| at == wanted)
+    lines.join("\n")
 }
 
 #[cfg(test)]
@@ -134,6 +108,7 @@ mod tests {
             ("", PemError::NoCertificate),
             ("not PEM", PemError::NoCertificate),
             (key, PemError::NoCertificate),
+            ("-\0-\0-\0-\0-\0B\0", PemError::Binary),
             (&one[..40], PemError::Damaged),
             ("-----BEGIN CERTIFICATE-----\n!!\n-----END CERTIFICATE-----\n", PemError::Damaged),
         ];
@@ -173,13 +148,15 @@ mod tests {
             format!("\u{feff}{one}\n\u{feff}{two}"),
             format!("\u{feff}{one}\u{feff}{two}"),
             format!("subject=Zürich\n{one}\nsee -----BEGIN CERTIFICATE----- below\n{two}"),
+            format!("{one}\n# {}\n{two}", one.replace('\n', "\n# ")),
             format!("{one}\n{two}").replace('\n', "\n    "),
             format!("{one}\n{two}").replace('\n', " "),
         ];
         let both = [vec![0, 1, 2].into(), vec![3, 4, 5].into()];
         for text in bundles {
             assert_eq!(certificates(text.as_bytes()).unwrap(), both, "{text:?}");
-            let wide: Vec<u8> = text.encode_utf16().flat_map(u16::to_be_bytes).collect();
+            let marked = format!("\u{feff}{text}");
+            let wide: Vec<u8> = marked.encode_utf16().flat_map(u16::to_be_bytes).collect();
             assert_eq!(certificates(&wide).unwrap(), both, "{text:?} in UTF-16");
         }
         // Remarks may be in a legacy code page.

@@ -462,9 +462,9 @@ fn digit(byte: u8) -> Option<u32> {
 /// Decodes a keyring file: a JSON list of keys in base64, the primary one first.
 pub fn decode_keys(content: &[u8]) -> Result<Vec<Vec<u8>>, KeyringError> {
     let content =
-        wire::text::decode_ascii(content).map_err(|error| KeyringError::Json(error.to_string()))?;
+        wire::text::decode(content).map_err(|error| KeyringError::Json(error.to_string()))?;
     // The error of the JSON parser may quote a key, so only its position is reported.
-    let texts: Vec<String> = serde_json::from_slice(&content).map_err(|error| {
+    let texts: Vec<String> = serde_json::from_str(&content).map_err(|error| {
         KeyringError::Json(format!("line {}, column {}", error.line(), error.column()))
     })?;
     if texts.len() > KEYS_MAX {

@@ -199,7 +199,7 @@ fn is_denied(error: &Error) -> bool {
 
 /// Returns the id in the file, unless the file is missing or damaged.
 fn recorded(path: &Path) -> Option<String> {
-    let text = wire::text::read(File::open(path).ok()?.take(FILE_BYTES_MAX)).ok()?;
+    let text = io::read_to_string(File::open(path).ok()?.take(FILE_BYTES_MAX)).ok()?;
     model::parse_uuid(text.trim().as_bytes()).map(|_| text.trim().to_owned())
 }
 

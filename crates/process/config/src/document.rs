@@ -324,7 +324,7 @@ mod tests {
         }
         let reason = decode(b"{\n\"node_name\": \"z\xfcrich\"}").unwrap_err();
         assert!(
-            reason.to_string().starts_with("not UTF-8 text: byte 0xfc at offset 17, line 2"),
+            reason.to_string().starts_with("not UTF-8 text: line 2 may be in Windows-1252"),
             "{reason}"
         );
     }

@@ -88,14 +88,14 @@ impl Identities {
         if bytes.len() > SIZE_MAX {
             return Err(IdentitiesError::TooLong);
         }
-        let bytes = Zeroizing::new(wire::text::decode_ascii(&bytes)?.into_owned());
-        let is_protected = |start: &[u8]| bytes.starts_with(start);
+        let text = Zeroizing::new(wire::text::decode_lossy(&bytes).into_owned());
+        let is_protected = |start: &[u8]| text.as_bytes().starts_with(start);
         if is_protected(super::opened::MAGIC) || is_protected(super::opened::ARMOR) {
             return Err(IdentitiesError::PassphraseProtected);
         }
         let mut identities = Vec::new();
         let mut damage = None;
-        for (index, line) in bytes.split(|byte| *byte == b'\n').enumerate() {
+        for (index, line) in text.as_bytes().split(|byte| *byte == b'\n').enumerate() {
             let (line, before) = (line.trim_ascii(), identities.len());
             let fail = |reason| IdentitiesError::Line { line: index + 1, reason };
             for start in (0..line.len()).filter(|at| starts_with(&line[*at..], START)) {
@@ -111,6 +111,8 @@ impl Identities {
             }
         }
         if identities.is_empty() {
+            // The encoding may be the cause.
+            wire::text::decode(&bytes)?;
             return Err(damage.unwrap_or(IdentitiesError::Empty));
         }
         Ok(Self(identities))

@@ -347,6 +347,7 @@ fn identities_are_read() {
     for bytes in [marked.as_bytes(), &wide] {
         assert_eq!(Identities::read(bytes).unwrap().0.len(), 1);
     }
+    assert!(matches!(Identities::read(&wide[2..]), Err(IdentitiesError::Text(_))));
     let secret = KEYGEN.lines().last().unwrap();
     let cases = [
         ("", "no identity found; an identity begins with AGE-SECRET-KEY-1"),

@@ -43,7 +43,7 @@ pub(crate) fn mismatch(data_dir: &Path, configured: String) -> Option<Datacenter
 
 /// Returns the name in the file, unless the file is missing or damaged.
 fn read(path: &Path) -> Option<String> {
-    let text = wire::text::read(File::open(path).ok()?.take(LENGTH_MAX)).ok()?;
+    let text = io::read_to_string(File::open(path).ok()?.take(LENGTH_MAX)).ok()?;
     let name = text.trim();
     (!name.is_empty() && name.bytes().all(|it| it.is_ascii_graphic())).then(|| name.to_owned())
 }
@@ -57,7 +57,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         fs::create_dir(dir.path().join("raft")).unwrap();
         for (content, expected) in
-            [("east\n", "east"), ("\u{feff}east\r\n", "east"), ("", "west"), ("\0\0\0\0\0", "west")]
+            [("east\n", "east"), ("east\r\n", "east"), ("", "west"), ("\0\0\0\0\0", "west")]
         {
             fs::write(dir.path().join(FILE), content).unwrap();
             record(dir.path(), "west");
