@@ -18,8 +18,9 @@ pub use meta::{Configuration, Meta, MetaError, RestoreError, Server, Suffrage};
 pub use mistaken::Mistaken;
 pub use reader::{ArchiveError, Contents, unpack, verify};
 pub use sums::SumsError;
-pub use tar::TarError;
 pub use writer::{Compression, Writer};
+
+pub use self::tar::TarError;
 
 /// File with the metadata.
 const META: &str = "meta.json";
@@ -27,6 +28,9 @@ const META: &str = "meta.json";
 const STATE: &str = "state.bin";
 /// File with the hashes of the other two.
 const SUMS: &str = "SHA256SUMS";
+
+/// Size of a read.
+const READ_SIZE: usize = 64 << 10;
 
 /// Maximum size of `meta.json`. A hundred servers take some 10 kB.
 const META_SIZE_MAX: u64 = 1 << 20;

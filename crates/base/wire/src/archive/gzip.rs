@@ -1,14 +1,15 @@
 //! The gzip layer: a single member, verified to its end, and compressed by several threads.
 
 use std::collections::VecDeque;
-use std::io::{self, BufRead, Read, Write};
+use std::io::{self, BufRead, BufReader, Read, Write};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread::{self, JoinHandle};
 
 use crc32fast::Hasher as Crc;
-use flate2::{Compress, Decompress, FlushCompress, FlushDecompress, Status};
+use flate2::bufread::GzDecoder;
+use flate2::{Compress, FlushCompress};
 
-use super::Compression;
+use super::{Compression, READ_SIZE};
 
 /// Header as the original writes it: deflate, no optional fields, no time, unknown operating system.
 const HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff];
@@ -25,9 +26,6 @@ const PIECES_PER_WORKER: usize = 2;
 /// Maximum number of workers. A single writer can't keep more of them busy.
 const WORKERS_MAX: usize = 16;
 
-/// Maximum size of an optional header field.
-const HEADER_FIELD_SIZE_MAX: usize = 64 << 10;
-
 /// Error in the gzip layer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum GzipError {
@@ -40,15 +38,12 @@ pub enum GzipError {
     /// The file is not gzip.
     #[error("gzip: invalid header")]
     Header,
-    /// The compressed data is invalid.
-    #[error("gzip: invalid compressed data")]
-    Data,
-    /// The file ends within the trailer, which has the checksum.
+    /// The compressed data is invalid, or its checksum or length don't match.
+    #[error("gzip: invalid compressed data or checksum; the file is damaged")]
+    Damaged,
+    /// The file ends before the end of the trailer, which has the checksum.
     #[error("gzip: the trailer is cut off")]
     TruncatedTrailer,
-    /// Checksum or length of the decompressed data don't match.
-    #[error("gzip: invalid checksum")]
-    Checksum,
     /// There is data after the end of the member.
     #[error("gzip: unexpected data after the end")]
     TrailingData,
@@ -56,158 +51,72 @@ pub enum GzipError {
 
 impl From<GzipError> for io::Error {
     fn from(error: GzipError) -> Self {
-        Self::new(io::ErrorKind::InvalidData, error)
+        match error {
+            GzipError::TruncatedTrailer => Self::new(io::ErrorKind::UnexpectedEof, error),
+            _ => Self::new(io::ErrorKind::InvalidData, error),
+        }
     }
 }
 
-/// Decompresses a gzip member.
+/// Decompresses a gzip member. An error is a [`GzipError`], or else that of the input.
 ///
 /// It returns the end only after the trailer was verified and the input has ended, so reading to the end verifies the file.
 #[derive(Debug)]
-pub(super) struct Decoder<R> {
-    input: R,
-    inflate: Decompress,
-    crc: Crc,
-    stage: Stage,
-}
+pub(super) struct Decoder<R>(GzDecoder<BufReader<Source<R>>>);
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Stage {
-    Body,
-    Trailer,
-    End,
-}
-
-impl<R: BufRead> Decoder<R> {
+impl<R: Read> Decoder<R> {
     /// Reads the header.
-    pub(super) fn open(mut input: R) -> io::Result<Self> {
-        read_header(&mut input)?;
-        Ok(Self { input, inflate: Decompress::new(false), crc: Crc::new(), stage: Stage::Body })
+    pub(super) fn open(input: R) -> io::Result<Self> {
+        let mut input = BufReader::with_capacity(READ_SIZE, Source { input, has_failed: false });
+        if input.fill_buf()?.is_empty() {
+            return Err(GzipError::Empty.into());
+        }
+        let mut decoder = Self(GzDecoder::new(input));
+        // The first read reports an error in the header.
+        decoder.read(&mut []).map(|_| decoder)
     }
 
-    fn read_trailer(&mut self) -> io::Result<()> {
-        let mut trailer = [0; 8];
-        exactly(&mut self.input, &mut trailer, GzipError::TruncatedTrailer)?;
-        let [a, b, c, d, length @ ..] = trailer;
-        let made = self.inflate.total_out().to_le_bytes();
-        if u32::from_le_bytes([a, b, c, d]) != self.crc.clone().finalize() || made[..4] != length {
-            return Err(GzipError::Checksum.into());
+    fn classify(&self, error: io::Error) -> io::Error {
+        if self.0.get_ref().get_ref().has_failed {
+            return error;
         }
-        if !peek(&mut self.input)?.is_empty() {
+        let is_cut = error.kind() == io::ErrorKind::UnexpectedEof;
+        io::Error::from(match self.0.header() {
+            None if is_cut => GzipError::TruncatedHeader,
+            None => GzipError::Header,
+            Some(_) if is_cut => GzipError::TruncatedTrailer,
+            Some(_) => GzipError::Damaged,
+        })
+    }
+}
+
+impl<R: Read> Read for Decoder<R> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        let count = self.0.read(into).map_err(|error| self.classify(error))?;
+        if count == 0 && !into.is_empty() && !self.0.get_mut().fill_buf()?.is_empty() {
             return Err(GzipError::TrailingData.into());
         }
-        Ok(())
+        Ok(count)
     }
 }
 
-impl<R: BufRead> Read for Decoder<R> {
+/// An input that notes whether it has failed, since a file that can't be read must not be called damaged.
+#[derive(Debug)]
+struct Source<R> {
+    input: R,
+    has_failed: bool,
+}
+
+impl<R: Read> Read for Source<R> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        if into.is_empty() {
-            return Ok(0);
-        }
-        while self.stage == Stage::Body {
-            let input = peek(&mut self.input)?;
-            let at_end = input.is_empty();
-            let (total_in, total_out) = (self.inflate.total_in(), self.inflate.total_out());
-            let status = self
-                .inflate
-                .decompress(input, into, FlushDecompress::None)
-                .map_err(|_| GzipError::Data)?;
-            let used = narrow(self.inflate.total_in() - total_in);
-            let made = narrow(self.inflate.total_out() - total_out);
-            self.input.consume(used);
-            self.crc.update(&into[..made]);
-            if status == Status::StreamEnd {
-                self.stage = Stage::Trailer;
-            }
-            if made > 0 {
-                // An error in the trailer is returned after the last byte, so that errors in the content take precedence.
-                return Ok(made);
-            }
-            if self.stage == Stage::Body && used == 0 {
-                return Err(match at_end {
-                    true => io::ErrorKind::UnexpectedEof.into(),
-                    false => GzipError::Data.into(),
-                });
+        loop {
+            let result = self.input.read(into);
+            self.has_failed = result.is_err();
+            if !result.as_ref().is_err_and(|it| it.kind() == io::ErrorKind::Interrupted) {
+                return result;
             }
         }
-        if self.stage == Stage::Trailer {
-            self.read_trailer()?;
-            self.stage = Stage::End;
-        }
-        Ok(0)
     }
-}
-
-fn read_header(input: &mut impl BufRead) -> io::Result<()> {
-    const HEADER_CRC: u8 = 1 << 1;
-    const EXTRA: u8 = 1 << 2;
-    const NAME: u8 = 1 << 3;
-    const COMMENT: u8 = 1 << 4;
-    const RESERVED: u8 = 0xe0;
-
-    if peek(input)?.is_empty() {
-        return Err(GzipError::Empty.into());
-    }
-    let mut fixed = [0; HEADER.len()];
-    exactly(input, &mut fixed, GzipError::TruncatedHeader)?;
-    let flags = fixed[3];
-    if fixed[..3] != HEADER[..3] || flags & RESERVED != 0 {
-        return Err(GzipError::Header.into());
-    }
-    let mut crc = Crc::new();
-    crc.update(&fixed);
-    if flags & EXTRA != 0 {
-        let mut length = [0; 2];
-        exactly(input, &mut length, GzipError::TruncatedHeader)?;
-        crc.update(&length);
-        let mut extra = vec![0; usize::from(u16::from_le_bytes(length))];
-        exactly(input, &mut extra, GzipError::TruncatedHeader)?;
-        crc.update(&extra);
-    }
-    for text in [NAME, COMMENT] {
-        if flags & text != 0 {
-            skip_text(input, &mut crc)?;
-        }
-    }
-    if flags & HEADER_CRC != 0 {
-        let mut claimed = [0; 2];
-        exactly(input, &mut claimed, GzipError::TruncatedHeader)?;
-        if claimed != crc.finalize().to_le_bytes()[..2] {
-            return Err(GzipError::Header.into());
-        }
-    }
-    Ok(())
-}
-
-/// Skips a zero-terminated string.
-fn skip_text(input: &mut impl BufRead, crc: &mut Crc) -> io::Result<()> {
-    for _ in 0..HEADER_FIELD_SIZE_MAX {
-        let mut byte = [0];
-        exactly(input, &mut byte, GzipError::TruncatedHeader)?;
-        crc.update(&byte);
-        if byte == [0] {
-            return Ok(());
-        }
-    }
-    Err(GzipError::Header.into())
-}
-
-/// Returns the buffered bytes, or reads more; empty at the end.
-fn peek(input: &mut impl BufRead) -> io::Result<&[u8]> {
-    while let Err(error) = input.fill_buf() {
-        if error.kind() != io::ErrorKind::Interrupted {
-            return Err(error);
-        }
-    }
-    input.fill_buf()
-}
-
-fn exactly(input: &mut impl BufRead, into: &mut [u8], cut: GzipError) -> io::Result<()> {
-    input.read_exact(into).map_err(|error| match error.kind() {
-        io::ErrorKind::UnexpectedEof => cut.into(),
-        _ => error,
-    })
 }
 
 /// Converts the number of bytes that one call processed, which is at most the length of a slice.

@@ -1,19 +1,16 @@
 //! Reads and verifies archives.
 
-use std::io::{self, BufReader, Read, Write};
+use std::io::{self, Read, Write};
 
 use super::gzip::{self, GzipError};
 use super::mistaken::{Head, Mistaken};
 use super::sums::{self, SumsError};
-use super::tar::{Files, TarError};
-use super::{META, META_SIZE_MAX, Meta, MetaError, STATE, SUMS, SUMS_SIZE_MAX};
+use super::tar::{BLOCK_SIZE, File, TarError, read_files};
+use super::{META, META_SIZE_MAX, Meta, MetaError, READ_SIZE, STATE, SUMS, SUMS_SIZE_MAX};
 use crate::sha256::Hasher;
 
-/// Size of a read.
-const READ_SIZE: usize = 64 << 10;
-
 /// Maximum number of zeros after the end of the tar. Common tools pad it to a multiple of 10 kB.
-const PADDING_SIZE_MAX: u64 = 1 << 20;
+const PADDING_SIZE_MAX: usize = 1 << 20;
 
 /// Content of an archive, without the state itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,6 +39,9 @@ pub enum ArchiveError {
     /// A file that doesn't belong in a snapshot.
     #[error("failed to read snapshot file: unexpected file {0:?} in snapshot")]
     UnexpectedFile(String),
+    /// A file is a link or of another special type.
+    #[error("failed to read snapshot file: {0:?} is a link or another special file")]
+    SpecialFile(&'static str),
     /// A file appears twice.
     #[error("failed to read snapshot file: file {0:?} appears twice")]
     DuplicateFile(&'static str),
@@ -60,6 +60,13 @@ pub enum ArchiveError {
     /// One of these errors, in a file that is recognized as something else.
     #[error("{0}: {1}")]
     Mistaken(Box<Self>, Mistaken),
+}
+
+/// Not derived, since the cause would then be printed a second time as the source.
+impl From<TarError> for ArchiveError {
+    fn from(error: TarError) -> Self {
+        Self::Tar(error)
+    }
 }
 
 /// Reads and verifies an archive: writes its state to `state`, and returns the metadata.
@@ -94,37 +101,21 @@ fn unpack_files(
     seen: &mut Vec<u8>,
     state: &mut impl Write,
 ) -> Result<Contents, ArchiveError> {
-    let input = BufReader::with_capacity(READ_SIZE, input);
-    let mut files =
-        Files::new(Head { input: gzip::Decoder::open(input).map_err(gzip_error)?, seen });
+    let mut input = Head { input: gzip::Decoder::open(input).map_err(gzip_error)?, seen };
     let mut meta = None;
     let mut sums = None;
     let mut state_hash = None;
-    while let Some(file) = files.next_file().map_err(ArchiveError::Tar)? {
-        match file.name.as_slice() {
-            name if name == META.as_bytes() => {
-                let bytes = small_file(&mut files, META, META_SIZE_MAX)?;
-                let decoded = Meta::decode(&bytes).map_err(ArchiveError::Meta)?;
-                set_once(&mut meta, (decoded, hash(&bytes)), META)?;
-            }
-            name if name == STATE.as_bytes() => {
-                // A second state isn't read, so that it can't be appended to the first.
-                if state_hash.is_some() {
-                    return Err(ArchiveError::DuplicateFile(STATE));
-                }
-                state_hash = Some(copy_state(&mut files, state)?);
-            }
-            name if name == SUMS.as_bytes() => {
-                let bytes = small_file(&mut files, SUMS, SUMS_SIZE_MAX)?;
-                set_once(&mut sums, bytes, SUMS)?;
-            }
-            name => {
-                return Err(ArchiveError::UnexpectedFile(
-                    String::from_utf8_lossy(name).into_owned(),
-                ));
-            }
+    read_files(&mut input, |file| match known_name(&file)? {
+        META => {
+            let bytes = small_file(file.content, META, META_SIZE_MAX)?;
+            let decoded = Meta::decode(&bytes).map_err(ArchiveError::Meta)?;
+            set_once(&mut meta, (decoded, hash(&bytes)), META)
         }
-    }
+        SUMS => set_once(&mut sums, small_file(file.content, SUMS, SUMS_SIZE_MAX)?, SUMS),
+        // A second state isn't read, so that it can't be appended to the first.
+        _ if state_hash.is_some() => Err(ArchiveError::DuplicateFile(STATE)),
+        _ => set_once(&mut state_hash, copy_state(file.content, state)?, STATE),
+    })?;
     // For a missing file the hash of empty input is used, like in the original, whose error messages depend on it.
     let (meta, meta_hash) = match meta {
         Some((meta, hash)) => (Some(meta), hash),
@@ -138,13 +129,22 @@ fn unpack_files(
         let name = if state.is_none() { STATE } else { META };
         return Err(SumsError::Mismatch(name).into());
     };
-    skip_padding(files.into_inner())?;
+    skip_padding(input)?;
     Ok(Contents { meta, state_size })
 }
 
 /// Verifies an archive, and returns its metadata.
 pub fn verify(input: impl Read) -> Result<Contents, ArchiveError> {
     unpack(input, &mut io::sink())
+}
+
+/// Returns which of the three files of a snapshot this is.
+fn known_name(file: &File<'_>) -> Result<&'static str, ArchiveError> {
+    match [META, STATE, SUMS].into_iter().find(|name| name.as_bytes() == file.name) {
+        Some(name) if file.is_regular => Ok(name),
+        Some(name) => Err(ArchiveError::SpecialFile(name)),
+        None => Err(ArchiveError::UnexpectedFile(String::from_utf8_lossy(file.name).into_owned())),
+    }
 }
 
 fn set_once<T>(place: &mut Option<T>, value: T, name: &'static str) -> Result<(), ArchiveError> {
@@ -161,12 +161,12 @@ fn hash(bytes: &[u8]) -> sums::Hash {
 }
 
 fn small_file(
-    files: &mut Files<impl Read>,
+    content: &mut dyn Read,
     name: &'static str,
     size_max: u64,
 ) -> Result<Vec<u8>, ArchiveError> {
     let mut bytes = Vec::new();
-    let mut limited = files.take(size_max + 1);
+    let mut limited = Read::take(content, size_max + 1);
     limited.read_to_end(&mut bytes).map_err(|error| ArchiveError::Tar(error.into()))?;
     if bytes.len() as u64 > size_max {
         return Err(ArchiveError::TooLong(name, size_max));
@@ -175,17 +175,16 @@ fn small_file(
 }
 
 fn copy_state(
-    files: &mut Files<impl Read>,
+    content: &mut dyn Read,
     state: &mut impl Write,
 ) -> Result<(sums::Hash, u64), ArchiveError> {
     let mut hasher = Hasher::default();
     let mut size = 0;
     let mut buffer = vec![0; READ_SIZE];
     loop {
-        let read = match files.read(&mut buffer) {
+        let read = match content.read(&mut buffer) {
             Ok(0) => return Ok((hasher.finish(), size)),
             Ok(read) => read,
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
             Err(error) => return Err(ArchiveError::State(error)),
         };
         hasher.update(&buffer[..read]);
@@ -194,20 +193,20 @@ fn copy_state(
     }
 }
 
-/// Skips padding up to the end of the file, which also verifies the checksum of the gzip layer.
-fn skip_padding(input: impl Read) -> Result<(), ArchiveError> {
-    let mut input = input.take(PADDING_SIZE_MAX + 1);
+/// Skips the second block of the tar's end and the padding, which also verifies the checksum of the gzip layer.
+fn skip_padding(mut input: impl Read) -> Result<(), ArchiveError> {
     let mut buffer = vec![0; READ_SIZE];
+    let mut size = 0;
     loop {
-        match input.read(&mut buffer) {
-            Ok(0) if input.limit() == 0 => return Err(ArchiveError::TrailingData),
-            Ok(0) => return Ok(()),
-            Ok(read) if buffer[..read].iter().any(|byte| *byte != 0) => {
-                return Err(ArchiveError::TrailingData);
-            }
-            Ok(_) => {}
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => return Err(gzip_error(error)),
+        let read = input.read(&mut buffer).map_err(gzip_error)?;
+        size += read;
+        if size > BLOCK_SIZE + PADDING_SIZE_MAX || buffer[..read].iter().any(|byte| *byte != 0) {
+            return Err(ArchiveError::TrailingData);
+        }
+        match (read, size) {
+            (0, 1..BLOCK_SIZE) => return Err(TarError::Truncated.into()),
+            (0, _) => return Ok(()),
+            _ => {}
         }
     }
 }

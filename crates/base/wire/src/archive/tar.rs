@@ -1,5 +1,6 @@
-//! The subset of tar that snapshots need: writes the headers of three files, and reads the variants of common tools.
+//! The tar layer: writes the headers of three files, and reads with the crate `tar`, within bounds.
 
+use std::cell::Cell;
 use std::io::{self, Read};
 
 /// Block size of tar.
@@ -8,8 +9,8 @@ pub(super) const BLOCK_SIZE: usize = 512;
 /// End marker of a tar file.
 pub(super) const END: [u8; 2 * BLOCK_SIZE] = [0; 2 * BLOCK_SIZE];
 
-/// Maximum size of an extended header or a long name. Neither this program nor the original writes any.
-const EXTENSION_SIZE_MAX: u64 = 64 << 10;
+/// Maximum number of bytes between two files. The library keeps extended headers and long names in memory.
+const HEADERS_SIZE_MAX: usize = 64 << 10;
 
 /// Maximum size that 11 octal digits can express.
 const OCTAL_SIZE_MAX: u64 = 0o77_777_777_777;
@@ -33,7 +34,9 @@ pub(super) fn header(name: &str, size: u64, mtime: u64) -> [u8; BLOCK_SIZE] {
     put(&mut block, 257, b"ustar\x0000");
     put(&mut block, 329, b"0000000\0");
     put(&mut block, 337, b"0000000\0");
-    let sum = checksums(&block).0;
+    // The checksum counts its own field as spaces.
+    block[148..156].fill(b' ');
+    let sum: u32 = block.iter().copied().map(u32::from).sum();
     put(&mut block, 148, format!("{sum:06o}\0 ").as_bytes());
     block
 }
@@ -50,34 +53,6 @@ fn padding_len(size: u64) -> usize {
 
 fn put(block: &mut [u8; BLOCK_SIZE], at: usize, bytes: &[u8]) {
     block[at..at + bytes.len()].copy_from_slice(bytes);
-}
-
-/// Computes the checksum of a header with the checksum field as spaces, of unsigned and of signed bytes, since some old
-/// writers used the latter.
-fn checksums(block: &[u8; BLOCK_SIZE]) -> (u64, i64) {
-    let mut sums = (0, 0);
-    for (at, byte) in block.iter().enumerate() {
-        let byte = if (148..156).contains(&at) { b' ' } else { *byte };
-        sums.0 += u64::from(byte);
-        sums.1 += i64::from(i8::from_be_bytes([byte]));
-    }
-    sums
-}
-
-/// Reader for the files of a tar stream.
-#[derive(Debug)]
-pub(super) struct Files<R> {
-    input: R,
-    /// Unread bytes of the current file, and the padding after them.
-    left: u64,
-    padding: usize,
-}
-
-/// Name and size from a file header.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct File {
-    pub(super) name: Vec<u8>,
-    pub(super) size: u64,
 }
 
 /// Why the tar layer of an archive can't be read.
@@ -103,185 +78,86 @@ impl From<io::Error> for TarError {
     }
 }
 
-impl<R: Read> Files<R> {
-    pub(super) fn new(input: R) -> Self {
-        Self { input, left: 0, padding: 0 }
-    }
-
-    /// Returns the next file, whose content can then be read from `self`; `None` at the end of the tar.
-    pub(super) fn next_file(&mut self) -> Result<Option<File>, TarError> {
-        let mut long = Extensions::default();
-        loop {
-            self.skip_file()?;
-            let Some(block) = self.block()? else {
-                return Ok(None);
-            };
-            if block == [0; BLOCK_SIZE] {
-                return match self.block()? {
-                    None => Ok(None),
-                    Some(second) if second == [0; BLOCK_SIZE] => Ok(None),
-                    Some(_) => Err(TarError::Header),
-                };
-            }
-            let mut file = parse(&block)?;
-            let kind = block[156];
-            if matches!(kind, b'x' | b'L') {
-                let bytes = self.extension(file.size)?;
-                if kind == b'x' {
-                    long.parse_pax(&bytes)?
-                } else {
-                    long.name = Some(until_nul(&bytes).to_vec())
-                }
-                continue;
-            }
-            if matches!(kind, b'g' | b'K') {
-                // Global headers and long link names are irrelevant here.
-                self.extension(file.size)?;
-                continue;
-            }
-            if let Some(name) = long.name {
-                file.name = name;
-            }
-            if let Some(size) = long.size {
-                file.size = size;
-            }
-            if matches!(kind, b'1'..=b'6') {
-                // Links, devices and directories have no content, whatever size their header has.
-                file.size = 0;
-            }
-            self.left = file.size;
-            self.padding = padding_len(file.size);
-            return Ok(Some(file));
-        }
-    }
-
-    /// Returns the underlying reader, at the end of the tar.
-    pub(super) fn into_inner(self) -> R {
-        self.input
-    }
-
-    /// Reads a block; `None` if the stream ends before it.
-    fn block(&mut self) -> io::Result<Option<[u8; BLOCK_SIZE]>> {
-        let mut block = [0; BLOCK_SIZE];
-        let mut filled = 0;
-        while filled < BLOCK_SIZE {
-            match self.input.read(&mut block[filled..]) {
-                Ok(0) if filled == 0 => return Ok(None),
-                Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
-                Ok(read) => filled += read,
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(Some(block))
-    }
-
-    /// Skips the rest of the current file.
-    fn skip_file(&mut self) -> io::Result<()> {
-        io::copy(self, &mut io::sink())?;
-        let mut padding = [0; BLOCK_SIZE];
-        self.input.read_exact(&mut padding[..self.padding])?;
-        self.padding = 0;
-        Ok(())
-    }
-
-    fn extension(&mut self, size: u64) -> Result<Vec<u8>, TarError> {
-        if size > EXTENSION_SIZE_MAX {
-            return Err(TarError::Header);
-        }
-        self.left = size;
-        self.padding = padding_len(size);
-        let mut bytes = Vec::new();
-        self.read_to_end(&mut bytes)?;
-        Ok(bytes)
-    }
+/// A file of a tar.
+pub(super) struct File<'a> {
+    pub(super) name: &'a [u8],
+    /// False for a link, a device, a directory and a sparse file.
+    pub(super) is_regular: bool,
+    /// Returns an error if the tar ends within the file.
+    pub(super) content: &'a mut dyn Read,
 }
 
-/// Reads the current file. Returns an error if the stream ends within it.
-impl<R: Read> Read for Files<R> {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        let most = usize::try_from(self.left).unwrap_or(usize::MAX).min(into.len());
-        if most == 0 {
-            return Ok(0);
-        }
-        let read = self.input.read(&mut into[..most])?;
-        if read == 0 {
-            return Err(io::ErrorKind::UnexpectedEof.into());
-        }
-        self.left -= read as u64;
-        Ok(read)
-    }
-}
-
-/// Attributes from extended headers, which apply to the next file.
-#[derive(Debug, Default)]
-struct Extensions {
-    name: Option<Vec<u8>>,
-    size: Option<u64>,
-}
-
-impl Extensions {
-    /// Parses the records of a pax header: the decimal length of the whole record, a space, `key=value` and a newline.
-    fn parse_pax(&mut self, mut records: &[u8]) -> Result<(), TarError> {
-        while !records.is_empty() {
-            let blank = records.iter().position(|byte| *byte == b' ').ok_or(TarError::Header)?;
-            let len: usize = decimal(&records[..blank]).ok_or(TarError::Header)?;
-            let record = records.get(blank + 1..len).ok_or(TarError::Header)?;
-            records = &records[len..];
-            let record = record.strip_suffix(b"\n").ok_or(TarError::Header)?;
-            if let Some(name) = record.strip_prefix(b"path=") {
-                self.name = Some(name.to_vec());
-            } else if let Some(size) = record.strip_prefix(b"size=") {
-                self.size = Some(decimal(size).ok_or(TarError::Header)?);
-            }
-        }
-        Ok(())
-    }
-}
-
-fn decimal<T: std::str::FromStr>(digits: &[u8]) -> Option<T> {
-    std::str::from_utf8(digits).ok()?.parse().ok()
-}
-
-fn parse(block: &[u8; BLOCK_SIZE]) -> Result<File, TarError> {
-    let claimed = octal(&block[148..156]).ok_or(TarError::Header)?;
-    let (unsigned, signed) = checksums(block);
-    if claimed != unsigned && i64::try_from(claimed) != Ok(signed) {
-        return Err(TarError::Header);
-    }
-    let mut name = until_nul(&block[..100]).to_vec();
-    if block[257..263] == *b"ustar\0" {
-        let prefix = until_nul(&block[345..500]);
-        if !prefix.is_empty() {
-            name = [prefix, b"/", &name].concat();
-        }
-    }
-    let size = &block[124..136];
-    let size = match size[0] {
-        0x80 if size[1..4] == [0; 3] => {
-            size[4..].iter().fold(0, |sum, byte| (sum << 8) | u64::from(*byte))
-        }
-        0x80..=0xff => return Err(TarError::Header),
-        _ => octal(size).ok_or(TarError::Header)?,
+/// Calls `visit` with each file, which it must read to its end. Stops after the first block of zeros.
+pub(super) fn read_files<E: From<TarError>>(
+    input: &mut dyn Read,
+    mut visit: impl FnMut(File<'_>) -> Result<(), E>,
+) -> Result<(), E> {
+    let stage = Cell::new(Stage::Headers(0));
+    let classify = |error: io::Error| match stage.get() {
+        Stage::Failed => TarError::from(error),
+        Stage::Ended => TarError::Truncated,
+        Stage::Headers(_) | Stage::Content => TarError::Header,
     };
-    // No stream is that long, and later additions must not overflow.
-    if i64::try_from(size).is_err() {
-        return Err(TarError::Header);
+    let mut archive = tar::Archive::new(Bounded { input, stage: &stage });
+    for entry in archive.entries().map_err(classify)? {
+        let mut entry = entry.map_err(classify)?;
+        let kind = entry.header().entry_type();
+        if kind.is_pax_global_extensions() {
+            continue;
+        }
+        // The library would ignore an invalid record.
+        if let Some(mut records) = entry.pax_extensions().map_err(classify)?
+            && !records.all(|record| record.is_ok_and(|it| is_valid(&it)))
+        {
+            return Err(TarError::Header.into());
+        }
+        let name = entry.path_bytes().into_owned();
+        let is_regular = kind.is_file() || kind.is_contiguous();
+        stage.set(Stage::Content);
+        visit(File { name: &name, is_regular, content: &mut entry })?;
+        stage.set(Stage::Headers(0));
     }
-    Ok(File { name, size })
+    Ok(())
 }
 
-/// Parses an octal number surrounded by spaces and zero bytes; an empty field is 0.
-fn octal(field: &[u8]) -> Option<u64> {
-    let is_filler = |byte: &u8| matches!(byte, b' ' | b'\0');
-    let start = field.iter().position(|byte| !is_filler(byte)).unwrap_or(field.len());
-    let end = field.iter().rposition(|byte| !is_filler(byte)).map_or(start, |last| last + 1);
-    field[start..end].iter().try_fold(0_u64, |sum, byte| match byte {
-        b'0'..=b'7' => sum.checked_mul(8)?.checked_add(u64::from(byte - b'0')),
-        _ => None,
-    })
+fn is_valid(record: &tar::PaxExtension<'_>) -> bool {
+    record.key_bytes() != b"size" || record.value().is_ok_and(|it| it.parse::<u64>().is_ok())
 }
 
-fn until_nul(field: &[u8]) -> &[u8] {
-    field.split(|byte| *byte == 0).next().unwrap_or_default()
+/// Where the library is in its input. Its errors have only texts, so this tells their cause.
+#[derive(Debug, Clone, Copy)]
+enum Stage {
+    /// Between two files, with the number of bytes so far.
+    Headers(usize),
+    /// In a file.
+    Content,
+    /// The input has ended between two files.
+    Ended,
+    /// The input has failed, or has exceeded the bound.
+    Failed,
+}
+
+/// The library's input, with a bound on the headers and an error for a file that is cut off.
+struct Bounded<'a> {
+    input: &'a mut dyn Read,
+    stage: &'a Cell<Stage>,
+}
+
+impl Read for Bounded<'_> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        let stage = self.stage.replace(Stage::Failed);
+        let count = self.input.read(into)?;
+        let is_end = count == 0 && !into.is_empty();
+        self.stage.set(match stage {
+            Stage::Content if is_end => return Err(io::ErrorKind::UnexpectedEof.into()),
+            Stage::Headers(_) if is_end => Stage::Ended,
+            Stage::Headers(size) if size + count > HEADERS_SIZE_MAX => {
+                let text = format!("the tar headers of a file exceed {HEADERS_SIZE_MAX} bytes");
+                return Err(io::Error::new(io::ErrorKind::InvalidData, text));
+            }
+            Stage::Headers(size) => Stage::Headers(size + count),
+            Stage::Content | Stage::Ended | Stage::Failed => stage,
+        });
+        Ok(count)
+    }
 }

@@ -203,6 +203,16 @@ fn no_flipped_bit_changes_what_is_read() {
 }
 
 #[test]
+fn a_wrong_checksum_or_length_in_the_trailer_is_rejected() {
+    for from_end in [1, 8] {
+        let mut bytes = fixture("empty.snap");
+        let at = bytes.len() - from_end;
+        bytes[at] ^= 1;
+        assert!(matches!(verify(&bytes[..]), Err(ArchiveError::Gzip(GzipError::Damaged))));
+    }
+}
+
+#[test]
 fn truncated_archives_are_rejected() {
     let bytes = fixture("empty.snap");
     for length in 0..bytes.len() {
@@ -322,6 +332,8 @@ fn a_file_that_is_mistaken_for_a_snapshot_is_named() {
 fn unexpected_tar_entries_are_rejected() {
     const FILE: &str = "failed to read snapshot file: ";
     const BAD_HEADER: &str = "failed reading snapshot: archive/tar: invalid tar header";
+    const LONG_HEADERS: &str =
+        "failed reading snapshot: the tar headers of a file exceed 65536 bytes";
     const STATE_HASH: &str =
         "failed checking integrity of snapshot: hash check failed for \"state.bin\"";
     let [meta, state, sums] = files();
@@ -332,7 +344,11 @@ fn unexpected_tar_entries_are_rejected() {
         ("state twice", with([&state[..], &state].concat()), "file \"state.bin\" appears twice"),
         ("metadata twice", with([&meta[..], &state].concat()), "file \"meta.json\" appears twice"),
         ("sums twice", with([&state[..], &sums].concat()), "file \"SHA256SUMS\" appears twice"),
-        ("a link", with(header(STATE, 5, |block| block[156] = b'2')), STATE_HASH),
+        (
+            "a link",
+            with(header(STATE, 5, |block| block[156] = b'2')),
+            "\"state.bin\" is a link or another special file",
+        ),
         (
             "metadata without end",
             with(file(META, &long)),
@@ -343,7 +359,13 @@ fn unexpected_tar_entries_are_rejected() {
             with(file(SUMS, &long)),
             "file \"SHA256SUMS\" is longer than 65536 bytes",
         ),
-        ("a long name without end", with(extension(b'L', &long)), BAD_HEADER),
+        ("a long name without end", with(extension(b'L', &long)), LONG_HEADERS),
+        ("headers for all without end", with(extension(b'g', b"").repeat(200)), LONG_HEADERS),
+        (
+            "an extension with a size that is none",
+            with([pax("size", "five"), state.clone()].concat()),
+            BAD_HEADER,
+        ),
         (
             "an extension with a wrong length",
             with(extension(b'x', b"99 path=state.bin\n")),
@@ -365,7 +387,16 @@ fn unexpected_tar_entries_are_rejected() {
             with(header(STATE, 1 << 40, |_| ())),
             "failed to read or write snapshot data: unexpected EOF",
         ),
-        ("half an end", [&files().concat()[..], &[0; 512], &meta].concat(), BAD_HEADER),
+        (
+            "half an end",
+            [&files().concat()[..], &[0; 512], &meta].concat(),
+            "unexpected data after the end of the tar",
+        ),
+        (
+            "a cut end",
+            [&files().concat()[..], &[0; 700]].concat(),
+            "failed reading snapshot: unexpected EOF",
+        ),
         (
             "a file after the end",
             [&with(state.clone())[..], &meta].concat(),
