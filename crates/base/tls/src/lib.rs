@@ -7,8 +7,8 @@
 //! Every error has the subject of the certificate, the reason and the remedy; [`reason`] returns its text.
 
 mod authorities;
-mod certificate;
 mod connections;
+mod fields;
 mod rejection;
 #[cfg(test)]
 mod tests;
@@ -19,12 +19,12 @@ use std::sync::Arc;
 use rustls::crypto::CryptoProvider;
 
 pub use authorities::{Authorities, NoSystemAuthorities};
-pub use certificate::{Certificate, Purpose};
 pub use connections::{
     Accepted, Acceptor, Config, Connector, FileProblem, HANDSHAKE_TIMEOUT, HandshakeError,
     MinVersion, PeerIdentity, Prepared, Stream, Tls, TlsError, UnknownVersion, Warning,
     WarningKind, connect_unverified,
 };
+pub use fields::{Certificate, Purpose};
 pub use rejection::{Mismatch, explain, io_reason, reason};
 pub use verifier::{ClientVerifier, ExpectedName, InsecureServerVerifier, ServerVerifier};
 

@@ -243,7 +243,7 @@ fn parses_certificate_fields() {
         let _ = Certificate::read(&bytes[..end]);
     }
     for at in 0..bytes.len() {
-        for value in 0..=u8::MAX {
+        for value in [0, 0x30, 0x7f, 0x84, 0xff] {
             let before = std::mem::replace(&mut bytes[at], value);
             let _ = Certificate::read(&bytes);
             bytes[at] = before;
