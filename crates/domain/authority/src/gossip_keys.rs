@@ -12,6 +12,7 @@
 //! Members get the keys with a renewal, over TLS. Gossip carries only [tags](tag), which say who has to renew. Client agents
 //! say in another renewal that they have them, since a tag of each would flood the pool.
 
+use data_encoding::HEXLOWER;
 use model::trust::{BarredGossipKey, GossipKeys, TrustChange, TrustRow};
 use model::{Secret, Text};
 
@@ -36,7 +37,7 @@ pub fn tag(keys: &GossipKeys) -> Option<String> {
     }
     let texts = keys.all.iter().chain(&keys.revoked).map(|it| &it.0[..]);
     let hash = crate::hash(&Vec::from_iter(texts).join(&b' '));
-    Some(hash.iter().take(6).map(|byte| format!("{byte:02x}")).collect())
+    Some(HEXLOWER.encode(&hash[..6]))
 }
 
 /// Returns whether an agent has to renew for its gossip keys. `own` is their [`tag`], and `wanted` are the values of

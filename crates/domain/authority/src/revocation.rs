@@ -4,6 +4,7 @@
 //! barred, and the row has the hash of both. Stored rows may have several names with one key, and the row of another
 //! datacenter has the key of that datacenter's first server.
 
+use data_encoding::HEXLOWER;
 use model::Text;
 use model::trust::{Enrollment, TrustChange, TrustRow};
 
@@ -23,7 +24,7 @@ fn holder_hash(node: &str, key_hash: &[u8]) -> Text {
 
 /// Returns the start of a hash. Gossip has little room, and only the holders of one name must differ.
 fn abbreviate(hash: &[u8]) -> String {
-    hash.iter().take(4).map(|byte| format!("{byte:02x}")).collect()
+    HEXLOWER.encode(hash.get(..4).unwrap_or(hash))
 }
 
 /// Returns what tells the agent with this name and key from other holders of the name.

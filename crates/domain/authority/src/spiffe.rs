@@ -4,6 +4,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use data_encoding::HEXLOWER;
 use model::trust::{Application, Credential, Root, Roots};
 use model::{Text, TokenId, Uuid};
 use x509_parser::certification_request::X509CertificationRequest;
@@ -189,7 +190,7 @@ impl Facts {
         let (_, parsed) = parse_x509_certificate(der)
             .map_err(|why| Error(format!("invalid certificate: {why}")))?;
         let hex =
-            |bytes: &[u8]| Vec::from_iter(bytes.iter().map(|it| format!("{it:02x}"))).join(":");
+            |bytes: &[u8]| Vec::from_iter(bytes.chunks(1).map(|it| HEXLOWER.encode(it))).join(":");
         let ms = |seconds: i64| u64::try_from(seconds).unwrap_or(0) * 1000;
         let key_id = parsed.extensions().iter().find_map(|it| match it.parsed_extension() {
             ParsedExtension::SubjectKeyIdentifier(id) => Some(hex(id.0)),

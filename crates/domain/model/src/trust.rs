@@ -6,6 +6,7 @@ mod request;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -288,8 +289,7 @@ impl TrustRow {
 
     /// Returns the name of a revoked key's row.
     pub fn revoked_name(key_hash: &[u8]) -> Text {
-        let digits: String = key_hash.iter().map(|byte| format!("{byte:02x}")).collect();
-        format!("{}{digits}", Self::REVOKED).into()
+        format!("{}{}", Self::REVOKED, HEXLOWER.encode(key_hash)).into()
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use data_encoding::HEXLOWER_PERMISSIVE;
 use model::Text;
 
 use crate::name::Name;
@@ -151,11 +152,10 @@ fn parse_address(digits: &[u8]) -> Lookup {
     address.map_or(Lookup::NoSuchName, Lookup::Address)
 }
 
+/// Decodes exactly `2 * N` digits.
 fn parse_hex<const N: usize>(digits: &[u8]) -> Option<[u8; N]> {
     let mut bytes = [0; N];
-    for (byte, pair) in bytes.iter_mut().zip(digits.chunks_exact(2)) {
-        *byte = parse_digit(pair[0])? << 4 | parse_digit(pair[1])?;
-    }
+    HEXLOWER_PERMISSIVE.decode_mut(digits, &mut bytes).ok()?;
     Some(bytes)
 }
 

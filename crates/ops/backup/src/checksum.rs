@@ -1,7 +1,6 @@
 //! The hash of an object as it is stored, by which damage is found without a key.
 
-use std::fmt::Write as _;
-
+use data_encoding::HEXLOWER;
 use futures::TryStreamExt as _;
 use wire::sha256::Hasher;
 
@@ -63,8 +62,7 @@ impl Checksummer {
 
     /// Returns the checksum of all bytes.
     pub fn finish(self) -> Checksum {
-        let mut sha256 = String::new();
-        self.hash.finish().iter().for_each(|byte| _ = write!(sha256, "{byte:02x}"));
+        let sha256 = HEXLOWER.encode(&self.hash.finish());
         let is_base64 = |it: &u8| it.is_ascii_alphanumeric() || b"+/".contains(it);
         let salt =
             self.start.strip_prefix(AGE_HEADER.as_bytes()).filter(|it| it.iter().all(is_base64));

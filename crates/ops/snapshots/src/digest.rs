@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::Read;
 
+use data_encoding::HEXLOWER;
 use store::archive::{
     Credentials, Header, Item, ItemVisitor, Loader, Record, StateError, TypeName, UnknownRecords,
     Verified, verify_each,
@@ -30,7 +31,7 @@ pub struct Digest {
 
 impl std::fmt::Display for Digest {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.sum.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        f.write_str(&HEXLOWER.encode(&self.sum))
     }
 }
 

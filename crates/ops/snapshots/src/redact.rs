@@ -16,6 +16,7 @@
 use std::collections::BTreeMap;
 use std::io::{self, BufWriter, Read, Write};
 
+use data_encoding::HEXLOWER;
 use model::{ANONYMOUS, AclToken, Check, DefinitionValue, KvParts, Text, TextMap, Uuid};
 use rand::Rng;
 use sha2::{Digest, Sha256};
@@ -203,8 +204,7 @@ impl Redactor {
         if value.is_empty() || (is_template && value.windows(2).any(|pair| pair == b"${")) {
             return Text::from(value);
         }
-        let [a, b, c, d, e, f, ..] = self.hash(b"value", value);
-        Text::from(format!("{a:02x}{b:02x}{c:02x}{d:02x}{e:02x}{f:02x}"))
+        Text::from(HEXLOWER.encode(&self.hash(b"value", value)[..6]))
     }
 
     fn hash(&self, kind: &[u8], secret: &[u8]) -> [u8; 16] {

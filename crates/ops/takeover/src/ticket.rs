@@ -9,6 +9,7 @@ use std::io::{self, Read as _};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
@@ -89,7 +90,7 @@ impl Ticket {
         if token.is_empty() {
             return String::new();
         }
-        Sha256::digest(token).iter().map(|byte| format!("{byte:02x}")).collect()
+        HEXLOWER.encode(&Sha256::digest(token))
     }
 
     /// Returns the content of the file, which is one line.
@@ -144,10 +145,7 @@ impl Ticket {
 
     /// Returns the SHA-256 of the managing token, if there is one.
     pub fn token_hash(&self) -> Option<[u8; 32]> {
-        let digits = self.token_sha256.as_bytes();
-        let byte = |pair: &[u8]| u8::from_str_radix(str::from_utf8(pair).ok()?, 16).ok();
-        let bytes: Option<Vec<u8>> = digits.chunks(2).map(byte).collect();
-        bytes.filter(|_| digits.len() == 64)?.try_into().ok()
+        HEXLOWER_PERMISSIVE.decode(self.token_sha256.as_bytes()).ok()?.try_into().ok()
     }
 
     /// Returns a voter's id in our Raft. Each server computes the same, and another takeover gives other ids.

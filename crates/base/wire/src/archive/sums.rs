@@ -1,6 +1,6 @@
 //! `SHA256SUMS`: a line with hash and name for each file.
 
-use std::fmt::Write as _;
+use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 
 use super::{META, STATE};
 
@@ -28,14 +28,7 @@ pub enum SumsError {
 ///
 /// The original writes the two lines in random order, so readers can't depend on their order.
 pub(super) fn encode(meta: &Hash, state: &Hash) -> String {
-    let mut lines = String::new();
-    for (hash, name) in [(meta, META), (state, STATE)] {
-        for byte in hash {
-            write!(lines, "{byte:02x}").expect("writing to a String cannot fail");
-        }
-        writeln!(lines, "  {name}").expect("writing to a String cannot fail");
-    }
-    lines
+    format!("{}  {META}\n{}  {STATE}\n", HEXLOWER.encode(meta), HEXLOWER.encode(state))
 }
 
 /// Compares the listed hashes with the actual ones.
@@ -79,10 +72,11 @@ fn scan(line: &[u8]) -> Result<(Vec<u8>, &[u8]), SumsError> {
     match digits {
         0 if line.is_empty() => return Err(SumsError::Line("unexpected EOF")),
         0 => return Err(SumsError::Line("no hex data for %x string")),
-        odd if odd % 2 == 1 => return Err(SumsError::Line("illegal hex digit")),
         _ => {}
     }
     let (hash, rest) = line.split_at(digits);
+    let hash =
+        HEXLOWER_PERMISSIVE.decode(hash).map_err(|_| SumsError::Line("illegal hex digit"))?;
     let name = trim_blanks(rest);
     if name.is_empty() {
         return Err(SumsError::Line("unexpected EOF"));
@@ -91,15 +85,7 @@ fn scan(line: &[u8]) -> Result<(Vec<u8>, &[u8]), SumsError> {
         return Err(SumsError::Line("expected space in input to match format"));
     }
     let end = name.iter().position(|byte| is_blank(*byte)).unwrap_or(name.len());
-    let hash = hash.chunks_exact(2).map(|pair| nibble(pair[0]) << 4 | nibble(pair[1])).collect();
     Ok((hash, &name[..end]))
-}
-
-fn nibble(digit: u8) -> u8 {
-    match digit {
-        b'0'..=b'9' => digit - b'0',
-        _ => (digit | 0x20) - b'a' + 10,
-    }
 }
 
 fn is_blank(byte: u8) -> bool {

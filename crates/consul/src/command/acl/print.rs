@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 
 use anyhow::Result;
 use client::{AclKind, AclObject};
+use data_encoding::HEXLOWER;
 use serde_json::Value;
 
 use super::syntax::Meta;
@@ -127,7 +128,7 @@ fn respell(object: &mut AclObject) {
         let respelled = match field.as_str() {
             "CreateTime" | "ExpirationTime" => go_time(text),
             "Hash" => (base64_simd::STANDARD.decode_to_vec(&*text).ok())
-                .map(|hash| hash.iter().map(|byte| format!("{byte:02x}")).collect()),
+                .map(|hash| HEXLOWER.encode(&hash)),
             _ => None,
         };
         if let Some(respelled) = respelled {

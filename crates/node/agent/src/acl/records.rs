@@ -9,6 +9,7 @@ use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use data_encoding::HEXLOWER;
 use model::Text;
 use platform::file::{self, Readers};
 use serde::{Deserialize, Serialize};
@@ -31,7 +32,7 @@ pub(super) struct Name(String);
 impl Name {
     pub(super) fn of(token: &Text) -> Self {
         let hash = ring::digest::digest(&ring::digest::SHA256, token);
-        Self(hash.as_ref().iter().map(|byte| format!("{byte:02x}")).collect())
+        Self(HEXLOWER.encode(hash.as_ref()))
     }
 }
 

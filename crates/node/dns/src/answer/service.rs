@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use data_encoding::HEXLOWER;
 use model::{DualStack, Endpoint, ServiceEndpoints, Text};
 
 use super::{AnswerSource, CnameChains, Owner, Query, alias, service_record_type};
@@ -197,11 +198,7 @@ impl Zone {
     fn address_name(&self, address: IpAddr, datacenter: &Text) -> Option<Name> {
         let mut digits = [0; 32];
         let mut write = |bytes: &[u8]| {
-            const DIGITS: &[u8; 16] = b"0123456789abcdef";
-            for (pair, byte) in digits.chunks_exact_mut(2).zip(bytes) {
-                pair[0] = DIGITS[usize::from(byte >> 4)];
-                pair[1] = DIGITS[usize::from(byte & 0xf)];
-            }
+            HEXLOWER.encode_mut(bytes, &mut digits[..bytes.len() * 2]);
             bytes.len() * 2
         };
         let length = match address {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use data_encoding::HEXLOWER;
 use hashicorp::records;
 use model::{AclToken, Text};
 use rpc::Meta;
@@ -81,8 +82,7 @@ records! {
 impl ResolvedPolicy {
     /// Creates a response whose `ETag` and `ID`, by which agents cache compiled rules, follow from the content.
     pub fn new(parent: &str, mut rules: Rules, ttl: Duration) -> Self {
-        let digits =
-            super::acl::hash(&rules).iter().map(|it| format!("{it:02x}")).collect::<String>();
+        let digits = HEXLOWER.encode(&super::acl::hash(&rules));
         let etag = format!("{parent}:{digits}").into();
         rules.id = digits.into();
         Self { etag, parent: parent.into(), policy: Some(rules), ttl, meta: Meta::default() }

@@ -9,6 +9,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use data_encoding::HEXLOWER;
 use model::{Check, DERIVED_CHECK, SERVICE_MAINTENANCE, Text};
 use platform::file::create_parents;
 use ring::digest::{SHA256, digest};
@@ -17,7 +18,7 @@ use serde_json::Value;
 use super::check_file::{check_json, parse_check, salvage, unusable};
 use super::{
     Batch, CHECKS, DAMAGED, FILE_BYTES_MAX, FileError, PersistedState, SERVICES, STATES, file_name,
-    hex, parse_service, parse_state, read_limited, unix_now,
+    parse_service, parse_state, read_limited, unix_now,
 };
 use crate::definition::CheckDefinition;
 use crate::local::results;
@@ -86,7 +87,7 @@ fn guess_ids(files: &[Unreadable], persisted: &PersistedState) -> BTreeMap<Strin
         let numbered = (1..=GUESSED_CHECKS_MAX).map(|it| format!("{DERIVED_CHECK}{service}:{it}"));
         let plain = [DERIVED_CHECK, SERVICE_MAINTENANCE].map(|it| format!("{it}{service}"));
         for id in numbered.chain(plain).map(Text::from).chain(defined.iter().cloned()) {
-            let own = [file_name(&id), hex(digest(&SHA256, &id).as_ref())];
+            let own = [file_name(&id), HEXLOWER.encode(digest(&SHA256, &id).as_ref())];
             for name in own.into_iter().filter(|name| names.contains(name)) {
                 found.insert(name, (id.clone(), service.clone()));
             }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use data_encoding::HEXLOWER;
 use http_server::Response;
 use model::trust::{
     Enrollment, JoinRole, JoinToken, KeyLaggards, KeyReplacement, NewJoinToken, Root, TrustRequest,
@@ -218,8 +219,7 @@ impl Encode for KeyLaggards {
 
 impl Encode for Root {
     fn encode(&self, out: &mut Vec<u8>) {
-        let hash: String =
-            Sha256::digest(&self.certificate).iter().map(|byte| format!("{byte:02x}")).collect();
+        let hash = HEXLOWER.encode(&Sha256::digest(&self.certificate));
         object(out, |o| {
             o.field("SHA256", &hash).field("Certificate", &Base64(&self.certificate));
         });

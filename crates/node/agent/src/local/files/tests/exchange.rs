@@ -10,7 +10,7 @@ const KNOWN_TO_1_7: &str = "CheckID Name Status Notes ScriptArgs Args HTTP Heade
     FailuresBeforeCritical ProxyHTTP ProxyGRPC DeregisterCriticalServiceAfter OutputMaxSize";
 
 fn sha256(id: &str) -> String {
-    hex(ring::digest::digest(&ring::digest::SHA256, id.as_bytes()).as_ref())
+    HEXLOWER.encode(ring::digest::digest(&ring::digest::SHA256, id.as_bytes()).as_ref())
 }
 
 fn directory(files: &[(&str, String, String)]) -> tempfile::TempDir {
