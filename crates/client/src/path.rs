@@ -1,15 +1,14 @@
 //! Escaping of URL paths.
 
+use percent_encoding::percent_encode_byte;
+
 /// Appends `text`, escaping every byte except letters, digits and those in `plain`.
 pub(crate) fn push(path: &mut String, text: &str, plain: &[u8]) {
-    const HEX: &[u8; 16] = b"0123456789ABCDEF";
     for byte in text.bytes() {
         if byte.is_ascii_alphanumeric() || plain.contains(&byte) {
             path.push(char::from(byte));
         } else {
-            path.push('%');
-            path.push(char::from(HEX[usize::from(byte >> 4)]));
-            path.push(char::from(HEX[usize::from(byte & 15)]));
+            path.push_str(percent_encode_byte(byte));
         }
     }
 }

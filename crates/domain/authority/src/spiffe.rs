@@ -7,6 +7,7 @@ use std::time::Duration;
 use data_encoding::HEXLOWER;
 use model::trust::{Application, Credential, Root, Roots};
 use model::{Text, TokenId, Uuid};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use x509_parser::certification_request::X509CertificationRequest;
 use x509_parser::extensions::{GeneralName, ParsedExtension};
 use x509_parser::prelude::FromDer as _;
@@ -124,15 +125,8 @@ fn address(bytes: &[u8]) -> Option<String> {
 fn node_of(id: &str) -> Option<String> {
     let (_, path) = id.strip_prefix(SCHEME)?.split_once('/')?;
     let (_, node) = path.strip_prefix("agent/client/dc/")?.split_once('/')?;
-    let mut parts =
-        node.strip_prefix("id/").filter(|it| !it.is_empty() && !it.contains('/'))?.split('%');
-    let mut name = Vec::from(parts.next()?);
-    for part in parts {
-        let (digits, rest) = part.split_at_checked(2)?;
-        name.push(u8::from_str_radix(digits, 16).ok()?);
-        name.extend(rest.bytes());
-    }
-    String::from_utf8(name).ok()
+    let node = node.strip_prefix("id/").filter(|it| !it.is_empty() && !it.contains('/'))?;
+    Some(percent_decode_str(node).decode_utf8().ok()?.into_owned())
 }
 
 /// Returns the SPIFFE id of a client agent.
@@ -141,12 +135,8 @@ pub fn agent_id(roots: &Roots, datacenter: &str, node: &str) -> String {
 }
 
 fn id_in(trust_domain: &str, datacenter: &str, node: &str) -> String {
-    let escape = |byte: u8| match byte {
-        b'-' | b'.' | b'_' => char::from(byte).to_string(),
-        _ if byte.is_ascii_alphanumeric() => char::from(byte).to_string(),
-        _ => format!("%{byte:02X}"),
-    };
-    let node = String::from_iter(node.bytes().map(escape));
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
+    let node = utf8_percent_encode(node, ESCAPED);
     format!("{SCHEME}{trust_domain}/agent/client/dc/{datacenter}/id/{node}")
 }
 

@@ -2,7 +2,24 @@
 
 use std::borrow::Cow;
 
-use memchr::memchr2;
+use memchr::{memchr_iter, memchr2};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode, percent_encode};
+
+/// All bytes but the unreserved ones (RFC 3986, section 2.3).
+pub(crate) const RESERVED: &AsciiSet =
+    &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+
+/// The bytes that Go escapes in a path.
+const ESCAPED_IN_PATH: &AsciiSet = &RESERVED
+    .remove(b'$')
+    .remove(b'&')
+    .remove(b'+')
+    .remove(b',')
+    .remove(b'/')
+    .remove(b':')
+    .remove(b';')
+    .remove(b'=')
+    .remove(b'@');
 
 /// The part of a URL that is decoded or encoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -16,50 +33,33 @@ pub(crate) enum Part {
 /// Decodes percent-encoded bytes; `None` if a `%` isn't followed by two hexadecimal digits.
 pub(crate) fn decode(bytes: &[u8], part: Part) -> Option<Cow<'_, [u8]>> {
     let space = if part == Part::Query { b'+' } else { b'%' };
-    let Some(first) = memchr2(b'%', space, bytes) else {
+    if memchr2(b'%', space, bytes).is_none() {
         return Some(Cow::Borrowed(bytes));
-    };
-    let mut out = Vec::with_capacity(bytes.len());
-    out.extend_from_slice(&bytes[..first]);
-    let mut rest = &bytes[first..];
-    while let Some((byte, after)) = rest.split_first() {
-        rest = after;
-        match byte {
-            b'%' => {
-                let (high, low) = (hex(*rest.first()?)?, hex(*rest.get(1)?)?);
-                out.push(high << 4 | low);
-                rest = &rest[2..];
-            }
-            b'+' if part == Part::Query => out.push(b' '),
-            other => out.push(*other),
-        }
     }
+    // The library would keep an invalid escape as it is.
+    let is_hex = |digits: &[u8]| digits.iter().all(u8::is_ascii_hexdigit);
+    if !memchr_iter(b'%', bytes).all(|at| bytes.get(at + 1..at + 3).is_some_and(is_hex)) {
+        return None;
+    }
+    let mut out = Vec::with_capacity(bytes.len());
+    for word in bytes.split(|byte| part == Part::Query && *byte == b'+') {
+        out.extend(percent_decode(word));
+        out.push(b' ');
+    }
+    out.pop();
     Some(Cow::Owned(out))
 }
 
 /// Percent-encodes bytes for a part of a URL and appends them.
 pub(crate) fn encode(bytes: &[u8], part: Part, out: &mut String) {
-    const HEX: &[u8; 16] = b"0123456789ABCDEF";
-    for byte in bytes {
-        match byte {
-            b'0'..=b'9' | b'A'..=b'Z' | b'a'..=b'z' | b'-' | b'_' | b'.' | b'~' => {
-                out.push(char::from(*byte));
-            }
-            b'$' | b'&' | b'+' | b',' | b'/' | b':' | b';' | b'=' | b'@' if part == Part::Path => {
-                out.push(char::from(*byte));
-            }
-            b' ' if part == Part::Query => out.push('+'),
-            _ => {
-                out.push('%');
-                out.push(char::from(HEX[usize::from(byte >> 4)]));
-                out.push(char::from(HEX[usize::from(byte & 15)]));
-            }
+    match part {
+        Part::Path => out.extend(percent_encode(bytes, ESCAPED_IN_PATH)),
+        Part::Query => {
+            out.extend(
+                percent_encode(bytes, RESERVED).map(|it| if it == "%20" { "+" } else { it }),
+            );
         }
     }
-}
-
-fn hex(digit: u8) -> Option<u8> {
-    char::from(digit).to_digit(16).and_then(|value| u8::try_from(value).ok())
 }
 
 #[cfg(test)]

@@ -7,7 +7,10 @@
 //! browsers do.
 
 use std::borrow::Cow;
-use std::fmt::Write as _;
+
+use percent_encoding::{
+    AsciiSet, CONTROLS, percent_decode_str, percent_encode, utf8_percent_encode,
+};
 
 /// A parsed HTTP or HTTPS URL.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -114,7 +117,7 @@ impl Url {
             },
             path: match path {
                 "" => "/".to_owned(),
-                path => percent_encoded(path, is_path_byte).into_owned(),
+                path => utf8_percent_encode(path, ESCAPED_IN_PATH).to_string(),
             },
             query,
         })
@@ -128,7 +131,7 @@ impl Url {
             None if location.starts_with("//") => Self::after_scheme(self.scheme, location)?,
             None => {
                 let (path, query) = split_query(location);
-                let path = percent_encoded(path, is_path_byte);
+                let path = Cow::from(utf8_percent_encode(path, ESCAPED_IN_PATH));
                 let directory = self.path.rfind('/').map_or(0, |slash| slash + 1);
                 Self {
                     path: if path.is_empty() {
@@ -194,7 +197,9 @@ fn parse_scheme(scheme: &str) -> Result<Scheme, UrlError> {
 /// Splits off the query. An empty query is preserved.
 fn split_query(text: &str) -> (&str, Option<String>) {
     match text.split_once('?') {
-        Some((path, query)) => (path, Some(percent_encoded(query, is_query_byte).into_owned())),
+        Some((path, query)) => {
+            (path, Some(utf8_percent_encode(query, ESCAPED_IN_QUERY).to_string()))
+        }
         None => (text, None),
     }
 }
@@ -263,64 +268,32 @@ fn without_dots(path: &str) -> String {
     format!("/{}", segments.join("/"))
 }
 
-fn is_path_byte(byte: u8) -> bool {
-    byte.is_ascii_alphanumeric() || b"-_.~!$&'()*+,;=:@[]/%".contains(&byte)
-}
-
 /// Go sends a query unchanged. Here, bytes that would break the request line are escaped.
-fn is_query_byte(byte: u8) -> bool {
-    byte.is_ascii_graphic() && !b"\"<>".contains(&byte)
-}
+const ESCAPED_IN_QUERY: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>');
 
-/// Percent-encodes the bytes for which `is_literal` is false.
-fn percent_encoded(text: &str, is_literal: fn(u8) -> bool) -> Cow<'_, str> {
-    if text.bytes().all(is_literal) {
-        return Cow::Borrowed(text);
-    }
-    let mut escaped = String::with_capacity(text.len() + 8);
-    for byte in text.bytes() {
-        if is_literal(byte) {
-            escaped.push(char::from(byte));
-        } else {
-            let _ = write!(escaped, "%{byte:02X}");
-        }
-    }
-    Cow::Owned(escaped)
-}
+const ESCAPED_IN_PATH: &AsciiSet = &ESCAPED_IN_QUERY
+    .add(b'#')
+    .add(b'?')
+    .add(b'\\')
+    .add(b'^')
+    .add(b'`')
+    .add(b'{')
+    .add(b'|')
+    .add(b'}');
 
 /// Converts a URL from a header, in which old servers send Latin-1. Bytes that are not UTF-8 are percent-encoded.
 pub(super) fn as_text(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
         text.push_str(chunk.valid());
-        for byte in chunk.invalid() {
-            let _ = write!(text, "%{byte:02X}");
-        }
+        text.extend(percent_encode(chunk.invalid(), CONTROLS));
     }
     text
 }
 
 /// Decodes percent-encoded bytes. Invalid sequences are preserved.
 pub(super) fn percent_decoded(text: &str) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.as_bytes();
-    while let Some((first, after)) = rest.split_first() {
-        let pair = after.get(..2).and_then(|pair| str::from_utf8(pair).ok());
-        // `from_str_radix` would accept a sign as a digit.
-        let pair = pair.filter(|pair| pair.bytes().all(|digit| digit.is_ascii_hexdigit()));
-        let byte = pair.and_then(|pair| u8::from_str_radix(pair, 16).ok());
-        match (first, byte) {
-            (b'%', Some(byte)) => {
-                bytes.push(byte);
-                rest = after.get(2..).unwrap_or_default();
-            }
-            _ => {
-                bytes.push(*first);
-                rest = after;
-            }
-        }
-    }
-    bytes
+    percent_decode_str(text).collect()
 }
 
 #[cfg(test)]

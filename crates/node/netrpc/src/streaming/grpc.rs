@@ -1,6 +1,6 @@
 //! gRPC on a stream of HTTP/2: messages with a length, and a status in the trailers.
 
-use std::fmt::{Display, Write as _};
+use std::fmt::Display;
 use std::future::poll_fn;
 use std::sync::Arc;
 
@@ -9,6 +9,7 @@ use h2::server::SendResponse;
 use h2::{RecvStream, SendStream};
 use http::{HeaderMap, HeaderValue};
 use model::Error;
+use percent_encoding::{AsciiSet, CONTROLS, percent_encode};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
@@ -48,13 +49,9 @@ impl Status {
     }
 
     fn trailers(&self) -> HeaderMap {
-        let mut text = String::new();
-        for byte in self.text.bytes().take(TEXT_MAX) {
-            match byte {
-                b' '..=b'~' if byte != b'%' => text.push(byte.into()),
-                _ => write!(text, "%{byte:02X}").expect("a string takes any text"),
-            }
-        }
+        const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
+        let start = &self.text.as_bytes()[..self.text.len().min(TEXT_MAX)];
+        let text = percent_encode(start, ESCAPED).to_string();
         let mut trailers = HeaderMap::new();
         trailers.insert("grpc-status", HeaderValue::from(self.code as u16));
         trailers.insert("grpc-message", text.try_into().expect("the text is printable ASCII"));

@@ -2,15 +2,15 @@
 //!
 //! They aren't called `limit` and `after`, since clients send `limit` today and expect the whole listing.
 
-use std::fmt::Write as _;
-
 use http_server::{Response, StatusCode};
 use model::{KvListPage, KvListed, KvRowForm, KvRows, Text};
+use percent_encoding::{AsciiSet, percent_encode};
 use rpc::ReadOptions;
 
 use crate::call::options::parse_u64;
 use crate::call::{Call, ResponseFuture, json_list};
 use crate::error::bad_request;
+use crate::percent::RESERVED;
 
 /// Returns whether the request asks for a page.
 pub(super) fn is_requested(call: &Call<'_>) -> bool {
@@ -55,13 +55,6 @@ fn parse_size(text: &[u8]) -> Result<usize, Response> {
 
 /// Encodes a key, which may have any bytes, so that it is valid in a header and in a query (RFC 3986, section 2.1).
 fn percent_encoded(key: &[u8]) -> String {
-    let mut text = String::with_capacity(key.len());
-    for &byte in key {
-        if byte.is_ascii_alphanumeric() || b"-._~/".contains(&byte) {
-            text.push(char::from(byte));
-        } else {
-            let _ = write!(text, "%{byte:02X}");
-        }
-    }
-    text
+    const ESCAPED: &AsciiSet = &RESERVED.remove(b'/');
+    percent_encode(key, ESCAPED).to_string()
 }
