@@ -5,9 +5,9 @@
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
-use std::{hint, io, thread};
+use std::{io, thread};
 
-pub use rustfs_mimalloc::MiMalloc as Allocator;
+pub use mimalloc::MiMalloc as Allocator;
 
 /// Half of mimalloc's purge delay. After that delay any thread that allocates may purge all free pages at once, which
 /// would stall the event loop.
@@ -22,19 +22,19 @@ static PURGES: AtomicU32 = AtomicU32::new(0);
 /// Returns all empty pages of this thread to the system, if that is due. Lasting threads call it between their jobs.
 ///
 /// Only its owner can give up a page. By itself it looks at all of them after 10,000 allocations on the slow path
-/// (`mi_option_generic_collect` in mimalloc's `src/page.c`), which takes a thread with little work very long.
+/// (`mi_option_generic_collect` in mimalloc's `src/alloc/alloc-generic.c`), which takes a thread with little work very long.
 pub(crate) fn collect_if_due() {
     if take_turn() {
-        Allocator::collect(true);
+        mimalloc::collect(true);
     }
 }
 
 /// Like [`collect_if_due`], for the event loop, which must not purge what other threads have freed.
 ///
-/// The last empty page of each size stays for up to 16 of these collections (`MI_RETIRE_CYCLES` in `src/page.c`).
+/// The last empty page of each size stays for up to 32 of these collections (`MI_RETIRE_CYCLES` in `src/alloc/page.c`).
 pub(crate) fn collect_without_purge_if_due() {
     if take_turn() {
-        Allocator::collect(false);
+        mimalloc::collect(false);
     }
 }
 
@@ -51,11 +51,9 @@ fn take_turn() -> bool {
 /// If the system refuses to start a thread.
 pub fn start_purging() -> io::Result<()> {
     let purge = || {
-        // `collect` does nothing on a thread that has never allocated.
-        drop(hint::black_box(Box::new(0_u8)));
         loop {
             thread::sleep(PURGE_INTERVAL);
-            Allocator::collect(true);
+            mimalloc::collect(true);
             PURGES.fetch_add(1, Ordering::Relaxed);
         }
     };

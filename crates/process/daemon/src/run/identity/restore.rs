@@ -153,7 +153,7 @@ async fn load(settings: &Settings, dir: &Path, snapshot: Snapshot) -> Result<Reb
     let restored = server.rebuild(options, source).await;
     let stopped = stop(server, dir).await;
     // Threads that have ended own the pages of that state, so the next start would take others.
-    crate::allocator::Allocator::collect(true);
+    mimalloc::collect(true);
     restored.context("restoring the snapshot").and_then(|rebuilt| stopped.map(|()| rebuilt))
 }
 
