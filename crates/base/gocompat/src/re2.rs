@@ -1,4 +1,4 @@
-//! Regular expressions in RE2 syntax, which the original uses, translated for the `regex` crate.
+//! Regular expressions in the RE2 syntax of Go 1.25 (<https://pkg.go.dev/regexp/syntax>), translated for the `regex` crate.
 //!
 //! The two dialects differ in details without reporting an error: the crate parses `[a&&b]` as an intersection, `[[]` as an unclosed nested class and `x{,5}` as an error, and its `\d`, `\s` and `\b` match all of Unicode.
 //! So no part of an expression is copied as it is. Each part is parsed by RE2's rules and written in a form that has the same meaning with any flags.
@@ -84,6 +84,7 @@ pub struct Expression<'a> {
     work: usize,
     positions: usize,
     groups: usize,
+    has_recent_syntax: bool,
 }
 
 impl<'a> Expression<'a> {
@@ -100,6 +101,11 @@ impl<'a> Expression<'a> {
     /// Returns the number of capturing groups.
     pub fn groups(&self) -> usize {
         self.groups
+    }
+
+    /// Returns whether it has `(?<name>…)`, or the name of a Unicode class that the Go of Consul 0.7.1 lacks.
+    pub fn has_recent_syntax(&self) -> bool {
+        self.has_recent_syntax
     }
 
     /// Returns the most steps that a search takes for one byte of text. A step takes up to about 30 ns.
@@ -153,12 +159,19 @@ fn translate(expression: &str) -> Result<Expression<'_>, RegexpError> {
         outer: Vec::new(),
         work: 0,
         groups: 0,
+        has_recent_syntax: false,
         may_have_named_class: true,
     };
     let translated = parser.run()?;
     let work = parser.work.saturating_add(translated.len() * cost::TRANSLATED_BYTE);
-    let (positions, groups) = (parser.group.positions, parser.groups);
-    Ok(Expression { source: expression, translated, work, positions, groups })
+    Ok(Expression {
+        source: expression,
+        translated,
+        work,
+        positions: parser.group.positions,
+        groups: parser.groups,
+        has_recent_syntax: parser.has_recent_syntax,
+    })
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -214,6 +227,7 @@ struct Parser<'a> {
     /// The work of compiling the classes so far.
     work: usize,
     groups: usize,
+    has_recent_syntax: bool,
     /// False once the rest is known to have no `:]`, so that it is searched only once.
     may_have_named_class: bool,
 }
@@ -326,20 +340,20 @@ impl<'a> Parser<'a> {
             self.take(1);
             return self.push_group("(");
         }
-        // `(?<name>` is newer than the original.
-        if let Some(name_on) = text.strip_prefix("(?P<")
+        if let Some(name_on) = text.strip_prefix("(?P<").or_else(|| text.strip_prefix("(?<"))
             && !name_on.is_empty()
         {
             let Some(end) = name_on.find('>') else {
                 return Err(regexp_error(NAMED_CAPTURE, text));
             };
-            let capture_len = "(?P<".len() + end + 1;
+            let capture_len = text.len() - name_on.len() + end + 1;
             let name = &name_on[..end];
             let word = |b: u8| b.is_ascii_alphanumeric() || b == b'_';
             if name.is_empty() || !name.bytes().all(word) {
                 return Err(regexp_error(NAMED_CAPTURE, &text[..capture_len]));
             }
             self.take(capture_len);
+            self.has_recent_syntax |= text.starts_with("(?<");
             // Group names are not used, only numbers.
             return self.push_group("(");
         }

@@ -120,6 +120,13 @@ pub(crate) async fn replicate(
     review: Option<Review>,
     extent: Option<Extent>,
 ) -> Result<RestoreSummary, Error> {
+    if let Some(name) = &checked.verified.newer_template
+        && core.local.state.view().finished_level() < Some(protocol::FeatureLevel::Eight)
+    {
+        return Err(Error::Invalid(format!(
+            "restoring the query template {name:?} needs the upgrade to 0.7.0 to be finished; run: consul operator upgrade finish"
+        )));
+    }
     // Lock only after verification, so that a slow upload blocks no other restore.
     let _one_at_a_time = core.snapshots.try_lock_restore()?;
     let Decision { terms, warnings } = match extent {
@@ -339,7 +346,7 @@ type UnreadChunks = DropInBackground<Chunks<BufReader<File>>>;
 
 /// Reads a chunk off the event loop, and returns it with the rest; `None` at the end.
 ///
-/// Reading converts each record, which compiles the templates of prepared queries. It waits for no disk, since the file
+/// Reading converts each record. It waits for no disk, since the file
 /// was just written and is in the page cache.
 async fn next_chunk(mut chunks: UnreadChunks) -> Result<Option<(Vec<u8>, UnreadChunks)>, Error> {
     let (records, rest) = offload(Priority::Normal, move || (chunks.next_chunk(), chunks)).await;

@@ -2,12 +2,14 @@
 
 use std::sync::Arc;
 
-use model::AclToken;
 use model::trust::{ClusterSettings, Enrollment, TrustRow};
+use model::{AclToken, Error, PreparedQuery};
+use protocol::FeatureLevel;
 use protocol::earlier::Echoed;
 
 use crate::state::State;
 use crate::tables::acl_replica::plain_token;
+use crate::template::{check_template, has_recent_regexp};
 
 /// The field of a record of the authority in which 0.6.0 has a row with fields that 0.5.0 lacks. It replaces `Row`.
 pub(crate) const FULL_TRUST_ROW: &str = "Full";
@@ -29,6 +31,24 @@ pub(crate) fn restore_echoed(state: &mut State, value: &Echoed) {
             }
         }
     }
+}
+
+/// Refuses the templates that 0.6.0 refuses, for an entry that the log has before the upgrade from that release is finished.
+///
+/// Its servers have applied the same entry, and all servers must get the same state.
+pub(crate) fn check_template_like_previous(
+    state: &State,
+    query: &PreparedQuery,
+) -> Result<(), Error> {
+    if state.finished >= Some(FeatureLevel::Eight) {
+        return Ok(());
+    }
+    if has_recent_regexp(query) {
+        return Err(Error::invalid(
+            "this Regexp needs the upgrade to 0.7.0 to be finished; run: consul operator upgrade finish",
+        ));
+    }
+    Ok(check_template(query)?)
 }
 
 /// Removes the fields that 0.5.0 lacks from restored rows, for a restore that the log has before any finished upgrade.

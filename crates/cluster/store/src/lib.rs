@@ -66,6 +66,6 @@ pub use store::{Applied, Store};
 pub use tables::acl_policy::AclDefinitions;
 pub use tables::acl_replica::AclReplica;
 pub use tables::trust::TrustTable;
-pub use template::check_template_size;
+pub use template::{check_saved_template, check_template_size, has_recent_regexp};
 pub use view::{IndexedResponse, Read, ReadContext, StoreReader, View};
 pub use watch::{Subscription, Wakeups, WatchSet};

@@ -52,16 +52,23 @@ pub(crate) fn check_template(query: &PreparedQuery) -> Result<(), TemplateError>
     Ok(())
 }
 
-/// Checks the template of a query in a snapshot, with bounded work.
+/// Returns whether a query is a template whose regular expression [has recent syntax](re2::Expression::has_recent_syntax).
+pub fn has_recent_regexp(query: &PreparedQuery) -> bool {
+    !query.template.kind.is_empty()
+        && re2::Expression::parse(&query.template.regexp).is_ok_and(|it| it.has_recent_syntax())
+}
+
+/// Checks the template of a query in a snapshot, with bounded work. A restore keeps the query, whatever the result.
 ///
-/// One that exceeds a limit is kept, and fails when it is executed, unless only exceeding the limit could show that it is valid.
-pub(crate) fn check_saved_template(query: &PreparedQuery) -> Result<(), TemplateError> {
+/// # Errors
+/// If it is invalid, or if only exceeding a limit could show that it is valid.
+pub fn check_saved_template(query: &PreparedQuery) -> Result<(), Error> {
     match check_within_limits(query) {
         Err(error) if error.is_too_large() => match Template::parse(query) {
-            Ok(template) if !template.is_valid_for_all_names() => Err(error),
+            Ok(template) if !template.is_valid_for_all_names() => Err(error.into()),
             Ok(_) | Err(_) => Ok(()),
         },
-        result => result,
+        result => Ok(result?),
     }
 }
 

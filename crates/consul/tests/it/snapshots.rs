@@ -221,6 +221,10 @@ fn edge_cases_are_accepted_or_rejected_like_in_the_original() {
         // Unlike the original, damaged files are rejected even if the damage is harmless.
         let damaged =
             ["accept-cut-gzip-trailer", "accept-junk-after-gzip"].contains(&name.as_str());
+        if name == "crash-bad-template" {
+            assert!(response.status == 200 && text.contains("can't be executed"), "{text}");
+            continue;
+        }
         if kind == "quirk" || (kind == "accept" && !damaged) {
             assert!(
                 response.status == 200 && text.starts_with(r#"{"Skipped":[],"#),

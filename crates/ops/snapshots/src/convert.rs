@@ -107,6 +107,13 @@ fn rewrite(
             (Record::Register(row), Release::Original) => {
                 Record::Register(original::registration(row, &mut losses)).encode(&mut bytes);
             }
+            // HashiCorp's servers crash when they restore it.
+            (Record::Query(row), _) if store::check_saved_template(&row).is_err() => {
+                let name = &row.name;
+                losses
+                    .named
+                    .add(&format!("prepared query {name:?} is left out: its template is invalid"));
+            }
             (Record::Query(row), Release::Original) => {
                 if let Some(row) = original::query(row, &mut losses) {
                     Record::Query(row).encode(&mut bytes);

@@ -202,7 +202,8 @@ mod tests {
             serde_json::from_slice(&snapshot("edge/observed-0.7.1.json")).unwrap();
         for name in observed.as_object().unwrap().keys() {
             let fault = fault(&snapshot(&format!("edge/{name}.snap")));
-            assert!(fault.is_some() || !name.starts_with("crash-"), "{name}");
+            let is_refused = name.starts_with("crash-") && name != "crash-bad-template";
+            assert!(fault.is_some() || !is_refused, "{name}");
         }
         let key = b"\x02\x81\xa3Key\xa1a";
         let with_key = |record: &[u8]| archive_of_state(&[record, key].concat());

@@ -410,7 +410,8 @@ mod tests {
             };
             assert_eq!(
                 report.fault.is_some(),
-                name.starts_with("crash-") || name.starts_with("reject-"),
+                (name.starts_with("crash-") && name != "crash-bad-template")
+                    || name.starts_with("reject-"),
                 "{name}: {:?}",
                 report.fault
             );

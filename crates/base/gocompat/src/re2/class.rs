@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use super::cost::{ASCII_CLASS, CASED_MAX, NamedClass, UNICODE_CLASS};
-use super::unicode::unicode_class;
+use super::unicode::{recent_class, unicode_class};
 use super::{
     Atom, CHAR_RANGE, EMPTY_CLASS, MISSING_BRACKET, Parser, RegexpError, put_code, regexp_error,
 };
@@ -121,7 +121,10 @@ impl Parser<'_> {
             name = negated;
             inside = !inside;
         }
-        let class = unicode_class(name).ok_or_else(|| regexp_error(CHAR_RANGE, part))?;
+        let class = unicode_class(name);
+        self.has_recent_syntax |= class.is_none();
+        let class =
+            class.or_else(|| recent_class(name)).ok_or_else(|| regexp_error(CHAR_RANGE, part))?;
         set.add_named(&class, inside, UNICODE_CLASS);
         Ok(true)
     }

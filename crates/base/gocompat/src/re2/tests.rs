@@ -1,4 +1,4 @@
-use super::unicode::{CATEGORIES, SCRIPTS, unicode_class};
+use super::unicode::{ALIASES, CATEGORIES, RECENT_SCRIPTS, SCRIPTS, unicode_class};
 use super::*;
 
 /// Returns the first match of an expression in a text.
@@ -188,20 +188,11 @@ const REFUSED: &[(&str, &str)] = &[
     (r"\p{}", r"invalid character class range: `\p{}`"),
     (r"\p{^}", r"invalid character class range: `\p{^}`"),
     (r"\p^L", r"invalid character class range: `\p^`"),
-    (r"\pl", r"invalid character class range: `\pl`"),
-    (r"\p{Cn}", r"invalid character class range: `\p{Cn}`"),
-    (r"\p{LC}", r"invalid character class range: `\p{LC}`"),
-    (r"\p{LU}", r"invalid character class range: `\p{LU}`"),
-    (r"\p{any}", r"invalid character class range: `\p{any}`"),
-    (r"\p{Letter}", r"invalid character class range: `\p{Letter}`"),
-    (r"\p{GREEK}", r"invalid character class range: `\p{GREEK}`"),
     (r"\p{Grek}", r"invalid character class range: `\p{Grek}`"),
-    (r"[\p{OldItalic}]", r"invalid character class range: `\p{OldItalic}`"),
     (r"\P{Unknown}", r"invalid character class range: `\P{Unknown}`"),
-    // newer than the original
-    (r"\p{Adlam}", r"invalid character class range: `\p{Adlam}`"),
-    ("(?<n>a)", "invalid or unsupported Perl syntax: `(?<`"),
-    (r"\p{greek}", r"invalid character class range: `\p{greek}`"),
+    ("(?<", "invalid or unsupported Perl syntax: `(?<`"),
+    ("(?<>a)", "invalid named capture: `(?<>`"),
+    ("(?<=a)b", "invalid named capture: `(?<=a)b`"),
     (r"\p{Alphabetic}", r"invalid character class range: `\p{Alphabetic}`"),
     (r"\p{Greek", r"invalid character class range: `\p{Greek`"),
     (r"\p", r"invalid character class range: `\p`"),
@@ -249,6 +240,30 @@ fn classes_are_those_of_unicode_8() {
         let of_unicode_8 = Regex::new(&format!(r"[[{class}]&&\p{{age=8.0}}]")).unwrap();
         // The surrogates' class is empty.
         assert_eq!(of_unicode_8.is_match(all.as_bytes()), *name != "Cs", "{name}");
+    }
+}
+
+#[test]
+fn recent_syntax_is_accepted_and_noted() {
+    let is_recent = |text: &str| Expression::parse(text.as_bytes()).unwrap().has_recent_syntax();
+    for (expression, text, expected) in [
+        ("^(?<kind>web)-[0-9]$", "web-1", "web-1"),
+        (r"\pl+", "1aB", "aB"),
+        (r"\p{uppercase letter}+", "aBC", "BC"),
+        (r"\p{GREEK}", "aλ", "λ"),
+        (r"\p{Adlam}", "a\u{1e900}", "\u{1e900}"),
+        (r"\p{LC}+", "ªaB", "aB"),
+        (r"\p{Cn}", "a\u{378}", "\u{378}"),
+        (r"\p{Assigned}", "\u{378}a", "a"),
+        (r"\p{ASCII}+", "éa1", "a1"),
+        (r"[\P{ASCII}]", "aé", "é"),
+    ] {
+        assert_eq!(found(expression, text).as_deref(), Some(expected), "{expression}");
+        assert!(is_recent(expression), "{expression}");
+    }
+    assert!(!FOUND.iter().any(|(expression, ..)| is_recent(expression)));
+    for name in ALIASES.iter().map(|(alias, _)| alias).chain(RECENT_SCRIPTS) {
+        assert!(compile(format!(r"\p{{{name}}}").as_bytes()).is_ok(), "{name}");
     }
 }
 

@@ -1,4 +1,4 @@
-//! The Unicode categories and scripts that the original supports.
+//! The Unicode categories and scripts that Go supports.
 
 use super::EMPTY_CLASS;
 
@@ -144,8 +144,109 @@ pub(super) const SCRIPTS: &[&str] = &[
     "Yi",
 ];
 
-/// Returns the contents of the Unicode class with this name; `None` if the original doesn't support it. Like the original,
-/// it accepts no aliases and no other case.
+/// The scripts of Unicode 9 to 15.
+pub(super) const RECENT_SCRIPTS: &[&str] = &[
+    "Adlam",
+    "Bhaiksuki",
+    "Chorasmian",
+    "Cypro_Minoan",
+    "Dives_Akuru",
+    "Dogra",
+    "Elymaic",
+    "Gunjala_Gondi",
+    "Hanifi_Rohingya",
+    "Kawi",
+    "Khitan_Small_Script",
+    "Makasar",
+    "Marchen",
+    "Masaram_Gondi",
+    "Medefaidrin",
+    "Nag_Mundari",
+    "Nandinagari",
+    "Newa",
+    "Nushu",
+    "Nyiakeng_Puachue_Hmong",
+    "Old_Sogdian",
+    "Old_Uyghur",
+    "Osage",
+    "Sogdian",
+    "Soyombo",
+    "Tangsa",
+    "Tangut",
+    "Toto",
+    "Vithkuqi",
+    "Wancho",
+    "Yezidi",
+    "Zanabazar_Square",
+];
+
+/// The other names of categories, as in Go's `unicode.CategoryAliases`.
+pub(super) const ALIASES: &[(&str, &str)] = &[
+    ("Cased_Letter", "LC"),
+    ("Close_Punctuation", "Pe"),
+    ("Combining_Mark", "M"),
+    ("Connector_Punctuation", "Pc"),
+    ("Control", "Cc"),
+    ("Currency_Symbol", "Sc"),
+    ("Dash_Punctuation", "Pd"),
+    ("Decimal_Number", "Nd"),
+    ("Enclosing_Mark", "Me"),
+    ("Final_Punctuation", "Pf"),
+    ("Format", "Cf"),
+    ("Initial_Punctuation", "Pi"),
+    ("Letter", "L"),
+    ("Letter_Number", "Nl"),
+    ("Line_Separator", "Zl"),
+    ("Lowercase_Letter", "Ll"),
+    ("Mark", "M"),
+    ("Math_Symbol", "Sm"),
+    ("Modifier_Letter", "Lm"),
+    ("Modifier_Symbol", "Sk"),
+    ("Nonspacing_Mark", "Mn"),
+    ("Number", "N"),
+    ("Open_Punctuation", "Ps"),
+    ("Other", "C"),
+    ("Other_Letter", "Lo"),
+    ("Other_Number", "No"),
+    ("Other_Punctuation", "Po"),
+    ("Other_Symbol", "So"),
+    ("Paragraph_Separator", "Zp"),
+    ("Private_Use", "Co"),
+    ("Punctuation", "P"),
+    ("Separator", "Z"),
+    ("Space_Separator", "Zs"),
+    ("Spacing_Mark", "Mc"),
+    ("Surrogate", "Cs"),
+    ("Symbol", "S"),
+    ("Titlecase_Letter", "Lt"),
+    ("Unassigned", "Cn"),
+    ("Uppercase_Letter", "Lu"),
+    ("cntrl", "Cc"),
+    ("digit", "Nd"),
+    ("punct", "P"),
+];
+
+/// Returns the contents of a class that only a recent Go finds by this name. It ignores case, spaces, hyphens and underscores.
+pub(super) fn recent_class(name: &str) -> Option<String> {
+    let name = name.replace([' ', '-', '_'], "");
+    let is_named = |known: &str| {
+        let letters = known.bytes().filter(|it| *it != b'_').map(|it| it.to_ascii_lowercase());
+        letters.eq(name.bytes().map(|it| it.to_ascii_lowercase()))
+    };
+    let names = [CATEGORIES, SCRIPTS, RECENT_SCRIPTS, &["Any", "ASCII", "Assigned", "Cn", "LC"]];
+    let found = names.into_iter().flatten().copied().find(|it| is_named(it));
+    let by_alias = || ALIASES.iter().find(|(alias, _)| is_named(alias)).map(|(_, it)| *it);
+    match found.or_else(by_alias)? {
+        "ASCII" => Some(r"\x00-\x7F".to_owned()),
+        "Assigned" => Some(r"[^\p{gc=Unassigned}]".to_owned()),
+        "Cn" => Some(r"\p{gc=Unassigned}".to_owned()),
+        "LC" => Some(r"\p{gc=Cased_Letter}".to_owned()),
+        script if RECENT_SCRIPTS.contains(&script) => Some(format!("\\p{{sc={script}}}")),
+        known => unicode_class(known),
+    }
+}
+
+/// Returns the contents of the Unicode class with exactly this name, if the Go of Consul 0.7.1 has it.
 ///
 /// Characters that are newer than the original's Unicode version have today's categories and scripts.
 pub(super) fn unicode_class(name: &str) -> Option<String> {

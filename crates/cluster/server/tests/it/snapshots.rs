@@ -125,7 +125,8 @@ async fn a_bad_snapshot_changes_nothing() {
     let mut refused = 0;
     for file in std::fs::read_dir(folder).unwrap() {
         let name = file.unwrap().file_name().into_string().unwrap();
-        if !name.starts_with("crash-") && !name.starts_with("reject-") {
+        let is_bad = name.starts_with("crash-") || name.starts_with("reject-");
+        if !is_bad || name == "crash-bad-template.snap" {
             continue;
         }
         let error = server.restore(&fixture(&format!("edge/{name}"))).await.unwrap_err();
@@ -134,6 +135,21 @@ async fn a_bad_snapshot_changes_nothing() {
     }
     assert!(refused > 30);
     assert_eq!(server.read(all()).await.response.len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_invalid_template_stops_a_restore_only_until_the_upgrade_is_finished() {
+    for level in [protocol::FeatureLevel::Seven, protocol::FeatureLevel::Eight] {
+        let server = SingleServer::start(server::Config { level, ..config("one") }).await;
+        server.put("was-here", "x").await;
+        let restored = server.restore(&fixture("edge/crash-bad-template.snap")).await;
+        let (text, expected) = match restored {
+            Ok(summary) => (summary.warnings.concat(), protocol::FeatureLevel::Eight),
+            Err(error) => (error.to_string(), protocol::FeatureLevel::Seven),
+        };
+        assert_eq!(level, expected, "{text}");
+        assert!(text.contains("can't be executed") || text.ends_with("upgrade finish"), "{text}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

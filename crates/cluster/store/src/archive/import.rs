@@ -53,6 +53,8 @@ pub struct RecordFilter {
     /// The lower-case node and id of each proxy and gateway.
     mesh_services: BTreeSet<(Text, Text)>,
     warnings: Warnings,
+    /// See [`Verified::newer_template`](super::Verified::newer_template).
+    pub(super) newer_template: Option<Text>,
 }
 
 impl RecordFilter {
@@ -135,7 +137,7 @@ impl RecordFilter {
         true
     }
 
-    /// Notes how a restored token, policy or role differs from that of the release which saved it.
+    /// Notes how a restored token, policy, role or query differs from that of the release which saved it.
     pub(super) fn review(&mut self, record: &Record<'_>) {
         match record {
             Record::Acl(token) => {
@@ -147,6 +149,18 @@ impl RecordFilter {
                 self.warnings.add(&format!(
                     "auth method {name:?} of type {kind:?} allows no logins; its tokens stay valid"
                 ));
+            }
+            Record::Query(query) => {
+                let checked = crate::check_saved_template(query);
+                if checked.is_err() || crate::has_recent_regexp(query) {
+                    self.newer_template = Some(query.name.clone());
+                }
+                if let Err(cause) = checked {
+                    let name = &query.name;
+                    self.warnings.add(&format!(
+                        "prepared query {name:?} can't be executed until you correct it: {cause}"
+                    ));
+                }
             }
             Record::AclRole(role) => {
                 self.review_templates(&format!("role {:?}", role.name), &role.privileges);

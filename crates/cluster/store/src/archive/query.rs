@@ -3,14 +3,13 @@
 use hashicorp::query::Query;
 use hashicorp::table::Row as _;
 use hashicorp::{Reader, encode_record, overlay};
-use model::{Error, PreparedQuery, Text};
+use model::{PreparedQuery, Text};
 
 use super::invalid_record::{InvalidRecord, key_uuid, reference_uuid};
 use super::mark;
-use crate::template::check_saved_template;
 
 overlay! {
-    /// A query with the texts of its ids, which are validated after its template.
+    /// A query with the texts of its ids, which are validated after its other fields.
     SavedQuery {
         id: Text = "ID",
         session: Text = "Session",
@@ -56,9 +55,6 @@ pub(super) fn decode(bytes: &[u8]) -> Result<PreparedQuery, InvalidRecord> {
 fn decode_with(bytes: &[u8], has_details: bool) -> Result<PreparedQuery, InvalidRecord> {
     let SavedQuery { id, session, row } = Reader::record(bytes).marked(has_details).whole()?;
     let mut query = PreparedQuery::from(row);
-    // Like the original, reject invalid templates.
-    check_saved_template(&query)
-        .map_err(|error| InvalidRecord::Other(Error::from(error).to_string()))?;
     let refuse = |fault| InvalidRecord::Row { step: "failed restoring prepared query", fault };
     query.id = key_uuid(&id).map_err(refuse)?;
     query.session = reference_uuid("session", &session).map_err(refuse)?;
@@ -93,10 +89,14 @@ mod tests {
     }
 
     #[test]
-    fn restores_templates_that_exceed_the_limits() {
+    fn restores_templates_that_fail_when_they_are_executed() {
         let deep = format!("${{{}1{}}}", "(".repeat(60), ")".repeat(60));
-        for (regexp, service, is_too_much) in [
+        for (regexp, service, fails) in [
             ("^t-(.*)$", "${match(1)}", false),
+            ("^t-(?<kind>.*)$", "${match(1)}", false),
+            ("(", "web", true),
+            ("", "${", true),
+            ("", "${no}", true),
             // A short expression that compiles to a too large program.
             (r"\pL{1000}\pL{1000}\pL{1000}\pL{1000}", "web", true),
             (&format!("{}a{}", "(".repeat(300), ")".repeat(300)), "web", true),
@@ -109,14 +109,7 @@ mod tests {
             let view = View::new(1, state);
             let name = Text::from("t-web");
             let explained = QueryExplain { query: name }.read(&view, &mut WatchSet::disabled());
-            assert_eq!(explained.response.is_err(), is_too_much, "{regexp:.40}");
-        }
-    }
-
-    #[test]
-    fn rejects_invalid_templates() {
-        for (regexp, service) in [("(", "web"), ("a**", "web"), ("", "${"), ("", "${no}")] {
-            assert!(restored(&template(regexp, service)).is_err(), "{regexp} {service}");
+            assert_eq!(explained.response.is_err(), fails, "{regexp:.40}");
         }
     }
 }

@@ -212,6 +212,7 @@ impl Applier<'_> {
         }
         query.create_index = existing.map_or(self.index, |query| query.create_index);
         self.check_query(&query)?;
+        check_template(&query)?;
         let id = query.id;
         self.put_query(query);
         Ok(CommandResponse::Id(Text::from(id.to_string())))
@@ -279,7 +280,7 @@ impl Applier<'_> {
         self.notify(ChangeKind::Query, id.as_bytes());
     }
 
-    /// Checks that the name is unused, the session exists and the template is valid.
+    /// Checks that the name is unused and the session exists. A restored template may be invalid, and fails when it is executed.
     fn check_query(&self, query: &PreparedQuery) -> Result<(), Error> {
         let queries = &self.state.queries;
         let named = queries.by_name(&query.name).filter(|other| other.id != query.id);
@@ -303,7 +304,7 @@ impl Applier<'_> {
         {
             return Err(Error::invalid(format!("invalid session \"{session}\"")));
         }
-        Ok(check_template(query)?)
+        crate::earlier::check_template_like_previous(self.state, query)
     }
 
     /// Deletes a query, which must exist.

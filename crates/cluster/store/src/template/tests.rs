@@ -133,6 +133,26 @@ fn long_names_meet_the_limits() {
     }
 }
 
+#[test]
+fn recent_syntax_waits_for_the_end_of_the_upgrade() {
+    let query = PreparedQuery {
+        id: model::Uuid::from_u128(1),
+        ..query("t-", "^t-(?<kind>.+)$", "${match(1)}")
+    };
+    for (level, is_accepted) in [(7, false), (8, true)] {
+        let mut store = crate::Store::new();
+        let finish =
+            model::Command::FinishUpgrade(model::upgrade::Finish { level, is_founding: true });
+        store.apply(1, 1, model::LogEntry::new(1, finish)).result.unwrap();
+        let set =
+            model::Command::QuerySet(model::QuerySet { query: query.clone(), create: true }.into());
+        let result = store.apply(2, 1, model::LogEntry::new(1, set)).result;
+        assert_eq!(result.is_ok(), is_accepted, "{result:?}");
+    }
+    let template = Template::compile(&query).unwrap();
+    assert_eq!(template.render(b"t-web", &RowBudget::unlimited()).unwrap().service, "web");
+}
+
 /// Older leaders have written such templates to logs and snapshots.
 #[test]
 fn templates_beyond_the_limits_are_refused_but_still_apply_and_load() {

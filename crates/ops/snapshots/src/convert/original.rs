@@ -134,6 +134,12 @@ pub(super) fn query(mut row: PreparedQuery, losses: &mut Losses) -> Option<Prepa
             return None;
         }
     }
+    if store::has_recent_regexp(&row) {
+        losses
+            .named
+            .add(&format!("prepared query {name:?} is left out: its Regexp has newer syntax"));
+        return None;
+    }
     if !details.ignore_check_ids.is_empty() {
         losses.named.add(&format!("prepared query {name:?} loses IgnoreCheckIDs"));
     }
