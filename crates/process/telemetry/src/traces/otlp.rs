@@ -1,4 +1,7 @@
 //! OTLP's JSON encoding: ids are hexadecimal, enums are numbers, and 64-bit integers are strings.
+//!
+//! `opentelemetry-otlp` indents its JSON: a span takes 1,459 bytes there and 466 here, or 129 and 94 with gzip. It also adds
+//! twelve crates to the build, and saves no code.
 
 use std::collections::BTreeMap;
 
