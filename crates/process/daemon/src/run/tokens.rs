@@ -33,7 +33,7 @@ pub(super) struct PersistError {
 /// The owner of the agent's tokens.
 pub(super) struct TokenStore {
     config: AclConfig,
-    /// The tokens set over HTTP.
+    /// The tokens set over HTTP. None is empty.
     overrides: Tokens,
     /// They apply to whichever setting has such a secret, also after a reload from an outdated `identity/`.
     replacements: Replacements,
@@ -84,10 +84,14 @@ impl TokenStore {
         self.publish();
     }
 
-    /// Overrides a token. Nothing changes if it can't be persisted.
+    /// Overrides a token; an empty one brings back the configured one. Nothing changes if it can't be persisted.
     pub(super) async fn set(&mut self, kind: TokenKind, token: String) -> Result<(), PersistError> {
         let mut overrides = self.overrides.clone();
-        overrides.insert(kind, token);
+        if token.is_empty() {
+            overrides.remove(&kind);
+        } else {
+            overrides.insert(kind, token);
+        }
         if let Some(dir) = self.dir.clone() {
             let (path, tokens) = (dir.join(FILE), overrides.clone());
             let written = tokio::task::spawn_blocking(move || write(&dir, &tokens)).await;
@@ -103,11 +107,10 @@ impl TokenStore {
 
     /// Applies a reloaded configuration. A changed token replaces its override, unless that is persisted.
     pub(super) fn reconfigure(&mut self, config: &AclConfig) {
-        self.overrides.retain(|kind, token| {
-            let is_persisted = self.dir.is_some() && !token.is_empty();
+        self.overrides.retain(|kind, _| {
             let [new, old] =
                 [config, &self.config].map(|it| current(&self.replacements, it.token_of(*kind)));
-            is_persisted || new == old
+            self.dir.is_some() || new == old
         });
         self.config = config.clone();
         self.warn_of_overrides();
@@ -156,8 +159,8 @@ fn read(path: &Path) -> anyhow::Result<Tokens> {
 
 /// Replaces the file atomically and durably.
 fn write(dir: &Path, tokens: &Tokens) -> io::Result<()> {
-    let set = tokens.iter().filter(|(_, token)| !token.is_empty());
-    let mut by_name: BTreeMap<_, _> = set.map(|(kind, token)| (kind.as_str(), token)).collect();
+    let mut by_name: BTreeMap<_, _> =
+        tokens.iter().map(|(kind, token)| (kind.as_str(), token)).collect();
     if let Some(token) = by_name.get(TokenKind::AgentRecovery.as_str()).copied() {
         // Consul before 1.11 knows only this name.
         by_name.insert("agent_master", token);
@@ -206,7 +209,25 @@ mod tests {
         store.reconfigure(&config("c", true));
         assert_eq!(in_effect(&store), "b,b,m,,b,b");
         store.set(TokenKind::Default, String::new()).await.unwrap();
-        assert_eq!([in_effect(&store), in_effect(&open())], [",,m,,,", "a,a,m,,a,a"]);
+        assert_eq!([in_effect(&store), in_effect(&open())], ["c,c,m,,c,c", "a,a,m,,a,a"]);
+    }
+
+    #[tokio::test]
+    async fn an_empty_token_brings_back_the_configured_one_of_each_kind() {
+        for persist_tokens in [false, true] {
+            let mut config = config("a", persist_tokens);
+            (config.agent_token, config.agent_master_token) = ("own".into(), "m".into());
+            (config.dns_token, config.file_registration_token) = ("own".into(), "f".into());
+            config.server.replication_token = "r".into();
+            let dir = tempfile::tempdir().unwrap();
+            let mut store = TokenStore::open(&config, Some(dir.path())).unwrap();
+            store.replace([("own".to_owned(), "renewed".to_owned())].into());
+            for kind in TokenKind::ALL {
+                store.set(kind, "other".into()).await.unwrap();
+                store.set(kind, String::new()).await.unwrap();
+                assert_eq!(in_effect(&store), "a,renewed,m,r,renewed,f", "{kind:?}");
+            }
+        }
     }
 
     #[tokio::test]
