@@ -137,4 +137,14 @@ fn agent_tokens_apply_at_once_and_survive_a_restart() {
     fs::write(dir.path().join("consul.d/tokens.hcl"), tokens).unwrap();
     agent.request_ok("PUT", "/v1/agent/reload?token=rescue", b"");
     agent.request_ok("PUT", "/v1/kv/a", b"");
+
+    let doctor = || agent.request("GET", "/v1/agent/doctor", b"").json().to_string();
+    let set_dns = |secret: &str| {
+        let body = json!({"Token": secret}).to_string();
+        agent.request_ok("PUT", "/v1/agent/token/dns", body.as_bytes());
+    };
+    set_dns("5e1f0c9a-7b3d-4c62-9a41-0d8e6f2b7c13");
+    assert!(doctor().contains("token for DNS no longer exists"));
+    set_dns("");
+    assert!(!doctor().contains("token for DNS no longer exists"));
 }

@@ -122,6 +122,8 @@ pub struct Security {
     pub plain_http: Vec<String>,
     /// The addresses other than loopback on which it serves DNS, whose queries have no token.
     pub open_dns: Vec<String>,
+    /// Whether the servers don't know its token for DNS.
+    pub is_dns_token_unknown: bool,
 }
 
 /// A protection that is off, or a token that is missing.

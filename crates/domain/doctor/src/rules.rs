@@ -37,6 +37,7 @@ pub fn diagnose_agent(facts: &Agent) -> Vec<Finding> {
     findings.extend(pools::name_conflicts(facts));
     findings.extend(pools::joins(facts));
     findings.extend(servers::availability(facts));
+    findings.extend(facts.security.is_dns_token_unknown.then(dns::unknown_token));
     findings.extend(facts.stale_dns.as_ref().map(dns::check));
     findings.extend(servers::logs(facts));
     findings.extend(comparison::check(&facts.states));

@@ -1,9 +1,9 @@
-//! The rule about stale DNS answers, which would otherwise hide an outage.
+//! The rules about DNS: stale answers, which would otherwise hide an outage, and a token that is gone.
 
 use std::time::Duration;
 
 use crate::Finding;
-use crate::Severity::Warning;
+use crate::Severity::{Critical, Warning};
 use crate::facts::StaleDns;
 
 pub(super) fn check(stale: &StaleDns) -> Finding {
@@ -15,6 +15,15 @@ pub(super) fn check(stale: &StaleDns) -> Finding {
     );
     Warning.finding("dns", message).remedy(
         "They may name failed instances on other machines. Restore the contact with the servers and their leader",
+    )
+}
+
+pub(super) fn unknown_token() -> Finding {
+    let message =
+        "this agent's DNS lookups fail: its ACL token for DNS no longer exists, or never did";
+    Critical.finding("dns", message).remedy(
+        "Create one with `consul acl token create -templated-policy=builtin/dns`, and pass it to \
+         `consul acl set-agent-token dns`. An empty token there brings back the configured one, or that from joining",
     )
 }
 

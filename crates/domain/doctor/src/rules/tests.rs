@@ -281,6 +281,10 @@ fn faults_beside_a_leader() {
                 },
                 "WARNING   dns: this agent's DNS answers are stale: 7 in the last 30 s, from data up to 10 min old",
             ),
+            (
+                |it| it.security.is_dns_token_unknown = true,
+                "CRITICAL  dns: this agent's DNS lookups fail: its ACL token for DNS no longer exists",
+            ),
             (|it| drop(it.servers.pop()), "0 more of 3 voters may fail: s2 does not respond"),
             (
                 |it| (1..3).for_each(|n| stop(it, n)),

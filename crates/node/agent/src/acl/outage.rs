@@ -56,6 +56,13 @@ impl AclResolver {
         cache.records.contains_key(&name) && !cache.has_ended(&digest, &name)
     }
 
+    /// Returns whether the agent has heard that a token is revoked or has expired. One that it has never used has not ended.
+    pub fn has_ended(&self, token: &Text) -> bool {
+        let Some(inner) = &self.inner else { return false };
+        let (digest, name) = (inner.digest(token), Name::of(token));
+        inner.cache().has_ended(&digest, &name)
+    }
+
     /// Notes that the servers have accepted DNS's token. If it was not known to be valid, they are asked about it soon.
     pub fn note_accepted(&self) {
         if let Some(inner) = &self.inner

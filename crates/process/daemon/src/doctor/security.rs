@@ -10,6 +10,15 @@ use super::timeout::bounded;
 /// A name that only rules for all names match.
 const ANY_NAME: &[u8] = b"\x01";
 
+/// What the servers say about a token and the access that it needs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Verdict {
+    Allowed,
+    Denied,
+    /// They have no such token.
+    Unknown,
+}
+
 /// The settings, which a reload doesn't change, and the tokens, which it may.
 #[derive(Debug, Clone)]
 pub(crate) struct Protection {
@@ -43,6 +52,7 @@ impl Protection {
             gaps: gaps.into_iter().filter_map(|(is_open, gap)| is_open.then_some(gap)).collect(),
             plain_http: settings.network.http.iter().filter_map(exposed).collect(),
             open_dns: open_dns.map(ToString::to_string).collect(),
+            is_dns_token_unknown: false,
         };
         let acl = &settings.acl.server;
         let may_deny = !settings.server.enabled || acl.default_policy == model::DefaultPolicy::Deny;
@@ -56,17 +66,23 @@ impl Protection {
 
     /// Adds what the tokens allow. One that can't be resolved now is left out; other rules report the cause.
     pub(super) async fn collect(&self, agent: &Agent) -> Security {
-        let allows = async |token: Text, needs: &[(Resource, &[u8], Access)]| {
+        let judge = async |token: Text, needs: &[(Resource, &[u8], Access)]| {
             let resolve = async { Ok::<_, String>(agent.acl().resolve(&token).await) };
-            match bounded(resolve).await.ok()? {
-                Ok(Authorization::Enforced(it)) if it.unresolved_error().is_some() => None,
-                Ok(it) => Some(
-                    needs
+            let verdict = match bounded(resolve).await {
+                Ok(Ok(Authorization::Enforced(it))) if it.unresolved_error().is_some() => None,
+                Ok(Ok(it)) => {
+                    let allows = needs
                         .iter()
-                        .all(|(resource, name, access)| it.allows(*resource, name, *access)),
-                ),
-                Err(error) => (*error.kind() == model::Error::AclNotFound).then_some(false),
-            }
+                        .all(|(resource, name, access)| it.allows(*resource, name, *access));
+                    Some(if allows { Verdict::Allowed } else { Verdict::Denied })
+                }
+                Ok(Err(error)) if *error.kind() == model::Error::AclNotFound => {
+                    Some(if token.is_empty() { Verdict::Denied } else { Verdict::Unknown })
+                }
+                Ok(Err(_)) | Err(_) => None,
+            };
+            // The agent remembers this without servers, and also if it enforces no rules itself.
+            if agent.acl().has_ended(&token) { Some(Verdict::Unknown) } else { verdict }
         };
         let dns =
             [(Resource::Service, ANY_NAME, Access::Read), (Resource::Node, ANY_NAME, Access::Read)];
@@ -75,15 +91,18 @@ impl Protection {
             [(Resource::Node, agent.node().as_bytes(), Access::Write)],
         );
         let (is_open, sees, writes) = tokio::join!(
-            allows(Text::default(), &open),
-            async { allows(self.dns_token.as_ref()?.get(), &dns).await },
-            allows(self.agent_token.get(), &node),
+            judge(Text::default(), &open),
+            async { judge(self.dns_token.as_ref()?.get(), &dns).await },
+            judge(self.agent_token.get(), &node),
         );
         let mut facts = self.configured.clone();
-        let is_open = is_open == Some(true) && !self.is_guarded_by_servers;
+        let is_open = is_open == Some(Verdict::Allowed) && !self.is_guarded_by_servers;
         facts.gaps.extend(is_open.then_some(SecurityGap::OpenAccess));
-        facts.gaps.extend((sees == Some(false)).then_some(SecurityGap::BlindDns));
-        facts.gaps.extend((writes == Some(false)).then_some(SecurityGap::NoAgentToken));
+        facts.gaps.extend((sees == Some(Verdict::Denied)).then_some(SecurityGap::BlindDns));
+        facts.is_dns_token_unknown = sees == Some(Verdict::Unknown);
+        facts.gaps.extend(
+            writes.is_some_and(|it| it != Verdict::Allowed).then_some(SecurityGap::NoAgentToken),
+        );
         facts
     }
 }

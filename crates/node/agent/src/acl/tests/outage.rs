@@ -99,6 +99,7 @@ async fn after_a_restart_without_servers_a_token_may_change_only_what_it_has_reg
     assert!(!elsewhere.allows(Resource::Service, b"web", Access::Read));
     assert!(run.tokens.is_known_valid(&"dns".into()));
     assert!(!run.tokens.is_known_valid(&"never seen".into()));
+    assert!(!run.tokens.has_ended(&"dns".into()) && !run.tokens.has_ended(&"never seen".into()));
     drop(run);
     let run = Run::start(&servers, dir.path(), DownPolicy::Deny).await;
     assert_eq!(run.may_change("app", "web").await, Ok(false));
@@ -137,6 +138,7 @@ async fn the_end_of_a_token_is_on_disk_before_any_request_reveals_it() {
         assert_eq!(run.may_change("app", "web").await, Err(Error::AclNotFound));
         assert_eq!(run.tokens.resolve(&"app".into()).await.unwrap_err(), Error::AclNotFound);
         assert!(!run.tokens.is_known_valid(&"dns".into()));
+        assert!(run.tokens.has_ended(&"dns".into()));
         assert_eq!(run.may_change("other", "db").await, Ok(true));
     }
 }
