@@ -44,6 +44,7 @@ pub(crate) struct Review {
     /// Whether an objection only gets reported.
     tolerates_objection: bool,
     is_whole: bool,
+    is_dry_run: bool,
     /// The secret of the request's token.
     caller: Text,
     objection: Option<String>,
@@ -65,6 +66,7 @@ impl Review {
             datacenter: (!takes_anything).then(|| local.config.datacenter.as_str().into()),
             tolerates_objection: options.foreign || options.dry_run,
             is_whole: options.part.is_none(),
+            is_dry_run: options.dry_run,
             caller: options.token.clone(),
             objection: None,
             tokens: TokenReview::default(),
@@ -135,6 +137,10 @@ impl Reviser for Review {
             )));
         }
         self.compare_tokens(snapshot, &live);
-        Ok(self.tokens.revision(snapshot, live.token(&self.caller).map(|it| &**it)))
+        let mut revision = self.tokens.revision(snapshot, live.token(&self.caller).map(|it| &**it));
+        if self.is_dry_run && self.is_whole {
+            live.keep_issued_tokens(snapshot, &mut revision);
+        }
+        Ok(revision)
     }
 }

@@ -131,6 +131,9 @@ impl OpenRestore {
         }
         state.succeed(live, self.archive_index, &self.follows)?;
         state.keep_takeover(live, self.snapshot_index);
+        if commit.terms.is_some() {
+            state.sessions.keep_lists(&live.sessions);
+        }
         if commit.terms.is_some() && live.has_had_keys() {
             state.succeed_keys(live);
         }

@@ -42,6 +42,8 @@ pub struct Revision {
     pub omitted_tokens: BTreeSet<TokenId>,
     /// A token to add.
     pub added_token: Option<AclToken>,
+    /// The tokens of the cluster that the commit of a restore keeps. Only a dry run adds them, since it commits nothing.
+    pub kept_tokens: Vec<AclToken>,
 }
 
 impl Revision {
@@ -60,7 +62,7 @@ impl Revision {
             }
         }
         let mut added = Vec::new();
-        if let Some(token) = &self.added_token {
+        for token in self.added_token.iter().chain(&self.kept_tokens) {
             acl::encode_token(&mut added, token);
         }
         out.write_all(&added)?;

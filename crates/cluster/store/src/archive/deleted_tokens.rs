@@ -1,10 +1,11 @@
 //! Decides which tokens of a snapshot a restore leaves out, so that it undoes no revocation by accident.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use model::{ANONYMOUS, AclToken, DeletedToken, Index, TokenId};
 
 use super::{Credentials, Provenance, Revision};
+use crate::tables::acl::Acls;
 use crate::tables::acl_accessor::accessor;
 use crate::tables::removed_tokens::Removal;
 use crate::tables::trust::TrustTable;
@@ -58,6 +59,23 @@ impl View {
         now_ms: u64,
     ) -> TokenReview {
         self.review(snapshot, self.shared_until(snapshot), rule, now_ms)
+    }
+
+    /// Completes a revision for the dry run of a whole restore, with the tokens that this state's authority keeps.
+    pub fn keep_issued_tokens(&self, snapshot: &Credentials, revision: &mut Revision) {
+        let state = self.state();
+        if state.trust.authority().is_none() {
+            return;
+        }
+        let saved = BTreeMap::from_iter(snapshot.tokens.iter().map(|it| (&it.id, it)));
+        for token in state.trust.keep_tokens(&state.acls, &Acls::default()).iter() {
+            let token = AclToken::clone(token);
+            if saved.get(&token.id).copied() != Some(&token) {
+                revision.added_token.take_if(|it| it.id == token.id);
+                revision.omitted_tokens.insert(TokenId(token.id.clone()));
+                revision.kept_tokens.push(token);
+            }
+        }
     }
 
     /// Returns this state, from which `later` has come, without the tokens that have to stay deleted.
@@ -193,7 +211,7 @@ impl TokenReview {
         };
         let is_lacking = |token: &&AclToken| snapshot.tokens.iter().all(|it| it.id != token.id);
         let added_token = of_request.filter(|_| may_lock_out).filter(is_lacking).cloned();
-        Revision { omitted_tokens, added_token }
+        Revision { omitted_tokens, added_token, kept_tokens: Vec::new() }
     }
 
     /// Returns the warnings of the restore. None has a secret.

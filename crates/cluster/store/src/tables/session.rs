@@ -42,6 +42,16 @@ impl Sessions {
         self.rows.insert(session.id, Arc::new(session));
     }
 
+    /// Gives the sessions of a snapshot, which has all checks in one list, the lists that they have in the replaced state.
+    pub(crate) fn keep_lists(&mut self, live: &Self) {
+        for before in live.iter().filter(|it| it.lists.is_some()) {
+            if let Some(saved) = self.get(before.id).filter(|it| it.checks == before.checks) {
+                let session = Session { lists: before.lists, ..Session::clone(saved) };
+                self.insert(session);
+            }
+        }
+    }
+
     /// Removes a session.
     pub(crate) fn remove(&mut self, id: Uuid) -> Option<Arc<Session>> {
         let session = self.rows.remove(&id)?;

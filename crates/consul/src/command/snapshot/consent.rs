@@ -116,10 +116,14 @@ pub(super) fn foresee(
     for warning in review.warnings() {
         console.eprintln(format_args!("Warning: {}", printable(&warning)));
     }
-    if review.omitted().is_empty() {
+    let mut revision = review.revision(credentials, None);
+    // The comparison of a part performs the restore, which keeps them itself.
+    if part.is_none() {
+        present.keep_issued_tokens(credentials, &mut revision);
+    }
+    if revision == snapshots::Revision::default() {
         return Ok(wanted);
     }
-    let revision = review.revision(credentials, None);
     let input = wanted
         .open(identities)
         .map_err(|why| anyhow!("{why}"))

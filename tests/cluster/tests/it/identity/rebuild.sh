@@ -95,3 +95,15 @@ fails 'No key' consul kv get bad
 fails 'ACL not found' as "$first" consul kv get good
 fails 'ACL not found' as "$leaked" consul kv get good
 eventually instances running
+
+# The snapshot lacks the tokens of the new servers, which a restore keeps. Both kinds of dry run know that.
+call() { curl -fsS -X PUT -H "X-Consul-Token: $CONSUL_HTTP_TOKEN" "127.0.0.1:8500/v1/$1" --data-binary "$2"; }
+consul snapshot restore -dry-run later.snap > foreseen || [ $? = 2 ]
+call snapshot/compare @later.snap >> foreseen
+[ "$(grep -c private/password foreseen)" = 2 ]
+fails '' grep 'DNS token of node' foreseen
+# A snapshot doesn't say in which list a session has named its checks, and that is no change.
+call session/create '{"Checks": ["serfHealth"], "NodeChecks": []}'
+consul snapshot save session.snap
+consul snapshot restore session.snap > restored
+fails '' grep -i session restored
