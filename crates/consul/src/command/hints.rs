@@ -21,14 +21,24 @@ pub(super) fn is_unknown_token(error: &anyhow::Error) -> bool {
     })
 }
 
-/// Prints the remedy for a token that lacks a permission, unless the message has advice of its own.
+/// What to do if the agent denies a token because no server tells it the token's rules.
+const UNRESOLVED_TOKEN: &str = "No server could check the token, so its permissions are not the cause. Repeat the \
+    command when the servers answer again; see 'consul status'. Until then, only the token in acl.tokens.agent_recovery manages this agent";
+
+/// Prints the remedy for a denied token, unless the message has advice of its own.
 pub(super) fn about_denial(error: &anyhow::Error, console: &mut Console<'_>) {
-    if cause::client_error(error).is_some_and(cause::is_permission_denied)
-        && console.client.as_ref().is_some_and(|it| !it.has_lacked_token())
-        && !format!("{error:#}").contains('\n')
+    let message = format!("{error:#}");
+    if !cause::client_error(error).is_some_and(cause::is_permission_denied)
+        || console.client.as_ref().is_none_or(Client::has_lacked_token)
+        || message.contains('\n')
     {
-        console.eprintln("The token lacks that permission: grant it in one of the token's policies, or use another token");
+        return;
     }
+    console.eprintln(if message.contains(", and acl_down_policy is ") {
+        UNRESOLVED_TOKEN
+    } else {
+        "The token lacks that permission: grant it in one of the token's policies, or use another token"
+    });
 }
 
 /// Returns what to do if nothing listens at the client's address.
@@ -122,6 +132,20 @@ mod tests {
                 client::Config { address: address.parse().unwrap(), ..client::Config::default() };
             let hint = no_listener(Some(&Client::new(config).unwrap()));
             assert!(hint.contains(expected), "{address}: {hint}");
+        }
+    }
+
+    #[test]
+    fn a_denial_without_servers_does_not_blame_the_token() {
+        use crate::command::mock_agent::{MockAgent, MockResponse};
+
+        let outage = "Permission denied: the token cannot be resolved (No known Consul servers), and \
+                      acl_down_policy is \"extend-cache\"";
+        for (body, is_outage) in [(outage, true), ("Permission denied", false)] {
+            let mock = MockAgent::tcp(move |_| MockResponse::status(403, body));
+            let (_, text) = mock.run("acl set-agent-token", "-token=t dns secret");
+            assert_eq!(text.contains(UNRESOLVED_TOKEN), is_outage, "{text}");
+            assert_eq!(text.contains("lacks that permission"), !is_outage, "{text}");
         }
     }
 
