@@ -3,7 +3,7 @@
 //! | file in the data directory | content | synced |
 //! | --- | --- | --- |
 //! | `services/<md5 of the id>` | a service and its token | yes |
-//! | `checks/<md5 of the id>` | a check, its definition, and its token | yes |
+//! | `checks/<md5 of the id>` | a check, its definition, its token, and how its TTL began | yes |
 //! | `checks/state/<md5 of the id>` | the last status of a TTL check, and when it expires | no |
 //!
 //! A synced file is replaced atomically. The others are overwritten in place, which a crash of this
@@ -33,7 +33,7 @@ mod load;
 mod shape;
 
 pub(super) use check_file::unusable;
-use check_file::{check_json, parse_check};
+use check_file::{parse_check, registration_json};
 pub(super) use load::load;
 use shape::{KindShape, ServiceShape};
 
@@ -171,10 +171,10 @@ impl Batch {
             }
             FileChange::Check { check, definition } => {
                 let id = &check.check_id;
-                (CHECKS, id, Some(check_json(check, definition)), true)
+                (CHECKS, id, Some(registration_json(check, definition)), true)
             }
             FileChange::State { id, status, output, ttl, is_changed: _ } => {
-                let bytes = state_json(id, *status, output, unix_now() + ttl.as_secs());
+                let bytes = state_json(id, *status, output, deadline(*ttl));
                 (STATES, id, Some(bytes), false)
             }
             FileChange::RemoveService(id) => (SERVICES, id, None, true),
@@ -305,11 +305,14 @@ pub(super) fn md5(bytes: &[u8]) -> String {
     HEXLOWER.encode(&Md5::digest(bytes))
 }
 
-/// The current Unix time in seconds. The state of a TTL check survives a restart, and only the wall
-/// clock does, too.
-fn unix_now() -> u64 {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH);
-    now.map_or(0, |now| now.as_secs())
+/// The current Unix time. The state of a TTL check survives a restart, and only the wall clock does, too.
+fn unix_now() -> Duration {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
+}
+
+/// The end of a TTL that starts now, in seconds since 1970. It is rounded up, so that no check expires early.
+fn deadline(ttl: Duration) -> u64 {
+    unix_now().saturating_add(ttl).as_secs().saturating_add(1)
 }
 
 #[derive(Serialize, Deserialize)]
@@ -380,7 +383,7 @@ fn state_json(id: &Text, status: Status, output: &Text, expires: u64) -> Vec<u8>
     })
 }
 
-fn parse_state(bytes: &[u8], now: u64) -> Result<(Text, PersistedCheckState), FileError> {
+fn parse_state(bytes: &[u8], now: Duration) -> Result<(Text, PersistedCheckState), FileError> {
     let file: StateFile<'_> = serde_json::from_slice(bytes)?;
     let id = text(&file.check_id);
     let status = Status::from_name(file.status.as_bytes())
@@ -390,7 +393,7 @@ fn parse_state(bytes: &[u8], now: u64) -> Result<(Text, PersistedCheckState), Fi
         id: id.clone(),
         status,
         output: text(&file.output),
-        remaining: Duration::from_secs(expires.saturating_sub(now)),
+        remaining: Duration::from_secs(expires).saturating_sub(now),
     };
     Ok((id, check_state))
 }
@@ -409,9 +412,9 @@ pub(crate) fn fuzz(bytes: &[u8]) {
     }
     check_file::salvage(bytes, "CheckID");
     results::fuzz(bytes);
-    let now = 1_480_000_000;
+    let now = Duration::from_secs(1_480_000_000);
     if let Ok((id, read)) = parse_state(bytes, now) {
-        let expires = now + read.remaining.as_secs();
+        let expires = (now + read.remaining).as_secs();
         let written = state_json(&id, read.status, &read.output, expires);
         assert_eq!(parse_state(&written, now).ok(), Some((id, read)));
     }

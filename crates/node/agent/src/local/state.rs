@@ -26,6 +26,7 @@ mod service_checks;
 mod service_table;
 mod status;
 mod timers;
+mod ttl_states;
 mod validate;
 
 pub(super) use queue::{Item, Queue, Requester};
@@ -79,6 +80,8 @@ pub(super) struct State {
     disables_file_scripts: bool,
     /// Whether registrations are persisted.
     is_persistent: bool,
+    /// Whether the agent's last run was in this boot.
+    is_same_boot: bool,
     discards_output: bool,
     /// The limit of all checks' outputs, in bytes.
     output_max: usize,
@@ -108,7 +111,7 @@ pub(super) struct State {
     output_deadlines: BTreeSet<(Instant, Text)>,
     /// When critical checks deregister their services.
     reap_deadlines: BTreeSet<(Instant, Text)>,
-    /// The last reported states of TTL checks, as persisted.
+    /// The persisted states of TTL checks, including expired ones.
     ttl_states: BTreeMap<Text, TtlState>,
     /// When services that are critical for too long were last searched.
     reaped_at: Option<Instant>,
@@ -203,12 +206,11 @@ pub(super) struct Removal {
     pub(super) checks: Vec<Text>,
 }
 
-/// The reported state of a TTL check, and its expiry.
-#[derive(Debug, Clone)]
+/// The persisted state of a TTL check.
+#[derive(Debug, Clone, PartialEq, Eq)]
 struct TtlState {
     status: Status,
     output: Text,
-    expires: Instant,
 }
 
 /// Work that follows from a change.
@@ -227,7 +229,7 @@ pub(super) enum Effect {
 enum PreviousResult {
     /// It is kept.
     Kept,
-    /// It is discarded, except for a TTL check whose reported state has not expired.
+    /// It is discarded.
     Discarded,
 }
 
@@ -250,6 +252,7 @@ impl State {
             api_scripts: config.api_scripts,
             disables_file_scripts: config.disables_file_scripts,
             is_persistent: config.data_dir.is_some(),
+            is_same_boot: config.boot.is_same(),
             discards_output: config.checks.discards_output,
             output_max: config.checks.output_max,
             was_compared: false,

@@ -45,8 +45,10 @@ const WAITERS_MAX: usize = 4096;
 /// applied.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The delay of writes that only extend the validity of an unchanged state.
-const WRITE_DELAY_MAX: Duration = Duration::from_secs(1);
+/// The pause before a write that only extends the validity of unchanged states, counted from the last write.
+///
+/// A crash loses the heartbeats of at most this time, and their checks then expire by the heartbeats before.
+const WRITE_PAUSE: Duration = Duration::from_millis(100);
 
 /// The task that changes the local state, runs the checks, and synchronises the catalog.
 pub struct LocalStateTask {
@@ -144,7 +146,9 @@ struct RunningTask {
     batch: Batch,
     /// When these are written, if no request waits for them.
     batch_due: Option<Instant>,
-    /// Whether a request waits for them.
+    /// When the pause after the last write ends.
+    pause_ends: Instant,
+    /// Whether a request waits for the changes.
     batch_is_urgent: bool,
     /// The number of this batch.
     batch_number: u64,
@@ -233,6 +237,7 @@ impl RunningTask {
             call: None,
             batch: Batch::default(),
             batch_due: None,
+            pause_ends: Instant::now(),
             batch_is_urgent: false,
             batch_number: 1,
             writing: None,
@@ -414,7 +419,7 @@ impl RunningTask {
                 if self.config.data_dir.is_some() {
                     self.batch.add(&file_change);
                     self.batch_is_urgent |= !file_change.may_wait();
-                    self.batch_due.get_or_insert_with(|| Instant::now() + WRITE_DELAY_MAX);
+                    self.batch_due.get_or_insert(self.pause_ends);
                 }
             }
         }
@@ -490,6 +495,7 @@ impl RunningTask {
         let data_dir: PathBuf = self.config.data_dir.clone()?;
         let batch = std::mem::take(&mut self.batch);
         self.batch_number += 1;
+        self.pause_ends = Instant::now() + WRITE_PAUSE;
         (self.batch_due, self.batch_is_urgent) = (None, false);
         Some(Box::pin(run_blocking(move || batch.write(&data_dir))))
     }

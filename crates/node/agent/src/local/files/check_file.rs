@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::shape::{EXPIRED_TTL, KindShape};
-use super::{FROM_THE_API, FileError, json};
+use super::{FROM_THE_API, FileError, deadline, json};
 use crate::definition::{CheckDefinition, CheckKind};
 use crate::local::state::is_maintenance;
 
@@ -27,6 +27,16 @@ pub(super) struct StoredCheck {
     pub(super) reason: Text,
     /// The file in today's form, if it has another one.
     pub(super) rewritten: Option<Vec<u8>>,
+    pub(super) ttl_start: Option<TtlStart>,
+}
+
+/// The status of a TTL check at its registration, unless that was critical. It applies until there is a state file.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct TtlStart {
+    pub(super) status: String,
+    /// Seconds since 1970.
+    pub(super) expires: u64,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -42,6 +52,9 @@ struct CheckFile<K> {
     /// in the original, which has no `Args`. Later releases of Consul ignore a negative TTL.
     #[serde(rename = "chktype", skip_deserializing, skip_serializing_if = "Option::is_none")]
     for_the_original: Option<Value>,
+    /// Consul ignores it.
+    #[serde(rename = "TTLStart", default, skip_serializing_if = "Option::is_none")]
+    ttl_start: Option<TtlStart>,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -72,8 +85,23 @@ struct CheckShape {
     timeout: String,
 }
 
-/// Encodes a check. The file doesn't depend on its results, since every program starts it as critical.
+/// Encodes a check that is being registered, which starts its TTL.
+pub(super) fn registration_json(check: &Check, definition: &CheckDefinition) -> Vec<u8> {
+    let ttl_start = match definition.kind {
+        Some(CheckKind::Ttl(ttl)) if !check.is_critical() => {
+            Some(TtlStart { status: check.status.to_string(), expires: deadline(ttl) })
+        }
+        _ => None,
+    };
+    encode(check, definition, ttl_start)
+}
+
+/// Encodes a check that every program starts as critical.
 pub(super) fn check_json(check: &Check, definition: &CheckDefinition) -> Vec<u8> {
+    encode(check, definition, None)
+}
+
+fn encode(check: &Check, definition: &CheckDefinition, ttl_start: Option<TtlStart>) -> Vec<u8> {
     let kind = definition.kind.as_ref();
     let fixed = if is_maintenance(&check.check_id) {
         CheckType::Maintenance
@@ -106,12 +134,14 @@ pub(super) fn check_json(check: &Check, definition: &CheckDefinition) -> Vec<u8>
         token: definition.token.to_string(),
         source: FROM_THE_API.to_owned(),
         for_the_original: definition.runs_scripts().then(|| json!({"TTL": EXPIRED_TTL.0})),
+        ttl_start,
     })
 }
 
 /// Decodes a check. One whose `ChkType` is unusable is no error, and its file stays as it is for the program that wrote it.
 pub(super) fn parse_check(bytes: &[u8]) -> Result<(Text, StoredCheck), FileError> {
-    let CheckFile::<Value> { check: shape, chk_type, token, .. } = serde_json::from_slice(bytes)?;
+    let CheckFile::<Value> { check: shape, chk_type, token, ttl_start, .. } =
+        serde_json::from_slice(bytes)?;
     let check = Check {
         node: shape.node.into(),
         check_id: shape.check_id.into(),
@@ -129,15 +159,19 @@ pub(super) fn parse_check(bytes: &[u8]) -> Result<(Text, StoredCheck), FileError
         ..CheckDefinition::default()
     };
     let usable = |definition: CheckDefinition, reason: Text| {
-        let rewritten = Some(check_json(&check, &definition)).filter(|it| it != bytes);
-        StoredCheck { definition, reason, rewritten }
+        let rewritten =
+            Some(encode(&check, &definition, ttl_start.clone())).filter(|it| it != bytes);
+        StoredCheck { definition, reason, rewritten, ttl_start }
     };
     let stored = match chk_type.map(|kind| KindShape::complete(kind, &fixed)) {
         None => usable(fixed, check.output.clone()),
         Some(Ok(definition)) => usable(definition, Text::default()),
-        Some(Err(problem)) => {
-            StoredCheck { definition: fixed, reason: unusable(&problem), rewritten: None }
-        }
+        Some(Err(problem)) => StoredCheck {
+            definition: fixed,
+            reason: unusable(&problem),
+            rewritten: None,
+            ttl_start: None,
+        },
     };
     Ok((check.check_id, stored))
 }

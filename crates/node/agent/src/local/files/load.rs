@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use data_encoding::HEXLOWER;
 use model::{Check, DERIVED_CHECK, SERVICE_MAINTENANCE, Text};
@@ -15,12 +15,12 @@ use platform::file::create_parents;
 use ring::digest::{SHA256, digest};
 use serde_json::Value;
 
-use super::check_file::{check_json, parse_check, salvage, unusable};
+use super::check_file::{TtlStart, check_json, parse_check, salvage, unusable};
 use super::{
-    Batch, CHECKS, DAMAGED, FILE_BYTES_MAX, FileError, PersistedState, SERVICES, STATES, file_name,
-    parse_service, parse_state, read_limited, unix_now,
+    Batch, CHECKS, DAMAGED, FILE_BYTES_MAX, FileError, PersistedCheckState, PersistedState,
+    SERVICES, STATES, file_name, parse_service, parse_state, read_limited, state_json, unix_now,
 };
-use crate::definition::CheckDefinition;
+use crate::definition::{CheckDefinition, Status};
 use crate::local::results;
 use crate::local::state::ITEMS_MAX;
 
@@ -32,21 +32,51 @@ const GUESSED_CHECKS_MAX: usize = 16;
 
 /// Reads all persisted registrations, and brings their files into today's form.
 pub(in crate::local) fn load(data_dir: &Path) -> PersistedState {
-    let (mut persisted, now) = (PersistedState::default(), unix_now());
+    let mut persisted = PersistedState::default();
     let directory = |name| Directory { data_dir, name };
     for (id, (service, checks)) in directory(SERVICES).read(parse_service).files {
         persisted.services.push(service);
         persisted.defined_checks.push((id, checks));
     }
-    load_checks(&directory(CHECKS), &mut persisted);
-    let states = directory(STATES).read(|bytes| parse_state(bytes, now));
-    persisted.states = states.files.into_values().collect();
+    let ttl_starts = load_checks(&directory(CHECKS), &mut persisted);
+    persisted.states = load_states(&directory(STATES), ttl_starts);
     persisted.results = results::read(data_dir);
     persisted
 }
 
-/// Reads the checks. Each unreadable file is replaced by a critical check, since its service would look healthy without one.
-fn load_checks(directory: &Directory<'_>, persisted: &mut PersistedState) {
+/// Reads the states of TTL checks. A check without a state file has the state of its registration.
+fn load_states(
+    directory: &Directory<'_>,
+    ttl_starts: Vec<(Text, TtlStart)>,
+) -> Vec<PersistedCheckState> {
+    let now = unix_now();
+    let Listing { mut files, unreadable } = directory.read(|bytes| parse_state(bytes, now));
+    let damaged: BTreeSet<String> = unreadable.into_iter().map(|file| file.name).collect();
+    let mut batch = Batch::default();
+    for (id, start) in ttl_starts {
+        let output = Text::default();
+        if !damaged.is_empty() && damaged.contains(&file_name(&id)) {
+            // The lost heartbeat may have been a failure, so the registration's status must never return.
+            batch.insert(STATES, &id, Some(state_json(&id, Status::Critical, &output, 0)), false);
+        } else if let Some(status) = Status::from_name(start.status.as_bytes()) {
+            let remaining = Duration::from_secs(start.expires).saturating_sub(now);
+            files.entry(id.clone()).or_insert(PersistedCheckState {
+                id,
+                status,
+                output,
+                remaining,
+            });
+        }
+    }
+    // Errors are logged.
+    let _ = batch.write(directory.data_dir);
+    files.into_values().collect()
+}
+
+/// Reads the checks, and returns how their TTLs began.
+///
+/// Each unreadable file is replaced by a critical check, since its service would look healthy without one.
+fn load_checks(directory: &Directory<'_>, persisted: &mut PersistedState) -> Vec<(Text, TtlStart)> {
     let Listing { files, unreadable } = directory.read(parse_check);
     let guesses = guess_ids(&unreadable, persisted);
     for file in unreadable {
@@ -65,8 +95,9 @@ fn load_checks(directory: &Directory<'_>, persisted: &mut PersistedState) {
         persisted.reasons.insert(definition.id.clone(), reason);
         persisted.checks.push(definition);
     }
-    let mut batch = Batch::default();
+    let (mut batch, mut ttl_starts) = (Batch::default(), Vec::new());
     for (id, check) in files {
+        ttl_starts.extend(check.ttl_start.map(|it| (id.clone(), it)));
         if let Some(bytes) = check.rewritten {
             batch.insert(CHECKS, &id, Some(bytes), true);
         }
@@ -77,6 +108,7 @@ fn load_checks(directory: &Directory<'_>, persisted: &mut PersistedState) {
     }
     // Errors are logged, and the old form is good enough for this program.
     let _ = batch.write(directory.data_dir);
+    ttl_starts
 }
 
 /// Returns the ids of check and service for each unreadable file that is named after a likely check of a persisted service.

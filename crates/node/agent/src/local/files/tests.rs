@@ -1,5 +1,6 @@
 use std::fs;
 
+use super::check_file::check_json;
 use super::*;
 use crate::definition::{Alias, HttpRequest, Script, Timing, TlsOptions};
 
@@ -158,7 +159,7 @@ fn persisted_state_round_trips() {
     assert_eq!((&check_state.id, check_state.status), (&"c0".into(), Status::Passing));
     assert!(
         check_state.remaining > Duration::from_secs(50)
-            && check_state.remaining <= Duration::from_secs(60)
+            && check_state.remaining <= Duration::from_secs(61)
     );
 
     let mut batch = Batch::default();
@@ -174,7 +175,7 @@ fn persisted_state_round_trips() {
 fn ttl_state_is_valid_until_it_expires() {
     let state = state_json(&"c".into(), Status::Warning, &"hm".into(), 100);
     let left = |now| {
-        let (_, check_state) = parse_state(&state, now).unwrap();
+        let (_, check_state) = parse_state(&state, Duration::from_secs(now)).unwrap();
         check_state.remaining.as_secs()
     };
     assert_eq!(left(99), 1);
@@ -287,7 +288,8 @@ fn documented_examples_match() {
     };
     let again = check_json(&of_web, &definition);
     assert_eq!(String::from_utf8(again).unwrap(), example("check"));
-    let (_, check_state) = parse_state(example("state").as_bytes(), 1_479_796_419).unwrap();
+    let (_, check_state) =
+        parse_state(example("state").as_bytes(), Duration::from_secs(1_479_796_419)).unwrap();
     assert_eq!(check_state.remaining, Duration::from_secs(10));
     let again = state_json(&check_state.id, check_state.status, &check_state.output, 1_479_796_429);
     assert_eq!(String::from_utf8(again).unwrap(), example("state"));
@@ -401,4 +403,26 @@ fn ids_inside_of_the_definition_are_ignored() {
         "ChkType":{"ID":[],"CheckID":7,"Name":null,"ServiceID":{},"TTL":30000000000}}"#;
     fs::write(dir.path().join("checks").join(file_name(&"c".into())), file).unwrap();
     assert_eq!(load(dir.path()).checks.len(), 1);
+}
+
+#[test]
+fn a_registration_holds_its_ttl_state_until_there_is_a_state_file() {
+    let mut batch = Batch::default();
+    batch.add(&FileChange::Check {
+        check: Arc::new(Check { status: "passing".into(), ..check("c") }),
+        definition: Box::new(definition("c", Some(CheckKind::Ttl(Duration::from_secs(3600))))),
+    });
+    let dir = written(batch);
+    assert!(!dir.path().join(STATES).exists());
+    let loaded = || Vec::from_iter(load(dir.path()).states.iter().map(|it| it.status));
+    for _ in 0..2 {
+        assert_eq!(loaded(), [Status::Passing]);
+    }
+    let file = dir.path().join(STATES).join(file_name(&"c".into()));
+    overwrite(&file, &state_json(&"c".into(), Status::Warning, &"".into(), 1)).unwrap();
+    assert_eq!(loaded(), [Status::Warning]);
+    fs::write(&file, "{").unwrap();
+    for _ in 0..2 {
+        assert!(!loaded().contains(&Status::Passing));
+    }
 }

@@ -9,8 +9,7 @@ use tokio::time::Instant;
 
 use super::validate::{deregister_after, invalid_check_type, too_many, validate_check};
 use super::{
-    Effect, ITEMS_MAX, Item, LocalCheck, Origin, PreviousResult, State, TtlState, good_result,
-    is_maintenance,
+    Effect, ITEMS_MAX, Item, LocalCheck, Origin, PreviousResult, State, good_result, is_maintenance,
 };
 use crate::definition::{CheckDefinition, CheckKind, Status};
 use crate::local::LocalError;
@@ -110,7 +109,6 @@ impl State {
         let was_not_run =
             definition.kind.is_some() && old.as_ref().is_some_and(|it| it.kind.is_none());
         let previous = if was_not_run { PreviousResult::Discarded } else { previous };
-        self.discard_expired_ttl_state(&key, &definition, now);
         let check = Arc::new(self.initial_check(&definition, old.as_ref(), previous));
         self.persist_check(&check, &definition, origin, old.as_ref());
         let is_same = old.as_ref().is_some_and(|old| {
@@ -158,6 +156,7 @@ impl State {
             check,
         };
         self.index_check(key.clone(), local_check, now);
+        self.renew_ttl_state(&key);
         if previous == PreviousResult::Kept && old.is_some_and(|it| it.critical_since.is_some()) {
             self.start_reap_timer(&key, now);
         }
@@ -247,34 +246,14 @@ impl State {
             CheckType::Unspecified
         };
         check.set_kind(definition.kind.as_ref().map_or(fixed, CheckKind::check_type));
-        let ttl_state = self.ttl_states.get(&definition.id.to_lowercase());
         if let Some(old) = old.filter(|_| previous == PreviousResult::Kept) {
             check.status = old.check.status.clone();
             check.output = old.check.output.clone();
-        } else if let Some(ttl_state) = ttl_state {
-            check.status = Text::from(ttl_state.status.name());
-            check.output = ttl_state.output.clone();
         }
         if self.discards_output {
             check.output = Text::default();
         }
         check
-    }
-
-    /// Discards the reported state of a check if it has expired.
-    fn discard_expired_ttl_state(
-        &mut self,
-        key: &Text,
-        definition: &CheckDefinition,
-        now: Instant,
-    ) {
-        let is_ttl = matches!(definition.kind, Some(CheckKind::Ttl(_)));
-        let counts = |saved: &TtlState| is_ttl && saved.expires > now;
-        if self.ttl_states.get(key).is_some_and(|saved| !counts(saved)) {
-            self.ttl_states.remove(key);
-            let id = definition.id.clone();
-            self.effects.push(Effect::Persist(FileChange::RemoveState(id)));
-        }
     }
 
     /// Starts running a check, if it needs a runner, and returns its generation.

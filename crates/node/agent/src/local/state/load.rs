@@ -7,9 +7,7 @@ use model::{Text, TextMap};
 use tokio::time::Instant;
 
 use super::validate::{check_registration_error, invalid_check_type};
-use super::{
-    Effect, FOREVER, GoodResult, Item, Origin, PreviousResult, RESTART_TIME, State, TtlState,
-};
+use super::{Effect, FOREVER, GoodResult, Item, Origin, PreviousResult, RESTART_TIME, State};
 use crate::definition::{CheckDefinition, ServiceDefinition, Status};
 use crate::local::files::{FileChange, PersistedState};
 use crate::local::results::LastResult;
@@ -27,21 +25,6 @@ impl State {
         persisted: PersistedState,
         now: Instant,
     ) -> Result<(), LocalError> {
-        let mut ids = Vec::with_capacity(persisted.states.len());
-        for ttl_state in persisted.states {
-            // A check that is still updated writes a new file.
-            if ttl_state.remaining.is_zero() {
-                self.effects.push(Effect::Persist(FileChange::RemoveState(ttl_state.id)));
-                continue;
-            }
-            ids.push(ttl_state.id.clone());
-            let saved = TtlState {
-                status: ttl_state.status,
-                output: ttl_state.output,
-                expires: now + ttl_state.remaining.min(FOREVER),
-            };
-            self.ttl_states.insert(ttl_state.id.to_lowercase(), saved);
-        }
         for definition in definitions.services {
             self.put_defined_service(definition, now)?;
         }
@@ -61,13 +44,7 @@ impl State {
             let reason = persisted.reasons.get(&definition.id).cloned();
             self.restore_check(definition, reason, now);
         }
-        for id in ids {
-            let key = id.to_lowercase();
-            if !self.checks.contains_key(&key) {
-                self.ttl_states.remove(&key);
-                self.effects.push(Effect::Persist(FileChange::RemoveState(id)));
-            }
-        }
+        self.restore_ttl_states(persisted.states, now);
         for result in persisted.results {
             self.restore_result(result, now);
         }

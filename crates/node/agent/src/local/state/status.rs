@@ -7,11 +7,10 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::time::Instant;
 
-use super::{Effect, Item, OUTPUT_SLACK, State, TtlState, good_result};
+use super::{Item, OUTPUT_SLACK, State, good_result};
 use crate::checks;
 use crate::definition::{CheckKind, Status};
 use crate::local::LocalError;
-use crate::local::files::FileChange;
 
 impl State {
     /// Updates the status of a TTL check.
@@ -40,18 +39,7 @@ impl State {
         local_check.last_output.clone_from(&output);
         let id = local_check.check.check_id.clone();
         self.ttl_deadlines.insert((expires, key.clone()));
-        if self.is_persistent {
-            let saved = TtlState { status, output: output.clone(), expires };
-            let before = self.ttl_states.insert(key.clone(), saved);
-            let is_same = |before: &TtlState| (before.status, &before.output) == (status, &output);
-            self.effects.push(Effect::Persist(FileChange::State {
-                id,
-                status,
-                output: output.clone(),
-                ttl,
-                is_changed: !before.is_some_and(|before| is_same(&before)),
-            }));
-        }
+        self.save_ttl_state(id, status, output.clone(), ttl);
         let enqueued_before = self.queue.enqueue_count();
         self.update(&key, status, output, now);
         Ok(self.position_if_queued_since(&key, enqueued_before))

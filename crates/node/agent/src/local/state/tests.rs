@@ -6,6 +6,7 @@ use crate::local::files::PersistedState;
 use crate::local::{Definitions, LocalError, Maintenance};
 
 mod options;
+mod ttl_states;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -734,6 +735,13 @@ fn configured_definitions_replace_persisted_ones() {
             FileChange::RemoveService("web".into()),
             FileChange::RemoveCheck("service:web".into()),
             FileChange::RemoveCheck("c".into()),
+            FileChange::State {
+                id: "c".into(),
+                status: Status::Passing,
+                output: Text::default(),
+                ttl: 10 * SECOND,
+                is_changed: true
+            },
         ]
     );
     assert_eq!(fixture.status("c"), "passing");
@@ -800,19 +808,26 @@ fn persisted_state_is_restored() {
     assert_eq!(
         file_changes.collect::<Vec<_>>(),
         [
-            FileChange::RemoveState("long ago".into()),
             FileChange::RemoveService("file".into()),
             FileChange::RemoveCheck("service:file".into()),
             FileChange::RemoveState("lost".into()),
             FileChange::RemoveCheck("lost".into()),
+            FileChange::State {
+                id: "on api".into(),
+                status: Status::Passing,
+                output: "before".into(),
+                ttl: 10 * SECOND,
+                is_changed: true
+            },
             FileChange::RemoveState("No check".into()),
+            FileChange::RemoveState("long ago".into()),
         ],
-        "restored state is not written again"
+        "restored state is written again only if it outlasts its TTL"
     );
     let runs = effects.iter().filter(|effect| matches!(effect, Effect::StartCheck { .. }));
     assert_eq!(runs.count(), 1, "and no script is run");
-    fixture.advance(10 * SECOND - Duration::from_millis(1));
-    assert_eq!(fixture.status("said"), "passing", "the TTL restarts");
+    fixture.advance(5 * SECOND - Duration::from_millis(1));
+    assert_eq!(fixture.status("said"), "passing", "the TTL goes on");
     fixture.advance(SECOND);
     assert_eq!(fixture.status("said"), "critical");
     fixture.advance(600 * SECOND);
