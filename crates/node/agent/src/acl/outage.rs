@@ -1,4 +1,4 @@
-//! What a token may do while no server answers: heartbeats, deregistrations, and the copies of DNS.
+//! What a token may do while no server answers: report, read, maintain and deregister its own services, and use the copies of DNS.
 //!
 //! These rely on what the servers have last said, also before a restart. A token whose end the agent has heard of gets nothing.
 
@@ -18,7 +18,7 @@ use crate::local::Registrant;
 const PATIENCE: Duration = Duration::from_millis(200);
 
 impl AclResolver {
-    /// Like [`Self::resolve`], for a heartbeat or a deregistration of what `registrant` has registered.
+    /// Like [`Self::resolve`], for a request that concerns only what `registrant` has registered.
     ///
     /// It doesn't wait for silent servers if the agent knows enough about the token.
     ///
@@ -46,6 +46,22 @@ impl AclResolver {
             }
         }
         inner.look_up(token, &digest).await
+    }
+
+    /// Like [`Self::resolve_for`], for the instances of one service, which several tokens may have registered.
+    ///
+    /// # Errors
+    /// Those of [`Self::resolve`].
+    pub async fn resolve_for_any(
+        &self,
+        token: &Text,
+        registrants: Vec<Registrant>,
+    ) -> Result<Authorization, Error> {
+        let registrant = self.enforcing().and_then(|inner| {
+            let digest = inner.digest(token);
+            registrants.into_iter().max_by_key(|it| inner.digest(&it.token) == digest)
+        });
+        self.resolve_for(token, registrant).await
     }
 
     /// Returns whether the servers have confirmed DNS's token, and the agent knows of no revocation or expiry since then.

@@ -1,4 +1,4 @@
-//! The tokens with which services and checks are registered. Without servers, they may still report and deregister these.
+//! The tokens with which services and checks are registered. Without servers, they may still read and change these.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -63,6 +63,13 @@ impl LocalState {
     /// Returns who has registered the service with this id.
     pub fn registrant_of_service(&self, id: &Text) -> Option<Registrant> {
         self.shared.state().registrant_of_service(&id.to_lowercase())
+    }
+
+    /// Returns who has registered the services with exactly this name.
+    pub fn registrants_of_name(&self, name: &Text) -> Vec<Registrant> {
+        let state = self.shared.state();
+        let named = state.services.iter().filter(|(_, it)| it.service.name == *name);
+        named.filter_map(|(key, _)| state.registrant_of_service(key)).collect()
     }
 
     /// Returns who has registered the check with this id.

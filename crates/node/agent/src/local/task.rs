@@ -183,7 +183,7 @@ struct Waiter {
     position: u64,
     /// Whether no request to the servers may be in progress.
     awaits_idle: bool,
-    /// Whether it is a heartbeat or a deregistration, which don't wait for servers that are away.
+    /// Whether it is a heartbeat, a deregistration or a service's maintenance, which don't wait for servers that are away.
     is_impatient: bool,
     outcome: Result<(), LocalError>,
 }
@@ -434,7 +434,12 @@ impl RunningTask {
         let awaits_idle = matches!(change, Change::AwaitSync);
         let is_heartbeat = matches!(change, Change::UpdateTtl { .. });
         let is_impatient = is_heartbeat
-            || matches!(change, Change::DeregisterService(_) | Change::DeregisterCheck(_));
+            || matches!(
+                change,
+                Change::DeregisterService(_)
+                    | Change::DeregisterCheck(_)
+                    | Change::ServiceMaintenance { .. }
+            );
         let outcome = self.change(|state| {
             state.authorize(&change, &authorization)?;
             state.queue.current_requester = requester;

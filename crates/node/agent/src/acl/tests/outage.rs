@@ -208,3 +208,25 @@ async fn a_record_ends_with_the_last_registration_of_its_token() {
     run.local.deregister_service("db".into()).await.unwrap();
     until_saved(dir.path(), |records| !records.contains_key(&Name::of(&"other".into()))).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn without_servers_each_registrant_of_a_name_reads_its_health_and_no_other() {
+    let servers = Servers::default();
+    let (run, dir) = Run::first(&servers, DownPolicy::ExtendCache).await;
+    drop(run);
+    servers.fail(Error::NoServers);
+    let run = Run::start(&servers, dir.path(), DownPolicy::ExtendCache).await;
+    for id in ["a", "z"] {
+        let service = Service { id: id.into(), name: "web".into(), ..Service::default() };
+        let definition = ServiceDefinition { service, checks: Vec::new(), token: id.into() };
+        run.local.register_service(definition).await.unwrap();
+    }
+    for (token, name, count) in [("app", "web", Some(3)), ("app", "db", None), ("dns", "web", None)]
+    {
+        let registrants = run.local.registrants_of_name(&name.into());
+        let authorization = run.tokens.resolve_for_any(&token.into(), registrants).await.unwrap();
+        let local = run.local.authorized_as(authorization);
+        assert_eq!(local.services_named(&name.into()).ok().map(|it| it.len()), count);
+        assert!(!matches!(local.service_health(&"db".into()), Ok(Some(_))));
+    }
+}

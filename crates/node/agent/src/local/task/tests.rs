@@ -120,6 +120,7 @@ async fn heartbeats_and_deregistrations_do_not_wait_for_silent_servers() {
     let noticed = began.elapsed();
     assert!(noticed < SECOND, "{noticed:?}");
     report(Status::Warning).await.unwrap();
+    agent.local.service_maintenance("old".into(), None, true, Text::default()).await.unwrap();
     agent.local.deregister_service("old".into()).await.unwrap();
     assert_eq!(began.elapsed(), noticed);
 

@@ -21,7 +21,7 @@ pub(crate) fn service(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let wait = call.bounded_wait(call.index_and_wait()?.1);
     let (pretty, format) = (call.pretty(), call.row_format());
     // The token may lose its permission during the wait, so it is resolved again.
-    let (before, after) = (call.local(), call.local());
+    let [before, after] = [(); 2].map(|()| call.local_for(LocalState::registrant_of_service));
     Ok(ResponseFuture::new(async move {
         let find = |local: &LocalState| {
             let service = local.service(&id).map_err(|error| permission_denied(&error))?;
@@ -43,7 +43,7 @@ pub(crate) fn service(call: Call<'_>) -> Result<ResponseFuture, Response> {
 /// Returns the health of one instance, also as the status code.
 pub(crate) fn by_id(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let id = Text::from(call.required_path_param("Missing serviceID")?);
-    let (local, is_text) = (call.local(), wants_text(&call));
+    let (local, is_text) = (call.local_for(LocalState::registrant_of_service), wants_text(&call));
     let (pretty, format) = (call.pretty(), call.row_format());
     Ok(ResponseFuture::new(async move {
         let health = local.await?.service_health(&id).map_err(|error| permission_denied(&error))?;
@@ -56,7 +56,7 @@ pub(crate) fn by_id(call: Call<'_>) -> Result<ResponseFuture, Response> {
 /// Returns the health of all instances of a service on this node, and the worst as the status code.
 pub(crate) fn by_name(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let name = Text::from(call.required_path_param("Missing service Name")?);
-    let (local, is_text) = (call.local(), wants_text(&call));
+    let (local, is_text) = (call.local_for_name(name.clone()), wants_text(&call));
     let (pretty, format) = (call.pretty(), call.row_format());
     Ok(ResponseFuture::new(async move {
         let local = local.await?;

@@ -30,8 +30,8 @@ impl Call<'_> {
         async move { Ok(local.authorized_as(authorization.await?).requested_by(token)) }
     }
 
-    /// Like [`Self::local`], for a heartbeat or a deregistration of the id in the path. These go on without servers.
-    fn local_for(
+    /// Like [`Self::local`], for a request that concerns only the id in the path. Its registrant needs no servers.
+    pub(super) fn local_for(
         &self,
         registrant: fn(&LocalState, &Text) -> Option<Registrant>,
     ) -> impl Future<Output = Result<LocalState, Response>> + Send + use<> {
@@ -41,6 +41,19 @@ impl Call<'_> {
             let resolved = agent.acl().resolve_for(&token, registrant(agent.local(), &id)).await;
             let authorization = resolved.map_err(|error| permission_denied(&error))?;
             Ok(agent.local().authorized_as(authorization).requested_by(author))
+        }
+    }
+
+    /// Like [`Self::local_for`], for a read of the services with this name.
+    pub(super) fn local_for_name(
+        &self,
+        name: Text,
+    ) -> impl Future<Output = Result<LocalState, Response>> + Send + use<> {
+        let (agent, token) = (self.api.agent.clone(), self.token());
+        async move {
+            let registrants = agent.local().registrants_of_name(&name);
+            let resolved = agent.acl().resolve_for_any(&token, registrants).await;
+            Ok(agent.local().authorized_as(resolved.map_err(|error| permission_denied(&error))?))
         }
     }
 }
@@ -228,7 +241,7 @@ pub(crate) fn node_maintenance(call: Call<'_>) -> Result<ResponseFuture, Respons
 pub(crate) fn service_maintenance(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let id = Text::from(call.required_path_param("Missing service ID")?);
     let (enable, reason, token) = read_maintenance(&call)?;
-    let local = call.local();
+    let local = call.local_for(LocalState::registrant_of_service);
     Ok(ResponseFuture::new(async move {
         let local = local.await?;
         local.require_service(&id).map_err(refusal)?;
