@@ -85,6 +85,10 @@ impl RecordFilter {
     pub fn keeps(&mut self, record: &RawRecord<'_>) -> Result<bool, StateError> {
         let Some(kind) = RecordKind::from_byte(record.kind) else { return Ok(false) };
         let object = record.bytes;
+        // Most records are keys, and every release writes all of their fields.
+        if kind == RecordKind::Kvs && super::kv::has_no_further_field(object) {
+            return Ok(true);
+        }
         enterprise::check_scope(object).map_err(|refusal| refused(record, refusal))?;
         if !may_have_later_fields(kind, object) {
             return Ok(true);

@@ -59,6 +59,11 @@ pub(super) fn encode_tombstone(out: &mut Vec<u8>, key: &[u8], index: Index) {
     encode(out, &KvParts { key, modify_index: index, ..KvParts::default() });
 }
 
+/// Returns whether a record has as many fields as [`encode`] writes.
+pub(super) fn has_no_further_field(bytes: &[u8]) -> bool {
+    matches!(Decoder::new(bytes).map(), Ok(Some(fields)) if fields as usize == FIELDS.len())
+}
+
 pub(super) fn decode(bytes: &[u8]) -> Result<KvParts<'_>, InvalidRecord> {
     decode_as(bytes, "failed inserting kvs entry")
 }
