@@ -1,5 +1,14 @@
 //! The command `drill`: a cluster from the manual's commands loses all its servers again and again, under constant writes,
 //! and the manual's commands rebuild it from an S3 server.
+//!
+//! It has these targets:
+//!
+//! | measure | target |
+//! | --- | --- |
+//! | age of the oldest acknowledged write that was lost, at the moment of the disaster | 3 s |
+//! | the same while a rebuild has only its first server | 5 s |
+//! | from the first write of a rebuilt server until `snapshot status` succeeds | 5 s |
+//! | median of `snapshot sync`, beyond an upload with `curl` | 100 ms |
 
 mod gate;
 mod servers;

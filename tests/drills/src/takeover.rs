@@ -1,5 +1,9 @@
 //! The command `takeover`: our servers take a datacenter over from HashiCorp's, and hand it back, under load and with a
 //! checker. HashiCorp's client agents run throughout.
+//!
+//! A round fails if an acknowledged write or a session is lost, a lock is held twice, a watcher misses a change, or DNS
+//! denies a service. The pause of writes is the longest time between two acknowledged ones at a client, which rests 50
+//! ms between writes. A DNS lookup without a response counts for 2 s.
 
 pub(crate) mod agent;
 pub(crate) mod federation;

@@ -3,6 +3,10 @@
 //! The servers are the real ones, every agent's decisions are those of [`authority::renewal`], and the real verifiers
 //! judge each connection. The calendar skips a week in each second, while timeouts and pauses keep their lengths.
 //! `events.rs` has what happens in a week, and `audit.rs` what must hold.
+//!
+//! Certificates last 13 weeks, so agents have far fewer attempts to renew one than in production.
+//! Keys and signatures come from the system's generator, so a seed repeats its plan, but not each event.
+//! The TLS handshake, the files and the backup are not simulated; `tests/cluster/tests/it/identity` runs them.
 
 mod audit;
 mod enrollment;
