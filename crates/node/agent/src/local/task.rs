@@ -48,7 +48,7 @@ const SERVER_TIMEOUT: Duration = Duration::from_secs(60);
 /// The pause before a write that only extends the validity of unchanged states, counted from the last write.
 ///
 /// A crash loses the heartbeats of at most this time, and their checks then expire by the heartbeats before.
-const WRITE_PAUSE: Duration = Duration::from_millis(100);
+const WRITE_PAUSE: Duration = Duration::from_secs(1);
 
 /// The task that changes the local state, runs the checks, and synchronises the catalog.
 pub struct LocalStateTask {

@@ -44,7 +44,7 @@ impl State {
             let reason = persisted.reasons.get(&definition.id).cloned();
             self.restore_check(definition, reason, now);
         }
-        self.restore_ttl_states(persisted.states, now);
+        self.restore_ttl_states(persisted.states);
         for result in persisted.results {
             self.restore_result(result, now);
         }

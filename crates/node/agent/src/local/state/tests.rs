@@ -826,8 +826,8 @@ fn persisted_state_is_restored() {
     );
     let runs = effects.iter().filter(|effect| matches!(effect, Effect::StartCheck { .. }));
     assert_eq!(runs.count(), 1, "and no script is run");
-    fixture.advance(5 * SECOND - Duration::from_millis(1));
-    assert_eq!(fixture.status("said"), "passing", "the TTL goes on");
+    fixture.advance(10 * SECOND - Duration::from_millis(1));
+    assert_eq!(fixture.status("said"), "passing", "the TTL restarts");
     fixture.advance(SECOND);
     assert_eq!(fixture.status("said"), "critical");
     fixture.advance(600 * SECOND);

@@ -1,4 +1,5 @@
-//! Keeps the status and the deadline of each TTL check across a restart.
+//! Keeps the status of each TTL check across a restart, unless it has expired. The TTL then starts again, since the agent may
+//! have missed a heartbeat. The saved deadline stays, so further restarts don't extend it.
 //!
 //! A heartbeat writes both to the check's state file. A registration over the API starts the TTL too, and writes them to
 //! the check's own file. A state file takes precedence, so a registration also updates one that exists.
@@ -8,7 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::Text;
-use tokio::time::Instant;
 
 use super::{Effect, Origin, State, TtlState};
 use crate::definition::Status;
@@ -49,10 +49,10 @@ impl State {
         }
     }
 
-    /// Gives the TTL checks that were just loaded their statuses and deadlines from before the restart.
-    pub(super) fn restore_ttl_states(&mut self, states: Vec<PersistedCheckState>, now: Instant) {
+    /// Gives the TTL checks that were just loaded their statuses from before the restart.
+    pub(super) fn restore_ttl_states(&mut self, states: Vec<PersistedCheckState>) {
         let loaded = self.effects.len();
-        let restored = states.into_iter().filter_map(|saved| self.restore_ttl_state(saved, now));
+        let restored = states.into_iter().filter_map(|saved| self.restore_ttl_state(saved));
         let restored: BTreeSet<Text> = restored.collect();
         let later = self.effects.split_off(loaded);
         // The initial status of a configured check must not overwrite its restored state.
@@ -63,7 +63,7 @@ impl State {
     }
 
     /// Returns the id of the check, if the state applies to it.
-    fn restore_ttl_state(&mut self, saved: PersistedCheckState, now: Instant) -> Option<Text> {
+    fn restore_ttl_state(&mut self, saved: PersistedCheckState) -> Option<Text> {
         let key = saved.id.to_lowercase();
         let found = self.checks.get_mut(&key).and_then(|it| Some((it.ttl()?, it)));
         let Some((ttl, local_check)) = found else {
@@ -77,11 +77,6 @@ impl State {
             }
             TtlState { status: Status::Critical, output: Text::default() }
         } else {
-            let expires = now + saved.remaining.min(ttl);
-            if let Some(before) = local_check.expires.replace(expires) {
-                self.ttl_deadlines.remove(&(before, key.clone()));
-            }
-            self.ttl_deadlines.insert((expires, key.clone()));
             TtlState { status: saved.status, output: saved.output }
         };
         local_check.last_output.clone_from(&state.output);

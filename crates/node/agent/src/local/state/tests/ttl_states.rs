@@ -32,7 +32,7 @@ fn restart(
 }
 
 #[test]
-fn a_ttl_ends_when_it_would_have_without_the_restart() {
+fn a_restart_keeps_a_check_whose_ttl_has_not_ended() {
     let registered: fn(&mut Fixture) = |it| it.check(passing(HOUR));
     let reloaded: fn(&mut Fixture) = |it| {
         it.reload(Definitions { services: Vec::new(), checks: vec![passing(HOUR)] }).unwrap();
@@ -48,9 +48,9 @@ fn a_ttl_ends_when_it_would_have_without_the_restart() {
             let again =
                 |it, after| restart(it, dir.path(), after, crate::Boot::same(), &configured);
             let mut fixture = again(again(fixture, HOUR / 4), HOUR / 2);
-            fixture.advance(HOUR / 4);
+            fixture.advance(HOUR - SECOND);
             assert_eq!(fixture.status("c"), "passing", "{former_ttl:?}");
-            fixture.advance(HOUR / 4 + SECOND);
+            fixture.advance(2 * SECOND);
             assert_eq!(fixture.status("c"), "critical", "{former_ttl:?}");
             for _ in 0..2 {
                 fixture = again(fixture, 2 * HOUR);
