@@ -272,7 +272,7 @@ mod tests {
             assert!(reason.contains(part), "{reason}\n{part}");
         }
         let reason = decode(b"[{\"key\":\"Z\xfcrich\",\"value\":\"\"}]").unwrap_err().to_string();
-        assert!(reason.contains("byte 0xfc at offset 10"), "{reason}");
+        assert!(reason.contains("not UTF-8 text: line 1 may be in Windows-1252"), "{reason}");
     }
 
     #[test]
