@@ -216,6 +216,8 @@ pub struct IndexedResponse<A> {
     pub index: Index,
     /// The index of the last change of exactly what was read, including deletions; 0 if unknown.
     pub last_change: Index,
+    /// Whether it lists a folder without readable keys or tombstones. Its last change is then that of the parent folder.
+    pub is_missing_folder: bool,
     /// The index of the last restore. A client with a lower index has missed it.
     restore_index: Index,
     /// The index of the newest reaped deletion. A client with a lower index may have missed a deletion; 0 if not.
@@ -232,6 +234,7 @@ impl<A> IndexedResponse<A> {
             response,
             index: header.max(changed).max(restore_index),
             last_change: changed,
+            is_missing_folder: false,
             restore_index,
             reaped: 0,
             is_single_entry: false,
@@ -250,6 +253,7 @@ impl<A> IndexedResponse<A> {
             response,
             index: modify_index,
             last_change: modify_index,
+            is_missing_folder: false,
             restore_index: view.restore_index(),
             reaped: 0,
             is_single_entry: true,
@@ -262,6 +266,7 @@ impl<A> IndexedResponse<A> {
             response,
             index,
             last_change: changed,
+            is_missing_folder,
             restore_index,
             reaped,
             is_single_entry: is_entry,
@@ -270,6 +275,7 @@ impl<A> IndexedResponse<A> {
             response: shape(response),
             index,
             last_change: changed,
+            is_missing_folder,
             restore_index,
             reaped,
             is_single_entry: is_entry,

@@ -111,7 +111,7 @@ pub use coordinate::{
 pub use criteria::Criteria;
 pub use error::{Error, Lacks, OlderServer};
 pub use event::{EVENT_VERSION, EventFilters, NewEvent, UserEvent};
-pub use kv::listing::truncate_at_separator;
+pub use kv::listing::{parent_folder, truncate_at_separator};
 pub use kv::page::{KvListPage, KvListed, KvRowForm, KvRows};
 pub use kv::replication::{
     KvBatch, KvChanges, KvCursor, KvHistory, KvPage, KvPass, KvReplicationOp, KvReplicationState,

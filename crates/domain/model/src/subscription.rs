@@ -105,6 +105,16 @@ list_queries! {
     KvKeys => Keys, Vec::from, Vec::from;
 }
 
+impl ListQuery {
+    /// Returns the prefix of a listing of keys; `None` for any other list.
+    pub fn key_prefix(&self) -> Option<&Text> {
+        let (Self::KvList(KvList { prefix }) | Self::KvKeys(KvKeys { prefix, .. })) = self else {
+            return None;
+        };
+        Some(prefix)
+    }
+}
+
 /// The indexes that decide whether a blocking query returns a result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Recency {

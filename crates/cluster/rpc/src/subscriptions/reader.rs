@@ -135,9 +135,13 @@ impl Asked {
         if let Some(error) = error.filter(|_| !is_cached) {
             return Step::Return(Some(Err(error)));
         }
-        let is_unchanged = !held.version.recency.is_newer_than(self.index);
+        // The index of a listing without keys rises with any write, of which only a new answer tells.
+        let lacks_keys = held.list.query.key_prefix().is_some() && held.list.rows.count() == 0;
+        let has_risen = lacks_keys && held.meta.index > self.index;
+        let is_unchanged = !has_risen && !held.version.recency.is_newer_than(self.index);
         if is_unchanged && now < self.deadline {
-            return Step::Watch;
+            let is_index_unknown = lacks_keys && !is_cached && state.confirmed <= self.ticket;
+            return if is_index_unknown { Step::Ask } else { Step::Watch };
         }
         // An old answer doesn't tell whether its server still hears from the leader.
         if (is_expired || is_unchanged) && !std::mem::replace(&mut self.has_new_ticket, true) {

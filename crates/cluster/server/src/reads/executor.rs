@@ -52,6 +52,8 @@ pub(crate) struct Attempt {
     pub(crate) selection: Option<Selection>,
     /// The index that the result must be newer than; 0 accepts any result.
     pub(crate) after: Index,
+    /// Whether the query has waited already.
+    pub(crate) has_waited: bool,
     /// The start of the attempt, for metrics.
     pub(crate) started: Instant,
 }
@@ -187,7 +189,9 @@ impl Attempt {
             return None;
         }
         let is_concealed = found.conceal_for(request, &self.view, permissions);
-        if !found.is_newer_than(self.after) {
+        // Hidden writes raise this index too. If it ended a wait, a query would reveal in which folder they happen.
+        let has_risen = found.is_missing_folder && !self.has_waited && found.index > self.after;
+        if !has_risen && !found.is_newer_than(self.after) {
             return None;
         }
         metrics::record_read(request, &found.response, self.started);
@@ -219,6 +223,7 @@ mod tests {
                 times: None,
                 permissions: Permissions::unlimited(),
                 after: 0,
+                has_waited: false,
                 started: Instant::now(),
             };
             Box::pin(executor.run_in_background(request, attempt))

@@ -157,6 +157,7 @@ async fn read_local(
         return Box::pin(subscriptions::read(&core.subscriptions, request, options, deadline))
             .await;
     }
+    let mut has_waited = false;
     let mut result = loop {
         let started = Instant::now();
         metrics::QUERIES.increment(1);
@@ -194,7 +195,7 @@ async fn read_local(
         let times = core.change_times.for_request(request);
         let selection =
             Selection::of(request, options.criteria.as_ref(), &core.reads.recent_matches);
-        let attempt = Attempt { view, times, permissions, selection, after, started };
+        let attempt = Attempt { view, times, permissions, selection, after, has_waited, started };
         let mut subscription = match core.reads.execute(request, attempt).await? {
             Outcome::Ready { found, is_filtered } => {
                 let meta = Meta { is_filtered, ..core.leadership.meta(age, found.index) };
@@ -203,6 +204,7 @@ async fn read_local(
             Outcome::Unchanged(subscription) => subscription,
         };
         let deadline = deadline.unwrap_or_else(Instant::now);
+        has_waited = true;
         let _waiting = metrics::WaitingQuery::begin();
         tokio::select! {
             biased;

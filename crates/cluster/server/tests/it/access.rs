@@ -22,7 +22,7 @@ use crate::setup::{SingleServer, config, generation, set, stream};
 const LONG: Duration = Duration::from_secs(60);
 
 /// The configuration of a server in the ACL datacenter.
-fn settings(default_policy: DefaultPolicy, enforce_version_8: bool) -> Config {
+pub(crate) fn settings(default_policy: DefaultPolicy, enforce_version_8: bool) -> Config {
     Config {
         acl: Acl {
             datacenter: "dc1".to_owned(),
@@ -92,7 +92,7 @@ impl AclServer {
     }
 }
 
-fn token(id: &str, rules: &str) -> AclToken {
+pub(crate) fn token(id: &str, rules: &str) -> AclToken {
     AclToken {
         id: Text::from(id),
         kind: "client".into(),

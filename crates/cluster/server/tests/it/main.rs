@@ -29,6 +29,7 @@ mod keyring;
 mod kv_replication;
 mod lanes;
 mod members;
+mod missing_folders;
 mod node_ids;
 mod partial_restores;
 mod pipelines;

@@ -2,6 +2,7 @@
 //!
 //! Keys that the caller may not read have no part in a response, neither in its folders nor in its indexes.
 
+mod missing;
 mod page;
 pub(super) mod readable;
 
@@ -141,6 +142,10 @@ fn response_for_span<A>(
     };
     let replaced = if path == prefix { None } else { deleted(path) };
     let changed = deleted(prefix).max(replaced).max(newest).unwrap_or(0);
+    let is_missing = |prefix: &Text| missing::is_missing(view, prefix, cx.permissions);
+    if changed == 0 && is_missing(prefix) && (path == prefix || is_missing(path)) {
+        return missing::response(view, cx, prefix, response);
+    }
     let header = match changed {
         0 => table_index(view),
         _ if reads_all => changed,

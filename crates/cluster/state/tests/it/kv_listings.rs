@@ -55,6 +55,44 @@ fn the_cost_of_a_listing_follows_its_answer() {
     assert!(cost < 20, "{cost}");
 }
 
+#[test]
+fn a_write_wakes_only_the_missing_folders_beside_it_whose_token_may_read_it() {
+    let rules = [
+        Rule::prefix(Resource::Key, "config/web", Access::Read),
+        Rule::exact(Resource::Key, "config/shared", Access::Read),
+    ];
+    let narrow = &Permissions::limited(Policy::merge(rules, Access::Deny), true);
+    let all = &Permissions::unlimited();
+    for (permissions, prefix, key, wakes) in [
+        (all, "config/web,test/", "config/web/port", true),
+        (all, "config/web,test", "config/db/port", true),
+        (all, "config/web,test/", "jobs/last", false),
+        (all, "config/web/test/", "config/db/port", false),
+        (all, "missing/", "jobs/last", false),
+        (all, "config/full/", "config/web/port", false),
+        (all, "config/emptied/", "config/web/port", false),
+        (narrow, "config/web,test/", "config/web/port", true),
+        (narrow, "config/web,test/", "config/shared", true),
+        (narrow, "config/web,test/", "config/db/port", false),
+    ] {
+        let mut store = Store::new();
+        apply(&mut store, Command::Kv(op(KvVerb::Set, "config/full/a")));
+        apply(&mut store, Command::Kv(op(KvVerb::Set, "config/emptied/a")));
+        apply(&mut store, Command::Kv(op(KvVerb::Delete, "config/emptied/a")));
+        let request = KvList { prefix: prefix.into() };
+        let index = read(&store, &request, permissions).0.index;
+        // A subscription finds what to watch with a read that has no budget.
+        let mut watch = WatchSet::enabled();
+        let cx = ReadContext { watch: &mut watch, permissions, budget: &RowBudget::new(0) };
+        request.execute(&store.freeze(), cx);
+        let subscription = store.reader().subscribe(&store.freeze(), &watch);
+
+        apply(&mut store, Command::Kv(op(KvVerb::Set, key)));
+        let is_newer = read(&store, &request, permissions).0.is_newer_than(index);
+        assert_eq!((subscription.has_changed(), is_newer), (wakes, wakes), "{prefix} after {key}");
+    }
+}
+
 proptest! {
     #[test]
     fn a_listing_has_exactly_the_readable_keys(

@@ -352,8 +352,9 @@ fn may_concern(command: &Command, request: &ReadRequest, before: &Naive, after: 
     match command {
         Command::Kv(op) if op.verb != KvVerb::DeleteTree => match request {
             ReadRequest::KvGet(get) => get.key == op.key,
-            ReadRequest::KvList(list) => op.key.starts_with(&list.prefix),
-            ReadRequest::KvKeys(keys) => op.key.starts_with(&keys.prefix),
+            ReadRequest::KvList(KvList { prefix }) | ReadRequest::KvKeys(KvKeys { prefix, .. }) => {
+                op.key.starts_with(parent_folder(prefix).unwrap_or(prefix))
+            }
             _ => false,
         },
         Command::Kv(_) | Command::Txn(_) => is_about_keys,

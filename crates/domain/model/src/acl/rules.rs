@@ -324,6 +324,20 @@ impl Policy {
         self.rules_under(resource, prefix).all(|(_, granted)| granted >= access)
     }
 
+    /// Returns prefixes that together cover all names with this prefix to which it grants this access.
+    pub fn allowed_under<'a>(
+        &'a self,
+        resource: Resource,
+        prefix: &'a [u8],
+        access: Access,
+    ) -> Vec<&'a [u8]> {
+        if self.prefix_access(resource, prefix) >= access {
+            return vec![prefix];
+        }
+        let rules = self.rules_under(resource, prefix);
+        rules.filter(|(_, granted)| *granted >= access).map(|(name, _)| name).collect()
+    }
+
     /// Returns the access by the most specific rules that match a name in any ASCII case. It visits all rules.
     pub(crate) fn access_ignoring_case(&self, resource: Resource, name: &[u8]) -> Access {
         let exact = self.exact.get(&resource).into_iter().flatten();

@@ -89,3 +89,10 @@ fn metadata(entry: &KvEntry) -> KeyMetadata {
         modified: LastChange::at(entry.modify_index()),
     }
 }
+
+/// Returns the folder that contains what a prefix names, as `config/` for `config/web/`; `None` at the top level.
+pub fn parent_folder(prefix: &[u8]) -> Option<&[u8]> {
+    let name = prefix.strip_suffix(b"/").unwrap_or(prefix);
+    let slash = name.iter().rposition(|byte| *byte == b'/')?;
+    Some(&prefix[..=slash])
+}

@@ -45,6 +45,8 @@ pub(super) struct Found {
     pub(super) index: Index,
     pub(super) is_filtered: bool,
     pub(super) is_empty: bool,
+    /// Whether it lists a missing folder, so that its version depends on the parent folder.
+    pub(super) is_missing_folder: bool,
     /// Each spelling of the service's name that the feed of one service has ever had in a row.
     pub(super) services: Arc<Vec<Text>>,
     /// Whether the feed has ever had a check with credentials, which its changes may still contain.
@@ -77,6 +79,7 @@ struct Read {
     index: Index,
     recency: Recency,
     is_filtered: bool,
+    is_missing_folder: bool,
     basis: Basis,
 }
 
@@ -186,13 +189,14 @@ impl Feed {
             return Reading::Declined;
         };
         // The index of keys is that of their last change, if they have had one.
-        let is_keys = matches!(request.query, ListQuery::KvList(_) | ListQuery::KvKeys(_));
-        let has_own_index = is_keys && read.recency.last_change > 0;
+        let is_keys = request.query.key_prefix().is_some();
+        let has_own_index = is_keys && !read.is_missing_folder;
         Reading::Found(Box::new(Found {
             update,
             index: if has_own_index { read.index } else { read.index.max(table_index) },
             is_filtered: read.is_filtered,
             is_empty: list.rows().count() == 0,
+            is_missing_folder: read.is_missing_folder,
             services: Arc::clone(&state.services),
             has_credentials: state.has_credentials,
             view,
@@ -229,12 +233,19 @@ impl State {
             let is_lookup = matches!(request.query, ListQuery::NodeLookup(_));
             let (index, recency) =
                 (found.index, if is_lookup { Recency::default() } else { found.recency() });
+            let is_missing_folder = found.is_missing_folder;
             let rows = request.query.rows(found.response).filter(|it| it.count() <= effort.rows);
             let rows = rows.ok_or(TooLarge)?;
             note_services(&mut self.services, &request.query, &rows)?;
             self.has_credentials |= has_credentials(&rows);
             list.replace(rows, effort.bytes)?;
-            self.read = basis.take().map(|basis| Read { index, recency, is_filtered, basis });
+            self.read = basis.take().map(|basis| Read {
+                index,
+                recency,
+                is_filtered,
+                is_missing_folder,
+                basis,
+            });
         }
         let recency = self.read.as_ref().ok_or(TooLarge)?.recency;
         let (splices, starts_over) = list.changes(request, effort.bytes)?;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use locks::{Mutex, MutexGuard};
 use model::subscription::{ListChanges, ListQuery};
-use model::{Access, Index, Permissions, Resource};
+use model::{Access, Index, Permissions, Resource, parent_folder};
 use state::View;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -77,6 +77,9 @@ impl Feeds {
                 // Lookups ignore the case of a service's name, and rules don't.
                 Reading::Found(found)
                     if !found.services.iter().all(|it| reads(permissions, it)) => {}
+                // The shared feed of a missing folder changes with hidden keys of its parent too.
+                Reading::Found(found)
+                    if found.is_missing_folder && !reads_parent(&request.query, permissions) => {}
                 reading => return reading,
             }
         }
@@ -151,6 +154,12 @@ impl Feeds {
 
 fn reads(permissions: &Permissions, service: &[u8]) -> bool {
     permissions.allows(Resource::Service, service, Access::Read)
+}
+
+/// Returns whether the rules allow all keys in the parent of a listed folder.
+fn reads_parent(query: &ListQuery, permissions: &Permissions) -> bool {
+    let parent = query.key_prefix().and_then(|prefix| parent_folder(prefix));
+    parent.is_none_or(|parent| permissions.allows_prefix(Resource::Key, parent, Access::Read))
 }
 
 /// Returns whether the rules leave the result of a query as it is, provided that they allow each spelling of its service.

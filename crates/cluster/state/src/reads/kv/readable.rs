@@ -51,6 +51,13 @@ pub(super) fn newest<E: Keyed>(
     parts(rows, range, permissions, budget).filter_map(|part| rows.newest_in(&part, budget)).max()
 }
 
+/// Returns whether a range has a readable row.
+pub(super) fn exists<E: Keyed>(rows: &Rows<E>, range: KeyRange, permissions: &Permissions) -> bool {
+    let has_row =
+        |part: KeyRange| rows.from(&part.from).next().is_some_and(|row| part.reaches(row.key()));
+    parts(rows, range, permissions, &RowBudget::unlimited()).any(has_row)
+}
+
 /// Returns the parts of a range that the rules allow. It takes a step for each rule that decides about some row.
 fn parts<'a, E: Keyed>(
     rows: &'a Rows<E>,
