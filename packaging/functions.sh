@@ -1,6 +1,9 @@
 # shellcheck shell=sh
 # Shared by the installation scripts of the Debian package and the RPM.
 
+# The home of both users (Debian Policy, 9.2.3). `userdel --remove`, which Ansible's role for Consul calls, deletes a home.
+NO_HOME=/nonexistent
+
 # The drop-in by which the agent uses the data directory of its configuration.
 DROP_IN=/etc/systemd/system/consul.service.d/00-data-dir.conf
 
@@ -78,7 +81,23 @@ restore_user() {
 create_user() {
   getent group "$1" >/dev/null || groupadd --system "$1"
   getent passwd "$1" >/dev/null ||
-    useradd --system --gid "$1" --home-dir "/var/lib/$1" --no-create-home --shell /usr/sbin/nologin "$@"
+    useradd --system --gid "$1" --home-dir "$NO_HOME" --no-create-home --shell /usr/sbin/nologin "$@"
+}
+
+# Takes its home from the user $1, if that is or contains a data directory. No file is moved.
+detach_home() {
+  home=$(getent passwd "$1" | cut -d: -f6)
+  home=$(cd "${home:-/}" 2>/dev/null && pwd -P) || return 0
+  { configured_data_directories && echo "/var/lib/$1"; } | while read -r directory; do
+    case $(cd "$directory" 2>/dev/null && pwd -P)/ in
+      "$home"/*)
+        # An upgrade leaves the agent running. usermod changes the home of a user with processes only below a prefix.
+        usermod --home "$NO_HOME" "$1" 2>/dev/null || usermod --prefix /. --home "$NO_HOME" "$1" ||
+          echo "Removing the user $1 would delete $directory. Stop its processes, and run: usermod --home $NO_HOME $1"
+        break
+        ;;
+    esac
+  done
 }
 
 create_users_and_directories() {
@@ -87,7 +106,8 @@ create_users_and_directories() {
     create_user "$name"
     # Existing directories keep their owner and mode.
     [ -d "/etc/$name.d" ] || install -d -m 0750 -o root -g "$name" "/etc/$name.d"
-    [ -d "/var/lib/$name" ] || install -d -m 0750 -o "$name" -g "$name" "/var/lib/$name"
+    [ -d "/var/lib/$name" ] || install -d -m 0700 -o "$name" -g "$name" "/var/lib/$name"
+    detach_home "$name"
   done
   [ -d /var/backups/consul ] || install -d -m 0750 -o consul-snapshot -g consul-snapshot /var/backups/consul
 }

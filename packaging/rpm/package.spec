@@ -15,7 +15,7 @@ License: MPL-2.0
 Provides: consul
 Conflicts: consul
 Requires: /usr/bin/kill
-Requires(post): /usr/sbin/useradd, /usr/sbin/groupadd, /usr/bin/getent, /usr/bin/install
+Requires(post): /usr/sbin/useradd, /usr/sbin/usermod, /usr/sbin/groupadd, /usr/bin/getent, /usr/bin/install
 Requires(post,postun): /usr/bin/find, grep, sed
 Recommends: ca-certificates
 
@@ -24,7 +24,7 @@ An independent implementation of Consul in Rust: agent, command line,
 web console and snapshot agent.
 
 %install
-cp -a "%{_topdir}/usr" "%{buildroot}/"
+cp -a "%{_topdir}/etc" "%{_topdir}/usr" "%{buildroot}/"
 
 %post
 @FUNCTIONS@
@@ -57,6 +57,7 @@ fi
 # As long as they are ours too, rpm neither deletes nor renames these files of HashiCorp's package.
 %ghost %config(noreplace) %attr(0640,root,root) /etc/consul.d/consul.hcl
 %ghost %config(noreplace) %attr(0640,root,root) /etc/consul.d/consul.env
+%config(noreplace) /etc/needrestart/conf.d/@NAME@.conf
 /usr/bin/consul
 /usr/lib/systemd/system/*
 /usr/share/bash-completion/completions/consul

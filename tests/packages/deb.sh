@@ -28,6 +28,9 @@ step "deb: upgrade without a restart"
 before=$(agent_pid)
 prints "systemctl restart consul.service" apt-get -y install /test/new.deb
 test "$(agent_pid)" = "$before"
+prints :/nonexistent: getent passwd consul
+prints :/nonexistent: getent passwd consul-snapshot
+prints override_rc cat /etc/needrestart/conf.d/consul-rs.conf
 rm -r /run/systemd/system/consul.service.d
 systemctl daemon-reload
 systemctl restart consul.service
@@ -42,6 +45,15 @@ prints "is the leader" consul doctor
 systemctl reload consul.service
 check_files /usr
 prints _consul zsh -c "autoload compinit; compinit -u -D; echo \$_comps[consul]"
+
+step "deb: fail with an invalid configuration"
+prints 700 stat -c %a /var/lib/consul
+echo 'no_such_key = 1' >/etc/consul.d/invalid.hcl
+fails_with failed systemctl restart consul.service
+eventually systemctl is-failed consul.service
+rm /etc/consul.d/invalid.hcl
+systemctl start consul.service
+eventually consul kv get greeting
 
 step "deb: keep the package beside a repository with consul 1.22"
 prints "0 upgraded, 0 newly installed, 0 to remove" apt-get -y upgrade
@@ -64,6 +76,9 @@ check_removed
 test ! -e /etc/consul.d
 test ! -e /etc/consul-snapshot.d
 prints .snap ls /var/backups/consul
+
+userdel --remove consul || true
+test -s /var/lib/consul/raft/identity
 
 step "deb: install again on the old data"
 prints "Setting up" apt-get -y install /test/new.deb

@@ -8,6 +8,8 @@ rpm --install --nodeps --force-debian /test/new.rpm
 prints consul rpm --query --conflicts consul-rs
 start_server
 check_files /usr
+prints :/nonexistent: getent passwd consul
+prints override_rc cat /etc/needrestart/conf.d/consul-rs.conf
 
 step "rpm: upgrade without a restart"
 before=$(agent_pid)

@@ -4,7 +4,7 @@ source /test/prelude.sh
 
 step "tar: unpack and start"
 tar -xf /test/new.tar.gz -C /usr/local --strip-components=1
-useradd --system --home-dir /var/lib/consul --shell /usr/sbin/nologin consul
+useradd --system --home-dir /nonexistent --shell /usr/sbin/nologin consul
 install -d -m 0750 -o root -g consul /etc/consul.d
 systemctl daemon-reload
 start_server

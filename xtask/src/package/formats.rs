@@ -8,9 +8,19 @@ use anyhow::{Context, Result};
 use super::{Contents, NAME, tool, write};
 use crate::cargo::{output, run};
 
+/// The only configuration file that the packages install.
+const NEEDRESTART: &str = "etc/needrestart/conf.d/consul-rs.conf";
+
+/// Writes the files of the Debian package and of the RPM below `root`.
+fn stage_system(contents: &Contents, root: &Path) -> Result<()> {
+    contents.stage(&root.join("usr"), "/usr")?;
+    write(&root.join(NEEDRESTART), contents.template("needrestart/consul-rs.conf")?)?;
+    run(tool("chmod", root).args(["-R", "u=rwX,go=rX", "etc"]))
+}
+
 pub(super) fn deb(contents: &Contents, work: &Path) -> Result<String> {
     let tree = work.join("tree");
-    contents.stage(&tree.join("usr"), "/usr")?;
+    stage_system(contents, &tree)?;
     // Debian's zsh searches another directory than that of other distributions.
     let zsh = tree.join("usr/share/zsh");
     fs::rename(zsh.join("site-functions"), zsh.join("vendor-completions"))?;
@@ -28,12 +38,13 @@ pub(super) fn deb(contents: &Contents, work: &Path) -> Result<String> {
     let metadata = tree.join("DEBIAN");
     write(&metadata.join("control"), control)?;
     write(&metadata.join("triggers"), contents.template("debian/triggers")?)?;
+    write(&metadata.join("conffiles"), format!("/{NEEDRESTART}\n"))?;
     let scripts = ["preinst", "postinst", "prerm", "postrm"];
     for script in scripts {
         write(&metadata.join(script), contents.template(&format!("debian/{script}"))?)?;
     }
     run(tool("chmod", &metadata).args(["755", ".", ".."]).args(scripts))?;
-    run(tool("chmod", &metadata).args(["644", "triggers"]))?;
+    run(tool("chmod", &metadata).args(["644", "triggers", "conffiles"]))?;
 
     let file = format!("{NAME}_{}_{}.deb", contents.version, contents.target.architecture);
     output(
@@ -61,7 +72,7 @@ fn required_glibc(headers: &str) -> Option<&str> {
 }
 
 pub(super) fn rpm(contents: &Contents, work: &Path) -> Result<String> {
-    contents.stage(&work.join("usr"), "/usr")?;
+    stage_system(contents, work)?;
     let spec = contents.template("rpm/package.spec")?;
     write(&work.join("package.spec"), spec.replace("@LEVEL@", &contents.gzip_level.to_string()))?;
     let processor = contents.target.processor();

@@ -74,6 +74,7 @@ flags! {
 
 pub(super) const FILES: &[Flag] = FileFlags::TABLE;
 
+const JOIN_TOKEN_VARIABLE: &str = "CONSUL_JOIN_TOKEN";
 const DATA_DIR: &str = keys::known("data_dir");
 const DATACENTER: &str = keys::known("datacenter");
 
@@ -237,7 +238,23 @@ pub(super) const SETTINGS: &[Flag] = key_flags! {
 };
 
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
-    let loaded = load(parsed, console.env_var("CONSUL_JOIN_TOKEN"));
+    load_and_start(parsed, console).map_err(|failure| {
+        failure.of_service(console, |cause| is_misconfigured(cause, parsed, console))
+    })
+}
+
+/// Returns whether the agent has failed for a reason that `consul validate` finds too, and that time doesn't mend.
+fn is_misconfigured(cause: &anyhow::Error, parsed: &Parsed, console: &Console<'_>) -> bool {
+    let loaded = load(parsed, console.env_var(JOIN_TOKEN_VARIABLE));
+    let Err(refusal) = loaded.and_then(|(settings, _)| daemon::run::check(&settings)) else {
+        return false;
+    };
+    !daemon::run::is_transient(&refusal)
+        && label::shown(cause).contains(&refusal.root_cause().to_string())
+}
+
+fn load_and_start(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
+    let loaded = load(parsed, console.env_var(JOIN_TOKEN_VARIABLE));
     let (settings, arguments) = loaded.map_err(|problem| load_failure(&problem, parsed))?;
     telemetry::logging::queue_streams();
     let status = start(settings, &arguments, parsed, console);
@@ -321,8 +338,7 @@ fn load(parsed: &Parsed, join_token: Option<&str>) -> Result<(Settings, Argument
     {
         arguments.flags.set_text(JOIN_TOKEN, token).map_err(|it| anyhow!("{it}"))?;
     }
-    let settings = config::load(arguments.clone(), &Host::detect());
-    Ok((settings.map_err(|problem| anyhow!("{problem}"))?, arguments))
+    Ok((config::load(arguments.clone(), &Host::detect())?, arguments))
 }
 
 /// Fails at a word that is no flag, since it would end the flags. Only its place is shown, as it may be a secret.

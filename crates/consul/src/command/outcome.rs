@@ -17,6 +17,8 @@ pub(super) struct Status(pub(super) u8);
 pub(super) const OK: Status = Status(0);
 /// Exit status of a failed command.
 pub(super) const FAILED: Status = Status(1);
+/// Exit status that keeps systemd from restarting a service: `EX_CONFIG` of sysexits(3).
+const MISCONFIGURED: Status = Status(78);
 
 /// Why a command has ended early. `?` makes one of any error.
 ///
@@ -53,6 +55,20 @@ impl Failure {
     /// Makes the command end with this status instead of [`FAILED`].
     pub(super) fn with_status(self, status: Status) -> Self {
         Self { status, ..self }
+    }
+
+    /// Tells systemd, if that has started this process, when only another configuration can mend the failure.
+    ///
+    /// Other callers get [`FAILED`] for it, as from HashiCorp's Consul.
+    pub(super) fn of_service(
+        self,
+        console: &Console<'_>,
+        is_misconfigured: impl FnOnce(&anyhow::Error) -> bool,
+    ) -> Self {
+        if console.env_var("NOTIFY_SOCKET").is_some() && is_misconfigured(&self.cause) {
+            return self.with_status(MISCONFIGURED);
+        }
+        self
     }
 
     /// Prints the failure of the command with this syntax to standard error, and returns the exit status.

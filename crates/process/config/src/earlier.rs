@@ -55,7 +55,7 @@ pub(crate) fn ticket_chooses(data_dir: &Path, origin: Origin) -> Result<bool, Co
         {
             Ok(None)
         }
-        loaded => loaded.map_err(|error| ConfigError::Invalid(error.to_string())),
+        loaded => loaded.map_err(|error| ConfigError::Unavailable(error.to_string())),
     };
     let given = load(data_dir)?;
     // A server that has taken over keeps a copy beside its log.

@@ -24,7 +24,7 @@ pub(super) fn find(document: &Document) -> Result<Option<Enrolled>, ConfigError>
         // Another user may validate the files. An agent reads the identity again, and fails.
         Err(error) if error.kind() == std::io::ErrorKind::PermissionDenied => Ok(None),
         Err(error) => {
-            Err(ConfigError::Invalid(format!("cannot read the agent's identity: {error}")))
+            Err(ConfigError::Unavailable(format!("cannot read the agent's identity: {error}")))
         }
     }
 }

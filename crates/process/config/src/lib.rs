@@ -87,6 +87,19 @@ pub enum ConfigError {
     /// A value is invalid or conflicts with another.
     #[error("{0}")]
     Invalid(String),
+    /// The host lacks something that the settings need, such as an address.
+    #[error("{0}")]
+    Unavailable(String),
+}
+
+impl ConfigError {
+    /// Returns whether the same configuration may load later, as when the host is still booting.
+    pub fn is_transient(&self) -> bool {
+        match self {
+            Self::Read { .. } | Self::Unavailable(_) => true,
+            Self::Decode { .. } | Self::Invalid(_) => false,
+        }
+    }
 }
 
 /// The configuration from the command line.
@@ -113,8 +126,14 @@ pub struct Arguments {
 pub fn load(arguments: Arguments, host: &Host) -> Result<Settings, ConfigError> {
     let Loaded { mut document, files, warnings, enrolled, .. } = sources::read(&arguments)?;
     settings::look_up_recursors(&mut document);
-    let mut settings = settings::validate(&document, arguments.dev, host)
-        .map_err(|problem| ConfigError::Invalid(files.explain(&problem, &arguments.flags)))?;
+    let mut settings = settings::validate(&document, arguments.dev, host).map_err(|problem| {
+        let text = files.explain(&problem, &arguments.flags);
+        if problem.is_transient {
+            ConfigError::Unavailable(text)
+        } else {
+            ConfigError::Invalid(text)
+        }
+    })?;
     enrolled::enforce(enrolled.as_ref(), &mut settings)?;
     settings.diagnostics.undefined_services = undefined_services(&document, &settings, &files);
     settings.diagnostics.conflicts = conflicts::of_start(&document, &settings, host)?;

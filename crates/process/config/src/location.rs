@@ -33,11 +33,13 @@ pub struct Problem {
     pub(super) element: Option<Value>,
     /// The path from the key or element to the invalid value.
     path: Vec<Step>,
+    /// Whether the same value may be accepted later, when the host has its addresses, names and users.
+    pub(super) is_transient: bool,
 }
 
 impl From<String> for Problem {
     fn from(why: String) -> Self {
-        Self { why, key: None, element: None, path: Vec::new() }
+        Self { why, key: None, element: None, path: Vec::new(), is_transient: false }
     }
 }
 
@@ -45,6 +47,11 @@ impl Problem {
     /// Creates an error for the value of `key`.
     pub(super) fn of(key: &'static str, reason: impl Into<String>) -> Self {
         Self { key: Some(key), ..Self::from(reason.into()) }
+    }
+
+    /// Attributes the error to the present state of the host.
+    pub(super) fn transient(self) -> Self {
+        Self { is_transient: true, ..self }
     }
 
     /// Prepends `steps` to the path of the invalid value.

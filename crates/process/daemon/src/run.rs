@@ -145,6 +145,13 @@ pub fn check(settings: &Settings) -> anyhow::Result<()> {
     watches::Prepared::new(&settings.watches, settings, &tls).map(drop)
 }
 
+/// Returns whether an error of [`config::load`] or [`check`] may pass without a change of the configuration.
+pub fn is_transient(error: &anyhow::Error) -> bool {
+    // Another service may still be writing the certificates.
+    let lacks_file = matches!(error.downcast_ref(), Some(tls::TlsError::File { .. }));
+    lacks_file || error.downcast_ref().is_some_and(config::ConfigError::is_transient)
+}
+
 async fn run(
     mut settings: Settings,
     arguments: &Arguments,

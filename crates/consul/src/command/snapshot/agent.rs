@@ -56,7 +56,10 @@ pub(in crate::command) fn run(
     let flags = parsed.given_flags().collect();
     let arguments = Arguments { flags, sources: files.sources(), env: &console.env };
     let status = snapshot_agent::run(&arguments, console.stdout, console.stderr);
-    status.map(Status).map_err(|problem| Failure::new(format!("==> {problem:#}")))
+    status.map(Status).map_err(|problem| {
+        let failure = Failure::new(format!("==> {problem:#}"));
+        failure.of_service(console, |_| arguments.are_invalid())
+    })
 }
 
 /// Returns whether the command line has a configuration file or a storage flag.

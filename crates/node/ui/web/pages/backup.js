@@ -407,7 +407,7 @@ function restoreCommand(card, spans, heads) {
     h(
       "small",
       null,
-      `This replaces all data of ${page.dc}; -kv-prefix limits it. Run it where the store can be read, if need be with sudo -E.`,
+      `This replaces all data of ${page.dc}; -kv-prefix limits it. Run it where the store can be read, if need be with sudo --preserve-env=CONSUL_HTTP_TOKEN,CONSUL_HTTP_ADDR.`,
       store.SavedBy !== "servers" &&
         !store.Coverage &&
         " An encrypted store needs -identity, and its names end in .age.",

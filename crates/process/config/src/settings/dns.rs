@@ -142,7 +142,8 @@ fn recursors(list: List<'_>) -> Result<Vec<SocketAddr>, Problem> {
             .filter(|address| address.port() != 0 && !address.ip().is_unspecified())
             .ok_or_else(|| {
                 let problem = Problem::from(format!("Invalid recursor address: {text}"));
-                problem.in_element(list.path, &Value::from(text))
+                // It may be a name that the resolver doesn't know yet.
+                problem.in_element(list.path, &Value::from(text)).transient()
             })
     };
     list.strings().map(parse).collect()

@@ -231,12 +231,12 @@ fn addresses(
     let advertise = match ip(values.advertise_addr, "advertise address")? {
         Some(advertise) => advertise,
         None if !bind.is_unspecified() => bind,
-        None if bind.is_ipv4() => host
-            .private_ipv4()
-            .map_err(|error| format!("Failed to get advertise address: {error}"))?,
-        None => host
-            .public_ipv6()
-            .map_err(|error| format!("Failed to get advertise address: {error}"))?,
+        None => {
+            let found = if bind.is_ipv4() { host.private_ipv4() } else { host.public_ipv6() };
+            found.map_err(|error| {
+                Problem::from(format!("Failed to get advertise address: {error}")).transient()
+            })?
+        }
     };
     if advertise.is_unspecified() {
         return Err(values.advertise_addr.problem(format!(
@@ -332,7 +332,7 @@ fn unix_sockets(values: &Values<'_>) -> Result<UnixSockets, Problem> {
     };
     let mode = |text: &str| u32::from_str_radix(text, 8).ok().filter(|bits| *bits <= 0o7777);
     Ok(UnixSockets {
-        user: read(values.unix_sockets_user, "user", host::user_id)?,
+        user: read(values.unix_sockets_user, "user", host::user_id).map_err(Problem::transient)?,
         group: read(values.unix_sockets_group, "group", |text| text.parse().ok())?,
         mode: read(values.unix_sockets_mode, "mode", mode)?,
     })

@@ -46,6 +46,10 @@ pub(super) fn resolve(
                 Err(AddressError::SeveralMatches(addresses))
             }
             addresses => Ok(addresses),
+        });
+        let addresses = addresses.map_err(|problem| {
+            let is_malformed = matches!(host.resolve(field.get()), Err(AddressError::Template(..)));
+            if field.get().contains("{{") && !is_malformed { problem.transient() } else { problem }
         })?;
         if let Some(addresses) = addresses {
             resolved.insert(field.path, addresses.into());

@@ -237,6 +237,27 @@ impl RawSettings {
     }
 }
 
+impl Arguments<'_> {
+    /// Returns whether the settings are invalid, and would be so even if all files that they name were there.
+    pub fn are_invalid(&self) -> bool {
+        if let Err(snapshot_agent::Error::Read(error)) = snapshot_agent::read_files(&self.sources) {
+            return !error.is_transient();
+        }
+        let resolved = RawSettings::read(self).and_then(|raw| raw.resolve(&mut std::io::sink()));
+        resolved.is_err_and(|error| !error.is::<UnavailablePath>())
+    }
+}
+
+/// The context of an error in using the path that this key names.
+#[derive(Debug)]
+struct UnavailablePath(&'static str);
+
+impl fmt::Display for UnavailablePath {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.0)
+    }
+}
+
 /// Parses the recipients, each once. The error omits the value, which could be a secret key in the wrong place.
 fn recipients(list: config::field::List<'_>) -> Result<Vec<Recipient>, InvalidRecipient> {
     let list = list.get();
@@ -247,7 +268,7 @@ fn recipients(list: config::field::List<'_>) -> Result<Vec<Recipient>, InvalidRe
 /// Creates the directory if needed and checks that it is writable, to report errors at startup.
 ///
 /// A mount that hangs passes, since the other destinations must not wait for it.
-pub(super) fn ensure_writable(key: &str, dir: &Path) -> Result<()> {
+pub(super) fn ensure_writable(key: &'static str, dir: &Path) -> Result<()> {
     let ((sender, outcome), owned) = (std::sync::mpsc::channel(), dir.to_owned());
     let write = move || {
         let written = as_owner(&owned, || {
@@ -258,7 +279,8 @@ pub(super) fn ensure_writable(key: &str, dir: &Path) -> Result<()> {
     std::thread::Builder::new().spawn(write)?;
     match outcome.recv_timeout(Duration::from_secs(2)) {
         Ok(Err(error)) => {
-            Err(anyhow!("{key}: cannot write to {}: {}", dir.display(), gocompat::reason(&error)))
+            let error = anyhow!("cannot write to {}: {}", dir.display(), gocompat::reason(&error));
+            Err(error.context(UnavailablePath(key)))
         }
         Ok(Ok(_)) | Err(_) => Ok(()),
     }

@@ -41,7 +41,9 @@ impl Layers<'_> {
                 bail!("login.auth_method requires login.bearer_token_file or login.bearer_token")
             }
             ("", token) => Bearer::Given(Secret(token.trim().into())),
-            (path, _) => Bearer::of_file(path).context("login.bearer_token_file")?,
+            (path, _) => {
+                Bearer::of_file(path).context(super::UnavailablePath("login.bearer_token_file"))?
+            }
         };
         let meta =
             values.login_meta.pairs().map(|(name, value)| (name.to_owned(), value.to_owned()));
