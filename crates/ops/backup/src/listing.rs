@@ -100,6 +100,14 @@ impl Listed {
         is_uploaded || name.is_plausible() && (name.encrypted || rotator == Rotator::SnapshotAgent)
     }
 
+    /// Returns the rules in the note of a snapshot that the servers have saved. Only a snapshot agent gives the cluster an identity.
+    pub(crate) fn rules_of_servers(&self) -> Option<crate::Rules> {
+        let note = self.note.present()?;
+        let rules = note.rules?;
+        let is_continuous = note.history.is_some() && rules.continuous_retain.is_some();
+        (note.cluster.is_none() && is_continuous).then_some(rules)
+    }
+
     /// Returns whether the file has another size than when it was saved.
     pub fn has_changed(&self) -> bool {
         self.note.present().is_some_and(|note| note.size != self.stored.size)

@@ -5,8 +5,9 @@
 
 use std::fmt;
 use std::io::{self, Read};
-use std::path::PathBuf;
-use std::sync::Arc;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use futures::TryStreamExt;
@@ -16,6 +17,29 @@ use storage::{KeyKind, Storage, parse_url};
 
 use crate::Name;
 use crate::stores::{Content, StoreError, StoreSettings, Timeouts, Upload};
+
+/// How long a file system has to resolve the links of a path.
+const LINKS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Returns the absolute path of a directory without symbolic links, by which two spellings can be compared.
+///
+/// The directory need not exist. On a mount that hangs, the links stay.
+pub fn real_path(directory: &Path) -> PathBuf {
+    let absolute = std::path::absolute(directory).unwrap_or_else(|_| directory.to_owned());
+    let (sender, resolved) = mpsc::channel();
+    let path = absolute.clone();
+    let resolve = move || {
+        for ancestor in path.ancestors() {
+            if let (Ok(real), Ok(rest)) = (ancestor.canonicalize(), path.strip_prefix(ancestor)) {
+                let _ = sender.send(real.components().chain(rest.components()).collect());
+                return;
+            }
+        }
+    };
+    // Without the thread, the channel is closed.
+    let _ = std::thread::Builder::new().name("directory".to_owned()).spawn(resolve);
+    resolved.recv_timeout(LINKS_TIMEOUT).unwrap_or(absolute)
+}
 
 /// Where a single snapshot is read from or written to.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -125,6 +125,7 @@ impl Ownership {
             timeline: None,
             rules: owner.and_then(|it| it.rules).or_else(noted),
             single_run_rules: owner.and_then(|it| it.single_run_rules),
+            rotated_by_servers: owner.is_some_and(|entry| entry.rotated_by_servers),
             recipients: Vec::new(),
             end: None,
         }
@@ -158,6 +159,28 @@ impl Ownership {
     pub fn rules_of_single_runs(&self) -> Option<Rules> {
         let entry = self.entry_with_rules()?;
         entry.rules.map(|rules| entry.single_run_rules.map_or(rules, |it| rules.at_least(it)))
+    }
+
+    /// Returns the rules of the servers, for as long as the store has one of their snapshots.
+    pub fn rules_of_servers(&self, metadata: &StoreMetadata) -> Option<Rules> {
+        let noted = metadata.snapshots.iter().rev().find_map(Listed::rules_of_servers);
+        if noted.is_none() && !metadata.is_partial {
+            return None;
+        }
+        match self.entry_with_rules() {
+            Some(entry) if entry.rotated_by_servers => entry.rules,
+            // Release 0.7.0 doesn't record whose rules it writes.
+            _ => noted,
+        }
+    }
+
+    /// Records whether the servers rotate the store by the writer's rules.
+    pub fn set_rotated_by_servers(&mut self, rotated_by_servers: bool) {
+        let writer = self.writer();
+        let mut entries = self.record.branches.iter_mut();
+        if let Some(entry) = entries.find(|entry| Some(entry.generation) == writer) {
+            entry.rotated_by_servers = rotated_by_servers;
+        }
     }
 
     /// Records the writer's settings. A single run leaves the rules of a daemon as they are.

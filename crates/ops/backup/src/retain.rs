@@ -141,6 +141,11 @@ impl<'a> Decision<'a> {
         let names = Vec::from_iter(names.iter().copied().filter(|name| !holds.contains_key(name)));
         let mut kept =
             BTreeMap::from_iter(baseline(listed, holds).map(|it| (it, Reason::Baseline)));
+        // A snapshot that could not be read back may be worthless, so it doesn't take the place of the last verified one.
+        let mut candidates = listed.iter().filter(|snapshot| !snapshot.has_changed());
+        let verified = candidates
+            .rfind(|snapshot| snapshot.note.present().is_some_and(|note| note.failure.is_none()));
+        kept.extend(verified.map(|snapshot| (snapshot.stored.name, Reason::Newest)));
         kept.extend(self.needed_bases().into_iter().map(|it| (it, Reason::Base)));
         kept.extend(kept_by_the_stores_clock(listed, retention));
         // A damaged file expires like the others, but takes no place from one that can be restored.
@@ -331,6 +336,15 @@ mod tests {
                 |at| if expired.iter().any(|it| it.after == 10 * at + 10) { 'x' } else { '.' };
             assert_eq!((0..listed.len() as u64).map(letter).collect::<String>(), changes, "{text}");
         }
+    }
+
+    #[test]
+    fn unverified_snapshots_do_not_replace_the_last_verified_one() {
+        let (listed, _) = store("a a a~ a~");
+        let own_objects =
+            OwnObjects { listed: &listed, damaged: &[], objects: &[], uploads: false };
+        let expired = retain(own_objects, rules(1), &RemovalScope::all()).snapshots;
+        assert_eq!(expired, [listed[0].stored.name, listed[2].stored.name]);
     }
 
     #[test]

@@ -29,6 +29,21 @@ impl Retention {
         *self == Self::default()
     }
 
+    /// Returns the rules that keep all that these or the `other` ones keep.
+    #[must_use]
+    pub fn at_least(self, other: Self) -> Self {
+        if self.keeps_all() || other.keeps_all() {
+            return Self::default();
+        }
+        Self {
+            newest: self.newest.max(other.newest),
+            hourly: self.hourly.max(other.hourly),
+            daily: self.daily.max(other.daily),
+            weekly: self.weekly.max(other.weekly),
+            monthly: self.monthly.max(other.monthly),
+        }
+    }
+
     /// Returns the names that no rule keeps, oldest first. The newest one is always kept.
     pub fn expired(&self, names: &[Name]) -> Vec<Name> {
         let kept = self.kept(names);
@@ -132,18 +147,10 @@ impl Rules {
 
     /// Returns these rules, with each rule of retention at least as long as in `theirs`.
     #[must_use]
-    pub(crate) fn at_least(self, theirs: Self) -> Self {
-        let retention = match (self.retention, theirs.retention) {
-            (one, other) if one.keeps_all() || other.keeps_all() => Retention::default(),
-            (one, other) => Retention {
-                newest: one.newest.max(other.newest),
-                hourly: one.hourly.max(other.hourly),
-                daily: one.daily.max(other.daily),
-                weekly: one.weekly.max(other.weekly),
-                monthly: one.monthly.max(other.monthly),
-            },
-        };
-        Self { retention, ..self }
+    pub fn at_least(self, theirs: Self) -> Self {
+        let retention = self.retention.at_least(theirs.retention);
+        let continuous_retain = self.continuous_retain.max(theirs.continuous_retain);
+        Self { retention, continuous_retain, ..self }
     }
 }
 

@@ -86,7 +86,7 @@ impl Saver<'_> {
         let (scope, retention) = (standing.removal_scope(), standing.rules.retention);
         let (mut all, mut own) = (standing.timelines, standing.metadata.snapshots);
         own.retain(|it| it.stored.name <= name && !scope.foreign.contains(&it.stored.name));
-        own.retain(|it| it.stored.name == name || it.is_rotated_by(settings.rotator()));
+        own.retain(|it| it.stored.name == name || it.is_rotated_by(standing.rotator));
         let Some(saved) = own.pop().filter(|_| !retention.keeps_all()) else {
             return Rotated { holds: Some(BTreeMap::new()), failures: Vec::new() };
         };
@@ -96,7 +96,7 @@ impl Saver<'_> {
         listed.reverse();
         listed.push(saved);
         let holds = find_holds(&listed);
-        let (objects, uploads) = (&standing.changes.objects, settings.continuous.is_some());
+        let (objects, uploads) = (&standing.changes.objects, standing.gets_changes);
         let own_objects = OwnObjects { listed: &listed, damaged: &damaged, objects, uploads };
         let expired = retain(own_objects, standing.rules, &scope).snapshots;
         all.other_snapshots.retain(|it| !expired.contains(it));

@@ -281,7 +281,7 @@ impl<'a> Saver<'a> {
                 {
                     let store = place.store.describe();
                     tracing::info!(
-                        "{store}: its recorded rules replace the defaults, and keep the {} newest snapshots",
+                        "{store}: its recorded rules apply, and keep the {} newest snapshots",
                         retention.newest
                     );
                 }

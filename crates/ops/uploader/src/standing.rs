@@ -9,7 +9,7 @@ use super::{Destination, Settings};
 use backup::cutoff;
 use backup::history::{Changes, Head, PAGE, ShownTimeline, Timelines};
 use backup::stores::{Store, StoreError};
-use backup::{Conflict, Rules, StoreMetadata};
+use backup::{Conflict, Rotator, Rules, StoreMetadata};
 use backup::{Ownership, RemovalScope, Writer};
 use snapshots::seal::Recipient;
 
@@ -31,8 +31,12 @@ pub(super) struct StoreStanding {
     pub(super) changes: Changes,
     pub(super) timelines: Timelines,
     pub(super) ownership: Ownership,
-    /// The explicit settings, and the store's recorded rules in place of defaults.
+    /// The explicit settings, and the store's recorded rules in place of defaults. They keep at least what the owner's keep.
     pub(super) rules: Rules,
+    /// Whose files the rotation may remove. Beside the servers, a snapshot agent spares what they spare.
+    pub(super) rotator: Rotator,
+    /// Whether the writer, or the owner beside which it writes, uploads changes.
+    pub(super) gets_changes: bool,
 }
 
 /// Returns the rules of the settings for a destination.
@@ -67,7 +71,18 @@ impl StoreStanding {
             Ownership::new(&metadata, &metadata.timelines(&Changes::default()), Some(writer));
         let is_single = settings.interval.is_zero();
         let recorded = if is_single { before.rules_of_single_runs() } else { before.rules() };
-        let rules = configured_rules(settings, place).over(recorded, place.defaulted);
+        let mut rules = configured_rules(settings, place).over(recorded, place.defaulted);
+        let mut rotator = settings.rotator();
+        let mut gets_changes = settings.continuous.is_some();
+        let of_servers = before.rules_of_servers(&metadata).filter(|_| rotator != Rotator::Servers);
+        if of_servers.is_some() {
+            rotator = Rotator::Servers;
+        }
+        let of_daemon = before.rules().filter(|rules| is_single && !rules.interval.is_zero());
+        for owners in of_servers.into_iter().chain(of_daemon) {
+            rules = rules.at_least(owners);
+            gets_changes |= owners.continuous_retain.is_some();
+        }
         let (since, head) = match reach {
             Reach::Latest => (u64::MAX, PAGE),
             Reach::Retention(id) if rules.retention.keeps_all() => (id, PAGE),
@@ -88,7 +103,10 @@ impl StoreStanding {
             _ => keys,
         };
         ownership.set_settings(rules, recipients, is_single);
-        Ok(Self { metadata, changes, timelines, ownership, rules })
+        if !is_single {
+            ownership.set_rotated_by_servers(rotator == Rotator::Servers);
+        }
+        Ok(Self { metadata, changes, timelines, ownership, rules, rotator, gets_changes })
     }
 
     pub(super) fn removal_scope(&self) -> RemovalScope {

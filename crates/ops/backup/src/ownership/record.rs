@@ -150,6 +150,9 @@ pub(crate) struct Entry {
     /// The longer rules of the last single run beside a daemon. They apply only to other single runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) single_run_rules: Option<Rules>,
+    /// Whether the servers rotate the store by `rules`, so that no snapshot agent shortens them.
+    #[serde(default, skip_serializing_if = "model::is_default")]
+    pub(crate) rotated_by_servers: bool,
     pub(crate) recipients: Vec<String>,
     pub(crate) end: Option<End>,
 }

@@ -147,16 +147,19 @@ async fn defaults_never_override_the_rules_of_a_store() {
     };
     by_hand(&original, 2, Defaulted::ALL).await;
     assert_eq!(store.names().len(), count + 1);
-    // An explicit rule acts, and leaves the base that the changes need.
+    // Neither does a shorter explicit rule of a single run.
     by_hand(&original, 3, Defaulted { newest: false, ..Defaulted::ALL }).await;
-    assert_eq!((store.names().len(), ranges(&store, &original).await[0].0), (4, before[0].0));
+    assert_eq!(
+        (store.names().len(), ranges(&store, &original).await[0].0),
+        (count + 2, before[0].0)
+    );
     by_hand(&rebuilt, 4, Defaulted::ALL).await;
-    assert_eq!(store.names().len(), 5);
+    assert_eq!(store.names().len(), count + 3);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_shorter_rule_of_one_single_snapshot_does_not_last() {
-    for has_daemon in [false, true] {
+    for (has_daemon, expected) in [(false, [1, 2, 3, 3]), (true, [3; 4])] {
         let (fixture, store) = (Fixture::new(), MemoryStore::new("shelf"));
         if has_daemon {
             let agent = fixture.start(fixture.cluster.client("a"), 1, settings(&[&store]));
@@ -174,7 +177,7 @@ async fn a_shorter_rule_of_one_single_snapshot_does_not_last() {
             once(client, settings, environment, std::future::pending()).await.unwrap();
             counts.push(store.names().len());
         }
-        assert_eq!(counts[2..], [1, 2, 3, 3]);
+        assert_eq!(counts[2..], expected);
     }
 }
 
