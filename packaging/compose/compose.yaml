@@ -1,7 +1,7 @@
 # Three servers and a client agent, in a cluster with its own authority, which backs itself up (docs/reference/packages.md).
 # Make a key, keep it on another machine, and put its public half into the file .env as RECIPIENT=age1...:
 #
-#   (umask 077; set -o noclobber; docker run --rm consul-rs:0.7.0 keygen -snapshot > recovery.key)
+#   (umask 077; set -o noclobber; docker run --rm consul-rs:0.8.0 keygen -snapshot > recovery.key)
 #   docker compose up -d
 #   docker compose exec s1 dash -c '. /consul/data/admin.env && echo "$CONSUL_HTTP_TOKEN"' > admin.token
 #   admin() { docker compose exec -T client dash -ac 'read -r CONSUL_HTTP_TOKEN; consul "$@"' - "$@" < admin.token; }
@@ -22,7 +22,7 @@
 name: consul
 
 x-agent: &agent
-  image: consul-rs:0.7.0
+  image: consul-rs:0.8.0
   restart: unless-stopped
   environment:
     CONSUL_BIND_INTERFACE: eth0
@@ -49,7 +49,7 @@ services:
   # Writes the join tokens, for which the others wait. It is repeated until s1 is ready.
   # It writes them again only after s1 has rebuilt the cluster.
   tokens:
-    image: consul-rs:0.7.0
+    image: consul-rs:0.8.0
     restart: on-failure
     network_mode: service:s1
     command:

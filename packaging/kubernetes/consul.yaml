@@ -114,7 +114,7 @@ spec:
                 matchLabels: {app: consul, component: server}
       containers:
         - name: consul
-          image: consul-rs:0.7.0
+          image: consul-rs:0.8.0
           args:
             - dash
             - -c

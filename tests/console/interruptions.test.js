@@ -36,6 +36,22 @@ test("neither a restore nor its undo changes a key that wasn't in the preview", 
   assert.equal(await agent.value("swap/late"), "kept");
 });
 
+test("the undo of a restore deletes no write behind the objects that its preview lists", async (t) => {
+  const { user, confirm } = await preview(t, "cut");
+  await agent.setKeys(Object.fromEntries(Array.from({ length: 300 }, (_, number) => [`cut/new/${number}`, "x"])));
+  await confirm();
+  await user.sees("changed since the preview");
+  await confirm();
+  await user.click("Undo restore…");
+  await user.sees("It discards 0 later writes.");
+  await agent.setKeys({ "unlisted/a": "kept", "unlisted/b": "kept" });
+  await user.click("Undo restore");
+  await user.sees("The preview was out of date", "2 deleted");
+  assert.deepEqual([await agent.value("unlisted/a"), await agent.value("unlisted/b")], ["kept", "kept"]);
+  await user.click("Undo restore");
+  await user.sees("Restore undone");
+});
+
 test("a refused restore keeps the earlier backup, and an abandoned one says so", async (t) => {
   const { user, bytes, confirm } = await preview(t, "twice");
   await user.click(user.page.getByLabel("Keys with prefix"));

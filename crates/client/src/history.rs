@@ -178,6 +178,7 @@ impl Client {
             ("dry-run", flag(undo.dry_run)),
             ("revive-deleted-tokens", flag(undo.restore.revives_deleted_tokens)),
             ("no-undo", flag(undo.restore.no_undo)),
+            ("fingerprint", undo.fingerprint.map(|number| format!("{number:016x}"))),
         ];
         self.history_json(request.parameters(given(switches))).await
     }

@@ -49,6 +49,12 @@ pub struct RestoreReport {
     /// Whether [`Client::history_undo`] of its index takes it back.
     #[serde(default)]
     pub can_undo: bool,
+    /// The number of keys that stay as they are, because living sessions hold them.
+    #[serde(default)]
+    pub held_keys: u64,
+    /// The number of keys that are left out, because they were to be deleted with their sessions.
+    #[serde(default)]
+    pub ended_keys: u64,
 }
 
 /// What the servers have found in a snapshot that needs a decision.

@@ -122,6 +122,9 @@ pub struct Reverted {
     /// Set if a whole restore is undone.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore: Option<super::RestoreUndone>,
+    /// For a dry run, the hexadecimal form of the number for [`UndoRequest::fingerprint`](super::UndoRequest::fingerprint).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fingerprint: Option<String>,
 }
 
 /// An object that an undo or a revert has skipped.

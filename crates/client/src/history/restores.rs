@@ -31,6 +31,10 @@ pub struct RestoreUndone {
     pub warnings: Vec<String>,
     /// Whether the undo can be undone.
     pub can_undo: bool,
+    /// The number of keys that stay as they are, because living sessions hold them.
+    pub held_keys: u64,
+    /// The number of keys that are left out, because they were to be deleted with their sessions.
+    pub ended_keys: u64,
 }
 
 /// A whole restore whose replaced state the servers keep.

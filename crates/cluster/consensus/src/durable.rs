@@ -28,7 +28,7 @@ pub(crate) const NEW_ID_FILE: &str = "new-id";
 pub(crate) const MAGIC: &[u8; 8] = b"consfil1";
 
 /// The newest version. All have one layout: the later ones only make older releases refuse the directory.
-pub(crate) const MAGIC_NEWEST: &[u8; 8] = b"consfil3";
+pub(crate) const MAGIC_NEWEST: &[u8; 8] = b"consfil4";
 
 /// Size of magic, checksum and length.
 const HEADER: usize = 16;

@@ -66,7 +66,7 @@ pub(crate) async fn execute(
             let failure = rehearsal.failure.as_deref().map(destinations::sentence);
             let rehearsal = Rehearsal { store, time_ms, failure, ..*rehearsal };
             let stores = backups.local.state.view().backup().map(|it| it.stores.clone());
-            let keeps_facts = backups.local.has_newest_level();
+            let keeps_facts = backups.local.has(protocol::Feature::RecordedBackupKeys);
             backups.update(|table| {
                 stores.iter().for_each(|it| table.follow(it, time_ms));
                 table.rehearse(rehearsal.following(table.rehearsal().filter(|_| keeps_facts)))
@@ -105,7 +105,7 @@ fn record_report(backups: &BackupTracker, report: &Report) -> Result<Receipt, Er
     let stores = view.backup().map_or(&[][..], |it| &it.stores);
     backups.update(|table| {
         table.follow(stores, now_ms);
-        if own::is_current() && backups.local.has_newest_level() {
+        if own::is_current() && backups.local.has(protocol::Feature::RecordedBackupKeys) {
             let recipients = view.backup().map_or(&[][..], |it| &it.recipients);
             let is_retired =
                 |it: &&String| table.0.retired.contains(it) || report.retired.contains(it);
@@ -119,7 +119,7 @@ fn record_report(backups: &BackupTracker, report: &Report) -> Result<Receipt, Er
         Some(entry.location(key))
     });
     let (restore_index, holders) = (view.restore_index(), backups.hear(report));
-    let takes_reread = view.finished_level() >= Some(protocol::FeatureLevel::NEWEST);
+    let takes_reread = view.has(protocol::Feature::RereadReports);
     Ok(Receipt { restore_index, holders, damaged, takes_coverage: true, takes_reread })
 }
 

@@ -20,7 +20,7 @@ use consensus::{Consensus, Peer, Transport};
 use gossip::Gossip;
 use journal::Journal;
 use locks::Mutex;
-use protocol::FeatureLevel;
+use protocol::Feature;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use rpc::RpcClient;
@@ -96,9 +96,9 @@ impl LocalServer {
         datacenter.is_empty() || datacenter == self.config.datacenter.as_bytes()
     }
 
-    /// Whether the log may get facts that only this release knows.
-    pub(crate) fn has_newest_level(&self) -> bool {
-        self.state.view().finished_level() >= Some(FeatureLevel::NEWEST)
+    /// Whether the cluster has finished the upgrade that a feature needs, as far as this server has applied the log.
+    pub(crate) fn has(&self, feature: Feature) -> bool {
+        self.state.view().has(feature)
     }
 
     /// Whether this server's datacenter keeps a replica of the ACL datacenter's objects.

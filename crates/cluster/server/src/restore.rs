@@ -146,17 +146,13 @@ pub(crate) async fn replicate(
     review: Option<Review>,
     extent: Option<Extent>,
 ) -> Result<RestoreSummary, Error> {
-    if let Some(name) = &checked.verified.newer_template
-        && restorer.local.state.view().finished_level() < Some(protocol::FeatureLevel::Eight)
-    {
-        return Err(Error::Invalid(format!(
-            "restoring the query template {name:?} needs the upgrade to 0.7.0 to be finished; run: consul operator upgrade finish"
-        )));
-    }
     // Lock only after verification, so that a slow upload blocks no other restore.
     let _one_at_a_time = restorer.snapshots.try_lock_restore()?;
     let Decision { terms, warnings } = match extent {
-        Some(extent) => Box::pin(kept::decide(&restorer.local, extent)).await?,
+        Some(extent) => {
+            let locks = restorer.local.state.view().lock_rule(&checked.credentials.provenance);
+            Box::pin(kept::decide(&restorer.local, extent, locks)).await?
+        }
         None => Decision::default(),
     };
     let (mut verified, is_whole) = (checked.verified.clone(), checked.part.is_none());

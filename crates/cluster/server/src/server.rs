@@ -368,8 +368,9 @@ impl Server {
         }
     }
 
-    /// Completes when the upgrade to this level is finished; at once if an earlier run has seen that.
-    pub async fn finished_level(&self, level: FeatureLevel) {
+    /// Completes when all servers can prove the gossip key; at once if an earlier run has seen that.
+    pub async fn all_prove_gossip_key(&self) {
+        let level = protocol::Feature::GossipKeyProof.level();
         let is_reached = |it: &Option<FeatureLevel>| (*it).max(self.finished_before) >= Some(level);
         if self.finished.clone().wait_for(is_reached).await.is_err() {
             std::future::pending().await

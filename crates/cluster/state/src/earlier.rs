@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use model::trust::{ClusterSettings, Enrollment, TrustRow};
 use model::{AclToken, Error, PreparedQuery};
-use protocol::FeatureLevel;
+use protocol::Feature;
 use protocol::earlier::Echoed;
 
 use crate::state::State;
@@ -40,7 +40,7 @@ pub(crate) fn check_template_like_previous(
     state: &State,
     query: &PreparedQuery,
 ) -> Result<(), Error> {
-    if state.finished >= Some(FeatureLevel::Eight) {
+    if state.has(Feature::RecentTemplates) {
         return Ok(());
     }
     if has_recent_regexp(query) {

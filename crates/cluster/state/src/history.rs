@@ -7,6 +7,7 @@
 mod codec;
 mod digest;
 mod images;
+mod preview;
 mod recorder;
 mod replay;
 mod revert;
@@ -17,6 +18,7 @@ mod succession;
 pub use codec::{DecodeError, decode, decode_image, encode, encode_image, parts, weight};
 pub use digest::RecordedDigest;
 pub(crate) use images::Images;
+pub use preview::UndoPreview;
 pub(crate) use recorder::{Recorder, operation};
 pub use replay::{Replay, ReplayError};
 pub(crate) use revert::OpenRevert;

@@ -2,7 +2,7 @@
 //!
 //! Only log entries have an effect, so all servers commit or abort a restore at the same entry.
 
-use model::history::TimelineEnd;
+use model::history::{SessionKeys, TimelineEnd};
 use model::{
     Error, Index, RESTORE_OPEN_MAX_MS, RestoreBegin, RestoreChunk, RestoreCommit, RestorePart, Uuid,
 };
@@ -14,6 +14,7 @@ use crate::state::State;
 mod changes;
 mod kept;
 mod keys;
+mod living;
 mod part;
 mod undo;
 
@@ -111,7 +112,7 @@ impl OpenRestore {
         self,
         commit: &RestoreCommit,
         live: &State,
-    ) -> Result<RestoredState, Error> {
+    ) -> Result<(RestoredState, SessionKeys), Error> {
         if commit.chunks != self.chunks {
             return Err(Error::Invalid(format!(
                 "restore {} is incomplete: got {} of {} chunks",
@@ -126,8 +127,12 @@ impl OpenRestore {
         }
         let mut state = self.loader.finish();
         state.adapt_rows(live.finished);
+        let mut session_keys = SessionKeys::default();
+        if let Some(rule) = commit.terms.and_then(|terms| terms.locks) {
+            session_keys = state.spare_living(live, rule, self.part.as_ref());
+        }
         if let Some(part) = self.part {
-            return Ok(RestoredState::Part(state, part));
+            return Ok((RestoredState::Part(state, part), session_keys));
         }
         state.succeed(live, self.archive_index, &self.follows)?;
         state.keep_takeover(live, self.snapshot_index);
@@ -137,7 +142,7 @@ impl OpenRestore {
         if commit.terms.is_some() && live.has_had_keys() {
             state.succeed_keys(live);
         }
-        Ok(RestoredState::State(state))
+        Ok((RestoredState::State(state), session_keys))
     }
 }
 

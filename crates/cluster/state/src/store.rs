@@ -2,7 +2,7 @@
 
 use std::io;
 
-use model::history::{HistoryOp, Origin, Record, Revert, UndoRestore};
+use model::history::{HistoryOp, Origin, Record, Restored, Revert, UndoRestore};
 use model::takeover::{Change, Phase};
 use model::{
     ApplyResult, Command, CommandResponse, Error, Index, LogEntry, RestoreBegin, RestoreChunk,
@@ -196,7 +196,8 @@ impl Store {
         let restore = self.take_restore(commit.id)?;
         let live = self.state.clone();
         let terms = commit.terms.filter(|_| !live.is_blank());
-        let restored = match restore.commit(commit, &live)? {
+        let (loaded, session_keys) = restore.commit(commit, &live)?;
+        let restored = match loaded {
             RestoredState::State(mut state) => {
                 let restored = terms.map(|terms| state.keep_replaced(&live, terms, false));
                 self.replace_state(state, commit.id, outputs);
@@ -207,7 +208,8 @@ impl Store {
                 terms.map(|terms| self.state.note_part(&live, &part, terms))
             }
         };
-        Ok(restored.map_or(CommandResponse::Nothing, |it| CommandResponse::Restored(Box::new(it))))
+        let Some(restored) = restored else { return Ok(CommandResponse::Nothing) };
+        Ok(CommandResponse::Restored(Box::new(Restored { session_keys, ..restored })))
     }
 
     fn undo_restore(&mut self, undo: &UndoRestore, outputs: &mut Outputs) -> ApplyResult {

@@ -206,19 +206,19 @@ mod tests {
 
     #[test]
     fn the_status_names_the_servers_that_hold_up_the_last_step() {
-        let body = r#"{"Release":"0.7.0","Finished":false,
-            "Servers":[{"Name":"s1","Release":"0.7.0","Alive":true},{"Name":"s2","Release":"0.6.0"}],
-            "Clients":[{"Release":"0.6.0","Count":2},{"Release":"0.7.0","Count":1}]}"#;
+        let body = r#"{"Release":"0.8.0","Finished":false,
+            "Servers":[{"Name":"s1","Release":"0.8.0","Alive":true},{"Name":"s2","Release":"0.7.0"}],
+            "Clients":[{"Release":"0.7.0","Count":2},{"Release":"0.8.0","Count":1}]}"#;
         let mock = MockAgent::tcp(move |_| MockResponse::ok(body));
         let (status, output) = mock.run("operator upgrade status", "");
         let start = "\
 Server  Release  Status
-s1      0.7.0    alive
-s2      0.6.0    not alive
+s1      0.8.0    alive
+s2      0.7.0    not alive
 
-Client agents: 2 of 0.6.0, 1 of 0.7.0
+Client agents: 2 of 0.7.0, 1 of 0.8.0
 
-The upgrade to 0.7.0 is not finished";
+The upgrade to 0.8.0 is not finished";
         assert!(status == 0 && output.starts_with(start), "{output}");
         assert!(output.ends_with("remove those that won't return: s2\n"), "{output}");
     }
@@ -233,20 +233,20 @@ The upgrade to 0.7.0 is not finished";
         let members = json!([
             member("unnamed", "1.8.0:", None),
             member("older", "1.8.0:", Some("0.5")),
-            member("previous", "1.8.0:", Some("0.6.0")),
+            member("previous", "1.8.0:", Some("0.7.0")),
             member("hashicorp", "0.7.1:'8b4a3d95", None),
         ]);
         let members: Vec<Member> = serde_json::from_value(members).unwrap();
         let status = |finished: bool, unknown: u64| -> UpgradeStatus {
-            let clients = json!([{"Count": unknown}, {"Release": "0.6.0", "Count": 1}]);
+            let clients = json!([{"Count": unknown}, {"Release": "0.7.0", "Count": 1}]);
             serde_json::from_value(
-                json!({"Release": "0.6.0", "Finished": finished, "Clients": clients}),
+                json!({"Release": "0.7.0", "Finished": finished, "Clients": clients}),
             )
             .unwrap()
         };
         for (status, members, starts) in [
             (status(true, 1), &members[2..], &[][..]),
-            (status(false, 1), &members[2..], &["The upgrade to 0.6.0 is not finished"]),
+            (status(false, 1), &members[2..], &["The upgrade to 0.7.0 is not finished"]),
             (status(true, 2), &members[2..], &["Further client agents may be too old: 1."]),
             (
                 status(true, 3),
@@ -265,7 +265,7 @@ The upgrade to 0.7.0 is not finished";
 
     #[test]
     fn a_refused_client_agent_fails_the_status_and_holds_up_the_last_step() {
-        let status = json!({"Release": "0.7.0", "Clients": [{"Release": "before 0.6.0", "Count": 1}, {"Count": 1}]});
+        let status = json!({"Release": "0.8.0", "Clients": [{"Release": "before 0.7.0", "Count": 1}, {"Count": 1}]});
         let members = json!([
             {"Name": "old", "Status": 1, "Tags": {"role": "node", "release": "0.5"}},
             {"Name": "theirs", "Status": 1, "DelegateMax": 5, "Tags": {"role": "node", "build": "1.7.3:"}},
@@ -287,16 +287,16 @@ The upgrade to 0.7.0 is not finished";
     #[test]
     fn finishing_says_which_upgrade_the_leader_has_finished() {
         for (leader, other, was_finished, expected) in [
-            ("0.7.0", "0.7.0", false, (0, "The upgrade is finished.\n")),
-            ("0.6.0", "0.6.0", true, (0, "The upgrade to 0.6.0 is finished.\n")),
-            ("0.6.0", "0.7.0", false, (0, "The upgrade to 0.6.0 is finished.\n")),
+            ("0.8.0", "0.8.0", false, (0, "The upgrade is finished.\n")),
+            ("0.7.0", "0.7.0", true, (0, "The upgrade to 0.7.0 is finished.\n")),
+            ("0.7.0", "0.8.0", false, (0, "The upgrade to 0.7.0 is finished.\n")),
             (
-                "0.6.0",
                 "0.7.0",
+                "0.8.0",
                 true,
                 (
                     1,
-                    "Error finishing the upgrade: this needs all servers on release 0.7.0; the leader is older\n",
+                    "Error finishing the upgrade: this needs all servers on release 0.8.0; the leader is older\n",
                 ),
             ),
         ] {

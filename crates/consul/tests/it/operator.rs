@@ -38,7 +38,7 @@ fn every_place_has_the_same_version() {
     assert_eq!(get(&agent, "/v1/agent/version")["HumanVersion"], "1.8.0");
     assert_eq!(get(&agent, "/v1/operator/autopilot/health")["Servers"][0]["Version"], "1.8.0");
     let version = consul_json(&agent, "version");
-    assert_eq!([&version["Version"], &version["Build"]], ["1.8.0", "0.7.0"]);
+    assert_eq!([&version["Version"], &version["Build"]], ["1.8.0", "0.8.0"]);
     agent.wait_for_body("/v1/catalog/service/consul", r#""ServiceMeta":{"version":"1.8.0"}"#);
 }
 

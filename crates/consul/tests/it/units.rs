@@ -104,34 +104,13 @@ fn systemd_gives_up_only_on_an_invalid_configuration() {
     }
 }
 
-/// Runs the agent's `ExecStop` as systemd does.
-#[cfg(target_os = "linux")]
-fn exec_stop(main_pid: &str) {
-    let unit = include_str!("../../../../packaging/systemd/consul.service");
-    let line = unit.lines().find_map(|it| it.strip_prefix("ExecStop=-")).unwrap();
-    let mut shell = harness::command("sh");
-    shell.args(["-c", &line.replace("$$", "$")]).env("MAINPID", main_pid);
-    assert!(shell.status().unwrap().success());
-}
-
-#[cfg(target_os = "linux")]
 #[test]
-fn the_unit_terminates_only_a_program_that_would_die_of_the_restart_signal() {
-    use std::os::unix::process::ExitStatusExt as _;
-
+fn the_restart_signal_of_the_unit_stops_the_agent_for_a_restart() {
     use rustix::process::Signal;
 
-    let mut older = harness::command("sleep").arg("60").spawn().unwrap();
-    let pid = older.id().to_string();
-    let ended = std::thread::spawn(move || older.wait().unwrap());
-    exec_stop(&pid);
-    assert_eq!(ended.join().unwrap().signal(), Some(Signal::TERM.as_raw()));
-    // After a crash there is no process.
-    exec_stop("");
-
+    assert_eq!(setting(&packaged("systemd/consul.service"), "RestartKillSignal"), ["SIGUSR2"]);
     let dir = tempfile::tempdir().unwrap();
     let agent = crate::process::Agent::start(dir.path());
-    exec_stop(&agent.pid().to_string());
     agent.signal(Signal::USR2);
     let (_, log) = agent.wait_for_exit();
     assert!(log.contains("stopping for a restart") && !log.contains("terminated"), "{log}");

@@ -28,7 +28,8 @@ pub use read::{
 };
 pub use record::{Action, Image, Kind, Record, RecordId, RowChange, Slot, Stamp};
 pub use restores::{
-    KeptRestore, KindChanges, Loss, RestoreTerms, RestoreUndone, Restored, UndoRestore,
+    KeptRestore, KindChanges, LockRule, Loss, RestoreTerms, RestoreUndone, Restored, SessionKeys,
+    UndoRestore,
 };
 pub use shown::ShownImage;
 pub use undo::{Left, LeftReason, RestoreChoices, UndoRequest, UndoScope};

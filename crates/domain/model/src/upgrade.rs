@@ -3,10 +3,10 @@
 use serde::{Deserialize, Serialize};
 
 /// The release whose features this program has.
-pub const RELEASE: &str = "0.7.0";
+pub const RELEASE: &str = "0.8.0";
 
 /// The oldest release that works beside this program.
-pub const PREVIOUS_RELEASE: &str = "0.6.0";
+pub const PREVIOUS_RELEASE: &str = "0.7.0";
 
 /// Returns the message about an agent of a release before [`PREVIOUS_RELEASE`].
 pub fn too_old(agent: impl std::fmt::Display) -> String {

@@ -1,14 +1,62 @@
-//! The feature level of each request and command.
+//! The level that each feature needs, and with it each request and command.
 //!
-//! Every server that takes part has [`FeatureLevel::PREVIOUS`], so only what has come since is listed here. A new
-//! variant belongs to the newest level. So does a variant with a new field, for values in which the field is set.
+//! Code asks for a [`Feature`] by its name, and never for the newest level. So a new level switches nothing off in a cluster
+//! that hasn't finished it.
 
 use model::history::HistoryOp;
-use model::{Command, Operation, ReadRequest};
+use model::{Command, Operation};
 
 use crate::{FeatureLevel, Request};
 
+/// Something that a cluster does only after it has finished an upgrade.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Feature {
+    /// A restore keeps the state that it replaces, for an undo.
+    KeptRestores,
+    /// History records who has saved a snapshot.
+    RecordedExports,
+    /// History records who has changed the settings of the backup.
+    RecordedBackupSettings,
+    /// The log records the backup's retired keys, and when its keys were changed and rehearsed.
+    RecordedBackupKeys,
+    /// The leader takes an uploader's report that it has read an object again.
+    RereadReports,
+    /// The state keeps the ends of the timelines that a store still needs.
+    StoredTimelineEnds,
+    /// The state records which tokens were deleted, and which a restore has removed.
+    RemovedTokens,
+    /// The templates of queries take all of Go's syntax, and a restore takes invalid ones.
+    RecentTemplates,
+    /// Servers without certificates prove the gossip key to each other.
+    GossipKeyProof,
+    /// A restore leaves the living sessions their nodes, checks and keys.
+    LivingSessions,
+    /// An undo is refused if it would do something else than its dry run has shown.
+    PreviewedUndo,
+}
+
+impl Feature {
+    /// Returns the level that a cluster must have finished.
+    pub fn level(self) -> FeatureLevel {
+        match self {
+            Self::KeptRestores
+            | Self::RecordedExports
+            | Self::RecordedBackupSettings
+            | Self::RecordedBackupKeys
+            | Self::RereadReports
+            | Self::StoredTimelineEnds
+            | Self::RemovedTokens
+            | Self::RecentTemplates
+            | Self::GossipKeyProof => FeatureLevel::Eight,
+            Self::LivingSessions | Self::PreviewedUndo => FeatureLevel::Nine,
+        }
+    }
+}
+
 /// A value that only servers of some level understand.
+///
+/// Every server that takes part has [`FeatureLevel::PREVIOUS`], so the implementations list only what has come since: new
+/// variants, and values in which a new field is set.
 pub trait Leveled {
     /// Returns the level that its receiver needs, and that a cluster must have finished before it is in the log.
     fn level(&self) -> FeatureLevel;
@@ -19,28 +67,20 @@ impl Leveled for Command {
         match self {
             // A leader of the previous release would finish the upgrade to that one.
             Self::FinishUpgrade(_) => FeatureLevel::NEWEST,
-            Self::RestoreCommit(commit) if commit.terms.is_some() => FeatureLevel::NEWEST,
-            Self::History(op)
-                if matches!(
-                    **op,
-                    HistoryOp::UndoRestore(_)
-                        | HistoryOp::ForgetRestores(_)
-                        | HistoryOp::Acknowledge(_)
-                        | HistoryOp::SetBackup(_)
-                        | HistoryOp::Exported(_)
-                ) =>
+            Self::RestoreCommit(commit)
+                if commit.terms.is_some_and(|terms| terms.locks.is_some()) =>
             {
-                FeatureLevel::NEWEST
+                Feature::LivingSessions.level()
             }
-            Self::BackupRows(rows)
-                if !rows.retired.is_empty()
-                    || rows
-                        .rehearsal
-                        .iter()
-                        .any(|(it, _)| it.passed_ms > 0 || it.keys_changed_ms > 0) =>
-            {
-                FeatureLevel::NEWEST
-            }
+            Self::History(op) => match &**op {
+                HistoryOp::UndoRestore(undo) if undo.terms.locks.is_some() => {
+                    Feature::LivingSessions.level()
+                }
+                HistoryOp::UndoRestore(undo) if undo.fingerprint.is_some() => {
+                    Feature::PreviewedUndo.level()
+                }
+                _ => FeatureLevel::PREVIOUS,
+            },
             _ => FeatureLevel::PREVIOUS,
         }
     }
@@ -50,11 +90,8 @@ impl Leveled for Request {
     fn level(&self) -> FeatureLevel {
         match self {
             Self::Write(command, _) => command.level(),
-            Self::Operate(Operation::Undo(undo), _) if !model::is_default(&undo.restore) => {
-                FeatureLevel::NEWEST
-            }
-            Self::Read(ReadRequest::ServiceLookup(lookup), _) if lookup.port.is_some() => {
-                FeatureLevel::NEWEST
+            Self::Operate(Operation::Undo(undo), _) if undo.fingerprint.is_some() => {
+                Feature::PreviewedUndo.level()
             }
             Self::Operate(..) | Self::Read(..) | Self::Ping => FeatureLevel::PREVIOUS,
         }

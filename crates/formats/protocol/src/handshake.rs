@@ -65,16 +65,16 @@ mod tests {
 
     #[test]
     fn the_handshake_of_the_previous_release_is_understood() {
-        let theirs = b"\x93\x81\xa9FirstFrom\x07\xa4Ping\x92\xc0\xc0";
-        assert_eq!(hello(FeatureLevel::Seven), theirs);
-        let answer = welcome(theirs, FeatureLevel::Eight).unwrap();
-        assert_eq!(answer, b"\x81\xa5level\x08");
-        assert_eq!(level_of_server(&answer).unwrap(), FeatureLevel::Eight);
+        let theirs = b"\x93\x81\xa9FirstFrom\x08\xa4Ping\x92\xc0\xc0";
+        assert_eq!(hello(FeatureLevel::Eight), theirs);
+        let answer = welcome(theirs, FeatureLevel::Nine).unwrap();
+        assert_eq!(answer, b"\x81\xa5level\x09");
+        assert_eq!(level_of_server(&answer).unwrap(), FeatureLevel::Nine);
     }
 
     #[test]
     fn all_else_is_refused() {
-        let calls: [&[u8]; 3] = [b"\x92\xa5First\xa4Ping", &hello(FeatureLevel::Earlier), b""];
+        let calls: [&[u8]; 3] = [b"\x92\xa5First\xa4Ping", &hello(FeatureLevel::Seven), b""];
         for call in calls {
             assert_eq!(welcome(call, FeatureLevel::NEWEST), None);
         }

@@ -10,23 +10,25 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 /// The level of commands, read requests and operations that an agent supports. It includes all lower levels.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FeatureLevel {
-    /// Every release that is too old to take part.
+    /// Every release before 0.6.0.
     Earlier = 6,
-    /// The first level that a cluster records as finished.
+    /// The level of release 0.6.0, the first that a cluster records as finished.
     Seven = 7,
     /// The level of release 0.7.0.
     Eight = 8,
+    /// The level of release 0.8.0.
+    Nine = 9,
 }
 
 impl FeatureLevel {
     /// All levels, in order.
-    pub const ALL: [Self; 3] = [Self::Earlier, Self::Seven, Self::Eight];
+    pub const ALL: [Self; 4] = [Self::Earlier, Self::Seven, Self::Eight, Self::Nine];
 
-    /// The level of this program.
-    pub const NEWEST: Self = Self::Eight;
+    /// The level of this program. A feature never asks for it, since it rises; see [`Feature`](crate::Feature).
+    pub const NEWEST: Self = Self::Nine;
 
     /// The level of the previous release. Older agents are refused.
-    pub const PREVIOUS: Self = Self::Seven;
+    pub const PREVIOUS: Self = Self::Eight;
 
     /// The gossip tag in which an agent announces its level.
     pub const TAG: &str = "_level";
@@ -37,6 +39,7 @@ impl FeatureLevel {
             Self::Earlier => "before 0.6.0",
             Self::Seven => "0.6.0",
             Self::Eight => "0.7.0",
+            Self::Nine => "0.8.0",
         }
     }
 

@@ -31,7 +31,7 @@ mod snapshot;
 mod source;
 pub mod subscription;
 
-pub use features::Leveled;
+pub use features::{Feature, Leveled};
 pub use format::Format;
 pub use generation::{GenerationId, GenerationTag, InvalidGenerationId};
 pub use level::FeatureLevel;

@@ -231,6 +231,9 @@ pub struct RestoreSummary {
     /// What it has done to a cluster with data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored: Option<model::history::Restored>,
+    /// The keys of sessions that the restore of a dry run would treat apart.
+    #[serde(default, skip_serializing_if = "model::is_default")]
+    pub session_keys: model::history::SessionKeys,
 }
 
 /// Implements `Debug` without the token, because debug output ends up in logs.

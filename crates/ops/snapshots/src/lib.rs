@@ -44,7 +44,7 @@ pub use digest::{digest_with, load, verify_with};
 pub use inspect::{KeyDetails, Options, Report, Usage, find_fault, inspect};
 pub use items::{SnapshotError, has_data};
 pub use lost_tokens::{Authors, InstanceWithoutToken, LostTokens};
-pub use part::{diff_part, load_state, state_of_keys};
+pub use part::{diff_part, diff_whole, load_state, state_of_keys};
 pub use redact::{RedactError, Redacted, redact};
 pub use revise::revise;
 pub use select::{SelectError, select};

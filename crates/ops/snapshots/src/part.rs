@@ -1,8 +1,9 @@
-//! Computes what restoring a part of a snapshot would change.
+//! Computes what restoring a snapshot, or a part of it, would change.
 
 use std::fmt::Display;
 use std::io::Read;
 
+use model::history::{LockRule, SessionKeys};
 use model::{KvParts, RestorePart};
 use state::View;
 use state::archive::{Loader, Record, UnknownRecords, load, resolve_source, resolve_target};
@@ -25,14 +26,32 @@ pub fn diff_part<R: Read>(
     before: &View,
     snapshot: impl Fn() -> Result<R, SnapshotError>,
     part: &RestorePart,
-) -> Result<Difference, SnapshotError> {
+    locks: Option<LockRule>,
+) -> Result<(Difference, SessionKeys), SnapshotError> {
     let part = resolve_target(before, part).map_err(rejection)?;
     let (contents, part) = unpack(snapshot()?, |state| resolve_source(state, &part));
     contents?;
     let part = part.map_err(rejection)?;
-    let after = load_archive(snapshot()?, Some(&part))?.restore_onto(before, &part);
-    let after = after.map_err(rejection)?;
-    Ok(diff_views(before, &after))
+    let after = load_archive(snapshot()?, Some(&part))?.restore_onto(before, &part, locks);
+    let (after, session_keys) = after.map_err(rejection)?;
+    Ok((diff_views(before, &after), session_keys))
+}
+
+/// Computes what restoring all of `snapshot` would change in the state `before`.
+///
+/// # Errors
+/// If the snapshot is invalid or can't be read.
+pub fn diff_whole(
+    before: &View,
+    snapshot: impl Read,
+    locks: Option<LockRule>,
+) -> Result<(Difference, SessionKeys), SnapshotError> {
+    let loaded = load_state(snapshot)?;
+    let (after, session_keys) = match locks {
+        Some(rule) => loaded.sparing_living(before, rule),
+        None => (loaded, SessionKeys::default()),
+    };
+    Ok((diff_views(before, &after), session_keys))
 }
 
 /// Loads the state of a snapshot.
@@ -74,6 +93,14 @@ mod tests {
 
     use super::*;
     use crate::fixtures::{archive_of, sound};
+
+    fn diff_part<R: Read>(
+        before: &View,
+        snapshot: impl Fn() -> Result<R, SnapshotError>,
+        part: &RestorePart,
+    ) -> Result<Difference, SnapshotError> {
+        Ok(super::diff_part(before, snapshot, part, None)?.0)
+    }
 
     fn part(sections: &[Section], mode: RestoreMode) -> RestorePart {
         let sections: BTreeSet<_> = sections.iter().copied().collect();

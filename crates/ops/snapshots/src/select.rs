@@ -1,10 +1,10 @@
 //! Makes a snapshot that has only some keys and tokens of another. A partial restore that merges it changes nothing else.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};
 
 use state::View;
-use state::archive::Record;
+use state::archive::{Header, Provenance, Record};
 use uuid::Uuid;
 
 use crate::items::{SnapshotError, read_with_header};
@@ -29,6 +29,8 @@ pub enum SelectError {
 
 /// Writes a snapshot with exactly these keys, and the tokens with these accessors.
 ///
+/// It also has records that its merge only reads: the holders of the keys, and those by which servers know their own snapshots.
+///
 /// # Errors
 /// If the input is invalid or lacks one of them, or the output fails.
 pub fn select(
@@ -39,18 +41,28 @@ pub fn select(
 ) -> Result<(), SelectError> {
     let mut keys = BTreeSet::from_iter(keys.iter().map(|it| it.as_bytes().to_vec()));
     let (mut accessors, mut records) = (BTreeSet::from_iter(accessors.to_vec()), Vec::new());
+    let restores_tokens = !accessors.is_empty();
+    let mut sessions = BTreeMap::<Uuid, Vec<u8>>::new();
+    let mut holders = BTreeSet::new();
     let (contents, header) = read_with_header(input, |record| {
         let is_wanted = match &record {
-            Record::Kv(entry) => keys.remove(entry.key),
-            Record::Acl(token) => accessors.remove(&View::accessor_of(token)),
-            // The servers know their own snapshots by it, and restore it with no part.
-            Record::Trust(_) => true,
-            _ => false,
+            Record::Kv(entry) => {
+                let is_named = keys.remove(entry.key);
+                holders.extend(entry.session.filter(|_| is_named));
+                is_named
+            }
+            Record::Session(session) => {
+                record.encode(sessions.entry(session.id).or_default());
+                false
+            }
+            Record::Acl(token) if restores_tokens => accessors.remove(&View::accessor_of(token)),
+            _ => Provenance::is_told_by(&record),
         };
         if is_wanted {
             record.encode(&mut records);
         }
     })?;
+    records.extend(holders.iter().filter_map(|id| sessions.get(id)).flatten());
     if let Some(key) = keys.first() {
         return Err(SelectError::NoKey(String::from_utf8_lossy(key).into_owned()));
     }
@@ -58,7 +70,7 @@ pub fn select(
         return Err(SelectError::NoToken(*accessor));
     }
     let (mut start, mut state) = (Vec::new(), tempfile::tempfile()?);
-    header.encode(&mut start);
+    Header { is_selection: true, ..header }.encode(&mut start);
     state.write_all(&[start, records].concat())?;
     repack(state, contents.meta, output)?;
     Ok(())

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use locks::Mutex;
 use model::history::{HistoryOp, Image};
-use model::{Command, Index, KvEntry, KvParts, LogEntry};
+use model::{Command, Index, KvEntry, KvParts, LogEntry, Node};
 use state::View;
 
 use crate::check::Violation;
@@ -49,6 +49,18 @@ impl Witness {
         let (index, before, after) = (after.index(), rows(before), rows(after));
         let mut seen = self.seen.lock();
         let mut cases = check_keys(index, &before, &after)?;
+        let spares_living = match command {
+            Command::RestoreCommit(commit) => {
+                commit.terms.is_some_and(|terms| terms.locks.is_some())
+            }
+            Command::History(op) => {
+                matches!(&**op, HistoryOp::UndoRestore(undo) if undo.terms.locks.is_some())
+            }
+            _ => false,
+        };
+        let living = if spares_living { living(&before) } else { Rows::default() };
+        check_living(index, &living, &after, matches!(command, Command::History(_)))?;
+        let data = |state: &Rows| data(state, &living);
         if let Command::History(op) = command
             && let HistoryOp::UndoRestore(undo) = &**op
         {
@@ -74,8 +86,41 @@ impl Witness {
     }
 }
 
-/// Returns the objects without their indexes and locks.
-fn data(state: &Rows) -> Rows {
+/// Returns the sessions of a state, their nodes, and the keys that they hold.
+fn living(state: &Rows) -> Rows {
+    let has_session = |node: &Node| {
+        state
+            .values()
+            .any(|image| matches!(image, Image::Session(session) if session.node == node.name))
+    };
+    let mut living = state.clone();
+    living.retain(|_, image| match image {
+        Image::Session(_) => true,
+        Image::Kv(entry) => entry.session().is_some(),
+        Image::Node(node) => has_session(node),
+        _ => false,
+    });
+    living
+}
+
+/// Checks that the restore at `index` has left the `living` rows as they were.
+fn check_living(index: Index, living: &Rows, after: &Rows, is_undo: bool) -> Result<(), Violation> {
+    for (object, image) in living {
+        // An undo takes back a session that only a restore has brought. Such a one holds no key, since all snapshots are own.
+        let may_go = is_undo && !matches!(image, Image::Kv(_));
+        if !may_go && after.get(object) != Some(image) {
+            let what = format!("{image:?} became {:?} at {index}", after.get(object));
+            return Err(Violation::new(
+                "a restore leaves living sessions and their keys alone",
+                what,
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the objects without their indexes and locks, and without those that are `living`.
+fn data(state: &Rows, living: &Rows) -> Rows {
     let plain = |image: &Image| match image {
         Image::Kv(entry) => {
             let KvParts { key, value, flags, .. } = entry.parts();
@@ -83,7 +128,8 @@ fn data(state: &Rows) -> Rows {
         }
         other => other.clone(),
     };
-    state.iter().map(|(object, image)| (object.clone(), plain(image))).collect()
+    let others = state.iter().filter(|(object, _)| !living.contains_key(*object));
+    others.map(|(object, image)| (object.clone(), plain(image))).collect()
 }
 
 /// Checks the indexes and the locks after the restore at `index`, and returns the cases that it has met.

@@ -8,8 +8,8 @@ use tokio::net::{TcpListener, TcpStream};
 
 use crate::member::{Listening, pool, put, server};
 
-const ADVICE: &str = "runs a release before 0.6.0; upgrade all agents to 0.6.0 first, or stop them all and start them \
-                      with 0.7.0";
+const ADVICE: &str = "runs a release before 0.7.0; upgrade all agents to 0.7.0 first, or stop them all and start them \
+                      with 0.8.0";
 
 async fn send(stream: &mut TcpStream, kind: Kind, id: u32, payload: &[u8]) {
     let mut bytes = Vec::new();
@@ -29,7 +29,10 @@ async fn receive(stream: &mut TcpStream) -> Option<(u32, Vec<u8>)> {
 #[tokio::test]
 async fn a_server_before_the_previous_release_gets_no_call() {
     // The answers of a release without a handshake, and of one with it.
-    for answer in [&b"\x81\xa2Ok\xa4Ping"[..], b"\x81\xa5level\x06"] {
+    for (answer, level) in [
+        (&b"\x81\xa2Ok\xa4Ping"[..], FeatureLevel::Earlier),
+        (b"\x81\xa5level\x07", FeatureLevel::Seven),
+    ] {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (pool, server) = (pool(), server(listener.local_addr().unwrap()));
         let serving = tokio::spawn(async move {
@@ -44,7 +47,7 @@ async fn a_server_before_the_previous_release_gets_no_call() {
         let CallError::NotSent(error) = error else { panic!("{error}") };
         let expected = format!("the server {} {ADVICE}", server.node);
         assert_eq!(error.to_string(), expected);
-        assert_eq!(pool.level(&server).await.unwrap(), FeatureLevel::Earlier);
+        assert_eq!(pool.level(&server).await.unwrap(), level);
         pool.shutdown().await;
         assert_eq!(serving.await.unwrap(), None);
     }
@@ -54,7 +57,7 @@ async fn a_server_before_the_previous_release_gets_no_call() {
 async fn a_caller_before_the_previous_release_learns_the_step_to_take() {
     let listening = Listening::start().await;
     let ping = b"\x92\xa5First\xa4Ping";
-    for first in [&ping[..], &handshake::hello(FeatureLevel::Earlier)] {
+    for first in [&ping[..], &handshake::hello(FeatureLevel::Seven)] {
         let mut stream = TcpStream::connect(listening.server.address).await.unwrap();
         stream.write_all(&[4, 1]).await.unwrap();
         for (id, message) in [(1, first), (2, ping)] {
@@ -74,14 +77,14 @@ async fn a_server_of_the_previous_release_gets_no_call_above_its_level() {
         let (mut stream, _) = listener.accept().await.unwrap();
         stream.read_u16().await.unwrap();
         let (id, _) = receive(&mut stream).await.unwrap();
-        send(&mut stream, Kind::Response, id, b"\x81\xa5level\x07").await;
+        send(&mut stream, Kind::Response, id, b"\x81\xa5level\x08").await;
         receive(&mut stream).await
     });
     let finish = model::Command::FinishUpgrade(model::upgrade::Finish::default());
     let request = rpc::Request::Write(finish, rpc::WriteOptions::default());
     let error = pool.call(&server, Hop::First, request).await.unwrap_err();
     let CallError::Server(error) = error else { panic!("{error}") };
-    let expected = format!("this needs all servers on release 0.7.0; {} is older", server.node);
+    let expected = format!("this needs all servers on release 0.8.0; {} is older", server.node);
     assert_eq!(error.to_string(), expected);
     pool.shutdown().await;
     assert_eq!(serving.await.unwrap(), None);

@@ -78,7 +78,9 @@ pub(super) async fn configure(
     trial::try_stores(backups, &added).await?;
     if settings != status.settings {
         // It comes first, so that no failure leaves a new key that passes for rehearsed.
-        if settings.recipients != status.settings.recipients && backups.local.has_newest_level() {
+        if settings.recipients != status.settings.recipients
+            && backups.local.has(protocol::Feature::RecordedBackupKeys)
+        {
             let now_ms = backups.local.clock.now_ms();
             backups.update(|it| it.change_keys(now_ms));
             super::record(backups).await?;
@@ -148,7 +150,7 @@ async fn write(backups: &BackupTracker, settings: Settings, author: &Author) -> 
     }
     let stores = settings.stores.join(", ");
     let command = match author {
-        Author::Client { .. } if local.has_newest_level() => {
+        Author::Client { .. } if local.has(protocol::Feature::RecordedBackupSettings) => {
             Command::History(Box::new(HistoryOp::SetBackup(settings)))
         }
         Author::Client { .. } | Author::Leader => Command::BackupSet(Box::new(settings)),

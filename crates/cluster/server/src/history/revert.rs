@@ -16,6 +16,7 @@ use model::history::{
 };
 use model::{Access, Command, Error, OperationResponse, Permissions, Resource, Text};
 use rpc::Consistency;
+use state::history::UndoPreview;
 
 use self::plan::Plan;
 use self::rules::Caller;
@@ -79,13 +80,18 @@ async fn execute(
     }
     let mut attempts = 0;
     loop {
-        let plan = match compute(history, request, caller, now_ms).await {
+        let mut plan = match compute(history, request, caller, now_ms).await {
             Ok(plan) => plan,
             Err(Stop::Refused(refusal)) => return Ok(Err(refusal)),
             Err(Stop::Failed(error)) => return access::log_denial(Err(error), "Revert"),
             Err(Stop::Unconfirmed | Stop::TooLong) => return Err(Error::NoLeader),
         };
-        if request.dry_run || plan.is_empty() {
+        let preview = std::mem::take(&mut plan.preview).complete(plan.summary.clone());
+        UndoPreview::confirm(&preview, request.fingerprint)?;
+        if request.dry_run {
+            return Ok(Ok(preview));
+        }
+        if plan.is_empty() {
             return Ok(Ok(plan.summary));
         }
         attempts += 1;

@@ -66,6 +66,7 @@ impl Marker {
         let format = match level {
             FeatureLevel::Earlier | FeatureLevel::Seven => 2,
             FeatureLevel::Eight => 3,
+            FeatureLevel::Nine => 4,
         };
         match self.file.replace_in_format(format, content(level).as_bytes()).await {
             Ok(()) => self.written = finished,

@@ -82,7 +82,7 @@ async fn record_export(core: &Core, token: Text, index: Index) {
         let view = core.local.state.view();
         (view.history().is_some(), core.resolver.accessor(&view, &token))
     };
-    if !has_history || !core.local.has_newest_level() || own::is_current() {
+    if !has_history || !core.local.has(protocol::Feature::RecordedExports) || own::is_current() {
         return;
     }
     let command = Command::History(Box::new(HistoryOp::Exported(index)));

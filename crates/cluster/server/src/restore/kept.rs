@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use model::history::{HistoryOp, KeptRestore, RestoreTerms};
+use model::history::{HistoryOp, KeptRestore, LockRule, RestoreTerms};
 use model::takeover::Phase;
 use model::{Command, Error, Index};
-use protocol::FeatureLevel;
+use protocol::Feature;
 use scheduler::{Priority, offload};
 
 use crate::local::LocalServer;
@@ -32,29 +32,43 @@ pub(crate) enum Extent {
     Whole(u64),
 }
 
-/// Decides what a restore keeps.
+/// Decides what a restore keeps: the replaced state, and by the rule for `locks` the living sessions.
 ///
 /// # Errors
 /// [`Error::Conflict`] if there is no room for the replaced state.
-pub(crate) async fn decide(local: &LocalServer, extent: Extent) -> Result<Decision, Error> {
+pub(crate) async fn decide(
+    local: &LocalServer,
+    extent: Extent,
+    locks: Option<LockRule>,
+) -> Result<Decision, Error> {
     let view = local.state.view();
-    if local.gate.phase() != Phase::Serving {
+    if local.gate.phase() != Phase::Serving || !view.has(Feature::KeptRestores) {
         return Ok(Decision::default());
     }
-    let is_finished = view.finished_level() >= Some(FeatureLevel::NEWEST);
-    let terms = RestoreTerms { time_ms: local.clock.now_ms(), ..RestoreTerms::default() };
-    let obstacle = match extent {
-        _ if view.history().is_none() => "history is disabled; 'consul history enable' starts it",
-        Extent::Part => {
-            return Ok(Decision { terms: is_finished.then_some(terms), warnings: Vec::new() });
+    let may_end_sessions = locks.is_none() && view.sessions().next().is_some();
+    let terms = RestoreTerms { time_ms: local.clock.now_ms(), locks, ..RestoreTerms::default() };
+    let mut decision = match extent {
+        _ if view.history().is_none() => {
+            without_undo(view, terms, "history is disabled; 'consul history enable' starts it")
+                .await
         }
-        _ if !is_finished => "the upgrade is not finished; see 'consul operator upgrade status'",
-        Extent::WithoutUndo => "-no-undo was given",
-        Extent::Whole(incoming) => return keep(local, terms, incoming).await,
+        Extent::Part => Decision { terms: Some(terms), warnings: Vec::new() },
+        Extent::WithoutUndo => without_undo(view, terms, "-no-undo was given").await,
+        Extent::Whole(incoming) => keep(local, terms, incoming).await?,
     };
+    if may_end_sessions {
+        decision.warnings.push(format!(
+            "a restore leaves living sessions and their keys alone only after the upgrade to {} is finished",
+            Feature::LivingSessions.level().release()
+        ));
+    }
+    Ok(decision)
+}
+
+async fn without_undo(view: state::View, terms: RestoreTerms, obstacle: &str) -> Decision {
     let has_data = offload(Priority::Normal, move || !view.is_blank()).await;
     let warning = has_data.then(|| format!("this restore can't be undone, because {obstacle}"));
-    Ok(Decision { terms: is_finished.then_some(terms), warnings: Vec::from_iter(warning) })
+    Decision { terms: Some(terms), warnings: Vec::from_iter(warning) }
 }
 
 async fn keep(local: &LocalServer, terms: RestoreTerms, incoming: u64) -> Result<Decision, Error> {

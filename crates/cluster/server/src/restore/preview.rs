@@ -28,15 +28,16 @@ pub(crate) async fn preview(
         let (state, limits) =
             (BufReader::with_capacity(READ_SIZE, state), PreviewLimits::default());
         match &part {
-            None => preview_whole(&live, state, limits),
+            None => preview_whole(&live, state, live.lock_rule(&verified.provenance), limits),
             Some(part) => preview_part(&live, state, part, &verified, limits),
         }
     };
-    let changes = match restorer.local.config.snapshot_execution {
+    let compared = match restorer.local.config.snapshot_execution {
         SnapshotExecution::OnAThread => tokio::task::spawn_blocking(compare)
             .await
             .map_err(|_| Error::Internal("the comparison of the snapshot panicked".to_owned()))?,
         SnapshotExecution::InPlace => compare(),
     };
-    Ok(RestoreSummary { preview: Some(changes?), ..review.into_preview() })
+    let (changes, session_keys) = compared?;
+    Ok(RestoreSummary { preview: Some(changes), session_keys, ..review.into_preview() })
 }

@@ -169,12 +169,10 @@ async fn restored_sessions_get_fresh_timers() {
     };
     let id = model::parse_uuid(&id).unwrap();
     server.write(Command::SessionDestroy(id)).await.unwrap();
-    let young = server.write(create()).await.unwrap();
     let restore = server.cluster.restore(only("sessions"), stream(saved));
     restore.await.unwrap();
     let sessions = server.read(SessionList).await.response;
     assert_eq!(sessions.iter().map(|it| it.id).collect::<Vec<_>>(), [id]);
-    assert_ne!(CommandResponse::Id(Text::from(id.to_string())), young);
     sleep(Duration::from_secs(19)).await;
     assert_eq!(server.read(SessionList).await.response.len(), 1);
     sleep(Duration::from_secs(3)).await;

@@ -138,18 +138,10 @@ async fn a_bad_snapshot_changes_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_invalid_template_stops_a_restore_only_until_the_upgrade_is_finished() {
-    for level in [protocol::FeatureLevel::Seven, protocol::FeatureLevel::Eight] {
-        let server = SingleServer::start(server::Config { level, ..config("one") }).await;
-        server.put("was-here", "x").await;
-        let restored = server.restore(&fixture("edge/crash-bad-template.snap")).await;
-        let (text, expected) = match restored {
-            Ok(summary) => (summary.warnings.concat(), protocol::FeatureLevel::Eight),
-            Err(error) => (error.to_string(), protocol::FeatureLevel::Seven),
-        };
-        assert_eq!(level, expected, "{text}");
-        assert!(text.contains("can't be executed") || text.ends_with("upgrade finish"), "{text}");
-    }
+async fn an_invalid_template_is_restored_with_a_warning() {
+    let server = SingleServer::start(config("one")).await;
+    let summary = server.restore(&fixture("edge/crash-bad-template.snap")).await.unwrap();
+    assert!(summary.warnings.concat().contains("can't be executed"), "{summary:?}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -53,7 +53,7 @@ async fn finishing_needs_an_answer_of_every_server_and_writes_one_entry() {
     env.kill(older).await;
     sleep(SETTLED * 6).await;
     let leader = env.leader().await;
-    let refused = |reason| format!("this needs all servers on release 0.7.0; server-3 {reason}");
+    let refused = |reason| format!("this needs all servers on release 0.8.0; server-3 {reason}");
     let error = finish(&env, leader).await.unwrap_err().to_string();
     assert_eq!(
         error,
@@ -62,12 +62,12 @@ async fn finishing_needs_an_answer_of_every_server_and_writes_one_entry() {
         )
     );
     let listed = status(&env, leader).await.servers.remove(2);
-    assert_eq!((listed.release.as_deref(), listed.is_alive), (Some("0.6.0"), false));
+    assert_eq!((listed.release.as_deref(), listed.is_alive), (Some("0.7.0"), false));
 
     run_at(&mut env, older, FeatureLevel::PREVIOUS).await;
     sleep(SETTLED).await;
     // The answer counts, and not what gossip says.
-    advertise_level(&env, older, Some("8")).await;
+    advertise_level(&env, older, Some("9")).await;
     assert_eq!(finish(&env, leader).await.unwrap_err().to_string(), refused("is older"));
 
     env.kill(older).await;
@@ -126,18 +126,18 @@ async fn a_server_that_is_too_old_gets_no_entry_until_it_is_upgraded() {
     let log = testkit::Log::begin("server");
     let env = TestServers::expecting(3).await;
     let (leader, older) = (env.leader().await, env.follower().await);
-    advertise_level(&env, older, Some("7")).await;
+    advertise_level(&env, older, Some("8")).await;
     sleep(SETTLED).await;
     env.write(leader, set("k", "v")).await.unwrap();
     sleep(SETTLED).await;
     assert!(!has_key(&env, older, "k").await);
     let name = peer(older).name;
-    let advice = format!("the upgrade to 0.7.0 is finished; start {name} with that release");
+    let advice = format!("the upgrade to 0.8.0 is finished; start {name} with that release");
     assert!(log.count(&advice) > 0);
     let refused = status(&env, leader).await.servers.into_iter().filter(|it| it.is_refused);
     assert_eq!(Vec::from_iter(refused.map(|it| it.name)), [name]);
 
-    advertise_level(&env, older, Some("8")).await;
+    advertise_level(&env, older, Some("9")).await;
     sleep(SETTLED).await;
     assert!(has_key(&env, older, "k").await);
 }

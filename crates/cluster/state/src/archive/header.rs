@@ -21,6 +21,8 @@ pub struct Header {
     pub datacenter: Option<Text>,
     /// Whether its values and secrets are made up.
     pub is_redacted: bool,
+    /// Whether it has only the objects that an operator has named one by one, with what says where they come from.
+    pub is_selection: bool,
     /// The encoded table of the tokens that are gone; empty without one.
     pub removed_tokens: Text,
 }
@@ -51,6 +53,7 @@ impl Header {
             follows: state.ends(),
             datacenter: state.saved_in.clone(),
             is_redacted: false,
+            is_selection: false,
             removed_tokens: removed.map(|it| it.encode().into()).unwrap_or_default(),
         }
     }
@@ -63,6 +66,7 @@ impl Header {
             self.follows.is_some(),
             self.datacenter.is_some(),
             self.is_redacted,
+            self.is_selection,
             !self.removed_tokens.is_empty(),
         ];
         let further = further.into_iter().filter(|it| *it).count();
@@ -80,6 +84,9 @@ impl Header {
         if self.is_redacted {
             out.raw(b"Redacted").bool(true);
         }
+        if self.is_selection {
+            out.raw(b"Selection").bool(true);
+        }
         if !self.removed_tokens.is_empty() {
             out.raw(b"RemovedTokens").raw(&self.removed_tokens);
         }
@@ -91,8 +98,15 @@ impl Header {
     /// If it is malformed.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let (mut header, mut decoder) = (Self::default(), Decoder::new(bytes));
-        let names =
-            ["LastIndex", "FinishedLevel", "Follows", "Datacenter", "Redacted", "RemovedTokens"];
+        let names = [
+            "LastIndex",
+            "FinishedLevel",
+            "Follows",
+            "Datacenter",
+            "Redacted",
+            "Selection",
+            "RemovedTokens",
+        ];
         decoder.fields(&names, |value, field| {
             match field {
                 0 => header.last_index = value.uint()?,
@@ -107,6 +121,7 @@ impl Header {
                 }
                 3 => header.datacenter = Some(value.raw()?.into()),
                 4 => header.is_redacted = value.bool()?,
+                5 => header.is_selection = value.bool()?,
                 _ => header.removed_tokens = value.raw()?.into(),
             }
             Ok::<_, DecodeError>(())

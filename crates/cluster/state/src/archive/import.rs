@@ -53,8 +53,6 @@ pub struct RecordFilter {
     /// The lower-case node and id of each proxy and gateway.
     mesh_services: BTreeSet<(Text, Text)>,
     warnings: Warnings,
-    /// See [`Verified::newer_template`](super::Verified::newer_template).
-    pub(super) newer_template: Option<Text>,
 }
 
 impl RecordFilter {
@@ -155,11 +153,7 @@ impl RecordFilter {
                 ));
             }
             Record::Query(query) => {
-                let checked = crate::check_saved_template(query);
-                if checked.is_err() || crate::has_recent_regexp(query) {
-                    self.newer_template = Some(query.name.clone());
-                }
-                if let Err(cause) = checked {
+                if let Err(cause) = crate::check_saved_template(query) {
                     let name = &query.name;
                     self.warnings.add(&format!(
                         "prepared query {name:?} can't be executed until you correct it: {cause}"

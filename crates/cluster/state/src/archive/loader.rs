@@ -1,5 +1,6 @@
 //! Loading records into a state, with the indexes of a restore.
 
+use model::history::{LockRule, SessionKeys};
 use model::{Check, Error, Index, KvEntry, Node, Registration, RestorePart, Service, Text};
 use wire::msgpack::Decoder;
 
@@ -223,13 +224,20 @@ impl Loader {
     ///
     /// # Errors
     /// The error with which the restore would fail.
-    pub fn restore_onto(self, live: &View, part: &RestorePart) -> Result<View, Error> {
+    pub fn restore_onto(
+        self,
+        live: &View,
+        part: &RestorePart,
+        locks: Option<LockRule>,
+    ) -> Result<(View, SessionKeys), Error> {
+        let mut loaded = self.finish();
+        let session_keys = locks.map(|rule| loaded.spare_living(live.state(), rule, Some(part)));
         let mut state = live.state().clone();
         let newest = state.indexes.newest().max(live.index());
         let (mut touched, mut effects) = (ChangeSet::default(), Vec::new());
         Applier::new(&mut state, newest + 1, &mut touched, &mut effects)
-            .restore_part(&self.finish(), part)?;
-        Ok(View::new(0, state))
+            .restore_part(&loaded, part)?;
+        Ok((View::new(0, state), session_keys.unwrap_or_default()))
     }
 
     /// Returns the loaded state, without a log position.

@@ -24,6 +24,14 @@ pub(super) fn section(kind: RecordKind) -> Option<Section> {
     }
 }
 
+/// Returns whether the restore of a part reads the records of a type.
+fn is_needed(part: &RestorePart, kind: RecordKind) -> bool {
+    // A session says whether its keys end with it, also if it isn't restored itself.
+    let has_locked_keys = part.includes(Section::Kv) && part.into_prefix().is_none();
+    (kind == RecordKind::Session && has_locked_keys)
+        || section(kind).is_some_and(|section| part.includes(section))
+}
+
 /// Returns the object for a chunk, with a changed key prefix if the part has one; `None` if the part doesn't include it.
 ///
 /// A changed object is encoded into `room`.
@@ -33,7 +41,7 @@ pub(super) fn convert_record<'r>(
     object: &'r [u8],
     room: &'r mut Vec<u8>,
 ) -> Result<Option<&'r [u8]>, InvalidRecord> {
-    if part.is_some_and(|part| !section(kind).is_some_and(|section| part.includes(section))) {
+    if part.is_some_and(|part| !is_needed(part, kind)) {
         return Ok(None);
     }
     if kind == RecordKind::Register {

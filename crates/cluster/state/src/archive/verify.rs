@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::Read;
 
-use model::{Index, KvParts, RESTORE_CHUNK_MAX, RESTORE_RECORD_MAX, RestorePart, Text};
+use model::{Index, KvParts, RESTORE_CHUNK_MAX, RESTORE_RECORD_MAX, RestorePart};
 use protocol::FeatureLevel;
 use wire::msgpack::{Record, RecordReader};
 use wire::sha256::Hasher;
@@ -62,8 +62,6 @@ pub struct Verified {
     pub follows: Vec<model::history::TimelineEnd>,
     /// The objects of a later release that are left out or will behave differently.
     pub warnings: Vec<String>,
-    /// The name of a template that servers of the previous release would refuse: it is invalid, or has recent syntax.
-    pub newer_template: Option<Text>,
     /// The skipped records of the mesh's authority.
     pub mesh_authority: super::MeshAuthority,
     /// Where the whole snapshot comes from, even if only a part of it is restored.
@@ -126,7 +124,6 @@ pub fn verify_each(
         finished,
         follows: follows.unwrap_or_default(),
         warnings: Vec::new(),
-        newer_template: None,
         mesh_authority: super::MeshAuthority::default(),
         provenance: Provenance::default(),
     };
@@ -165,7 +162,6 @@ pub fn verify_each(
             verified.chunks = verified.chunks.saturating_add(1);
         }
     }
-    verified.newer_template = filter.newer_template.take();
     verified.warnings = filter.into_warnings();
     verified.provenance =
         Provenance { mesh_root: verified.mesh_authority.active_root(), ..provenance.finish() };

@@ -1,15 +1,17 @@
 //! Previews a restore on a server, within limits of memory.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::io::{Read, Seek};
 
+use model::history::{LockRule, SessionKeys};
 use model::{ChangedNames, Error, RestoreChanges, RestorePart};
 use wire::msgpack::RecordReader;
 
 use super::{Change, Difference, Fingerprint, Fingerprints, Mark, NamedChange, compare};
 use crate::archive::{
-    Item, ItemKind, ItemReader, ItemVisitor, RecordFilter, UnknownRecords, Verified, load,
+    Item, ItemKind, ItemReader, ItemVisitor, Loader, Record, RecordFilter, RecordValidator,
+    UnknownRecords, Verified, load,
 };
 use crate::view::View;
 
@@ -37,16 +39,29 @@ impl Default for PreviewLimits {
     }
 }
 
-/// Returns what a full restore of a snapshot's state would change in `live`. The state is read twice and never loaded.
+/// Returns what a full restore of a snapshot's state would change in `live`. Only its sessions and locked keys are loaded.
 ///
 /// # Errors
 /// If the state is invalid, can't be read, or exceeds the limits.
 pub fn preview_whole(
     live: &View,
     state: impl Read + Seek,
+    locks: Option<LockRule>,
     limits: PreviewLimits,
-) -> Result<Vec<RestoreChanges>, Error> {
-    preview(live, StateFile(state), limits)
+) -> Result<(Vec<RestoreChanges>, SessionKeys), Error> {
+    let mut file = StateFile(state);
+    let Some(rule) = locks else {
+        return Ok((preview(live, file, limits)?, SessionKeys::default()));
+    };
+    let saved = file.load_locks()?;
+    let (replacements, session_keys) = saved.sparing_living(live, rule);
+    let mut replaced = BTreeMap::<ItemKind, BTreeSet<Vec<u8>>>::new();
+    for mut view in [&saved, &replacements] {
+        view.visit(|item| {
+            replaced.entry(item.kind).or_default().insert(item.identity.to_vec());
+        })?;
+    }
+    Ok((preview(live, Patched { file, replaced, replacements }, limits)?, session_keys))
 }
 
 /// Returns what a partial restore would change in `live`, side effects included. `verified` describes that part.
@@ -59,12 +74,14 @@ pub fn preview_part(
     part: &RestorePart,
     verified: &Verified,
     limits: PreviewLimits,
-) -> Result<Vec<RestoreChanges>, Error> {
+) -> Result<(Vec<RestoreChanges>, SessionKeys), Error> {
     if verified.records.values().map(|stats| stats.bytes).sum::<u64>() > limits.part_bytes_max {
         return Err(too_large(limits.part_bytes_max, "bytes in a part"));
     }
     let loader = load(state, UnknownRecords::Skip, Some(part)).map_err(unreadable)?;
-    preview(live, &loader.restore_onto(live, part)?, limits)
+    let (after, session_keys) =
+        loader.restore_onto(live, part, live.lock_rule(&verified.provenance))?;
+    Ok((preview(live, &after, limits)?, session_keys))
 }
 
 fn preview(
@@ -93,18 +110,58 @@ impl Items for &View {
 
 struct StateFile<R>(R);
 
-impl<R: Read + Seek> Items for StateFile<R> {
-    fn visit(&mut self, mut each: impl FnMut(Item<'_>)) -> Result<(), Error> {
+impl<R: Read + Seek> StateFile<R> {
+    /// Calls `each` with the type and the object of every record that a restore takes.
+    fn read(&mut self, mut each: impl FnMut(u8, &[u8]) -> Result<(), Error>) -> Result<(), Error> {
         self.0.rewind().map_err(unreadable)?;
         let mut reader = RecordReader::open(&mut self.0).map_err(unreadable)?;
-        let mut items = ItemReader::default();
         let mut filter = RecordFilter::default();
         while let Some(record) = reader.next_record().map_err(unreadable)? {
             if filter.keeps(&record).map_err(unreadable)? {
-                items.read(record.kind, record.bytes, &mut each).map_err(unreadable)?;
+                each(record.kind, record.bytes)?;
             }
         }
         Ok(())
+    }
+
+    /// Returns a state with only its sessions and locked keys.
+    fn load_locks(&mut self) -> Result<View, Error> {
+        let mut rules = RecordValidator::default();
+        let mut loader = Loader::new(1);
+        self.read(|kind, object| match rules.validate(kind, object).map_err(unreadable)? {
+            Record::Session(_) | Record::Kv(model::KvParts { session: Some(_), .. }) => {
+                loader.add(kind, object).map_err(unreadable)
+            }
+            _ => Ok(()),
+        })?;
+        Ok(loader.into_view())
+    }
+}
+
+impl<R: Read + Seek> Items for StateFile<R> {
+    fn visit(&mut self, mut each: impl FnMut(Item<'_>)) -> Result<(), Error> {
+        let mut items = ItemReader::default();
+        self.read(|kind, object| items.read(kind, object, &mut each).map_err(unreadable))
+    }
+}
+
+/// A snapshot in which some objects are left out, or replaced.
+struct Patched<R> {
+    file: StateFile<R>,
+    /// The identities of the objects that don't come from the file.
+    replaced: BTreeMap<ItemKind, BTreeSet<Vec<u8>>>,
+    replacements: View,
+}
+
+impl<R: Read + Seek> Items for Patched<R> {
+    fn visit(&mut self, mut each: impl FnMut(Item<'_>)) -> Result<(), Error> {
+        self.file.visit(|item| {
+            let replaced = self.replaced.get(&item.kind);
+            if !replaced.is_some_and(|identities| identities.contains(item.identity)) {
+                each(item);
+            }
+        })?;
+        (&self.replacements).visit(each)
     }
 }
 
@@ -185,7 +242,7 @@ mod tests {
     use wire::msgpack::Encoder;
 
     use super::*;
-    use crate::archive::{Loader, RecordKind, verify};
+    use crate::archive::{RecordKind, verify};
 
     fn state(keys: &[&str]) -> Vec<u8> {
         let mut state = Vec::new();
@@ -201,7 +258,7 @@ mod tests {
     fn names_beyond_the_limits_are_only_counted() {
         let limits = PreviewLimits { names_max: 2, name_bytes_max: 4, ..PreviewLimits::default() };
         let state = Cursor::new(state(&["a", "bulky", "c", "d"]));
-        let found = preview_whole(&Loader::new(1).into_view(), state, limits).unwrap();
+        let (found, _) = preview_whole(&Loader::new(1).into_view(), state, None, limits).unwrap();
         let keys = found.iter().find(|changes| changes.kind == "keys").unwrap();
         assert_eq!(keys.added, ChangedNames { count: 4, names: vec!["a".into(), "c".into()] });
     }
@@ -211,8 +268,11 @@ mod tests {
         let limits =
             PreviewLimits { objects_max: 1, part_bytes_max: 9, ..PreviewLimits::default() };
         let (live, two) = (Loader::new(1).into_view(), state(&["a", "b"]));
-        preview_whole(&live, Cursor::new(state(&["a"])), limits).unwrap();
-        assert_eq!(preview_whole(&live, Cursor::new(&two), limits), Err(too_large(1, "objects")));
+        preview_whole(&live, Cursor::new(state(&["a"])), None, limits).unwrap();
+        assert_eq!(
+            preview_whole(&live, Cursor::new(&two), None, limits),
+            Err(too_large(1, "objects"))
+        );
         let part = RestorePart::parse(PartParams { only: Some(b"kv"), ..PartParams::default() });
         let verified = verify(&two[..], UnknownRecords::Refuse).unwrap();
         let refused = preview_part(&live, &two[..], &part.unwrap(), &verified, limits);

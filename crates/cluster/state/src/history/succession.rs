@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use model::history::TimelineEnd;
-use protocol::FeatureLevel;
+use protocol::Feature;
 
 use crate::state::State;
 use crate::view::View;
@@ -16,6 +16,7 @@ impl State {
 
     /// Adds ends that the state follows. Of two in one timeline, the further one counts.
     pub(crate) fn follow(&mut self, ends: &[TimelineEnd]) {
+        let keeps_stored_ends = self.has(Feature::StoredTimelineEnds);
         let all = Arc::make_mut(&mut self.follows);
         for end in ends {
             let known = all.extract_if(.., |it| it.timeline == end.timeline);
@@ -23,7 +24,7 @@ impl State {
             all.push(TimelineEnd { index, ..*end });
         }
         // A store that is away learns from these ends that the cluster has all of its writes, however many restores it misses.
-        let rows = self.backup_rows.iter().filter(|_| self.finished >= Some(FeatureLevel::Eight));
+        let rows = self.backup_rows.iter().filter(|_| keeps_stored_ends);
         let stores = rows.flat_map(|it| it.destinations.values()).filter(|it| !it.is_removed);
         let stored = Vec::from_iter(stores.filter_map(|it| Some(it.position?.0)));
         while all.len() > TimelineEnd::KEPT {
@@ -66,6 +67,8 @@ impl View {
 mod tests {
     use model::Uuid;
     use model::backup::{Destination, Rows};
+
+    use protocol::FeatureLevel;
 
     use super::*;
 

@@ -3,10 +3,10 @@
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
-use model::history::{Action, Image, Kind, KindChanges, Reverted};
-use model::{KvEntry, Text};
+use model::history::{Action, Image, Kind, KindChanges};
+use model::{KvEntry, SERF_HEALTH, Text};
 
-use crate::history::{Images, RowKey};
+use crate::history::{Images, RowKey, UndoPreview};
 use crate::tables::kv::Kv;
 
 /// The differences between two states, apart from indexes.
@@ -15,23 +15,36 @@ pub(crate) struct Tally {
     counts: BTreeMap<Kind, KindChanges>,
     /// The bytes of the earlier keys that were changed or removed.
     pub(crate) replaced_bytes: u64,
-    /// The first objects that differ.
-    pub(crate) objects: Vec<(Action, Kind, Text)>,
+    /// The objects that differ, for a dry run.
+    pub(crate) preview: Option<UndoPreview>,
 }
 
 impl Tally {
+    /// Returns one that also collects a preview.
+    pub(crate) fn with_preview() -> Self {
+        Self { preview: Some(UndoPreview::default()), ..Self::default() }
+    }
+
     /// Compares the keys.
     pub(crate) fn add_keys(&mut self, before: &Kv, after: &Kv) {
         if before.sum == after.sum {
             return;
         }
-        for (one, other) in pairs(before.iter(), after.iter(), |it| it.key()) {
+        for (one, other) in pairs(before.iter(), after.iter(), |entry| entry.key()) {
+            let Some(entry) = one.or(other) else { continue };
             let is_same = one.zip(other).is_some_and(|(one, other)| {
                 one.session() == other.session() && has_same_value(one, other)
             });
-            self.replaced_bytes += one.filter(|_| !is_same).map_or(0, key_bytes);
-            let name = || one.or(other).map(|it| it.key().into()).unwrap_or_default();
-            self.add(Kind::Kv, (one.is_some(), other.is_some(), is_same), name);
+            let Some(action) = self.count(Kind::Kv, (one.is_some(), other.is_some(), is_same))
+            else {
+                continue;
+            };
+            self.replaced_bytes += one.map_or(0, key_bytes);
+            if let Some(preview) = &mut self.preview {
+                let name = Text::from(entry.key());
+                preview.list(action, Kind::Kv, &name);
+                preview.cover(Kind::Kv, &name, &[one.map(KvEntry::modify_index)]);
+            }
         }
     }
 
@@ -40,36 +53,56 @@ impl Tally {
         for (one, other) in pairs(before.iter(), after.iter(), |(key, _)| key) {
             let Some((key, image)) = one.or(other) else { continue };
             let is_same = one.zip(other).is_some_and(|(one, other)| is_alike(one.1, other.1));
-            let name = || RowKey::clone(key).into_name(image);
-            self.add(image.kind(), (one.is_some(), other.is_some(), is_same), name);
+            let kind = image.kind();
+            let Some(action) = self.count(kind, (one.is_some(), other.is_some(), is_same)) else {
+                continue;
+            };
+            let Some(preview) = &mut self.preview else { continue };
+            let name = RowKey::clone(key).into_name(image);
+            preview.list(action, kind, &name);
+            let has_agent = has_agent(key, before) || has_agent(key, after);
+            match kind {
+                // Agents and applications rewrite these all the time, and write them again after an undo.
+                Kind::Session => {}
+                Kind::Check if action == Action::Update => {}
+                _ if has_agent => {}
+                Kind::Check => preview.cover(kind, &name, &[]),
+                _ => preview.cover(kind, &name, &[one.map(|(_, image)| image.modify_index())]),
+            }
         }
     }
 
-    fn add(
+    /// Counts an object. Returns what happens to it; `None` if nothing does.
+    fn count(
         &mut self,
         kind: Kind,
         (existed, exists, is_same): (bool, bool, bool),
-        name: impl FnOnce() -> Text,
-    ) {
+    ) -> Option<Action> {
         let none = KindChanges { kind, added: 0, changed: 0, removed: 0, before: 0 };
         let counts = self.counts.entry(kind).or_insert(none);
         counts.before += u64::from(existed);
         let (action, count) = match (existed, exists) {
-            _ if is_same => return,
+            _ if is_same => return None,
             (false, _) => (Action::Create, &mut counts.added),
             (true, true) => (Action::Update, &mut counts.changed),
             (true, false) => (Action::Delete, &mut counts.removed),
         };
         *count += 1;
-        if self.objects.len() < Reverted::OBJECTS_MAX {
-            self.objects.push((action, kind, name()));
-        }
+        Some(action)
     }
 
     /// Returns the kinds that have changed.
     pub(crate) fn changes(&self) -> Vec<KindChanges> {
         self.counts.values().filter(|it| it.added + it.changed + it.removed > 0).copied().collect()
     }
+}
+
+/// Returns whether a row is in the catalog, on a node that has an agent.
+fn has_agent(key: &RowKey, images: &Images) -> bool {
+    let (RowKey::Node(node) | RowKey::Service(node, _) | RowKey::Check(node, _)) = key else {
+        return false;
+    };
+    images.contains_key(&RowKey::Check(node.clone(), Text::from(SERF_HEALTH).to_lowercase()))
 }
 
 /// Estimates the bytes of a key in a checkpoint.

@@ -3,14 +3,16 @@
 use std::sync::Arc;
 
 use model::history::{
-    KeptRestore, Kind, Loss, Purge, Record, RestoreTerms, Restored, Reverted, Stamp, UndoRestore,
+    KeptRestore, Kind, Loss, Purge, Record, RestoreTerms, Restored, Reverted, SessionKeys, Stamp,
+    UndoRestore,
 };
-use model::{CONSUL, Error, Index, RestorePart, SERF_HEALTH, Section, Text};
+use model::{CONSUL, Error, Index, RestorePart, SERF_HEALTH, Section, Session, Text};
 
 use super::changes::{Tally, key_bytes, row_bytes};
 use super::kept::{Kept, KeptHead};
 use crate::archive::Credentials;
 use crate::digest::{hash_numbers, hash_row};
+use crate::history::{RowKey, UndoPreview};
 use crate::state::State;
 use crate::tables::Table;
 use crate::tables::removed_tokens::Removal;
@@ -144,7 +146,7 @@ impl State {
                 .collect(),
         });
         let (index, changes) = (self.restore_index, tally.changes());
-        let restored = Restored { index, changes, can_undo: kept.is_some() };
+        let restored = Restored { index, changes, can_undo: kept.is_some(), ..Restored::default() };
         let kept = kept.map(|head| Kept::new(head, live, images, tally.replaced_bytes));
         Arc::make_mut(&mut self.restores.kept).extend(kept);
         // The record of an earlier part is in another timeline now.
@@ -172,21 +174,51 @@ impl State {
         }
         let changes = tally.changes();
         let can_undo = self.history.is_some() && changes.iter().any(|it| it.kind.can_undo());
-        let restored = Restored { index: self.user_index(self.log_index), changes, can_undo };
+        let restored = Restored {
+            index: self.user_index(self.log_index),
+            changes,
+            can_undo,
+            ..Restored::default()
+        };
         self.restores.note_loss(&restored, terms.time_ms);
         restored
     }
 
     /// Returns the state after the undo of a restore, without a new timeline.
     pub(crate) fn undo_restore(&self, undo: &UndoRestore) -> Result<(Self, Restored), Error> {
-        let (mut state, kept) = self.before_restore(undo)?;
-        let is_undo = !kept.head.is_undo;
+        let (mut state, session_keys) = self.before_restore(undo)?;
+        if undo.fingerprint.is_some() {
+            UndoPreview::confirm(&self.preview(&state), undo.fingerprint)?;
+        }
+        let is_undo = self.restores.find(undo.index).is_some_and(|kept| !kept.head.is_undo);
         Arc::make_mut(&mut state.restores.losses).retain(|it| it.index < undo.index);
         let restored = state.keep_replaced(self, undo.terms, is_undo);
-        Ok((state, restored))
+        Ok((state, Restored { session_keys, ..restored }))
     }
 
-    fn before_restore(&self, undo: &UndoRestore) -> Result<(Self, &Kept), Error> {
+    /// Returns what a dry run shows of the change from this state to another.
+    fn preview(&self, after: &Self) -> Reverted {
+        let mut tally = Tally::with_preview();
+        tally.add_keys(&self.kv, &after.kv);
+        tally.add_images(&self.images(), &after.images());
+        let counted = Reverted::of(&Restored { changes: tally.changes(), ..Restored::default() });
+        tally.preview.unwrap_or_default().complete(counted)
+    }
+
+    /// Returns whether a session has only come with one of the restores from this index on, and has written no key since.
+    ///
+    /// The undo takes such a session back like any other row of the snapshot. It may be another cluster's, with that cluster's keys.
+    fn is_only_restored(&self, session: &Session, since: Index) -> bool {
+        let keys = self.kv.locked_by(session.id).filter_map(|key| self.kv.get(key));
+        let last_write =
+            keys.map(model::KvEntry::modify_index).fold(session.create_index, Index::max);
+        self.restores.kept.iter().any(|kept| {
+            kept.head.index >= since.max(last_write)
+                && !kept.images.contains_key(&RowKey::Session(session.id))
+        })
+    }
+
+    fn before_restore(&self, undo: &UndoRestore) -> Result<(Self, SessionKeys), Error> {
         let kept = self.restores.find(undo.index).ok_or_else(|| {
             let index = undo.index;
             Error::Invalid(format!(
@@ -199,6 +231,15 @@ impl State {
         }
         undo.added_token.iter().for_each(|token| state.acls.insert(token.clone()));
         let mut live = self.clone();
+        let mut session_keys = SessionKeys::default();
+        if let Some(rule) = undo.terms.locks {
+            for session in self.sessions.iter() {
+                if self.is_only_restored(session, undo.index) {
+                    live.sessions.remove(session.id);
+                }
+            }
+            session_keys = state.spare_living(&live, rule, None);
+        }
         let later = self.restores.kept.iter().filter(|it| it.head.index >= undo.index);
         if later.clone().any(|it| it.head.brought_authority) {
             // It would keep the other cluster's administrator.
@@ -212,7 +253,7 @@ impl State {
             }
         }
         state.succeed_keys(self);
-        Ok((state, kept))
+        Ok((state, session_keys))
     }
 
     /// Removes the versions that a purge names from the kept states.
@@ -272,13 +313,10 @@ impl View {
     ///
     /// # Errors
     /// If the replaced state is not kept.
-    pub fn preview_undo(&self, undo: &UndoRestore) -> Result<Reverted, Error> {
+    pub fn preview_undo(&self, undo: &UndoRestore) -> Result<(Reverted, SessionKeys), Error> {
         let mut live = self.state().clone();
         live.log_index += 1;
-        let ((after, _), mut tally) = (live.before_restore(undo)?, Tally::default());
-        tally.add_keys(&live.kv, &after.kv);
-        tally.add_images(&live.images(), &after.images());
-        let counted = Reverted::of(&Restored { changes: tally.changes(), ..Restored::default() });
-        Ok(Reverted { objects: tally.objects, ..counted })
+        let (after, session_keys) = live.before_restore(undo)?;
+        Ok((live.preview(&after), session_keys))
     }
 }

@@ -4,7 +4,7 @@
 
 use imbl::OrdMap;
 use model::Index;
-use protocol::FeatureLevel;
+use protocol::Feature;
 use sha2::{Digest as _, Sha256};
 
 use crate::digest::RowSum;
@@ -130,7 +130,7 @@ impl RemovedTokens {
 
 impl State {
     pub(crate) fn records_removals(&self) -> bool {
-        self.finished >= Some(FeatureLevel::Eight)
+        self.has(Feature::RemovedTokens)
     }
 
     /// Records that the token with this secret has gone at this index.
@@ -162,6 +162,8 @@ impl State {
 
 #[cfg(test)]
 mod tests {
+    use protocol::FeatureLevel;
+
     use super::*;
 
     #[test]

@@ -3,7 +3,7 @@
 use model::CommandResponse;
 use model::history::{Kind, RowChange, Slot};
 use model::upgrade::Finish;
-use protocol::FeatureLevel;
+use protocol::{Feature, FeatureLevel};
 
 use crate::apply::Applier;
 use crate::state::State;
@@ -14,9 +14,19 @@ impl View {
     pub fn finished_level(&self) -> Option<FeatureLevel> {
         self.state().finished
     }
+
+    /// Returns whether the cluster has finished the upgrade that a feature needs.
+    pub fn has(&self, feature: Feature) -> bool {
+        self.state().has(feature)
+    }
 }
 
 impl State {
+    /// See [`View::has`].
+    pub(crate) fn has(&self, feature: Feature) -> bool {
+        self.finished >= Some(feature.level())
+    }
+
     /// Gives the rows that have come from elsewhere the form of this cluster.
     pub(crate) fn adapt_rows(&mut self, finished: Option<FeatureLevel>) {
         if finished.is_none() {

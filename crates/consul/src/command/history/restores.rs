@@ -2,6 +2,7 @@
 
 use client::history::{KeptRestore, Kind, KindChanges, Reverted};
 use client::{Client, RestoreReport};
+use model::history::SessionKeys;
 use serde_json::{Value, json};
 use telemetry::escape;
 
@@ -24,6 +25,7 @@ pub(in crate::command) fn report(
         console
             .eprintln(format_args!("{noun}: {added} added, {changed} changed, {removed} removed"));
     }
+    report_session_keys(session_keys(restored), console);
     if restored.can_undo {
         print_way_back(restored.index, datacenter, console);
     }
@@ -35,6 +37,38 @@ pub(in crate::command) fn add_to_json(restored: &RestoreReport, result: &mut Val
         result["Index"] = json!(restored.index);
         result["Changes"] = json!(restored.changes);
         result["CanUndo"] = json!(restored.can_undo);
+        add_session_keys(session_keys(restored), result);
+    }
+}
+
+fn session_keys(restored: &RestoreReport) -> SessionKeys {
+    SessionKeys { held: restored.held_keys, ended: restored.ended_keys }
+}
+
+/// Says how many keys a restore, or its dry run, doesn't take from the snapshot.
+pub(in crate::command) fn report_session_keys(keys: SessionKeys, console: &mut Console<'_>) {
+    match keys.held {
+        0 => {}
+        1 => console.eprintln("1 held key stays as it is, because its session lives."),
+        count => console.eprintln(format_args!(
+            "{count} held keys stay as they are, because their sessions live."
+        )),
+    }
+    match keys.ended {
+        0 => {}
+        1 => console.eprintln("1 key is left out, because it was to end with its session's lock."),
+        count => console.eprintln(format_args!(
+            "{count} keys are left out, because they were to end with their sessions' locks."
+        )),
+    }
+}
+
+/// Adds what [`report_session_keys`] says to a result.
+pub(in crate::command) fn add_session_keys(keys: SessionKeys, result: &mut Value) {
+    for (field, count) in [("HeldKeys", keys.held), ("EndedKeys", keys.ended)] {
+        if count > 0 {
+            result[field] = json!(count);
+        }
     }
 }
 
@@ -67,6 +101,10 @@ pub(super) fn announce(restore: &KeptRestore, console: &mut Console<'_>) {
 /// Says what the undo of a restore has left, and how to take it back.
 pub(super) fn conclude(reverted: &Reverted, parsed: &Parsed, console: &mut Console<'_>) {
     let Some(restore) = &reverted.restore else { return };
+    report_session_keys(
+        SessionKeys { held: restore.held_keys, ended: restore.ended_keys },
+        console,
+    );
     for warning in &restore.warnings {
         console.eprintln(format_args!("Warning: {}", escape::line(warning)));
     }

@@ -6,7 +6,8 @@ use std::fs::File;
 
 use anyhow::{Context as _, Result, anyhow};
 use client::{Client, QueryOptions};
-use serde_json::json;
+use model::history::SessionKeys;
+use serde_json::{Value, json};
 use snapshots::seal::Identities;
 use snapshots::{Change, Difference, ItemKind, LostTokens, SnapshotError, Verification};
 use wording::printable;
@@ -18,6 +19,7 @@ use super::{
     Access, FORMAT, agent, connection, describe_with_file, lost_tokens, point, verify_all,
     wants_json,
 };
+use crate::command::history::restores;
 use crate::command::http;
 use crate::command::kv::pretty_json;
 use crate::command::outcome::{Failure, OK, Status};
@@ -184,7 +186,8 @@ pub(in crate::command) fn diff(
         }
     };
     let difference = compare(&one, &other, identities.as_ref())?;
-    Ok(print_difference(&difference, as_json, (NamesFlag::read(parsed).names, false), console))
+    let names = NamesFlag::read(parsed).names;
+    Ok(print_difference(&(difference, SessionKeys::default()), as_json, (names, false), console))
 }
 
 /// Prints what a restore of this snapshot, or of a part of it, would change.
@@ -210,10 +213,18 @@ pub(super) fn dry_run(
     // Compare with the leader's state, which the restore would replace.
     let (client, datacenter) = request.target.connect(&request.access.storage, console)?;
     let leader = QueryOptions { datacenter, ..QueryOptions::default() };
-    if let Some((keys, part)) = request.objects.as_ref().and_then(Objects::only_keys).zip(part) {
+    let has_locks = verification.loaded.digest.counts.get(ItemKind::Session.plural()) > Some(&0);
+    if !has_locks
+        && let Some((keys, part)) = request.objects.as_ref().and_then(Objects::only_keys).zip(part)
+    {
         let difference = super::single_keys::compare(&client, &leader, keys, &wanted, part);
         connection::disconnect(&client, console);
-        return Ok(print_difference(&difference?, as_json, (names, true), console));
+        return Ok(print_difference(
+            &(difference?, SessionKeys::default()),
+            as_json,
+            (names, true),
+            console,
+        ));
     }
     let loaded = live_snapshot(&client, &leader, console).and_then(|present| {
         let state = present.open(identities).and_then(snapshots::load_state).map_err(would_fail)?;
@@ -222,34 +233,38 @@ pub(super) fn dry_run(
             let lost = LostTokens::new(&state, &verification.credentials, index);
             lost_tokens::warn(lost, (&client, &leader), names, console);
         }
-        Ok((present, state))
+        Ok(state)
     });
     connection::disconnect(&client, console);
-    let (present, state) = loaded?;
+    let state = loaded?;
     let snapshot = (wanted, &verification.credentials);
     let wanted =
         super::consent::foresee(&state, snapshot, (part, identities), request.consent, console)?;
-    let difference = match part {
-        None => compare(&present, &wanted, identities)?,
-        Some(part) => {
-            snapshots::diff_part(&state, || wanted.open(identities), part).map_err(would_fail)?
+    let locks = state.lock_rule(&verification.credentials.provenance);
+    let foreseen = match part {
+        None => {
+            wanted.open(identities).and_then(|input| snapshots::diff_whole(&state, input, locks))
         }
+        Some(part) => snapshots::diff_part(&state, || wanted.open(identities), part, locks),
     };
-    Ok(print_difference(&difference, as_json, (names, part.is_some()), console))
+    Ok(print_difference(&foreseen.map_err(would_fail)?, as_json, (names, part.is_some()), console))
 }
 
 fn print_difference(
-    difference: &Difference,
+    (difference, session_keys): &(Difference, SessionKeys),
     as_json: bool,
     (names, is_part): (u64, bool),
     console: &mut Console<'_>,
 ) -> Status {
     let names = usize::try_from(names).unwrap_or(usize::MAX);
-    console.println(if as_json {
-        difference_json(difference)
+    if as_json {
+        let mut result = difference_json(difference);
+        restores::add_session_keys(*session_keys, &mut result);
+        console.println(pretty_json(&result, b"   "));
     } else {
-        difference_text(difference, names, is_part)
-    });
+        console.println(difference_text(difference, names, is_part));
+        restores::report_session_keys(*session_keys, console);
+    }
     if difference.is_empty() { OK } else { DIFFERENT }
 }
 
@@ -373,7 +388,7 @@ fn first_part(name: &str) -> &str {
     name.find('/').map_or(name, |at| &name[..=at])
 }
 
-fn difference_json(difference: &Difference) -> String {
+fn difference_json(difference: &Difference) -> Value {
     let mut value = json!({ "Same": difference.is_empty() });
     for subject in ItemKind::ALL {
         let mut of_it = json!({ "SameCount": difference.same.get(&subject).copied().unwrap_or(0) });
@@ -392,7 +407,7 @@ fn difference_json(difference: &Difference) -> String {
         }
         value[title(subject.plural())] = of_it;
     }
-    pretty_json(&value, b"   ")
+    value
 }
 
 /// Capitalizes a word, for the names of JSON fields.

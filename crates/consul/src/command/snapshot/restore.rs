@@ -46,7 +46,7 @@ flags! {
 
     /// Flags that select single objects.
     struct ObjectFlags {
-        /// Restore exactly this key, and nothing else.
+        /// Restore exactly this key, and nothing else. If it is locked, it keeps its holder.
         kv_key: Vec<String> as "key",
         /// Restore exactly the token with this accessor, even if it was deleted, without its policies and roles.
         acl_token: Vec<String> as "accessor",
@@ -212,13 +212,14 @@ pub(in crate::command) const RESTORE: Syntax = Syntax {
     summary: "Restore the state of a cluster from a snapshot",
     about: describe_with_file!(
         "Replace the state of the cluster with that of a snapshot: catalog, keys, sessions, ACL tokens and prepared \
-         queries. The snapshot is verified before anything changes. The servers keep the replaced state, and the \
+         queries. Living sessions stay, with the keys that they hold. \
+         The snapshot is verified before anything changes. The servers keep the replaced state, and the \
          command prints the 'consul history undo' that brings it back. A cluster with data refuses a snapshot that is \
          redacted, or from another cluster or datacenter. Tokens that it has deleted stay deleted. On a terminal, the \
          command asks about both. After the loss of all servers of a cluster that -init has made, use \
          'consul setup restore' instead.\n\nWith -only, -skip or -kv-prefix, restore only a \
-         part of the snapshot, in one atomic change. Locks are released if their sessions aren't restored too, and \
-         sessions need their nodes. HashiCorp's servers reject partial restores.\n\n\
+         part of the snapshot, in one atomic change. Restored sessions need their nodes. \
+         HashiCorp's servers reject partial restores.\n\n\
          In place of FILE, name a store as for 'consul snapshot list', followed by the name of a snapshot, or by \
          latest, which includes the changes after the last one. \
          With the snapshot agent's configuration files or storage flags, the store may be omitted.\n\n\

@@ -8,7 +8,7 @@ use snapshots::Difference;
 use super::source::SnapshotCopy;
 use crate::command::http;
 
-/// Returns what the merge of `wanted`, an unencrypted snapshot with only these keys, would change.
+/// Returns what the merge of `wanted`, an unencrypted snapshot with only these keys and no lock, would change.
 pub(super) fn compare(
     client: &Client,
     options: &QueryOptions,
@@ -26,7 +26,8 @@ pub(super) fn compare(
     let present: Vec<KvPair> = http::block_on(read).context(http::QUERY_ERROR)?;
     let present = Vec::from_iter(present.iter().map(parts));
     snapshots::state_of_keys(&present)
-        .and_then(|present| snapshots::diff_part(&present, || wanted.open(None), part))
+        .and_then(|present| snapshots::diff_part(&present, || wanted.open(None), part, None))
+        .map(|(difference, _)| difference)
         .map_err(|reason| anyhow!("This snapshot can't be restored: {reason}"))
 }
 

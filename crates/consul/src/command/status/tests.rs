@@ -4,7 +4,7 @@ use crate::command::mock_agent::{MockAgent, MockResponse};
 use crate::console::tests::{Output, consul};
 
 fn member(name: &str, role: &str, status: u8) -> Value {
-    let tags = json!({"role": role, "build": "1.8.0:", "release": "0.6.0"});
+    let tags = json!({"role": role, "build": "1.8.0:", "release": "0.7.0"});
     json!({"Name": name, "Status": status, "Tags": tags})
 }
 
@@ -52,7 +52,7 @@ fn a_sound_cluster_takes_seven_lines() {
     let expected = "\
 Leader:             s1 (10.0.0.1:8300)
 Failure tolerance:  1 (voters: 3)
-Releases:           0.6.0 (servers: 1, clients: 1)
+Releases:           0.7.0 (servers: 1, clients: 1)
 Backup:             ok
 Services:           1 (0 down, 0 degraded)
 
@@ -81,7 +81,7 @@ fn what_is_broken_or_unknown_is_named() {
             "agent/members",
             json!([{"Name": "c2", "Status": 1, "Tags": {"role": "node", "release": "0.5"}}]),
             2,
-            "CRITICAL  agents: c2 runs a release before 0.6.0",
+            "CRITICAL  agents: c2 runs a release before 0.7.0",
         ),
         ("agent/members", json!([member("n\n2", "node", 4)]), 0, r"agents: failed: n\n2"),
         (

@@ -162,6 +162,12 @@ pub struct Reverted {
     /// Set if a whole restore is undone.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore: Option<RestoreUndone>,
+    /// For a dry run, the tokens that become valid again, with the first [`Reverted::OBJECTS_MAX`] accessors.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub returning_tokens: crate::ChangedNames,
+    /// For a dry run, a hash of the versions that it would overwrite or delete, and of the objects that it would create.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fingerprint: Option<u64>,
 }
 
 impl Reverted {

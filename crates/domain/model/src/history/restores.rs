@@ -17,6 +17,27 @@ pub struct RestoreTerms {
     pub kept_bytes: Option<u64>,
     /// The states that restores up to this index have replaced are dropped, which makes room.
     pub forgets_upto: Index,
+    /// With it, the living sessions stay. Without it, as in the entries of release 0.7.0, the sessions are those of the snapshot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub locks: Option<LockRule>,
+}
+
+/// What a restore needs to know to decide about sessions and their keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct LockRule {
+    /// Whether the snapshot is this cluster's own. A lock in it that is free now has then been given up.
+    pub is_own_snapshot: bool,
+    /// Whether the operator has named each key, so that a held one gets the snapshot's value.
+    pub writes_held_keys: bool,
+}
+
+/// The numbers of the keys that a restore doesn't take from its snapshot, because they belong to sessions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct SessionKeys {
+    /// The keys that stay as they are, because living sessions hold them.
+    pub held: u64,
+    /// The keys that are left out, because they were to be deleted with a holder that doesn't get them back.
+    pub ended: u64,
 }
 
 /// Restores the state that an earlier restore has replaced.
@@ -32,6 +53,9 @@ pub struct UndoRestore {
     pub added_token: Option<AclToken>,
     /// The terms of this restore.
     pub terms: RestoreTerms,
+    /// See [`UndoRequest::fingerprint`](super::UndoRequest::fingerprint).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fingerprint: Option<u64>,
 }
 
 /// What a restore has done to a cluster with data.
@@ -43,6 +67,9 @@ pub struct Restored {
     pub changes: Vec<KindChanges>,
     /// Whether `consul history undo` takes it back.
     pub can_undo: bool,
+    /// The keys of sessions that it has treated apart.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub session_keys: SessionKeys,
 }
 
 /// The numbers of the objects of one kind that a restore has changed, apart from their indexes.
@@ -69,6 +96,9 @@ pub struct RestoreUndone {
     pub warnings: Vec<String>,
     /// Whether the undo can be undone.
     pub can_undo: bool,
+    /// The keys of sessions that it has treated apart.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub session_keys: SessionKeys,
 }
 
 /// A restore whose replaced state is kept.
@@ -160,7 +190,8 @@ mod tests {
             (Kind::Session, 500, 500, false),
         ] {
             let changes = vec![KindChanges { kind, added: 1000, changed: 0, removed, before }];
-            let loss = Loss::of(&Restored { index: 7, changes, can_undo: true }, 5);
+            let loss =
+                Loss::of(&Restored { index: 7, changes, can_undo: true, ..Restored::default() }, 5);
             assert_eq!(loss.is_some(), is_loss, "{kind:?}: {removed} of {before}");
             assert!(loss.is_none_or(|it| it.is_recent(86_400_004) && !it.is_recent(86_400_005)));
         }

@@ -20,6 +20,9 @@ pub struct UndoRequest {
     /// The options that only the undo of a whole restore has.
     #[serde(default, skip_serializing_if = "crate::is_default")]
     pub restore: RestoreChoices,
+    /// The [fingerprint](super::Reverted::fingerprint) of a dry run. If it has become another, the request is refused.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fingerprint: Option<u64>,
 }
 
 /// The options of a restore that its undo has too.
@@ -60,7 +63,14 @@ impl UndoRequest {
     /// Returns the request for a scope, with no option set.
     pub fn new(scope: UndoScope) -> Self {
         let restore = RestoreChoices::default();
-        Self { scope, force: false, skip_changed: false, dry_run: false, restore }
+        Self {
+            scope,
+            force: false,
+            skip_changed: false,
+            dry_run: false,
+            restore,
+            fingerprint: None,
+        }
     }
 }
 

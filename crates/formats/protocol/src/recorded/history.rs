@@ -11,7 +11,8 @@ use crate::{Hop, Meta, RestoreOptions, Saved, SnapshotHistory, SnapshotRequest, 
 
 const RECORD: RecordId = RecordId { index: 7, time_ms: 1_800_000_000_000 };
 const GAP: Gap = Gap { from: 2, to: 3 };
-const TERMS: RestoreTerms = RestoreTerms { time_ms: 1, kept_bytes: Some(2), forgets_upto: 3 };
+const TERMS: RestoreTerms =
+    RestoreTerms { time_ms: 1, kept_bytes: Some(2), forgets_upto: 3, locks: None };
 
 fn cursor() -> Cursor {
     Cursor { timeline: id(1), record: RECORD, position: 4 }
@@ -54,6 +55,7 @@ fn ops() -> [HistoryOp; 9] {
             omitted_tokens: vec![model::TokenId("t".into())],
             added_token: None,
             terms: TERMS,
+            fingerprint: None,
         }),
         HistoryOp::ForgetRestores(7),
         HistoryOp::Acknowledge(Some(7)),
@@ -176,7 +178,7 @@ pub(super) fn reverted() -> Box<Result<Reverted, Refusal>> {
         skipped: 5,
         objects,
         left,
-        restore: None,
+        ..Reverted::default()
     }))
 }
 
@@ -192,13 +194,13 @@ pub(super) fn parts() -> Messages {
     let history = SnapshotHistory { cursor: cursor(), origin: Origin::Restore };
     let saved = Saved::new(Meta::default(), Some(history));
     let saved = replies(vec![("Saved.History".to_owned(), Ok(saved))]);
-    [stamped, restore, enums(), images(), undos(), restores(), saved].concat()
+    [stamped, restore, enums(), images(), undos(), restores(), living_sessions(), saved].concat()
 }
 
 pub(super) fn restored() -> Restored {
     let changes =
         vec![KindChanges { kind: Kind::Kv, added: 1, changed: 2, removed: 300, before: 400 }];
-    Restored { index: 7, changes, can_undo: true }
+    Restored { index: 7, changes, can_undo: true, ..Restored::default() }
 }
 
 /// The fields about restores that level 8 has added.
@@ -206,8 +208,12 @@ fn restores() -> Messages {
     let commit = model::RestoreCommit { id: id(1), chunks: 2, hash: [3; 32], terms: Some(TERMS) };
     let restore = RestoreChoices { revives_deleted_tokens: true, no_undo: true };
     let request = UndoRequest { restore, ..UndoRequest::new(UndoScope::Record(7)) };
-    let restore =
-        Some(RestoreUndone { later_writes: 1, warnings: vec!["w".into()], can_undo: true });
+    let restore = Some(RestoreUndone {
+        later_writes: 1,
+        warnings: vec!["w".into()],
+        can_undo: true,
+        ..RestoreUndone::default()
+    });
     let restores = vec![KeptRestore { index: 7, time_ms: 1, bytes: 2, later_writes: 3 }];
     let losses = Vec::from_iter(Loss::of(&restored(), 1));
     let summary = crate::RestoreSummary { restored: Some(restored()), ..Default::default() };
@@ -224,6 +230,30 @@ fn restores() -> Messages {
             Status { restores, losses, ..Status::default() },
         )]),
         replies(vec![("RestoreSummary.Restored".to_owned(), Ok(summary))]),
+    ]
+    .concat()
+}
+
+/// The fields about restores and undos that level 9 has added.
+fn living_sessions() -> Messages {
+    let rule = model::history::LockRule { is_own_snapshot: true, writes_held_keys: true };
+    let terms = RestoreTerms { locks: Some(rule), ..TERMS };
+    let undo = UndoRestore { terms, fingerprint: Some(5), ..UndoRestore::default() };
+    let request = UndoRequest { fingerprint: Some(5), ..UndoRequest::new(UndoScope::Record(7)) };
+    let session_keys = model::history::SessionKeys { held: 1, ended: 2 };
+    let reverted = Reverted {
+        restore: Some(RestoreUndone { session_keys, ..RestoreUndone::default() }),
+        returning_tokens: model::ChangedNames { count: 1, names: vec!["a".into()] },
+        fingerprint: Some(5),
+        ..Reverted::default()
+    };
+    let restored = Some(Restored { session_keys, ..Restored::default() });
+    let summary = crate::RestoreSummary { restored, session_keys, ..Default::default() };
+    [
+        encoded(vec![("UndoRestore.Locks".to_owned(), undo)]),
+        encoded(vec![("UndoRequest.Fingerprint".to_owned(), request)]),
+        encoded(vec![("Reverted.Fingerprint".to_owned(), reverted)]),
+        replies(vec![("RestoreSummary.SessionKeys".to_owned(), Ok(summary))]),
     ]
     .concat()
 }

@@ -95,7 +95,10 @@ pub(super) fn past_summaries(
 
 /// Returns a key, or with `?recurse` all keys with a prefix, to their state at `?at`.
 pub(crate) fn revert(call: Call<'_>) -> Result<ResponseFuture, Response> {
-    let given = Parameters::check(&call.query, &["at", "recurse", "merge", "force", "dry-run"])?;
+    let given = Parameters::check(
+        &call.query,
+        &["at", "recurse", "merge", "force", "dry-run", "fingerprint"],
+    )?;
     let (key, recurse) = keys(&call, &given)?;
     let scope = UndoScope::Keys { key, recurse, at: given.at()?, merge: given.flag("merge")? };
     reverse(&call, scope, &given)
@@ -103,7 +106,8 @@ pub(crate) fn revert(call: Call<'_>) -> Result<ResponseFuture, Response> {
 
 /// Reverses the changes of one record.
 pub(crate) fn undo(call: Call<'_>) -> Result<ResponseFuture, Response> {
-    let known = ["force", "skip-changed", "dry-run", "revive-deleted-tokens", "no-undo"];
+    let known =
+        ["force", "skip-changed", "dry-run", "revive-deleted-tokens", "no-undo", "fingerprint"];
     let given = Parameters::check(&call.query, &known)?;
     let index = parse_u64(call.path_param)
         .ok_or_else(|| bad_request("Invalid index: expected /v1/history/undo/INDEX"))?;
@@ -112,7 +116,7 @@ pub(crate) fn undo(call: Call<'_>) -> Result<ResponseFuture, Response> {
 
 /// Reverses all changes that the token `?author` has made after `?since`.
 pub(crate) fn undo_author(call: Call<'_>) -> Result<ResponseFuture, Response> {
-    let known = ["author", "since", "force", "skip-changed", "dry-run"];
+    let known = ["author", "since", "force", "skip-changed", "dry-run", "fingerprint"];
     let given = Parameters::check(&call.query, &known)?;
     let missing = || bad_request("Missing ?author: expected the accessor of a token");
     let accessor = given.accessor("author")?.ok_or_else(missing)?;
@@ -220,8 +224,9 @@ fn reverse(
         revives_deleted_tokens: given.flag("revive-deleted-tokens")?,
         no_undo: given.flag("no-undo")?,
     };
-    let request =
-        UndoRequest { scope, force, skip_changed, dry_run: given.flag("dry-run")?, restore };
+    let dry_run = given.flag("dry-run")?;
+    let fingerprint = given.fingerprint()?;
+    let request = UndoRequest { scope, force, skip_changed, dry_run, restore, fingerprint };
     let (cluster, options, pretty) =
         (call.api.cluster.clone(), call.leader_options(), call.pretty());
     Ok(ResponseFuture::new(async move {

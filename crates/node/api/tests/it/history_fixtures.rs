@@ -60,6 +60,7 @@ pub(crate) fn response(name: &str, meta: &Meta) -> FakeResponse {
                 later_writes: 3,
                 warnings: vec!["why".to_owned()],
                 can_undo: true,
+                session_keys: model::history::SessionKeys { held: 2, ended: 1 },
             });
             let outcome = Ok(Reverted { restore, ..Reverted::of(&restored()) });
             return FakeResponse::Operate(OperationResponse::Reverted(Box::new(outcome)));
@@ -128,7 +129,7 @@ pub(crate) fn restored() -> model::history::Restored {
         removed: 300,
         before: 400,
     };
-    model::history::Restored { index: 7, changes: vec![keys], can_undo: true }
+    model::history::Restored { index: 7, changes: vec![keys], can_undo: true, ..Default::default() }
 }
 
 fn reverted(is_dry_run: bool) -> Reverted {
@@ -144,6 +145,8 @@ fn reverted(is_dry_run: bool) -> Reverted {
         objects,
         left,
         restore: None,
+        returning_tokens: model::ChangedNames::default(),
+        fingerprint: is_dry_run.then_some(0xc0ffee),
     }
 }
 

@@ -34,9 +34,9 @@ export function clock(time) {
   return (day === today ? "" : `${shown}, `) + date.toTimeString().slice(0, 5);
 }
 
-/** Lists the first names and counts the others. @param {string[]} names */
-export function abridge(names, limit = 3) {
-  return names.slice(0, limit).join(", ") + (names.length > limit ? ` and ${number(names.length - limit)} more` : "");
+/** Lists the first names and counts the others. `count` is the number of all, if `names` is cut. @param {string[]} names */
+export function abridge(names, limit = 3, count = names.length) {
+  return names.slice(0, limit).join(", ") + (count > limit ? ` and ${number(count - limit)} more` : "");
 }
 
 /**

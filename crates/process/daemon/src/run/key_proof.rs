@@ -5,7 +5,7 @@ use std::sync::Arc;
 use config::Settings;
 use futures::FutureExt as _;
 use gossip::Gossip;
-use rpc::{FeatureLevel, KeyProof};
+use rpc::KeyProof;
 use server::Server;
 
 /// Returns the proof of this agent's keys; `None` if it has none, or if its cluster always has certificates.
@@ -31,7 +31,7 @@ pub(super) fn require(
     let is_needed = settings.gossip.verify_incoming && !settings.tls.verify_incoming;
     let (proof, server) = (proof.filter(|_| is_needed)?.clone(), Arc::clone(server));
     let mut task = Box::pin(async move {
-        server.finished_level(FeatureLevel::Eight).await;
+        server.all_prove_gossip_key().await;
         proof.require();
     });
     task.as_mut().now_or_never().is_none().then_some(task)

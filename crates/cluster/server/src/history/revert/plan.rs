@@ -4,6 +4,7 @@ use model::history::{
     Action, HistoryKv, Image, Kind, Left, LeftReason, Reverted, RowChange, RowWrite, Slot,
 };
 use model::{Error, KvEntry, Permissions, Text, Uuid};
+use state::history::UndoPreview;
 
 use super::spool::Spool;
 use crate::history::lookup::{Lookup, Stop};
@@ -20,8 +21,9 @@ pub(super) struct Plan {
     pub(super) parts: Option<Spool>,
     /// The last part.
     pub(super) rows: Vec<RowWrite>,
-    /// The response to a dry run.
+    /// The numbers of the objects, and those that stay.
     pub(super) summary: Reverted,
+    pub(super) preview: UndoPreview,
     pub(super) writes_catalog: bool,
     /// Whether it must end no session.
     pub(super) spares_sessions: bool,
@@ -39,6 +41,7 @@ impl Plan {
             parts,
             rows,
             summary,
+            preview: UndoPreview::default(),
             writes_catalog: false,
             spares_sessions: false,
             size: 0,
@@ -86,9 +89,9 @@ impl Plan {
             (Some(_), None) => (Action::Delete, &mut summary.deleted),
         };
         *count += 1;
-        if summary.objects.len() < Reverted::OBJECTS_MAX {
-            summary.objects.push((action, kind, name.clone()));
-        }
+        self.preview.list(action, kind, &name);
+        let versions = [live, wanted.as_ref()].map(|version| version.map(Image::modify_index));
+        self.preview.cover(kind, &name, &versions);
         let after = wanted.clone().into();
         let weighed = RowChange { kind, name: name.clone(), before: Slot::Absent, after };
         let row = RowWrite { kind, name, expected: live.map(Image::modify_index), image: wanted };

@@ -1,10 +1,14 @@
 //! The undo of a whole restore. It is a restore too, whose state all servers have already, so it is a single entry.
 
-use model::history::{HistoryOp, RestoreUndone, Reverted, UndoRequest, UndoRestore};
+use model::history::{
+    HistoryOp, LockRule, RestoreUndone, Restored, Reverted, UndoRequest, UndoRestore,
+};
 use model::{Command, CommandResponse, Error, Index, Text};
+use protocol::Feature;
 use rpc::RestoreOptions;
 use scheduler::{Priority, offload};
 use state::View;
+use state::history::UndoPreview;
 
 use crate::acl;
 use crate::history::History;
@@ -32,7 +36,9 @@ pub(super) async fn undo(
     let _one_at_a_time =
         (!request.dry_run).then(|| history.snapshots.try_lock_restore()).transpose()?;
     let extent = if request.restore.no_undo { Extent::WithoutUndo } else { Extent::Whole(0) };
-    let decision = kept::decide(&history.local, extent).await?;
+    let own = LockRule { is_own_snapshot: true, writes_held_keys: false };
+    let locks = history.local.has(Feature::LivingSessions).then_some(own);
+    let decision = kept::decide(&history.local, extent, locks).await?;
     let options = RestoreOptions {
         token: token.clone(),
         // The state is this cluster's own, whatever has replaced it.
@@ -56,26 +62,32 @@ pub(super) async fn undo(
         omitted_tokens: Vec::from_iter(revision.omitted_tokens),
         added_token: revision.added_token,
         terms: decision.terms.unwrap_or_default(),
+        fingerprint: request.fingerprint.filter(|_| history.local.has(Feature::PreviewedUndo)),
     };
     let view = history.local.state.view();
     let kept = view.kept_restores().find(|(it, _)| it.index == index);
     let later_writes = kept.map_or(0, |(it, _)| it.later_writes);
-    let (reverted, can_undo) = if request.dry_run {
-        let can_undo = undo.terms.kept_bytes.is_some();
-        (offload(Priority::Low, move || view.preview_undo(&undo)).await?, can_undo)
+    // The state machines compare the fingerprint if they can, since a write may still come before the entry.
+    if request.dry_run || request.fingerprint != undo.fingerprint {
+        let planned = undo.clone();
+        let (preview, session_keys) =
+            offload(Priority::Low, move || view.preview_undo(&planned)).await?;
+        UndoPreview::confirm(&preview, request.fingerprint)?;
+        if request.dry_run {
+            let can_undo = undo.terms.kept_bytes.is_some();
+            let restore = RestoreUndone { later_writes, warnings, can_undo, session_keys };
+            return Ok(Reverted { restore: Some(restore), ..preview });
+        }
     } else {
         drop(view);
-        commit(history, undo, author).await?
-    };
-    Ok(Reverted { restore: Some(RestoreUndone { later_writes, warnings, can_undo }), ..reverted })
+    }
+    let restored = commit(history, undo, author).await?;
+    let Restored { can_undo, session_keys, .. } = restored;
+    let restore = RestoreUndone { later_writes, warnings, can_undo, session_keys };
+    Ok(Reverted { restore: Some(restore), ..Reverted::of(&restored) })
 }
 
-/// Returns the result, and whether it can be undone.
-async fn commit(
-    history: &History,
-    undo: UndoRestore,
-    author: &Author,
-) -> Result<(Reverted, bool), Error> {
+async fn commit(history: &History, undo: UndoRestore, author: &Author) -> Result<Restored, Error> {
     history.snapshots.note_own_catalog(true);
     let command = Command::History(Box::new(HistoryOp::UndoRestore(undo)));
     let CommandResponse::Restored(restored) = history.proposer.propose_for(author, command).await?
@@ -85,7 +97,7 @@ async fn commit(
     if let Err(error) = acl::built_in::ensure_tokens(&history.local, &history.proposer).await {
         tracing::warn!("cannot create the built-in ACL tokens after a restore: {error}");
     }
-    Ok((Reverted::of(&restored), restored.can_undo))
+    Ok(*restored)
 }
 
 /// Returns the warnings about the objects that the kept state lacks.

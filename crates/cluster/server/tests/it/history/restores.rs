@@ -1,5 +1,8 @@
 //! What a restore keeps of the state that it replaces, and its undo.
 
+mod living;
+mod previews;
+
 use model::history::{RestoreChoices, UndoRequest, UndoScope};
 use model::{KvEntry, KvGet, KvOp, Session};
 use rpc::{RestoreOptions, RestoreSummary, SaveOptions};
@@ -115,9 +118,59 @@ async fn only_the_keys_that_a_restore_changes_get_its_index() {
     assert_eq!(root.entry("same").await.unwrap().modify_index(), written);
 }
 
+/// Starts a server of this release in a cluster that has finished only the upgrade to the previous one.
+async fn start_unfinished() -> (TestServers, Client) {
+    let mut env = TestServers::empty(1);
+    for level in [protocol::FeatureLevel::PREVIOUS, protocol::FeatureLevel::NEWEST] {
+        let config = with_history(Config { level, acl: acl(), ..server_config(1) });
+        Box::pin(env.run_with_config(config, 1, BootstrapMode::Bootstrap)).await;
+        env.leader().await;
+        Client::new(env.cluster(1)).put("started", level.release()).await;
+        if level == protocol::FeatureLevel::PREVIOUS {
+            env.kill(1).await;
+        }
+    }
+    let root = Client::new(env.cluster(1));
+    (env, root)
+}
+
 #[tokio::test(start_paused = true)]
-async fn a_lost_lock_is_free_after_its_delay_and_goes_to_no_revived_session() {
-    let (_server, root) = start(acl()).await;
+async fn an_unfinished_upgrade_keeps_undos_exports_and_retired_keys() {
+    use model::backup::{Change, Report, Request};
+
+    let (env, root) = start_unfinished().await;
+    root.put("a", "old").await;
+    let before_export = root.end().await;
+    let night = root.save().await;
+    assert_eq!(
+        names(&root.page(after(before_export, of_kind(Kind::History))).await.changes),
+        ["export"]
+    );
+
+    root.put("a", "new").await;
+    root.undo_restore(root.restore(&night).await).await;
+    assert_eq!(root.values(&["a"]).await, "new");
+
+    let backups = env.servers[&1].backups();
+    let recipients = vec!["leaked".to_owned()];
+    let change = Change {
+        add: vec!["/shelf".into()],
+        recipients: Some(recipients.clone()),
+        ..Change::default()
+    };
+    let report = Report { retired: recipients.clone(), ..Report::default() };
+    for request in [Request::Configure(change), Request::Report(report)] {
+        let request = operation::Backup(Box::new(request));
+        backups.cluster().operate(request, OperateOptions::default()).await.unwrap();
+    }
+    assert_eq!(backups.retired_recipients(), recipients);
+    let options = OperateOptions { token: "root".into(), ..OperateOptions::default() };
+    assert!(!root.cluster.operate(operation::Upgrade, options).await.unwrap().is_finished);
+}
+
+#[tokio::test(start_paused = true)]
+async fn until_the_upgrade_is_finished_a_lost_lock_is_free_after_its_delay() {
+    let (_env, root) = start_unfinished().await;
     root.apply(register(node("db"))).await;
     let first = root.new_session(0).await;
     assert!(root.locks(KvVerb::Lock(first.clone())).await);
@@ -125,7 +178,8 @@ async fn a_lost_lock_is_free_after_its_delay_and_goes_to_no_revived_session() {
     assert!(root.locks(KvVerb::Unlock(first.clone())).await);
     assert!(root.locks(KvVerb::Lock(root.new_session(20_000_000_000).await)).await);
 
-    root.restore(&night).await;
+    let warnings = root.try_restore(&night, false).await.unwrap().warnings;
+    assert!(warnings.concat().ends_with("the upgrade to 0.8.0 is finished"), "{warnings:?}");
     assert_eq!(root.entry("leader").await.unwrap().session(), None);
     tokio::time::sleep(19 * SECOND).await;
     assert!(!root.locks(KvVerb::Lock(first.clone())).await);

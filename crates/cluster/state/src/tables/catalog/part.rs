@@ -1,10 +1,31 @@
-//! Partial restores of the catalog.
+//! Restores of single rows and of parts of the catalog.
 
-use model::{Check, Registration, RestoreMode, Service, Text};
+use model::{Check, Node, Registration, RestoreMode, Service, Text};
 
 use super::Catalog;
 use crate::apply::Applier;
 use crate::restore::deletes_missing;
+
+impl Catalog {
+    /// Takes a node from another catalog, without its services and checks. [`Self::update_instances`] must follow.
+    pub(crate) fn copy_node(&mut self, source: &Self, node_lower: &Text) {
+        if let Some(node) = source.node(node_lower) {
+            self.insert_node(Node::clone(node));
+        }
+    }
+
+    /// Takes a check and its service from another catalog, or removes the check if that has none. Its node must exist.
+    pub(crate) fn copy_check(&mut self, source: &Self, node_lower: &Text, id_lower: &Text) {
+        let Some(check) = source.check(node_lower, id_lower) else {
+            self.remove_check(node_lower, id_lower);
+            return;
+        };
+        if let Some(service) = source.service(node_lower, &check.service_id.to_lowercase()) {
+            self.insert_service(node_lower, Service::clone(service));
+        }
+        self.insert_check(Check::clone(check));
+    }
+}
 
 impl Applier<'_> {
     /// Registers the nodes, services and checks of a snapshot. With [`RestoreMode::Replace`], deregisters the others.

@@ -110,6 +110,12 @@ impl<'a> Parameters<'a> {
         self.parse(name, "expected a UUID", |it| Uuid::try_parse(it).ok())
     }
 
+    /// Returns the `Fingerprint` of a dry run that the client has seen.
+    pub(super) fn fingerprint(&self) -> Result<Option<u64>, Response> {
+        let expected = "expected the Fingerprint of a dry run";
+        self.parse("fingerprint", expected, |text| u64::from_str_radix(text, 16).ok())
+    }
+
     /// Returns a name, which may have any bytes.
     fn name(&self, name: &str) -> Result<Option<Text>, Response> {
         match self.0.get(name) {

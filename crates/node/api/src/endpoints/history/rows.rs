@@ -161,6 +161,13 @@ impl Encode for Reverted {
             if let Some(restore) = &self.restore {
                 o.field("Restore", restore);
             }
+            if self.returning_tokens.count > 0 {
+                o.field("ReturningTokens", &self.returning_tokens.names)
+                    .field("ReturningTokenCount", &self.returning_tokens.count);
+            }
+            if let Some(fingerprint) = self.fingerprint {
+                o.field("Fingerprint", format!("{fingerprint:016x}").as_str());
+            }
         });
     }
 }

@@ -38,6 +38,7 @@ impl Encode for Preview {
             if !self.1.deleted_tokens.is_empty() {
                 o.field("DeletedTokens", &self.1.deleted_tokens);
             }
+            crate::endpoints::history::restores::write_session_keys(self.1.session_keys, o);
             for changes in &self.0 {
                 let mut name = changes.kind.clone().into_bytes();
                 if let Some(first) = name.first_mut() {

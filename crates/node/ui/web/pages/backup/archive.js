@@ -6,7 +6,8 @@
  * @typedef {{ kind: string, Added: string[], Changed: string[], Removed: string[], AddedCount: number,
  *   ChangedCount: number, RemovedCount: number, SameCount: number }} Changes
  * @typedef {{ foreign?: string, "revive-deleted-tokens"?: string }} Consent
- * @typedef {{ objection?: string, deletedTokens: { AccessorID: string, Description: string }[] }} Findings
+ * @typedef {{ objection?: string, deletedTokens: { AccessorID: string, Description: string }[],
+ *   heldKeys?: number }} Findings
  */
 
 import { command, download, notice } from "../../components/controls.js";
@@ -100,11 +101,11 @@ export async function review(page, body, part) {
     signal: page.signal,
     timeout: TRANSFER_TIMEOUT_MS,
   });
-  const { Objection, DeletedTokens = [], ...kinds } = data;
+  const { Objection, DeletedTokens = [], HeldKeys, ...kinds } = data;
   const changes = Object.entries(kinds)
     .map(([kind, changes]) => ({ kind, ...changes }))
     .filter((it) => it.kind !== "Coordinates" && it.AddedCount + it.ChangedCount + it.RemovedCount > 0);
-  return { changes, objection: Objection, deletedTokens: DeletedTokens };
+  return { changes, objection: Objection, deletedTokens: DeletedTokens, heldKeys: HeldKeys };
 }
 
 /** @param {Page} page @param {Blob} body @param {Part & Consent} part */

@@ -8,6 +8,7 @@
  */
 
 import { h } from "../../lib/dom.js";
+import { plural } from "../../lib/format.js";
 
 export const OWNERSHIP = "An agent owns the services and checks of its node, so register or deregister them there.";
 const AGENT_CHECK = "serfhealth";
@@ -36,3 +37,9 @@ export function fateOf(agents, createdChecks) {
 
 /** The end of a line of a preview. @param {string | undefined} fate */
 export const fateNote = (fate) => fate && h("i", "quiet", `  ${fate}`);
+
+/** Counts the keys that a restore leaves to their holders. @param {number} [count] */
+export function heldKeysNote(count) {
+  if (!count) return null;
+  return h("p", null, `${plural(count, "held key stays", "held keys stay")} with the living sessions.`);
+}

@@ -27,7 +27,7 @@ import { requires } from "../../lib/permissions.js";
 import { moment } from "../history/line.js";
 import { openUndoRestore } from "../history/revert.js";
 import { checkFile, checkPreview, compare, errorNotice, restoreArchive, review, verifiedBackup } from "./archive.js";
-import { fateNote, fateOf, OWNERSHIP, readAgents } from "./lasting.js";
+import { fateNote, fateOf, heldKeysNote, OWNERSHIP, readAgents } from "./lasting.js";
 
 const CATALOG_KINDS = ["Nodes", "Services", "Checks"];
 const NAMES_MAX = 200;
@@ -217,6 +217,7 @@ export class Restore {
       (changes || this.form.only) && this.#scope(),
       changes && this.#consent(),
       changes && changesView(changes, this.agents),
+      changes && heldKeysNote(this.findings.heldKeys),
       changesPermissions(changes ?? []) &&
         notice(
           "warning",

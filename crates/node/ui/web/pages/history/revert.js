@@ -1,5 +1,5 @@
 /**
- * Undo and revert. Each shows its dry run, and writes only if a second dry run has the same result.
+ * Undo and revert. Each shows its dry run, and the servers refuse the write if that is out of date.
  *
  * @import { Query } from "../../lib/api.js"
  * @import { Child } from "../../lib/dom.js"
@@ -8,7 +8,8 @@
  * @typedef {{ Created: number, Changed: number, Deleted: number, Skipped: number,
  *   Objects: { Action: "create" | "update" | "delete", Kind: string, Name: string }[] | null,
  *   Left?: { Reason: string, Kind: string, Name: string }[],
- *   Restore?: { LaterWrites: number, Warnings: string[], CanUndo: boolean } }} Plan
+ *   ReturningTokens?: string[], ReturningTokenCount?: number, Fingerprint?: string,
+ *   Restore?: { LaterWrites: number, Warnings: string[], CanUndo: boolean, HeldKeys?: number } }} Plan
  */
 
 import { checkbox, codeBlock, loading, notice } from "../../components/controls.js";
@@ -20,7 +21,7 @@ import { refusalOf } from "../../lib/feed.js";
 import { abridge, number, plural } from "../../lib/format.js";
 import { describePoint, nameOf, nounsOf } from "../../lib/history.js";
 import { readKey } from "../../lib/kv.js";
-import { fateNote, fateOf, OWNERSHIP, readAgents } from "../backup/lasting.js";
+import { fateNote, fateOf, heldKeysNote, OWNERSHIP, readAgents } from "../backup/lasting.js";
 import { difference } from "./difference.js";
 import { explain } from "./refusal.js";
 
@@ -41,15 +42,6 @@ const total = (plan) => plan.Created + plan.Changed + plan.Deleted;
 /** @param {Plan} plan */
 const counts = ({ Created, Changed, Deleted }) =>
   `${number(Created)} created, ${number(Changed)} changed, ${number(Deleted)} deleted`;
-
-/**
- * Returns what must not change between a preview and its write. For a restore, that leaves out what agents rewrite.
- * @param {Plan | null} plan
- */
-function essence(plan) {
-  const isStable = (/** @type {{ Kind: string }} */ it) => !["node", "service", "check", "session"].includes(it.Kind);
-  return JSON.stringify(plan?.Restore ? [plan.Restore.Warnings, plan.Objects?.filter(isStable)] : plan);
-}
 
 /** @param {unknown} error */
 const sentence = (error) => explain(error).join(". ");
@@ -112,11 +104,12 @@ class DryRun {
       isReady: () => this.plan !== null && total(this.plan) > 0,
       body: () => [intro(), this.#sessionOption(), h("div", { class: "stack", "aria-live": "polite" }, this.#result())],
       action: async () => {
-        const seen = essence(this.plan);
-        await this.load();
-        if (seen !== essence(this.plan)) throw new Error("The preview was out of date. Nothing was written.");
-        const result = await this.page.write(this.path, { query: this.query }).catch((error) => {
-          throw new Error(sentence(error));
+        const query = { ...this.query, fingerprint: this.plan?.Fingerprint };
+        const result = await this.page.write(this.path, { query }).catch(async (error) => {
+          if (!hasStatus(error, 409)) throw new Error(sentence(error));
+          await this.load();
+          const isOutdated = this.plan?.Fingerprint !== query.fingerprint;
+          throw new Error(isOutdated ? "The preview was out of date. Nothing was written." : sentence(error));
         });
         clearUndo();
         toast(`${done}: ${counts(result)}`);
@@ -147,6 +140,13 @@ class DryRun {
     return [groups, Skipped > Left.length && h("small", null, `Left alone: ${plural(Skipped, "object")} in all.`)];
   }
 
+  /** @param {Plan} plan */
+  #returningTokens({ ReturningTokens = [], ReturningTokenCount = 0 }) {
+    if (ReturningTokenCount === 0) return null;
+    const tokens = ReturningTokens.map((Name) => this.label({ Kind: "token", Name }));
+    return notice("warning", `Whoever has the secret of ${abridge(tokens, 3, ReturningTokenCount)} gets access again.`);
+  }
+
   #result() {
     const { plan, error } = this;
     if (error)
@@ -163,13 +163,12 @@ class DryRun {
       h("span", LINES[it.Action][0], `${LINES[it.Action][1]} ${this.label(it)}`, fateNote(fates[at]), "\n"),
     );
     const unlisted = total(plan) - objects.length;
-    const tokens = objects.filter((it) => it.Kind === "token" && it.Action === "create").map((it) => this.label(it));
     return [
       h("p", null, h("b", null, total(plan) ? `Dry run: ${counts(plan)}` : "Nothing would change.")),
       total(plan) > 0 &&
         codeBlock([lines, unlisted > 0 && h("span", "skipped", `and ${number(unlisted)} more`)], "diff"),
       undone > 0 && notice("warning", `${number(undone)} of these won't last. ${OWNERSHIP}`),
-      tokens.length > 0 && notice("warning", `Whoever has the secret of ${abridge(tokens)} gets access again.`),
+      this.#returningTokens(plan),
       this.#left(plan),
     ];
   }
@@ -200,6 +199,7 @@ export async function openUndoRestore(page, index, after) {
     return [
       h("p", null, "This brings back all objects as they were before the restore."),
       restore && notice("warning", `It discards ${plural(restore.LaterWrites, "later write")}.`),
+      heldKeysNote(restore?.HeldKeys),
       restore?.Warnings.map((warning) => h("small", null, warning)),
       run.option("Also bring back tokens that were deleted after the restore", "revive-deleted-tokens"),
       run.option("Don't keep the current state, so that this is final", "no-undo"),
