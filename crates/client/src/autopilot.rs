@@ -62,6 +62,8 @@ impl Client {
 
     /// Replaces the rules of autopilot if they still have the index in `rules`. Returns whether they had.
     ///
+    /// If `cleanup_dead_servers` is `true` only as a default, the same value leaves it a default.
+    ///
     /// # Errors
     /// If the request fails, or the rules are invalid.
     pub async fn autopilot_cas(
@@ -69,12 +71,37 @@ impl Client {
         rules: &AutopilotConfiguration,
         options: &WriteOptions,
     ) -> Result<bool, Error> {
-        let body = serde_json::to_vec(rules).map_err(|error| Error::Decode(error.to_string()))?;
+        self.put_autopilot(&serde_json::json!(rules), rules, options).await
+    }
+
+    /// Like [`Self::autopilot_cas`], and chooses `cleanup_dead_servers` even if it has the value of the default.
+    ///
+    /// # Errors
+    /// If the request fails, or the rules are invalid.
+    pub async fn autopilot_cas_choosing_cleanup(
+        &self,
+        rules: &AutopilotConfiguration,
+        options: &WriteOptions,
+    ) -> Result<bool, Error> {
+        let mut body = serde_json::json!(rules);
+        // The indexes mark a body that was read and is written back.
+        if let Some(fields) = body.as_object_mut() {
+            fields.retain(|name, _| !matches!(name.as_str(), "CreateIndex" | "ModifyIndex"));
+        }
+        self.put_autopilot(&body, rules, options).await
+    }
+
+    async fn put_autopilot(
+        &self,
+        body: &serde_json::Value,
+        rules: &AutopilotConfiguration,
+        options: &WriteOptions,
+    ) -> Result<bool, Error> {
         let request = ApiRequest::new(Method::PUT, CONFIGURATION)
             .parameters(vec![("cas", rules.modify_index.to_string())])
             .parameters(datacenter_parameter(&options.datacenter))
             .token(&options.token)
-            .body(body);
+            .body(body.to_string().into_bytes());
         self.json(self.send_ok(request).await?).await
     }
 

@@ -20,7 +20,7 @@ pub(super) const GET_CONFIG: Syntax = Syntax {
 flags! {
     /// Flags of `operator autopilot set-config`.
     struct ConfigFlags {
-        /// Remove failed servers automatically.
+        /// Remove a failed server within seconds, or with false never. Until you choose, that takes an hour.
         cleanup_dead_servers: Option<bool>,
         /// How late a healthy server may respond.
         last_contact_threshold: Option<GoTime> as "time",
@@ -98,7 +98,11 @@ pub(super) async fn set_config(
     if let Some(GoTime(time)) = flags.server_stabilization_time {
         rules.server_stabilization_time = time;
     }
-    let is_written = client.autopilot_cas(&rules, &options).await;
+    let is_written = if flags.cleanup_dead_servers.is_some() {
+        client.autopilot_cas_choosing_cleanup(&rules, &options).await
+    } else {
+        client.autopilot_cas(&rules, &options).await
+    };
     if !is_written.context("Error setting Autopilot configuration")? {
         bail!("Configuration could not be atomically updated, please try again");
     }
@@ -108,16 +112,6 @@ pub(super) async fn set_config(
         fields.retain(|name, _| !matches!(name.as_str(), "CreateIndex" | "ModifyIndex"));
     }
     output::report(parsed, console, "Configuration updated!", &stored);
-    if rules.modify_index == 0 && flags.cleanup_dead_servers.is_none() {
-        let effect = if rules.cleanup_dead_servers {
-            "true, so a server loses its vote seconds after it stops, while more than MinQuorum vote"
-        } else {
-            "false, so new servers don't take the votes of dead ones"
-        };
-        console.eprintln(format_args!(
-            "Warning: CleanupDeadServers is now stored as {effect}; see -cleanup-dead-servers and -min-quorum"
-        ));
-    }
     Ok(())
 }
 
@@ -180,6 +174,19 @@ fn cell(value: &Value) -> String {
 #[cfg(test)]
 mod tests {
     use crate::command::mock_agent::{MockAgent, MockResponse};
+
+    #[test]
+    fn only_its_flag_chooses_the_cleanup() {
+        for (flag, is_written_back) in [("-min-quorum=3", true), ("-cleanup-dead-servers", false)] {
+            let mock = MockAgent::tcp(|request| match request.line.starts_with("GET") {
+                true => MockResponse::ok(r#"{"CleanupDeadServers":true,"CreateIndex":0}"#),
+                false => MockResponse::ok("true"),
+            });
+            assert_eq!(mock.run("operator autopilot set-config", flag).0, 0);
+            let written = mock.requests().pop().unwrap();
+            assert_eq!(String::from_utf8_lossy(&written.body).contains("Index"), is_written_back);
+        }
+    }
 
     #[test]
     fn the_state_has_a_block_for_each_server() {

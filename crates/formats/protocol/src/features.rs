@@ -33,6 +33,10 @@ pub enum Feature {
     LivingSessions,
     /// An undo is refused if it would do something else than its dry run has shown.
     PreviewedUndo,
+    /// The stored rules of autopilot can leave the cleanup a default.
+    DefaultCleanup,
+    /// The log records that the stores in the servers' configurations count for nothing.
+    IgnoredStores,
 }
 
 impl Feature {
@@ -48,7 +52,10 @@ impl Feature {
             | Self::RemovedTokens
             | Self::RecentTemplates
             | Self::GossipKeyProof => FeatureLevel::Eight,
-            Self::LivingSessions | Self::PreviewedUndo => FeatureLevel::Nine,
+            Self::LivingSessions
+            | Self::DefaultCleanup
+            | Self::IgnoredStores
+            | Self::PreviewedUndo => FeatureLevel::Nine,
         }
     }
 }
@@ -72,6 +79,10 @@ impl Leveled for Command {
             {
                 Feature::LivingSessions.level()
             }
+            Self::AutopilotSet(set) if set.config.is_cleanup_default => {
+                Feature::DefaultCleanup.level()
+            }
+            Self::BackupRows(rows) if rows.ignores_configured => Feature::IgnoredStores.level(),
             Self::History(op) => match &**op {
                 HistoryOp::UndoRestore(undo) if undo.terms.locks.is_some() => {
                     Feature::LivingSessions.level()

@@ -37,7 +37,8 @@ pub(super) async fn write(new: &Client, rules: &AutopilotConfiguration) -> Resul
     for _ in 0..3 {
         let current = new.autopilot_configuration(&QueryOptions::default()).await;
         rules.modify_index = current.context(WRITING)?.modify_index;
-        if new.autopilot_cas(&rules, &WriteOptions::default()).await.context(WRITING)? {
+        let written = new.autopilot_cas_choosing_cleanup(&rules, &WriteOptions::default()).await;
+        if written.context(WRITING)? {
             return Ok(());
         }
     }
@@ -69,5 +70,6 @@ fn stored(rules: &AutopilotConfiguration) -> Result<model::AutopilotConfig> {
         modify_index: rules.modify_index,
         disable_upgrade_migration: rules.other.get("DisableUpgradeMigration")
             == Some(&Value::Bool(true)),
+        is_cleanup_default: false,
     })
 }

@@ -78,17 +78,16 @@ impl Autopilot {
 
     /// Returns the rules that an operator has written, or else those of this server's configuration.
     pub(crate) fn config(&self) -> AutopilotConfig {
-        self.local.state.view().autopilot().unwrap_or(self.local.config.autopilot)
-    }
-
-    /// Whether an operator has chosen `cleanup_dead_servers`. Stored rules count as chosen.
-    fn is_cleanup_explicit(&self) -> bool {
-        self.local.config.is_cleanup_explicit || self.local.state.view().autopilot().is_some()
+        let config = &self.local.config;
+        let of_files =
+            AutopilotConfig { is_cleanup_default: !config.is_cleanup_explicit, ..config.autopilot };
+        self.local.state.view().autopilot().unwrap_or(of_files)
     }
 
     /// Whether a new server takes the vote of a dead one.
     pub(super) fn replaces_dead_servers(&self) -> bool {
-        self.config().cleanup_dead_servers || !self.is_cleanup_explicit()
+        let rules = self.config();
+        rules.cleanup_dead_servers || rules.is_cleanup_default
     }
 
     /// Evaluates the servers periodically while this server is the leader.
@@ -109,10 +108,8 @@ impl Autopilot {
     async fn clean_up(&self, gossip: &Gossip, health: &ClusterHealth, rules: &AutopilotConfig) {
         let status = self.local.consensus.status();
         let peers = || status.voters.iter().chain(&status.learners);
-        let is_explicit = self.is_cleanup_explicit();
         let mut removable = peers().filter(|peer| {
-            !status.voters.contains(peer)
-                || may_shrink(health, rules, is_explicit, self.absence(gossip, peer))
+            !status.voters.contains(peer) || may_shrink(health, rules, self.absence(gossip, peer))
         });
         if let Some(peer) = removable.find(|peer| self.is_dead(peer)) {
             tracing::info!("autopilot: removing failed server '{}'", peer.name);
@@ -271,17 +268,12 @@ fn is_responsive(overdue: Option<Duration>, rules: &AutopilotConfig) -> bool {
     overdue.is_some_and(|overdue| overdue <= rules.last_contact_threshold)
 }
 
-/// Whether the cleanup may remove a dead voter that has been away for `absence`. `is_explicit` is whether an operator chose it.
-fn may_shrink(
-    health: &ClusterHealth,
-    rules: &AutopilotConfig,
-    is_explicit: bool,
-    absence: Duration,
-) -> bool {
-    let (delay, voters_min) = if is_explicit {
-        (Duration::ZERO, rules.min_quorum)
-    } else {
+/// Whether the cleanup may remove a dead voter that has been away for `absence`.
+fn may_shrink(health: &ClusterHealth, rules: &AutopilotConfig, absence: Duration) -> bool {
+    let (delay, voters_min) = if rules.is_cleanup_default {
         (DEFAULT_CLEANUP_DELAY, rules.min_quorum.max(DEFAULT_CLEANUP_VOTERS_MIN))
+    } else {
+        (Duration::ZERO, rules.min_quorum)
     };
     let has = |server: &ServerHealth, status: Status| server.serf_status == status.to_string();
     let staying = health.voters().filter(|it| !has(it, Status::Leaving) && !has(it, Status::Left));
@@ -312,9 +304,13 @@ mod tests {
             ("alive alive failed", 0, 1_000_000, false),
             ("alive alive failed", 2, 1_000_000, false),
         ] {
-            let rules = AutopilotConfig { min_quorum, ..AutopilotConfig::default() };
+            let rules = AutopilotConfig {
+                min_quorum,
+                is_cleanup_default: true,
+                ..AutopilotConfig::default()
+            };
             let absence = Duration::from_secs(seconds);
-            assert_eq!(may_shrink(&health(servers), &rules, false, absence), expected, "{servers}");
+            assert_eq!(may_shrink(&health(servers), &rules, absence), expected, "{servers}");
         }
     }
 
@@ -330,7 +326,7 @@ mod tests {
             ("alive alive alive left failed", 4, false),
         ] {
             let rules = AutopilotConfig { min_quorum, ..AutopilotConfig::default() };
-            let may_shrink = may_shrink(&health(servers), &rules, true, Duration::ZERO);
+            let may_shrink = may_shrink(&health(servers), &rules, Duration::ZERO);
             assert_eq!(may_shrink, expected, "{servers}");
         }
     }

@@ -131,6 +131,19 @@ async fn only_an_explicit_cleanup_takes_the_vote_of_a_server_that_reboots() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn another_rule_leaves_the_cleanup_a_default() {
+    let mut env = with_rules(3, AutopilotConfig::default(), false).await;
+    let (leader, dead) = (env.leader().await, env.follower().await);
+    let current = env.operate(leader, operation::AutopilotConfig, false).await.unwrap();
+    let written = AutopilotConfig { max_trailing_logs: 500, ..AutopilotConfig::default() };
+    let set = AutopilotSet { config: written.written_back_over(&current), cas: None };
+    env.write(leader, Command::AutopilotSet(Box::new(set))).await.unwrap();
+    env.kill(dead).await;
+    sleep(SECOND * 60).await;
+    assert_eq!(voters(&env, leader).len(), 3);
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_next_leader_resumes_a_replacement() {
     let mut env = TestServers::expecting(3).await;
     let (leader, wiped) = (env.leader().await, env.follower().await);

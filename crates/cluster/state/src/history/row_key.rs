@@ -145,7 +145,11 @@ impl State {
                 .cloned()
                 .map(crate::tables::trust::recorded_form)
                 .map(Image::Trust),
-            RowKey::Autopilot => self.autopilot.clone().map(Image::Autopilot),
+            // History doesn't show whether the cleanup is a default, and release 0.7.0 couldn't read that in a store.
+            RowKey::Autopilot => self.autopilot.as_deref().map(|rules| {
+                let shown = model::AutopilotConfig { is_cleanup_default: false, ..*rules };
+                Image::Autopilot(shown.into())
+            }),
             RowKey::Limits => {
                 Some(Image::Limits(Lane::ALL.into_iter().zip(self.lane_limits).collect()))
             }

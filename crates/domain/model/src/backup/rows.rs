@@ -17,6 +17,9 @@ pub struct Rows {
     /// The recipients in the settings that the lost cluster has retired. The store that has shown it may go away again.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub retired: Vec<String>,
+    /// Whether the cluster was made with `-clone` or `-no-backup`, so that the stores in its servers' files count for nothing.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub ignores_configured: bool,
 }
 
 /// What a snapshot has.

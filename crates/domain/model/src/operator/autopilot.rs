@@ -26,6 +26,20 @@ pub struct AutopilotConfig {
     /// Only stored, so that clients read it back: there are no upgrade migrations.
     #[serde(default, skip_serializing_if = "crate::is_default")]
     pub disable_upgrade_migration: bool,
+    /// Whether no operator has chosen `cleanup_dead_servers`. The leader then removes a voter only late.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub is_cleanup_default: bool,
+}
+
+impl AutopilotConfig {
+    /// Returns the rules that a client means when it has read `current`, and writes these back.
+    ///
+    /// Clients see the default of the cleanup as `true`, so the same value again is no choice.
+    #[must_use]
+    pub fn written_back_over(self, current: &Self) -> Self {
+        let is_same = self.cleanup_dead_servers == current.cleanup_dead_servers;
+        Self { is_cleanup_default: current.is_cleanup_default && is_same, ..self }
+    }
 }
 
 impl Default for AutopilotConfig {
@@ -39,6 +53,7 @@ impl Default for AutopilotConfig {
             create_index: 0,
             modify_index: 0,
             disable_upgrade_migration: false,
+            is_cleanup_default: false,
         }
     }
 }

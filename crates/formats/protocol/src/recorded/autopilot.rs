@@ -13,6 +13,7 @@ pub(super) const CONFIG: AutopilotConfig = AutopilotConfig {
     create_index: 5,
     modify_index: 6,
     disable_upgrade_migration: false,
+    is_cleanup_default: false,
 };
 
 pub(super) fn health() -> ClusterHealth {

@@ -27,6 +27,7 @@ pub(super) fn rows() -> Command {
         destinations,
         rehearsal,
         retired: Vec::new(),
+        ignores_configured: false,
     }))
 }
 

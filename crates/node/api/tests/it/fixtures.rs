@@ -791,10 +791,15 @@ fn kv_replication() -> OperationResponse {
     }])
 }
 
-/// The default rules, or the health of one server for each word: `leader`, `learner` or `failed`.
+/// The default rules, those with a `quorum` of five, or the health of one server for each word: `leader`, `learner` or `failed`.
 fn autopilot(servers: &str) -> OperationResponse {
+    let rules = model::AutopilotConfig { is_cleanup_default: true, ..Default::default() };
     if servers.is_empty() {
-        return OperationResponse::AutopilotConfig(model::AutopilotConfig::default());
+        return OperationResponse::AutopilotConfig(rules);
+    }
+    if servers == "quorum" {
+        let stored = model::AutopilotConfig { min_quorum: 5, modify_index: 7, ..rules };
+        return OperationResponse::AutopilotConfig(stored);
     }
     let server = |(number, kind): (u8, &str)| model::ServerHealth {
         server: RaftServer {

@@ -269,6 +269,7 @@ fn describe_request(received: &ReceivedRequest) -> String {
                 // Fields that Consul 0.7.1 lacks appear only if they are set.
                 command => format!("{command:?}")
                     .replace(", disable_upgrade_migration: false", "")
+                    .replace(", is_cleanup_default: false", "")
                     .replace(", details: None", "")
                     .replace(", service_checks: None", "")
                     .replace(", lists: None", ""),

@@ -49,7 +49,9 @@ pub(super) async fn autopilot(call: Call<'_>, options: QueryOptions) -> Reply {
 
 pub(super) async fn set_autopilot(call: Call<'_>, request: AutopilotSetRequest) -> Reply {
     let cas = request.is_cas.then_some(request.config.modify_index);
-    let command = Command::AutopilotSet(Box::new(AutopilotSet { config: request.config, cas }));
+    let current = call.operate(operation::AutopilotConfig, &request.options).await?;
+    let config = request.config.written_back_over(&current);
+    let command = Command::AutopilotSet(Box::new(AutopilotSet { config, cas }));
     Ok(encode(&(call.write(command, request.options).await? == CommandResponse::Applied(true))))
 }
 

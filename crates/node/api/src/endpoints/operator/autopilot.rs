@@ -6,7 +6,8 @@ use std::time::Duration;
 use gocompat::GoDuration;
 use http_server::{Response, StatusCode};
 use model::{
-    AutopilotConfig, AutopilotSet, ClusterHealth, Command, CommandResponse, ServerHealth, operation,
+    AutopilotConfig, AutopilotSet, ClusterHealth, Command, CommandResponse, Error, ServerHealth,
+    operation,
 };
 
 use crate::call::options::parse_u64;
@@ -20,26 +21,80 @@ use crate::json::{DecodeError, Encode, Object, Reader, decode, object};
 /// The fields of Consul Enterprise, which must be empty.
 const UNSUPPORTED: [&str; 2] = ["RedundancyZoneTag", "UpgradeVersionTag"];
 
+/// How often a change without `?cas` is tried while other changes come first.
+const ATTEMPTS_MAX: usize = 8;
+
+/// The rules that a request names.
+#[derive(Debug, Default)]
+pub(crate) struct Change {
+    cleanup_dead_servers: Option<bool>,
+    last_contact_threshold: Option<Duration>,
+    max_trailing_logs: Option<u64>,
+    min_quorum: Option<u64>,
+    server_stabilization_time: Option<Duration>,
+    disable_upgrade_migration: Option<bool>,
+    /// Whether it has the indexes of a response. HashiCorp's clients send those and every rule, whichever they mean to change.
+    is_written_back: bool,
+}
+
+impl Change {
+    fn apply(&self, current: &AutopilotConfig) -> AutopilotConfig {
+        let config = AutopilotConfig {
+            cleanup_dead_servers: self.cleanup_dead_servers.unwrap_or(current.cleanup_dead_servers),
+            last_contact_threshold: self
+                .last_contact_threshold
+                .unwrap_or(current.last_contact_threshold),
+            max_trailing_logs: self.max_trailing_logs.unwrap_or(current.max_trailing_logs),
+            min_quorum: self.min_quorum.unwrap_or(current.min_quorum),
+            server_stabilization_time: self
+                .server_stabilization_time
+                .unwrap_or(current.server_stabilization_time),
+            disable_upgrade_migration: self
+                .disable_upgrade_migration
+                .unwrap_or(current.disable_upgrade_migration),
+            ..AutopilotConfig::default()
+        };
+        if self.cleanup_dead_servers.is_some() && !self.is_written_back {
+            return config;
+        }
+        config.written_back_over(current)
+    }
+}
+
 /// Returns the rules.
 pub(crate) fn configuration(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let pretty = call.pretty();
     Ok(operate(&call, operation::AutopilotConfig, move |config| json(&config, pretty)))
 }
 
-/// Replaces the rules; with `?cas` only if they have that index.
+/// Changes the rules that the body names; with `?cas` only if they have that index.
 pub(crate) fn configure(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let invalid =
         || bad_request("Error parsing cas value: expected the ModifyIndex of the configuration");
     let cas = call.query.get("cas").map(|text| parse_u64(text).ok_or_else(invalid)).transpose()?;
     let (api, options, pretty) = (call.api.clone(), call.write_options(), call.pretty());
+    let read_options = call.leader_options();
     Ok(ResponseFuture::new(async move {
         let body = collect_json(&api, call.body).await?;
-        let config = decode_config(&body)
+        let change = decode_config(&body)
             .map_err(|cause| bad_request(format!("Error parsing autopilot config: {cause}")))?;
-        let command = Command::AutopilotSet(Box::new(AutopilotSet { config, cas }));
-        let result = api.cluster.write(command, options).await;
-        let response = result.map_err(|error| cluster_error(&error))?;
-        Ok(json(&(response == CommandResponse::Applied(true)), pretty))
+        for _ in 0..ATTEMPTS_MAX {
+            let read = api.cluster.operate(operation::AutopilotConfig, read_options.clone()).await;
+            let current = read.map_err(|error| cluster_error(&error))?;
+            let set = AutopilotSet {
+                config: change.apply(&current),
+                cas: cas.or(Some(current.modify_index)),
+            };
+            let command = Command::AutopilotSet(Box::new(set));
+            let written = api.cluster.write(command, options.clone()).await;
+            let response = written.map_err(|error| cluster_error(&error))?;
+            let is_applied = response == CommandResponse::Applied(true);
+            if is_applied || cas.is_some() {
+                return Ok(json(&is_applied, pretty));
+            }
+        }
+        let reason = "other requests keep changing the rules of autopilot; try again";
+        Err(cluster_error(&Error::Unavailable(reason.to_owned())))
     }))
 }
 
@@ -70,24 +125,20 @@ fn with_health(call: &Call<'_>, show: fn(&ClusterHealth, bool) -> Response) -> R
     })
 }
 
-/// Decodes the rules. Missing fields have their defaults.
-pub(crate) fn decode_config(body: &[u8]) -> Result<AutopilotConfig, DecodeError> {
-    let (mut config, mut refused) = (AutopilotConfig::default(), None);
+/// Decodes a change of the rules.
+pub(crate) fn decode_config(body: &[u8]) -> Result<Change, DecodeError> {
+    let (mut change, mut refused) = (Change::default(), None);
     let field = |reader: &mut Reader<'_>, name: &[u8]| {
         match name {
-            b"cleanupdeadservers" => {
-                config.cleanup_dead_servers = reader.bool()?.unwrap_or(config.cleanup_dead_servers)
-            }
-            b"disableupgrademigration" => {
-                config.disable_upgrade_migration = reader.bool()?.unwrap_or_default();
-            }
-            b"lastcontactthreshold" => read_duration(reader, &mut config.last_contact_threshold)?,
-            b"maxtrailinglogs" => {
-                config.max_trailing_logs = reader.u64()?.unwrap_or(config.max_trailing_logs)
-            }
-            b"minquorum" => config.min_quorum = reader.u64()?.unwrap_or_default(),
-            b"serverstabilizationtime" => {
-                read_duration(reader, &mut config.server_stabilization_time)?
+            b"cleanupdeadservers" => change.cleanup_dead_servers = reader.bool()?,
+            b"disableupgrademigration" => change.disable_upgrade_migration = reader.bool()?,
+            b"lastcontactthreshold" => change.last_contact_threshold = read_duration(reader)?,
+            b"maxtrailinglogs" => change.max_trailing_logs = reader.u64()?,
+            b"minquorum" => change.min_quorum = reader.u64()?,
+            b"serverstabilizationtime" => change.server_stabilization_time = read_duration(reader)?,
+            b"createindex" | b"modifyindex" => {
+                change.is_written_back = true;
+                reader.skip()?;
             }
             _ => {
                 match UNSUPPORTED.into_iter().find(|it| name.eq_ignore_ascii_case(it.as_bytes())) {
@@ -99,20 +150,18 @@ pub(crate) fn decode_config(body: &[u8]) -> Result<AutopilotConfig, DecodeError>
         Ok(())
     };
     decode(body, |reader| reader.object(field))?;
-    refused.map_or(Ok(config), |name| {
+    refused.map_or(Ok(change), |name| {
         Err(DecodeError::Value(format!("{name} is not supported; leave it empty")))
     })
 }
 
-fn read_duration(reader: &mut Reader<'_>, into: &mut Duration) -> Result<(), DecodeError> {
+fn read_duration(reader: &mut Reader<'_>) -> Result<Option<Duration>, DecodeError> {
     match reader.duration()? {
         Some(GoDuration(..0)) => {
-            return Err(DecodeError::Type { expected: "a duration", found: "a negative one" });
+            Err(DecodeError::Type { expected: "a duration", found: "a negative one" })
         }
-        Some(duration) => *into = duration.to_std(),
-        None => {}
+        duration => Ok(duration.map(GoDuration::to_std)),
     }
-    Ok(())
 }
 
 impl Encode for AutopilotConfig {
