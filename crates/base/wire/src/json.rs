@@ -1,9 +1,9 @@
 //! Describes mistakes in JSON files that people write.
 
-use std::collections::BTreeSet;
 use std::fmt;
 
 use serde::de::{self, Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
+use serde_json::{Map, Value};
 
 use crate::hcl::Size;
 use crate::typography::describe_start;
@@ -48,11 +48,11 @@ fn rest_of_line<'a>(text: &'a str, error: &serde_json::Error) -> Option<&'a str>
     (error.is_syntax() && !before.ends_with('\\')).then_some(rest)
 }
 
-/// Describes the first part of `text` that parsing drops: the value of a key that is repeated, or text after the end.
+/// Describes the first part of `text` that parsing drops: one of two values of a key, or text after the end.
 ///
 /// `text` must begin with a valid JSON value.
 pub fn ignored_part(text: &str) -> Option<String> {
-    let error = serde_json::from_str::<UniqueKeys>(text).err()?;
+    let error = serde_json::from_str::<Unambiguous>(text).err()?;
     Some(if error.is_data() {
         format!(
             "{error}; merge its values, and list several services or checks in \"services\" or \"checks\""
@@ -65,61 +65,68 @@ pub fn ignored_part(text: &str) -> Option<String> {
     })
 }
 
-/// Any JSON value in which no object repeats a key. It is its own visitor.
-struct UniqueKeys;
+/// Any JSON value in which no object gives a key two different values.
+struct Unambiguous(Value);
 
-impl<'de> Deserialize<'de> for UniqueKeys {
+impl<'de> Deserialize<'de> for Unambiguous {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(Self)
+        deserializer.deserialize_any(UnambiguousVisitor).map(Self)
     }
 }
 
-impl<'de> Visitor<'de> for UniqueKeys {
-    type Value = Self;
+struct UnambiguousVisitor;
+
+impl<'de> Visitor<'de> for UnambiguousVisitor {
+    type Value = Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a JSON value")
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self, A::Error> {
-        let mut seen = BTreeSet::new();
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Value, A::Error> {
+        let mut members = Map::new();
         while let Some(key) = map.next_key::<String>()? {
-            if let Some(key) = seen.replace(key) {
-                let message = format!("the key {key:?} is repeated");
-                return Err(de::Error::custom(message));
+            let Some(earlier) = members.get(&key) else {
+                members.insert(key, map.next_value::<Unambiguous>()?.0);
+                continue;
+            };
+            if *earlier != map.next_value::<Unambiguous>()?.0 {
+                return Err(de::Error::custom(format!("the key {key:?} is repeated")));
             }
-            map.next_value::<Self>()?;
         }
-        Ok(self)
+        Ok(Value::Object(members))
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Self, A::Error> {
-        while items.next_element::<Self>()?.is_some() {}
-        Ok(self)
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {
+        let mut elements = Vec::new();
+        while let Some(Unambiguous(element)) = items.next_element()? {
+            elements.push(element);
+        }
+        Ok(Value::Array(elements))
     }
 
-    fn visit_unit<E: de::Error>(self) -> Result<Self, E> {
-        Ok(self)
+    fn visit_unit<E: de::Error>(self) -> Result<Value, E> {
+        Ok(Value::Null)
     }
 
-    fn visit_bool<E: de::Error>(self, _: bool) -> Result<Self, E> {
-        Ok(self)
+    fn visit_bool<E: de::Error>(self, value: bool) -> Result<Value, E> {
+        Ok(value.into())
     }
 
-    fn visit_i64<E: de::Error>(self, _: i64) -> Result<Self, E> {
-        Ok(self)
+    fn visit_i64<E: de::Error>(self, value: i64) -> Result<Value, E> {
+        Ok(value.into())
     }
 
-    fn visit_u64<E: de::Error>(self, _: u64) -> Result<Self, E> {
-        Ok(self)
+    fn visit_u64<E: de::Error>(self, value: u64) -> Result<Value, E> {
+        Ok(value.into())
     }
 
-    fn visit_f64<E: de::Error>(self, _: f64) -> Result<Self, E> {
-        Ok(self)
+    fn visit_f64<E: de::Error>(self, value: f64) -> Result<Value, E> {
+        Ok(value.into())
     }
 
-    fn visit_str<E: de::Error>(self, _: &str) -> Result<Self, E> {
-        Ok(self)
+    fn visit_str<E: de::Error>(self, value: &str) -> Result<Value, E> {
+        Ok(value.into())
     }
 }
 
@@ -150,6 +157,7 @@ mod tests {
         assert_eq!(ignored_part(r#"{"a": [{"a": null}, {"a": true}, -1, 1, 0.5, "a"]} "#), None);
         let found = ignored_part("[{\"a\": 1,\n\"a\": 2}]").unwrap();
         assert!(found.contains("the key \"a\" is repeated at line 2"), "{found}");
+        assert_eq!(ignored_part(r#"{"a": {"b": [1]}, "a": {"b": [1]}}"#), None);
         let found = ignored_part("{}\n\n{}").unwrap();
         assert!(found.starts_with("text follows the first JSON value at line 3;"), "{found}");
     }

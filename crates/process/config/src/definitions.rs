@@ -21,7 +21,7 @@ mod keys;
 mod objects;
 
 pub(super) use effect::fields_without_effect;
-pub(super) use keys::{mesh_fields, scope_fields, unknown_keys, unusable_fields};
+pub(super) use keys::{is_mesh_key, mesh_fields, scope_fields, unknown_keys, unusable_fields};
 
 const SERVICES_KEY: &str = known("services");
 const CHECKS_KEY: &str = known("checks");

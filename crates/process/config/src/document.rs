@@ -290,6 +290,10 @@ mod tests {
                 "{\"b\": 1,\n \"a\": 2,\n \"ports\": {\n\"x\": 3}}",
                 "Config has invalid keys: Ports.x,a,b (lines 4, 2, 1)",
             ),
+            (
+                r#"{"ports": [{"http": 1}, {"http": 1}, {"http": 2}]}"#,
+                "1 error(s) decoding:\n\n* 'ports.http' is repeated with another value; remove one of them (line 1)",
+            ),
             (r#"{"server": true, "SERVER": true}"#, "Config has invalid keys: SERVER (line 1)"),
             (
                 "{\n\"retry_interval\": \"5\"}",

@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 use wire::hcl::{self, Item, Malformed, Offset};
 
-use super::key::Shape;
+use super::definitions::is_mesh_key;
+use super::key::{Effect, Shape};
 use super::keys::KEYS;
 use super::location::{Step, names_match};
-use super::snapshot_agent::DESTINATIONS;
+use super::snapshot_agent::{DESTINATIONS, ROOT};
 
 /// The most names before one block. Each is a level of nesting that the parser does not count.
 const NAMES_MAX: usize = 4;
@@ -18,6 +19,8 @@ const NAMES_MAX: usize = 4;
 pub(super) struct Node {
     offset: Offset,
     content: Content,
+    /// The position at which its key gets another value, which this one has no way to include.
+    conflict: Option<Offset>,
 }
 
 #[derive(Debug)]
@@ -32,10 +35,59 @@ type Members = BTreeMap<String, Node>;
 /// Parses a file into an object.
 pub(super) fn parse(text: &str) -> Result<Node, Malformed> {
     let text = text.as_bytes();
-    convert(text, hcl::Value::Object(hcl::read_configuration(text)?), Offset::default(), false)
+    let items = hcl::Value::Object(hcl::read_configuration(text)?);
+    let root = convert(text, items, Offset::default(), "")?;
+    if let Some((path, offset)) = root.first_conflict("") {
+        let reason = format!("the key {path:?} is repeated with another value; remove one of them");
+        return Err(hcl::malformed(text, offset, reason));
+    }
+    Ok(root)
+}
+
+/// Whether the agent ignores everything in this member. HashiCorp's agent may read its repeated blocks as a list.
+fn is_ignored(parent: &str, name: &str, path: &str) -> bool {
+    if is_service(parent) {
+        return is_mesh_key(name);
+    }
+    KEYS.find_spelled(path).is_some_and(|key| key.effect == Effect::Ignored && key.path != ROOT)
+}
+
+fn is_service(name: &str) -> bool {
+    name.eq_ignore_ascii_case("service") || name.eq_ignore_ascii_case("services")
+}
+
+/// Whether each block of this name is an element of a list, although the table of keys doesn't say so.
+fn is_element(parent: &str, name: &str) -> bool {
+    parent.eq_ignore_ascii_case(DESTINATIONS)
+        || (is_service(parent) && name.eq_ignore_ascii_case("ports"))
 }
 
 impl Node {
+    fn new(offset: Offset, content: Content) -> Self {
+        Self { offset, content, conflict: None }
+    }
+
+    fn into_list(self) -> Self {
+        Self::new(self.offset, Content::List(vec![self]))
+    }
+
+    /// Returns the path and the position of a key below `parent` that has two values.
+    fn first_conflict(&self, parent: &str) -> Option<(String, Offset)> {
+        match &self.content {
+            Content::Scalar(_) => None,
+            Content::List(nodes) => nodes.iter().find_map(|node| node.first_conflict(parent)),
+            Content::Object(members) => members.iter().find_map(|(name, node)| {
+                let path =
+                    if parent.is_empty() { name.clone() } else { format!("{parent}.{name}") };
+                match node.conflict {
+                    _ if is_ignored(parent, name, &path) => None,
+                    Some(offset) => Some((path, offset)),
+                    None => node.first_conflict(&path),
+                }
+            }),
+        }
+    }
+
     pub(super) fn to_json(&self) -> Value {
         match &self.content {
             Content::Scalar(value) => value.clone(),
@@ -69,13 +121,8 @@ impl Node {
     }
 }
 
-/// Converts a value. With `has_lists`, each block in it is an element of a list.
-fn convert(
-    text: &[u8],
-    value: hcl::Value,
-    offset: Offset,
-    has_lists: bool,
-) -> Result<Node, Malformed> {
+/// Converts the value of the key `name`.
+fn convert(text: &[u8], value: hcl::Value, offset: Offset, name: &str) -> Result<Node, Malformed> {
     let content = match value {
         hcl::Value::Null => Content::Scalar(Value::Null),
         hcl::Value::Literal(bytes) => Content::Scalar(utf8(text, bytes, offset)?.into()),
@@ -88,16 +135,16 @@ fn convert(
                     hcl::Value::Object(items) => items.first().map(|item| item.offset),
                     _ => None,
                 };
-                convert(text, value, first_key.unwrap_or(offset), false)
+                convert(text, value, first_key.unwrap_or(offset), name)
             });
             Content::List(nodes.collect::<Result<_, _>>()?)
         }
-        hcl::Value::Object(items) => Content::Object(members(text, items, has_lists)?),
+        hcl::Value::Object(items) => Content::Object(members(text, items, name)?),
     };
-    Ok(Node { offset, content })
+    Ok(Node::new(offset, content))
 }
 
-fn members(text: &[u8], items: Vec<Item>, has_lists: bool) -> Result<Members, Malformed> {
+fn members(text: &[u8], items: Vec<Item>, parent: &str) -> Result<Members, Malformed> {
     let mut members = Members::new();
     for Item { mut names, mut value, offset } in items {
         if names.len() > NAMES_MAX {
@@ -108,9 +155,9 @@ fn members(text: &[u8], items: Vec<Item>, has_lists: bool) -> Result<Members, Ma
         if !names.is_empty() {
             value = hcl::Value::Object(vec![Item { names, value, offset }]);
         }
-        let mut node = convert(text, value, offset, name.eq_ignore_ascii_case(DESTINATIONS))?;
-        if has_lists && node.is_block() {
-            node = Node { offset, content: Content::List(vec![node]) };
+        let mut node = convert(text, value, offset, &name)?;
+        if is_element(parent, &name) && node.is_block() {
+            node = node.into_list();
         }
         add(&mut members, name, node);
     }
@@ -120,9 +167,7 @@ fn members(text: &[u8], items: Vec<Item>, has_lists: bool) -> Result<Members, Ma
 /// Adds a member. Blocks of definitions, such as `service` and `watches`, add up to a list.
 fn add(members: &mut Members, name: String, node: Node) {
     match KEYS.find_spelled(&name).map(|key| (key.shape, key.into)) {
-        Some((Shape::Definitions, _)) if node.is_block() => {
-            merge(members, name, Node { offset: node.offset, content: Content::List(vec![node]) });
-        }
+        Some((Shape::Definitions, _)) if node.is_block() => merge(members, name, node.into_list()),
         // The singular key counts as the last element of the plural one, so this keeps the order.
         Some((Shape::Definition, Some(plural))) if node.is_block() => {
             if let Some(earlier) = members.insert(name, node) {
@@ -136,18 +181,22 @@ fn add(members: &mut Members, name: String, node: Node) {
     }
 }
 
-/// Combines a repeated key: lists are appended, blocks merged, and other values replaced.
-fn merge(members: &mut Members, name: String, Node { offset, content }: Node) {
-    match (members.get_mut(&name).map(|earlier| &mut earlier.content), content) {
-        (Some(Content::List(earlier)), Content::List(later)) => earlier.extend(later),
-        (Some(Content::Object(earlier)), Content::Object(later)) => {
-            for (name, node) in later {
-                add(earlier, name, node);
+/// Combines a repeated key: lists are appended, and blocks merged. Any other value conflicts unless it is the same.
+fn merge(members: &mut Members, name: String, later: Node) {
+    let Some(earlier) = members.get_mut(&name) else {
+        members.insert(name, later);
+        return;
+    };
+    earlier.conflict = earlier.conflict.or(later.conflict);
+    match (&mut earlier.content, later.content) {
+        (Content::List(elements), Content::List(more)) => elements.extend(more),
+        (Content::Object(block), Content::Object(more)) => {
+            for (name, node) in more {
+                add(block, name, node);
             }
         }
-        (_, content) => {
-            members.insert(name, Node { offset, content });
-        }
+        (Content::Scalar(value), Content::Scalar(other)) if *value == other => {}
+        _ => earlier.conflict = earlier.conflict.or(Some(later.offset)),
     }
 }
 
@@ -177,7 +226,11 @@ mod tests {
                 r#"a = [true, "true", -1, 0x10, 1.5, "1",]"#,
                 json!({"a": [true, "true", -1, 16, 1.5, "1"]}),
             ),
-            ("a { b = 1 }\na = { c = 2, b = 3 }", json!({"a": {"b": 3, "c": 2}})),
+            ("a { b = 1 }\na = { c = 2, b = 1 }", json!({"a": {"b": 1, "c": 2}})),
+            (
+                "service { ports { port = 1 } ports { port = 2 } }",
+                json!({"service": {"ports": [{"port": 1}, {"port": 2}]}}),
+            ),
             (r#"tls "https" { a = 1 }"#, json!({"tls": {"https": {"a": 1}}})),
             ("a = [1]\r\na = [2]", json!({"a": [1, 2]})),
             ("a = <<-END\n   x\n  y\n  END\n", json!({"a": " x\ny\n"})),
@@ -198,6 +251,34 @@ mod tests {
             ("check = [{ a = 1 }]", json!({"checks": [{"a": 1}]})),
         ] {
             assert_eq!(parse(text).unwrap().to_json(), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_key_has_one_value() {
+        for (text, position, path) in [
+            ("server = true\nserver = false", "2:1", "server"),
+            ("acl { enabled = true }\nacl { enabled = false }", "2:7", "acl.enabled"),
+            ("acl {}\nacl { a = 1 a = 2 }", "2:13", "acl.a"),
+            ("a = 1\na = 2\na = 1", "2:1", "a"),
+            ("a = [1]\na = 1", "2:1", "a"),
+            ("a {}\na = 1", "2:1", "a"),
+            ("service { port = 1\nport = 2 }\nservice {}", "2:1", "services.port"),
+            ("snapshot_agent { a = 1\na = 2 }", "2:1", "snapshot_agent.a"),
+        ] {
+            let error = parse(text).unwrap_err().to_string();
+            let expected = format!("At {position}: the key {path:?} is repeated");
+            assert!(error.starts_with(&expected), "{text}: {error}");
+        }
+    }
+
+    #[test]
+    fn blocks_of_ignored_features_may_differ() {
+        for text in [
+            r#"config_entries { bootstrap { kind = "a" } bootstrap { kind = "b" } }"#,
+            "service { proxy { upstreams { port = 1 } upstreams { port = 2 } } }",
+        ] {
+            parse(text).unwrap();
         }
     }
 

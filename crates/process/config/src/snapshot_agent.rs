@@ -21,7 +21,7 @@ use crate::key::{Key, Shape};
 use crate::{ConfigError, DecodeError, Document, Format, sources};
 
 /// The object of a file that contains the settings.
-const ROOT: &str = "snapshot_agent";
+pub(crate) const ROOT: &str = "snapshot_agent";
 
 /// The key of the object with lists of destinations.
 pub const DESTINATIONS: &str = "backup_destinations";

@@ -1,6 +1,6 @@
 //! The keys of service and check definitions: which are known, and which are refused.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use serde_json::{Map, Value};
@@ -24,7 +24,7 @@ static SERVICE: LazyLock<Vec<&str>> = LazyLock::new(|| {
         .into_iter()
         .chain(keys)
         .chain(["token", "check", "checks"])
-        .chain(MESH_KEYS)
+        .chain(mesh_keys())
         .chain(others)
         .collect()
 });
@@ -35,6 +35,16 @@ static CHECK: LazyLock<Vec<&str>> = LazyLock::new(|| {
     let keys = fields.slots().flat_map(|(field, _)| field.keys).copied();
     keys.chain(["token", "os_service", "namespace", "partition"]).collect()
 });
+
+/// Returns the keys of a service that belong to the service mesh. `ai` is one of Consul 2.1.
+fn mesh_keys() -> impl Iterator<Item = &'static str> {
+    MESH_KEYS.into_iter().chain(["ai"])
+}
+
+/// Whether this key of a service belongs to the service mesh.
+pub(crate) fn is_mesh_key(key: &str) -> bool {
+    mesh_keys().any(|name| letters(name).eq(letters(key)))
+}
 
 /// The keys that an object may have.
 type Known = &'static [&'static str];
@@ -108,15 +118,16 @@ pub(super) fn in_definitions(
     })
 }
 
-/// Returns a problem for each key of the object that is unknown, or that repeats another in a different spelling.
+/// Returns a problem for each key of the object that is unknown, or that is another spelling of a key with another value.
 fn unknown_in(object: &Value, known: Known) -> impl Iterator<Item = Problem> {
-    let mut seen = BTreeSet::new();
-    let keys = unwrapped(object).as_object().into_iter().flat_map(Map::keys);
-    keys.filter_map(move |key| {
+    let mut seen = BTreeMap::new();
+    let keys = unwrapped(object).as_object().into_iter().flat_map(Map::iter);
+    keys.filter_map(move |(key, value)| {
         let written = String::from_iter(letters(key));
         if known.iter().any(|name| letters(name).eq(written.chars())) {
             let reason = || format!("the key '{key}' is repeated in a definition; remove one");
-            return (!seen.insert(written)).then(|| problem(key, reason()));
+            let differs = seen.insert(written, value).is_some_and(|earlier| earlier != value);
+            return differs.then(|| problem(key, reason()));
         }
         // As in `healthcheck` or `service_name`.
         let ending = known.iter().filter(|name| written.ends_with(**name));
@@ -166,13 +177,14 @@ impl<'a> Definition<'a> {
             // Even an empty block asks for a sidecar.
             let sidecar =
                 unwrapped(value).as_object().and_then(|it| Definition(it).member("sidecarservice"));
-            let is_mesh = MESH_KEYS.iter().any(|name| letters(name).eq(letters(key)));
-            (is_mesh && value != "typical" && (is_set(value) || sidecar.is_some())).then(|| {
-                problem(
-                    key,
-                    format!("a definition's '{key}', since the service mesh is not supported"),
-                )
-            })
+            (is_mesh_key(key) && value != "typical" && (is_set(value) || sidecar.is_some())).then(
+                || {
+                    problem(
+                        key,
+                        format!("a definition's '{key}', since the service mesh is not supported"),
+                    )
+                },
+            )
         })
     }
 

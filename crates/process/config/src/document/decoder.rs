@@ -6,7 +6,7 @@ use std::mem::{Discriminant, discriminant};
 use serde_json::{Map, Value};
 
 use super::{Document, InvalidDuration, check_duration, integer, unwrapped};
-use crate::key::{Key, Shape, Table};
+use crate::key::{Effect, Key, Shape, Table};
 use crate::location::Step;
 use crate::merge;
 
@@ -18,6 +18,8 @@ const FAULTS_MAX: usize = 100;
 pub(crate) enum Fault {
     /// The key is not in the table, or the object has it already in another case.
     Unknown { path: String, is_repeated: bool },
+    /// Two blocks of a list give the key different values.
+    Repeated(&'static Key),
     /// The value requests a feature that is missing here.
     Refused(&'static Key),
     /// The value of a key or group, or one of its elements, has the wrong type.
@@ -169,9 +171,15 @@ impl Decoder {
             return self.fault(Fault::Refused(key), None);
         }
         let replaceable = merge::replaces(key.into.unwrap_or(key.path)).then(|| value.clone());
+        let differs =
+            |earlier: &Accepted| earlier.key.path == key.path && earlier.value != replaceable;
+        if key.effect != Effect::Ignored && self.accepted.iter().any(differs) {
+            return self.fault(Fault::Repeated(key), None);
+        }
         self.accepted.push(Accepted { key, location: self.location.clone(), value: replaceable });
         match key.into {
-            None => self.document.insert(key.path, value),
+            None if merge::replaces(key.path) => self.document.insert(key.path, value),
+            None => self.document.add(key.path, value),
             Some(_) => self.aliased.push((key, value)),
         }
     }

@@ -26,7 +26,7 @@ pub enum DecodeError {
         "this file has ACL rules ({0}) instead of settings; move it out of the configuration, and pass it to 'consul acl policy create'"
     )]
     Rules(String),
-    /// Values of the wrong type, one line each.
+    /// Values of the wrong type and second values of a key, one line each.
     #[error("{} error(s) decoding:\n\n{}", .0.len(), bullets(.0))]
     Types(Vec<String>),
     /// Unknown keys and their line numbers.
@@ -68,7 +68,7 @@ pub(super) fn error(decoder: &Decoder, parsed: &Parsed) -> Option<DecodeError> {
     let with_lines = |all: Vec<(String, usize)>| {
         all.into_iter().map(|(why, line)| format!("{why} (line {line})")).collect()
     };
-    if let Some(all) = sorted(|it| matches!(it, Fault::Type { .. })) {
+    if let Some(all) = sorted(|it| matches!(it, Fault::Type { .. } | Fault::Repeated(_))) {
         return Some(DecodeError::Types(with_lines(all)));
     }
     if let Some(all) = sorted(|it| matches!(it, Fault::Unknown { .. })) {
@@ -90,7 +90,7 @@ pub(super) fn findings(decoder: &Decoder, parsed: &Parsed) -> Vec<Finding> {
     faults.sort_by_key(|(fault, _)| match fault {
         Fault::Unknown { .. } => 0,
         Fault::Refused(_) => 1,
-        Fault::Type { .. } => 2,
+        Fault::Type { .. } | Fault::Repeated(_) => 2,
         Fault::Duration(..) => 3,
     });
     let faults = faults.into_iter().map(|(fault, steps)| match (fault, describe(fault, steps)) {
@@ -99,7 +99,7 @@ pub(super) fn findings(decoder: &Decoder, parsed: &Parsed) -> Vec<Finding> {
             finding(KeyTreatment::Unknown, message, steps)
         }
         (Fault::Refused(_), message) => finding(KeyTreatment::Refused, message, steps),
-        (Fault::Type { .. } | Fault::Duration(..), message) => {
+        (Fault::Type { .. } | Fault::Repeated(_) | Fault::Duration(..), message) => {
             finding(KeyTreatment::Invalid, message, steps)
         }
     });
@@ -110,6 +110,9 @@ pub(super) fn findings(decoder: &Decoder, parsed: &Parsed) -> Vec<Finding> {
 fn describe(fault: &Fault, steps: &[Step]) -> String {
     match fault {
         Fault::Unknown { path, .. } => keys::shown(path),
+        Fault::Repeated(key) => {
+            format!("'{}' is repeated with another value; remove one of them", key.path)
+        }
         Fault::Refused(key) => {
             format!("{} belongs to later releases and isn't supported: {}", key.path, key.text)
         }

@@ -124,7 +124,7 @@ fn members(scope: &str, group: &str, object: Map<String, Value>) -> Result<Docum
 fn describe(scope: &str, group: &str, fault: &Fault, steps: &[Step]) -> SectionError {
     let key = |steps| format!("{scope}.{}", format_path(steps));
     match fault {
-        Fault::Unknown { is_repeated: true, .. } => {
+        Fault::Unknown { is_repeated: true, .. } | Fault::Repeated(_) => {
             invalid(&key(steps).to_ascii_lowercase(), "duplicate key")
         }
         Fault::Unknown { path, .. } => {
