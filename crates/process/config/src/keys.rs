@@ -15,7 +15,7 @@ use crate::reload::Live::{
 use crate::reload::Reload::{self, Like, Live, Restart};
 use crate::reload::restart;
 use crate::settings::https_policy_differs;
-use crate::unsupported::{is_enabled, is_not_default, is_set, is_true};
+use crate::unsupported::{excludes_a_curve, is_enabled, is_not_default, is_set, is_true};
 
 declare! {
     /// The keys of the agent.
@@ -129,7 +129,8 @@ declare! {
     }
 
     "Addresses and ports" {
-        /// address of servers and gossip; with `-dev` the default is 127.0.0.1
+        /// address of servers and gossip; the default is 127.0.0.1 with `-dev`, and for a new server whose settings name no
+        /// address, peer or key
         bind_addr: Text = "0.0.0.0" => restart!(network.bind_addr);
         /// `0.0.0.0` listens on [all of IPv6](configuration.md#ipv6) too; default: only if the agent advertises an IPv6 address
         dual_stack: Bool => restart!(network.dual_stack);
@@ -268,8 +269,8 @@ declare! {
     "Access control" {
         /// datacenter that manages tokens; setting it enables access control; default: none
         acl_datacenter: Text => restart!(acl.server.datacenter);
-        /// `allow` or `deny`, for requests that no rule matches; the value on the servers of `acl_datacenter` counts
-        /// ([acl.md](acl.md))
+        /// `allow` or `deny`, for requests that no rule matches; the value on the servers of `acl_datacenter` counts,
+        /// and they must set it ([acl.md](acl.md))
         acl_default_policy: Text = "allow" => restart!(acl.server.default_policy);
         /// what applies when tokens can't be resolved: `extend-cache` or its alias `async-cache` (expired answers, others
         /// are denied), `allow` or `deny`
@@ -426,7 +427,8 @@ declare! {
         verify_incoming: Bool => restart!(tls.verify_incoming);
         /// call servers with TLS, and verify their chain ([TLS](by-hand.md#tls))
         verify_outgoing: Bool => restart!(tls.verify_outgoing);
-        /// require the name `server.<datacenter>.<domain>` in the certificates of servers ([TLS](by-hand.md#tls))
+        /// require the name `server.<datacenter>.<domain>` in the certificates of servers; default: of new servers, by a
+        /// server that has the name itself ([TLS](by-hand.md#tls))
         verify_server_hostname: Bool => restart!(tls.verify_server_hostname);
         /// `tls12` or `tls13` ([TLS](by-hand.md#tls))
         tls_min_version: Text => restart!(tls.min_version);
@@ -492,6 +494,9 @@ declare! {
         ignored("tls.https.tls_cipher_suites", CIPHERS),
         ignored("tls.https.use_auto_cert", "there is no gRPC"),
         ignored("tls.grpc", "there is no gRPC"),
+        refused("tls.defaults.tls_ecdh_curves", excludes_a_curve, CURVES),
+        refused("tls.internal_rpc.tls_ecdh_curves", excludes_a_curve, CURVES),
+        refused("tls.https.tls_ecdh_curves", excludes_a_curve, CURVES),
     ]
 
     "DNS" {
@@ -671,18 +676,23 @@ declare! {
         ignored("enable_central_service_config", NO_MESH),
         ignored("enable_xds_load_balancing", NO_MESH),
         ignored("experiments", ""),
+        ignored("feature_gates", NO_MESH),
+        ignored("federation_state_anti_entropy_sync_interval", NO_MESH),
         ignored("http_config.idle_timeout", "this [limit](limits.md) is not configurable"),
         ignored("http_config.read_header_timeout", "this [limit](limits.md) is not configurable"),
         ignored("http_config.read_timeout", "this [limit](limits.md) is not configurable"),
         ignored("http_config.write_timeout", "this [limit](limits.md) is not configurable"),
         ignored("http_config.max_header_bytes", "the limit is fixed"),
         ignored("license_path", "no licence is needed"),
+        ignored("limits.grpc_max_conns_per_client", "there is no gRPC"),
+        ignored("limits.http_max_request_body_size", "this [limit](limits.md) is not configurable"),
         ignored("limits.https_handshake_timeout", "this [limit](limits.md) is not configurable"),
         ignored("limits.request_limits", "writes have [budgets](../concepts/overload.md#budgets) for the whole datacenter; reads have no rate limit"),
         ignored("limits.rpc_client_timeout", "this [limit](limits.md) is not configurable"),
         ignored("limits.rpc_handshake_timeout", "this [limit](limits.md) is not configurable"),
         ignored("limits.rpc_max_burst", "this [limit](limits.md) is not configurable"),
         ignored("limits.rpc_max_conns_per_client", "this [limit](limits.md) is not configurable"),
+        ignored("limits.rpc_max_header_bytes", "this [limit](limits.md) is not configurable"),
         ignored("limits.rpc_rate", "writes have [budgets](../concepts/overload.md#budgets) for the whole datacenter; reads have no rate limit"),
         ignored("peering", "there is no peering"),
         ignored("performance.enable_xds_load_balancing", NO_MESH),
@@ -716,6 +726,7 @@ declare! {
         ignored("telemetry.prometheus_retention_time", "`/v1/agent/metrics?format=prometheus` is always available, and its series don't expire"),
         ignored("tls_cipher_suites", CIPHERS),
         ignored("tls_prefer_server_cipher_suites", ""),
+        ignored("token_dirs", "it confines the files that the mesh's Vault provider reads, and there is no such provider"),
         ignored("ui_config.content_path", ""),
         ignored("ui_config.dashboard_url_templates", ""),
         ignored("ui_config.metrics_provider", ""),
@@ -768,6 +779,7 @@ const UNIX_SOCKETS: Reload = restart!("unix_sockets": network.unix_sockets);
 
 const CIPHERS: &str =
     "only suites with forward secrecy and AES-GCM or ChaCha20-Poly1305 are offered";
+const CURVES: &str = "X25519, P-256 and P-384 are always offered, so the list must have all three";
 const GONE: &str = "the service is gone";
 const INTERNAL: &str = "built in, as in a current Consul";
 const NO_MESH: &str = "there is no service mesh";

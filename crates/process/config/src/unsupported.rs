@@ -30,6 +30,12 @@ pub(super) fn is_not_default(value: &Value) -> bool {
     is_set(value) && value != "default"
 }
 
+/// Whether a list of key exchanges, separated by commas, leaves out one that [`tls::provider`] offers.
+pub(super) fn excludes_a_curve(value: &Value) -> bool {
+    let listed = Vec::from_iter(value.as_str().unwrap_or_default().split(',').map(str::trim));
+    is_set(value) && !["X25519", "P-256", "P-384"].iter().all(|curve| listed.contains(curve))
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -53,6 +59,12 @@ mod tests {
             (r#"{"limits": {"rpc_rate": -1, "request_limits": {"mode": "disabled"}}}"#, ""),
             (r#"{"auto_config": {"enabled": true}}"#, "auto_config"),
             (r#"{"read_replica": true}"#, "read_replica"),
+            (r#"{"token_dirs": "/a", "feature_gates": {"bootstrap": {"a": false}}}"#, ""),
+            (r#"{"federation_state_anti_entropy_sync_interval": "5s"}"#, ""),
+            (r#"{"limits": {"grpc_max_conns_per_client": 1, "rpc_max_header_bytes": 1}}"#, ""),
+            (r#"{"limits": {"http_max_request_body_size": 1}}"#, ""),
+            (r#"{"tls": {"defaults": {"tls_ecdh_curves": "P-521,P-384, P-256,X25519"}}}"#, ""),
+            (r#"{"tls": {"https": {"tls_ecdh_curves": "P-384"}}}"#, "tls.https.tls_ecdh_curves"),
         ] {
             let refused = decode(text.as_bytes()).map(drop).map_err(|error| error.to_string());
             match (refused, key) {

@@ -72,13 +72,15 @@ fn bootstrap(
             .bootstrap
             .problem("Bootstrap mode cannot be enabled when server mode is not enabled"));
     }
-    if expect.is_some() && dev {
+    // An expectation of one server means the same as bootstrap, and as -dev.
+    let expects_others = expect.is_some_and(|count| count > 1);
+    if expects_others && dev {
         return Err(invalid("Expect mode cannot be enabled when dev mode is enabled"));
     }
     if expect.is_some() && !server {
         return Err(invalid("Expect mode cannot be enabled when server mode is not enabled"));
     }
-    if expect.is_some() && bootstrap {
+    if expects_others && bootstrap {
         return Err(invalid("Bootstrap cannot be provided with an expected server count"));
     }
     let expect = match expect {

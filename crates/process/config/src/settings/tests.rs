@@ -406,7 +406,7 @@ fn bootstrap_rules() {
     assert_eq!((settings.server.bootstrap, settings.server.bootstrap_expect), (false, Some(3)));
     assert_eq!(settings.diagnostics.warnings, ["Expect Mode enabled, expecting 3 servers"]);
     assert_eq!(
-        parse(r#"{"bootstrap_expect": 1}"#, true).unwrap_err(),
+        parse(r#"{"bootstrap_expect": 2}"#, true).unwrap_err(),
         "Expect mode cannot be enabled when dev mode is enabled"
     );
     for (text, problem) in [
