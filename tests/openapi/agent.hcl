@@ -1,5 +1,6 @@
 node_name = "n1"
 acl_datacenter = "dc1"
+acl_default_policy = "allow"
 acl_master_token = "root"
 encrypt = "AAAAAAAAAAAAAAAAAAAAAA=="
 default_query_time = "10ms"

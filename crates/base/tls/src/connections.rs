@@ -74,6 +74,7 @@ struct TlsConfigs {
     authority_certificates: Vec<Vec<u8>>,
     certificate: Option<Arc<dyn ResolvesClientCert>>,
     certificate_fields: Option<Certificate>,
+    demands_server_name: bool,
 }
 
 /// Validated configurations that are not in use yet.
@@ -236,6 +237,13 @@ impl Tls {
         self.0.config.verify_server_hostname
     }
 
+    /// Whether this server admits a new server only if that has the servers' name in its certificate, as this one has.
+    ///
+    /// It is false with `verify_server_hostname`, where each handshake demands the name.
+    pub fn demands_server_name(&self) -> bool {
+        self.0.current.load().demands_server_name
+    }
+
     /// The settings from the start.
     pub fn config(&self) -> &Config {
         &self.0.config
@@ -279,6 +287,15 @@ impl TlsConfigs {
         let provider = provider();
         let https = config.for_https();
         let material = Material::read(config, &provider, &mut contents)?;
+        let demands_server_name = config.infers_server_name && material.has_server_name(config);
+        if config.infers_server_name && config.verify_incoming && !demands_server_name {
+            let name = config.server_certificate_name(&config.datacenter);
+            return Err(TlsError::Inconsistent(format!(
+                "this server's certificate is not valid for {name}, so any agent's certificate would make a server, \
+                 which gets all secrets; give each server a certificate from 'consul tls cert create -server', or set \
+                 verify_server_hostname = false"
+            )));
+        }
         let https_material = config
             .https_override
             .as_ref()
@@ -305,6 +322,7 @@ impl TlsConfigs {
         let versions = versions(config.min_version);
         Ok(Self {
             source: config.clone(),
+            demands_server_name,
             contents,
             applicant_server: (config.admits_applicants)
                 .then(|| server_config(&material, ClientAuth::None, &provider, versions))

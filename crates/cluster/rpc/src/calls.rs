@@ -11,7 +11,10 @@ use model::Error;
 use protocol::{FeatureLevel, Hop, Request, Response, ServerError};
 use tokio::time::Instant;
 
-use crate::{ByteStream, Envelope, RestoreOptions, RestoreSummary, SaveOptions, SnapshotStream};
+use crate::{
+    ByteStream, Envelope, RestoreOptions, RestoreSummary, SaveOptions, ServerNameCheck,
+    SnapshotStream,
+};
 
 /// The address and identity of a server.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -95,6 +98,11 @@ pub trait RpcClient: Send + Sync + 'static {
     fn level(&self, server: &ServerAddress) -> BoxFuture<'static, Result<FeatureLevel, CallError>> {
         let error = CallError::not_sent(format!("there is no handshake with {}", server.node));
         Box::pin(std::future::ready(Err(error)))
+    }
+
+    /// Returns the check that a new server must pass; `None` if a successful call is proof enough.
+    fn server_name_check(&self) -> Option<ServerNameCheck> {
+        None
     }
 
     /// Requests a snapshot from this server.

@@ -32,6 +32,7 @@ mod standing;
 mod pool;
 
 mod dialer;
+mod server_name;
 mod streams;
 
 mod liveness;
@@ -89,6 +90,7 @@ pub use remote::{RPC_HOLD_TIMEOUT, RemoteBackend};
 pub use revoked::GENERATION_REQUEST;
 pub use selection::{RowFilter, Selection, Selector};
 pub use server_list::ServerList;
+pub use server_name::{ServerNameCheck, ServerNameError};
 pub use stream::{Bodies, ByteSender, ByteStream, CheckedSender, StreamError, byte_stream};
 pub use streams::{Connect, Socket, serve_socket};
 pub use subscriptions::{CacheControl, List, Subscribed};

@@ -200,6 +200,39 @@ mod tests {
     }
 
     #[test]
+    fn a_server_that_verifies_callers_needs_the_servers_name_or_a_decision() {
+        let authority = testkit::Authority::new();
+        let file = authority.directory().join("agent.hcl");
+        for (role, more, is_valid) in [
+            ("server", "verify_incoming = true", true),
+            ("client", "", true),
+            ("client", "verify_incoming = true", false),
+            ("client", "verify_incoming = true verify_server_hostname = false", true),
+            ("client", "verify_incoming = true verify_server_hostname = true", true),
+        ] {
+            let pair = authority.sign(role, &[&format!("{role}.dc1.consul")]);
+            let text = format!(
+                r#"server = true data_dir = "/d" bind_addr = "10.0.0.1" verify_outgoing = true {more}
+                   ca_file = "{}" cert_file = "{}" key_file = "{}""#,
+                authority.ca_file().display(),
+                pair.certificate.display(),
+                pair.key.display()
+            );
+            fs::write(&file, text).unwrap();
+            let printed = consul(&["validate", &file.display().to_string()], b"", &[]);
+            assert_eq!(printed.status == 0, is_valid, "{role}, {more}: {printed:?}");
+            let review = config::review(std::slice::from_ref(&file), &config::Host::detect());
+            for text in [printed.stderr, review.errors.concat()] {
+                assert_eq!(
+                    text.contains("set verify_server_hostname = false"),
+                    !is_valid,
+                    "{text}"
+                );
+            }
+        }
+    }
+
+    #[test]
     fn directories_flags_and_warnings() {
         let dir = tempfile::tempdir().unwrap();
         let folder = dir.path().display().to_string();

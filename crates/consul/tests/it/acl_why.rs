@@ -199,7 +199,7 @@ fn a_local_token_works_in_its_own_datacenter_only() {
     let dirs = [(); 3].map(|()| tempfile::tempdir().unwrap());
     let settings = |tokens: &str| {
         format!(
-            "-hcl=primary_datacenter = \"dc1\"\nacl {{ enabled = true, tokens {{ {tokens} }} }}"
+            "-hcl=primary_datacenter = \"dc1\"\nacl {{ enabled = true, default_policy = \"allow\", tokens {{ {tokens} }} }}"
         )
     };
     let root = settings(&format!("initial_management = {ROOT:?}"));

@@ -15,8 +15,7 @@ use serde_json::Value;
 
 use crate::process::Agent;
 
-const ACL: &str =
-    r#"-hcl=acl { enabled = true, tokens { initial_management = "root", default = "root" } }"#;
+const ACL: &str = r#"-hcl=acl { enabled = true, default_policy = "allow", tokens { initial_management = "root", default = "root" } }"#;
 
 /// Whether the values are equal, apart from further fields in `actual`. `"*"` is any non-empty string.
 fn has_fields(actual: &Value, expected: &Value) -> bool {

@@ -350,7 +350,7 @@ fn reports_missing_permissions() {
     let dir = tempfile::tempdir().unwrap();
     let tokens = dir.path().join("tokens.json");
     let text = r#"{"acl_datacenter": "dc1", "acl_master_token": "root", "acl_token": "root",
-        "snapshot_agent": {"token": "root"}}"#;
+        "acl_default_policy": "allow", "snapshot_agent": {"token": "root"}}"#;
     std::fs::write(&tokens, text).unwrap();
     let flag = format!("-config-file={}", tokens.display());
     let agent = Agent::start_as(dir.path(), "one", &[&flag]);

@@ -35,7 +35,7 @@ fn start_with_tokens(dir: &Path, node: &str) -> Agent {
     std::fs::write(
         &tokens,
         r#"{"acl_datacenter": "dc1", "acl_master_token": "root", "acl_token": "root",
-            "acl_agent_token": "unknown"}"#,
+            "acl_default_policy": "allow", "acl_agent_token": "unknown"}"#,
     )
     .unwrap();
     Agent::start_empty(dir, node, &[&format!("-config-file={}", tokens.display())])

@@ -132,6 +132,10 @@ impl RpcClient for Client {
         }
     }
 
+    fn server_name_check(&self) -> Option<rpc::ServerNameCheck> {
+        rpc::ServerNameCheck::new(&self.shared.config.dialer)
+    }
+
     fn save(
         &self,
         address: &ServerAddress,

@@ -126,14 +126,15 @@ pub struct Arguments {
 pub fn load(arguments: Arguments, host: &Host) -> Result<Settings, ConfigError> {
     let Loaded { mut document, files, warnings, enrolled, .. } = sources::read(&arguments)?;
     settings::look_up_recursors(&mut document);
-    let mut settings = settings::validate(&document, arguments.dev, host).map_err(|problem| {
-        let text = files.explain(&problem, &arguments.flags);
-        if problem.is_transient {
-            ConfigError::Unavailable(text)
-        } else {
-            ConfigError::Invalid(text)
-        }
-    })?;
+    let mut settings = settings::loopback::validate_for_start(&document, arguments.dev, host)
+        .map_err(|problem| {
+            let text = files.explain(&problem, &arguments.flags);
+            if problem.is_transient {
+                ConfigError::Unavailable(text)
+            } else {
+                ConfigError::Invalid(text)
+            }
+        })?;
     enrolled::enforce(enrolled.as_ref(), &mut settings)?;
     settings.diagnostics.undefined_services = undefined_services(&document, &settings, &files);
     settings.diagnostics.conflicts = conflicts::of_start(&document, &settings, host)?;

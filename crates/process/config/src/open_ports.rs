@@ -23,14 +23,11 @@ pub struct OpenPorts {
 /// # Errors
 /// If it would admit any machine, and `acl.allow_open_ports` doesn't permit that.
 pub fn refuse_open_ports(settings: &Settings) -> Result<(), OpenPorts> {
-    let Settings { acl, gossip, network, .. } = settings;
+    let Settings { acl, gossip, .. } = settings;
     let denies = acl.server.is_enabled() && acl.server.default_policy == DefaultPolicy::Deny;
-    let wan = (network.ports.serf_wan != 0).then_some(gossip.wan.bind.ip());
-    let mut addresses = [network.bind_addr, gossip.lan.bind.ip()].into_iter().chain(wan);
-    let is_reachable = addresses.any(|it| !it.to_canonical().is_loopback());
     // An agent that is about to make or join a cluster gets a certificate first.
     let has_certificates = settings.tls.verify_incoming || settings.identity.enrolls();
-    if !(settings.server.enabled && denies && is_reachable)
+    if !(settings.server.enabled && denies && settings.is_reachable())
         || has_certificates
         || acl.allows_open_ports
     {

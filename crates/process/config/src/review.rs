@@ -147,6 +147,11 @@ fn review_as(sources: &[PathBuf], host: &Host, is_server: bool) -> (Review, bool
     if let Some(settings) = &settings {
         let (errors, changes) = conflicts::of_migration(&written, settings);
         review.errors.extend(errors);
+        review.errors.extend_from_slice(&settings.diagnostics.refusals);
+        // The data directory may be on another machine, and a server that replaces another has none yet.
+        if settings::loopback::confined(&loaded.document, host).is_some() {
+            review.warnings.push(settings::loopback::NOTICE.to_owned());
+        }
         review.errors.extend(crate::refuse_open_ports(settings).err().map(|it| it.to_string()));
         review.defaults.extend(changes);
     }

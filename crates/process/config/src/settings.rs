@@ -14,10 +14,13 @@ mod http_limits;
 mod identity;
 mod kv_replication;
 mod local;
+pub mod loopback;
 mod network;
 mod node;
 mod overruled;
 mod process;
+#[cfg(test)]
+mod refusal_tests;
 mod server;
 mod telemetry;
 mod templates;
@@ -91,7 +94,17 @@ pub struct Settings {
     pub diagnostics: Diagnostics,
 }
 
-/// Findings about a configuration that do not make it invalid.
+impl Settings {
+    /// Returns whether a server with these settings listens for other agents beyond loopback.
+    pub fn is_reachable(&self) -> bool {
+        let wan = (self.network.ports.serf_wan != 0).then_some(self.gossip.wan.bind.ip());
+        let mut addresses =
+            [self.network.bind_addr, self.gossip.lan.bind.ip()].into_iter().chain(wan);
+        addresses.any(|address| !address.to_canonical().is_loopback())
+    }
+}
+
+/// Findings about a configuration whose values are valid.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Diagnostics {
     /// The IDs of services that configured checks refer to but no file defines, each with an error message that names
@@ -99,6 +112,8 @@ pub struct Diagnostics {
     pub undefined_services: Vec<(Text, String)>,
     /// Lines to print before anything else, each after `WARNING: `.
     pub warnings: Vec<String>,
+    /// Why the agent must not start: each is a protection that the settings turn on only by half.
+    pub refusals: Vec<String>,
     /// Keys that are set but not implemented in this version.
     pub no_effect: Vec<String>,
     /// Keys that are set but belong to other releases or discontinued services.
@@ -142,7 +157,13 @@ pub fn validate(document: &Document, dev: bool, host: &Host) -> Result<Settings,
     let api = api::read(values, dev, &mut warnings)?;
     let telemetry = telemetry::read(values, host, &mut warnings)?;
     overruled::warn(values, dev, &mut warnings);
+    let mut refusals = Vec::from_iter(tls::unused_certificate(values, &tls, &identity)?);
+    // The identity that an agent is about to get denies by default.
+    if !identity.enrolls() {
+        refusals.extend(acl::half_enabled(values, &acl.server, &node, server.enabled));
+    }
     let diagnostics = Diagnostics {
+        refusals,
         undefined_services: Vec::new(),
         warnings,
         no_effect: keys_with(&document, &[Effect::Unimplemented]),

@@ -60,3 +60,47 @@ fn an_encrypted_cluster_rotates_keys_and_rejects_the_old_key() {
     assert_eq!(output.code, 1, "{}{}", output.out, output.err);
     assert_eq!(cluster.agents[0].members("alive").unwrap().len(), 4);
 }
+
+#[test]
+fn a_client_certificate_makes_no_server_and_a_voter_with_one_fails_the_status() {
+    let authority = Authority::new();
+    let certificate = |role: &str| {
+        let pair = authority.sign(role, &[&format!("{role}.dc1.consul")]);
+        json!({"cert_file": pair.certificate, "key_file": pair.key})
+    };
+    let mut unnamed = certificate("client");
+    unnamed["verify_server_hostname"] = json!(false);
+    let tls =
+        json!({"verify_incoming": true, "verify_outgoing": true, "ca_file": authority.ca_file()});
+    let config = ClusterConfig::servers(3).plain().with(&tls).with(&certificate("server"));
+    let mut cluster = Cluster::new(&config);
+    let logs = |cluster: &Cluster, text: &str| {
+        cluster::wait_until(cluster::TIMEOUT, text, || {
+            let logs = cluster.logs();
+            if logs.contains(text) { Ok(()) } else { Err(logs) }
+        });
+    };
+
+    // By its name, the stray machine would be the bootstrapper, and its vote would complete the first three.
+    let stray = cluster.add("a", true, &unnamed);
+    cluster.agents[stray].spec.settings.insert("bootstrap_expect".to_owned(), json!(3));
+    for index in [0, 1, stray] {
+        cluster.start(index);
+    }
+    logs(&cluster, "'a' doesn't count: its certificate is not valid for server.dc1.consul");
+    logs(&cluster, "this server doesn't support the bootstrapper");
+    cluster.start(2);
+    logs(&cluster, "cannot add server 'a'");
+    cluster.agents[stray].kill();
+    assert!(!cluster.logs().contains("adding server 'a'"));
+    cluster.wait_for_voters(&[0, 1, 2]);
+
+    cluster.agents[2].kill();
+    cluster.agents[2].spec.settings.extend(unnamed.as_object().cloned().unwrap());
+    cluster.start(2);
+    cluster.agents[1].kill();
+    cluster.wait_until_writable();
+    let status = cluster.agents[0].run(&["status"]).unwrap();
+    let problem = format!("{} runs as a server, but its certificate", cluster.agents[2].spec.name);
+    assert!(status.code != 0 && status.out.contains(&problem), "{}", status.out);
+}

@@ -29,6 +29,9 @@ pub struct Config {
     /// Whether the certificate of a server must be valid for `server.<datacenter>.<domain>`.
     /// Implies `verify_outgoing`.
     pub verify_server_hostname: bool,
+    /// Whether this server calls others with TLS, and its configuration leaves `verify_server_hostname` unset. Its own
+    /// certificate then [decides](super::Tls::demands_server_name) what it demands of new servers.
+    pub infers_server_name: bool,
     /// The name that servers' certificates must be valid for. `verify_server_hostname` takes
     /// precedence.
     pub server_name: Option<String>,
@@ -108,12 +111,12 @@ impl Config {
     }
 
     /// Whether calls to servers use TLS.
-    pub(super) fn verifies_outgoing(&self) -> bool {
+    pub fn verifies_outgoing(&self) -> bool {
         self.verify_outgoing || self.verify_server_hostname
     }
 
     /// The name in the certificates of a datacenter's servers.
-    pub(super) fn server_certificate_name(&self, datacenter: &str) -> String {
+    pub fn server_certificate_name(&self, datacenter: &str) -> String {
         let domain = self.domain.trim_end_matches('.');
         format!("server.{datacenter}.{domain}")
     }
@@ -121,8 +124,8 @@ impl Config {
     /// Validates the settings without reading the files, and returns warnings.
     ///
     /// Settings that enable only one half of TLS are an error, because the other half would silently
-    /// be unencrypted. A certificate without any verification is valid: a cluster that migrates to
-    /// TLS has to accept it before it requires it.
+    /// be unencrypted. A certificate without any verification is valid here: a cluster that migrates to
+    /// TLS has to accept it before it requires it. The configuration demands `verify_outgoing = false` for that.
     pub(super) fn check(&self) -> Result<Vec<String>, TlsError> {
         let (ca, cert, key) =
             (self.authorities().is_some(), self.cert_file.is_some(), self.key_file.is_some());

@@ -6,15 +6,15 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rustls::client::{ResolvesClientCert, verify_server_name};
+use rustls::client::ResolvesClientCert;
 use rustls::crypto::CryptoProvider;
 use rustls::server::{ParsedCertificate, ResolvesServerCert};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{Error, InconsistentKeys};
-use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls_pki_types::{CertificateDer, UnixTime};
 use wire::pem::{self, FILE_BYTES_MAX, PemError};
 
-use super::Config;
+use super::{Config, PeerIdentity};
 use crate::{Authorities, Certificate};
 
 /// A warning about a certificate that other members will reject.
@@ -123,6 +123,12 @@ impl Material {
         Certificate::read(self.identity.as_ref()?.chain.first()?)
     }
 
+    /// Returns whether the agent's own certificate is valid for the name of its datacenter's servers.
+    pub(super) fn has_server_name(&self, config: &Config) -> bool {
+        let chain = self.identity.as_ref().map(|own| own.chain.as_slice());
+        PeerIdentity::from_chain(chain).is_server_of(&config.datacenter, &config.domain)
+    }
+
     pub(super) fn read(
         config: &Config,
         provider: &CryptoProvider,
@@ -180,9 +186,6 @@ impl Material {
         };
         check_validity(WarningKind::Invalid, "cert_file", cert_file, end);
 
-        let Ok(parsed) = ParsedCertificate::try_from(end) else {
-            return warnings;
-        };
         let file = cert_file.display();
         if let (Some(roots), Some((_, ca))) = (&self.roots, config.authorities()) {
             // Its validity period was checked above.
@@ -196,16 +199,12 @@ impl Material {
                 warnings.push(Warning { kind: WarningKind::Untrusted, text });
             }
         }
-        if config.server && config.verify_server_hostname {
+        if config.server && config.verify_server_hostname && !self.has_server_name(config) {
             let name = config.server_certificate_name(&config.datacenter);
-            let valid = ServerName::try_from(name.as_str())
-                .is_ok_and(|name| verify_server_name(&parsed, &name).is_ok());
-            if !valid {
-                let text = format!(
-                    "cert_file {file}: members with verify_server_hostname will reject this certificate: it is not valid for {name}"
-                );
-                warnings.push(Warning { kind: WarningKind::Invalid, text });
-            }
+            let text = format!(
+                "cert_file {file}: members with verify_server_hostname will reject this certificate: it is not valid for {name}"
+            );
+            warnings.push(Warning { kind: WarningKind::Invalid, text });
         }
         warnings
     }

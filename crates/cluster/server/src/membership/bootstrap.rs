@@ -144,8 +144,39 @@ impl Bootstrapper {
         if self.local.consensus.initialized().await {
             return refused("this server already belongs to a cluster");
         }
+        if let Err(reason) = self.check_certificate(bootstrapper).await {
+            return refused(&format!("this server doesn't support the bootstrapper: {reason}"));
+        }
         let given = self.lock_promise().give(bootstrapper, Instant::now());
         given.or_else(|refusal| refused(&refusal.to_string()))
+    }
+
+    /// Fails if a bootstrapper lacks the servers' name, and this server demands it.
+    async fn check_certificate(&self, bootstrapper: NodeId) -> Result<(), String> {
+        let (Some(check), Some(gossip)) = (self.local.rpc.server_name_check(), &self.local.gossip)
+        else {
+            return Ok(());
+        };
+        let servers = others(&self.local, gossip);
+        let server = servers.iter().find(|server| server.id == Some(bootstrapper));
+        let server = server.ok_or("gossip does not list it yet")?;
+        check.verify(server.address).await.map_err(|error| error.to_string())
+    }
+
+    /// Returns the servers that may become first voters, and a note on each that lacks a server's certificate.
+    async fn candidates(&self, gossip: &Gossip) -> (Vec<ServerInfo>, Vec<String>) {
+        let servers = others(&self.local, gossip);
+        let Some(check) = self.local.rpc.server_name_check() else { return (servers, Vec::new()) };
+        let results = join_all(servers.iter().map(|server| check.verify(server.address))).await;
+        let mut candidates = Vec::new();
+        let mut notes = Vec::new();
+        for (server, result) in servers.into_iter().zip(results) {
+            match result {
+                Ok(()) => candidates.push(server),
+                Err(error) => notes.push(format!("; '{}' doesn't count: {error}", server.name)),
+            }
+        }
+        (candidates, notes)
     }
 
     /// Waits for the expected servers and bootstraps with them. Returns once this server has a cluster
@@ -168,12 +199,9 @@ impl Bootstrapper {
             if self.local.consensus.initialized().await {
                 return;
             }
-            let reason = match plan(
-                &local_server(&self.local, expected),
-                expected,
-                others(&self.local, gossip),
-            ) {
-                Plan::Wait(reason) => reason,
+            let (candidates, notes) = self.candidates(gossip).await;
+            let reason = match plan(&local_server(&self.local, expected), expected, candidates) {
+                Plan::Wait(reason) => reason + &notes.concat(),
                 Plan::Bootstrap(members) => match self.bootstrap(gossip, &members).await {
                     Attempt::Bootstrapped => return,
                     Attempt::NotNeeded(server) => {

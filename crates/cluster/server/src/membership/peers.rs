@@ -210,7 +210,7 @@ impl PeerReconciler<'_> {
                 consensus.update_peer(peer.clone()).await?;
             }
             Step::Add(server) => {
-                self.check_same_cluster(members, server).await?;
+                self.check_new_server(members, server).await?;
                 tracing::info!("adding server '{}' at {}", server.name, server.address);
                 if let Some(peer) = server.peer() {
                     promotion::promote(consensus, autopilot, gossip, peer).await?;
@@ -221,7 +221,7 @@ impl PeerReconciler<'_> {
             }
             Step::Replace(old, server) => {
                 if members.learners.iter().all(|learner| Some(learner.id) != server.id) {
-                    self.check_same_cluster(members, server).await?;
+                    self.check_new_server(members, server).await?;
                     tracing::info!(
                         "server '{}' at {} rejoined without its log; replacing its old Raft id",
                         server.name,
@@ -247,14 +247,17 @@ impl PeerReconciler<'_> {
         Ok(())
     }
 
-    /// Fails if `server` belongs to another cluster, whose log would conflict with ours.
-    async fn check_same_cluster(
+    /// Fails if `server` lacks a server's certificate, or belongs to another cluster, whose log would conflict with ours.
+    async fn check_new_server(
         &mut self,
         members: &Members<'_>,
         server: &ServerInfo,
     ) -> Result<(), StepError> {
         if server.id.is_some_and(|id| self.local.too_old.contains(id)) {
             return Err(StepError::TooOld);
+        }
+        if let Some(check) = self.local.rpc.server_name_check() {
+            check.verify(server.address).await?;
         }
         let request = Request::Operate(Operation::Peers, OperateOptions::default());
         let response = self.local.rpc.call(&server.address(), Hop::First, request).await?;
@@ -287,6 +290,8 @@ enum StepError {
     #[error("its release is too old")]
     TooOld,
     #[error(transparent)]
+    Certificate(#[from] rpc::ServerNameError),
+    #[error(transparent)]
     Membership(#[from] MembershipError),
     #[error(transparent)]
     Promotion(#[from] PromotionError),
@@ -313,6 +318,7 @@ impl StepError {
         match self {
             Self::Membership(_) | Self::Promotion(_) | Self::FormerName(_) => SOON,
             Self::Call(_)
+            | Self::Certificate(_)
             | Self::UnexpectedResponse
             | Self::OtherCluster(_)
             | Self::OtherGeneration(_)

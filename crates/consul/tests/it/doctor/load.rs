@@ -18,7 +18,7 @@ fn during(work: impl Fn(), observe: impl FnOnce() + Send) {
 #[test]
 fn watches_are_ranked_and_named_as_far_as_the_token_may_read() {
     let dirs = [(); 2].map(|()| tempdir().unwrap());
-    let acl = "-hcl=acl_datacenter = \"dc1\"\nacl_master_token = \"root\"";
+    let acl = "-hcl=acl_datacenter = \"dc1\"\nacl_default_policy = \"allow\"\nacl_master_token = \"root\"";
     let server = Agent::start_as(dirs[0].path(), "s", &[acl]);
     let client = Agent::start_client(dirs[1].path(), "c", &server, &[]);
     let rules = br#"{"ID":"limited","Rules":"key \"large/\" { policy = \"deny\" }"}"#;

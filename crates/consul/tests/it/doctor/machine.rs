@@ -83,7 +83,10 @@ fn a_clock_that_is_ahead_and_near_the_end_of_a_certificate() {
         ["env", &preload, "FAKETIME=@2089-12-20 12:00:00", "FAKETIME_DONT_FAKE_MONOTONIC=1"];
     let (authority, dirs) = (testkit::Authority::new(), [(); 2].map(|()| tempdir().unwrap()));
     let files = authority.sign("one", &["server.dc1.consul"]);
-    let tls = format!("-hcl=cert_file = {:?}\nkey_file = {:?}", files.certificate, files.key);
+    let tls = format!(
+        "-hcl=cert_file = {:?}\nkey_file = {:?}\nverify_outgoing = false",
+        files.certificate, files.key
+    );
     let server = Agent::start_wrapped(dirs[0].path(), &wrapper, &[&tls]);
     let client = Agent::start_client(dirs[1].path(), "c", &server, &[]);
     let output = wait_for(&[&at(&client)], 1, "WARNING   clock: the clock of one is at least ");

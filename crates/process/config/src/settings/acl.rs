@@ -5,7 +5,7 @@ use std::fmt;
 use model::{DefaultPolicy, DownPolicy};
 use specs::TokenKind;
 
-use super::node::datacenter_name;
+use super::node::{NodeConfig, datacenter_name};
 use crate::keys::Values;
 use crate::location::Problem;
 
@@ -128,6 +128,29 @@ pub(super) fn read(
             .to_owned(),
         persist_tokens: values.acl_enable_token_persistence.get(),
         agent_master_token: values.acl_agent_master_token.get().to_owned(),
+    })
+}
+
+/// Returns why the agent must not start, if its settings look like access control and allow everything.
+pub(super) fn half_enabled(
+    values: &Values<'_>,
+    acl: &specs::Acl,
+    node: &NodeConfig,
+    is_server: bool,
+) -> Option<String> {
+    if !acl.is_enabled() && !acl.master_token.is_empty() && !values.acl_enabled.is_set() {
+        return Some(
+            "a management token is set, but access control is off, so every request would be allowed; set \
+             acl.enabled = true and acl.default_policy = \"deny\", or remove the token"
+                .to_owned(),
+        );
+    }
+    // A development agent has no data to lose.
+    let decides_policy = is_server && !node.dev && acl.datacenter == node.datacenter;
+    (decides_policy && !values.acl_default_policy.is_set()).then(|| {
+        "access control is enabled without a default policy, so requests without a token could read and delete \
+         everything; set acl.default_policy = \"deny\", or \"allow\" until all applications have tokens"
+            .to_owned()
     })
 }
 

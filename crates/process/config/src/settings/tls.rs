@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use super::Settings;
+use super::{IdentityConfig, Settings};
 use crate::field::{Bool, Text};
 use crate::keys::Values;
 
@@ -18,17 +18,15 @@ pub(super) fn read(
     let (rpc, https_port) = (rpc_port(values)?, https_port(values)?);
     let is_separate =
         https && (files(&rpc), policy(&rpc)) != (files(&https_port), policy(&https_port));
+    let verify_outgoing = verify_outgoing(values).get();
+    let verify_server_hostname = values
+        .tls_internal_rpc_verify_server_hostname
+        .or(values.tls_defaults_verify_server_hostname)
+        .or(values.verify_server_hostname);
     Ok(tls::Config {
-        verify_outgoing: values
-            .tls_internal_rpc_verify_outgoing
-            .or(values.tls_defaults_verify_outgoing)
-            .or(values.verify_outgoing)
-            .get(),
-        verify_server_hostname: values
-            .tls_internal_rpc_verify_server_hostname
-            .or(values.tls_defaults_verify_server_hostname)
-            .or(values.verify_server_hostname)
-            .get(),
+        verify_outgoing,
+        verify_server_hostname: verify_server_hostname.get(),
+        infers_server_name: server && verify_outgoing && !verify_server_hostname.is_set(),
         server_name: values.server_name.given().map(str::to_owned),
         datacenter: datacenter.to_owned(),
         domain: domain.to_owned(),
@@ -37,6 +35,48 @@ pub(super) fn read(
         https_override: is_separate.then(|| Box::new(https_port)),
         ..rpc
     })
+}
+
+fn verify_outgoing<'a>(values: &Values<'a>) -> Bool<'a> {
+    values
+        .tls_internal_rpc_verify_outgoing
+        .or(values.tls_defaults_verify_outgoing)
+        .or(values.verify_outgoing)
+}
+
+/// Returns why the agent must not start, if it has a certificate that protects nothing, and nobody has chosen that.
+pub(super) fn unused_certificate(
+    values: &Values<'_>,
+    config: &tls::Config,
+    identity: &IdentityConfig,
+) -> Result<Option<String>, Problem> {
+    let is_decided = verify_outgoing(values).is_set() || config.verifies_outgoing();
+    let is_issued = identity.enrolls() || identity.auto_encrypt || identity.allows_auto_encrypt;
+    if is_decided || is_issued {
+        return Ok(None);
+    }
+    let https = https_port(values)?;
+    let mut users = Vec::new();
+    if config.https {
+        users.push(&https);
+    }
+    if values.enable_agent_tls_for_checks.get() {
+        users.push(config);
+    }
+    for port in [config, &https] {
+        let has_authority = port.ca_file.is_some() || port.ca_path.is_some();
+        let key = match &port.cert_file {
+            Some(_) if users.iter().all(|user| user.cert_file != port.cert_file) => "cert_file",
+            None if has_authority && users.is_empty() => "ca_file or ca_path",
+            Some(_) | None => continue,
+        };
+        return Ok(Some(format!(
+            "{key} is set, but no port would use it, so tokens and values would cross the network unencrypted; set \
+             verify_outgoing = true and verify_incoming = true, or ports.https for HTTPS alone. While the cluster moves \
+             to TLS, set verify_outgoing = false"
+        )));
+    }
+    Ok(None)
 }
 
 /// Whether HTTPS has a certificate or requires one of clients.

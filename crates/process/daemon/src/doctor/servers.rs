@@ -247,6 +247,26 @@ impl Reporter {
         message::decode(&within(TIMEOUT * 2, response).await?)
     }
 
+    /// Describes each server whose certificate lacks the name that this one demands. A voter stays a voter regardless.
+    async fn servers_without_name(&self, targets: &[Target]) -> Vec<String> {
+        let dialer = rpc::Dialer {
+            tls: Some(self.tls.clone()),
+            datacenter: self.datacenter.clone(),
+            timeout: TIMEOUT,
+            source: None,
+        };
+        let Some(check) = rpc::ServerNameCheck::new(&dialer) else { return Vec::new() };
+        let results = join_all(targets.iter().map(|target| check.verify(target.rpc.address))).await;
+        let mut problems = Vec::new();
+        for (target, result) in targets.iter().zip(results) {
+            // The probe of the port reports a server without a handshake.
+            if let Err(error @ rpc::ServerNameError::Missing(_)) = result {
+                problems.push(format!("{} runs as a server, but {error}", target.rpc.node));
+            }
+        }
+        problems
+    }
+
     async fn report(&self, requester: &str) -> Report {
         let began = now_ms();
         let (pool, targets) = (self.new_pool(), self.targets());
@@ -263,8 +283,9 @@ impl Reporter {
             .as_ref()
             .map(|wan| probes::remote_servers(&pool, wan, &self.datacenter).boxed());
         let datacenter = self.consensus.is_some().then_some(self.datacenter.as_str());
-        let (servers, clients, remote, pools, mut host) = tokio::join!(
+        let (servers, unnamed, clients, remote, pools, mut host) = tokio::join!(
             join_all(servers),
+            self.servers_without_name(&targets).boxed(),
             OptionFuture::from(clients),
             OptionFuture::from(remote),
             pools::collect(&self.pool_settings, &self.gossip, self.wan.as_ref()).boxed(),
@@ -272,6 +293,7 @@ impl Reporter {
         );
         if let Some(Ok(tls)) = &mut host.tls {
             tls.warnings.extend(self.renewal_problems.lock().clone());
+            tls.warnings.extend(unnamed);
         }
         let (pings, probes) =
             servers.into_iter().flatten().partition(|it| it.port == Port::GossipUdp);

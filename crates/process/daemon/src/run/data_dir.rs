@@ -3,6 +3,7 @@
 pub(super) mod behavior_file;
 pub(crate) mod datacenter_file;
 pub(super) mod kept_files;
+mod loopback_file;
 pub(super) mod node_id;
 pub(crate) mod original_data;
 pub(crate) mod start_files;
@@ -25,13 +26,24 @@ pub(super) fn open(settings: &Settings) -> anyhow::Result<Option<fs::File>> {
 
 /// Like [`open`], without the check for the state of HashiCorp's program, and without marking the directory.
 pub(super) fn acquire(settings: &Settings) -> anyhow::Result<Option<fs::File>> {
-    behavior_file::refuse_conflicts(settings)?;
-    config::refuse_open_ports(settings)?;
+    refuse_unsafe(settings)?;
     let Some(dir) = &settings.node.data_dir else {
         return Ok(None);
     };
     create_private(dir)?;
-    lock(dir).map(Some)
+    let lock = lock(dir)?;
+    if settings.server.enabled {
+        loopback_file::record(dir, !settings.is_reachable())?;
+    }
+    Ok(Some(lock))
+}
+
+/// Fails if the settings would lose a protection, or turn one on only by half.
+pub(super) fn refuse_unsafe(settings: &Settings) -> anyhow::Result<()> {
+    behavior_file::refuse_conflicts(settings)?;
+    let refusals = &settings.diagnostics.refusals;
+    anyhow::ensure!(refusals.is_empty(), "{}", refusals.join("\n"));
+    Ok(config::refuse_open_ports(settings)?)
 }
 
 /// Fails if a server would start empty beside the state of HashiCorp's program.

@@ -76,7 +76,7 @@ pub(crate) async fn before_exit(server: Arc<Server>) {
 /// `recovery.key` is not among them, since it belongs on another machine.
 fn in_root(name: &str) -> Keep {
     match name {
-        node_id::FILE => Keep::Always,
+        node_id::FILE | config::settings::loopback::FILE => Keep::Always,
         "admin.env"
         | "acl-tokens.json"
         | "setup-restore"
