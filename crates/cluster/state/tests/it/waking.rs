@@ -81,6 +81,11 @@ fn prefixes_of_a_key_are_found_and_others_are_not() {
         ("a/b/b", false),
     ];
     let mut store = Store::new();
+    // A missing folder would watch its parent too.
+    for (log_index, (prefix, _)) in (1..).zip(cases) {
+        set(&mut store, log_index, &format!("{prefix}~"));
+    }
+    store.publish();
     let reader = store.reader();
     let view = reader.view();
     let subscriptions: Vec<_> = cases
@@ -91,7 +96,7 @@ fn prefixes_of_a_key_are_found_and_others_are_not() {
             (prefix, reader.subscribe(&view, &watch), expected)
         })
         .collect();
-    set(&mut store, 1, "a/b/c");
+    set(&mut store, cases.len() as u64 + 1, "a/b/c");
     store.publish();
     for (prefix, subscription, expected) in subscriptions {
         assert_eq!(subscription.has_changed(), *expected, "{prefix:?}");
