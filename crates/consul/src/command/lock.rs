@@ -1,6 +1,8 @@
 //! `consul lock`.
 
+use std::os::unix::process::ExitStatusExt as _;
 use std::pin::pin;
+use std::process::ExitStatus;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
@@ -53,7 +55,8 @@ pub(super) const SYNTAX: Syntax = Syntax {
             If the lock is lost or this command is interrupted, CHILD and its descendants receive SIGTERM, and SIGKILL \
             5 s later; daemons that CHILD has detached keep running. The same happens if this command is killed. The \
             environment of CHILD contains CONSUL_LOCK_HELD=true.\n\n\
-            The exit status is 2 if CHILD fails or loses the lock, and 1 if the lock can't be acquired.",
+            The exit status is 2 if CHILD fails or loses the lock, and 1 if the lock can't be acquired. An end by the \
+            signal that has interrupted this command is no failure.",
     example: "consul lock service/backup ./backup.sh\nconsul lock -n=5 -timeout=10s service/import \"./import.sh --all\"",
     flags: &[LockFlags::TABLE, http::AGENT, long_running::LOGIN, http::DATACENTER],
 };
@@ -102,7 +105,7 @@ enum Held {
 enum StopCause {
     /// Contains the message, unless the child has succeeded.
     ChildExited(Option<String>),
-    Signal,
+    Signal(SignalKind),
     LockLost,
 }
 
@@ -275,7 +278,7 @@ impl LockCommand {
         };
         let end = tokio::select! {
             biased;
-            _ = stop.as_mut() => StopCause::Signal,
+            signal = stop.as_mut() => StopCause::Signal(signal),
             () = held.lost() => StopCause::LockLost,
             status = child.wait() => {
                 StopCause::ChildExited(status.map_or_else(|it| Some(it.to_string()), child::exit_error))
@@ -291,9 +294,10 @@ impl LockCommand {
                 self.log_verbose(console, "Child terminated, releasing lock");
                 false
             }
-            StopCause::Signal => {
+            StopCause::Signal(signal) => {
                 self.log_verbose(console, "Shutdown triggered, killing child");
-                self.terminate_child(&mut child, console).await
+                let status = self.terminate_child(&mut child, console).await;
+                status.is_some_and(|status| is_orderly_stop(status, signal))
             }
             StopCause::LockLost => {
                 console.eprintln("The lock was lost; stopping the child");
@@ -305,15 +309,19 @@ impl LockCommand {
         }
     }
 
-    /// Terminates the child, and kills it after the grace period.
-    async fn terminate_child(&self, child: &mut Child, console: &mut Console<'_>) -> bool {
+    /// Terminates the child, and returns its status; `None` if it had to be killed after the grace period.
+    async fn terminate_child(
+        &self,
+        child: &mut Child,
+        console: &mut Console<'_>,
+    ) -> Option<ExitStatus> {
         if let Some(id) = child.id() {
             self.log_verbose(console, format_args!("Terminating child pid {id}"));
         }
         child.terminate();
         if let Ok(status) = timeout(GRACE, child.wait()).await {
             self.log_verbose(console, "Child terminated");
-            return status.is_ok_and(|status| status.success());
+            return status.ok();
         }
         self.log_verbose(
             console,
@@ -325,7 +333,7 @@ impl LockCommand {
         child.kill();
         // SIGKILL can't be ignored, so this returns soon.
         let _ = child.wait().await;
-        false
+        None
     }
 
     /// Prints the child's exit error twice, as Consul 0.7.1 does.
@@ -389,6 +397,16 @@ impl Held {
     }
 }
 
+/// Returns whether a child has ended as it was told to, after this command has received a signal.
+///
+/// The command sends SIGTERM, and a terminal sends its own signal to the child as well. Shells and the JVM report an end by a
+/// signal as the status 128 plus its number.
+fn is_orderly_stop(status: ExitStatus, received: SignalKind) -> bool {
+    let signals = [SignalKind::terminate().as_raw_value(), received.as_raw_value()];
+    let is_cause = |signal| status.signal() == Some(signal) || status.code() == Some(128 + signal);
+    status.success() || signals.into_iter().any(is_cause)
+}
+
 fn try_time(text: &str) -> Result<Duration> {
     let time =
         GoDuration::parse(text).map_err(|error| anyhow!("Error parsing try timeout: {error}"))?;
@@ -427,6 +445,26 @@ mod tests {
     use super::*;
     use crate::command::mock_agent::{MockAgent, MockResponse};
     use crate::console::tests::consul;
+
+    #[test]
+    fn an_end_by_the_signal_that_was_passed_on_is_no_failure() {
+        let (term, interrupt) = (SignalKind::terminate(), SignalKind::interrupt());
+        let exited = |code: i32| ExitStatus::from_raw(code << 8);
+        let signaled = ExitStatus::from_raw;
+        for (status, received, is_orderly) in [
+            (exited(0), term, true),
+            (signaled(15), term, true),
+            (exited(143), term, true),
+            (signaled(15), interrupt, true),
+            (signaled(2), interrupt, true),
+            (exited(130), interrupt, true),
+            (exited(130), term, false),
+            (exited(7), term, false),
+            (signaled(11), term, false),
+        ] {
+            assert_eq!(is_orderly_stop(status, received), is_orderly, "{status} {received:?}");
+        }
+    }
 
     #[test]
     fn invalid_arguments() {

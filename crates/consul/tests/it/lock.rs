@@ -238,9 +238,8 @@ fn a_lost_lock_terminates_the_child() {
 fn a_signal_terminates_the_child_and_releases_the_lock() {
     let dir = tempfile::tempdir().unwrap();
     let agent = Agent::start(dir.path());
-    for (signal, flags) in [(Signal::TERM, &[][..]), (Signal::INT, &["-child-exit-code=false"])] {
-        let words = [flags, &["p", "echo in; exec sleep 600"]].concat();
-        let mut running = Running::start(&agent, &words);
+    for signal in [Signal::TERM, Signal::INT] {
+        let mut running = Running::start(&agent, &["p", "echo in; exec sleep 600"]);
         running.prints("in");
         // A waiting instance exits too, without starting its child.
         let waiting = Running::start(&agent, &["-name=waiting", "p", "echo never"]);
@@ -251,8 +250,7 @@ fn a_signal_terminates_the_child_and_releases_the_lock() {
         assert_eq!(ended, Ended { status: Some(1), out: lines(&[refused]) });
 
         running.signal(signal);
-        let status = if flags.is_empty() { 2 } else { 0 };
-        assert_eq!(running.ended(), Ended { status: Some(status), out: Vec::new() });
+        assert_eq!(running.ended(), Ended { status: Some(0), out: Vec::new() });
         assert_eq!(key(&agent, "p/.lock"), json!(null));
         assert_eq!(sessions(&agent), [json!(null); 0]);
     }
@@ -315,7 +313,7 @@ fn all_descendants_end_with_the_command() {
         running.signal(signal);
         let is_orderly = !matches!(signal, Signal::KILL | Signal::USR1);
         let ended = running.ended();
-        assert_eq!(ended.status, is_orderly.then_some(2), "{signal:?}");
+        assert_eq!(ended.status, is_orderly.then_some(0), "{signal:?}");
         for process in others {
             // The lock is released only after all of them have exited.
             assert!(!is_orderly || !is_alive(process), "{signal:?}: {process}");
