@@ -12,6 +12,16 @@ use crate::call::Call;
 use crate::error::forbidden;
 use crate::state::Api;
 
+/// The domains in which nobody can register a name. RFC 6761, section 6.3, reserves the first for loopback. ICANN reserves the
+/// second for private use, and container engines name their host in it. The others are loopback in `/etc/hosts`.
+const UNOWNED_DOMAINS: [&str; 5] = [
+    "localhost",
+    "internal",
+    "localhost.localdomain",
+    "localhost4.localdomain4",
+    "localhost6.localdomain6",
+];
+
 /// Refuses a foreign name in the request of a browser, and in any request if HTTP listens only on loopback.
 ///
 /// There, other machines can't be the reason for the name, and a page can hide that a browser has sent its request.
@@ -64,7 +74,7 @@ pub(crate) fn is_external_name<'a>(
     // A name without a dot isn't a public domain. Some programs send the path of a unix socket here.
     let is_registrable = name.contains('.') && !name.contains('/') && !name.contains('%');
     is_registrable
-        && !is_in_domain(name, "localhost")
+        && !UNOWNED_DOMAINS.iter().any(|unowned| is_in_domain(name, unowned))
         && (domain.is_empty() || !is_in_domain(name, domain))
         && !names.any(|own| own.eq_ignore_ascii_case(name))
 }
@@ -76,4 +86,28 @@ fn is_in_domain(name: &str, end: &str) -> bool {
     };
     let (before, tail) = name.as_bytes().split_at(at);
     tail.eq_ignore_ascii_case(end.as_bytes()) && matches!(before.last(), None | Some(b'.'))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_name_that_somebody_can_register_is_external() {
+        for (host, is_external) in [
+            ("host.docker.internal:8500", false),
+            ("Host.Containers.Internal.", false),
+            ("app.localhost", false),
+            ("localhost.localdomain:8500", false),
+            ("localhost6.localdomain6", false),
+            ("ip6-loopback", false),
+            ("pages.example.com", true),
+            ("internal.example.com", true),
+            ("localhost.example.com", true),
+            ("page.notinternal", true),
+        ] {
+            let found = is_external_name(host.as_bytes(), std::iter::empty(), "consul");
+            assert_eq!(found, is_external, "{host}");
+        }
+    }
 }
