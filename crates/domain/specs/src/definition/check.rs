@@ -377,29 +377,37 @@ impl From<&CheckDefinition> for CommonFields {
 }
 
 impl KindFields {
-    /// Validates the fields that Consul added after 0.7.1. Unlike the others, they never result in
-    /// a check that is left out, since its service would look healthy.
+    /// Validates a new check. No target may be left out, since its service would look healthy.
     ///
     /// # Errors
     /// The field that is invalid, incomplete, or combined with another kind of check.
     pub fn validate(&self) -> Result<(), InvalidCheck> {
         self.validate_expectations()?;
+        self.validate_single_kind()?;
         let kinds = self.clone().selected_kinds();
         for kind in &kinds {
             if let CheckKind::Http { request, .. } = kind {
                 request.head()?;
             }
         }
-        match kinds.as_slice() {
-            [first, ..] if first.is_in_original() => Ok(()),
-            [first, other, ..] => {
-                Err(InvalidCheck::TwoKinds(first.selected_by(), other.selected_by()))
+        match kinds.first() {
+            // For the other kinds, the callers have the texts of Consul 0.7.1.
+            Some(kind) if !kind.is_in_original() && self.lacks_interval(kind) => {
+                Err(InvalidCheck::NoInterval(kind.selected_by()))
             }
-            [only] if self.lacks_interval(only) => {
-                Err(InvalidCheck::NoInterval(only.selected_by()))
-            }
-            [] | [_] => Ok(()),
+            Some(_) | None => Ok(()),
         }
+    }
+
+    /// Validates that the fields select at most one kind of check. An empty field selects none.
+    ///
+    /// # Errors
+    /// The first two fields that select a kind.
+    pub fn validate_single_kind(&self) -> Result<(), InvalidCheck> {
+        if let [first, other, ..] = self.clone().selected_kinds().as_slice() {
+            return Err(InvalidCheck::TwoKinds(first.selected_by(), other.selected_by()));
+        }
+        Ok(())
     }
 
     /// Validates what an HTTP check expects of the response.

@@ -23,11 +23,11 @@ pub struct Field {
 }
 
 impl Field {
-    /// Whether a name in lower case is one of the keys, with all or none of its underscores.
+    /// Whether a name in lower case is one of the keys, apart from underscores.
     pub fn has_key(&self, name: &[u8]) -> bool {
-        self.keys.iter().any(|key| {
-            key.as_bytes() == name || key.as_bytes().iter().filter(|byte| **byte != b'_').eq(name)
-        })
+        let is_letter = |byte: &&u8| **byte != b'_';
+        let letters = name.iter().filter(is_letter);
+        self.keys.iter().any(|key| key.as_bytes().iter().filter(is_letter).eq(letters.clone()))
     }
 }
 

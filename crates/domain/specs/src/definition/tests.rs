@@ -105,7 +105,8 @@ fn keys_match_with_all_or_none_of_their_underscores() {
     for (name, expected) in [
         ("tls_skip_verify", Some("TLSSkipVerify")),
         ("tlsskipverify", Some("TLSSkipVerify")),
-        ("tls_skipverify", None),
+        ("tls_skipverify", Some("TLSSkipVerify")),
+        ("tls_skip", None),
         ("scriptargs", Some("Args")),
         ("", None),
     ] {

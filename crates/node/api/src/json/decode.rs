@@ -122,6 +122,20 @@ impl<'a> Reader<'a> {
         })
     }
 
+    /// Like [`Self::object`], but the names lack their underscores, so that the spelling of configuration files matches too.
+    pub(crate) fn object_without_underscores(
+        &mut self,
+        mut each: impl FnMut(&mut Self, &[u8]) -> Result<(), DecodeError>,
+    ) -> Result<bool, DecodeError> {
+        self.object(|reader, name| {
+            if !name.contains(&b'_') {
+                return each(reader, name);
+            }
+            let letters: Vec<u8> = name.iter().copied().filter(|byte| *byte != b'_').collect();
+            each(reader, &letters)
+        })
+    }
+
     /// Decodes a list. `each` must decode or skip one element.
     ///
     /// Returns false for `null`.

@@ -162,7 +162,7 @@ fn decodes_checks() {
             },
         ),
         (
-            json!({"HTTP": "https://localhost", "TLSSkipVerify": true, "script": "never run"}),
+            json!({"HTTP": "https://localhost", "TLSSkipVerify": true, "script": "", "tcp": ""}),
             CheckKind::Http {
                 url: "https://localhost".to_owned(),
                 request: Box::default(),

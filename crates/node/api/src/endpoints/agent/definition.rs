@@ -1,6 +1,6 @@
 //! The bodies of `/v1/agent/service/register` and `/v1/agent/check/register`: service and check definitions.
 //!
-//! The case of field names doesn't matter. As in Consul 0.7.1, some fields have a second name with underscores.
+//! Neither the case nor the underscores of field names matter.
 
 use agent::definition::{
     CheckDefinition, CheckFields, Field, KindFields, Script, ServiceDefinition, ServiceFields,
@@ -50,8 +50,9 @@ impl UnknownField {
     ) -> Result<(), DecodeError> {
         // The token of the request is used instead of `Token`.
         const KNOWN: &str = "token kind proxy proxydestination connect namespace partition peername proxyhttp proxygrpc";
-        if KNOWN.split(' ').any(|known| known.as_bytes() == name) {
-            return skip(reader, name);
+        let letters = name.iter().filter(|byte| **byte != b'_');
+        if let Some(known) = KNOWN.split(' ').find(|known| letters.clone().eq(known.as_bytes())) {
+            return skip(reader, known.as_bytes());
         }
         if reader.skip_has_set_member(1)? && self.0.is_none() {
             self.0 = Some(String::from_utf8_lossy(name).into_owned());
@@ -172,6 +173,12 @@ impl ServiceBody {
 pub(crate) fn read_check(reader: &mut Reader<'_>) -> Result<CheckBody, DecodeError> {
     let mut check = CheckBody::default();
     reader.object(|reader, name| {
+        // As in the catalog, `IntervalDuration` and the like may stand beside a zero `Interval`.
+        let short = name.strip_suffix(b"duration").unwrap_or(name);
+        if let Some(Slot::Duration(duration)) = find(check.fields.slots(), short) {
+            *duration = reader.duration()?.filter(|given| given.0 != 0).unwrap_or(*duration);
+            return Ok(());
+        }
         match (find(check.fields.slots(), name), unsupported_field(name)) {
             (Some(slot), _) => read_value(reader, slot),
             (None, Some(field)) => {

@@ -5,7 +5,7 @@ use model::{
     RegistrationMode, Service, Text,
 };
 
-use super::fields::{read_definition, skip_listed, skip_only_listed};
+use super::fields::{read_definition, refuse_two_kinds, skip_listed, skip_only_listed};
 use super::service::read_service;
 use crate::json::{Decode, DecodeError, Reader};
 
@@ -16,11 +16,10 @@ pub(super) fn read_registration(
     let (mut datacenter, mut keeps_node) = (None, false);
     let (mut node, mut locality) = (Node::default(), Locality::default());
     let (mut service, mut check, mut checks) = (None, None, Vec::new());
-    reader.object(|reader, name| {
+    reader.object_without_underscores(|reader, name| {
         match name {
             b"datacenter" => datacenter = reader.text()?,
             b"skipnodeupdate" => keeps_node = reader.bool()?.unwrap_or_default(),
-            b"nodemeta" => node.meta = reader.pairs()?.unwrap_or_default(),
             b"locality" => locality.decode(reader)?,
             b"service" => service = read_service(reader)?,
             b"check" => check = read_check(reader)?,
@@ -43,6 +42,8 @@ pub(super) fn read_registration(
         service.remove_family_tags();
     }
     for check in &mut checks {
+        refuse_two_kinds(check.definition())
+            .map_err(|error| DecodeError::Value(error.to_string()))?;
         check.modify_index = 0;
         // As in Consul, the checks of transactions get no type.
         if *check.kind() == CheckType::Unspecified {
@@ -62,9 +63,8 @@ pub(super) fn read_registration(
 /// Decodes the node of a transaction.
 pub(crate) fn read_node(reader: &mut Reader<'_>) -> Result<Node, DecodeError> {
     let (mut node, mut locality) = (Node::default(), Locality::default());
-    reader.object(|reader, name| match name {
+    reader.object_without_underscores(|reader, name| match name {
         b"locality" => locality.decode(reader),
-        b"meta" => reader.pairs().map(|meta| node.meta = meta.unwrap_or_default()),
         b"modifyindex" => reader.u64().map(|index| node.modify_index = index.unwrap_or(0)),
         _ => read_node_field(reader, name, &mut node),
     })?;
@@ -81,6 +81,7 @@ fn read_node_field(
         b"node" => node.name = reader.text()?.unwrap_or_default(),
         b"address" => node.address = reader.text()?.unwrap_or_default(),
         b"taggedaddresses" => node.tagged_addresses = reader.pairs()?,
+        b"meta" | b"nodemeta" => node.meta.extend(reader.pairs()?.unwrap_or_default()),
         b"id" => node.id = reader.text()?.unwrap_or_default(),
         _ => skip_listed(reader, name, "datacenter")?,
     }
@@ -90,10 +91,13 @@ fn read_node_field(
 /// Decodes a check; `None` for `null`.
 pub(crate) fn read_check(reader: &mut Reader<'_>) -> Result<Option<Check>, DecodeError> {
     let mut check = Check::default();
-    let is_present = reader.object(|reader, name| {
+    // The agent's name for `CheckID`.
+    let mut id = Text::default();
+    let is_present = reader.object_without_underscores(|reader, name| {
         let field = match name {
             b"node" => &mut check.node,
             b"checkid" => &mut check.check_id,
+            b"id" => &mut id,
             b"name" => &mut check.name,
             b"status" => &mut check.status,
             b"notes" => &mut check.notes,
@@ -111,7 +115,7 @@ pub(crate) fn read_check(reader: &mut Reader<'_>) -> Result<Option<Check>, Decod
         Ok(())
     })?;
     if check.check_id.is_empty() {
-        check.check_id = check.name.clone();
+        check.check_id = if id.is_empty() { check.name.clone() } else { id };
     }
     if check.status.is_empty() {
         check.status = Text::from(model::CRITICAL);
@@ -124,7 +128,7 @@ pub(super) fn read_deregistration(
 ) -> Result<(Deregistration, Text), DecodeError> {
     let (mut datacenter, mut node) = (None, None);
     let (mut service, mut check) = (Text::default(), Text::default());
-    reader.object(|reader, name| {
+    reader.object_without_underscores(|reader, name| {
         match name {
             b"datacenter" => datacenter = reader.text()?,
             b"node" => node = reader.text()?,
@@ -143,4 +147,48 @@ pub(super) fn read_deregistration(
     };
     let deregistration = Deregistration { node: node.unwrap_or_default(), target: what };
     Ok((deregistration, datacenter.unwrap_or_default()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::json::decode;
+
+    fn registration(body: &str) -> Result<Registration, String> {
+        let decoded = decode(body.as_bytes(), read_registration);
+        decoded.map(|(registration, _)| registration).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn the_spellings_of_the_agent_mean_the_same() {
+        let canonical = registration(
+            r#"{"Node":"n","NodeMeta":{"a":"b"},"SkipNodeUpdate":true,
+            "Service":{"Service":"web","EnableTagOverride":true,"SocketPath":"/s"},
+            "Checks":[{"CheckID":"c","ServiceID":"web","Definition":{"HTTP":"u","TLSSkipVerify":true}},
+                {"CheckID":"d","Name":"disk","Definition":{"ScriptArgs":["df"]}}]}"#,
+        );
+        let other = registration(
+            r#"{"node":"n","meta":{"a":"b"},"skip_node_update":true,
+            "service":{"name":"web","enable_tag_override":true,"socket_path":"/s"},
+            "checks":[{"check_id":"c","service_id":"web","definition":{"http":"u","tls_skip_verify":true}},
+                {"id":"d","name":"disk","definition":{"args":["df"]}}]}"#,
+        );
+        assert_eq!(other.unwrap(), canonical.unwrap());
+    }
+
+    #[test]
+    fn a_definition_has_at_most_one_kind() {
+        for (fields, is_valid) in [
+            (r#""HTTP":"u","TCP":"a:1""#, false),
+            (r#""TCP":"a:1","ScriptArgs":["true"]"#, false),
+            (r#""HTTP":"u","TCP":"","ScriptArgs":[],"TTL":"0s""#, true),
+        ] {
+            let body =
+                format!(r#"{{"Node":"n","Check":{{"Name":"c","Definition":{{{fields}}}}}}}"#);
+            match registration(&body) {
+                Ok(_) => assert!(is_valid, "{fields}"),
+                Err(error) => assert!(!is_valid && error.contains("cannot have both"), "{error}"),
+            }
+        }
+    }
 }

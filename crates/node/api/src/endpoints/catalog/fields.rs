@@ -189,9 +189,12 @@ pub(crate) fn read_statuses(reader: &mut Reader<'_>) -> Result<Vec<Text>, Decode
 /// Decodes the definition of a check in the catalog.
 pub(super) fn read_definition(reader: &mut Reader<'_>) -> Result<StoredDefinition, DecodeError> {
     let mut definition = StoredDefinition::new();
-    reader.object(|reader, name| {
-        // Some clients send `IntervalDuration` and the like, often beside a zero `Interval`.
-        let name = name.strip_suffix(b"duration").unwrap_or(name);
+    reader.object_without_underscores(|reader, name| {
+        let name: &[u8] = match name {
+            b"args" => b"scriptargs",
+            // Some clients send `IntervalDuration` and the like, often beside a zero `Interval`.
+            _ => name.strip_suffix(b"duration").unwrap_or(name),
+        };
         let mut fields = DEFINITION_FIELDS.into_iter();
         let Some((name, kind)) = fields.find(|(it, _)| it.as_bytes().eq_ignore_ascii_case(name))
         else {
@@ -213,22 +216,33 @@ pub(super) fn read_definition(reader: &mut Reader<'_>) -> Result<StoredDefinitio
         definition.extend(value.filter(DefinitionValue::is_set).map(|it| (Text::from(name), it)));
         Ok(())
     })?;
-    validate_expectations(&definition).map_err(|error| DecodeError::Value(error.to_string()))?;
+    kind_fields(&definition)
+        .validate_expectations()
+        .map_err(|error| DecodeError::Value(error.to_string()))?;
     Ok(definition)
 }
 
-/// Applies the rules of an agent's own checks to the expected statuses and text of a definition.
-fn validate_expectations(definition: &StoredDefinition) -> Result<(), InvalidCheck> {
+/// Refuses the definition of a new check that selects two kinds, of which only one would run.
+pub(crate) fn refuse_two_kinds(definition: &StoredDefinition) -> Result<(), InvalidCheck> {
+    kind_fields(definition).validate_single_kind()
+}
+
+/// Returns the targets and expectations of a definition, so that the rules of an agent's own checks can be applied.
+fn kind_fields(definition: &StoredDefinition) -> KindFields {
+    let strings = |texts: &[Text]| texts.iter().map(Text::to_string).collect();
     let mut fields = KindFields::default();
     for (field, slot) in fields.slots() {
         match (slot, definition.get(field.stored_name.as_bytes())) {
-            (Slot::Text(text), Some(DefinitionValue::Text(it))) => *text = it.to_string(),
-            (Slot::Duration(span), Some(DefinitionValue::Duration(it))) => span.0 = *it,
-            (Slot::Statuses(statuses), Some(DefinitionValue::List(it))) => {
-                statuses.0 = it.iter().map(Text::to_string).collect();
+            (Slot::Text(text), Some(DefinitionValue::Text(value))) => *text = value.to_string(),
+            (Slot::Duration(span), Some(DefinitionValue::Duration(value))) => span.0 = *value,
+            (Slot::Statuses(statuses), Some(DefinitionValue::List(value))) => {
+                statuses.0 = strings(value);
             }
             _ => {}
         }
     }
-    fields.validate_expectations()
+    if let Some(DefinitionValue::List(args)) = definition.get(b"ScriptArgs".as_slice()) {
+        fields.args = Some(strings(args));
+    }
+    fields
 }

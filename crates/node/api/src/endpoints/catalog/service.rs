@@ -16,12 +16,18 @@ use crate::json::{Decode, DecodeError, Encode, Lossy, Object, Reader, object};
 /// Decodes a service of the catalog; `None` for `null`.
 pub(crate) fn read_service(reader: &mut Reader<'_>) -> Result<Option<Service>, DecodeError> {
     let (mut service, mut ports) = (Service::default(), Vec::new());
-    let is_present = reader.object(|reader, key| match key {
+    // The agent's name for `Service`.
+    let mut name = Text::default();
+    let is_present = reader.object_without_underscores(|reader, key| match key {
+        b"name" => name.decode(reader),
         b"ports" => read_ports(reader).map(|it| ports = it),
         _ => read_service_field(reader, key, &mut service),
     })?;
     ServicePort::validate_all(&ports, service.port).map_err(DecodeError::Value)?;
     service.set_ports(ports);
+    if service.name.is_empty() {
+        service.name = name;
+    }
     if service.id.is_empty() {
         service.id = service.name.clone();
     }
@@ -59,10 +65,8 @@ fn read_service_field(
         b"meta" => read_meta(reader).map(|it| *meta = it),
         b"modifyindex" => modify_index.decode(reader),
         b"weights" => read_weights(reader).map(|it| service.set_weights(it)),
-        b"taggedaddresses" | b"tagged_addresses" => {
-            read_addresses(reader).map(|it| service.set_tagged_addresses(it))
-        }
-        b"socketpath" | b"socket_path" => Text::read(reader).map(|it| service.set_socket_path(it)),
+        b"taggedaddresses" => read_addresses(reader).map(|it| service.set_tagged_addresses(it)),
+        b"socketpath" => Text::read(reader).map(|it| service.set_socket_path(it)),
         b"locality" => read_service_locality(reader).map(|it| service.set_locality(it)),
         _ => skip_or_refuse_in_service(reader, key),
     }

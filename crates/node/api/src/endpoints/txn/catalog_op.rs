@@ -3,7 +3,7 @@
 use model::{CatalogRow, CatalogVerb, Check, Node, Service, Text, TxnOp};
 
 use super::body::{DecodedOp, Ops};
-use crate::endpoints::catalog::fields::refuse_unknown;
+use crate::endpoints::catalog::fields::{refuse_two_kinds, refuse_unknown};
 use crate::endpoints::catalog::{read_check, read_node, read_service};
 use crate::json::{DecodeError, Reader};
 
@@ -45,6 +45,11 @@ pub(super) fn read(
         "delete-cas" => (CatalogVerb::DeleteCas(index), None),
         verb => (CatalogVerb::Get, Some(format!("unknown {kind} verb {verb:?}"))),
     };
+    // External monitors write a stored check back with `cas`, whatever its definition is.
+    if let (CatalogVerb::Set | CatalogVerb::Cas(0), CatalogRow::Check(check)) = (&verb, &row) {
+        refuse_two_kinds(check.definition())
+            .map_err(|error| DecodeError::Value(error.to_string()))?;
+    }
     Ok(Some(DecodedOp { op: TxnOp::Catalog(verb, Box::new(row)), error }))
 }
 

@@ -71,6 +71,11 @@ fn unusable_fields_of_later_releases_are_refused_by_name() {
         (r#""OSService":"web.service","Interval":"1s""#, &*unsupported_field_error("OSService")),
         (r#""GRPC":"a:1""#, "a check with GRPC needs an Interval"),
         (r#""TTL":"1s","UDP":"a:1""#, "a check cannot have both UDP and TTL; define two checks"),
+        (
+            r#""HTTP":"u","TCP":"a:1","Interval":"1s""#,
+            "a check cannot have both HTTP and TCP; define two checks",
+        ),
+        (r#""TTL":"1s","HTTP":"u""#, "a check cannot have both TTL and HTTP; define two checks"),
         (r#""HTTP":"u","Method":"A B""#, r#"Method "A B" is not an HTTP method"#),
         (
             r#""HTTP":"u","Header":{"A":["\n"]}"#,
@@ -124,6 +129,10 @@ fn kinds() {
             CheckKind::Tcp { address: "a:1".to_owned(), tls: None, timing: timing(10, 0) },
         ),
         (r#""Script":"a b","Interval":"10s""#, run(line("a b"))),
+        (
+            r#""Script":"a","HTTP":"","IntervalDuration":10000000000,"Interval":"0s""#,
+            run(line("a")),
+        ),
         (r#""Script":["a","b c",null],"Interval":"10s""#, run(list(&["a", "b c", ""]))),
         (r#""Args":["a"],"Script":"b","Interval":"10s""#, run(list(&["a"]))),
         (r#""ScriptArgs":["a"],"Interval":"10s""#, run(list(&["a"]))),
