@@ -79,7 +79,7 @@ impl From<Response> for ResponseFuture {
 impl Call<'_> {
     /// Whether to indent JSON.
     pub(crate) fn pretty(&self) -> bool {
-        self.api.config.pretty || self.query.has("pretty")
+        self.api.config.pretty || self.query.is_on("pretty")
     }
 
     /// Reads from the cluster, renders the result with `show`, and adds the headers of [`with_meta`].

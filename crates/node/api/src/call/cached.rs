@@ -35,7 +35,7 @@ impl Call<'_> {
     /// The value of `X-Cache` unless a subscription answers: whether the read goes to the agent's own replica.
     pub(super) fn cache_status(&self, consistency: Consistency) -> Option<&'static str> {
         let agent = &self.api.agent;
-        (self.query.has("cached") && self.is_discovery()).then(|| {
+        (self.query.is_on("cached") && self.is_discovery()).then(|| {
             let is_local = consistency == Consistency::Stale
                 && agent.identity().role != Role::Client
                 && self.datacenter_name() == agent.datacenter();
@@ -44,7 +44,7 @@ impl Call<'_> {
     }
 
     fn uses_cache(&self) -> bool {
-        self.query.has("cached") && self.is_discovery() && self.api.config.use_cache
+        self.query.is_on("cached") && self.is_discovery() && self.api.config.use_cache
     }
 
     /// Whether it reads the catalog or its health.

@@ -67,7 +67,7 @@ impl Call<'_> {
     }
 
     fn consistency(&self) -> Result<Consistency, Response> {
-        let (is_stale, is_consistent) = (self.query.has("stale"), self.query.has("consistent"));
+        let (is_stale, is_consistent) = (self.query.is_on("stale"), self.query.is_on("consistent"));
         let is_limited = self.max_stale()?.is_some();
         if is_consistent && (is_stale || is_limited) {
             Err(bad_request("Cannot specify ?stale with ?consistent, conflicting semantics."))
@@ -83,8 +83,11 @@ impl Call<'_> {
     /// The value of `discovery_max_stale`, if it applies to this request.
     fn discovery_max_stale(&self) -> Option<Duration> {
         let limit = self.api.config.discovery_max_stale?;
-        let has_mode =
-            ["stale", "consistent", "leader", "max_stale"].iter().any(|it| self.query.has(it));
+        // `?stale=false` names a mode too.
+        let has_mode = self.query.has("stale")
+            || self.query.has("max_stale")
+            || self.query.is_on("consistent")
+            || self.query.is_on("leader");
         (self.is_discovery() && !has_mode).then_some(limit)
     }
 

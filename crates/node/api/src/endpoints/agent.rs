@@ -61,7 +61,7 @@ pub(crate) fn monitor(call: Call<'_>) -> Result<ResponseFuture, Response> {
         }
     };
     let agent = call.api.agent.clone();
-    let (is_json, lost) = (call.query.has("logjson"), call.read_access_lost());
+    let (is_json, lost) = (call.query.is_on("logjson"), call.read_access_lost());
     Ok(call.with_agent_access(Access::Read, async move {
         let lines = agent.log_buffer().subscribe(level);
         let chunks = futures::stream::unfold(lines, move |mut lines| async move {
@@ -83,7 +83,7 @@ pub(crate) fn pool(agent: &Agent, wan: bool) -> Option<&dyn Membership> {
     if wan { agent.membership().wan() } else { Some(agent.membership()) }
 }
 
-/// Whether the request has `?wan` with any value, as in Consul 0.7.1.
+/// Whether the request has `?wan` with a value that doesn't mean false. Consul ignores it without a value.
 pub(crate) fn is_wan(call: &Call<'_>) -> bool {
-    call.query.non_empty("wan").is_some()
+    call.query.non_empty("wan").is_some() && call.query.is_on("wan")
 }

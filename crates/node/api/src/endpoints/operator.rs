@@ -185,7 +185,7 @@ fn options(call: &Call<'_>) -> OperateOptions {
     OperateOptions {
         token: call.token(),
         datacenter: call.datacenter(),
-        stale: call.query.has("stale"),
+        stale: call.query.is_on("stale"),
     }
 }
 

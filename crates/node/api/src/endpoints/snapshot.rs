@@ -21,7 +21,7 @@ pub(crate) fn save(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let options = SaveOptions {
         token: call.token(),
         datacenter: call.datacenter(),
-        stale: call.query.has("stale"),
+        stale: call.query.is_on("stale"),
     };
     let (cluster, source) = (call.api.cluster.clone(), rpc::current_source());
     Ok(ResponseFuture::new(async move {
@@ -124,7 +124,7 @@ pub(crate) fn restore_options(
     call: &Call<'_>,
     part: Option<RestorePart>,
 ) -> Result<RestoreOptions, Response> {
-    if call.query.has("stale") {
+    if call.query.is_on("stale") {
         return Err(internal_error("stale not allowed for restore"));
     }
     parameters::check(&call.query)?;

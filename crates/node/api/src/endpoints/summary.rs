@@ -46,7 +46,7 @@ pub(crate) fn nodes(call: Call<'_>) -> Result<ResponseFuture, Response> {
         (None, Some(service)) => NodeSummaries::Service(service.into()),
         (Some(_), Some(_)) => return Err(bad_request("Cannot specify ?node with ?service")),
     };
-    if !call.query.has("brief") {
+    if !call.query.is_on("brief") {
         let passing = count("passing", call.query.non_empty("passing"))?;
         return read(&call, request, move |mut summary, pretty| {
             if let Some(passing) = passing {
@@ -126,7 +126,7 @@ pub(crate) fn keys(call: Call<'_>) -> Result<ResponseFuture, Response> {
         prefix: text(call.query.get("prefix")),
         separator: text(call.query.get("separator")),
         contains: text(call.query.get("contains")),
-        locked_only: call.query.has("locked"),
+        locked_only: call.query.is_on("locked"),
         limit: count("limit", call.query.non_empty("limit"))?.unwrap_or(KEYS_DEFAULT),
     };
     if request.contains.len() > SEARCH_BYTES_MAX {

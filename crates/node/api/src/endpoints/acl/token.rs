@@ -80,7 +80,7 @@ pub(crate) fn delete(call: Call<'_>) -> Result<ResponseFuture, Response> {
 /// Returns a token by its accessor.
 pub(crate) fn get(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let request = TokenGet(parse_id(call.path_param, "token")?);
-    if call.query.has("expanded") {
+    if call.query.is_on("expanded") {
         return expanded::get(&call, request);
     }
     requests::read_one(&call, request, "token")
@@ -117,7 +117,7 @@ pub(crate) fn list(call: Call<'_>) -> Result<ResponseFuture, Response> {
         auth_method: call.query.non_empty("authmethod").map(Text::from),
         accessor_prefix: call.query.non_empty("accessor-prefix").map(Text::from),
     };
-    let (is_redacted, pretty) = (call.query.has("redact"), call.pretty());
+    let (is_redacted, pretty) = (call.query.is_on("redact"), call.pretty());
     let criteria = Criteria { tokens: Some(selection.clone()), ..Criteria::default() };
     let options = ReadOptions { criteria: Some(Arc::new(criteria)), ..call.read_options()? };
     let list = call.read_selected(TokenList, options, selectors::token, acl_error);

@@ -115,7 +115,7 @@ pub(crate) fn stage(call: Call<'_>) -> Result<ResponseFuture, Response> {
 }
 
 pub(crate) fn release(call: Call<'_>) -> Result<ResponseFuture, Response> {
-    let successor = match (call.query.has("term"), call.query.has("kept")) {
+    let successor = match (call.query.has("term"), call.query.is_on("kept")) {
         (true, false) => Successor::Staged(term(&call)?),
         (false, true) => Successor::Kept,
         _ => return Err(bad_request("Name the directory with either term or kept")),

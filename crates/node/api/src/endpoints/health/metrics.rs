@@ -46,7 +46,7 @@ pub(crate) fn metrics(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let families = families(&call)?;
     let mut options = ReadOptions { index: 0, ..call.read_options()? };
     // As with the exporter, any server answers, so that the series outlast the leader.
-    if options.consistency == Consistency::Default && !call.query.has("leader") {
+    if options.consistency == Consistency::Default && !call.query.is_on("leader") {
         options.consistency = Consistency::Stale;
     }
     let scrape = Scrape { cluster: call.read_cluster(), options };

@@ -33,7 +33,7 @@ struct Nodes {
 pub(crate) fn services(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let options = call.read_options()?;
     let (request, with_nodes) =
-        (HealthServices { node_meta: call.node_meta() }, call.query.has("nodes"));
+        (HealthServices { node_meta: call.node_meta() }, call.query.is_on("nodes"));
     if with_nodes && !request.node_meta.is_empty() {
         return Err(bad_request("Cannot specify ?nodes with ?node-meta"));
     }

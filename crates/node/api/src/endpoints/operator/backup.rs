@@ -22,7 +22,7 @@ type Decoder = fn(&mut Reader<'_>) -> Result<Request, DecodeError>;
 
 /// Returns the verdict.
 pub(crate) fn status(call: Call<'_>) -> Result<ResponseFuture, Response> {
-    let options = OperateOptions { stale: call.query.has("stale"), ..call.leader_options() };
+    let options = OperateOptions { stale: call.query.is_on("stale"), ..call.leader_options() };
     Ok(ask(&call, Request::Status, options))
 }
 
@@ -35,7 +35,7 @@ pub(crate) fn configure(call: Call<'_>) -> Result<ResponseFuture, Response> {
 pub(crate) fn sync(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let wait = call.index_and_wait()?.1.unwrap_or(Request::SYNC_TIMEOUT);
     let request =
-        if call.query.has("snapshot") { Request::SyncWithSnapshot } else { Request::Sync };
+        if call.query.is_on("snapshot") { Request::SyncWithSnapshot } else { Request::Sync };
     Ok(ask(&call, request(wait), call.leader_options()))
 }
 

@@ -23,7 +23,7 @@ const MESH_KINDS: [&str; 6] = [
 pub(crate) fn usage(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let (cluster, options) = (call.read_cluster(), call.read_options()?);
     let datacenter = call.row_format().datacenter;
-    let (is_global, pretty) = (call.query.has("global"), call.pretty());
+    let (is_global, pretty) = (call.query.is_on("global"), call.pretty());
     Ok(ResponseFuture::new(async move {
         let result = cluster.read(CatalogUsage, options.clone()).await;
         let WithMeta { response, meta } = result.map_err(|error| read_error(&error))?;

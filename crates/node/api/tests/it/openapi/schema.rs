@@ -23,8 +23,7 @@ pub(super) fn of_type(kind: &str) -> Value {
     match kind {
         "any" => json!({}),
         "string" | "number" | "null" => json!({"type": kind}),
-        "bool" => json!({"type": "boolean"}),
-        "flag" => json!({"type": "boolean", "enum": [true]}),
+        "bool" | "flag" => json!({"type": "boolean"}),
         "int" => json!({"type": "integer", "format": "int64"}),
         "uint" => json!({"type": "integer", "format": "uint64", "minimum": 0}),
         "base64" => json!({"type": "string", "format": "byte"}),
