@@ -23,7 +23,8 @@ pub(super) fn is_unknown_token(error: &anyhow::Error) -> bool {
 
 /// What to do if the agent denies a token because no server tells it the token's rules.
 const UNRESOLVED_TOKEN: &str = "No server could check the token, so its permissions are not the cause. Repeat the \
-    command when the servers answer again; see 'consul status'. Until then, only the token in acl.tokens.agent_recovery manages this agent";
+    command when the servers answer again; see 'consul status'. Until then, only the token in acl.tokens.agent_recovery manages this agent. \
+    If the servers have moved, run 'consul join' on a server, with this agent's address";
 
 /// Prints the remedy for a denied token, unless the message has advice of its own.
 pub(super) fn about_denial(error: &anyhow::Error, console: &mut Console<'_>) {

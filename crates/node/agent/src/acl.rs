@@ -16,6 +16,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use acl::DenialLog;
@@ -147,6 +148,8 @@ struct Inner {
     master_token: SharedToken,
     master_permissions: Permissions,
     down_policy: DownPolicy,
+    /// Whether the servers that the agent follows are known to let anybody manage it.
+    allows_by_default: AtomicBool,
     /// Never locked across an await.
     cache: Mutex<Cache>,
     denial_log: DenialLog,
@@ -225,6 +228,7 @@ impl AclResolver {
             master_token: config.agent_master_token,
             master_permissions: master_permissions(config.node),
             down_policy: config.down_policy,
+            allows_by_default: AtomicBool::new(false),
             cache: Mutex::new(Cache { records, ..Cache::default() }),
             denial_log: DenialLog::default(),
             folder,
@@ -251,6 +255,26 @@ impl AclResolver {
     /// Returns what the servers announce; `None` if the agent's own settings decide.
     pub fn followed(&self) -> Option<ServerAcls> {
         self.announced.as_ref().map(|announced| announced())
+    }
+
+    /// Sets whether the followed servers allow by default. During an outage, that decides about tokens that aren't cached.
+    pub fn set_allows_by_default(&self, is_allowed: bool) {
+        if let Some(inner) = &self.inner {
+            inner.allows_by_default.store(is_allowed, Relaxed);
+        }
+    }
+
+    /// Asks the servers whether they allow by default; `None` without an answer.
+    ///
+    /// A rule that restricts anonymous requests to the agent counts as `deny`, so that an outage doesn't lift it.
+    pub async fn ask_allows_by_default(&self) -> Option<bool> {
+        let resolved = self.inner.as_ref()?.cluster.resolve_token(Text::default()).await.ok()?;
+        let permissions = resolved.grant.permissions(true).ok()?;
+        let may_write =
+            |resource| permissions.unobserved().allows_prefix(resource, b"", Access::Write);
+        let is_open =
+            [Resource::Agent, Resource::Node, Resource::Service].into_iter().all(may_write);
+        Some(is_open && !permissions.denies_by_default())
     }
 
     /// Returns the resolver's state if permissions are enforced now.
@@ -422,6 +446,9 @@ impl Inner {
         }
         cache.disabled_until = None;
         let permissions = resolved.grant.permissions(true)?;
+        if permissions.denies_by_default() {
+            self.allows_by_default.store(false, Relaxed);
+        }
         // The token may have ended while the response was on its way.
         let earlier = cache.tokens.get(digest);
         if earlier.is_some_and(|known| known.is_valid(asked) && !known.is_valid(now)) {
@@ -481,6 +508,9 @@ impl Inner {
                     // Otherwise each request would wait for the servers' timeout again.
                     known.expires = now + EXTENDED_TTL;
                     self.for_request(known.permissions.clone())
+                }
+                None if self.allows_by_default.load(Relaxed) => {
+                    uniform_authorization(Access::Write)
                 }
                 None => uniform_authorization(Access::Deny),
             },

@@ -174,6 +174,26 @@ async fn down_policy_applies_while_servers_are_unreachable() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_default_policy_of_followed_servers_applies_during_an_outage() {
+    let restriction = (Resource::Service, Text::from("db"), Access::Read);
+    for (anonymous, is_open) in [
+        (Policy::new([], Access::Write), true),
+        (Policy::new([restriction], Access::Write), false),
+        (Policy::new([], Access::Deny), false),
+    ] {
+        let servers = Servers::default();
+        let tokens = servers.tokens(DownPolicy::ExtendCache).following(|| ServerAcls::Enforced);
+        servers.respond_with(Grant::Rules(anonymous));
+        assert_eq!(tokens.ask_allows_by_default().await, Some(is_open));
+        tokens.set_allows_by_default(is_open);
+
+        servers.fail(Error::NoServers);
+        assert_eq!(tokens.ask_allows_by_default().await, None);
+        assert_eq!(is_allowed(&tokens, "new").await, (is_open, is_open));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn disabled_acls_are_rechecked_after_two_minutes() {
     let servers = Servers::default();
     let tokens = servers.tokens(DownPolicy::ExtendCache);

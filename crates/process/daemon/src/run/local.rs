@@ -215,11 +215,12 @@ fn configured_resolver(settings: &Settings, tokens: &TokenStore, node: &Node) ->
         };
     }
     let (gossip, data_dir) = (node.gossip.clone(), settings.node.data_dir.as_deref());
+    let resolver = followed_acls::follow(resolver, gossip.clone(), data_dir);
     if let Some(data_dir) = data_dir {
-        let recording = followed_acls::record(gossip.clone(), data_dir.to_owned());
+        let recording = followed_acls::record(resolver.clone(), gossip, data_dir.to_owned());
         node.add_task(|stopped| spawn_until(stopped, recording));
     }
-    resolver.following(followed_acls::announcements(gossip, data_dir))
+    resolver
 }
 
 /// Builds the configuration of remote execution.
