@@ -557,7 +557,7 @@ fn strip_name<'a>(words: &'a [String], name: &str) -> Option<&'a [String]> {
 
 fn run(command: Command, arguments: &[String], console: &mut Console<'_>) -> Status {
     let syntax = command.syntax();
-    let parsed = match command.parse(arguments) {
+    let mut parsed = match command.parse(arguments) {
         Ok(parsed) => parsed,
         Err(ParseError::Help) => {
             console.println(help::of_command(syntax, false));
@@ -570,7 +570,7 @@ fn run(command: Command, arguments: &[String], console: &mut Console<'_>) -> Sta
     if let Err(refused) = unsupported::check(syntax.name, &parsed, console) {
         return refused.report(syntax, console);
     }
-    if let Err(empty) = empty::check(syntax, &parsed) {
+    if let Err(empty) = empty::check(syntax, &mut parsed) {
         return empty.report(syntax, console);
     }
     if let Err(unknown) = output::check(syntax, &parsed) {

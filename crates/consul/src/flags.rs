@@ -304,6 +304,11 @@ impl Parsed {
     pub fn given_flags(&self) -> impl Iterator<Item = (&'static str, &str)> {
         self.given.iter().map(|(name, text)| (*name, text.as_str()))
     }
+
+    /// Keeps only the flags whose name and value `keeps` accepts.
+    pub(crate) fn retain_flags(&mut self, keeps: impl Fn(&str, &str) -> bool) {
+        self.given.retain(|(name, text)| keeps(name, text));
+    }
 }
 
 /// Returns the command or flag that `word` most likely means, ignoring case: one that it abbreviates, one that is spelled

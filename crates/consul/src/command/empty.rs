@@ -1,7 +1,7 @@
 //! Refuses empty flags and arguments, which are what a script passes for a variable that isn't set.
 //!
 //! An empty word would otherwise select the default or everything: another cluster, no backup, or all keys. So every word must
-//! have a value, except for those listed here, which select nothing.
+//! have a value, except for those listed here, which select nothing, and those of commands that only read.
 
 use super::outcome::Failure;
 use crate::flags::{Flag, Parsed, Syntax};
@@ -38,16 +38,61 @@ const FREE_FLAGS_OF: &[(&str, &[&str])] = &[
     ("lock", &["name", "try"]),
     ("services register", &["address", "id", "socket", "tag"]),
     ("validate", &["dc"]),
-    ("watch", &["passingonly", "stale"]),
 ];
 
 /// The agent's settings that select a source. For all others, an empty text means the default, as in a file.
 const SOURCE_KEYS: &[&str] = &["backup.stores", "backup.encrypt_to", "join_token_file"];
 
-/// Fails if the command line has an empty word that must have a value.
-pub(super) fn check(syntax: &Syntax, parsed: &Parsed) -> Result<(), Failure> {
+/// The commands that only read. Those whose exit status is a verdict aren't among them.
+const READERS: &[&str] = &[
+    "acl auth-method list",
+    "acl auth-method read",
+    "acl binding-rule list",
+    "acl binding-rule read",
+    "acl policy list",
+    "acl policy read",
+    "acl role list",
+    "acl role read",
+    "acl templated-policy list",
+    "acl templated-policy preview",
+    "acl templated-policy read",
+    "acl token list",
+    "acl token read",
+    "catalog datacenters",
+    "catalog nodes",
+    "catalog services",
+    "history follow",
+    "history list",
+    "info",
+    "join-token list",
+    "kv export",
+    "kv get",
+    "members",
+    "monitor",
+    "operator autopilot get-config",
+    "operator autopilot state",
+    "operator usage instances",
+    "rtt",
+    "snapshot decode",
+    "snapshot inspect",
+    "snapshot list",
+    "snapshot show",
+    "watch",
+];
+
+/// The flags without which a reader would print the present in place of the past.
+const PAST_FLAGS: &[&str] = &["at", "store", "timeline"];
+
+/// Fails if the command line has an empty word that must have a value. For a reader, an empty flag counts as left out.
+pub(super) fn check(syntax: &Syntax, parsed: &mut Parsed) -> Result<(), Failure> {
     const ADVICE: &str = "Is a variable not set? Nothing was done.";
     let is_blank = |text: &str| text.trim().is_empty();
+    if READERS.contains(&syntax.name) {
+        let is_free = |name: &str| syntax.find(name).is_none_or(|flag| is_free_flag(syntax, flag));
+        parsed.retain_flags(|name, value| {
+            !is_blank(value) || is_free(name) || PAST_FLAGS.contains(&name)
+        });
+    }
     for (name, _) in parsed.given_flags().filter(|(_, value)| is_blank(value)) {
         if syntax.find(name).is_some_and(|flag| !is_free_flag(syntax, flag)) {
             return Err(Failure::usage(format!("Error! -{name} is empty\n{ADVICE}")));
@@ -75,10 +120,8 @@ fn is_free_flag(syntax: &Syntax, flag: &Flag) -> bool {
 fn is_free_argument(syntax: &Syntax, parsed: &Parsed, position: usize) -> bool {
     match syntax.name {
         // The commands of keys refuse what they lack themselves, in the words of Consul 0.7.1.
-        "event" | "kv import" | "kv put" => true,
-        "kv delete" | "kv get" => {
-            !parsed.given_flags().any(|it| matches!(it.0, "keys" | "recurse"))
-        }
+        "event" | "kv export" | "kv get" | "kv import" | "kv put" => true,
+        "kv delete" => !parsed.given_flags().any(|(name, _)| name == "recurse"),
         "acl set-agent-token" | "exec" | "lock" | "watch" => position > 0,
         "acl who-can" | "acl why" => position > 1,
         // The agent names surplus words itself.
@@ -129,11 +172,10 @@ mod tests {
             "snapshot configure -remove=",
             "kv delete -recurse ''",
             "kv revert -at=1 -recurse ''",
-            "kv export ''",
             "kv import -prefix= []",
             "kv sync folder ''",
             "history purge -recurse ''",
-            "history list -prefix=",
+            "kv get -at= key",
             "acl binding-rule create -selector=",
             "exec -node= reboot",
             "event -name=deploy -service=",
@@ -154,8 +196,26 @@ mod tests {
     }
 
     #[test]
+    fn a_reader_takes_an_empty_word_as_left_out() {
+        for (line, request) in [
+            (&["kv", "export", ""][..], "GET /v1/kv/?recurse="),
+            (&["kv", "get", "-recurse", "-datacenter=", ""], "GET /v1/kv/?recurse="),
+            (&["kv", "get", "-keys", "-separator=", "-http-addr=", ""], "GET /v1/kv/?keys="),
+            (&["catalog", "nodes", "-service=", "-filter="], "GET /v1/catalog/nodes"),
+        ] {
+            let mock = MockAgent::tcp(|_| MockResponse::ok("[]"));
+            let printed = consul(line, b"", &[("CONSUL_HTTP_ADDR", &mock.address)]);
+            assert_eq!(printed.status, 0, "{line:?}: {printed:?}");
+            assert_eq!(mock.request_lines(), [request], "{line:?}");
+        }
+    }
+
+    #[test]
     fn each_exception_names_a_flag() {
         let syntaxes = || Command::ALL.iter().map(|it| it.syntax());
+        for name in READERS {
+            assert!(syntaxes().any(|syntax| syntax.name == *name), "{name}");
+        }
         for name in FREE_FLAGS {
             assert!(syntaxes().any(|it| it.find(name).is_some()), "{name}");
         }
