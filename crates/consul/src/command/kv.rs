@@ -1,6 +1,7 @@
 //! `consul kv`: get, put, delete, export, import, sync.
 
 mod import;
+pub(super) mod neighbours;
 mod reader;
 pub(super) mod sync;
 
@@ -14,6 +15,7 @@ use serde::Serialize;
 use serde_json::json;
 use wording::cause;
 
+use self::neighbours::Matches;
 use self::reader::Reader;
 use super::http::{self, with_client};
 use super::outcome::{Failure, OK, Status};
@@ -39,7 +41,8 @@ pub(super) const DELETE: Syntax = Syntax {
     name: "kv delete",
     arguments: "KEY_OR_PREFIX",
     summary: "Remove data from the KV store",
-    about: "Delete a key, or with -recurse all keys that start with a prefix. The prefix needn't end at a slash. Deleting \
+    about: "Delete a key, or with -recurse all keys that start with a prefix. A prefix that matches a folder and \
+            other names too is refused. Deleting \
             a key that doesn't exist is no error.",
     example: "consul kv delete config/db\n\
               consul kv delete -recurse config/\n\
@@ -381,6 +384,10 @@ pub(super) fn delete(parsed: &Parsed, console: &mut Console<'_>) -> Result<Statu
         let options = http::write_options(parsed);
         let key = &resolve_key(client, parsed, recurse).await?;
         if recurse {
+            if let Some(mut matches) = Matches::of(key) {
+                matches.add_present(client, &http::query_options(parsed)).await?;
+                matches.refuse_neighbours()?;
+            }
             let deleted = client.kv_delete_tree(key, &options).await;
             deleted.with_context(|| format!("Error! Did not delete prefix {key}"))?;
             let text = format!("Success! Deleted keys with prefix: {key}");
@@ -831,10 +838,10 @@ mod tests {
             ),
             (&["kv", "delete", "k"], "DELETE /v1/kv/k", 0, "Success! Deleted key: k\n"),
             (
-                &["kv", "delete", "-recurse", "p"],
-                "DELETE /v1/kv/p?recurse=",
+                &["kv", "delete", "-recurse", "p/"],
+                "DELETE /v1/kv/p/?recurse=",
                 0,
-                "Success! Deleted keys with prefix: p\n",
+                "Success! Deleted keys with prefix: p/\n",
             ),
             (
                 &["kv", "delete", "-recurse", "/"],
@@ -859,6 +866,15 @@ mod tests {
         }
     }
 
+    #[test]
+    fn a_folder_without_its_slash_does_not_delete_its_neighbours() {
+        let mock = MockAgent::tcp(|_| MockResponse::ok(r#"["app-billing/","app/"]"#));
+        let printed = run(&mock, &["kv", "delete", "-recurse", "app"], b"");
+        assert_eq!(printed.status, 1);
+        assert!(printed.stderr.contains("For the folder, pass app/\n"), "{printed:?}");
+        assert_eq!(mock.request_lines(), ["GET /v1/kv/app?keys=&separator=%2F"]);
+    }
+
     /// A transaction can store a key with a leading slash.
     #[test]
     fn a_leading_slash_is_removed_unless_keys_have_one() {
@@ -866,7 +882,9 @@ mod tests {
             "GET /v1/kv//old?keys=&separator=%2F" | "GET /v1/kv//ol?keys=&separator=%2F" => {
                 MockResponse::ok(r#"["/old","/old/"]"#)
             }
-            "GET /v1/kv//new?keys=&separator=%2F" => MockResponse::status(404, ""),
+            "GET /v1/kv//new?keys=&separator=%2F" | "GET /v1/kv/new?keys=&separator=%2F" => {
+                MockResponse::status(404, "")
+            }
             "GET /v1/kv//denied?keys=&separator=%2F" => {
                 MockResponse::status(403, "Permission denied")
             }

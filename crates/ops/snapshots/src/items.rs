@@ -41,6 +41,22 @@ pub(crate) fn for_each_item(
     for_each_record(input, |record| items.visit_record(&record, &mut each))
 }
 
+/// Passes the name of each key of a snapshot to `each`.
+///
+/// # Errors
+/// If the snapshot is invalid.
+pub fn for_each_key(
+    input: impl Read,
+    mut each: impl FnMut(&[u8]) + Send,
+) -> Result<(), SnapshotError> {
+    for_each_record(input, |record| {
+        if let archive::Record::Kv(entry) = record {
+            each(entry.key);
+        }
+    })?;
+    Ok(())
+}
+
 /// Verifies an archive. Returns its metadata, and whether it has a key, a session, or a service other than that of the servers.
 ///
 /// # Errors

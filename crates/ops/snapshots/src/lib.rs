@@ -42,7 +42,7 @@ pub use diff::diff;
 pub use digest::{Digest, SnapshotDigest, Verification, digest, verify, verify_restore};
 pub use digest::{digest_with, load, verify_with};
 pub use inspect::{KeyDetails, Options, Report, Usage, find_fault, inspect};
-pub use items::{SnapshotError, has_data};
+pub use items::{SnapshotError, for_each_key, has_data};
 pub use lost_tokens::{Authors, InstanceWithoutToken, LostTokens};
 pub use part::{diff_part, diff_whole, load_state, state_of_keys};
 pub use redact::{RedactError, Redacted, redact};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use client::history::{ChangeFilter, HistoryChanges, Kind};
+use client::history::{ChangeFilter, HistoryChanges, Kind, Position};
 use client::{BackupDestination, BackupSettings, Client};
 use gocompat::GoDuration;
 use jiff::Timestamp;
@@ -11,6 +11,7 @@ use telemetry::escape;
 
 use super::expiry::Rules;
 use super::explain::{self, NEEDS_MANAGEMENT};
+use crate::command::kv::neighbours::Matches;
 use crate::command::outcome::{Failure, Status};
 use crate::command::{http, kv, output};
 use crate::console::Console;
@@ -63,6 +64,9 @@ pub(in crate::command) fn run(
             _ if recurse && name == "/" => String::new(),
             _ => name.clone(),
         };
+        if recurse {
+            refuse_neighbours(client, parsed, kind, &name).await?;
+        }
         let result = client.history_purge(kind, &name, recurse, &http::write_options(parsed)).await;
         explain::outcome(result, NEEDS_MANAGEMENT)?;
         let subject = if recurse { "names with the prefix " } else { "" };
@@ -84,6 +88,41 @@ pub(in crate::command) fn run(
         console.eprintln(OTHER_COPIES);
         Ok(())
     })
+}
+
+/// Fails if a prefix matches a folder and other names too, among all that history has.
+async fn refuse_neighbours(
+    client: &Client,
+    parsed: &Parsed,
+    kind: Kind,
+    prefix: &str,
+) -> anyhow::Result<()> {
+    let Some(mut matches) = Matches::of(prefix) else {
+        return Ok(());
+    };
+    let mut request = HistoryChanges {
+        filter: ChangeFilter {
+            kinds: vec![kind],
+            prefix: prefix.into(),
+            ..ChangeFilter::default()
+        },
+        is_descending: true,
+        omits_values: true,
+        limit: HistoryChanges::LIMIT_MAX,
+        ..HistoryChanges::default()
+    };
+    loop {
+        let result = client.history_changes(&request, &http::query_options(parsed)).await;
+        let page = explain::outcome(result, NEEDS_MANAGEMENT)?;
+        for change in &page.changes {
+            matches.add(&change.name);
+        }
+        matches.refuse_neighbours()?;
+        if !page.more {
+            return Ok(());
+        }
+        request.before = Some(Position::Cursor(page.cursor));
+    }
 }
 
 /// Says for each backup until when it keeps what was purged.

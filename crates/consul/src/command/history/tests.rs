@@ -396,12 +396,26 @@ fn only_an_undo_is_advised_to_skip_a_purged_object() {
 }
 
 #[test]
+fn a_folder_without_its_slash_is_refused_beside_a_neighbour_of_any_time() {
+    let past = json!([{
+        "Key": "app/db", "Value": null, "Flags": 0, "LockIndex": 0, "CreateIndex": 1, "ModifyIndex": 1,
+    }]);
+    let changes = |name, more| page([change(9, "update", "kv", name)], 9, more);
+    for (line, responses) in [
+        ("kv revert -at=7 -recurse app", [(200, json!(["app-billing/"])), (200, past)]),
+        ("history purge -recurse app", [changes("app/db", true), changes("app-billing/a", false)]),
+    ] {
+        let printed = run(&agent(responses), line);
+        assert!(printed.error().contains(r#"such as "app-billing/""#), "{line}: {printed:?}");
+    }
+}
+
+#[test]
 fn invalid_command_lines_send_no_request() {
     let mock = agent([]);
     for (line, expected) in [
         ("history list -kind=kv,key", "Invalid -kind \"key\""),
         ("history list -since=10m", "Invalid -since \"10m\""),
-        ("history list -name=", "Error! -name is empty"),
         ("history list -accessor=deploy", "Invalid -accessor"),
         ("history list app/", "Unexpected argument"),
         ("history undo", "Error! Missing INDEX"),

@@ -7,6 +7,7 @@ use telemetry::escape;
 use wording::cause;
 
 use super::{author, explain, point, restores, settings};
+use crate::command::kv::neighbours::Matches;
 use crate::command::outcome::{Failure, OK, Status};
 use crate::command::{http, kv, output};
 use crate::console::Console;
@@ -170,8 +171,18 @@ fn reverse(
             UndoScope::Author { .. } => {
                 "an undo needs a token with write access to all objects, and acl = \"read\" for another author"
             }
-            UndoScope::Keys { key, recurse, .. } => {
-                *key = kv::resolve_key(client, parsed, *recurse).await?.into();
+            UndoScope::Keys { key, recurse, at, .. } => {
+                let stored = kv::resolve_key(client, parsed, *recurse).await?;
+                if *recurse
+                    && !request.dry_run
+                    && let Some(mut matches) = Matches::of(&stored)
+                {
+                    let options = http::query_options(parsed);
+                    matches.add_present(client, &options).await?;
+                    matches.add_past(client, &options, *at).await?;
+                    matches.refuse_neighbours()?;
+                }
+                *key = stored.into();
                 explain::NEEDS_KEYS
             }
         };

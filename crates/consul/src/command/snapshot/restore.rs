@@ -1,5 +1,7 @@
 //! `consul snapshot restore`: restores the state of a cluster, or a part of it.
 
+mod prefixes;
+
 use std::io::{self, Read, Write as _};
 use std::thread;
 
@@ -309,7 +311,9 @@ fn deliver(
     };
     let keeps = rule == TokenRule::OmitAll;
     let is_decided = options.foreign && rule != TokenRule::KeepDeleted;
-    if is_decided || !consent::can_ask(&request.access.identities, console) {
+    let asks = !is_decided && consent::can_ask(&request.access.identities, console);
+    let targets = request.part.as_ref().map(prefixes::without_slash).unwrap_or_default();
+    if !asks && targets.is_empty() {
         let progress = ProgressMeter::new("Sending", None, console);
         let Source { reader, size } = Source::of(found, identities, console)?;
         progress.set_total(size);
@@ -321,9 +325,13 @@ fn deliver(
     };
     let open =
         || copy.open(identities).map_err(|why| anyhow!("Error reading snapshot file: {why}"));
+    if !targets.is_empty() {
+        prefixes::refuse_neighbours(targets, open()?, client, datacenter)?;
+    }
     // Without a review there is no consent, and the restore itself reports what is wrong.
-    if let Ok(review) =
-        review(open()?, client, &options, ProgressMeter::new("Checking", None, console))
+    if asks
+        && let Ok(review) =
+            review(open()?, client, &options, ProgressMeter::new("Checking", None, console))
     {
         consent::ask(&review, rule, &mut options, console)?;
     }
