@@ -450,8 +450,7 @@ mod tests {
 
     #[test]
     fn formats_differences_as_json() {
-        let value: serde_json::Value =
-            serde_json::from_str(&difference_json(&difference())).unwrap();
+        let value = difference_json(&difference());
         assert_eq!(value["Same"], false);
         assert_eq!(value["Keys"]["AddedCount"], 3);
         assert_eq!(value["Keys"]["Removed"], json!(["old"]));
