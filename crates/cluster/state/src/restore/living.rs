@@ -67,6 +67,9 @@ impl State {
 
     /// Takes the nodes of the living sessions from `live`, with the checks that depend on them or on which they depend.
     ///
+    /// Their services with `EnableTagOverride` come too, with their checks. The agent would adopt the snapshot's tags instead
+    /// of mending them, and Patroni's tag `primary` would stay on a replica.
+    ///
     /// Returns the sessions of the snapshot that are bound to a check which has thereby failed or gone.
     fn take_bound_rows(&mut self, live: &Self) -> BTreeSet<Uuid> {
         let mut names_by_node = BTreeMap::<Text, BTreeSet<&Text>>::new();
@@ -82,8 +85,17 @@ impl State {
             self.catalog.copy_node(&live.catalog, node);
             // The leader removes a node that has this check and is no member, and its sessions with it.
             checks.insert((node.clone(), Text::from(SERF_HEALTH).to_lowercase()));
+            let mut services = BTreeSet::new();
+            for (id, service) in live.catalog.services_of(node) {
+                if service.enable_tag_override {
+                    self.catalog.copy_service(&live.catalog, node, id);
+                    services.insert(id);
+                }
+            }
             for check in live.catalog.checks_of(node) {
-                if check.session_name().is_some_and(|name| session_names.contains(name)) {
+                let follows_session =
+                    check.session_name().is_some_and(|name| session_names.contains(name));
+                if follows_session || services.contains(&check.service_id.to_lowercase()) {
                     checks.insert((node.clone(), check.check_id.to_lowercase()));
                 }
             }

@@ -14,15 +14,20 @@ impl Catalog {
         }
     }
 
+    /// Takes a service from another catalog, without its checks. Its node must exist.
+    pub(crate) fn copy_service(&mut self, source: &Self, node_lower: &Text, id_lower: &Text) {
+        if let Some(service) = source.service(node_lower, id_lower) {
+            self.insert_service(node_lower, Service::clone(service));
+        }
+    }
+
     /// Takes a check and its service from another catalog, or removes the check if that has none. Its node must exist.
     pub(crate) fn copy_check(&mut self, source: &Self, node_lower: &Text, id_lower: &Text) {
         let Some(check) = source.check(node_lower, id_lower) else {
             self.remove_check(node_lower, id_lower);
             return;
         };
-        if let Some(service) = source.service(node_lower, &check.service_id.to_lowercase()) {
-            self.insert_service(node_lower, Service::clone(service));
-        }
+        self.copy_service(source, node_lower, &check.service_id.to_lowercase());
         self.insert_check(Check::clone(check));
     }
 }

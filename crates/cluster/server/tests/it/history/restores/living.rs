@@ -1,7 +1,7 @@
 //! What restores and their undos do to sessions and to their keys.
 
 use model::history::SessionKeys;
-use model::{Behavior, DeregisterTarget, HealthNode, PartParams, RestorePart};
+use model::{Behavior, CatalogNode, DeregisterTarget, HealthNode, PartParams, RestorePart};
 
 use super::*;
 use crate::access::{deregister, with_check, with_service};
@@ -113,6 +113,34 @@ async fn a_check_that_failed_in_the_snapshot_ends_no_living_session() {
         let checks = root.read(HealthNode { node: "db1".into() }).await.unwrap();
         assert_eq!(checks[0].status, model::PASSING, "{only}");
         assert_eq!(root.holder("leader").await, Some(primary), "{only}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn tags_that_no_agent_would_mend_stay_beside_a_living_session() {
+    for (only, name, enable_tag_override, expected) in [
+        ("", "db1", true, "replica"),
+        ("catalog", "db1", true, "replica"),
+        ("", "db1", false, "primary"),
+        ("", "without-session", true, "primary"),
+    ] {
+        let tagged = |tag: &str| {
+            let mut registration = with_service(node(name), "patroni", "patroni");
+            let service = registration.service.as_mut().unwrap();
+            service.tags = Some(vec![tag.into()]);
+            service.enable_tag_override = enable_tag_override;
+            register(registration)
+        };
+        let (_server, root) = start(acl()).await;
+        root.apply(tagged("primary")).await;
+        let night = root.save().await;
+        root.contender("db1", Behavior::Delete).await;
+        root.apply(tagged("replica")).await;
+
+        root.restore_only(&night, only).await;
+        let found = root.read(CatalogNode { node: name.into() }).await.unwrap().unwrap();
+        let service = found.services.iter().find(|service| service.id == "patroni").unwrap();
+        assert_eq!(service.tags, Some(vec![expected.into()]), "{only} {name}");
     }
 }
 
