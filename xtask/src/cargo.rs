@@ -15,7 +15,7 @@ pub fn root() -> PathBuf {
 }
 
 /// Returns the build directory.
-pub(crate) fn target_dir() -> PathBuf {
+pub fn target_dir() -> PathBuf {
     root().join(std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into()))
 }
 

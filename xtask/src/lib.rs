@@ -187,6 +187,13 @@ const COMMANDS: &[Command] = &[
         about: "check that applications' lookups, heartbeats and locks go on through restarts, outages, a rebuild and a restore; --ci: the short form among the tests, without limits of time",
         run: in_drills,
     },
+    #[cfg(target_os = "linux")]
+    Command {
+        name: "applications",
+        operands: "[EVENT…] [--binary PATH]",
+        about: "take Patroni, HAProxy, a Spring application and a job under `consul lock` through changed settings, a failover, restores, restarts, an outage and a rebuild, and judge what their users see; requires Debian's patroni, python3-consul, postgresql and haproxy, and Java and Maven",
+        run: in_drills,
+    },
 ];
 
 /// Replaces this process with the program of the crate `drills`, which gets the same arguments.

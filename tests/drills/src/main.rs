@@ -7,6 +7,8 @@
 )]
 
 #[cfg(target_os = "linux")]
+mod applications;
+#[cfg(target_os = "linux")]
 mod bench;
 #[cfg(target_os = "linux")]
 mod disasters;
@@ -41,6 +43,7 @@ fn main() -> std::process::ExitCode {
     let drills = [];
     #[cfg(target_os = "linux")]
     let drills: [(_, xtask::Run); _] = [
+        ("applications", applications::applications),
         ("bench", bench::bench),
         ("drill", disasters::drill),
         ("mixed-pool", takeover::pool::mixed_pool),

@@ -11,9 +11,9 @@
 //! The page of benchmarks runs the same events with HashiCorp's program.
 
 mod events;
-mod lookup;
+pub(crate) mod lookup;
 mod outage;
-mod site;
+pub(crate) mod site;
 mod traffic;
 mod verdict;
 
@@ -45,7 +45,7 @@ const CI: [(Layout, &[Event]); 3] = [
     (Layout { servers: 1, is_timed: false, detects_failures: true }, &[events::MACHINE_DEAD]),
 ];
 
-const PRODUCTION: Layout = Layout { servers: 3, is_timed: true, detects_failures: true };
+pub(crate) const PRODUCTION: Layout = Layout { servers: 3, is_timed: true, detects_failures: true };
 
 pub(crate) fn unnoticed(mut arguments: Arguments) -> Result<()> {
     let (is_ci, binary) = (arguments.switch("--ci"), arguments.path("--binary")?);

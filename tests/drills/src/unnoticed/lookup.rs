@@ -16,9 +16,9 @@ const RESEND: Duration = Duration::from_secs(1);
 const OPT: [u8; 11] = [0, 0, 41, 4, 208, 0, 0, 0, 0, 0, 0];
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Answer {
+pub(crate) struct Answer {
     pub(super) code: u8,
-    pub(super) addresses: BTreeSet<Ipv4Addr>,
+    pub(crate) addresses: BTreeSet<Ipv4Addr>,
     /// Whether it has the extended error "Stale Answer".
     pub(super) is_stale: bool,
 }
@@ -30,9 +30,10 @@ impl Answer {
     }
 }
 
-/// Looks up a service. Returns `None` without a well-formed response.
-pub(super) fn look_up(agent: SocketAddr, service: &str, timeout: Duration) -> Option<Answer> {
-    let mut query = question(&[service, "service", "consul"], A);
+/// Looks up a service, or `TAG.SERVICE`. Returns `None` without a well-formed response.
+pub(crate) fn look_up(agent: SocketAddr, service: &str, timeout: Duration) -> Option<Answer> {
+    let labels = Vec::from_iter(service.split('.').chain(["service", "consul"]));
+    let mut query = question(&labels, A);
     let records = query.len();
     query[11] = 1;
     query.extend(OPT);

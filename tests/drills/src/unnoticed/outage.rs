@@ -35,7 +35,7 @@ pub(super) fn run(site: &mut Site, course: Course) -> Result<()> {
     let is_ours = site.maker == Maker::Ours;
     let revoked = is_ours.then(|| revoked_token(site)).transpose()?;
     let strict_requests = strict_requests(site)?;
-    let snapshot = course.rebuilds.then(|| back_up(site)).transpose()?;
+    let snapshot = course.rebuilds.then(|| site.back_up()).transpose()?;
     let began = Instant::now();
     site.power_off(site.servers())?;
     begin_alone(site, &[AFFECTED, OTHER]);
@@ -66,7 +66,7 @@ pub(super) fn run(site: &mut Site, course: Course) -> Result<()> {
     }
     site.reconnect()?;
     match snapshot {
-        Some(snapshot) => rebuild(site, &snapshot)?,
+        Some(snapshot) => site.rebuild(&snapshot)?,
         None => site.servers().try_for_each(|server| site.boot(server))?,
     }
     site.wait_until_writable()
@@ -166,32 +166,4 @@ fn fail_job(site: &mut Site) -> Result<()> {
     site.applications[AFFECTED].wait_for_round()?;
     site.phases.begin(AFFECTED, Phase::Gone("job"));
     site.applications[AFFECTED].wait_for_round()
-}
-
-/// Brings the backup up to date. HashiCorp's program has none, so its snapshot is returned.
-fn back_up(site: &Site) -> Result<Vec<u8>> {
-    let first = &site.cluster.agents[0];
-    if site.maker == Maker::HashiCorp {
-        return Ok(first.try_request("GET", "/v1/snapshot", b"")?.body);
-    }
-    std::fs::copy(first.data_dir().join("recovery.key"), site.path("recovery.key"))?;
-    retry(TIMEOUT, "the backup", || first.run_ok(&["snapshot", "sync"])).map(|_| Vec::new())
-}
-
-/// Starts the servers with empty disks.
-fn rebuild(site: &mut Site, snapshot: &[u8]) -> Result<()> {
-    site.cluster.agents[site.servers()].iter().for_each(|server| server.wipe());
-    if site.maker == Maker::HashiCorp {
-        site.servers().try_for_each(|server| site.boot(server))?;
-        let first = &site.cluster.agents[0];
-        let restore = || first.try_request("PUT", "/v1/snapshot", snapshot);
-        return retry(TIMEOUT, "the restore", restore).map(drop);
-    }
-    let flags = [("restore", "store"), ("identity", "recovery.key")]
-        .map(|(flag, file)| format!("-{flag}={}", site.path(file).display()));
-    let first = &mut site.cluster.agents[0];
-    first.spec.flags = flags.to_vec();
-    first.try_start()?;
-    first.wait_until_answers("PUT", "/v1/kv/ready")?;
-    site.servers().skip(1).try_for_each(|server| site.boot(server))
 }

@@ -21,9 +21,9 @@ use crate::bench::by_hand;
 use crate::hosts::{Network, hosts};
 
 /// The client agents: the one that an event affects, the other, and one that only an event starts.
-pub(super) const AFFECTED: usize = 0;
-pub(super) const OTHER: usize = 1;
-pub(super) const SPARE: usize = 2;
+pub(crate) const AFFECTED: usize = 0;
+pub(crate) const OTHER: usize = 1;
+pub(crate) const SPARE: usize = 2;
 
 /// The unit of the packages.
 const UNIT: &str = include_str!("../../../../packaging/systemd/consul.service");
@@ -44,7 +44,7 @@ pub(crate) enum Maker {
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Layout {
+pub(crate) struct Layout {
     pub(super) servers: usize,
     /// Whether applications have their usual timeouts, and faults last long. Otherwise a busy machine changes no result.
     pub(super) is_timed: bool,
@@ -52,10 +52,10 @@ pub(super) struct Layout {
     pub(super) detects_failures: bool,
 }
 
-pub(super) struct Site {
+pub(crate) struct Site {
     pub(super) maker: Maker,
     pub(super) layout: Layout,
-    pub(super) cluster: Cluster,
+    pub(crate) cluster: Cluster,
     /// When the cluster was complete.
     pub(super) founded: Instant,
     /// The applications of [`AFFECTED`] and [`OTHER`].
@@ -71,6 +71,17 @@ pub(super) struct Site {
 
 impl Site {
     pub(super) fn start(program: &Path, maker: Maker, layout: Layout) -> Result<Self> {
+        let mut site = Self::without_applications(program, maker, layout)?;
+        site.deploy().with_context(|| site.cluster.logs())?;
+        Ok(site)
+    }
+
+    /// Starts the servers, and the client agents but [`SPARE`].
+    pub(crate) fn without_applications(
+        program: &Path,
+        maker: Maker,
+        layout: Layout,
+    ) -> Result<Self> {
         let (router, folder) = (Router::start()?, tempfile::tempdir()?);
         let count = layout.servers + SPARE + 1;
         let mut config = ClusterConfig::servers(layout.servers)
@@ -103,15 +114,19 @@ impl Site {
             health,
             folder,
         };
-        site.deploy().with_context(|| site.cluster.logs())?;
+        site.found().with_context(|| site.cluster.logs())?;
         Ok(site)
     }
 
-    fn deploy(&mut self) -> Result<()> {
+    fn found(&mut self) -> Result<()> {
         self.cluster.agents.iter_mut().for_each(|agent| agent.spec.cores = None);
         (0..self.position(SPARE)).try_for_each(|at| self.boot(at))?;
         self.wait_until_whole()?;
         self.founded = Instant::now();
+        Ok(())
+    }
+
+    fn deploy(&mut self) -> Result<()> {
         if self.maker == Maker::HashiCorp {
             by_hand::open_dns(self.agent(OTHER))?;
         }
@@ -137,20 +152,20 @@ impl Site {
     }
 
     /// Returns the position of a client agent among all agents.
-    pub(super) fn position(&self, client: usize) -> usize {
+    pub(crate) fn position(&self, client: usize) -> usize {
         self.layout.servers + client
     }
 
-    pub(super) fn agent(&self, client: usize) -> &Agent {
+    pub(crate) fn agent(&self, client: usize) -> &Agent {
         &self.cluster.agents[self.position(client)]
     }
 
-    pub(super) fn servers(&self) -> Range<usize> {
+    pub(crate) fn servers(&self) -> Range<usize> {
         0..self.layout.servers
     }
 
     /// Returns the addresses of [`AFFECTED`] and [`OTHER`].
-    pub(super) fn machines(&self) -> [Ipv4Addr; 2] {
+    pub(crate) fn machines(&self) -> [Ipv4Addr; 2] {
         [AFFECTED, OTHER].map(|client| self.agent(client).spec.address)
     }
 
@@ -164,7 +179,7 @@ impl Site {
     }
 
     /// Starts an agent, and returns as soon as it accepts connections.
-    pub(super) fn boot(&mut self, at: usize) -> Result<()> {
+    pub(crate) fn boot(&mut self, at: usize) -> Result<()> {
         self.cluster.start(at);
         let (agent, maker) = (&mut self.cluster.agents[at], self.maker);
         retry(TIMEOUT, "the agent listens", || {
@@ -178,7 +193,7 @@ impl Site {
     }
 
     /// Does what `systemctl restart` does. HashiCorp's unit has no signal of its own for that.
-    pub(super) fn restart(&mut self, at: usize) -> Result<()> {
+    pub(crate) fn restart(&mut self, at: usize) -> Result<()> {
         let signal = match unit("RestartKillSignal").filter(|_| self.maker == Maker::Ours) {
             None => Signal::TERM,
             Some("SIGUSR2") => Signal::USR2,
@@ -210,18 +225,46 @@ impl Site {
     }
 
     /// Makes machines silent. Their processes end after that, so that no peer is told.
-    pub(super) fn power_off(&mut self, these: Range<usize>) -> Result<()> {
+    pub(crate) fn power_off(&mut self, these: Range<usize>) -> Result<()> {
         self.cut_off(these.clone())?;
         self.cluster.agents[these].iter_mut().for_each(Agent::kill);
         Ok(())
     }
 
-    pub(super) fn reconnect(&mut self) -> Result<()> {
+    pub(crate) fn reconnect(&mut self) -> Result<()> {
         self.router.heal()
     }
 
+    /// Brings the backup up to date. HashiCorp's program has none, so its snapshot is returned.
+    pub(crate) fn back_up(&self) -> Result<Vec<u8>> {
+        let first = &self.cluster.agents[0];
+        if self.maker == Maker::HashiCorp {
+            return Ok(first.try_request("GET", "/v1/snapshot", b"")?.body);
+        }
+        std::fs::copy(first.data_dir().join("recovery.key"), self.path("recovery.key"))?;
+        retry(TIMEOUT, "the backup", || first.run_ok(&["snapshot", "sync"])).map(|_| Vec::new())
+    }
+
+    /// Starts the servers with empty disks, from what [`Self::back_up`] has returned.
+    pub(crate) fn rebuild(&mut self, snapshot: &[u8]) -> Result<()> {
+        self.cluster.agents[self.servers()].iter().for_each(|server| server.wipe());
+        if self.maker == Maker::HashiCorp {
+            self.servers().try_for_each(|server| self.boot(server))?;
+            let first = &self.cluster.agents[0];
+            let restore = || first.try_request("PUT", "/v1/snapshot", snapshot);
+            return retry(TIMEOUT, "the restore", restore).map(drop);
+        }
+        let flags = [("restore", "store"), ("identity", "recovery.key")]
+            .map(|(flag, file)| format!("-{flag}={}", self.path(file).display()));
+        let first = &mut self.cluster.agents[0];
+        first.spec.flags = flags.to_vec();
+        first.try_start()?;
+        first.wait_until_answers("PUT", "/v1/kv/ready")?;
+        self.servers().skip(1).try_for_each(|server| self.boot(server))
+    }
+
     /// Waits until both applications' agents take writes. Gossip looks for lost members every 30 s.
-    pub(super) fn wait_until_writable(&self) -> Result<()> {
+    pub(crate) fn wait_until_writable(&self) -> Result<()> {
         retry(2 * TIMEOUT, "the client agents take writes", || {
             let write = |client| self.agent(client).try_request("PUT", "/v1/kv/ready", b"");
             write(AFFECTED).and_then(|_| write(OTHER)).map(drop)
@@ -229,7 +272,7 @@ impl Site {
     }
 
     /// Waits until the agents take writes, and all servers vote. With limits of time, they must also be healthy.
-    pub(super) fn wait_until_whole(&mut self) -> Result<()> {
+    pub(crate) fn wait_until_whole(&mut self) -> Result<()> {
         let (count, maker) = (self.position(SPARE), self.maker);
         let agents = &mut self.cluster.agents[..count];
         if self.layout.is_timed {

@@ -1,0 +1,236 @@
+//! What befalls the applications. An event is a function and a row of [`EVENTS`].
+
+use std::net::SocketAddr;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use harness::{TIMEOUT, retry};
+
+use super::deployment::{Deployment, EDGE, PRICE_KEY, SHOP_PORT};
+use super::users::get_price;
+use super::verdict::{Limits, UNNOTICED, Verdict};
+
+/// The time in which Spring must have a change. It pauses for a second between two rounds of its watch.
+const SETTING_AGE_MAX: Duration = Duration::from_secs(2);
+
+/// The time in which Patroni reacts to a change of its keys: two of its loops, and the delay of HAProxy's check.
+const REACTION: Duration = Duration::from_secs(13);
+
+/// How long the servers are away. Patroni's session would have expired by then.
+const OUTAGE: Duration = Duration::from_secs(35);
+
+/// The snapshot that [`fail_over`] saves first.
+const BEFORE_FAILOVER: &str = "before-failover.snap";
+
+/// Patroni's session ends after 30 s. Replication is asynchronous, so the commits of the last second may be lost.
+/// A lock ends when gossip has noticed, and is free after its lock-delay of 15 s.
+const MACHINE_LOST: Limits = Limits {
+    commits: Duration::from_secs(50),
+    lost_commits: 4,
+    requests: Duration::from_secs(15),
+    lookups: Duration::from_secs(55),
+    job: Duration::from_secs(35),
+};
+
+/// A lookup fails while the agent that it asks restarts.
+const AGENTS_RESTART: Limits = Limits { lookups: Duration::from_secs(3), ..UNNOTICED };
+
+/// `consul lock` ends a job whose lock it can't confirm. After the outage and an election, the session that it has left
+/// behind expires within 30 s, and the lock-delay of 15 s follows.
+const SERVERS_LOST: Limits = Limits { job: Duration::from_secs(100), ..UNNOTICED };
+
+pub(super) struct Event {
+    pub(super) name: &'static str,
+    cause: fn(&mut Deployment) -> Result<()>,
+    limits: Limits,
+    /// Sets up what the event needs from an earlier one, if that hasn't run.
+    prepare: Option<fn(&mut Deployment) -> Result<()>>,
+}
+
+const fn event(
+    name: &'static str,
+    cause: fn(&mut Deployment) -> Result<()>,
+    limits: Limits,
+) -> Event {
+    Event { name, cause, limits, prepare: None }
+}
+
+const FAILOVER: Event = event("failover", fail_over, MACHINE_LOST);
+
+/// The events, in the order in which they befall one deployment.
+pub(super) const EVENTS: &[Event] = &[
+    event("setting", change_setting, UNNOTICED),
+    event("stopped-lock", stop_lock, Limits { job: Duration::from_secs(3), ..UNNOTICED }),
+    event("restore", restore_recent, UNNOTICED),
+    FAILOVER,
+    Event { prepare: Some(have_failover), ..event("restore-older", restore_older, UNNOTICED) },
+    event("rolling", restart_agents, AGENTS_RESTART),
+    event("outage", interrupt_servers, SERVERS_LOST),
+    event("rebuild", rebuild, SERVERS_LOST),
+    event("setting-again", change_setting, UNNOTICED),
+];
+
+impl Event {
+    /// Causes the event, waits until everything works again, and returns what the users have seen meanwhile.
+    pub(super) fn run(&self, deployment: &mut Deployment) -> Verdict {
+        let ended = self.try_run(deployment);
+        let mut verdict = std::mem::take(&mut deployment.verdict);
+        verdict.has_recovered = ended.is_ok();
+        verdict.faults.extend(ended.err().map(|error| format!("{error:#}")));
+        verdict
+    }
+
+    fn try_run(&self, deployment: &mut Deployment) -> Result<()> {
+        if let Some(prepare) = self.prepare {
+            prepare(deployment)?;
+        }
+        let before = deployment.leaders()?;
+        let recovered = (self.cause)(deployment).and_then(|()| deployment.wait_until_steady());
+        let judged = deployment.judge(self.limits, &before);
+        recovered.and(judged)
+    }
+}
+
+fn change_setting(deployment: &mut Deployment) -> Result<()> {
+    for _ in 0..3 {
+        // After a write of another program, the folders that Spring doesn't find have a higher index.
+        deployment.consul(&["kv", "put", "reports/last", &price(deployment)?])?;
+        sleep(SETTING_AGE_MAX);
+        raise_price(deployment)?;
+    }
+    Ok(())
+}
+
+fn price(deployment: &Deployment) -> Result<String> {
+    Ok(deployment.consul(&["kv", "get", PRICE_KEY])?.trim().to_owned())
+}
+
+fn raise_price(deployment: &mut Deployment) -> Result<()> {
+    let raised = (price(deployment)?.parse::<u32>()? + 1).to_string();
+    deployment.consul(&["kv", "put", PRICE_KEY, &raised])?;
+    expect_price(deployment, &raised);
+    Ok(())
+}
+
+/// Measures the time until both instances respond with a price that was written just now.
+fn expect_price(deployment: &mut Deployment, expected: &str) {
+    let written = Instant::now();
+    let arrived = retry(5 * SETTING_AGE_MAX, "both instances have the price", || {
+        for address in deployment.site.machines() {
+            let served = get_price(SocketAddr::from((address, SHOP_PORT)))?.text();
+            ensure!(served == expected, "{address} has {served}, not {expected}");
+        }
+        Ok(())
+    });
+    let age = written.elapsed();
+    let verdict = &mut deployment.verdict;
+    match arrived {
+        Ok(()) => {
+            verdict.figures.push(format!("a setting after {age:.1?}"));
+            verdict.require(age <= SETTING_AGE_MAX, format_args!("a setting has taken {age:.1?}"));
+        }
+        Err(error) => verdict.faults.push(error.to_string()),
+    }
+}
+
+fn stop_lock(deployment: &mut Deployment) -> Result<()> {
+    let status = deployment.hand_job_over()?;
+    deployment.verdict.require(status.success(), format_args!("a stopped lock ends with {status}"));
+    Ok(())
+}
+
+/// Saves a snapshot, and returns its path.
+fn save(deployment: &Deployment, name: &str) -> Result<String> {
+    let path = deployment.folder().join(name).display().to_string();
+    deployment.consul(&["snapshot", "save", &path])?;
+    Ok(path)
+}
+
+fn restore_recent(deployment: &mut Deployment) -> Result<()> {
+    let snapshot = save(deployment, "recent.snap")?;
+    restore_and_undo(deployment, &snapshot)
+}
+
+fn restore_older(deployment: &mut Deployment) -> Result<()> {
+    let snapshot = deployment.folder().join(BEFORE_FAILOVER).display().to_string();
+    restore_and_undo(deployment, &snapshot)
+}
+
+/// Restores a snapshot, and runs the undo that the command prints. Each of them changes the price.
+fn restore_and_undo(deployment: &mut Deployment, snapshot: &str) -> Result<()> {
+    raise_price(deployment)?;
+    // The time of the next change would include the rest of Spring's refresh.
+    sleep(SETTING_AGE_MAX);
+    let restored = deployment.operator().run(&["snapshot", "restore", snapshot])?;
+    let printed = restored.out + &restored.err;
+    ensure!(restored.code == 0, "the restore has failed: {printed}");
+    expect_price(deployment, &price(deployment)?);
+    sleep(REACTION);
+    let undo = printed.split_once("consul history undo ");
+    let (_, arguments) = undo.with_context(|| format!("the restore prints no undo: {printed}"))?;
+    let arguments = arguments.lines().next().unwrap_or_default().split_whitespace();
+    deployment.consul(&Vec::from_iter(["history", "undo"].into_iter().chain(arguments)))?;
+    expect_price(deployment, &price(deployment)?);
+    sleep(REACTION);
+    Ok(())
+}
+
+/// The machine with the primary and the job loses power, and returns when the other one has taken over.
+fn fail_over(deployment: &mut Deployment) -> Result<()> {
+    let primary = deployment.primary()?;
+    if deployment.job_holder()? != primary {
+        deployment.hand_job_over()?;
+    }
+    save(deployment, BEFORE_FAILOVER)?;
+    deployment.power_off(primary)?;
+    retry(TIMEOUT, "a new primary", || deployment.primary())?;
+    retry(TIMEOUT, "a new job", || deployment.job_holder())?;
+    deployment.power_on(primary)
+}
+
+fn have_failover(deployment: &mut Deployment) -> Result<()> {
+    if !deployment.folder().join(BEFORE_FAILOVER).exists() {
+        FAILOVER.try_run(deployment)?;
+        deployment.verdict.figures.clear();
+    }
+    Ok(())
+}
+
+/// Restarts the servers, and then the client agents.
+fn restart_agents(deployment: &mut Deployment) -> Result<()> {
+    let site = &mut deployment.site;
+    for position in 0..=site.position(EDGE) {
+        site.restart(position)?;
+        site.cluster.agents[position].wait_until_answers("PUT", "/v1/kv/ready")?;
+        site.wait_until_whole()?;
+    }
+    sleep(REACTION);
+    Ok(())
+}
+
+fn interrupt_servers(deployment: &mut Deployment) -> Result<()> {
+    let site = &mut deployment.site;
+    site.power_off(site.servers())?;
+    sleep(OUTAGE);
+    site.reconnect()?;
+    site.servers().try_for_each(|server| site.boot(server))?;
+    wait_for_servers(deployment)
+}
+
+fn rebuild(deployment: &mut Deployment) -> Result<()> {
+    let site = &mut deployment.site;
+    let backup = site.back_up()?;
+    site.power_off(site.servers())?;
+    sleep(OUTAGE);
+    site.reconnect()?;
+    site.rebuild(&backup)?;
+    wait_for_servers(deployment)
+}
+
+fn wait_for_servers(deployment: &mut Deployment) -> Result<()> {
+    deployment.site.wait_until_writable()?;
+    deployment.site.wait_until_whole()?;
+    sleep(REACTION);
+    Ok(())
+}
