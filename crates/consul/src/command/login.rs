@@ -1,6 +1,8 @@
 //! `consul login` and `consul logout`.
 
 use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::Read as _;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, anyhow, bail};
@@ -65,6 +67,7 @@ pub(super) async fn login(client: &Client, parsed: &Parsed, _: &mut Console<'_>)
         bail!("-type must be jwt or kubernetes");
     }
     let meta = parse_meta("meta", &flags.meta)?;
+    check_sink(Path::new(&flags.token_sink_file))?;
     let bearer =
         Bearer::of_file(&flags.bearer_token_file).context("Error reading the bearer token")?;
     let options = http::write_options(parsed);
@@ -86,6 +89,24 @@ pub(super) async fn login(client: &Client, parsed: &Parsed, _: &mut Console<'_>)
         // No one could use or delete the token.
         let _ = log_out(client, &WriteOptions { token: secret.to_owned(), ..options }).await;
         bail!("Error writing {}: {error}", flags.token_sink_file);
+    }
+    Ok(())
+}
+
+/// Fails if the file has anything but a token, such as the bearer token or a key.
+fn check_sink(path: &Path) -> Result<()> {
+    /// More than a token with the white space around it.
+    const SIZE_MAX: u64 = 100;
+    if !path.is_file() {
+        return Ok(());
+    }
+    let name = wire::secrets::shown_path(path);
+    let mut content = Vec::new();
+    let read = File::open(path).and_then(|file| file.take(SIZE_MAX).read_to_end(&mut content));
+    read.with_context(|| format!("Error reading {name}"))?;
+    let content = content.trim_ascii();
+    if !content.is_empty() && model::parse_uuid(content).is_none() {
+        bail!("{name} exists, and holds no ACL token; remove it, or name another -token-sink-file");
     }
     Ok(())
 }
@@ -118,4 +139,21 @@ pub(super) async fn logout(client: &Client, parsed: &Parsed, _: &mut Console<'_>
 
 async fn log_out(client: &Client, options: &WriteOptions) -> Result<(), client::Error> {
     client.send_json(Method::POST, ("/v1/acl/logout", ""), None, options).await.map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_token_replaces_only_a_token() {
+        for (content, is_replaced) in [
+            ("", true),
+            ("11111111-1111-1111-1111-111111111111\n", true),
+            ("eyJhbGciOiJSUzI1NiJ9.e30.c2ln", false),
+            ("# public key: age1\nAGE-SECRET-KEY-1\n", false),
+        ] {
+            let file = tempfile::NamedTempFile::new().unwrap();
+            std::fs::write(&file, content).unwrap();
+            assert_eq!(super::check_sink(file.path()).is_ok(), is_replaced, "{content}");
+        }
+    }
 }

@@ -20,6 +20,7 @@ mod rebuild;
 mod redact;
 mod rehearse;
 mod release;
+mod replaced;
 mod restore;
 mod save;
 mod single_keys;

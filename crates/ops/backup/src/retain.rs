@@ -48,6 +48,8 @@ pub enum Reason {
     Monthly,
     /// The points after it are restored from it.
     Base,
+    /// No later one is verified.
+    LastVerified,
     /// A slow loss is measured against it.
     Baseline,
     /// It waits for an operator.
@@ -70,6 +72,7 @@ impl fmt::Display for Reason {
             Self::Weekly => "for its week",
             Self::Monthly => "for its month",
             Self::Base => "for the changes after it",
+            Self::LastVerified => "as the last verified one",
             Self::Baseline => "to measure a slow loss",
             Self::Held(reason) => return write!(f, "held: {reason}"),
             Self::Predecessor => "for the previous cluster",
@@ -145,7 +148,7 @@ impl<'a> Decision<'a> {
         let mut candidates = listed.iter().filter(|snapshot| !snapshot.has_changed());
         let verified = candidates
             .rfind(|snapshot| snapshot.note.present().is_some_and(|note| note.failure.is_none()));
-        kept.extend(verified.map(|snapshot| (snapshot.stored.name, Reason::Newest)));
+        kept.extend(verified.map(|snapshot| (snapshot.stored.name, Reason::LastVerified)));
         kept.extend(self.needed_bases().into_iter().map(|it| (it, Reason::Base)));
         kept.extend(kept_by_the_stores_clock(listed, retention));
         // A damaged file expires like the others, but takes no place from one that can be restored.

@@ -22,7 +22,7 @@ use tempfile::NamedTempFile;
 
 use super::download::{self, read_chunks, verified_content};
 use super::encryption::{ENCRYPT_TO, Origin, default_recipients, given_recipients};
-use super::{Summary, convert, describe_with_file, file_argument, source, summarize};
+use super::{Summary, convert, describe_with_file, file_argument, replaced, source, summarize};
 use crate::command::outcome::{Failure, OK, Status};
 use crate::command::progress::ProgressMeter;
 use crate::command::{http, output};
@@ -43,9 +43,9 @@ pub(in crate::command) const SAVE: Syntax = Syntax {
     arguments: "FILE",
     summary: "Save the state of a cluster to a snapshot",
     about: describe_with_file!(
-        "Save the state of the cluster to a snapshot: catalog, keys, sessions, ACL tokens and prepared queries. An \
-         existing file is replaced only after the new snapshot is complete, verified and on disk. Only the owner can \
-         read the file."
+        "Save the state of the cluster to a snapshot: catalog, keys, sessions, ACL tokens and prepared queries. It \
+         replaces only a snapshot or an empty file, and only after the new snapshot is complete, verified and on disk. \
+         Only the owner can read the file."
     ),
     example: "consul snapshot save backup.snap\n\
               consul snapshot save -append-filename=dc,version backup.snap\n\
@@ -325,11 +325,11 @@ impl Sink {
         match location {
             Location::Standard => Self::scratch(None),
             Location::File(path) => Self::file(path),
-            Location::Object(object) => object
-                .begin_upload(&console.env_lookup())
-                .await
-                .map(Self::Object)
-                .map_err(|error| anyhow!("Error writing snapshot: {error}")),
+            Location::Object(object) => {
+                replaced::check_object(object, console).await?;
+                let upload = object.begin_upload(&console.env_lookup()).await;
+                upload.map(Self::Object).map_err(|error| anyhow!("Error writing snapshot: {error}"))
+            }
         }
     }
 
@@ -354,6 +354,7 @@ impl Sink {
                 let device = fs::OpenOptions::new().write(true).open(&path);
                 return Self::scratch(Some(device.map_err(failed)?));
             }
+            replaced::check_file(&path)?;
         }
         let scratch = tempfile::Builder::new()
             .prefix(".consul-snapshot-")

@@ -77,7 +77,7 @@ fn saves_a_file_that_only_the_owner_can_read() {
     let mock = saving(MockResponse::ok(archive.clone()));
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("a.snap");
-    fs::write(&file, "old").unwrap();
+    fs::copy(fixture("empty.snap"), &file).unwrap();
     fs::set_permissions(&file, fs::Permissions::from_mode(0o644)).unwrap();
     let link = dir.path().join("link.snap");
     std::os::unix::fs::symlink(&file, &link).unwrap();
@@ -94,6 +94,38 @@ fn saves_a_file_that_only_the_owner_can_read() {
     let mut names = names_in(dir.path());
     names.sort();
     assert_eq!(names, ["a.snap", "link.snap"]);
+}
+
+#[test]
+fn only_a_snapshot_or_an_empty_file_is_replaced() {
+    let source = fixture("full-0.7.1.snap");
+    let archive = fs::read(&source).unwrap();
+    let mock = saving(MockResponse::ok(archive.clone()));
+    let mut compressed = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    io::Write::write_all(&mut compressed, b"a dump of a database").unwrap();
+    let compressed = compressed.finish().unwrap();
+    for (content, is_replaced) in [
+        (&b""[..], true),
+        (&archive, true),
+        (&archive[..archive.len() / 2], true),
+        (b"age-encryption.org/v1\n-> X25519 abc\n", true),
+        (b"age-encryption.org/v1\n-> scrypt abc 18\n", false),
+        (IDENTITY.as_bytes(), false),
+        (&compressed, false),
+    ] {
+        for command in [&["save"][..], &["redact", source.to_str().unwrap()]] {
+            let dir = tempfile::tempdir().unwrap();
+            let file = dir.path().join("recovery.key");
+            fs::write(&file, content).unwrap();
+            let words = [&["snapshot"], command, &[file.to_str().unwrap()]].concat();
+            let printed = consul(&words, b"", &[("CONSUL_HTTP_ADDR", &mock.address)]);
+            assert_eq!(printed.status == 0, is_replaced, "{printed:?}");
+            if !is_replaced {
+                assert!(printed.error().contains("is no snapshot"), "{printed:?}");
+                assert_eq!(fs::read(&file).unwrap(), content);
+            }
+        }
+    }
 }
 
 #[test]
@@ -128,9 +160,9 @@ fn a_failed_save_leaves_no_file() {
         assert!(printed.error().starts_with(problem), "{}", printed.error());
         assert_eq!(names_in(dir.path()), [""; 0]);
 
-        fs::write(&file, "old").unwrap();
+        fs::write(&file, &archive).unwrap();
         assert_eq!(run(&mock, &["save", file.to_str().unwrap()], b"").status, 1);
-        assert_eq!(fs::read(&file).unwrap(), b"old");
+        assert_eq!(fs::read(&file).unwrap(), archive);
         assert_eq!(names_in(dir.path()), ["a.snap"]);
 
         let printed = run(&mock, &["save", "-"], b"");
@@ -988,8 +1020,8 @@ fn lists_a_store() {
     assert_eq!(json[3]["Verified"], true);
     assert_eq!(json[2]["Verified"], false);
     assert_eq!(
-        (&json[0]["Kept"], &json[3]["Kept"]),
-        (&json!("among the newest"), &json!("expired"))
+        [&json[0]["Kept"], &json[2]["Kept"], &json[3]["Kept"]],
+        ["among the newest", "expired", "as the last verified one"]
     );
 
     let words = ["snapshot", "list", "-retain=0", folder];
