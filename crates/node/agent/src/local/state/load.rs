@@ -28,8 +28,13 @@ impl State {
         for definition in definitions.services {
             self.put_defined_service(definition, now)?;
         }
+        let mut unrestored = Vec::new();
         for definition in persisted.services {
+            let key = definition.service.id.to_lowercase();
             self.restore_service(definition, now);
+            if !self.services.contains_key(&key) {
+                unrestored.push(key);
+            }
         }
         for (id, keys) in persisted.defined_checks {
             let service = self.services.get_mut(&id.to_lowercase());
@@ -41,6 +46,10 @@ impl State {
             self.put_defined_check(definition, now)?;
         }
         for definition in persisted.checks {
+            // The service's file stays, so a later start may restore it. Without its checks it would then look healthy.
+            if unrestored.contains(&definition.service_id.to_lowercase()) {
+                continue;
+            }
             let reason = persisted.reasons.get(&definition.id).cloned();
             self.restore_check(definition, reason, now);
         }

@@ -755,6 +755,25 @@ fn configured_definitions_replace_persisted_ones() {
 }
 
 #[test]
+fn a_service_that_cannot_be_restored_keeps_the_files_of_its_checks() {
+    let mut invalid = service("api", Vec::new());
+    invalid.service.name = Text::default();
+    let persisted = PersistedState {
+        services: vec![invalid],
+        defined_checks: Vec::new(),
+        reasons: BTreeMap::new(),
+        checks: vec![of("api", tcp("tcp"))],
+        states: Vec::new(),
+        results: Vec::new(),
+    };
+    let mut fixture = Fixture::new();
+    let now = fixture.now;
+    fixture.state.load(Definitions::default(), persisted, now).unwrap();
+    assert_eq!(fixture.ids(), [""; 0]);
+    assert!(fixture.state.take_effects().is_empty());
+}
+
+#[test]
 fn persisted_state_is_restored() {
     let reported = |id: &str, left| super::super::files::PersistedCheckState {
         id: id.into(),
