@@ -25,7 +25,7 @@ use telemetry::logging::{Facility, LogLevel};
 use uploader::{Continuous, Heartbeat};
 
 use self::layers::Layers;
-use self::storage::check_duplicates;
+use self::storage::merge_duplicates;
 use crate::client_env;
 use crate::token_source::Origin;
 
@@ -232,8 +232,7 @@ impl RawSettings {
         {
             bail!("{key} can't be combined with {DESTINATIONS}: move it into {DESTINATIONS}");
         }
-        check_duplicates(&all, warnings)?;
-        Ok(all)
+        Ok(merge_duplicates(all, warnings))
     }
 }
 

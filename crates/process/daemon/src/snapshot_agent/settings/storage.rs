@@ -1,8 +1,9 @@
 //! The settings of a destination: its store and its retention.
 
-use std::path::{self, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, anyhow, bail};
+use backup::location::real_path;
 use backup::stores::{Azure, AzureCloud, Gcs, S3, StoreSettings};
 use backup::{Defaulted, Retention};
 use config::field::{Text, Uint};
@@ -138,32 +139,31 @@ fn local_directory(setting: Text<'_>) -> Result<PathBuf> {
     bail!("{}: expected a directory, not a URL; {advice}", setting.path)
 }
 
-/// Rejects two destinations in one location, which would delete each other's snapshots.
-///
-/// Two spellings of one directory only cause a warning, because earlier releases start with them.
-pub(super) fn check_duplicates(all: &[Storage], warnings: &mut Vec<String>) -> Result<()> {
-    for (position, storage) in all.iter().enumerate() {
-        let location = location_of(&storage.destination);
-        for earlier in &all[..position] {
-            let other = location_of(&earlier.destination);
-            if other == location {
-                bail!("duplicate destination: {location}");
-            }
-            if directory_of(storage).is_some_and(|it| Some(it) == directory_of(earlier)) {
-                warnings.push(format!(
-                    "destinations {other} and {location} are one directory and delete each other's snapshots; \
-                     remove one of them"
-                ));
-            }
+/// Leaves one destination of each store, because two would delete each other's snapshots. It keeps what either would keep.
+pub(super) fn merge_duplicates(all: Vec<Storage>, warnings: &mut Vec<String>) -> Vec<Storage> {
+    let mut merged = Vec::<(String, Storage)>::new();
+    for storage in all {
+        let place = match &storage.destination {
+            StoreSettings::Local(dir) => real_path(dir).display().to_string(),
+            bucket => location_of(bucket),
+        };
+        let Some((_, first)) = merged.iter_mut().find(|(known, _)| *known == place) else {
+            merged.push((place, storage));
+            continue;
+        };
+        warnings.push(format!(
+            "the destinations {} and {} are one store, which gets each snapshot once and the longer retention",
+            location_of(&first.destination),
+            location_of(&storage.destination)
+        ));
+        first.retention = first.retention.at_least(storage.retention);
+        if first.defaulted != storage.defaulted {
+            // The recorded rules could be shorter than the explicit ones.
+            first.defaulted =
+                Defaulted { continuous: first.defaulted.continuous, ..Defaulted::default() };
         }
     }
-    Ok(())
-}
-
-/// Returns the absolute path of a local destination. Links are not followed, because a hanging mount would block the start.
-fn directory_of(storage: &Storage) -> Option<PathBuf> {
-    let StoreSettings::Local(dir) = &storage.destination else { return None };
-    path::absolute(dir).ok()
+    merged.into_iter().map(|(_, storage)| storage).collect()
 }
 
 /// Returns the path or URL of a destination.
@@ -172,14 +172,20 @@ pub(super) fn location_of(destination: &StoreSettings) -> String {
         StoreSettings::Local(dir) => dir.display().to_string(),
         StoreSettings::S3(s3) => {
             let name = &s3.static_snapshot_name;
-            format!("{}s3://{}/{}{name}", s3.endpoint, s3.bucket, directory_prefix(&s3.key_prefix))
+            let endpoint = s3.endpoint.trim_end_matches('/');
+            format!("{endpoint}s3://{}/{}{name}", s3.bucket, directory_prefix(&s3.key_prefix))
         }
         StoreSettings::Gcs(gcs) => {
-            format!("{}gs://{}/{}", gcs.endpoint, gcs.bucket, directory_prefix(&gcs.prefix))
+            format!(
+                "{}gs://{}/{}",
+                gcs.endpoint.trim_end_matches('/'),
+                gcs.bucket,
+                directory_prefix(&gcs.prefix)
+            )
         }
         StoreSettings::Azure(azure) => format!(
             "{}az://{}/{}/{}",
-            azure.endpoint,
+            azure.endpoint.trim_end_matches('/'),
             azure.account_name,
             azure.container_name,
             directory_prefix(&azure.prefix)

@@ -308,16 +308,6 @@ fn reports_invalid_settings() {
             r#"{"backup_destinations": {"google_storage": [{"bucket": "a"}, {}]}}"#,
             "backup_destinations.google_storage[1]: missing google_storage.bucket",
         ),
-        (
-            &[],
-            r#"{"backup_destinations": {"local_storage": [{"path": "/a", "retain": 3}, {"path": "/a"}]}}"#,
-            "duplicate destination: /a",
-        ),
-        (
-            &[],
-            r#"{"backup_destinations": {"aws_storage": [{"s3_bucket": "a"}, {"s3_bucket": "a", "s3_key_prefix": "/consul-snapshot/"}]}}"#,
-            "duplicate destination: s3://a/consul-snapshot/",
-        ),
     ];
     for (args, file, message) in cases {
         assert_eq!(resolve(args, file, &[]).err().as_deref(), Some(*message));
@@ -380,17 +370,34 @@ fn lists_changed_keys() {
 }
 
 #[test]
-fn two_spellings_of_one_directory_cause_a_warning() {
-    let absolute = std::env::current_dir().unwrap().join("s");
-    for (other, count) in [("s/", 1), ("./s", 1), (absolute.to_str().unwrap(), 1), ("s/t", 0)] {
-        let file = serde_json::json!({"backup_destinations": {"local_storage": [{"path": "s"}, {"path": other}]}});
-        let warnings = resolve(&[], &file.to_string(), &[]).unwrap().warnings;
-        assert_eq!(
-            warnings.iter().filter(|it| it.contains("one directory")).count(),
-            count,
-            "{other}"
-        );
+fn two_spellings_of_one_store_are_one_destination_with_the_longer_retention() {
+    let retained = |destinations: serde_json::Value| {
+        let file = serde_json::json!({"backup_destinations": destinations});
+        let settings = resolve(&[], &file.to_string(), &[]).unwrap();
+        Vec::from_iter(settings.destinations.iter().map(|storage| storage.retention.newest))
+    };
+    let links = tempfile::tempdir().unwrap();
+    let here = std::env::current_dir().unwrap();
+    std::os::unix::fs::symlink(&here, links.path().join("link")).unwrap();
+    let absolute = here.join("s").display().to_string();
+    let linked = links.path().join("link/s").display().to_string();
+    for (other, expected) in [
+        ("s", &[9][..]),
+        ("s/", &[9]),
+        ("./s", &[9]),
+        ("src/../s", &[9]),
+        (&absolute, &[9]),
+        (&linked, &[9]),
+        ("s/t", &[3, 9]),
+    ] {
+        let both = serde_json::json!([{"path": "s", "retain": 3}, {"path": other, "retain": 9}]);
+        assert_eq!(retained(serde_json::json!({"local_storage": both})), expected, "{other}");
     }
+    let both = serde_json::json!([
+        {"s3_bucket": "a", "retain": 3},
+        {"s3_bucket": "a", "s3_key_prefix": "/consul-snapshot/", "retain": 0},
+    ]);
+    assert_eq!(retained(serde_json::json!({"aws_storage": both})), [0]);
 }
 
 #[test]
