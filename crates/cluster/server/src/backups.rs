@@ -5,11 +5,13 @@
 //! Start with `destinations.rs` and `verdict.rs`; `duty.rs` shows the verdict as a check.
 
 mod carrier;
+mod configured;
 mod destinations;
 pub(crate) mod duty;
 mod handle;
 pub(crate) mod orphans;
 mod settings;
+mod spellings;
 pub(crate) mod store_tests;
 mod sync;
 mod tracker;
@@ -54,6 +56,7 @@ pub(crate) async fn execute(
             backups.leadership.ensure_consistency(Consistency::Default).await?;
             // An operator who has just moved the recovery key expects to see that.
             store_tests::ask_all(backups).await;
+            configured::resolve(backups).await;
         }
         Request::Configure(change) => {
             let accessor = backups.resolver.accessor(&backups.local.state.view(), &options.token);
@@ -153,7 +156,8 @@ pub(crate) fn status(backups: &BackupTracker) -> Status {
         Status { is_data_only: !can_be_rebuilt && status.state != State::None, ..status }
     };
     if elected_ms.is_some() {
-        let (tests, problems) = store_tests::results(backups, &settings.stores);
+        let (tests, mut problems) = store_tests::results(backups, &settings.stores);
+        problems.extend(configured::problems(backups, &settings));
         return Status { tests, ..judge(settings, problems) };
     }
     let told = backups.told.lock().clone();
@@ -206,9 +210,11 @@ pub(crate) fn first_continuous(backups: &BackupTracker) -> Option<String> {
     })
 }
 
-/// Returns whether there is or was a backup. Without one, no timer runs and no message is sent.
+/// Returns whether there is, was or should be a backup. Without one, no timer runs and no message is sent.
 fn is_in_use(backups: &BackupTracker) -> bool {
-    backups.local.state.view().backup().is_some() || !backups.read(Destinations::is_empty)
+    backups.local.state.view().backup().is_some()
+        || !backups.read(Destinations::is_empty)
+        || configured::is_relevant(backups)
 }
 
 /// Waits for the next tick, or for the first backup.

@@ -256,9 +256,9 @@ declare! {
     }
 
     "Backup" {
-        /// stores that a cluster made by `init` is [backed up](../guides/backup.md) to; on every server, this also allows them
+        /// stores in which a cluster without a [backup](../reference/backup.md#stores) begins one; on every server, this also allows them
         backup_stores "backup.stores": List => restart!(backup.stores);
-        /// public keys to which `init` encrypts the backup; default: that of a new `recovery.key` in the data directory
+        /// public keys to which a new backup is encrypted; default with `init`: that of a new `recovery.key` in the data directory
         backup_encrypt_to "backup.encrypt_to": List => restart!(backup.recipients), secret;
         /// further directories, and URLs that choose a host or credentials, in or below which this server may keep a backup
         backup_allow "backup.allow": List => restart!(backup.allowed);

@@ -60,6 +60,11 @@ pub(super) fn next_version(version: u64, now_ms: u64) -> u64 {
     version.saturating_add(1).max(now_ms)
 }
 
+/// Returns whether a key is a store of the settings, and not the name that a snapshot agent gives.
+fn is_store(key: &str) -> bool {
+    matches!(StoreLocation::from(key), StoreLocation::Other(_))
+}
+
 fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
@@ -130,6 +135,12 @@ impl Destinations {
         self.0.destinations.get(store).filter(|it| !it.is_removed && it.own_name.is_some())
     }
 
+    /// Returns the stores that an operator has removed from the servers' settings.
+    pub(super) fn removed_stores(&self) -> impl Iterator<Item = &String> {
+        let removed = self.0.destinations.iter().filter(|(_, entry)| entry.is_removed);
+        removed.map(|(key, _)| key).filter(|key| is_store(key))
+    }
+
     /// Returns the key of the servers' store with this name.
     fn store_named(&self, name: &str) -> Option<String> {
         let is_named = |key: &str, it: &Destination| {
@@ -175,7 +186,9 @@ impl Destinations {
         if known.is_none() && self.0.destinations.len() >= DESTINATIONS_MAX {
             let all = self.0.destinations.iter();
             let all = all.filter(|(key, it)| it.is_removed || self.is_superseded(key, it));
-            let Some((oldest, _)) = all.min_by_key(|(_, it)| it.version) else { return false };
+            // A removed store goes last, since a server's configuration would bring it back.
+            let oldest = all.min_by_key(|(key, entry)| (is_store(key), entry.version));
+            let Some((oldest, _)) = oldest else { return false };
             let oldest = oldest.clone();
             self.0.destinations.remove(&oldest);
         }

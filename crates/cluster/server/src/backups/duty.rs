@@ -14,10 +14,14 @@ use state::{Read as _, View, WatchSet};
 use tokio::time::Instant;
 
 use super::verdict::GRACE_MS;
-use super::{ASK_INTERVAL, BackupTracker, carrier, store_tests};
+use super::{ASK_INTERVAL, BackupTracker, carrier, configured, store_tests};
 
 /// Runs while this server leads. Never returns.
 pub(crate) async fn run(backups: &BackupTracker) {
+    tokio::join!(biased; publish(backups), configured::run(backups));
+}
+
+async fn publish(backups: &BackupTracker) {
     let (started, mut logged, mut last_error) = (Instant::now(), Vec::new(), None);
     let mut asked = None::<(Instant, State)>;
     loop {
@@ -58,7 +62,9 @@ async fn observe(backups: &BackupTracker, asked: &mut Option<(Instant, State)>) 
         }
     }
     let status = super::status(backups);
-    if asked.is_some_and(|(at, state)| at.elapsed() < ASK_INTERVAL && state == status.state) {
+    let is_recent =
+        asked.is_some_and(|(at, state)| at.elapsed() < ASK_INTERVAL && state == status.state);
+    if is_recent || !super::is_in_use(backups) {
         return status;
     }
     *asked = Some((Instant::now(), status.state));

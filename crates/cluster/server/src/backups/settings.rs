@@ -9,6 +9,7 @@ use model::{Command, Error};
 use rpc::Consistency;
 
 use super::destinations::{self, DESTINATIONS_MAX, Destinations, NAME_MAX};
+use super::spellings::Spellings;
 use super::{BackupTracker, carrier, trial};
 use crate::local::config::BackupFounding;
 use crate::proposer::stamp::Author;
@@ -27,12 +28,18 @@ pub(super) async fn configure(
     backups.leadership.ensure_consistency(Consistency::Consistent).await?;
     let status = super::status(backups);
     let (mut settings, mut forgotten) = (status.settings.clone(), Vec::new());
+    let named =
+        change.add.iter().take(STORES_MAX + 1).chain(change.remove.iter().take(DESTINATIONS_MAX));
+    let spellings = spellings(backups, named.cloned().collect(), &settings).await;
     for wanted in &change.remove {
         let mut known = status.destinations.iter();
         let exact = known.clone().find(|it| {
             [Some(&it.id), Some(&it.name.name()), it.store.as_ref()].contains(&Some(wanted))
         });
-        let found = exact.or_else(|| known.find(|it| it.name.to_string() == *wanted));
+        let shown = known.clone().find(|known| known.name.to_string() == *wanted);
+        let is_wanted = |store: &String| spellings.is_same(&status.settings.url(store), wanted);
+        let respelled = known.find(|known| known.store.as_ref().is_some_and(is_wanted));
+        let found = exact.or(shown).or(respelled);
         let found = found.ok_or_else(|| {
             let wanted = destinations::name(wanted);
             Error::Invalid(format!(
@@ -48,7 +55,7 @@ pub(super) async fn configure(
             check_store(backups, store)?;
             // Two entries for one place would remove each other's snapshots.
             if let Some(old) =
-                settings.stores.iter().find(|it| is_same(backups, &settings.url(it), store))
+                settings.stores.iter().find(|it| spellings.is_same(&settings.url(it), store))
             {
                 let is_used = |table: &Destinations| {
                     table.of_store(old).is_some_and(|it| it.is_used || it.snapshot > 0)
@@ -115,8 +122,16 @@ fn check_store(backups: &BackupTracker, store: &str) -> Result<(), Error> {
     checked.map_err(|why| Error::Invalid(format!("{} cannot use {shown}: {why}", config.node_name)))
 }
 
-fn is_same(backups: &BackupTracker, one: &str, other: &str) -> bool {
-    backups.local.config.backup.check.as_ref().is_some_and(|check| check.is_same(one, other))
+/// Resolves the `named` stores, and those of the settings with which they are compared.
+async fn spellings(
+    backups: &BackupTracker,
+    mut named: Vec<String>,
+    settings: &Settings,
+) -> Spellings {
+    if !named.is_empty() {
+        named.extend(settings.stores.iter().map(|store| settings.url(store)));
+    }
+    Spellings::resolve(backups.local.config.backup.check.clone(), named).await
 }
 
 fn check_recipients(backups: &BackupTracker, recipients: &[String]) -> Result<(), Error> {
@@ -169,11 +184,16 @@ pub(crate) async fn found(backups: &BackupTracker) {
     let Some(founding) = founding.filter(|_| !backups.has_founded.load(Relaxed)) else {
         return;
     };
+    if !founding.is_rebuild && founding.stores.is_empty() {
+        return;
+    }
     while backups.local.state.view().backup().is_none() {
         let recorded = || carrier::recorded_backup(&backups.local.state.view());
         let inherited =
             founding.inherited.clone().or_else(recorded).filter(|_| founding.is_rebuild);
-        let is_same = |one: &str, other: &str| one == other || is_same(backups, one, other);
+        let named = founding.stores.iter().chain(&founding.restored_from).cloned().collect();
+        let spellings = spellings(backups, named, &inherited.clone().unwrap_or_default()).await;
+        let is_same = |one: &str, other: &str| spellings.is_same(one, other);
         let lost = inherited.as_ref().map(|it| it.stores.clone()).unwrap_or_default();
         let Some(settings) = first_settings(founding, inherited, &is_same) else {
             tracing::warn!(

@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout};
 
 use super::{BackupTracker, destinations};
+use crate::local::config::BackupConfig;
 
 /// The beginning of all messages about backups. A message of the log begins with its version, which is never 0.
 const SUBJECT: &[u8] = b"\0backups";
@@ -45,6 +46,12 @@ pub(super) struct SelfTestResults {
     recovery_key: Option<String>,
     /// By the store: the [number](Call::number) before its last test, and why that has failed.
     pub(super) stores: BTreeMap<String, (u64, Option<String>)>,
+    /// The stores of its configuration.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) configured: Vec<String>,
+    /// Whether it has made its cluster with `-clone` or `-no-backup`.
+    #[serde(default, skip_serializing_if = "model::is_default")]
+    pub(super) ignores_configured: bool,
 }
 
 /// What one server knows of the tests.
@@ -55,6 +62,22 @@ pub(super) struct Tests {
     pub(super) own: SelfTestResults,
     /// The last answer of each other server to this leader; `None` if it doesn't know the call.
     pub(super) answers: BTreeMap<NodeId, Option<SelfTestResults>>,
+}
+
+impl Tests {
+    pub(super) fn new(config: &BackupConfig) -> Self {
+        let own = SelfTestResults {
+            configured: config.stores.clone(),
+            ignores_configured: config.ignores_configured,
+            ..SelfTestResults::default()
+        };
+        Self { own, ..Self::default() }
+    }
+
+    /// Returns the results of this server, and of those that have answered it.
+    pub(super) fn all(&self) -> impl Iterator<Item = &SelfTestResults> {
+        self.answers.values().flatten().chain([&self.own])
+    }
 }
 
 fn encode(value: &impl Serialize) -> Bytes {
@@ -88,9 +111,6 @@ pub(crate) async fn answer(backups: &BackupTracker, message: &[u8]) -> Bytes {
 
 /// Asks each other server. The last answer of one that is silent stays.
 pub(super) async fn ask_all(backups: &BackupTracker) {
-    if !super::is_in_use(backups) {
-        return;
-    }
     look_for_key(backups).await;
     let (local, number) = (&*backups.local, backups.tests.lock().number);
     let call =
@@ -103,6 +123,8 @@ pub(super) async fn ask_all(backups: &BackupTracker) {
     };
     let answers = join_all(local.peers().into_iter().map(ask)).await;
     backups.tests.lock().answers.extend(answers.into_iter().flatten());
+    // An answer may name the first configured store.
+    backups.notify();
 }
 
 /// Returns each server's test of each store, and the problems of the servers.

@@ -13,6 +13,7 @@ use tokio::sync::futures::Notified;
 use tokio::time::Instant;
 
 use super::destinations::{self, DESTINATIONS_MAX, Destinations};
+use super::spellings::Spellings;
 use super::store_tests::Tests;
 use crate::access::Resolver;
 use crate::leadership::LeaderTracker;
@@ -39,6 +40,8 @@ pub(crate) struct BackupTracker {
     /// The rows until the log has any.
     first_rows: Rows,
     pub(super) tests: Mutex<Tests>,
+    /// The configured stores, and those with which the leader compares them.
+    pub(super) spellings: Mutex<Spellings>,
     /// The last verdict of another leader, and when it came.
     pub(super) told: Mutex<Option<(Instant, Status)>>,
     /// The end of history at each tick, oldest first, from which lags are measured without a read of the journal.
@@ -80,6 +83,7 @@ impl BackupTracker {
         trust: Arc<Trust>,
         first_rows: Rows,
     ) -> Self {
+        let tests = Mutex::new(Tests::new(&local.config.backup));
         Self {
             local,
             leadership,
@@ -88,7 +92,8 @@ impl BackupTracker {
             trust,
             table: Mutex::default(),
             first_rows,
-            tests: Mutex::default(),
+            tests,
+            spellings: Mutex::default(),
             told: Mutex::default(),
             samples: Mutex::default(),
             holders: Mutex::default(),

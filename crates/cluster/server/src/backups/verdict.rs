@@ -55,18 +55,18 @@ impl Facts<'_> {
         });
         let destinations = Vec::from_iter(own.chain(agents));
         let has = |state| destinations.iter().any(|it| it.state == state);
-        let state = if destinations.is_empty() {
-            State::None
-        } else if has(State::Failing) || !problems.is_empty() {
+        let state = if has(State::Failing) || !problems.is_empty() {
             State::Failing
+        } else if destinations.is_empty() {
+            State::None
         } else if has(State::Starting) {
             State::Starting
         } else {
             State::Ok
         };
         let rehearsal = self.table.rehearsal().cloned();
-        let rehearsal_due =
-            RehearsalDue::after(rehearsal.as_ref(), self.now_ms).filter(|_| state != State::None);
+        let rehearsal_due = RehearsalDue::after(rehearsal.as_ref(), self.now_ms)
+            .filter(|_| !destinations.is_empty());
         Status {
             state,
             problems,

@@ -87,6 +87,51 @@ async fn checks(cluster: &Cluster) -> Vec<String> {
     read.await.unwrap().response.iter().map(|it| it.status.to_string()).collect()
 }
 
+/// Forms a cluster whose third server has `/shelf` in its configuration, and whose first may have made it with `-no-backup`.
+async fn with_configured_store(ignores_configured: bool) -> TestServers {
+    let mut env = TestServers::pool(1);
+    for id in 1..=3 {
+        let mut config = watching(server_config(id));
+        config.backup.ignores_configured = ignores_configured && id == 1;
+        config.backup.stores.extend((id == 3).then(|| "/shelf".to_owned()));
+        Box::pin(env.run_with_config(config, id, BootstrapMode::Expect(3))).await;
+        env.join(id).await;
+    }
+    env.voters(3).await;
+    env
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_configured_store_is_a_problem_until_it_is_used_or_removed() {
+    let env = with_configured_store(false).await;
+    let cluster = env.cluster(env.follower().await);
+    let unused = status(&cluster).await;
+    assert_eq!(unused.state, State::Failing);
+    assert!(unused.all_problems()[0].contains("consul snapshot configure"), "{unused:?}");
+    ask(&cluster, add("/shelf")).await.unwrap();
+    assert_eq!(status(&cluster).await.problems, []);
+    let remove = Change { remove: vec!["/shelf".to_owned()], ..Change::default() };
+    ask(&cluster, Request::Configure(remove)).await.unwrap();
+    assert_eq!(status(&cluster).await.state, State::None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cluster_without_a_backup_by_choice_remembers_that_without_its_first_server() {
+    let mut env = with_configured_store(true).await;
+    assert_eq!(status(&env.cluster(2)).await.state, State::None);
+    sleep(30 * SECOND).await;
+    // The next leader has heard nothing from the first server.
+    for id in 1..=3 {
+        env.kill(id).await;
+    }
+    for id in 2..=3 {
+        let mut config = watching(server_config(id));
+        config.backup.stores.push("/shelf".to_owned());
+        Box::pin(env.run_with_config(config, id, BootstrapMode::Expect(3))).await;
+    }
+    assert_eq!(status(&env.cluster(env.leader().await)).await.state, State::None);
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_stopped_backup_is_an_alarm_until_an_operator_removes_it() {
     let mut env = three_servers().await;

@@ -51,6 +51,11 @@ pub enum Problem {
     /// The server with this name has tested this store, and failed for this reason.
     #[error("{0} cannot use {1}: {2}")]
     Unusable(String, String, String),
+    /// The server with this name has this store in its configuration, and this command would back up to it.
+    #[error(
+        "{0} has {1} in backup.stores, but nothing is saved there; remove it from that setting, or run: {2}"
+    )]
+    Unused(String, String, String),
     /// The server with this name has no leader, which alone knows the destinations.
     #[error("{0} has no leader, so it can't tell what the stores have; see 'consul doctor'")]
     NoLeader(String),

@@ -7,9 +7,9 @@ use crate::keys::Values;
 /// The settings of backups. The server checks the stores and the keys when it starts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BackupConfig {
-    /// The stores that `init` begins with.
+    /// The stores that a cluster without a backup begins with.
     pub stores: Vec<String>,
-    /// The recipients that `init` begins with.
+    /// The recipients that it begins with.
     pub recipients: Vec<Secret>,
     /// The places that this server may use beside `stores`.
     pub allowed: Vec<String>,

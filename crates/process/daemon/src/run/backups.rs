@@ -13,7 +13,10 @@ use std::time::Duration;
 
 use agent::Agent;
 use anyhow::{Context as _, Result};
+use backup::location::parse_store;
+use backup::stores::process_env;
 use config::Settings;
+use snapshots::seal::Recipient;
 use tokio::sync::oneshot;
 use uploader::Heartbeat;
 
@@ -32,12 +35,31 @@ use super::threads::tasks::{spawn_until, until};
 pub(super) fn server_config(settings: &Settings) -> Result<server::BackupConfig> {
     heartbeat(settings)?;
     let dir = settings.node.data_dir.as_deref();
+    let founding = founding::read(settings)?;
+    // What is no public key may be a secret one, and must not leave this server.
+    let keys = settings.backup.recipients.iter().map(|key| key.0.to_string().parse::<Recipient>());
+    let recipients = keys.collect::<Result<Vec<_>, _>>().unwrap_or_else(|error| {
+        tracing::error!("backup.encrypt_to: {error}");
+        Vec::new()
+    });
     Ok(server::BackupConfig {
-        founding: founding::read(settings)?,
+        stores: settings.backup.stores.iter().map(|store| shown_store(store)).collect(),
+        recipients: recipients.iter().map(Recipient::to_string).collect(),
+        ignores_configured: founding::ignores_configured(settings, founding.as_ref()),
+        founding,
         check: Some(Arc::new(Places::new(settings))),
         recovery_key: dir.map(founding::recovery_key),
         has_check: true,
     })
+}
+
+/// Returns a configured store as the verdict may show it.
+fn shown_store(store: &str) -> String {
+    match parse_store(store, &process_env) {
+        Err(error) if error.has_secret || store.contains('@') => "a URL with a secret".to_owned(),
+        Err(_) => store.split('?').next().unwrap_or_default().to_owned(),
+        Ok(_) => normalize_store(store),
+    }
 }
 
 fn heartbeat(settings: &Settings) -> Result<Option<Heartbeat>> {
@@ -52,9 +74,8 @@ pub(super) fn start(settings: &Settings, node: &Node, agent: &Agent) {
     let Role::Server(server) = &node.role else { return tidy(node.cluster.clone()) };
     let (backups, places) = (server.backups(), Arc::new(Places::new(settings)));
     tidy(backups.cluster());
-    let wanted = settings.backup.stores.iter().map(|it| normalize_store(it)).collect();
     let probe = probe::Probe { backups: backups.clone(), places: Arc::clone(&places) };
-    node.add_task(|stop| spawn_until(stop, Arc::new(probe).run(wanted)));
+    node.add_task(|stop| spawn_until(stop, Arc::new(probe).run()));
     let host = engine::Host {
         node: settings.node.name.clone(),
         agent: agent.clone(),

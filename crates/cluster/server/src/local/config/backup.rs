@@ -25,8 +25,21 @@ pub trait CheckSetting: Send + Sync {
     /// If this server could not save a backup there.
     fn test(self: Arc<Self>, store: String) -> BoxFuture<'static, Result<(), InvalidSetting>>;
 
-    /// Returns whether two stores are one place, whatever their parameters.
+    /// Returns whether a store has nothing of any backup, within 15 s.
+    ///
+    /// # Errors
+    /// If it can't be listed.
+    fn is_empty(self: Arc<Self>, store: String)
+    -> BoxFuture<'static, Result<bool, InvalidSetting>>;
+
+    /// Returns a store without the symbolic links of its path, within 2 s.
+    fn resolve(&self, store: String) -> BoxFuture<'static, String>;
+
+    /// Returns whether two stores are one place, whatever their parameters. It follows no link.
     fn is_same(&self, one: &str, other: &str) -> bool;
+
+    /// Returns whether a store is at or below a place. It follows no link.
+    fn is_within(&self, store: &str, place: &str) -> bool;
 
     /// Checks a recipient.
     ///
@@ -40,6 +53,12 @@ pub trait CheckSetting: Send + Sync {
 pub struct BackupConfig {
     /// The backup that the cluster begins with, if this server founds it.
     pub founding: Option<BackupFounding>,
+    /// The stores of its configuration, which the cluster is expected to use.
+    pub stores: Vec<String>,
+    /// The valid public keys of its configuration.
+    pub recipients: Vec<String>,
+    /// Whether it has made its cluster with `-clone` or `-no-backup`.
+    pub ignores_configured: bool,
     /// Checks new settings. Without it, all are accepted.
     pub check: Option<Arc<dyn CheckSetting>>,
     /// Where `-init` has written the key of the backup. It is a problem while that file exists.

@@ -15,7 +15,7 @@ use server::{BackupFounding, CheckSetting as _};
 use snapshots::seal::{ExposeSecret as _, Identities, Recipient};
 
 use super::Later;
-use super::places::{Places, normalize_store};
+use super::places::{Places, normalize_store, resolve_links};
 use crate::run::{data_dir, identity, say};
 
 /// How long a store has to answer a check.
@@ -51,7 +51,33 @@ pub(super) fn read(settings: &Settings) -> Result<Option<BackupFounding>> {
     plan.with_context(|| format!("reading {}", path.display()))
 }
 
+/// Returns whether this server has made its cluster with `-clone` or `-no-backup`.
+pub(super) fn ignores_configured(settings: &Settings, plan: Option<&BackupFounding>) -> bool {
+    if plan.is_some_and(|plan| plan.names_all_stores && plan.stores.is_empty()) {
+        return true;
+    }
+    let Some(dir) = &settings.node.data_dir else { return false };
+    matches!(Directory::of(dir).load(), Ok(Some(identity)) if identity.is_clone)
+}
+
+/// Returns the stores of the configuration, each place once.
+fn distinct_stores(settings: &Settings, places: &Places) -> Vec<String> {
+    let mut stores = Vec::new();
+    let mut resolved = Vec::<String>::new();
+    for store in &settings.backup.stores {
+        let store = normalize_store(store);
+        let real = resolve_links(&store);
+        if !resolved.iter().any(|known| places.is_same(known, &real)) {
+            resolved.push(real);
+            stores.push(store);
+        }
+    }
+    stores
+}
+
 /// Plans the backup of the cluster that `-init` is about to make. It does nothing if the data directory has a cluster.
+///
+/// With `is_declined`, the cluster gets no store, whatever the configuration names.
 ///
 /// # Errors
 /// If a store or a recipient is invalid, or a clone would write to the store of its original.
@@ -66,19 +92,21 @@ pub fn plan_backup(
     if identity::has_log(dir) {
         return Ok(None);
     }
+    let is_declined = false;
     let (given, path) = (&settings.backup, plan_file(dir));
-    let stores = Vec::from_iter(given.stores.iter().map(|it| normalize_store(it)));
+    let places = Places::new(settings);
+    let stores = if is_declined { Vec::new() } else { distinct_stores(settings, &places) };
     if let Some(clone) = rebuild.filter(|it| it.is_clone) {
+        let source = resolve_links(&normalize_store(clone.source));
         ensure!(
-            !stores
-                .iter()
-                .any(|it| Places::new(settings).is_same(it, &normalize_store(clone.source))),
+            !stores.iter().any(|store| places.is_same(&resolve_links(store), &source)),
             "a clone can't back up to {}, the store of its original; remove it from -backup and backup.stores",
             clone.source
         );
     }
     let rebuild = rebuild.filter(|it| !it.is_clone);
-    if stores.is_empty() && rebuild.is_none() && !path.exists() {
+    let has_no_plan = stores.is_empty() && rebuild.is_none() && !is_declined;
+    if has_no_plan && !path.exists() {
         ensure!(given.recipients.is_empty(), "backup.encrypt_to needs -backup");
         return Ok(None);
     }
@@ -87,9 +115,10 @@ pub fn plan_backup(
     if path.exists() {
         fs::remove_file(&path).with_context(|| format!("removing {}", path.display()))?;
     }
-    if stores.is_empty() && rebuild.is_none() {
+    if has_no_plan {
         return Ok(None);
     }
+    // The plan of that attempt has permitted its stores.
     let places = Places::new(settings);
     for store in &stores {
         places.open(store).context("-backup")?;
@@ -101,7 +130,7 @@ pub fn plan_backup(
     let recipients = given.recipients.iter().map(|it| it.0.to_string().parse::<Recipient>());
     let recipients: Result<Vec<_>, _> = recipients.collect();
     let recipients = recipients.map_err(|why| anyhow!("backup.encrypt_to: {why}"))?;
-    let names_all_stores = rebuild.is_some_and(|it| it.names_all_stores);
+    let names_all_stores = is_declined || rebuild.is_some_and(|it| it.names_all_stores);
     let source = rebuild.map(|it| it.source).filter(|it| !names_all_stores && is_store(it));
     Ok(Some(BackupPlan(BackupFounding {
         stores,

@@ -6,7 +6,7 @@
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
-use backup::location::{InvalidLocation, parse_store, split_parameters};
+use backup::location::{InvalidLocation, parse_store, real_path, split_parameters};
 use backup::stores::{Layout, StoreError, StoreSettings, Timeouts, process_env as env};
 use config::Settings;
 use futures::future::BoxFuture;
@@ -44,6 +44,35 @@ pub fn normalize_store(store: &str) -> String {
             format!("{}{parameters}", place.trim_end_matches('/'))
         }
     }
+}
+
+/// Returns a store without the symbolic links of its path. It may block for 2 s.
+pub(super) fn resolve_links(store: &str) -> String {
+    if store.starts_with('/') {
+        real_path(Path::new(store)).display().to_string()
+    } else {
+        store.to_owned()
+    }
+}
+
+/// Returns what the spellings of a store have in common: its service with the bucket, and its path there.
+fn place_of(store: &str) -> (String, PathBuf) {
+    let Ok(settings) = parse_store(store, &env) else {
+        return (split_parameters(store).0.trim_end_matches('/').to_owned(), PathBuf::new());
+    };
+    let bucket = match &settings {
+        StoreSettings::Local(dir) => return (String::new(), dir.clone()),
+        StoreSettings::S3(s3) => format!("s3://{}", s3.bucket),
+        StoreSettings::Gcs(gcs) => format!("gs://{}", gcs.bucket),
+        StoreSettings::Azure(azure) => {
+            let is_usual = azure.endpoint.ends_with(AZURE_DOMAINS[0]);
+            let host = if is_usual { "" } else { &azure.endpoint };
+            format!("{host} az://{}/{}", azure.account_name, azure.container_name)
+        }
+    };
+    let parameters = settings.parameters();
+    let endpoint = parameters.get("endpoint").unwrap_or_default().trim_end_matches('/');
+    (format!("{endpoint} {bucket}"), settings.prefix().trim_matches('/').into())
 }
 
 /// A store that may know more than the source of a rebuild.
@@ -151,14 +180,28 @@ impl CheckSetting for Places {
         Box::pin(async { Ok(super::probe::test_new(self, store).await?) })
     }
 
+    fn is_empty(
+        self: Arc<Self>,
+        store: String,
+    ) -> BoxFuture<'static, Result<bool, InvalidSetting>> {
+        Box::pin(async { Ok(super::probe::is_empty(self, store).await?) })
+    }
+
+    fn resolve(&self, store: String) -> BoxFuture<'static, String> {
+        Box::pin(async {
+            let given = store.clone();
+            super::on_thread(async move || resolve_links(&given)).await.unwrap_or(store)
+        })
+    }
+
     fn is_same(&self, one: &str, other: &str) -> bool {
-        let place = |store| {
-            let parameters = parse_store(store, &env).map(|it| it.parameters()).unwrap_or_default();
-            let service =
-                ["endpoint", "account"].map(|name| parameters.get(name).map(str::to_owned));
-            (split_parameters(store).0.trim_end_matches('/'), service)
-        };
-        place(one) == place(other)
+        place_of(one) == place_of(other)
+    }
+
+    fn is_within(&self, store: &str, place: &str) -> bool {
+        let (service, path) = place_of(store);
+        let (outer_service, outer_path) = place_of(place);
+        service == outer_service && path.starts_with(outer_path)
     }
 
     fn recipient(&self, recipient: &str) -> Result<(), InvalidSetting> {
@@ -209,5 +252,24 @@ mod tests {
         let is_same = |other| Places::default().is_same("s3://b/p", other);
         assert!(is_same("s3://b/p/?region=a") && !is_same("s3://b/p?endpoint=http://a.test"));
         assert!(Path::new(&normalize_store("backups")).is_absolute());
+    }
+
+    #[test]
+    fn stores_are_compared_by_their_place() {
+        let places = Places::default();
+        for (one, other, is_same, is_within) in [
+            ("/a/b/", "/a//b", true, true),
+            ("/a/b", "/a", false, true),
+            ("/ab", "/a", false, false),
+            ("s3://b/p?region=a&profile=c", "s3://b/p/?profile=c&region=a", true, true),
+            ("s3://b/p?endpoint=http://a.test/", "s3://b/p?endpoint=http://a.test", true, true),
+            ("s3://b/p", "s3://b", false, true),
+            ("s3://b/p", "gs://b/p", false, false),
+            ("az://acme.blob.core.windows.net/box/p", "az://box/p?account=acme", true, true),
+            ("az://acme.example.org/box/p", "az://box/p?account=acme", false, false),
+        ] {
+            let found = (places.is_same(one, other), places.is_within(one, other));
+            assert_eq!(found, (is_same, is_within), "{one} {other}");
+        }
     }
 }

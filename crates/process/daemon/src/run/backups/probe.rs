@@ -55,9 +55,9 @@ pub(super) struct Probe {
 }
 
 impl Probe {
-    /// Tests the configured stores. `wanted` are those of this server's `-backup`. Never returns.
-    pub(super) async fn run(self: Arc<Self>, mut wanted: Vec<String>) {
-        let (mut current, mut ticks) = (Arc::<Settings>::default(), 0_u32);
+    /// Tests the cluster's stores. Never returns.
+    pub(super) async fn run(self: Arc<Self>) {
+        let mut current = Arc::<Settings>::default();
         loop {
             let number = self.backups.wanted_test(None).await;
             let tests = join_all(current.stores.iter().map(|it| self.watch(&current, it, number)));
@@ -68,18 +68,7 @@ impl Probe {
                         _ = self.backups.wanted_test(Some(number)) => true,
                         () = scheduler::grid::sleep(TICK) => false,
                     };
-                    let settings = self.backups.settings();
-                    // A server that has just joined may not have applied them yet.
-                    ticks = ticks.saturating_add(settings.is_some().into());
-                    if let Some(settings) = settings.as_ref().filter(|_| ticks > 5) {
-                        for store in wanted.drain(..).filter(|it| !settings.stores.contains(it)) {
-                            tracing::warn!(
-                                "the cluster is not backed up to {store}, since -backup only allows it here; run: consul snapshot configure {}",
-                                wire::shell::quote(&store)
-                            );
-                        }
-                    }
-                    let settings = settings.unwrap_or_else(|| Arc::clone(&current));
+                    let settings = self.backups.settings().unwrap_or_else(|| Arc::clone(&current));
                     if is_asked || settings != current {
                         return settings;
                     }
@@ -138,6 +127,20 @@ pub(super) async fn test_new(places: Arc<Places>, store: String) -> Result<(), F
         timeout(NEW_TIMEOUT, both).await.unwrap_or(Err(Failure::Timeout(NEW_TIMEOUT)))
     });
     testing.await.unwrap_or(Err(Failure::NotRun))
+}
+
+/// Returns whether a store has no snapshot, no owner and no changes.
+pub(super) async fn is_empty(places: Arc<Places>, store: String) -> Result<bool, Failure> {
+    let listing = super::on_thread(async move || {
+        let store = places.open(&store)?;
+        let list = async {
+            let inventory = store.inventory().await?;
+            let changes = store.list_changes_after(None, 1).await?;
+            Ok(inventory.snapshots.is_empty() && inventory.record.is_none() && changes.is_empty())
+        };
+        timeout(NEW_TIMEOUT, list).await.unwrap_or(Err(Failure::Timeout(NEW_TIMEOUT)))
+    });
+    listing.await.unwrap_or(Err(Failure::NotRun))
 }
 
 /// Looks for the leader's newest snapshot, and stores a small object.
