@@ -212,7 +212,15 @@ impl Syntax {
             };
             let value = match (value, flag.value) {
                 (Some(value), _) => value,
-                (None, Value::Switch(_)) => "true".to_owned(),
+                // A command without arguments has no other use for the word in `-ui false`.
+                (None, Value::Switch(_)) => {
+                    let next = rest.as_slice().first().filter(|_| self.arguments.is_empty());
+                    if next.is_some_and(|word| parse_bool(word).is_some()) {
+                        rest.next().cloned().unwrap_or_default()
+                    } else {
+                        "true".to_owned()
+                    }
+                }
                 (None, _)
                     if flag.is_optional_bool
                         && rest.as_slice().first().and_then(|next| parse_bool(next)).is_none() =>

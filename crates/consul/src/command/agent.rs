@@ -10,7 +10,7 @@ use super::setup::Step;
 use super::snapshot::{self, RebuildFlags};
 use crate::console::Console;
 use crate::flags::fields::{self, Each};
-use crate::flags::{Flag, Ordered, Parsed, Syntax, Value, flags};
+use crate::flags::{Flag, Ordered, Parsed, Syntax, flags};
 use config::{Arguments, Document, Host, Settings, keys};
 use daemon::run::{Preparation, Rebuild, State};
 
@@ -230,6 +230,7 @@ pub(super) const SETTINGS: &[Flag] = key_flags! {
     "grpc-port": String => "ports.grpc",
     "grpc-tls-port": String => "ports.grpc_tls",
     "primary-gateway": String => "primary_gateways",
+    "token-dirs": String => "token_dirs",
     "raft-protocol": String => "raft_protocol",
     "ui-content-path": String => "ui_content_path",
     "atlas-join": bool => "atlas_join",
@@ -292,10 +293,14 @@ fn start(
 ) -> Result<u8> {
     let (RestoreFlag { restore }, flags) = (RestoreFlag::read(parsed), RebuildFlags::read(parsed));
     let (step, restores) = (Step::parse(&ModeFlags::read(parsed).setup_step)?, !restore.is_empty());
-    ensure!(
-        restores || !flags.is_any_set(),
-        "-identity, -clone, -at, -timeline and the flags for deleted tokens need -restore"
-    );
+    if !restores && flags.is_any_set() {
+        const NEEDS: &str =
+            "-identity, -clone, -at, -timeline and the flags for deleted tokens need -restore";
+        // Only an empty server would start without the data that these flags ask for.
+        let has_log = settings.node.data_dir.as_deref().is_some_and(daemon::run::has_log);
+        ensure!(has_log, NEEDS);
+        settings.diagnostics.warnings.push(format!("{NEEDS}, and are ignored"));
+    }
     flags.check()?;
     if let Some(Step::Check(wanted)) = step {
         return super::http::block_on(daemon::run::check_stores(&settings, wanted)).map(|()| 0);
@@ -343,14 +348,12 @@ fn load(parsed: &Parsed, join_token: Option<&str>) -> Result<(Settings, Argument
 
 /// Fails at a word that is no flag, since it would end the flags. Only its place is shown, as it may be a secret.
 pub(super) fn refuse_stray_words(parsed: &Parsed) -> Result<()> {
-    let Some(word) = parsed.arguments.first() else { return Ok(()) };
+    if parsed.arguments.is_empty() {
+        return Ok(());
+    }
     let Some((flag, _)) = parsed.given_flags().last() else {
         bail!("the first word after the command is no flag; write flags as -name=value");
     };
-    let is_switch = SYNTAX.find(flag).is_some_and(|it| matches!(it.value(), Value::Switch(_)));
-    if is_switch && gocompat::strconv::parse_bool(word).is_some() {
-        bail!("the word after -{flag} is no flag; write -{flag}={word}");
-    }
     bail!(
         "the word after -{flag} is no flag; write flags as -name=value, and quote a value that has spaces"
     )
@@ -374,7 +377,8 @@ pub(super) fn arguments(parsed: &Parsed) -> Result<Arguments> {
     let mut arguments = Arguments { dev, ..file_arguments(parsed)? };
     let mut flags = Document::new();
     let mut set = |key, text: &str| flags.set_text(key, text).map_err(|error| labeled!("{error}"));
-    for (name, text) in parsed.given_flags() {
+    // An empty flag comes from a variable that isn't set, and must not replace the value of a file.
+    for (name, text) in parsed.given_flags().filter(|(_, text)| !text.trim().is_empty()) {
         if let Some(flag) = ROLE.iter().chain(SETTINGS).find(|flag| flag.name() == name) {
             set(flag.key(), text)?;
         }
@@ -382,7 +386,7 @@ pub(super) fn arguments(parsed: &Parsed) -> Result<Arguments> {
     if let Some(dir) = DataDirFlag::read(parsed).data_dir {
         set(DATA_DIR, &dir)?;
     }
-    if !dc.is_empty() {
+    if !dc.trim().is_empty() {
         let message = "the 'dc' flag has been deprecated. Use 'datacenter' instead";
         arguments.warnings.push(message.to_owned());
         set(DATACENTER, &dc)?;
@@ -434,13 +438,33 @@ mod tests {
     #[test]
     fn a_stray_word_is_an_error_that_shows_only_its_place() {
         for (line, reason) in [
-            ("-dev -ui true -encrypt=s3cret", "the word after -ui is no flag; write -ui=true"),
+            ("-dev -ui yes -encrypt=s3cret", "the word after -ui is no flag;"),
             ("-dev -node=a s3cret", "the word after -node is no flag;"),
             ("s3cret -dev", "the first word after the command is no flag;"),
         ] {
             let error = settings(line).unwrap_err();
             assert!(error.starts_with(reason) && !error.contains("s3cret"), "{error}");
         }
+    }
+
+    #[test]
+    fn a_switch_takes_its_value_from_the_next_word() {
+        let settings = settings("-dev true -ui false -node=n").unwrap();
+        assert_eq!((settings.api.ui, settings.node.name.as_str()), (false, "n"));
+    }
+
+    #[test]
+    fn an_empty_flag_sets_nothing() {
+        let texts = ROLE.iter().chain(SETTINGS);
+        let texts = texts.filter_map(|flag| SYNTAX.parse(&[format!("-{}= ", flag.name())]).ok());
+        let keys = Vec::from_iter(texts.map(|parsed| arguments(&parsed).unwrap().flags));
+        assert!(keys.len() > 40 && keys.iter().all(|keys| *keys == Document::new()), "{keys:?}");
+
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("a.hcl");
+        std::fs::write(&file, r#"datacenter = "harbor""#).unwrap();
+        let line = format!("-dev -config-file={} -datacenter=", file.display());
+        assert_eq!(settings(&line).unwrap().node.datacenter, "harbor");
     }
 
     #[test]

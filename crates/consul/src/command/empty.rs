@@ -40,7 +40,7 @@ const FREE_FLAGS_OF: &[(&str, &[&str])] = &[
     ("validate", &["dc"]),
 ];
 
-/// The agent's settings that select a source. For all others, an empty text means the default, as in a file.
+/// The agent's settings that select a source. For all others, an empty flag counts as not given.
 const SOURCE_KEYS: &[&str] = &["backup.stores", "backup.encrypt_to", "join_token_file"];
 
 /// The commands that only read. Those whose exit status is a verdict aren't among them.
