@@ -309,7 +309,7 @@ impl LockCommand {
         }
     }
 
-    /// Terminates the child, and returns its status; `None` if it had to be killed after the grace period.
+    /// Terminates the child, kills what is left of it after the grace period, and returns its own status.
     async fn terminate_child(
         &self,
         child: &mut Child,
@@ -332,8 +332,7 @@ impl LockCommand {
         }
         child.kill();
         // SIGKILL can't be ignored, so this returns soon.
-        let _ = child.wait().await;
-        None
+        child.wait().await.ok()
     }
 
     /// Prints the child's exit error twice, as Consul 0.7.1 does.
