@@ -236,6 +236,19 @@ fn restores_from_a_file_or_standard_input() {
 }
 
 #[test]
+fn a_folder_of_the_snapshot_without_its_slash_does_not_replace_its_neighbours() {
+    let archive = fs::read(fixture("full-0.7.1.snap")).unwrap();
+    for (present, status, requests) in [(r#"["tombola/"]"#, 1, 1), ("[]", 0, 2)] {
+        let mock = MockAgent::tcp(move |received| {
+            let is_restore = received.line.starts_with("PUT ");
+            MockResponse::ok(if is_restore { r#"{"Skipped": []}"# } else { present })
+        });
+        let printed = run(&mock, &["restore", "-kv-prefix=tomb", "-"], &archive);
+        assert_eq!((printed.status, mock.requests().len()), (status, requests), "{printed:?}");
+    }
+}
+
+#[test]
 fn restores_a_part() {
     let archive = fs::read(fixture("full-0.7.1.snap")).unwrap();
     let empty = fs::read(fixture("empty.snap")).unwrap();
@@ -261,12 +274,12 @@ fn restores_a_part() {
     assert_eq!(
         run_restore(&[
             "-skip=catalog,sessions,acl,queries",
-            "-kv-prefix=a",
-            "-kv-prefix=b",
+            "-kv-prefix=a/",
+            "-kv-prefix=b/",
             "-merge"
         ])
         .1,
-        format!("{part}only=kv&mode=merge&kv-prefix=a&kv-prefix=b")
+        format!("{part}only=kv&mode=merge&kv-prefix=a%2F&kv-prefix=b%2F")
     );
     assert_eq!(
         run_restore(&["-kv-prefix=a/", "-into-prefix=b/"]).1,
