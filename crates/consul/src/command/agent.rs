@@ -317,7 +317,8 @@ fn start(
     }
     let names_all_stores = step == Some(Step::PrepareWithStores);
     let rebuild = Rebuild { source: &restore, is_clone: flags.clone, names_all_stores };
-    let mut backup = daemon::run::plan_backup(&settings, restores.then_some(rebuild))?;
+    let is_declined = step == Some(Step::PrepareWithoutBackup);
+    let mut backup = daemon::run::plan_backup(&settings, restores.then_some(rebuild), is_declined)?;
     let preparation = Preparation::begin(&settings, restores.then_some(flags.clone))?;
     let fetch =
         || snapshot::fetch_for_agent(&restore, &flags, (&settings, backup.as_mut()), console);

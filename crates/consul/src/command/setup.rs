@@ -158,7 +158,8 @@ pub(super) fn init(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status,
             flags.extend(key.recipients().iter().map(|it| format!("-backup-encrypt-to={it}")));
         }
         machine.create_data_dir()?;
-        machine.agent(&role, Step::Prepare, &flags).run()?;
+        let step = if stores.is_empty() { Step::PrepareWithoutBackup } else { Step::Prepare };
+        machine.agent(&role, step, &flags).run()?;
     }
     finish(&machine, &mut role, Origin::Founded, console)?;
     if !role.stores.is_empty() {
@@ -269,7 +270,11 @@ pub(super) fn restore(parsed: &Parsed, console: &mut Console<'_>) -> Result<Stat
             open_stores(&machine, &role, named, console)?;
         }
         flags.push("-init".to_owned());
-        let step = if stores.is_some() { Step::PrepareWithStores } else { Step::Prepare };
+        let step = match stores.as_deref() {
+            Some([]) => Step::PrepareWithoutBackup,
+            Some(_) => Step::PrepareWithStores,
+            None => Step::Prepare,
+        };
         machine.create_data_dir()?;
         as_owner(&machine.data_dir, || replace(&wish_file, wish.as_bytes(), Readers::Owner))
             .with_context(|| format!("Error writing {}", wish_file.display()))?;

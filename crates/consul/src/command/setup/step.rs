@@ -14,10 +14,12 @@ pub(in crate::command) enum Step {
     Prepare,
     /// Likewise, and a rebuilt cluster has only the stores of `-backup`.
     PrepareWithStores,
+    /// Likewise, and the cluster has no store.
+    PrepareWithoutBackup,
 }
 
 impl Step {
-    const NAMES: [(Self, &str); 7] = [
+    const NAMES: [(Self, &str); 8] = [
         (Self::Check(StoreUse::Found), "check-new"),
         (Self::Check(StoreUse::Write), "check-writes"),
         (Self::Check(StoreUse::Continue), "check-used"),
@@ -25,6 +27,7 @@ impl Step {
         (Self::ReadBackup, "read-backup"),
         (Self::Prepare, "prepare"),
         (Self::PrepareWithStores, "prepare-with-stores"),
+        (Self::PrepareWithoutBackup, "prepare-without-backup"),
     ];
 
     pub(super) fn name(self) -> &'static str {

@@ -84,6 +84,7 @@ fn distinct_stores(settings: &Settings, places: &Places) -> Vec<String> {
 pub fn plan_backup(
     settings: &Settings,
     rebuild: Option<Rebuild<'_>>,
+    is_declined: bool,
 ) -> Result<Option<BackupPlan>> {
     let dir = settings.node.data_dir.as_deref().filter(|_| settings.identity.init);
     let Some(dir) = dir.filter(|dir| matches!(Directory::of(dir).load(), Ok(None))) else {
@@ -92,7 +93,6 @@ pub fn plan_backup(
     if identity::has_log(dir) {
         return Ok(None);
     }
-    let is_declined = false;
     let (given, path) = (&settings.backup, plan_file(dir));
     let places = Places::new(settings);
     let stores = if is_declined { Vec::new() } else { distinct_stores(settings, &places) };
