@@ -9,15 +9,17 @@ use crate::process::Agent;
 
 const ACCESSOR: &str = "6a1253d2-1785-44fd-91c2-f8e78c745511";
 const SECRET: &str = "22222222-2222-4333-8444-555555555555";
-const RULES: &str = r#"key_prefix "" { policy = "write" } key_prefix "secret/" { policy = "deny" }
+const GRANT: &str = r#"key_prefix "" { policy = "write" }"#;
+const RULES: &str = r#"key_prefix "secret/" { policy = "deny" }
     agent "one" { policy = "deny" } service "consul" { policy = "deny" }"#;
 
-/// Returns a server, and the policy that the token `SECRET` has besides read access to everything.
+/// Returns a server, and the policy that the token `SECRET` has besides read access to everything, and write access to keys.
 fn start_with_policy(dir: &std::path::Path) -> (Agent, Value) {
     let agent = start(dir, free_ports());
     acl(&agent, "bootstrap -", ROOT).unwrap();
     acl(&agent, "policy create -name=trial -enforce=false -rules=-", RULES).unwrap();
-    let links = "-policy-name=trial -policy-name=builtin/global-read-only";
+    acl(&agent, "policy create -name=writer -rules=-", GRANT).unwrap();
+    let links = "-policy-name=trial -policy-name=writer -policy-name=builtin/global-read-only";
     acl_json(&agent, &format!("token create -accessor={ACCESSOR} -secret={SECRET} {links}"));
     let policy = acl_json(&agent, "policy read -name=trial");
     (agent, policy)
@@ -85,7 +87,7 @@ fn it_is_shown_and_explained_until_an_update_enforces_it() {
     for command in ["why -accessor-id=6a1253d2", "who-can"] {
         let output = run(&format!("{command} kv write secret/a"));
         assert!(
-            output.contains(r#"key_prefix "" { policy = "write" } in policy "trial""#),
+            output.contains(r#"key_prefix "" { policy = "write" } in policy "writer""#),
             "{output}"
         );
         assert!(output.contains(r#"deny if enforced: key_prefix "secret/""#), "{output}");
@@ -95,4 +97,22 @@ fn it_is_shown_and_explained_until_an_update_enforces_it() {
     assert_eq!((status(&agent, "PUT", "kv/secret/a?"), count(&agent)), (403, 0));
     let refused = acl(&agent, "policy update -name=global-management -enforce=false", "");
     assert!(refused.unwrap_err().contains("always enforced"));
+}
+
+#[test]
+fn it_grants_nothing_that_it_denies() {
+    let dir = tempfile::tempdir().unwrap();
+    let agent = start(dir.path(), free_ports());
+    acl(&agent, "bootstrap -", ROOT).unwrap();
+    let rules = format!("{GRANT} {RULES}");
+    acl(&agent, "policy create -name=trial -enforce=false -rules=-", &rules).unwrap();
+    let token = format!("token create -accessor={ACCESSOR} -secret={SECRET} -policy-name=trial");
+    acl_json(&agent, &token);
+    for (method, path, expected) in
+        [("PUT", "kv/public?", 200), ("PUT", "kv/secret/a?", 403), ("DELETE", "kv/?recurse", 403)]
+    {
+        assert_eq!(status(&agent, method, path), expected, "{path}");
+    }
+    let output = acl(&agent, "why -accessor-id=6a1253d2 kv write secret/a", "").unwrap();
+    assert!(output.contains(r#"Reason: key_prefix "secret/" { policy = "deny" }"#), "{output}");
 }

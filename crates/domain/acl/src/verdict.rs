@@ -86,12 +86,17 @@ impl Verdict {
             matching.into_iter().partition(|it| action.is_covered_by(&it.rule));
         let granted =
             merge(&covering, defaults.access).policy().access(action.resource, &action.name);
-        let limits = limits(below, action.access);
         let is_exempt = action.resource.requires_version_8() && !defaults.version_8;
         let is_granted = granted >= action.access;
+        let limits = if is_granted {
+            limits(below, &covering, defaults.access, action.access)
+        } else {
+            limits(below, &[], action.access, action.access)
+        };
         let allowed = is_exempt || (is_granted && limits.is_empty());
-        // An unenforced rule decides nothing where it would take access away.
-        covering.retain(|it| it.is_enforced || it.rule.access >= granted.max(Access::Read));
+        covering = Vec::from_iter(
+            covering.iter().filter(|rule| counts(rule, &covering, granted, action.access)).cloned(),
+        );
         let mut verdict = Self { allowed, other_datacenters: elsewhere, ..Self::default() };
         if !allowed {
             let missing = missing_rules(action, &covering, &limits, defaults.access);
@@ -122,7 +127,9 @@ impl Verdict {
         let denials = BTreeSet::from_iter(missing.iter().map(|it| with_access(it, Access::Deny)));
         let mut lines = Vec::from_iter(missing.iter().map(Rule::to_string));
         if legacy.is_empty() {
-            self.conflicts = present.filter(|it| denials.contains(&it.rule)).cloned().collect();
+            let conflicts =
+                present.filter(|found| found.is_enforced && denials.contains(&found.rule));
+            self.conflicts = conflicts.cloned().collect();
         } else {
             lines.push("# The token's legacy rules, which end when it gets a policy:".to_owned());
             lines.extend(legacy.iter().filter(|it| !denials.contains(it)).map(Rule::to_string));
@@ -159,16 +166,49 @@ fn with_access(rule: &Rule, access: Access) -> Rule {
     Rule { access, ..rule.clone() }
 }
 
-/// Returns the enforced rules that keep the names below a prefix from this access.
-fn limits(mut below: Vec<SourcedRule>, access: Access) -> Vec<SourcedRule> {
+/// Returns whether a rule takes part in a decision. An unenforced one takes no access away but what its own policy grants.
+fn counts(rule: &SourcedRule, covering: &[SourcedRule], granted: Access, wanted: Access) -> bool {
+    if rule.is_enforced {
+        return true;
+    }
+    let mut own = covering.iter().filter(|other| other.source == rule.source);
+    if granted < wanted {
+        return rule.rule.access >= granted.max(Access::Read)
+            || own.any(|other| other.rule.access >= wanted);
+    }
+    let specificity = |rule: &Rule| (!rule.is_prefix, rule.name.len());
+    let is_limited = own.any(|other| {
+        other.rule.access < granted && specificity(&other.rule) > specificity(&rule.rule)
+    });
+    rule.rule.access >= granted && !is_limited
+}
+
+/// Returns the rules that keep the names below a prefix from the `wanted` access.
+fn limits(
+    mut below: Vec<SourcedRule>,
+    covering: &[SourcedRule],
+    default: Access,
+    wanted: Access,
+) -> Vec<SourcedRule> {
     below.sort_by(|a, b| a.rule.cmp(&b.rule));
+    let mut all = [covering, &below].concat();
+    let for_names = merge(&all, default);
+    all.retain(|sourced| sourced.rule.is_prefix);
+    let for_prefixes = merge(&all, default);
     let by_name =
         below.chunk_by(|a, b| (&a.rule.name, a.rule.is_prefix) == (&b.rule.name, b.rule.is_prefix));
-    let limited = by_name.filter(|rules| {
-        let Rule { resource, name, .. } = &rules[0].rule;
-        merge(rules, access).policy().access(*resource, name) < access
-    });
-    limited.flatten().filter(|it| it.is_enforced && it.rule.access < access).cloned().collect()
+    let mut limits = Vec::new();
+    for rules in by_name {
+        let Rule { resource, name, is_prefix, .. } = &rules[0].rule;
+        let merged = if *is_prefix { &for_prefixes } else { &for_names };
+        if merged.policy().access(*resource, name) >= wanted {
+            continue;
+        }
+        let is_enforced = rules.iter().any(|sourced| sourced.is_enforced);
+        let deciding = rules.iter().filter(|sourced| sourced.is_enforced == is_enforced);
+        limits.extend(deciding.filter(|sourced| sourced.rule.access < wanted).cloned());
+    }
+    limits
 }
 
 /// Returns the unenforced rules that would deny the action if the others allow it.

@@ -54,17 +54,15 @@ impl Restriction {
 impl PartlyEnforced {
     /// Merges enforced rules with unenforced ones, each of which comes with the name of its policy.
     ///
-    /// A name gets the widest access that enforcing any subset of the unenforced rules would give it.
+    /// A name gets the widest access that enforcing any subset of the unenforced policies would give it. So a policy's own
+    /// restrictions limit its grants.
     pub fn new(enforced: &[Rule], unenforced: &[(Rule, Text)], default_access: Access) -> Self {
         let all = || enforced.iter().chain(unenforced.iter().map(|(rule, _)| rule));
         let widest = by_target(all(), Access::max);
-        let least_enforced = by_target(enforced.iter(), Access::min);
-        let mut policy = Policy::merge(all().cloned(), default_access);
-        policy.reassign(|target, inherited| match least_enforced.get(&target) {
-            Some(Access::Deny) => Access::Deny,
-            Some(_) => widest[&target],
-            None => widest[&target].max(inherited),
-        });
+        let sources = Sources::new(enforced, unenforced, default_access);
+        let rules =
+            all().map(|rule| Rule { access: sources.access(rule.target()), ..rule.clone() });
+        let policy = Policy::merge(rules, default_access);
         let restrictions: BTreeSet<_> = (unenforced.iter())
             .filter(|(rule, _)| rule.access < Access::Write)
             .map(|(rule, policy)| Restriction {
@@ -84,7 +82,7 @@ impl PartlyEnforced {
 
     /// Returns the rules that would deny an action that [`policy`](Self::policy) allows.
     ///
-    /// They name each policy that would deny it, even if that policy alone were enforced.
+    /// They name each policy that would deny it if it were enforced, unless a rule of another policy overrides its rule.
     pub fn would_deny(&self, action: AclAction<'_>) -> Vec<&Restriction> {
         let AclAction { resource, name, is_prefix, access } = action;
         let mut found: Vec<&Restriction> = Vec::new();
@@ -115,6 +113,63 @@ impl PartlyEnforced {
         self.restrictions[self.restrictions.partition_point(|it| it.rule.target() < target)..]
             .iter()
     }
+}
+
+/// A token's rules by their target and their policy.
+struct Sources<'a> {
+    /// All rules, in which those that match a target are found.
+    merged: Policy,
+    enforced: BTreeMap<Target<'a>, Access>,
+    unenforced: BTreeMap<Target<'a>, BTreeMap<&'a Text, Access>>,
+}
+
+impl<'a> Sources<'a> {
+    fn new(enforced: &'a [Rule], unenforced: &'a [(Rule, Text)], default_access: Access) -> Self {
+        let mut by_policy: BTreeMap<_, BTreeMap<_, _>> = BTreeMap::new();
+        for (rule, policy) in unenforced {
+            let policies = by_policy.entry(rule.target()).or_default();
+            let access = policies.entry(policy).or_insert(rule.access);
+            *access = merge(*access, rule.access);
+        }
+        let all = enforced.iter().chain(unenforced.iter().map(|(rule, _)| rule));
+        Self {
+            merged: Policy::merge(all.cloned(), default_access),
+            enforced: by_target(enforced.iter(), merge),
+            unenforced: by_policy,
+        }
+    }
+
+    /// Returns the widest access to a target under any subset of the unenforced policies.
+    fn access(&self, target: Target<'_>) -> Access {
+        let (resource, ..) = target;
+        let mut covering = Vec::from_iter(self.merged.matching(target));
+        if matches!(resource, Resource::Mesh | Resource::Peering) {
+            covering.extend(self.merged.matching((Resource::Operator, b"", false)));
+        }
+        let mut widest = Access::Deny;
+        // A broader rule decides only in subsets without the policies that have a more specific one.
+        let mut decided = BTreeSet::new();
+        for broader in covering {
+            let enforced = self.enforced.get(&broader).copied();
+            if enforced == Some(Access::Deny) {
+                return widest;
+            }
+            for (policy, access) in self.unenforced.get(&broader).into_iter().flatten() {
+                if decided.insert(*policy) {
+                    widest = widest.max(*access);
+                }
+            }
+            if let Some(access) = enforced {
+                return widest.max(access);
+            }
+        }
+        if resource == Resource::Acl { widest } else { widest.max(self.merged.default_access) }
+    }
+}
+
+/// Returns the access of two rules with the same target, as in [`Policy::merge`].
+fn merge(one: Access, other: Access) -> Access {
+    if one.min(other) == Access::Deny { Access::Deny } else { one.max(other) }
 }
 
 /// Combines the access of rules with the same target.

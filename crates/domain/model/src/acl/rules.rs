@@ -204,26 +204,6 @@ impl Policy {
         Self { rules: rules.collect(), exact, default_access, is_merged: false }
     }
 
-    /// Replaces the access of each rule, broader rules first. `decide` gets the access that would apply without the rule.
-    pub(crate) fn reassign(&mut self, decide: impl Fn(Target<'_>, Access) -> Access) {
-        for resource in Resource::ALL {
-            let fallback = self.fallback(resource);
-            if let Some(PrefixRules(rules)) = self.rules.get_mut(&resource) {
-                for at in 0..rules.len() {
-                    let inherited =
-                        rules[at].parent.map_or(fallback, |parent| rules[parent].access);
-                    rules[at].access =
-                        decide((resource, rules[at].prefix.as_bytes(), true), inherited);
-                }
-            }
-            let prefixes = self.rules.get(&resource);
-            for (name, access) in self.exact.get_mut(&resource).into_iter().flatten() {
-                let inherited = prefixes.and_then(|rules| rules.longest_match(name));
-                *access = decide((resource, name.as_bytes(), false), inherited.unwrap_or(fallback));
-            }
-        }
-    }
-
     /// Returns the targets of the rules that cover all of `target`, the most specific first.
     pub(crate) fn matching<'a>(&'a self, target: Target<'a>) -> impl Iterator<Item = Target<'a>> {
         let (resource, name, is_prefix) = target;

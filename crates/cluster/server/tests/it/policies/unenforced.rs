@@ -19,7 +19,11 @@ fn unenforced(rules: &str) -> AclPolicy {
 }
 
 fn trial() -> AclPolicy {
-    unenforced(r#"key_prefix "a" { policy = "write" } key "ab" { policy = "deny" }"#)
+    unenforced(r#"key "ab" { policy = "deny" }"#)
+}
+
+fn grant() -> AclPolicy {
+    policy("grant", r#"key_prefix "a" { policy = "write" }"#)
 }
 
 async fn federate(sizes: &[u64]) -> (Federation, Caller) {
@@ -36,11 +40,13 @@ async fn a_replica_follows_whether_the_policy_is_enforced() {
     let log = testkit::Log::begin("rpc::denials");
     let (env, primary) = federate(&[1, 3]).await;
     let secondary = Caller(env.cluster(env.dc(2).leader().await), "root".into());
+    primary.policy(grant()).await;
     let written = primary.policy(trial()).await;
-    let global = primary.token(create(linking(&["p"]), None)).await;
+    let global = primary.token(create(linking(&["p", "grant"]), None)).await;
     sleep(REPLICATED).await;
-    let local =
-        secondary.token(create(TokenDetails { is_local: true, ..linking(&["p"]) }, None)).await;
+    let local = secondary
+        .token(create(TokenDetails { is_local: true, ..linking(&["p", "grant"]) }, None))
+        .await;
     for token in [&global, &local] {
         secondary.with(token).write(set("ab", "")).await.unwrap();
         assert_eq!(log.count(&token.details.accessor.to_string()), 1);
@@ -55,8 +61,9 @@ async fn a_replica_follows_whether_the_policy_is_enforced() {
 #[tokio::test(start_paused = true)]
 async fn a_lookup_of_prefixes_gets_the_same_permissions() {
     let (env, root) = federate(&[1]).await;
+    root.policy(grant()).await;
     root.policy(trial()).await;
-    let token = root.token(create(linking(&["p"]), None)).await.secret.0;
+    let token = root.token(create(linking(&["p", "grant"]), None)).await.secret.0;
     let (client, server) = (env.rpc_network.client(address(10)), server_address(11));
     for (lookup, is_partly_enforced) in
         [(Operation::ResolveToken, false), (Operation::ResolveRules("".into()), true)]

@@ -1,4 +1,4 @@
-//! Compares partly enforced rules with a model that tries every subset of the unenforced rules.
+//! Compares partly enforced rules with a model that tries every subset of the unenforced policies.
 
 use locks::Mutex;
 use proptest::prelude::*;
@@ -10,7 +10,22 @@ use crate::{Filter, Grant, Permissions, ServiceTags};
 
 const POLICIES: [&str; 2] = ["p", "q"];
 
-/// Returns the access to a name if these policies are enforced, too.
+/// Returns the widest access to a name under any subset of the unenforced policies.
+fn naive_on_trial(
+    enforced: &[Rule],
+    unenforced: &[(Rule, Text)],
+    default: Access,
+    name: &str,
+) -> Access {
+    let subsets = [&[][..], &POLICIES[..1], &POLICIES[1..], &POLICIES].map(|policies| {
+        let chosen = unenforced.iter().filter(|(_, own)| policies.iter().any(|name| *own == *name));
+        let rules = enforced.iter().chain(chosen.map(|(rule, _)| rule));
+        naive(&Vec::from_iter(rules.cloned()), default, name)
+    });
+    subsets.into_iter().max().unwrap()
+}
+
+/// Returns the widest access to a name if these policies are enforced, with any rules of the others.
 fn naive_with(
     policies: &[&str],
     enforced: &[Rule],
@@ -55,14 +70,16 @@ proptest! {
         let older = grant.clone().without_reports().permissions(true).unwrap();
         let permissions = grant.permissions(true).unwrap();
         let names = names();
-        let denied = [&[][..], &POLICIES[..1], &POLICIES[1..], &POLICIES].map(|policies| {
+        let denied_now = Vec::from_iter(names.iter().filter(|name| naive_on_trial(enforced, &unenforced, default, name) < wanted));
+        let denied = [&POLICIES[..1], &POLICIES[1..], &POLICIES].map(|policies| {
             Vec::from_iter(names.iter().filter(|it| naive_with(policies, enforced, &unenforced, default, it) < wanted))
         });
         for name in &names {
             let key = name.as_bytes();
             for is_prefix in [false, true] {
                 let covers = |it: &&String| *it == name || (is_prefix && it.starts_with(name));
-                let [now, with_p, with_q, with_both] = denied.each_ref().map(|it| !it.iter().any(covers));
+                let now = !denied_now.iter().any(covers);
+                let [with_p, with_q, with_both] = denied.each_ref().map(|it| !it.iter().any(covers));
                 let blamed = POLICIES.into_iter().zip([with_p, with_q]).filter(|(_, then)| now && !then);
                 let expected = (now, BTreeSet::from_iter(blamed.map(|(policy, _)| Text::from(policy))));
                 let allows = if is_prefix { Permissions::allows_prefix } else { Permissions::allows };
@@ -82,6 +99,35 @@ proptest! {
 fn denying(resource: Resource, default: Access, version_8: bool) -> Permissions {
     let rule = (Rule::prefix(resource, "", Access::Deny), "p".into());
     Permissions::partly_enforced(PartlyEnforced::new(&[], &[rule], default), version_8)
+}
+
+#[test]
+fn a_policy_on_trial_grants_nothing_that_it_denies() {
+    use Access::{Deny, Read, Write};
+    use Resource::{Key, Mesh, Operator};
+    let trial = [
+        Rule::prefix(Key, "shop/", Write),
+        Rule::prefix(Key, "shop/payments/", Deny),
+        Rule::prefix(Key, "shop/prices/", Read),
+        Rule::prefix(Key, "shop/stock/", Write),
+        Rule::prefix(Key, "shop/stock/", Deny),
+        Rule::prefix(Operator, "", Write),
+        Rule::prefix(Mesh, "", Deny),
+    ];
+    let trial = trial.map(|rule| (rule, Text::from("trial")));
+    for (before, resource, name, expected) in [
+        (Deny, Key, "shop/cart", Write),
+        (Deny, Key, "shop/payments/key", Deny),
+        (Read, Key, "shop/payments/key", Read),
+        (Write, Key, "shop/payments/key", Write),
+        (Deny, Key, "shop/prices/tea", Read),
+        (Deny, Key, "shop/stock/tea", Deny),
+        (Deny, Mesh, "", Deny),
+    ] {
+        let partial = PartlyEnforced::new(&[Rule::prefix(Key, "", before)], &trial, Deny);
+        let access = partial.policy().access(resource, name.as_bytes());
+        assert_eq!(access, expected, "{name} with {before:?} before");
+    }
 }
 
 #[test]
