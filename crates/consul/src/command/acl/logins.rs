@@ -1,5 +1,6 @@
 //! `consul acl auth-method`, `binding-rule` and `templated-policy`.
 
+mod selector;
 mod syntax;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
@@ -109,6 +110,9 @@ impl LoginCommand {
         match self {
             Self::Create(subject) => {
                 let object = apply(subject, json!({}), parsed, console)?;
+                if subject == Subject::BindingRule {
+                    selector::check(&Value::Null, &object, RuleFlags::read(parsed).all)?;
+                }
                 session.send(Method::PUT, subject.path(), "", Some(&object)).await
             }
             Self::Read(subject) => {
@@ -119,7 +123,8 @@ impl LoginCommand {
             }
             Self::Update(subject) => {
                 let key = session.key(subject).await?;
-                let mut object = session.object(Method::GET, subject, &key, None).await?;
+                let before = session.object(Method::GET, subject, &key, None).await?;
+                let mut object = before.clone();
                 if let Some(fields) =
                     object.as_object_mut().filter(|_| NoMerge::read(parsed).no_merge)
                 {
@@ -127,14 +132,11 @@ impl LoginCommand {
                         ["Name", "Type", "ID", "AuthMethod"].contains(&field.as_str())
                     });
                 }
-                session
-                    .object(
-                        Method::PUT,
-                        subject,
-                        &key,
-                        Some(&apply(subject, object, parsed, console)?),
-                    )
-                    .await
+                let object = apply(subject, object, parsed, console)?;
+                if subject == Subject::BindingRule {
+                    selector::check(&before, &object, RuleFlags::read(parsed).all)?;
+                }
+                session.object(Method::PUT, subject, &key, Some(&object)).await
             }
             Self::Delete(subject) => {
                 let key = session.key(subject).await?;
@@ -252,7 +254,7 @@ fn apply(
         ("MaxTokenTTL", method.max_token_ttl),
         ("TokenLocality", method.token_locality),
         ("AuthMethod", given(MethodFilter::read(parsed).method)),
-        ("Selector", rule.selector),
+        ("Selector", rule.selector.or(rule.all.then(String::new))),
         ("BindType", rule.bind_type.or(is_new_rule.then(|| "service".to_owned()))),
         ("BindName", rule.bind_name),
     ] {

@@ -18,7 +18,8 @@ eventually at 3 consul kv put -datacenter=dc1 b 1
 # It replicates auth methods, unless it has its own of that name.
 openssl genrsa 2048 | openssl rsa -pubout | jq -Rs '{JWTValidationPubKeys: [.]}' > config
 for name in shared own; do consul acl auth-method create -name=$name -type=jwt -config=@config; done
-consul acl binding-rule create -method=own -bind-name=web
+fails 'add -selector, or -all' consul acl binding-rule create -method=own -bind-name=web
+consul acl binding-rule create -method=own -all -bind-name=web
 eventually prints web at 3 consul acl binding-rule list -method=own
 fails 'change it in datacenter dc1' at 3 consul acl auth-method delete -name=shared
 at 3 consul acl auth-method create -name=own -type=jwt -description=local -config=@config

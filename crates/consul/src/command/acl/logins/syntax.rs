@@ -46,8 +46,10 @@ flags! {
 
     /// Flags for the fields of a binding rule.
     pub(super) struct RuleFlags {
-        /// Expression that a login must match. [default: all]
+        /// Expression that a login must match.
         selector: Option<String> as "expression",
+        /// Match every login. A rule that grants all logins the same needs this instead of a selector.
+        all: bool,
         /// What to grant: service, node, role, policy or templated-policy. [default: service]
         bind_type: Option<String> as "type",
         /// Name of what is granted; ${...} inserts a value of the login.
@@ -107,7 +109,7 @@ pub(super) const RULE_CREATE: Syntax = Syntax {
     arguments: "",
     summary: "Create a binding rule",
     about: "Create a rule that says what the matching logins of an auth method get. All matching rules add up.",
-    example: "consul acl binding-rule create -method=ci -bind-type=role -bind-name=deploy",
+    example: "consul acl binding-rule create -method=ci -selector='value.repository == \"acme/shop\"' -bind-type=role -bind-name=deploy",
     flags: printing![MethodFilter::TABLE, Description::TABLE, RuleFlags::TABLE],
 };
 
