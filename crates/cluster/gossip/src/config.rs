@@ -50,6 +50,8 @@ pub struct Config {
     /// The tag whose value identifies a member across restarts. With the same name and value, a member may move to another
     /// address without having failed. Default: none.
     pub identity_tag: Option<&'static str>,
+    /// What is added to this member's running time in its [seniority](crate::Listing::seniority). Default: nothing.
+    pub head_start: Duration,
     /// The label of the pool, such as `lan`. Our members with another label are refused; HashiCorp's have none.
     pub label: String,
     /// Timing of the pool. Default: [`Timing::lan`].
@@ -117,6 +119,7 @@ impl Config {
             advertise,
             tags: BTreeMap::new(),
             identity_tag: None,
+            head_start: Duration::ZERO,
             label: label.into(),
             timing: Timing::lan(),
             reconnect_timeout: 72 * HOUR,

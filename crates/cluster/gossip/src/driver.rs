@@ -398,6 +398,10 @@ impl Driver {
                 Output::NameConflict(conflict) => {
                     self.shared.roster().name_conflicts.record(conflict)
                 }
+                Output::Namesake(address) => {
+                    self.shared.roster().namesake = Some(address);
+                    self.shared.namesake_heard.notify_one();
+                }
                 Output::RefutedDeparture => self.shared.refuted_departure.notify_one(),
                 Output::Joined(join, result) => self.joins.finish(now, join, result, &self.shared),
                 Output::Vet(encounter, vetted) => {

@@ -213,6 +213,17 @@ impl Gossip {
         self.shared.state.refuted_departure.notified().await;
     }
 
+    /// Waits until this member has heard of its name at another address, at any time since the last call, and returns the
+    /// latest such address. It may be the one of an earlier run. Only one caller wakes.
+    pub async fn namesake(&self) -> SocketAddr {
+        loop {
+            self.shared.state.namesake_heard.notified().await;
+            if let Some(address) = self.shared.state.roster().namesake.take() {
+                return address;
+            }
+        }
+    }
+
     /// Joins the pool through members at these addresses. One successful address is enough.
     ///
     /// With `replay_events`, subscribers also get recent user events that were sent before the join.
@@ -426,6 +437,7 @@ pub(crate) struct SharedState {
     pub(crate) subscribers: Subscribers,
     pub(crate) settings_changed: tokio::sync::Notify,
     pub(crate) refuted_departure: tokio::sync::Notify,
+    pub(crate) namesake_heard: tokio::sync::Notify,
 }
 
 /// Members and statistics that handles read without asking the task.
@@ -435,6 +447,7 @@ pub(crate) struct Roster {
     pub(crate) coordinates: BTreeMap<Id, Coordinate>,
     pub(crate) stats: Stats,
     pub(crate) name_conflicts: NameConflicts,
+    pub(crate) namesake: Option<SocketAddr>,
     last_join: Option<(Instant, JoinReport)>,
     pub(crate) join_filter: Option<JoinFilter>,
     pub(crate) proofs: Option<Proofs>,

@@ -62,6 +62,6 @@ pub use member::{JoinFilter, Member, MemberRef, Status, Versions};
 pub use member_table::MemberSnapshot;
 pub use name_conflict::NameConflict;
 pub use network::{DATAGRAM_SIZE_MAX, EXCHANGE_SIZE_MAX, Incoming, Network, NetworkFuture};
-pub use serf::decode_any;
+pub use serf::{Listing, Observer, decode_any};
 pub use sockets::Sockets;
 pub use verification::Claim;

@@ -33,6 +33,8 @@ pub(crate) enum Output {
     Event(UserEvent),
     /// Record that two members claim one name.
     NameConflict(NameConflict),
+    /// Report another address at which a statement has this member's name.
+    Namesake(SocketAddr),
     /// Report that another member has taken this one for dead or gone.
     RefutedDeparture,
     /// Report the result of a join.

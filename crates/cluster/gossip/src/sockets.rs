@@ -113,16 +113,7 @@ impl Network for Sockets {
         request: Bytes,
         limit: Duration,
     ) -> NetworkFuture<'static, io::Result<Bytes>> {
-        let metrics = self.metrics;
-        Box::pin(async move {
-            let exchange = async {
-                let mut stream = TcpStream::connect(to).await?;
-                metrics.tcp_connect.increment(1);
-                write_message(&mut stream, &request, metrics).await?;
-                read_message(&mut stream, BytesMut::new(), |_| Ok(())).await
-            };
-            timeout(limit, exchange).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
-        })
+        exchange(to, request, limit, self.metrics)
     }
 
     fn receive(&self) -> NetworkFuture<'_, Incoming> {
@@ -169,6 +160,24 @@ impl Network for Sockets {
     fn change_keys(&self, change: KeyChange) -> NetworkFuture<'static, Option<KeyChangeResult>> {
         Box::pin(run_blocking("keyring", move || change.run()))
     }
+}
+
+/// Sends a request over a new connection, and returns the response.
+pub(crate) fn exchange(
+    to: SocketAddr,
+    request: Bytes,
+    limit: Duration,
+    metrics: &'static Metrics,
+) -> NetworkFuture<'static, io::Result<Bytes>> {
+    Box::pin(async move {
+        let exchange = async {
+            let mut stream = TcpStream::connect(to).await?;
+            metrics.tcp_connect.increment(1);
+            write_message(&mut stream, &request, metrics).await?;
+            read_message(&mut stream, BytesMut::new(), |_| Ok(())).await
+        };
+        timeout(limit, exchange).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+    })
 }
 
 /// Runs blocking disk access on a thread of its own.

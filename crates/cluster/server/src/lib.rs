@@ -57,6 +57,7 @@ pub use local::config::{
     BackupConfig, BackupFounding, BootstrapMode, CheckSetting, Config, InPlace, InvalidSetting,
     SnapshotExecution, TrustConfig,
 };
+pub use local::directory::RAFT as RAFT_ID_TAG;
 pub use local::gate::ServingGate;
 pub use local::no_peers::NoPeers;
 pub use local::replication_token::ReplicationToken;

@@ -14,6 +14,7 @@ use crate::signals::Signals;
 
 mod backups;
 mod components;
+mod copies;
 pub(crate) mod data_dir;
 mod dns_copies;
 mod followed_acls;
@@ -176,6 +177,8 @@ async fn run(
     let data_dir = settings.node.data_dir.as_deref();
     settings.node.id = Some(node_id::resolve(data_dir, configured_id.as_deref())?);
     let watches = watches::Prepared::new(&settings.watches, &settings, &settings.tls)?;
+    let is_id_configured = configured_id.is_some();
+    Box::pin(copies::refuse(&settings, identity.as_ref(), is_id_configured)).await?;
     // Bind before gossip starts, so that other members never see an agent whose port is in use.
     let listeners = Listeners::bind(&settings.network, &tls, process.workers.handle())?;
     let Some(components) = Box::pin(Components::start(&settings, &tls, identity, process)).await?
@@ -184,6 +187,7 @@ async fn run(
     };
 
     process.progress.started();
+    let copied = Box::pin(copies::watch(&settings, &components.node.gossip, is_id_configured));
     let _pid_file = settings.process.pid_file.as_deref().map(PidFile::write).transpose()?;
     banner::print(&settings, &components.node, &tls);
     process.log.release();
@@ -210,7 +214,7 @@ async fn run(
     // A reload compares configurations, which lack a generated or stored ID.
     reload.current.node.id = configured_id;
     reload.watches.start(watches);
-    Box::pin(Running { components, servers, reload }.run(&settings, process)).await
+    Box::pin(Running { components, servers, reload, copied }.run(&settings, process)).await
 }
 
 /// Prints to standard output, where Consul 0.7.1's agent prints everything.

@@ -52,6 +52,7 @@ scripts!(sources);
 scripts!(gossip_key);
 scripts!(tokens);
 scripts!(eviction);
+scripts!(copies);
 scripts!(listeners);
 
 /// Relays `RELAY_PORT` to the server port, but hangs up on our protocol for certificates, as HashiCorp's servers do.

@@ -31,7 +31,7 @@ const INFLATION_MAX: usize = 32;
 const COMPRESSED_MIN: usize = 4 << 10;
 
 /// Encrypts and decrypts.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Envelope {
     pub(super) keyring: Option<Keyring>,
     accepts_plain: bool,

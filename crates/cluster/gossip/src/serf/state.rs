@@ -40,7 +40,7 @@ impl SwimState {
 pub(super) struct Node<'a> {
     pub(super) alive: Alive<'a>,
     pub(super) state: SwimState,
-    /// The seconds since it has failed or left, if one of our agents tells.
+    /// The seconds since it has failed or left, if one of our agents tells. An observer also gets the sender's seniority.
     pub(super) age: Option<u64>,
 }
 

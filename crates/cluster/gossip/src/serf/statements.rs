@@ -319,6 +319,9 @@ impl Pool {
         if !is_plausible(alive.incarnation, self.local.incarnation) {
             return;
         }
+        if alive.address != self.local.address {
+            self.outputs.push(Output::Namesake(alive.address));
+        }
         if alive.address != self.local.address && self.has_identity_of(alive, &self.local) {
             self.check_move(now, self.id, alive);
         } else if alive.address != self.local.address {

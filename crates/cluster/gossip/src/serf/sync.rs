@@ -153,7 +153,7 @@ impl Pool {
                     Ok(()) => {
                         compresses = request.known.is_none();
                         self.outdate_earlier_run(&request);
-                        let response = self.state(now, request.known.is_some(), &request).encode();
+                        let response = self.response(now, &request).encode();
                         self.merge(now, &request, LTIME_STEP_MAX, true);
                         self.fetch_missed(now, &request);
                         response
@@ -283,23 +283,9 @@ impl Pool {
                 .filter(is_new)
                 .any(|it| Record::of(&it.alive).0.profile.is_hashicorp))
         .then(|| Encounter {
-            members: state.nodes.iter().map(|it| self.describe(it).member()).collect(),
+            members: state.nodes.iter().map(|it| describe(it, self.local.since).member()).collect(),
             event_time: state.clocks.map_or(0, |it| it.events),
         })
-    }
-
-    fn describe(&self, node: &Node<'_>) -> PublishedMember {
-        let status = match node.state {
-            SwimState::Alive | SwimState::Suspect => Status::Alive,
-            SwimState::Dead => Status::Failed,
-            SwimState::Left => Status::Left,
-        };
-        PublishedMember {
-            record: Record::of(&node.alive).0.profile,
-            address: node.alive.address,
-            status,
-            since: self.local.since,
-        }
     }
 
     /// Checks that all members of the other side may be in this pool.
@@ -332,7 +318,7 @@ impl Pool {
                 .chain(self.members.iter().map(|it| it.1))
                 .map(Entry::published),
         );
-        let theirs = Vec::from_iter(state.nodes.iter().map(|it| self.describe(it)));
+        let theirs = Vec::from_iter(state.nodes.iter().map(|it| describe(it, self.local.since)));
         let [ours, theirs] =
             [&ours, &theirs].map(|side| Vec::from_iter(side.iter().map(PublishedMember::view)));
         // The sender counts by itself too: after a leave it still lists the members of the pool that it has left.
@@ -384,6 +370,16 @@ impl Pool {
         }
         let unseen = self.events.iter().filter(|(key, _)| other.seen.binary_search(key).is_err());
         state.events = unseen.map(|(_, event)| event.clone()).collect();
+        state
+    }
+
+    /// Returns the state with which this member answers a request. An observer, which lists nobody, also learns its seniority.
+    fn response(&self, now: Instant, request: &State<'_>) -> State<'_> {
+        let mut state = self.state(now, request.known.is_some(), request);
+        if request.nodes.is_empty() {
+            let running = now.saturating_duration_since(self.local.since);
+            state.nodes[0].age = Some((running + self.config.head_start).as_secs());
+        }
         state
     }
 
@@ -642,4 +638,15 @@ impl Pool {
 fn node(entry: &Entry, now: Instant) -> Node<'_> {
     let age = entry.is_gone().then(|| now.saturating_duration_since(entry.since).as_secs());
     Node { alive: entry.alive(), state: entry.state(), age }
+}
+
+/// Returns a member of another's state in the form for callers.
+pub(super) fn describe(node: &Node<'_>, since: Instant) -> PublishedMember {
+    let status = match node.state {
+        SwimState::Alive | SwimState::Suspect => Status::Alive,
+        SwimState::Dead => Status::Failed,
+        SwimState::Left => Status::Left,
+    };
+    let record = Record::of(&node.alive).0.profile;
+    PublishedMember { record, address: node.alive.address, status, since }
 }

@@ -30,7 +30,8 @@ use super::config::{BootstrapMode, Config};
 
 const BOOTSTRAP: &str = "bootstrap";
 const EXPECT: &str = "expect";
-const RAFT: &str = "_raft";
+/// The gossip tag with a server's Raft id.
+pub const RAFT: &str = "_raft";
 
 /// The largest plausible `expect` value.
 const EXPECT_MAX: usize = 64;

@@ -8,7 +8,7 @@ use agent::ControlRequest;
 use agent::join::RetriesExhausted;
 use anyhow::Context as _;
 use config::Settings;
-use futures::future::OptionFuture;
+use futures::future::{LocalBoxFuture, OptionFuture};
 
 use super::components::Components;
 use super::data_dir::kept_files;
@@ -31,6 +31,8 @@ pub(super) struct Running<'a> {
     pub(super) components: Components,
     pub(super) servers: Servers,
     pub(super) reload: Reload<'a>,
+    /// Completes with the cause when this agent turns out to be a copy of another.
+    pub(super) copied: LocalBoxFuture<'a, String>,
 }
 
 /// The reason why the main loop ended.
@@ -133,6 +135,7 @@ impl Running<'_> {
                     continue;
                 }
                 reason = node.failed() => return Exit::Failed(reason),
+                cause = &mut self.copied => return Exit::Failed(cause),
                 () = local_tasks.ended() => return Exit::Failed("the local state task ended unexpectedly".to_owned()),
                 () = tasks::ended(&mut self.servers.dns) => return Exit::Failed("the DNS server ended unexpectedly".to_owned()),
                 RetriesExhausted = &mut retry_join => return Exit::JoinFailed,
@@ -226,7 +229,7 @@ impl Running<'_> {
 
     /// Stops the servers, then the components, and waits for each.
     async fn stop(self) -> anyhow::Result<()> {
-        let Self { mut components, servers, reload } = self;
+        let Self { mut components, servers, reload, copied: _ } = self;
         components.stop.send_replace(true);
         // Otherwise a `consul monitor` stream would delay the shutdown.
         reload.log.buffer().close();

@@ -4,15 +4,17 @@ pub(super) mod join;
 pub(super) mod join_wan;
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Context as _;
 use config::Settings;
 use gossip::keyring::KeyringError;
-use gossip::member_file::{FileStorage, Storage};
-use gossip::{Gossip, Keyring, Member, Sockets};
+use gossip::member_file::{self, FileStorage, READ_BYTES_MAX, RejoinAfterLeave, Storage};
+use gossip::{Gossip, Keyring, Member, Observer, Sockets};
 use model::member_tags::MemberTags;
+use rand::seq::SliceRandom as _;
 
 use super::hashicorp::guards::Guards;
 use super::hashicorp::server_tags;
@@ -28,7 +30,7 @@ const WAN_MEMBERS_FILE: &str = "serf/remote.snapshot";
 const LAN: &str = "lan";
 
 /// The tag with the node id, which an agent keeps in its data directory.
-const NODE_ID_TAG: &str = "id";
+pub(super) const NODE_ID_TAG: &str = "id";
 
 /// A pool whose port is bound, and which other members do not see yet.
 pub(super) struct BoundPool {
@@ -64,6 +66,7 @@ impl BoundPool {
         let config = gossip::Config {
             tags,
             identity_tag: Some(NODE_ID_TAG),
+            head_start: super::copies::head_start(settings),
             reconnect_timeout: pool.reconnect_timeout,
             timing: pool.timing,
             rejoin_after_leave: settings.gossip.rejoin_after_leave,
@@ -140,6 +143,46 @@ fn member_file(settings: &Settings, name: &str) -> Option<Arc<dyn Storage>> {
     Some(Arc::new(FileStorage::new(settings.node.data_dir.as_ref()?.join(name))))
 }
 
+/// Returns the addresses in the member file of the LAN pool, in random order.
+pub(super) fn remembered_members(settings: &Settings) -> anyhow::Result<Vec<SocketAddr>> {
+    let Some(file) = member_file(settings, LAN_MEMBERS_FILE) else { return Ok(Vec::new()) };
+    let content = file.read(READ_BYTES_MAX).map_err(gossip::StartError::MemberFile)?;
+    let saved = member_file::decode(&content.bytes, RejoinAfterLeave::Yes);
+    let mut addresses = Vec::from_iter(saved.members.into_values());
+    addresses.shuffle(&mut rand::rng());
+    Ok(addresses)
+}
+
+/// Returns an observer of the LAN pool.
+pub(super) fn observer(settings: &Settings, keyring: Option<Keyring>) -> Observer {
+    Observer::new(&gossip::Config {
+        keyring,
+        verify_incoming: settings.gossip.verify_incoming,
+        verify_outgoing: settings.gossip.verify_outgoing,
+        seed: rand::random(),
+        ..gossip::Config::new(settings.node.name.clone(), settings.gossip.lan.advertise, LAN)
+    })
+}
+
+/// Returns the keys with which the LAN pool will start, and writes no file.
+pub(super) fn stored_keyring(settings: &Settings) -> anyhow::Result<Option<Keyring>> {
+    let load = || {
+        if let Some(data_dir) = keyring_directory(settings)
+            && let Some(loaded) = Keyring::load_or_create(&data_dir.join(LAN_KEYRING_FILE), None)?
+        {
+            return Ok(Some(loaded.keyring));
+        }
+        configured_keyring(settings)
+    };
+    load().map_err(|error| keyring_error(&error))
+}
+
+/// Returns a keyring in memory with the key of `encrypt`.
+fn configured_keyring(settings: &Settings) -> Result<Option<Keyring>, KeyringError> {
+    let Some(key) = &settings.gossip.encrypt else { return Ok(None) };
+    Keyring::in_memory(vec![gossip::keyring::parse_key(key.as_base64())?]).map(Some)
+}
+
 /// The error's own text names the file and the cause, so its source is omitted.
 fn keyring_error(error: &KeyringError) -> anyhow::Error {
     anyhow::anyhow!("Failed to configure keyring: {error}")
@@ -153,11 +196,7 @@ fn keyring_directory(settings: &Settings) -> Option<&Path> {
 /// Loads the LAN keyring; `None` if gossip is not encrypted.
 fn lan_keyring(settings: &Settings) -> Result<Option<Keyring>, KeyringError> {
     let given = settings.gossip.encrypt.as_ref().map(|key| key.as_base64());
-    let Some(data_dir) = keyring_directory(settings) else {
-        return given
-            .map(|key| Keyring::in_memory(vec![gossip::keyring::parse_key(key)?]))
-            .transpose();
-    };
+    let Some(data_dir) = keyring_directory(settings) else { return configured_keyring(settings) };
     let loaded = Keyring::load_or_create(&data_dir.join(LAN_KEYRING_FILE), given)?;
     Ok(loaded.map(|loaded| {
         if loaded.ignored_key {

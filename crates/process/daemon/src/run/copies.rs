@@ -1,0 +1,236 @@
+//! Stops an agent whose data directory is a copy of that of a running agent, as after the cloning of a disk.
+//!
+//! Two servers with one Raft id could each vote in one term, and two client agents would overwrite each other's node. So:
+//!
+//! - Before an agent opens its ports to other members, it asks where its identity runs. If another address responds with
+//!   that identity, the start fails. A machine that has moved finds its former address silent.
+//! - Two that start apart and meet later compare their seniority, and the junior stops.
+//!
+//! The copy leaves a marker, which fails each further start. Otherwise its supervisor would restart it until the original
+//! is out of reach for a moment.
+
+mod search;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::path::Path;
+use std::time::Duration;
+use std::{fs, io};
+
+use anyhow::{Context as _, bail};
+use authority::revocation;
+use config::Settings;
+use gossip::{Event, Events, Gossip, Member, Observer, Status};
+use platform::file::{Readers, replace};
+
+use super::identity::revocations;
+use super::pools::{self, NODE_ID_TAG, join};
+
+/// The marker, which says where the original has run.
+const MARKER_FILE: &str = "copy-of";
+
+/// The gossip address of the last run. It is all that a copy knows of an original without peers.
+const ADDRESS_FILE: &str = "serf/local.address";
+
+/// The seniority that an agent gains by keeping its address, so that the copy yields if both boot together.
+const HEAD_START: Duration = Duration::from_secs(10);
+
+/// How long a member that may be the original has to respond.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The time between two questions to such members.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// What identifies an agent in gossip.
+struct Identity {
+    name: String,
+    address: SocketAddr,
+    tags: BTreeMap<String, String>,
+}
+
+impl Identity {
+    /// Returns whether a member has this agent's node id, its Raft id, or its key under its name.
+    fn is_shown_by(&self, name: &str, tags: &BTreeMap<String, String>) -> bool {
+        let shares = |tag: &str| self.tags.contains_key(tag) && self.tags.get(tag) == tags.get(tag);
+        shares(NODE_ID_TAG)
+            || shares(server::RAFT_ID_TAG)
+            || (name == self.name && shares(revocation::TAG))
+    }
+
+    /// Returns whether a member is alive with this identity at another address.
+    fn has_twin(&self, member: &Member) -> bool {
+        // HashiCorp's agents derive their ids from the host, so those of containers may be equal.
+        member.status == Status::Alive
+            && !member.is_hashicorp
+            && member.address != self.address
+            && self.is_shown_by(&member.name, &member.tags)
+    }
+}
+
+/// Fails if this agent is a copy. `is_id_configured` means that its node id doesn't come from its data directory.
+pub(super) async fn refuse(
+    settings: &Settings,
+    enrolled: Option<&authority::directory::Identity>,
+    is_id_configured: bool,
+) -> anyhow::Result<()> {
+    let Some(dir) = &settings.node.data_dir else { return Ok(()) };
+    if let Some(cause) = read(&dir.join(MARKER_FILE))? {
+        bail!(advice(settings, dir, cause.trim()));
+    }
+    let former = former_address(dir);
+    let mut known = pools::remembered_members(settings)?;
+    if former.is_none() && known.is_empty() {
+        return Ok(());
+    }
+    let mut tags = BTreeMap::from_iter(revocations::holder_tag(settings, enrolled)?);
+    tags.extend(settings.node.id.clone().map(|id| (NODE_ID_TAG.to_owned(), id)));
+    let address = settings.gossip.lan.advertise;
+    let own = Identity { name: settings.node.name.clone(), address, tags };
+    known.splice(..0, former);
+    let mut observer = pools::observer(settings, pools::stored_keyring(settings)?);
+    match search::find_twin(&own, &mut observer, known, join::targets(settings)).await {
+        Some(twin) => bail!(give_up(settings, &twin, is_id_configured)),
+        None => Ok(()),
+    }
+}
+
+/// Returns the head start of this run.
+pub(super) fn head_start(settings: &Settings) -> Duration {
+    let former = settings.node.data_dir.as_deref().and_then(former_address);
+    if former == Some(settings.gossip.lan.advertise) { HEAD_START } else { Duration::ZERO }
+}
+
+/// Records this agent's address. The returned future completes with the cause when the agent has to stop as a copy.
+pub(super) fn watch<'a>(
+    settings: &'a Settings,
+    gossip: &Gossip,
+    is_id_configured: bool,
+) -> impl Future<Output = String> + use<'a> {
+    let head_start = head_start(settings);
+    if let Some(dir) = settings.node.data_dir.as_ref().filter(|_| head_start.is_zero()) {
+        let address = gossip.local().address.to_string();
+        if let Err(error) = replace(&dir.join(ADDRESS_FILE), address.as_bytes(), Readers::ByUmask) {
+            tracing::warn!("cannot write {ADDRESS_FILE} in {}: {error}", dir.display());
+        }
+    }
+    let gossip = gossip.clone();
+    async move {
+        let observer = pools::observer(settings, gossip.keyring().cloned());
+        give_up(settings, &senior_twin(&gossip, observer, head_start).await, is_id_configured)
+    }
+}
+
+/// Waits until a member with this agent's identity responds, and has at least its seniority.
+async fn senior_twin(gossip: &Gossip, mut observer: Observer, head_start: Duration) -> Member {
+    let mut events = gossip.subscribe();
+    let Member { name, address, tags, since, .. } = gossip.local();
+    let own = Identity { name, address, tags };
+    let mut renamed = renamed_twins(gossip, &own);
+    let mut reported = None;
+    loop {
+        let mut addresses = BTreeSet::from_iter(renamed.iter().copied());
+        tokio::select! {
+            biased;
+            address = gossip.namesake() => addresses.extend([address]),
+            () = twin_changed(&mut events, &own) => {
+                renamed = renamed_twins(gossip, &own);
+                addresses = BTreeSet::from_iter(renamed.iter().copied());
+            }
+            () = std::future::ready(()), if !renamed.is_empty() => {}
+        }
+        for address in addresses {
+            // Each side measures itself first and the other later, so at least one of them yields.
+            let seniority = (since.elapsed() + head_start).as_secs();
+            let Ok(listing) = observer.ask(address, RESPONSE_TIMEOUT).await else { continue };
+            let Some(twin) = listing.responder.filter(|member| own.has_twin(member)) else {
+                continue;
+            };
+            if listing.seniority.is_some_and(|theirs| seniority <= theirs.as_secs()) {
+                return twin;
+            }
+            if reported.replace(address) != Some(address) {
+                tracing::error!("a copy of this agent runs at {address}; stop it");
+            }
+        }
+        tokio::time::sleep(RECHECK_INTERVAL).await;
+    }
+}
+
+/// Returns the addresses of the live members that have this agent's identity under another name.
+fn renamed_twins(gossip: &Gossip, own: &Identity) -> Vec<SocketAddr> {
+    let mut names = Vec::new();
+    gossip.snapshot().visit(|name, tags, _| {
+        if own.is_shown_by(name, tags) {
+            names.push(name.to_owned());
+        }
+    });
+    let members = names.iter().filter_map(|name| gossip.member(name));
+    members.filter(|member| own.has_twin(member)).map(|member| member.address).collect()
+}
+
+/// Waits for an event that may concern another member with this agent's identity.
+async fn twin_changed(events: &mut Events, own: &Identity) {
+    while let Some(event) = events.next().await {
+        match event {
+            Event::Joined(member)
+            | Event::Updated(member)
+            | Event::Leaving(member)
+            | Event::Left(member)
+            | Event::Failed(member)
+            | Event::Reaped(member) => {
+                if member.name != own.name && own.is_shown_by(&member.name, &member.tags) {
+                    return;
+                }
+            }
+            Event::Missed(_) => return,
+            Event::User(_) => {}
+        }
+    }
+    std::future::pending().await
+}
+
+/// Marks the data directory as a copy, and returns why the agent stops.
+fn give_up(settings: &Settings, twin: &Member, is_id_configured: bool) -> String {
+    let cause =
+        format!("agent {:?} has run with this agent's identity at {}", twin.name, twin.address);
+    // Such a client agent may be the successor of one that is about to stop, and has no key and no vote in common with it.
+    let shares_only_settings =
+        is_id_configured && !settings.server.enabled && !settings.identity.is_enrolled;
+    let Some(dir) = settings.node.data_dir.as_ref().filter(|_| !shares_only_settings) else {
+        return format!("{cause}; stop that agent, or give this one another node_id");
+    };
+    let marker = dir.join(MARKER_FILE);
+    if let Err(error) = replace(&marker, format!("{cause}\n").as_bytes(), Readers::ByUmask) {
+        tracing::error!("cannot write {}: {error}; don't start this agent again", marker.display());
+    }
+    advice(settings, dir, &cause)
+}
+
+fn advice(settings: &Settings, dir: &Path, cause: &str) -> String {
+    let condition = if settings.server.enabled {
+        "A copy lacks later votes and writes, so only if that agent was the only server and is gone for good"
+    } else {
+        "If that agent is gone for good"
+    };
+    format!(
+        "{cause}, so this data directory is a copy. To join as a new node, empty {}, and use no node_id of another \
+         agent. {condition}, remove {} instead",
+        dir.display(),
+        dir.join(MARKER_FILE).display()
+    )
+}
+
+/// Returns the address of the last run. The file is only a hint, so a damaged one counts as none.
+fn former_address(dir: &Path) -> Option<SocketAddr> {
+    fs::read_to_string(dir.join(ADDRESS_FILE)).ok()?.trim().parse().ok()
+}
+
+fn read(path: &Path) -> anyhow::Result<Option<String>> {
+    match fs::read_to_string(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        content => content.map(Some).with_context(|| format!("reading {}", path.display())),
+    }
+}
+
+#[cfg(test)]
+mod tests;
