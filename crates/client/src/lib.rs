@@ -39,6 +39,7 @@ mod acl_replication;
 mod address;
 mod agent;
 mod agent_takeover;
+mod authority;
 mod autopilot;
 mod backup;
 mod base64;

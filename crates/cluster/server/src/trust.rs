@@ -144,18 +144,9 @@ pub(crate) async fn execute(
                 row.ok_or_else(|| Error::NotFound(format!("there is no join token {id}")))?,
             ));
         }
-        TrustRequest::RevokeNode(name) if table.is_barred(name) => {
-            // The leader that has revoked it may have had a release that keeps the gossip key.
-            if gossip_keys::status(trust, &table).is_some_and(|it| !it.is_running) {
-                gossip_keys::commit_revocation(trust, &author, change).await?;
-            }
-            eviction::evict(trust, &author, name, false).await?;
-            return status(trust).map(TrustResponse::Status);
-        }
-        TrustRequest::RevokeNode(name) => {
-            eviction::revoke(local, &table, name, &mut change)?;
-            gossip_keys::commit_revocation(trust, &author, change).await?;
-            eviction::evict(trust, &author, name, true).await?;
+        TrustRequest::RevokeNode(name) | TrustRequest::RevokeNodeOnly(name) => {
+            let keeps_join_token = matches!(request, TrustRequest::RevokeNodeOnly(_));
+            Box::pin(revoke_node(trust, &author, name, keeps_join_token)).await?;
             return status(trust).map(TrustResponse::Status);
         }
         TrustRequest::Rotate => {
@@ -167,6 +158,36 @@ pub(crate) async fn execute(
     }
     commit(trust, &author, change).await?;
     status(trust).map(TrustResponse::Status)
+}
+
+/// Bars a node, and evicts it. For a node that is barred already, it does what is left.
+async fn revoke_node(
+    trust: &Trust,
+    author: &Author,
+    name: &str,
+    keeps_join_token: bool,
+) -> Result<(), Error> {
+    let local = &*trust.local;
+    // A join that counts a use of the token would invalidate the change.
+    let turn = trust.counted_joins.lock().await;
+    let table = local.state.view().trust().clone();
+    let mut change = TrustChange::default();
+    let was_enrolled = !table.is_barred(name);
+    if was_enrolled {
+        eviction::revoke(local, &table, name, &mut change)?;
+    }
+    if !keeps_join_token {
+        eviction::delete_join_tokens(&table, name, &mut change);
+    }
+    // The leader that has revoked it may have had a release that keeps the gossip key.
+    let is_key_due = || gossip_keys::status(trust, &table).is_some_and(|key| !key.is_running);
+    if was_enrolled || is_key_due() {
+        gossip_keys::commit_revocation(trust, author, change).await?;
+    } else if !change.rows.is_empty() {
+        commit(trust, author, change).await?;
+    }
+    drop(turn);
+    eviction::evict(trust, author, name, was_enrolled).await
 }
 
 /// Returns the table of the authority as soon as it differs from `known`.

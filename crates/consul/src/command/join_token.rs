@@ -20,7 +20,7 @@ flags! {
         server: bool,
         /// Expire after this time. [default: 1h]
         ttl: Option<String> as "time",
-        /// Admit at most this many agents. [default: any]
+        /// Admit at most this many agents. [default: one server, or any number of client agents]
         uses: Option<u64> as "number",
         /// Admit only the node with this name.
         node: String as "name",

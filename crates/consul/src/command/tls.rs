@@ -32,6 +32,8 @@ flags! {
     struct RevokeFlags {
         /// Wait this long for the old gossip key to go, and fail if it stays. Without it, the command reports after 3 s.
         wait: Option<GoTime> as "duration",
+        /// Keep the join token that has admitted the node. With it, the machine can join again.
+        keep_join_token: bool,
     }
 }
 
@@ -59,9 +61,10 @@ pub(super) const REVOKE: Syntax = Syntax {
     name: "tls revoke",
     arguments: "NODE",
     summary: "Bar a node that has joined with a token",
-    about: "Bar a node: its connections, sessions, services and token end, and its certificate is never renewed. All \
-            other agents get a new gossip key. The old one goes when they and the backup have that; until then the \
-            command names who lacks it. A server also knows the authority's key, so rotate that too.",
+    about: "Bar a node: its connections, sessions, services and token end, and its certificate is never renewed. The join \
+            token that has admitted it ends too. All other agents get a new gossip key. The old one goes when they and \
+            the backup have that; until then the command names who lacks it. A server also knows the authority's key, so \
+            rotate that too.",
     example: "consul tls revoke web-7",
     flags: &[RevokeFlags::TABLE, output::FORMAT, http::DATACENTER, http::AGENT],
 };
@@ -147,23 +150,52 @@ pub(super) async fn rotate(
     Err(anyhow!("{}. It continues; see 'consul tls status'", waiting(&status)))
 }
 
+/// Returns the id of the join token that has admitted a node. The first server has none.
+fn join_token_of(status: &Value, node: &str) -> Option<String> {
+    let has_name =
+        |row: &&Value| row["Node"].as_str().is_some_and(|name| name.eq_ignore_ascii_case(node));
+    let id = status["Nodes"].as_array()?.iter().find(has_name)?["JoinToken"].as_str()?;
+    let is_token = !model::parse_uuid(id.as_bytes())?.is_nil();
+    is_token.then(|| id.to_owned())
+}
+
+/// Makes sure that the join token of a revoked node has ended, unless it is kept. Returns a sentence on it.
+async fn settle_join_token(
+    client: &Client,
+    parsed: &Parsed,
+    id: &str,
+    is_kept: bool,
+) -> Result<String> {
+    let tokens: Vec<Value> =
+        http::read_json(client, parsed, "/v1/operator/join-tokens", None).await?;
+    if tokens.iter().any(|token| token["ID"] == id) {
+        if is_kept {
+            return Ok(format!("Its join token {id} stays valid"));
+        }
+        // A leader of release 0.7.0 keeps it.
+        let target = ("/v1/operator/join-token/", id);
+        client.send_json(Method::DELETE, target, None, &http::write_options(parsed)).await?;
+    }
+    Ok(format!("Its join token {id} has ended; machines that are yet to join need a new one"))
+}
+
 pub(super) fn revoke(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     http::with_client(parsed, console, async |client, console| {
         let [node] = &parsed.arguments[..] else {
             bail!("Expected the name of one node\n{}", REVOKE.hint());
         };
-        let wait = RevokeFlags::read(parsed).wait;
+        let RevokeFlags { wait, keep_join_token } = RevokeFlags::read(parsed);
         let wait = wait.map(|it| it.to_std().context("-wait must not be negative")).transpose()?;
-        let revoked = client
-            .send_json(
-                Method::DELETE,
-                ("/v1/operator/authority/node/", node),
-                None,
-                &http::write_options(parsed),
-            )
-            .await;
+        let status = http::read_json(client, parsed, PATH, None).await;
+        let join_token = join_token_of(&status.context("Error revoking the node")?, node);
+        let revoked = client.revoke_node(node, keep_join_token, &http::write_options(parsed)).await;
         revoked.context("Error revoking the node")?;
         output::say(parsed, console, format!("Revoked node {node:?}"));
+        if let Some(id) = &join_token {
+            let outcome = settle_join_token(client, parsed, id, keep_join_token).await;
+            let outcome = outcome.with_context(|| format!("Error revoking join token {id}"))?;
+            output::say(parsed, console, outcome);
+        }
         let is_replaced = gossip_keys::report(client, parsed, wait, console).await;
         let json = json!({"Node": node, "GossipKeyReplaced": matches!(is_replaced, Ok(true))});
         output::conclude(parsed, console, &json);

@@ -1,6 +1,7 @@
 //! Decides which nodes are admitted, and computes the changes that record it.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use model::Secret;
 use model::trust::{
@@ -22,6 +23,9 @@ const ARRIVAL_MS: u64 = 30_000;
 /// How long a server's successor waits for it to appear. A cluster needs a lost server back sooner than a client agent.
 const SERVER_ARRIVAL_MS: u64 = 3000;
 
+/// How long the name of a member that has failed is kept for it, since its machine may be rebooting.
+pub const REBOOT_TIME: Duration = Duration::from_mins(5);
+
 /// Why a node gets no certificate.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs, reason = "the texts say it")]
@@ -42,9 +46,13 @@ pub enum Refusal {
         "the name {0:?} belongs to a live node, or to one that has just joined; choose another with -node, or stop that node and try again in 30 s"
     )]
     NameTaken(String),
-    /// The only refusal after which the applicant tries again.
+    /// The applicant tries again only after this refusal and the next.
     #[error("a server with the name {0:?} has just joined, and may still be starting")]
     NameArriving(String),
+    #[error(
+        "the name {0:?} belongs to a node that has been gone for less than five minutes, and may be rebooting; wait, choose another with -node, or remove that node with 'consul force-leave'"
+    )]
+    NameAbsent(String),
     #[error("the name {0:?} belongs to a server; choose another with -node")]
     ServerName(String),
     #[error(
@@ -67,13 +75,24 @@ pub enum Refusal {
 /// Finds a row of the authority by its name.
 pub type Rows<'a> = &'a dyn Fn(&[u8]) -> Option<Arc<TrustRow>>;
 
+/// The state of the member that has an applicant's name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Namesake {
+    /// It runs.
+    Alive,
+    /// It has not left, and has been gone for less than [`REBOOT_TIME`].
+    Absent,
+    /// It has left, was removed or has been gone for longer, or there is none.
+    Gone,
+}
+
 /// The circumstances of an admission.
 #[derive(Debug, Clone, Copy)]
 pub struct Context<'a> {
     /// The settings of the admitting datacenter.
     pub cluster: &'a ClusterSettings,
-    /// Whether another live member has the applicant's name.
-    pub is_name_alive: bool,
+    /// Whether another member uses the applicant's name.
+    pub namesake: Namesake,
     /// Whether the catalog has a node of that name without an agent.
     pub is_name_external: bool,
     /// The time, in milliseconds since 1970.
@@ -173,6 +192,12 @@ pub fn join(
         return Err(Refusal::KeyTaken(other.node));
     }
     require_free(&name, before.as_ref(), applicant.is_server, new_datacenter.is_some(), context)?;
+    // A token for this name means the replacement, and a cluster needs a lost server back at once.
+    let replaces_server = before.as_ref().is_some_and(|holder| holder.is_server);
+    let is_replacement = !token.node.is_empty() || replaces_server || new_datacenter.is_some();
+    if context.namesake == Namesake::Absent && !is_replacement {
+        return Err(Refusal::NameAbsent(name));
+    }
     let node = Enrollment {
         node: name,
         is_server: applicant.is_server,
@@ -211,7 +236,7 @@ fn require_free(
 ) -> Result<(), Refusal> {
     let refusal = match before {
         Some(holder) if holder.is_server && !is_server => Refusal::ServerName,
-        _ if context.is_name_alive && !founds => Refusal::NameTaken,
+        _ if context.namesake == Namesake::Alive && !founds => Refusal::NameTaken,
         _ if context.is_name_external && !founds => Refusal::ExternalName,
         // The clock of the leader that admitted it may have been ahead.
         Some(holder) if holder.is_server && !founds => {

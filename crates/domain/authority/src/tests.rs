@@ -8,6 +8,7 @@ use model::trust::{
 };
 use model::{Secret, Text};
 
+use crate::admission::Namesake::{self, Absent, Alive, Gone};
 use crate::admission::{self, Admission, Context, Refusal};
 use crate::directory::{Directory, Identity};
 use crate::join_token::{self, Invitation};
@@ -192,12 +193,12 @@ impl Table {
         &mut self,
         who: &Application,
         secret: &Secret,
-        is_name_alive: bool,
+        namesake: Namesake,
         after_s: u64,
     ) -> Result<Admission, Refusal> {
         let context = Context {
             cluster: &ClusterSettings::default(),
-            is_name_alive,
+            namesake,
             is_name_external: who.node == "external",
             now_ms: NOW + after_s * 1000,
         };
@@ -246,32 +247,32 @@ fn a_join_token_admits_only_what_it_is_for() {
     let servers = table.token(JoinToken { role: JoinRole::Server, ..JoinToken::default() });
     let any = table.token(JoinToken::default());
     let first = new("a", false);
-    let admitted = table.join(&first, &once, false, 0).unwrap().node;
-    table.join(&new("s", true), &servers, false, 0).unwrap();
-    for (who, secret, is_alive, after_s, refusal) in [
-        (new("x", false), &join_token::new_secret(), false, 0, Refusal::UnknownToken),
-        (new("x", false), &any, false, 100, Refusal::Expired),
-        (new("x", false), &once, false, 0, Refusal::UsedUp),
-        (new("x", true), &any, false, 0, Refusal::OnlyClients),
-        (new("x", false), &servers, false, 0, Refusal::OnlyServers),
-        (new("x", false), &named, false, 0, Refusal::OtherNode("b".to_owned())),
-        (new("x", false), &any, true, 0, Refusal::NameTaken("x".to_owned())),
-        (new("A", false), &any, false, 5, Refusal::NameTaken("A".to_owned())),
-        (new("s", false), &any, false, 60, Refusal::ServerName("s".to_owned())),
+    let admitted = table.join(&first, &once, Gone, 0).unwrap().node;
+    table.join(&new("s", true), &servers, Gone, 0).unwrap();
+    for (who, secret, namesake, after_s, refusal) in [
+        (new("x", false), &join_token::new_secret(), Gone, 0, Refusal::UnknownToken),
+        (new("x", false), &any, Gone, 100, Refusal::Expired),
+        (new("x", false), &once, Gone, 0, Refusal::UsedUp),
+        (new("x", true), &any, Gone, 0, Refusal::OnlyClients),
+        (new("x", false), &servers, Gone, 0, Refusal::OnlyServers),
+        (new("x", false), &named, Gone, 0, Refusal::OtherNode("b".to_owned())),
+        (new("x", false), &any, Alive, 0, Refusal::NameTaken("x".to_owned())),
+        (new("A", false), &any, Gone, 5, Refusal::NameTaken("A".to_owned())),
+        (new("s", false), &any, Gone, 60, Refusal::ServerName("s".to_owned())),
     ] {
-        assert_eq!(table.join(&who, secret, is_alive, after_s).unwrap_err(), refusal);
+        assert_eq!(table.join(&who, secret, namesake, after_s).unwrap_err(), refusal);
     }
     // A lost response is repeated, although the token is used up.
-    assert_eq!(table.join(&first, &once, false, 1).unwrap().node, admitted);
+    assert_eq!(table.join(&first, &once, Gone, 1).unwrap().node, admitted);
 
     let renew = |table: &Table, who| admission::renew(&|name| table.0.get(name).cloned(), who);
     let impostor = new("a", false);
     assert_eq!(renew(&table, &first), Ok(admitted.clone()));
     assert_eq!(renew(&table, &impostor), Err(Refusal::UnknownNode));
-    let replaced = table.join(&new("a", false), &any, false, 60).unwrap();
+    let replaced = table.join(&new("a", false), &any, Gone, 60).unwrap();
     assert_eq!(replaced.change.unwrap().deleted_tokens, std::slice::from_ref(&admitted.token));
     assert_eq!(renew(&table, &first), Err(Refusal::Revoked));
-    assert_eq!(table.join(&first, &any, false, 99).unwrap_err(), Refusal::Revoked);
+    assert_eq!(table.join(&first, &any, Gone, 99).unwrap_err(), Refusal::Revoked);
 }
 
 #[test]
@@ -279,38 +280,66 @@ fn the_name_of_a_lost_server_is_free_within_seconds() {
     let mut table = Table::default();
     let new = || applicant("s", true, &PrivateKey::generate());
     let token = table.token(JoinToken { role: JoinRole::Server, ..JoinToken::default() });
-    let lost = table.join(&new(), &token, false, 0).unwrap().node;
-    let refusal = table.join(&new(), &token, false, 1).unwrap_err();
+    let lost = table.join(&new(), &token, Gone, 0).unwrap().node;
+    let refusal = table.join(&new(), &token, Gone, 1).unwrap_err();
     assert_eq!(refusal, Refusal::NameArriving("s".to_owned()));
-    let refusal = table.join(&new(), &token, true, 4).unwrap_err();
+    let refusal = table.join(&new(), &token, Alive, 4).unwrap_err();
     assert_eq!(refusal, Refusal::NameTaken("s".to_owned()));
-    let successor = table.join(&new(), &token, false, 4).unwrap();
+    let successor = table.join(&new(), &token, Gone, 4).unwrap();
     assert_eq!(successor.change.unwrap().deleted_tokens, [lost.token]);
+}
+
+#[test]
+fn a_namesake_waits_for_a_machine_that_may_be_rebooting() {
+    // Whether the holder and the applicant are servers, the node of the token, and whether the applicant waits.
+    for (was_server, is_server, node, namesake, waits) in [
+        (false, false, "", Absent, true),
+        (false, true, "", Absent, true),
+        (false, false, "", Gone, false),
+        (false, false, "db", Absent, false),
+        (true, true, "", Absent, false),
+    ] {
+        let mut table = Table::default();
+        let mut join = |is_server, node: &str, namesake, after_s| {
+            let role = if is_server { JoinRole::Server } else { JoinRole::Client };
+            let token =
+                table.token(JoinToken { role, node: node.to_owned(), ..JoinToken::default() });
+            let applicant = applicant("db", is_server, &PrivateKey::generate());
+            table.join(&applicant, &token, namesake, after_s).err()
+        };
+        assert_eq!(join(was_server, "", Gone, 0), None);
+        let expected = waits.then(|| Refusal::NameAbsent("db".to_owned()));
+        assert_eq!(
+            join(is_server, node, namesake, 60),
+            expected,
+            "{node:?} {is_server} {namesake:?}"
+        );
+    }
 }
 
 #[test]
 fn a_join_takes_no_used_key_no_external_node_and_no_invalid_name() {
     let (mut table, key) = (Table::default(), PrivateKey::generate());
     let any = table.token(JoinToken::default());
-    table.join(&applicant("a", false, &key), &any, false, 0).unwrap();
-    let refusal = table.join(&applicant("b", false, &key), &any, false, 60).unwrap_err();
+    table.join(&applicant("a", false, &key), &any, Gone, 0).unwrap();
+    let refusal = table.join(&applicant("b", false, &key), &any, Gone, 60).unwrap_err();
     assert_eq!(refusal, Refusal::KeyTaken("a".to_owned()));
 
     let new = |node: &str, is_server| applicant(node, is_server, &PrivateKey::generate());
-    let refusal = table.join(&new("external", false), &any, false, 0).unwrap_err();
+    let refusal = table.join(&new("external", false), &any, Gone, 0).unwrap_err();
     assert_eq!(refusal, Refusal::ExternalName("external".to_owned()));
     for name in ["", " a", "a\u{1b}[2J", "Datacenter:dc2", "gossip:key", &"n".repeat(256)] {
-        let refusal = table.join(&new(name, false), &any, false, 0).unwrap_err();
+        let refusal = table.join(&new(name, false), &any, Gone, 0).unwrap_err();
         std::assert_matches!(refusal, Refusal::InvalidName(..), "{name}: {refusal}");
     }
     let (servers, longest) = (
         table.token(JoinToken { role: JoinRole::Server, ..JoinToken::default() }),
         "n".repeat(255),
     );
-    let refusal = table.join(&new(&longest, true), &servers, false, 0).unwrap_err();
+    let refusal = table.join(&new(&longest, true), &servers, Gone, 0).unwrap_err();
     std::assert_matches!(refusal, Refusal::InvalidName(..), "{refusal}");
     for name in ["zürich 1", "fe80::1", &longest] {
-        table.join(&new(name, false), &any, false, 0).unwrap();
+        table.join(&new(name, false), &any, Gone, 0).unwrap();
     }
 }
 
@@ -320,9 +349,9 @@ fn a_shared_key_is_barred_with_its_last_holder() {
     let [_, b, c] = ["a", "b", "c"].map(|name| table.enroll(name, &key));
     let barred = |table: &Table| ["A", "b", "c", "d"].map(|name| table.is_revoked(name, &key));
     let any = table.token(JoinToken::default());
-    table.join(&applicant("a", false, &PrivateKey::generate()), &any, false, 0).unwrap();
+    table.join(&applicant("a", false, &PrivateKey::generate()), &any, Gone, 0).unwrap();
     assert_eq!(barred(&table), [true, false, false, false]);
-    let refusal = table.join(&applicant("a", false, &key), &any, false, 60).unwrap_err();
+    let refusal = table.join(&applicant("a", false, &key), &any, Gone, 60).unwrap_err();
     assert_eq!(refusal, Refusal::Revoked);
 
     let concurrent = table.revocation(&c);

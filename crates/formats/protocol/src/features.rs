@@ -4,6 +4,7 @@
 //! that hasn't finished it.
 
 use model::history::HistoryOp;
+use model::trust::TrustRequest;
 use model::{Command, Operation};
 
 use crate::{FeatureLevel, Request};
@@ -33,6 +34,8 @@ pub enum Feature {
     LivingSessions,
     /// An undo is refused if it would do something else than its dry run has shown.
     PreviewedUndo,
+    /// A revocation can keep the node's join token, which it otherwise ends.
+    KeptJoinTokens,
     /// The stored rules of autopilot can leave the cleanup a default.
     DefaultCleanup,
     /// The log records that the stores in the servers' configurations count for nothing.
@@ -53,6 +56,7 @@ impl Feature {
             | Self::RecentTemplates
             | Self::GossipKeyProof => FeatureLevel::Eight,
             Self::LivingSessions
+            | Self::KeptJoinTokens
             | Self::DefaultCleanup
             | Self::IgnoredStores
             | Self::PreviewedUndo => FeatureLevel::Nine,
@@ -103,6 +107,11 @@ impl Leveled for Request {
             Self::Write(command, _) => command.level(),
             Self::Operate(Operation::Undo(undo), _) if undo.fingerprint.is_some() => {
                 Feature::PreviewedUndo.level()
+            }
+            Self::Operate(Operation::Trust(request), _)
+                if matches!(**request, TrustRequest::RevokeNodeOnly(_)) =>
+            {
+                Feature::KeptJoinTokens.level()
             }
             Self::Operate(..) | Self::Read(..) | Self::Ping => FeatureLevel::PREVIOUS,
         }

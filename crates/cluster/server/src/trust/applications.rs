@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use authority::admission::{self, Admission, Context, Refusal};
+use authority::admission::{self, Admission, Context, Namesake, REBOOT_TIME, Refusal};
 use authority::roots::Subject;
 use authority::{application, certificates, revocation, spiffe};
 use gossip::Status;
@@ -137,33 +137,54 @@ pub(super) async fn sign_request(
 
 fn refused(refusal: Refusal) -> Error {
     match refusal {
-        Refusal::NameArriving(_) => Error::Unavailable(refusal.to_string()),
+        Refusal::NameArriving(_) | Refusal::NameAbsent(_) => {
+            Error::Unavailable(refusal.to_string())
+        }
         Refusal::Revoked => Error::Unenrolled(model::trust::Unenrolled::Revoked),
         Refusal::UnknownNode => Error::Unenrolled(model::trust::Unenrolled::Unknown),
         _ => Error::Invalid(refusal.to_string()),
     }
 }
 
-/// Returns the other members with an applicant's name, in any case, that gossip lists as alive.
+/// Returns the other members with an applicant's name, in any case.
 ///
 /// The applicant itself is a member if it runs while the cluster has forgotten it.
-fn alive_namesakes(local: &LocalServer, applicant: &Application) -> Vec<gossip::Member> {
+fn namesakes(local: &LocalServer, applicant: &Application) -> Vec<gossip::Member> {
     let own = revocation::tag(&applicant.node, &authority::hash(&applicant.public_key));
-    let namesakes = local.gossip.iter().flat_map(|it| it.members_named(&applicant.node));
-    namesakes
-        .filter(|it| it.status == Status::Alive && it.tags.get(revocation::TAG) != Some(&own))
-        .collect()
+    let namesakes = local.gossip.iter().flat_map(|pool| pool.members_named(&applicant.node));
+    namesakes.filter(|member| member.tags.get(revocation::TAG) != Some(&own)).collect()
 }
 
-/// Returns whether one of those responds now. Gossip takes many seconds to notice the loss of a member.
+/// Returns the state of the member that has an applicant's name.
+fn namesake(local: &LocalServer, applicant: &Application) -> Namesake {
+    let members = namesakes(local, applicant);
+    if members.iter().any(|member| member.status == Status::Alive) {
+        return Namesake::Alive;
+    }
+    let view = local.state.view();
+    let may_return = |member: &gossip::Member| {
+        member.status != Status::Left && member.since.elapsed() < REBOOT_TIME
+    };
+    let is_absent = if members.is_empty() {
+        // Gossip forgets failed members when all servers restart, as in a power cut. The catalog doesn't.
+        view.trust().node(&applicant.node).is_some()
+            && eviction::has_agent(&view, &applicant.node) == Some(true)
+            && local.gossip.as_ref().is_some_and(|pool| may_return(&pool.local()))
+    } else {
+        members.iter().any(may_return) && !view.trust().is_barred(&applicant.node)
+    };
+    if is_absent { Namesake::Absent } else { Namesake::Gone }
+}
+
+/// Returns whether a namesake that gossip lists as alive responds now. Gossip takes many seconds to notice the loss of a member.
 async fn responds(local: &LocalServer, applicant: &Application) -> bool {
     let Some(gossip) = &local.gossip else { return false };
     if local.config.node_name.eq_ignore_ascii_case(&applicant.node) {
         return true;
     }
     for _ in 0..PINGS {
-        for member in alive_namesakes(local, applicant) {
-            if gossip.ping(&member.name, PING_TIMEOUT).await {
+        for member in namesakes(local, applicant) {
+            if member.status == Status::Alive && gossip.ping(&member.name, PING_TIMEOUT).await {
                 return true;
             }
         }
@@ -191,10 +212,9 @@ async fn join(
     let decide = |lost: Option<&Enrollment>| {
         let table = local.state.view().trust().clone();
         let is_lost = lost.is_some() && lost == table.node(&applicant.node);
-        let is_name_alive = !is_lost && !alive_namesakes(local, applicant).is_empty();
         let context = Context {
             cluster: cluster(local, &table)?,
-            is_name_alive,
+            namesake: if is_lost { Namesake::Gone } else { namesake(local, applicant) },
             is_name_external: eviction::has_agent(&local.state.view(), &applicant.node)
                 == Some(false),
             now_ms: local.clock.now_ms(),

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use authority::revocation;
-use model::trust::TrustChange;
+use model::trust::{TrustChange, TrustRow};
 use model::{Command, DeregisterTarget, Deregistration, Error, SERF_HEALTH, StateLookup, Text};
 use state::{TrustTable, View};
 
@@ -52,6 +52,17 @@ pub(super) fn revoke(
         );
     }
     Ok(())
+}
+
+/// Adds to a change the deletion of the join tokens that have admitted a name, since its machines may still have them.
+pub(super) fn delete_join_tokens(table: &TrustTable, name: &str, change: &mut TrustChange) {
+    let former = table.revoked().filter(|holder| holder.node.eq_ignore_ascii_case(name));
+    let ids = BTreeSet::from_iter(former.chain(table.node(name)).map(|holder| holder.join_token));
+    for id in ids {
+        if let Some(row) = table.get(&TrustRow::join_token_name(id)) {
+            change.delete(TrustRow::clone(row));
+        }
+    }
 }
 
 /// Keeps the bans of this server's pools current. Never returns.

@@ -1,6 +1,7 @@
 //! Revoked nodes whose agents keep running, and the names that a join may take.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use authority::join_token::Invitation;
@@ -15,8 +16,9 @@ use model::{
 };
 use rpc::{OperateOptions, ReadOptions, SaveOptions, WriteOptions};
 use server::{BootstrapMode, TrustConfig};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
+use crate::generations::PausedClock;
 use crate::servers::{TestServers, peer, pool_address, server_config};
 
 /// Longer than a sweep of the catalog, and than two state exchanges.
@@ -45,6 +47,7 @@ impl Founded {
             ..TrustConfig::default()
         };
         let mut env = TestServers::pool(1);
+        env.clock = Arc::new(PausedClock(Instant::now()));
         let config = server::Config { trust, ..server_config(1) };
         env.run_with_config(config, 1, BootstrapMode::Bootstrap).await;
         env.wait_until("it is founded", || env.servers[&1].trust().cluster().is_some()).await;
@@ -59,18 +62,30 @@ impl Founded {
         }
     }
 
-    async fn join(&self, name: &str, key: &PrivateKey) -> Result<(), Error> {
+    async fn invite(&self) -> Invitation {
         let wanted = NewJoinToken { ttl: Duration::from_secs(3600), ..NewJoinToken::default() };
-        let created = self.ask(TrustRequest::CreateJoinToken(wanted)).await?;
+        let created = self.ask(TrustRequest::CreateJoinToken(wanted)).await.unwrap();
         let TrustResponse::JoinToken(_, text) = created else { panic!("{created:?}") };
-        let invitation: Invitation = text.0.to_string().parse().unwrap();
+        text.0.to_string().parse().unwrap()
+    }
+
+    async fn join(&self, name: &str, key: &PrivateKey) -> Result<(), Error> {
+        self.join_with(&self.invite().await, name, key).await
+    }
+
+    async fn join_with(
+        &self,
+        token: &Invitation,
+        name: &str,
+        key: &PrivateKey,
+    ) -> Result<(), Error> {
         let applicant = Application {
             gossip_keys: String::new(),
             node: name.to_owned(),
             is_server: false,
             public_key: key.public_key().into(),
             names: Vec::new(),
-            credential: Credential::JoinToken(invitation.secret),
+            credential: Credential::JoinToken(token.secret.clone()),
         };
         self.ask(TrustRequest::Apply(application::sign(&applicant, key).unwrap())).await.map(drop)
     }
@@ -172,4 +187,48 @@ async fn a_running_agent_that_the_cluster_has_forgotten_may_take_its_own_name() 
     let refusal = cluster.join("web", &PrivateKey::generate()).await.unwrap_err();
     assert!(refusal.to_string().contains("live node"), "{refusal}");
     cluster.join("web", &key).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_revocation_ends_the_join_token_of_the_node_unless_it_is_kept() {
+    let cluster = Founded::start().await;
+    let (token, other) = (cluster.invite().await, cluster.invite().await);
+    let join = async |token, name| cluster.join_with(token, name, &PrivateKey::generate()).await;
+    for name in ["web", "db", "cache"] {
+        join(&token, name).await.unwrap();
+    }
+    cluster.ask(TrustRequest::RevokeNodeOnly("db".to_owned())).await.unwrap();
+    join(&token, "db").await.unwrap();
+
+    cluster.revoke_web().await;
+    for name in ["web", "renamed"] {
+        let refusal = join(&token, name).await.unwrap_err();
+        assert!(refusal.to_string().contains("join token is unknown"), "{refusal}");
+    }
+    assert!(cluster.0.servers[&1].trust().node("cache").is_some());
+
+    join(&other, "web").await.unwrap();
+    cluster.ask(TrustRequest::RevokeNodeOnly("web".to_owned())).await.unwrap();
+    cluster.revoke_web().await;
+    assert_eq!(cluster.0.servers[&1].trust().join_tokens().count(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_namesake_waits_until_the_member_has_left_or_has_been_gone_for_five_minutes() {
+    for leaves in [false, true] {
+        let (cluster, key) = (Founded::start().await, PrivateKey::generate());
+        cluster.join("web", &key).await.unwrap();
+        let member = cluster.run_web(1, Some(&key)).await;
+        if leaves {
+            member.leave().await;
+        }
+        member.shutdown().await;
+        sleep(Duration::from_mins(4)).await;
+        if !leaves {
+            let refusal = cluster.join("WEB", &PrivateKey::generate()).await.unwrap_err();
+            std::assert_matches!(refusal.kind(), Error::Unavailable(_), "{refusal}");
+            sleep(Duration::from_mins(2)).await;
+        }
+        cluster.join("web", &PrivateKey::generate()).await.unwrap();
+    }
 }

@@ -19,7 +19,7 @@ use crate::setup::set;
 /// Long enough for several rounds of exchanges.
 const SETTLE: Duration = Duration::from_secs(6);
 
-struct PausedClock(Instant);
+pub(crate) struct PausedClock(pub(crate) Instant);
 
 impl WallClock for PausedClock {
     fn now_ms(&self) -> u64 {

@@ -22,7 +22,7 @@ pub enum TrustRequest {
     CreateJoinToken(NewJoinToken),
     /// Deletes a join token. Returns [`TrustResponse::Status`].
     RevokeJoinToken(Uuid),
-    /// Bars the node with this name. Returns [`TrustResponse::Status`].
+    /// Bars the node with this name, and deletes the join token that has admitted it. Returns [`TrustResponse::Status`].
     RevokeNode(String),
     /// Adds a root. Returns [`TrustResponse::Status`].
     Rotate,
@@ -41,6 +41,8 @@ pub enum TrustRequest {
     ReplaceReplicationToken(String),
     /// Gives a secondary datacenter its replication token. Returns [`TrustResponse::Done`].
     UseReplicationToken(TokenId),
+    /// Like [`Self::RevokeNode`], but keeps the join token.
+    RevokeNodeOnly(String),
 }
 
 impl TrustRequest {

@@ -93,6 +93,7 @@ pub(super) fn parts() -> Messages {
         TrustRequest::CreateJoinToken(NewJoinToken::default()),
         TrustRequest::RevokeJoinToken(Uuid::nil()),
         TrustRequest::RevokeNode("n".to_owned()),
+        TrustRequest::RevokeNodeOnly("n".to_owned()),
         TrustRequest::Rotate,
         TrustRequest::Status,
         TrustRequest::Export,
@@ -136,7 +137,7 @@ pub(super) fn parts() -> Messages {
     };
     let roles = [JoinRole::Client, JoinRole::Server, JoinRole::Datacenter("d".to_owned())];
     [
-        encoded(each_variant!(TrustRequest { Roots, Apply, CreateJoinToken, RevokeJoinToken, RevokeNode, Rotate, Status, Export, SignRequest, GossipKeys, ReplaceAdminToken, ReplaceReplicationToken, UseReplicationToken } of requests)),
+        encoded(each_variant!(TrustRequest { Roots, Apply, CreateJoinToken, RevokeJoinToken, RevokeNode, RevokeNodeOnly, Rotate, Status, Export, SignRequest, GossipKeys, ReplaceAdminToken, ReplaceReplicationToken, UseReplicationToken } of requests)),
         encoded(each_variant!(TrustResponse { Roots, Issued, JoinToken, Status, Authority, Signed, GossipKeys, Token, Done } of responses)),
         encoded(each_variant!(TrustRow { Authority, Cluster, JoinToken, Node, Revoked, BarredGossipKey } of rows())),
         encoded(each_variant!(Credential { JoinToken, Renewal, AutoEncrypt } of credentials)),

@@ -53,7 +53,7 @@ const ROUTES: &[(&str, &str, &str)] = &[
     ("DELETE", "/v1/operator/raft/peer", "address id"),
     ("PUT", "/v1/operator/autopilot/configuration", "cas"),
     ("PUT", "/v1/operator/authority/rotate", ""),
-    ("DELETE", "/v1/operator/authority/node/", ""),
+    ("DELETE", "/v1/operator/authority/node/", "keep-join-token"),
     ("PUT", "/v1/operator/authority/token/admin", ""),
     ("PUT", "/v1/operator/authority/token/replication/", ""),
     ("DELETE", "/v1/operator/join-token/", ""),

@@ -21,7 +21,7 @@ eventually prints '^127.0.0.4 127.0.0.5$' instances
 lock() { api 4 PUT "kv/lock?acquire=$(api 4 PUT session/create | jq -r .ID)"; }
 eventually prints true lock
 
-consul tls revoke web4
+prints 'join token .* stays valid' consul tls revoke -keep-join-token web4
 prints '^127.0.0.5$' instances
 api 1 GET kv/lock | jq -e '(.[0].Session // "") == ""'
 eventually grep -q 'this node was revoked' web4.log

@@ -9,7 +9,8 @@ for n in 2 3 4; do eventually at $n consul kv put a 1; done
 old=$(jq -r '.[0]' s1/serf/local.keyring)
 at 4 consul leave
 
-consul tls revoke -wait=60s stolen
+prints 'join token .* has ended' consul tls revoke -wait=60s stolen
+refused 'join token is unknown' stolen -join-token="$token"
 new=$(jq -r '.[0]' s1/serf/local.keyring)
 [ "$new" != "$old" ]
 has_only_new() { [ "$(jq -r '.[]' "$1")" = "$new" ]; }

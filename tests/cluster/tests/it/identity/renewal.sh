@@ -2,7 +2,7 @@
 # Certificates renew themselves: while agents run, after they were off past the end, and across rotations.
 short=(-hcl='certificate_ttl = "10s"')
 init s1 1 "${short[@]}"
-token=$(consul join-token create -server)
+token=$(consul join-token create -server -uses=2)
 start s2 2 -server -join-token="$token" "${short[@]}"
 start s3 3 -server -join-token="$token" "${short[@]}"
 token=$(consul join-token create)

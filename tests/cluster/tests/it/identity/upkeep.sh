@@ -2,7 +2,7 @@
 # A deleted token is replaced although the disk fails, and a voter that misses a rotation still elects a leader.
 quick=(-hcl='performance { raft_multiplier = 1 } autopilot { min_quorum = 3 }')
 init s1 1 "${quick[@]}"
-token=$(consul join-token create -server)
+token=$(consul join-token create -server -uses=2)
 start s2 2 -server -join-token="$token" "${quick[@]}"
 start s3 3 -server -join-token="$token" "${quick[@]}"
 start c1 4 -join-token="$(consul join-token create)"

@@ -55,10 +55,15 @@ pub(crate) fn rotate(call: Call<'_>) -> Result<ResponseFuture, Response> {
     Ok(with_status(&call, TrustRequest::Rotate, |status, pretty| json(&status, pretty)))
 }
 
-/// Bars a node.
+/// Bars a node, and ends the join token that has admitted it.
 pub(crate) fn revoke_node(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let name = String::from_utf8_lossy(call.required_path_param("Missing node name")?).into_owned();
-    Ok(with_status(&call, TrustRequest::RevokeNode(name), |_, pretty| json(&true, pretty)))
+    let request = if call.query.is_on("keep-join-token") {
+        TrustRequest::RevokeNodeOnly(name)
+    } else {
+        TrustRequest::RevokeNode(name)
+    };
+    Ok(with_status(&call, request, |_, pretty| json(&true, pretty)))
 }
 
 /// Replaces the first management token, and returns the new secret.
@@ -158,6 +163,8 @@ pub(crate) fn read_wanted(reader: &mut Reader<'_>) -> Result<Wanted, DecodeError
     })?;
     if is_server && it.role == JoinRole::Client {
         it.role = JoinRole::Server;
+        // Each server gets all secrets of the cluster.
+        it.uses = it.uses.or(Some(1));
     }
     Ok(Wanted(it))
 }
