@@ -46,7 +46,7 @@ scripts!(joining, moving, renewal, upkeep, disaster, rebuild, new_key, datacente
 
 scripts!(intrusion, stores, sharing, apart, setup);
 
-scripts!(retired_key, unmounted);
+scripts!(retired_key, unmounted, configured);
 scripts!(reports);
 scripts!(sources);
 scripts!(gossip_key);
