@@ -215,20 +215,25 @@ fn data_directories_are_judged_and_left_unchanged() {
 
 #[test]
 fn a_data_directory_of_another_datacenter() {
-    let dirs = [(); 2].map(|()| tempdir().unwrap());
-    let data = dirs[0].path().join("data");
-    Agent::start_as(dirs[0].path(), "a", &["-datacenter=east"]).kill();
+    let dir = tempdir().unwrap();
+    let data = dir.path().join("data");
+    // A server that has never been a member has nothing of its datacenter.
+    let unused = Agent::start_without_leader(dir.path(), "a", &["-datacenter=north"]);
+    unused.kill();
+    Agent::start_as(dir.path(), "a", &["-datacenter=east"]).kill();
     let flag = format!("-data-dir={}", data.display());
     let settings = "-hcl=server = true\nnode_name = \"a\"\nbind_addr = \"127.0.0.1\"";
     let finding = "a is in datacenter dc1, but its data directory belongs to east";
     wait_for(&[&flag, settings, "-hcl=datacenter = \"east\""], 0, "the log ends");
     wait_for(&[&flag, settings], 1, finding);
 
-    let server = Agent::start_as(dirs[0].path(), "a", &[]);
-    let client = Agent::start_client(dirs[1].path(), "c", &server, &[]);
-    wait_for(&[&at(&client)], 1, finding);
+    let refusal = "belongs to datacenter east, but this server is in dc1";
+    let validated = crate::process::program().args(["validate", &flag, settings]).output().unwrap();
+    assert!(String::from_utf8_lossy(&validated.stderr).contains(refusal), "{validated:?}");
+    let (status, log) = Agent::start_failing(dir.path());
+    assert!(status == Some(1) && log.contains(refusal), "{log}");
     fs::remove_file(data.join("raft/datacenter")).unwrap();
-    wait_for(&[&at(&client)], 0, "a is the leader");
+    Agent::start_as(dir.path(), "a", &[]);
 }
 
 #[test]

@@ -82,6 +82,7 @@ struct Process<'a> {
 /// # Errors
 /// If the agent cannot start.
 pub fn agent(settings: Settings, arguments: &Arguments) -> anyhow::Result<u8> {
+    datacenter_file::check(&settings)?;
     let raised = open_files::raise_limit();
     open_files::grow_table();
     let log = Log::start(settings.process.log_level)?;
@@ -130,13 +131,13 @@ pub fn agent(settings: Settings, arguments: &Arguments) -> anyhow::Result<u8> {
     status
 }
 
-/// Validates the TLS files, the watches and the conflicts with an earlier behaviour as [`agent()`] does, without starting anything.
+/// Validates the TLS files, the watches, the protections and the data directory as [`agent()`] does, without starting anything.
 ///
 /// # Errors
 /// The reason why the agent would not start.
 pub fn check(settings: &Settings) -> anyhow::Result<()> {
-    behavior_file::refuse_conflicts(settings)?;
-    config::refuse_open_ports(settings)?;
+    data_dir::refuse_unsafe(settings)?;
+    datacenter_file::check(settings)?;
     let mut tls = settings.tls.clone();
     if settings.identity.auto_encrypt && tls.cert_file.is_none() {
         // It gets that certificate at its start.

@@ -1,11 +1,10 @@
-//! Records the datacenter beside a server's log, so that a directory of another datacenter is noticed.
-//!
-//! The file never prevents a start, because earlier releases allow renaming a datacenter.
+//! Records the datacenter beside a server's log, so that no server serves the data of another datacenter.
 
 use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::path::Path;
 
+use config::Settings;
 use doctor::facts::DatacenterMismatch;
 
 /// The file is in `raft/`, so that it is copied and removed with the log.
@@ -14,24 +13,36 @@ const FILE: &str = "raft/datacenter";
 /// The maximum number of bytes read.
 const LENGTH_MAX: u64 = 1024;
 
-/// Records `datacenter` if the directory names none, and warns if it names another.
+/// Fails if a server has the log of another datacenter. It blocks, and must not be called within a runtime.
+pub(crate) fn check(settings: &Settings) -> anyhow::Result<()> {
+    let Settings { node, server, identity, .. } = settings;
+    // A server that is about to get its identity learns its datacenter with it.
+    let knows_datacenter = identity.is_enrolled || !identity.enrolls();
+    if let Some(data_dir) = node.data_dir.as_deref().filter(|_| server.enabled && knows_datacenter)
+        && let Some(DatacenterMismatch { recorded, configured }) =
+            mismatch(data_dir, node.datacenter.clone())
+        && crate::run::has_log(data_dir)
+    {
+        anyhow::bail!(
+            "the data directory belongs to datacenter {recorded}, but this server is in {configured}; correct \
+             datacenter or data_dir, or remove {} if you mean to rename the datacenter",
+            data_dir.join(FILE).display()
+        );
+    }
+    Ok(())
+}
+
+/// Records the datacenter of a server that has passed [`check`].
 pub(crate) fn record(data_dir: &Path, datacenter: &str) {
     let path = data_dir.join(FILE);
-    match read(&path) {
-        Some(recorded) if recorded.eq_ignore_ascii_case(datacenter) => {}
-        Some(recorded) => tracing::warn!(
-            "the data directory belongs to datacenter {recorded}, but this server is in {datacenter}; correct \
-             datacenter or data_dir, or remove {} if you have renamed the datacenter",
-            path.display()
-        ),
-        // A sync would delay the start, and the next start replaces a file that was lost.
-        None => {
-            if let Err(error) = fs::write(&path, format!("{datacenter}\n"))
-                && error.kind() != io::ErrorKind::NotFound
-            {
-                tracing::warn!("cannot record the datacenter in {}: {error}", path.display());
-            }
-        }
+    if read(&path).is_some_and(|recorded| recorded.eq_ignore_ascii_case(datacenter)) {
+        return;
+    }
+    // A sync would delay the start, and the next start replaces a file that was lost.
+    if let Err(error) = fs::write(&path, format!("{datacenter}\n"))
+        && error.kind() != io::ErrorKind::NotFound
+    {
+        tracing::warn!("cannot record the datacenter in {}: {error}", path.display());
     }
 }
 
@@ -53,16 +64,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_is_kept_and_damage_is_replaced() {
+    fn only_a_readable_name_can_differ() {
         let dir = tempfile::tempdir().unwrap();
         fs::create_dir(dir.path().join("raft")).unwrap();
-        for (content, expected) in
-            [("east\n", "east"), ("east\r\n", "east"), ("", "west"), ("\0\0\0\0\0", "west")]
-        {
+        for (content, expected) in [
+            ("east\n", Some("east")),
+            ("east\r\n", Some("east")),
+            ("WEST", None),
+            ("", None),
+            ("\0\0\0\0\0", None),
+        ] {
             fs::write(dir.path().join(FILE), content).unwrap();
-            record(dir.path(), "west");
-            assert_eq!(mismatch(dir.path(), "north".into()).unwrap().recorded, expected);
-            assert_eq!(mismatch(dir.path(), expected.to_uppercase()), None);
+            let recorded = mismatch(dir.path(), "west".into()).map(|names| names.recorded);
+            assert_eq!(recorded.as_deref(), expected);
+            record(dir.path(), "north");
+            assert_eq!(mismatch(dir.path(), "west".into()).unwrap().recorded, "north");
         }
     }
 }
