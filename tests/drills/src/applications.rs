@@ -14,6 +14,7 @@ mod deployment;
 mod events;
 mod job;
 mod programs;
+mod unit;
 mod users;
 mod verdict;
 

@@ -10,8 +10,9 @@ use anyhow::{Context, Result, ensure};
 use harness::{Agent, TIMEOUT, retry};
 use serde_json::json;
 
-use super::job::{self, Holder, Unit};
+use super::job::{self, Holder};
 use super::programs::Programs;
+use super::unit::Unit;
 use super::users::{User, find_primary, get_price, lock};
 use super::verdict::{Limits, Verdict};
 use crate::bench::by_hand::put_acl;
@@ -299,14 +300,7 @@ fn start_users(site: &Site, programs: &Programs, machines: &[Machine]) -> Users 
             programs.sql(edge, "insert into commits default values returning id")
         }),
         requests: User::start(move || Ok(get_price(SocketAddr::from((edge, 80)))?.text())),
-        lookups: User::start(move || {
-            let named = find_primary(dns)?;
-            // Patroni's REST API responds to this path with 200 only on the primary.
-            let patroni = SocketAddr::from((named, 8008));
-            let response = harness::http::request(patroni, "GET", "/primary", b"", TIMEOUT)?;
-            ensure!(response.status == 200, "primary.db.service.consul is the replica {named}");
-            Ok(named.to_string())
-        }),
+        lookups: User::start(move || Ok(find_primary(dns)?.to_string())),
         job: User::start(move || {
             units.iter().try_for_each(|unit| lock(unit).restart_if_ended())?;
             Ok(job::holder(&folder)?.machine.to_string())

@@ -71,10 +71,15 @@ pub(super) fn get_price(address: SocketAddr) -> Result<Response> {
     Ok(response)
 }
 
-/// Looks up the name that the guide gives for the primary, and returns its only address.
+/// Looks up the name that the guide gives for the primary, and returns its only address if the primary has that.
 pub(super) fn find_primary(agent: SocketAddr) -> Result<Ipv4Addr> {
     let answer = look_up(agent, "primary.db", PATIENCE).context("no response")?;
     let addresses = answer.addresses;
     let only = addresses.first().filter(|_| addresses.len() == 1);
-    only.copied().with_context(|| format!("primary.db.service.consul is {addresses:?}"))
+    let named = *only.with_context(|| format!("primary.db.service.consul is {addresses:?}"))?;
+    // Patroni's REST API responds to this path with 200 only on the primary.
+    let response =
+        http::request(SocketAddr::from((named, 8008)), "GET", "/primary", b"", PATIENCE)?;
+    ensure!(response.status == 200, "primary.db.service.consul is the replica {named}");
+    Ok(named)
 }
