@@ -31,6 +31,13 @@ impl ServerNameCheck {
         dialer.tls.as_ref()?.demands_server_name().then(|| Self(dialer.clone()))
     }
 
+    /// Returns the check for a member that nobody has called yet, if certificates tell servers from client agents at all.
+    pub fn of_stranger(dialer: &Dialer) -> Option<Self> {
+        let tls = dialer.tls.as_ref()?;
+        let has_names = tls.demands_server_name() || tls.config().verify_server_hostname;
+        has_names.then(|| Self(dialer.clone()))
+    }
+
     /// Makes a handshake with the server at this address, on a connection of its own.
     ///
     /// # Errors

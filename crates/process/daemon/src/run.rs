@@ -179,7 +179,11 @@ async fn run(
     settings.node.id = Some(node_id::resolve(data_dir, configured_id.as_deref())?);
     let watches = watches::Prepared::new(&settings.watches, &settings, &settings.tls)?;
     let is_id_configured = configured_id.is_some();
-    Box::pin(copies::refuse(&settings, identity.as_ref(), is_id_configured)).await?;
+    tokio::select! {
+        biased;
+        () = process.signals.stop() => return Ok(EXIT_STOPPED),
+        checked = Box::pin(copies::refuse(&settings, &tls, identity.as_ref(), is_id_configured)) => checked?,
+    }
     // Bind before gossip starts, so that other members never see an agent whose port is in use.
     let listeners = Listeners::bind(&settings.network, &tls, process.workers.handle())?;
     let Some(components) = Box::pin(Components::start(&settings, &tls, identity, process)).await?
@@ -188,7 +192,8 @@ async fn run(
     };
 
     process.progress.started();
-    let copied = Box::pin(copies::watch(&settings, &components.node.gossip, is_id_configured));
+    let copied =
+        Box::pin(copies::watch(&settings, &tls, &components.node.gossip, is_id_configured));
     let _pid_file = settings.process.pid_file.as_deref().map(PidFile::write).transpose()?;
     banner::print(&settings, &components.node, &tls);
     process.log.release();

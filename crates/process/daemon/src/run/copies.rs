@@ -3,7 +3,8 @@
 //! Two servers with one Raft id could each vote in one term, and two client agents would overwrite each other's node. So:
 //!
 //! - Before an agent opens its ports to other members, it asks where its identity runs. If another address responds with
-//!   that identity, the start fails. A machine that has moved finds its former address silent.
+//!   that identity, the start fails. A machine that has moved finds its former address silent. A server then waits until
+//!   the others have lost that address too, since it may be silent only to this machine.
 //! - Two that start apart and meet later compare their seniority, and the junior stops.
 //!
 //! The copy leaves a marker, which fails each further start. Otherwise its supervisor would restart it until the original
@@ -21,8 +22,13 @@ use anyhow::{Context as _, bail};
 use authority::revocation;
 use config::Settings;
 use gossip::{Event, Events, Gossip, Member, Observer, Status};
+use model::member_tags::MemberTags;
 use platform::file::{Readers, replace};
+use rpc::ServerNameCheck;
+use tls::Tls;
+use tokio::time::Instant;
 
+use self::search::Found;
 use super::identity::revocations;
 use super::pools::{self, NODE_ID_TAG, join};
 
@@ -41,11 +47,16 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The time between two questions to such members.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// How long a server that has moved waits for the others to notice that its former address has failed.
+const FAILURE_TIMEOUT: Duration = Duration::from_secs(60);
+
 /// What identifies an agent in gossip.
 struct Identity {
     name: String,
     address: SocketAddr,
     tags: BTreeMap<String, String>,
+    /// Set for a server whose certificate tells it from client agents.
+    server_name: Option<ServerNameCheck>,
 }
 
 impl Identity {
@@ -65,11 +76,33 @@ impl Identity {
             && member.address != self.address
             && self.is_shown_by(&member.name, &member.tags)
     }
+
+    /// Returns whether a twin can be believed. Tags can be forged, and no client agent may stop a server by that.
+    async fn believes(&self, twin: &Member) -> bool {
+        let Some(check) = &self.server_name else { return true };
+        let Some(address) = MemberTags::parse(&twin.tags).rpc_address(twin.address.ip()) else {
+            return false;
+        };
+        check.verify(address).await.is_ok()
+    }
+}
+
+fn server_name_check(settings: &Settings, tls: &Tls) -> Option<ServerNameCheck> {
+    if !settings.server.enabled {
+        return None;
+    }
+    ServerNameCheck::of_stranger(&rpc::Dialer {
+        tls: Some(tls.clone()),
+        datacenter: settings.node.datacenter.clone(),
+        timeout: RESPONSE_TIMEOUT,
+        source: None,
+    })
 }
 
 /// Fails if this agent is a copy. `is_id_configured` means that its node id doesn't come from its data directory.
 pub(super) async fn refuse(
     settings: &Settings,
+    tls: &Tls,
     enrolled: Option<&authority::directory::Identity>,
     is_id_configured: bool,
 ) -> anyhow::Result<()> {
@@ -85,12 +118,29 @@ pub(super) async fn refuse(
     let mut tags = BTreeMap::from_iter(revocations::holder_tag(settings, enrolled)?);
     tags.extend(settings.node.id.clone().map(|id| (NODE_ID_TAG.to_owned(), id)));
     let address = settings.gossip.lan.advertise;
-    let own = Identity { name: settings.node.name.clone(), address, tags };
+    let server_name = server_name_check(settings, tls);
+    let own = Identity { name: settings.node.name.clone(), address, tags, server_name };
+    let is_moved_server = settings.server.enabled && former.is_some_and(|former| former != address);
     known.splice(..0, former);
     let mut observer = pools::observer(settings, pools::stored_keyring(settings)?);
-    match search::find_twin(&own, &mut observer, known, join::targets(settings)).await {
-        Some(twin) => bail!(give_up(settings, &twin, is_id_configured)),
-        None => Ok(()),
+    let deadline = Instant::now() + FAILURE_TIMEOUT;
+    loop {
+        let silent =
+            match search::find_twin(&own, &mut observer, known.clone(), join::targets(settings))
+                .await
+            {
+                Found::Twin(twin) => bail!(give_up(settings, &twin, is_id_configured)),
+                Found::Silent(address) if is_moved_server => address,
+                Found::Silent(_) | Found::Nothing => return Ok(()),
+            };
+        if Instant::now() > deadline {
+            bail!(
+                "other members see a live server with this one's identity at {silent}, which doesn't respond here, so this \
+                 data directory may be a copy. Stop that server, or empty {} to join as a new node",
+                dir.display()
+            );
+        }
+        tokio::time::sleep(RECHECK_INTERVAL).await;
     }
 }
 
@@ -103,6 +153,7 @@ pub(super) fn head_start(settings: &Settings) -> Duration {
 /// Records this agent's address. The returned future completes with the cause when the agent has to stop as a copy.
 pub(super) fn watch<'a>(
     settings: &'a Settings,
+    tls: &Tls,
     gossip: &Gossip,
     is_id_configured: bool,
 ) -> impl Future<Output = String> + use<'a> {
@@ -114,17 +165,24 @@ pub(super) fn watch<'a>(
         }
     }
     let gossip = gossip.clone();
+    let server_name = server_name_check(settings, tls);
     async move {
         let observer = pools::observer(settings, gossip.keyring().cloned());
-        give_up(settings, &senior_twin(&gossip, observer, head_start).await, is_id_configured)
+        let twin = senior_twin(&gossip, observer, head_start, server_name).await;
+        give_up(settings, &twin, is_id_configured)
     }
 }
 
 /// Waits until a member with this agent's identity responds, and has at least its seniority.
-async fn senior_twin(gossip: &Gossip, mut observer: Observer, head_start: Duration) -> Member {
+async fn senior_twin(
+    gossip: &Gossip,
+    mut observer: Observer,
+    head_start: Duration,
+    server_name: Option<ServerNameCheck>,
+) -> Member {
     let mut events = gossip.subscribe();
     let Member { name, address, tags, since, .. } = gossip.local();
-    let own = Identity { name, address, tags };
+    let own = Identity { name, address, tags, server_name };
     let mut renamed = renamed_twins(gossip, &own);
     let mut reported = None;
     loop {
@@ -145,7 +203,9 @@ async fn senior_twin(gossip: &Gossip, mut observer: Observer, head_start: Durati
             let Some(twin) = listing.responder.filter(|member| own.has_twin(member)) else {
                 continue;
             };
-            if listing.seniority.is_some_and(|theirs| seniority <= theirs.as_secs()) {
+            if listing.seniority.is_some_and(|theirs| seniority <= theirs.as_secs())
+                && own.believes(&twin).await
+            {
                 return twin;
             }
             if reported.replace(address) != Some(address) {

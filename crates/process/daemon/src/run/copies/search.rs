@@ -1,10 +1,11 @@
 //! Looks for a running agent with this one's identity, before this one enters the pool.
 
+use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
 use gossip::{Member, Observer};
 use tokio::time::timeout;
 
@@ -16,7 +17,17 @@ const SURVEY_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a member has to respond before the next is asked too, as in RFC 8305, section 5.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(100);
 
-/// Returns the member that responds with this identity at another address.
+/// What runs with an agent's identity at another address.
+#[derive(Debug)]
+pub(super) enum Found {
+    Nothing,
+    /// A member that has responded with that identity.
+    Twin(Member),
+    /// An address that another member lists as alive, and that neither responds nor refuses the connection.
+    Silent(SocketAddr),
+}
+
+/// Looks for a member with this identity at another address.
 ///
 /// The `known` members are asked where it runs. `targets` is awaited only if none of them can say.
 pub(super) async fn find_twin(
@@ -24,21 +35,33 @@ pub(super) async fn find_twin(
     observer: &mut Observer,
     known: Vec<SocketAddr>,
     targets: impl Future<Output = Vec<SocketAddr>>,
-) -> Option<Member> {
+) -> Found {
     let mut listed = timeout(SURVEY_TIMEOUT, survey(own, observer, known)).await.ok().flatten();
     if listed.is_none() {
         let by_targets = async { survey(own, observer, targets.await).await };
         listed = timeout(SURVEY_TIMEOUT, by_targets).await.ok().flatten();
     }
-    let ask = |address| observer.ask(address, RESPONSE_TIMEOUT);
-    let mut responses = FuturesUnordered::from_iter(listed?.into_iter().map(ask));
-    while let Some(response) = responses.next().await {
-        let responder = response.ok().and_then(|listing| listing.responder);
-        if let Some(twin) = responder.filter(|member| own.has_twin(member)) {
-            return Some(twin);
+    let mut responses = FuturesUnordered::new();
+    for address in listed.unwrap_or_default() {
+        responses
+            .push(observer.ask(address, RESPONSE_TIMEOUT).map(move |response| (address, response)));
+    }
+    let mut found = Found::Nothing;
+    while let Some((address, response)) = responses.next().await {
+        match response {
+            Ok(listing) => {
+                if let Some(twin) = listing.responder
+                    && own.has_twin(&twin)
+                    && own.believes(&twin).await
+                {
+                    return Found::Twin(twin);
+                }
+            }
+            Err(error) if error.kind() == ErrorKind::ConnectionRefused => {}
+            Err(_) => found = Found::Silent(address),
         }
     }
-    None
+    found
 }
 
 /// Returns the other addresses at which the first member that knows this identity lists it as alive.

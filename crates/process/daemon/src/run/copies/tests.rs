@@ -32,9 +32,13 @@ async fn a_start_finds_a_running_original_but_not_a_stopped_one() {
     let peers = vec![peer.local().address];
     assert_eq!(original.join(&peers, false).await.reached, 1);
     let find = async |name: &str, address, known, targets| {
-        let own = Identity { name: name.to_owned(), address, tags: tags.clone() };
-        let twin = search::find_twin(&own, &mut observer(), known, ready(targets)).await;
-        twin.map(|member| member.address)
+        let own =
+            Identity { name: name.to_owned(), address, tags: tags.clone(), server_name: None };
+        match search::find_twin(&own, &mut observer(), known, ready(targets)).await {
+            Found::Twin(member) => Some(member.address),
+            Found::Nothing => None,
+            Found::Silent(address) => panic!("{address} is silent"),
+        }
     };
     let elsewhere = SocketAddr::from(([127, 0, 0, 2], 1));
     for (name, known, targets) in [
@@ -68,11 +72,56 @@ async fn of_two_that_meet_later_the_junior_yields() {
         }
         tokio::select! {
             biased;
-            _ = senior_twin(&original, observer(), DEADLINE) => panic!("the original yields: {name}, {tag}"),
-            twin = senior_twin(&copy, observer(), Duration::ZERO) => {
+            _ = senior_twin(&original, observer(), DEADLINE, None) => panic!("the original yields: {name}, {tag}"),
+            twin = senior_twin(&copy, observer(), Duration::ZERO, None) => {
                 assert_eq!(twin.address, original.local().address);
             }
             () = tokio::time::sleep(DEADLINE) => panic!("the copy stays: {name}, {tag}"),
         }
     }
+}
+
+#[tokio::test]
+async fn an_original_that_only_others_reach_is_not_taken_for_gone() {
+    let peer = start("peer", (NODE_ID_TAG, "other"), Duration::ZERO).await;
+    // It advertises a port that accepts connections and never responds, as behind a firewall.
+    let firewall = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let hidden = firewall.local_addr().unwrap();
+    let tags = BTreeMap::from([(NODE_ID_TAG.to_owned(), "one".to_owned())]);
+    let config = Config { tags: tags.clone(), ..Config::new("s1", hidden, "lan") };
+    let sockets = Sockets::bind(([127, 0, 0, 1], 0).into()).await.unwrap();
+    let original = Gossip::start(config, Arc::new(sockets)).await.unwrap();
+    let peers = vec![peer.local().address];
+    assert_eq!(original.join(&peers, false).await.reached, 1);
+
+    let address = SocketAddr::from(([127, 0, 0, 2], 1));
+    let own = Identity { name: "s1".to_owned(), address, tags, server_name: None };
+    let found = search::find_twin(&own, &mut observer(), peers, ready(Vec::new())).await;
+    std::assert_matches!(found, Found::Silent(silent) if silent == hidden);
+}
+
+#[tokio::test]
+async fn a_server_believes_no_twin_without_a_servers_certificate() {
+    let authority = testkit::Authority::new();
+    let files = authority.sign("server", &["server.dc1.consul"]);
+    let tls = Tls::load(tls::Config {
+        ca_file: Some(authority.ca_file()),
+        cert_file: Some(files.certificate),
+        key_file: Some(files.key),
+        verify_server_hostname: true,
+        ..tls::Config::default()
+    });
+    let dialer = rpc::Dialer {
+        tls: Some(tls.unwrap()),
+        datacenter: "dc1".to_owned(),
+        timeout: RESPONSE_TIMEOUT,
+        source: None,
+    };
+    let forger = start("s1", (NODE_ID_TAG, "one"), DEADLINE).await.local();
+    let address = SocketAddr::from(([127, 0, 0, 2], 1));
+    let server_name = ServerNameCheck::of_stranger(&dialer);
+    let own = Identity { name: "s1".to_owned(), address, tags: forger.tags.clone(), server_name };
+    let found =
+        search::find_twin(&own, &mut observer(), vec![forger.address], ready(Vec::new())).await;
+    std::assert_matches!(found, Found::Nothing);
 }
