@@ -73,10 +73,9 @@ async fn of_two_that_meet_later_the_junior_yields() {
         tokio::select! {
             biased;
             _ = senior_twin(&original, observer(), DEADLINE, None) => panic!("the original yields: {name}, {tag}"),
-            twin = senior_twin(&copy, observer(), Duration::ZERO, None) => {
-                assert_eq!(twin.address, original.local().address);
+            twin = tokio::time::timeout(DEADLINE, senior_twin(&copy, observer(), Duration::ZERO, None)) => {
+                assert_eq!(twin.expect("the copy yields").address, original.local().address);
             }
-            () = tokio::time::sleep(DEADLINE) => panic!("the copy stays: {name}, {tag}"),
         }
     }
 }
