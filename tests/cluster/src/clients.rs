@@ -317,6 +317,7 @@ impl Clients {
         let mut state = client.shared.state();
         let mut history = std::mem::take(&mut state.history);
         history.restores_renew_indexes = true;
+        history.restores_spare_living = true;
         println!(
             "{} answers ({} acknowledged writes, {} write-once keys), {} unknown, {} errors, {} samples, {} restores, {} snapshots",
             state.answered,

@@ -70,7 +70,7 @@ pub enum GlobalAction {
         /// Whether the session's behaviour is `delete` rather than `release`.
         deletes: bool,
     },
-    /// Restores a whole archive, which replaces all keys and removes all sessions.
+    /// Restores a whole archive, which replaces all keys and removes all sessions, unless [`History::restores_spare_living`].
     Restore(Generation),
     /// Restores only the client keys. Locks and sessions stay.
     RestorePart {
@@ -256,4 +256,6 @@ pub struct History {
     pub kept: std::collections::BTreeSet<u64>,
     /// Whether a restore gives changed keys a new index, as it does once the upgrade is finished.
     pub restores_renew_indexes: bool,
+    /// Whether a restore leaves sessions and held keys alone, as it does once the upgrade to 0.8.0 is finished.
+    pub restores_spare_living: bool,
 }

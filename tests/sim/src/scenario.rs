@@ -230,9 +230,17 @@ async fn run_scenario(mut sim: Simulation) -> Result<Report, Violation> {
     }
     let is_finished =
         world.leader().is_some_and(|it| it.server.finished_upgrade().now_or_never().is_some());
+    let mut is_newest_finished = false;
+    if let Some(leader) = world.leader() {
+        let upgrade =
+            leader.cluster.operate(model::operation::Upgrade, rpc::OperateOptions::default()).await;
+        is_newest_finished = upgrade
+            .is_ok_and(|status| status.is_finished && status.release == model::upgrade::RELEASE);
+    }
     let summary = sim.end().await?;
     let mut history = world.take_history();
     history.restores_renew_indexes = is_finished;
+    history.restores_spare_living = is_newest_finished;
     history.kept = kept.unwrap_or_default().into_iter().collect();
     check::check(&history, restored)?;
     let unanswered = history

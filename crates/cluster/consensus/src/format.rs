@@ -51,7 +51,7 @@ mod tests {
     fn only_later_versions_of_known_types_are_later() {
         assert_eq!(later(b"conslog2"), Some(('2', '1')));
         assert_eq!(later(b"conschk9"), Some(('9', '1')));
-        assert_eq!(later(b"consfilA"), Some(('A', '3')));
+        assert_eq!(later(b"consfilA"), Some(('A', '4')));
         for other in [b"conslog1", b"conslog0", b"conslog\xff", b"conslig2", &[0; 8]] {
             assert_eq!(later(other), None, "{other:?}");
         }

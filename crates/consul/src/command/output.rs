@@ -157,7 +157,7 @@ mod tests {
         let undone = r#"{"Index":9,"Created":1,"Changed":0,"Deleted":0}"#;
         for (command, arguments, body, pointer, expected) in [
             ("kv put", "a b", "true", "/Key", json!("a")),
-            ("kv delete", "-recurse a", "true", "/Prefix", json!("a")),
+            ("kv delete", "-recurse a/", "true", "/Prefix", json!("a/")),
             ("kv import", r#"[{"key":"a","value":""}]"#, "true", "/Imported", json!(["a"])),
             ("services register", "-name=web", "", "/Registered", json!(["web"])),
             ("services deregister", "-id=web1", "", "/Deregistered", json!(["web1"])),

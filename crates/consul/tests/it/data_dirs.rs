@@ -77,10 +77,10 @@ fn refuses_files_of_a_later_release() {
         }
         let mut later = good.clone();
         assert_eq!(later[7], b'1', "{name}");
-        later[7] = b'4';
+        later[7] = b'9';
         fs::write(&path, &later).unwrap();
         let error = refusal(dir.path());
-        let expected = format!("raft/{name} has format 4, and this release knows format ");
+        let expected = format!("raft/{name} has format 9, and this release knows format ");
         assert!(error.contains(&expected), "{error}");
         assert!(error.contains("start that release again"), "{error}");
         assert_eq!(fs::read(&path).unwrap(), later, "{name} was changed");

@@ -136,7 +136,7 @@ fn two_clusters_and_a_port_that_is_closed_one_way() {
 }
 
 #[test]
-fn two_servers_on_copies_of_one_directory() {
+fn two_servers_on_copies_of_one_directory_do_not_both_go_on() {
     let dirs = [(); 2].map(|()| tempdir().unwrap());
     let [original, copy] = dirs.each_ref().map(|it| it.path().join("data/raft"));
     let a = Agent::start_as(dirs[0].path(), "a", &[]);
@@ -144,7 +144,12 @@ fn two_servers_on_copies_of_one_directory() {
     fs::copy(original.join("identity"), copy.join("identity")).unwrap();
     let b = Agent::start_without_leader(dirs[1].path(), "b", &[]);
     join(&b, &a);
-    wait_for(&[&at(&a)], 2, "CRITICAL  data-dir: a, b run on copies of one data directory");
+    // Both have just started, so either may be the one that yields.
+    let (yielded, _) = harness::wait_until(TIMEOUT, "a copy is marked", || {
+        dirs.iter().position(|dir| dir.path().join("data/copy-of").exists()).ok_or("none is")
+    });
+    let (code, log) = if yielded == 0 { a.wait_for_exit() } else { b.wait_for_exit() };
+    assert!(code == Some(1) && log.contains("this data directory is a copy"), "{log}");
 }
 
 #[test]

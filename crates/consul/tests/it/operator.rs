@@ -69,7 +69,11 @@ fn operator_commands() {
     let agent = Agent::start_as(dir.path(), "one", &["-hcl=autopilot { min_quorum = 3 }"]);
     let snapshot = agent.request_ok("GET", "/v1/snapshot", b"");
     let set = "operator autopilot set-config -server-stabilization-time=90s -cleanup-dead-servers";
-    assert!(consul(&agent, &format!("{set} false")).starts_with("Unexpected argument"));
+    assert!(consul(&agent, &format!("{set} never")).starts_with("Unexpected argument"));
+    assert_eq!(consul(&agent, &format!("{set} false")), "Configuration updated!\n");
+    assert!(
+        consul(&agent, "operator autopilot get-config").starts_with("CleanupDeadServers = false")
+    );
     assert_eq!(consul(&agent, set), "Configuration updated!\n");
     agent.request_ok("PUT", "/v1/snapshot", &snapshot);
     assert_eq!(

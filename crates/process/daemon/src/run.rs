@@ -40,7 +40,7 @@ pub use backups::{
     normalize_store, other_stores, plan_backup,
 };
 use components::Components;
-use data_dir::{behavior_file, datacenter_file, node_id};
+use data_dir::{datacenter_file, node_id};
 use hashicorp::in_place;
 pub use identity::{
     Fetched, Preparation, Rehearsed, State, has_log, intend_rebuild, is_rebuilding, rehearse,
@@ -171,7 +171,7 @@ async fn run(
     if !in_place::is_due(&settings).await? {
         data_dir::check(&settings)?;
     }
-    behavior_file::record(&settings);
+    data_dir::mark(&settings)?;
     let identity = identity::open(&settings)?;
     let tls = Tls::load(settings.tls.clone())?;
     let configured_id = settings.node.id.take();

@@ -10,7 +10,7 @@ mod search;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use self::key::{KnownIndexes, Op};
+use self::key::{KnownIndexes, Op, RestoredKey};
 use self::search::{Step, search};
 use super::{Restored, Violation};
 use crate::history::{Action, GlobalAction, History, Moment, Operation, Outcome, Row, Value};
@@ -119,6 +119,7 @@ pub fn check_key(
                 None => (!merges).then_some(Op::Delete),
             },
         };
+        let op = if history.restores_spare_living { op.map(sparing_living) } else { op };
         let returned = match global.action {
             _ if global.is_known => Some(global.returned),
             GlobalAction::Restore(generation) | GlobalAction::RestorePart { generation, .. } => {
@@ -135,6 +136,17 @@ pub fn check_key(
     }
     steps.sort_by_key(|step| step.called);
     search(&steps, &known_indexes(&steps, &observations, &archived))
+}
+
+/// Returns the step of a global operation in a cluster whose restores leave living sessions alone.
+fn sparing_living(op: Op) -> Op {
+    let restored = match op {
+        Op::Restore(row) => RestoredKey::Exact(row),
+        Op::Delete => RestoredKey::Exact(None),
+        Op::RestoreAnew(value) | Op::PutUnderLock(value) => RestoredKey::Written(value),
+        of_session => return of_session,
+    };
+    Op::RestoreUnlessHeld(restored)
 }
 
 /// Collects the rows and indexes that are known before the search.

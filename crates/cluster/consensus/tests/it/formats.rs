@@ -37,12 +37,12 @@ async fn files_of_a_later_format_are_rejected() {
     // The reserve has no content, and so no format.
     for name in names.iter().filter(|name| *name != "reserve.tmp") {
         let later = storage.fork();
-        // Format 1 becomes format 4.
-        assert!(later.damage(name, 7, b'1' ^ b'4'));
+        // Format 1 becomes format 9.
+        assert!(later.damage(name, 7, b'1' ^ b'9'));
         match start(&later).await {
             Err(error @ StartError::NewerFormat { .. }) => {
                 let text = error.to_string();
-                let expected = format!("disk/{name} has format 4, and this release knows format ");
+                let expected = format!("disk/{name} has format 9, and this release knows format ");
                 assert!(text.contains(&expected), "{text}");
                 assert!(text.contains("start that release again"), "{text}");
             }
@@ -50,7 +50,7 @@ async fn files_of_a_later_format_are_rejected() {
         }
         assert_eq!(later.attach().list().unwrap(), names);
         // The release that wrote the directory can still use it.
-        assert!(later.damage(name, 7, b'1' ^ b'4'));
+        assert!(later.damage(name, 7, b'1' ^ b'9'));
         start(&later).await.unwrap().shutdown().await;
     }
 }

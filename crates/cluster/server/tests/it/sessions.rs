@@ -145,12 +145,14 @@ async fn a_restore_resets_all_timers() {
     let cluster = &server.cluster;
     let id = create_session(cluster, "10s", Duration::ZERO).await;
     let (_, archive) = server.save().await;
-    // This session is not in the snapshot, so the restore removes it.
-    let gone = create_session(cluster, "10s", Duration::ZERO).await;
+    // This session is not in the snapshot. It lives, so it stays, and must still expire.
+    let later = create_session(cluster, "10s", Duration::ZERO).await;
     sleep(Duration::from_secs(17)).await;
     server.restore(&archive).await.unwrap();
-    assert_eq!(session_info(cluster, gone, Consistency::Default).await, None);
+    assert!(session_info(cluster, later, Consistency::Default).await.is_some());
     assert_about(time_until_expiry(cluster, id).await, TTL * 2);
+    sleep(Duration::from_secs(1)).await;
+    assert_eq!(session_info(cluster, later, Consistency::Default).await, None);
     server.restore(&archive).await.unwrap();
     sleep(Duration::from_secs(15)).await;
     assert!(renew(cluster, id).await.unwrap().is_some());

@@ -20,7 +20,7 @@ use super::say;
 pub(super) fn open(settings: &Settings) -> anyhow::Result<Option<fs::File>> {
     let lock = acquire(settings)?;
     check(settings)?;
-    behavior_file::record(settings);
+    mark(settings)?;
     Ok(lock)
 }
 
@@ -31,11 +31,18 @@ pub(super) fn acquire(settings: &Settings) -> anyhow::Result<Option<fs::File>> {
         return Ok(None);
     };
     create_private(dir)?;
-    let lock = lock(dir)?;
-    if settings.server.enabled {
-        loopback_file::record(dir, !settings.is_reachable())?;
+    lock(dir).map(Some)
+}
+
+/// Records in a directory that has passed its checks what later starts must know of these settings.
+pub(super) fn mark(settings: &Settings) -> anyhow::Result<()> {
+    behavior_file::record(settings);
+    match &settings.node.data_dir {
+        Some(dir) if settings.server.enabled => {
+            loopback_file::record(dir, !settings.is_reachable())
+        }
+        Some(_) | None => Ok(()),
     }
-    Ok(Some(lock))
 }
 
 /// Fails if the settings would lose a protection, or turn one on only by half.

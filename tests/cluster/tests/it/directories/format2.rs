@@ -37,10 +37,10 @@ impl Recording {
         }
     }
 
-    /// Waits for the state from before or after the recorded point.
-    fn expect_point(&self, agent: &Agent, point: &str) {
+    /// Waits for the state from before or after the recorded point. The `volatile` fields of its keys may differ.
+    fn expect_point(&self, agent: &Agent, point: &str, volatile: &[&str]) {
         let keys = serde_json::from_str(&self.read("point.json")).unwrap();
-        self.expect(agent, "kv/app/?recurse", &keys, &[]);
+        self.expect(agent, "kv/app/?recurse", &keys, volatile);
         self.expect(agent, "acl/auth-method/late", &json!({"Type": "jwt"}), &[]);
         assert_eq!(self.run(agent, &["kv", "get", "point"]).trim(), point);
     }
@@ -96,7 +96,8 @@ fn a_cluster_from_init_opens_release_0_4_0_and_restores_its_backups() {
             let source = recording.path(source).display().to_string();
             let words = ["snapshot", "restore", &identity].into_iter().chain(at).chain([&*source]);
             recording.run(server, &Vec::from_iter(words));
-            recording.expect_point(server, point);
+            // A restore into a cluster with data gives the keys that it changes its own index.
+            recording.expect_point(server, point, &["ModifyIndex"]);
         }
         for store in ["stores/plain", "stores/encrypted"] {
             let store = format!("-store={}", recording.path(store).display());
@@ -115,7 +116,7 @@ fn a_cluster_is_rebuilt_from_a_store_of_release_0_4_0() {
         let flags = ["-restore=../stores/encrypted", "-identity=../backup.key"];
         server.spec.flags = flags.map(str::to_owned).to_vec();
         server.start();
-        recording.expect_point(&server, "after");
-        recording.expect_point(&recording.start("i9"), "after");
+        recording.expect_point(&server, "after", &[]);
+        recording.expect_point(&recording.start("i9"), "after", &[]);
     });
 }

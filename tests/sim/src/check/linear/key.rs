@@ -71,6 +71,17 @@ pub(super) enum Op {
     Restore(Option<Row>),
     /// A restore that gives the key a new index, frees its lock, and keeps its lock index.
     RestoreAnew(Option<Value>),
+    /// A restore that ends no session, and changes the key only if nobody holds it.
+    RestoreUnlessHeld(RestoredKey),
+}
+
+/// What a restore makes of a key without a holder.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum RestoredKey {
+    /// The archive's row with its index, or none.
+    Exact(Option<Row>),
+    /// The archive's value with a new index, and the present lock index.
+    Written(Option<Value>),
 }
 
 impl Op {
@@ -89,7 +100,8 @@ impl Op {
             | Self::Begin(_)
             | Self::End { .. }
             | Self::Restore(_)
-            | Self::RestoreAnew(_) => None,
+            | Self::RestoreAnew(_)
+            | Self::RestoreUnlessHeld(_) => None,
         }
     }
 
@@ -107,7 +119,8 @@ impl Op {
             | Self::Begin(_)
             | Self::End { .. }
             | Self::Restore(_)
-            | Self::RestoreAnew(_) => false,
+            | Self::RestoreAnew(_)
+            | Self::RestoreUnlessHeld(_) => false,
         }
     }
 }
@@ -218,6 +231,13 @@ impl State {
                     next,
                 );
             }
+            Op::RestoreUnlessHeld(_) if self.holder().is_some() => next.push(*self),
+            Op::RestoreUnlessHeld(RestoredKey::Exact(row)) => {
+                next.push(Self { row: row.map(ModelRow::from), ..self.without_row() });
+            }
+            Op::RestoreUnlessHeld(RestoredKey::Written(value)) => {
+                self.write(value, None, self.lock_index(), known_indexes, next);
+            }
             Op::Restore(row) => {
                 next.push(Self { row: row.map(ModelRow::from), alive: 0, ..self.without_row() })
             }
@@ -239,7 +259,8 @@ impl State {
             | Op::Begin(_)
             | Op::End { .. }
             | Op::Restore(_)
-            | Op::RestoreAnew(_) => false,
+            | Op::RestoreAnew(_)
+            | Op::RestoreUnlessHeld(_) => false,
         }
     }
 

@@ -15,7 +15,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::key::{KnownIndexes, ModelRow, Op, State};
+use super::key::{KnownIndexes, ModelRow, Op, RestoredKey, State};
 use super::{Checked, Linearizability};
 use crate::history::{Moment, seconds};
 
@@ -129,7 +129,9 @@ impl<'a> Search<'a> {
         let restored: Vec<u64> = steps
             .iter()
             .filter_map(|step| match step.op {
-                Op::Restore(row) => row.map(|row| row.modify),
+                Op::Restore(row) | Op::RestoreUnlessHeld(RestoredKey::Exact(row)) => {
+                    row.map(|row| row.modify)
+                }
                 _ => None,
             })
             .collect();
@@ -405,7 +407,8 @@ fn limit(op: &Op, restored: &[u64]) -> Limit {
         | Op::LockRefused { .. }
         | Op::Begin(_)
         | Op::Restore(_)
-        | Op::RestoreAnew(_) => Limit::Calls,
+        | Op::RestoreAnew(_)
+        | Op::RestoreUnlessHeld(_) => Limit::Calls,
     }
 }
 

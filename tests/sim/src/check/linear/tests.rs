@@ -424,3 +424,40 @@ fn too_much_concurrency_is_undecided() {
     history.operations.extend([operation(2, 1000), stale]);
     assert_eq!(property(&history), Err(PROPERTY), "another key is bad");
 }
+
+#[test]
+fn a_held_key_outlasts_only_a_restore_that_spares_living_sessions() {
+    let held = Row { value: 1, modify: 7, session: Some(1), lock_index: 1 };
+    for (restores_spare_living, seen, expected) in [
+        (true, held, true),
+        (true, row(1001, 501), false),
+        (false, held, false),
+        (false, row(1001, 501), true),
+    ] {
+        let global = |called, action| GlobalOperation {
+            action,
+            called,
+            returned: called + 1,
+            is_known: true,
+        };
+        let global_operations =
+            vec![global(0, GlobalAction::Begin(1)), global(20, GlobalAction::Restore(1))];
+        let history = History { global_operations, restores_spare_living, ..History::default() };
+        let operation = |called, action, outcome| Operation {
+            client: 1,
+            key: 1,
+            action,
+            called,
+            returned: called + 1,
+            outcome,
+        };
+        let lock = operation(10, Action::Lock { session: 1, value: 1 }, DONE);
+        let read = operation(30, Action::Get, Outcome::Found(Some(seen)));
+        let verdict = check_key(1, &[&lock, &read], &history, restored).verdict;
+        assert_eq!(
+            verdict == Linearizability::Linearizable,
+            expected,
+            "{restores_spare_living} {seen:?}"
+        );
+    }
+}
