@@ -63,6 +63,7 @@ pub(crate) fn response(name: &str, meta: &Meta) -> FakeResponse {
                 warnings: vec!["a token stays deleted".to_owned()],
                 deleted_tokens: vec![token],
                 objection: Some("it is redacted".to_owned()),
+                session_keys: model::history::SessionKeys { held: 2, ended: 1 },
                 ..Default::default()
             });
         }

@@ -134,6 +134,7 @@ pub(crate) fn restored() -> model::history::Restored {
 
 fn reverted(is_dry_run: bool) -> Reverted {
     let objects = Vec::from_iter(is_dry_run.then(|| (Action::Create, Kind::Kv, "app/a".into())));
+    let tokens = Vec::from_iter(is_dry_run.then(|| "6f1c20aa".to_owned()));
     let index = if is_dry_run { 0 } else { 13 };
     let left = vec![Left { reason: LeftReason::Session, kind: Kind::Kv, name: "app/lock".into() }];
     Reverted {
@@ -145,7 +146,7 @@ fn reverted(is_dry_run: bool) -> Reverted {
         objects,
         left,
         restore: None,
-        returning_tokens: model::ChangedNames::default(),
+        returning_tokens: model::ChangedNames { count: tokens.len() as u64, names: tokens },
         fingerprint: is_dry_run.then_some(0xc0ffee),
     }
 }

@@ -172,6 +172,14 @@ pub(crate) fn request_fields() -> BTreeSet<String> {
                 fields.insert(format!("{} {name}", subject(&file)));
             }
         }
+        // Such a decoder takes the released spellings without naming them.
+        if code.contains("object_without_underscores") {
+            for name in ["socket_path", "tagged_addresses"] {
+                if code.contains(&format!("b\"{}\"", name.replace('_', ""))) {
+                    fields.insert(format!("{} {name}", subject(&file)));
+                }
+            }
+        }
     }
     fields
 }
