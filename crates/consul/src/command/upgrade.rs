@@ -73,8 +73,7 @@ pub(super) fn finish(parsed: &Parsed, console: &mut Console<'_>) -> Result<Statu
     let mut text = "The upgrade is finished.".to_owned();
     if status.release == PREVIOUS_RELEASE {
         let was_due = before.release == PREVIOUS_RELEASE && !before.finished;
-        let newest = status.servers.iter().filter_map(|it| number(it.release.as_ref()?)).max();
-        if !was_due && newest > number(PREVIOUS_RELEASE) {
+        if !was_due && http::block_on(has_newer_server(&client, &status))? {
             return Err(Failure::new(format_args!(
                 "{NOT_FINISHED}: this needs all servers on release {RELEASE}; the leader is older"
             )));
@@ -84,6 +83,16 @@ pub(super) fn finish(parsed: &Parsed, console: &mut Console<'_>) -> Result<Statu
     let result = serde_json::json!({ "Finished": true });
     output::print(parsed, console, &result, |console| console.println(&text))?;
     Ok(OK)
+}
+
+/// Returns whether a server runs a later release than the previous one. A leader of that release takes each later one for its own.
+async fn has_newer_server(client: &Client, status: &UpgradeStatus) -> Result<bool> {
+    let members = client.agent_members(false).await.context("Error listing the members")?;
+    let is_server =
+        |member: &&Member| status.servers.iter().any(|server| server.name == member.name);
+    let releases =
+        members.iter().filter(is_server).filter_map(|member| number(member.tags.get("release")?));
+    Ok(releases.max() > number(PREVIOUS_RELEASE))
 }
 
 async fn read(client: &Client, options: &QueryOptions) -> Result<UpgradeStatus> {
@@ -300,13 +309,19 @@ The upgrade to 0.8.0 is not finished";
                 ),
             ),
         ] {
-            let body = json!({"Release": leader, "Finished": was_finished, "Servers": [{"Release": other}]}).to_string();
-            let mock = MockAgent::tcp(move |_| MockResponse::ok(body.clone()));
+            // A leader lists a later release as its own.
+            let body = json!({"Release": leader, "Finished": was_finished, "Servers": [{"Name": "s2", "Release": leader}]});
+            let members = json!([{"Name": "s2", "Tags": {"release": other}}]);
+            let mock = MockAgent::tcp(move |request| {
+                MockResponse::ok(
+                    if request.line.contains("members") { &members } else { &body }.to_string(),
+                )
+            });
             let (status, output) = mock.run("operator upgrade finish", "-datacenter=dc2");
             assert_eq!((status, &*output), expected);
             let read = "GET /v1/operator/upgrade?dc=dc2";
             let requests = [read, "PUT /v1/operator/upgrade/finish?dc=dc2", read];
-            assert_eq!(mock.request_lines(), requests);
+            assert_eq!(mock.request_lines()[..3], requests);
         }
     }
 }

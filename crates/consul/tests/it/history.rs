@@ -224,3 +224,51 @@ fn a_restore_prints_its_undo_and_a_large_loss_stays_visible() {
     command(&agent, "status -acknowledge").output().unwrap();
     assert!(!reports("has removed"));
 }
+
+#[test]
+fn named_keys_leave_their_holders_and_never_return_without_them() {
+    let (dir, files) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let agent = Agent::start(dir.path());
+    let session = || {
+        let created = agent.request_ok(
+            "PUT",
+            "/v1/session/create",
+            br#"{"Behavior":"delete","Checks":[],"LockDelay":"1ms"}"#,
+        );
+        serde_json::from_slice::<serde_json::Value>(&created).unwrap()["ID"]
+            .as_str()
+            .unwrap()
+            .to_owned()
+    };
+    let (living, ended) = (session(), session());
+    consul(&agent, 0, &format!("kv put -acquire -session={living} app/leader old"));
+    consul(&agent, 0, &format!("kv put -acquire -session={ended} app/gone x"));
+    consul(&agent, 0, "kv put app/.lock nobody");
+    consul(&agent, 0, "kv put app-billing/rate 1");
+    let file = files.path().join("early.snap").display().to_string();
+    consul(&agent, 0, &format!("snapshot save {file}"));
+    agent.request_ok("PUT", &format!("/v1/session/destroy/{ended}"), b"");
+    consul(&agent, 0, "kv put app/leader new");
+    consul(&agent, 0, &format!("kv put app/.lock {living}"));
+    let said = |words: &str| {
+        let output = command(&agent, &format!("snapshot {words} {file}")).output().unwrap();
+        (output.status.code().unwrap(), String::from_utf8(output.stderr).unwrap())
+    };
+
+    let (_, warnings) = said("restore -dry-run -kv-prefix=app");
+    assert!(
+        warnings.contains("app-billing/") && warnings.contains("2 held keys stay"),
+        "{warnings}"
+    );
+    assert_eq!(said("restore -dry-run -kv-key=app/.lock").0, 0);
+    assert_eq!(said("restore -kv-key=app/leader -kv-key=app/.lock").0, 0);
+    assert_eq!(consul(&agent, 0, "kv get app/leader"), "old\n");
+    assert!(consul(&agent, 0, "kv get -detailed app/leader").contains(&living));
+    assert_eq!(consul(&agent, 0, "kv get app/.lock").trim(), living);
+
+    let (status, errors) = said("restore -kv-key=app/gone");
+    assert!(status == 1 && errors.contains("Not all of the named keys"), "{errors}");
+    assert_eq!(agent.request("GET", "/v1/kv/app/gone", b"").status, 404);
+    let (status, errors) = said(&format!("redact {file}"));
+    assert!(status == 1 && errors.contains("The output is the input"), "{errors}");
+}

@@ -138,6 +138,10 @@ pub fn agent(settings: Settings, arguments: &Arguments) -> anyhow::Result<u8> {
 pub fn check(settings: &Settings) -> anyhow::Result<()> {
     data_dir::refuse_unsafe(settings)?;
     datacenter_file::check(settings)?;
+    copies::refuse_marked(settings)?;
+    if let Some(path) = &settings.process.pid_file {
+        PidFile::check(path)?;
+    }
     let mut tls = settings.tls.clone();
     if settings.identity.auto_encrypt && tls.cert_file.is_none() {
         // It gets that certificate at its start.

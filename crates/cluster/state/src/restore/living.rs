@@ -32,7 +32,7 @@ impl State {
             failed = self.take_bound_rows(live);
         }
 
-        let held = live.held_keys();
+        let mut held = live.held_keys();
         let restores_locks = includes(Section::Sessions) && !rule.is_own_snapshot;
         let gets_lock_back = |key: &[u8], holder: Uuid| {
             restores_locks
@@ -49,9 +49,11 @@ impl State {
                 counts.ended += u64::from(is_deleted);
             }
         }
-        if !rule.writes_held_keys {
-            counts.held = self.take_held_keys(live, &held, part);
+        if rule.writes_held_keys {
+            // The value of a semaphore's key is its holders, who stay.
+            held.retain(|key| live.kv.get(key).is_some_and(|entry| entry.session().is_none()));
         }
+        counts.held = self.take_held_keys(live, &held, part);
 
         for id in failed {
             self.sessions.remove(id);

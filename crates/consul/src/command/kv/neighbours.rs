@@ -39,12 +39,11 @@ impl Matches {
             return;
         };
         match rest.split_inclusive('/').next() {
-            None => {}
             Some("/") => self.has_folder = true,
             Some(end) if self.neighbours.len() < SHOWN_MAX => {
                 self.neighbours.insert(format!("{}{end}", self.prefix));
             }
-            Some(_) => {}
+            Some(_) | None => {}
         }
     }
 

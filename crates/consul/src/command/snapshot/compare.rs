@@ -12,7 +12,7 @@ use snapshots::seal::Identities;
 use snapshots::{Change, Difference, ItemKind, LostTokens, SnapshotError, Verification};
 use wording::printable;
 
-use super::restore::{Objects, RestoreRequest};
+use super::restore::{Objects, RestoreRequest, prefixes};
 use super::source::{self, SnapshotCopy, Source};
 use super::stores::{self, Found, Wanted};
 use super::{
@@ -213,6 +213,16 @@ pub(super) fn dry_run(
     // Compare with the leader's state, which the restore would replace.
     let (client, datacenter) = request.target.connect(&request.access.storage, console)?;
     let leader = QueryOptions { datacenter, ..QueryOptions::default() };
+    let targets = part.map(prefixes::without_slash).unwrap_or_default();
+    if !targets.is_empty() {
+        let input = wanted.open(identities).map_err(would_fail)?;
+        if let Err(refusal) =
+            prefixes::refuse_neighbours(targets, input, &client, &leader.datacenter)
+        {
+            console
+                .eprintln(format_args!("Warning: the restore itself would end with:\n{refusal:#}"));
+        }
+    }
     let has_locks = verification.loaded.digest.counts.get(ItemKind::Session.plural()) > Some(&0);
     if !has_locks
         && let Some((keys, part)) = request.objects.as_ref().and_then(Objects::only_keys).zip(part)
@@ -241,6 +251,11 @@ pub(super) fn dry_run(
     let wanted =
         super::consent::foresee(&state, snapshot, (part, identities), request.consent, console)?;
     let locks = state.lock_rule(&verification.credentials.provenance);
+    if locks.is_none() && state.finished_level().is_some() && state.sessions().next().is_some() {
+        console.eprintln(
+            "Warning: the restore replaces living sessions and their keys, because the upgrade is not finished",
+        );
+    }
     let foreseen = match part {
         None => {
             wanted.open(identities).and_then(|input| snapshots::diff_whole(&state, input, locks))

@@ -2,7 +2,7 @@
 
 use std::io::{self, BufWriter, Seek};
 
-use anyhow::{Result, anyhow};
+use anyhow::{Result, anyhow, ensure};
 use gocompat::reason;
 use serde_json::json;
 use snapshots::{Redacted, TypeName};
@@ -54,6 +54,10 @@ fn write_redacted(
     let recipients = given_recipients(parsed)?;
     let from = source::location(from, console)?;
     let to = source::location(to, console)?;
+    ensure!(
+        !is_same(&from, &to),
+        "Error! The output is the input, whose values would be lost; name another file"
+    );
     let Source { reader, .. } = Source::open(&from, identities.as_ref(), console)?;
     let origin = if reader.is_encrypted() { Origin::EncryptedFile } else { Origin::File };
     let writing = |error: io::Error| anyhow!("Error writing snapshot file: {}", reason(&error));
@@ -68,6 +72,18 @@ fn write_redacted(
     scratch.rewind().map_err(writing)?;
     http::block_on(save::store(read_chunks(scratch), recipients, origin, &to, console))?;
     Ok(redacted)
+}
+
+/// Returns whether two locations are one file or one object.
+fn is_same(one: &backup::Location, other: &backup::Location) -> bool {
+    use backup::Location::{File, Object, Standard};
+    match (one, other) {
+        (File(one), File(other)) => {
+            backup::location::real_path(one) == backup::location::real_path(other)
+        }
+        (Object(one), Object(other)) => one == other,
+        (File(_) | Object(_) | Standard, _) => false,
+    }
 }
 
 /// Formats the result, with the number of omitted records.

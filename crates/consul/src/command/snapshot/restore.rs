@@ -1,6 +1,6 @@
 //! `consul snapshot restore`: restores the state of a cluster, or a part of it.
 
-mod prefixes;
+pub(super) mod prefixes;
 
 use std::io::{self, Read, Write as _};
 use std::thread;
@@ -188,9 +188,11 @@ impl Objects {
         })?)
     }
 
-    /// Returns the keys, if there is no token, and each has a plain path in a URL.
+    /// Returns the keys, if there is no token, each has a plain path in a URL, and none may list a semaphore's holders.
     pub(super) fn only_keys(&self) -> Option<&[String]> {
-        let is_plain = |key: &String| !key.starts_with(['/', '.']) && !key.contains("//");
+        let is_plain = |key: &String| {
+            !key.starts_with(['/', '.']) && !key.contains("//") && !key.ends_with("/.lock")
+        };
         (self.tokens.is_empty() && self.keys.iter().all(is_plain)).then_some(&self.keys[..])
     }
 
@@ -274,6 +276,13 @@ pub(in crate::command) fn restore(
     let restored = deliver(&request, (found, identities.as_ref()), (&client, &datacenter), console);
     connection::disconnect(&client, console);
     let restored = restored?;
+    if request.objects.is_some() && restored.ended_keys > 0 {
+        restores::report(&restored, &datacenter, console);
+        return Err(Failure::new(
+            "Error! Not all of the named keys were restored. Without its holder, such a key would never end. \
+             To read it, restore its folder with -kv-prefix and -into-prefix",
+        ));
+    }
     let RestoreReport { skipped, warnings, .. } = &restored;
     restores::add_to_json(&restored, &mut json);
     json["Skipped"] =

@@ -99,6 +99,18 @@ fn server_name_check(settings: &Settings, tls: &Tls) -> Option<ServerNameCheck> 
     })
 }
 
+/// Fails if an earlier run has found that the data directory is a copy.
+pub(super) fn refuse_marked(settings: &Settings) -> anyhow::Result<()> {
+    let Some(dir) = &settings.node.data_dir else { return Ok(()) };
+    // `consul validate` may run as a user who can't look into the directory. A start has locked it before.
+    if let Ok(true) = dir.join(MARKER_FILE).try_exists()
+        && let Some(cause) = read(&dir.join(MARKER_FILE))?
+    {
+        bail!(advice(settings, dir, cause.trim()));
+    }
+    Ok(())
+}
+
 /// Fails if this agent is a copy. `is_id_configured` means that its node id doesn't come from its data directory.
 pub(super) async fn refuse(
     settings: &Settings,
@@ -106,10 +118,8 @@ pub(super) async fn refuse(
     enrolled: Option<&authority::directory::Identity>,
     is_id_configured: bool,
 ) -> anyhow::Result<()> {
+    refuse_marked(settings)?;
     let Some(dir) = &settings.node.data_dir else { return Ok(()) };
-    if let Some(cause) = read(&dir.join(MARKER_FILE))? {
-        bail!(advice(settings, dir, cause.trim()));
-    }
     let former = former_address(dir);
     let mut known = pools::remembered_members(settings)?;
     if former.is_none() && known.is_empty() {

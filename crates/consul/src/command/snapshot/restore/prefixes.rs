@@ -11,7 +11,7 @@ use crate::command::kv::neighbours::Matches;
 use crate::command::kv::strip_slash;
 
 /// A prefix without a final slash, below which a restore writes.
-pub(super) struct Target {
+pub(in crate::command::snapshot) struct Target {
     /// The prefix of the keys in the snapshot.
     source: String,
     /// The prefix that they get in the cluster.
@@ -20,7 +20,7 @@ pub(super) struct Target {
 }
 
 /// Returns the prefixes of a part that may match more than a folder.
-pub(super) fn without_slash(part: &RestorePart) -> Vec<Target> {
+pub(in crate::command::snapshot) fn without_slash(part: &RestorePart) -> Vec<Target> {
     let mut targets = Vec::new();
     for source in part.prefixes() {
         let prefix = part.into_prefix().unwrap_or(source).to_string();
@@ -32,7 +32,7 @@ pub(super) fn without_slash(part: &RestorePart) -> Vec<Target> {
 }
 
 /// Fails if the restore of this snapshot would write or delete the neighbours of a folder.
-pub(super) fn refuse_neighbours(
+pub(in crate::command::snapshot) fn refuse_neighbours(
     mut targets: Vec<Target>,
     snapshot: impl Read,
     client: &Client,

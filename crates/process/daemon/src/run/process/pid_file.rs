@@ -10,12 +10,18 @@ use anyhow::Context as _;
 pub(crate) struct PidFile(PathBuf);
 
 impl PidFile {
-    pub(crate) fn write(path: &Path) -> anyhow::Result<Self> {
+    /// Fails if the file exists, and is something else.
+    pub(crate) fn check(path: &Path) -> anyhow::Result<()> {
         anyhow::ensure!(
             !has_other_content(path),
             "the pid file {} exists, and holds no process id; remove it, or name another file",
             path.display()
         );
+        Ok(())
+    }
+
+    pub(crate) fn write(path: &Path) -> anyhow::Result<Self> {
+        Self::check(path)?;
         match fs::write(path, std::process::id().to_string()) {
             // An agent on a full disk still answers reads.
             Err(error)
