@@ -38,7 +38,8 @@ test("neither a restore nor its undo changes a key that wasn't in the preview", 
 
 test("the undo of a restore deletes no write behind the objects that its preview lists", async (t) => {
   const { user, confirm } = await preview(t, "cut");
-  await agent.setKeys(Object.fromEntries(Array.from({ length: 300 }, (_, number) => [`cut/new/${number}`, "x"])));
+  for (const folder of ["cut/1", "cut/2", "cut/3"])
+    await agent.setKeys(Object.fromEntries(Array.from({ length: 100 }, (_, number) => [`${folder}/${number}`, "x"])));
   await confirm();
   await user.sees("changed since the preview");
   await confirm();
