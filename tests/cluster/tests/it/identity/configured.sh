@@ -34,7 +34,8 @@ done
 before=$(snapshots)
 consul snapshot agent -interval=0 -retain=1 -local-path=link
 "$CONSUL" snapshot agent -interval=1s -retain=1 -local-path=store > agent.log 2>&1 &
-pids[agent]=$!
+# shellcheck disable=SC2034 # `crash` reads it.
+pids["agent"]=$!
 eventually has_snapshots $(($(wc -l <<< "$before") + 4))
 crash agent
 eventually consul snapshot sync -snapshot

@@ -8,6 +8,7 @@ eventually prints '^127.0.0.3$' dig +short @127.0.0.1 -p 8600 web.node.consul
 eventually test -e s2/serf/local.address -a -e web/serf/local.address
 
 # copy NAME DIRECTORY
+# shellcheck disable=SC2154 # `start` sets `pids`.
 copy() {
   kill -STOP "${pids[$1]}"
   cp -a "$1" "$2"
