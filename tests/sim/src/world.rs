@@ -246,6 +246,7 @@ impl World {
                 | Error::Invalid(_)
                 | Error::Unenrolled(_)
                 | Error::Conflict(_)
+                | Error::Full(_)
                 | Error::AclsDisabled
                 | Error::Unavailable(_)
                 | Error::Busy(_)

@@ -316,6 +316,7 @@ fn is_server_fault(error: &CallError, is_foreign: bool) -> bool {
             // Every server forwards to the same leader.
             Error::Overloaded { .. }
             | Error::Conflict(_)
+            | Error::Full(_)
             | Error::AclsDisabled
             | Error::NoServers
             | Error::NoPath

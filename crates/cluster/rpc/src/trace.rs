@@ -82,6 +82,7 @@ fn server_error_type(error: &ServerError) -> &'static str {
         Error::Invalid(_) | Error::Conflict(_) | Error::Unenrolled(_) | Error::AclsDisabled => {
             "invalid"
         }
+        Error::Full(_) => "full",
         Error::Restored => "restored",
         Error::OutcomeUnknown => "outcome_unknown",
         Error::Overloaded { .. } => "rate_limited",

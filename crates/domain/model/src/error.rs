@@ -69,6 +69,9 @@ pub enum Error {
     /// The request would do harm in the present state, and the text names what permits it. Nothing was changed.
     #[error("{0}")]
     Conflict(String),
+    /// The servers have no room for the write, and waiting doesn't help. The text says what is full. Nothing was changed.
+    #[error("{0}")]
+    Full(String),
     /// The server has failed or is shutting down.
     #[error("{0}")]
     Internal(String),

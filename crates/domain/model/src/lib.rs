@@ -14,6 +14,7 @@
 
 mod acl;
 pub mod backup;
+pub mod capacity;
 mod catalog;
 mod command;
 mod coordinate;
@@ -65,6 +66,7 @@ pub use acl::{
     ANONYMOUS, AclInfo, AclList, AclToken, DefaultPolicy, DownPolicy, Grant, ResolvedToken,
     TokenCheck, TokenId, TokenKind,
 };
+pub use capacity::StateSize;
 pub use catalog::check_details::{CheckDetails, CheckType};
 pub use catalog::credentials::url_without_credentials;
 pub use catalog::dual_stack::DualStack;

@@ -231,6 +231,8 @@ operations! {
     Takeover => Takeover(Box<crate::takeover::Status>), token Exists, leader false, idempotent true;
     /// Returns where the upgrade stands.
     Upgrade => Upgrade(Box<crate::upgrade::Status>), token Exists, leader true, idempotent true;
+    /// Returns how full the cluster is.
+    Capacity => Capacity(Box<crate::capacity::Capacity>), token Exists, leader true, idempotent true;
 }
 
 /// The response to an [`Operation`].
@@ -288,4 +290,6 @@ pub enum OperationResponse {
     Takeover(Box<crate::takeover::Status>),
     /// Where an upgrade stands.
     Upgrade(Box<crate::upgrade::Status>),
+    /// How full the cluster is.
+    Capacity(Box<crate::capacity::Capacity>),
 }

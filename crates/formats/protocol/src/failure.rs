@@ -24,7 +24,7 @@ pub(crate) fn generalize(error: Error) -> Error {
         | Error::Overloaded { .. }
         | Error::NotServing(_)
         | Error::Unsupported(_) => Error::Unavailable(error.to_string()),
-        Error::AclsDisabled | Error::Unenrolled(_) | Error::Conflict(_) => {
+        Error::AclsDisabled | Error::Unenrolled(_) | Error::Conflict(_) | Error::Full(_) => {
             Error::Invalid(error.to_string())
         }
         Error::Remote(inner) => generalize(*inner).into_remote(),

@@ -40,6 +40,8 @@ pub enum Feature {
     DefaultCleanup,
     /// The log records that the stores in the servers' configurations count for nothing.
     IgnoredStores,
+    /// Servers say how full the cluster is, and who fills it.
+    Capacity,
 }
 
 impl Feature {
@@ -59,6 +61,7 @@ impl Feature {
             | Self::KeptJoinTokens
             | Self::DefaultCleanup
             | Self::IgnoredStores
+            | Self::Capacity
             | Self::PreviewedUndo => FeatureLevel::Nine,
         }
     }
@@ -113,6 +116,7 @@ impl Leveled for Request {
             {
                 Feature::KeptJoinTokens.level()
             }
+            Self::Operate(Operation::Capacity, _) => Feature::Capacity.level(),
             Self::Operate(..) | Self::Read(..) | Self::Ping => FeatureLevel::PREVIOUS,
         }
     }

@@ -93,7 +93,10 @@ impl Request {
         match self {
             Self::Write(command, _) => command.lane() <= Lane::Sessions,
             Self::Operate(operation, _) => {
-                matches!(operation, Operation::SessionRenew(_) | Operation::Limits)
+                matches!(
+                    operation,
+                    Operation::SessionRenew(_) | Operation::Limits | Operation::Capacity
+                )
             }
             Self::Read(..) | Self::Ping => false,
         }

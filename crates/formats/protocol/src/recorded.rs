@@ -17,6 +17,7 @@ use crate::{
 
 mod backup;
 mod behavior;
+mod capacity;
 mod catalog;
 mod comparison;
 mod envelope;
@@ -676,6 +677,7 @@ fn errors() -> Vec<Error> {
         Error::NotServing(model::takeover::Phase::Awaiting),
         Error::Unenrolled(model::trust::Unenrolled::Revoked),
         Error::Conflict("why".to_owned()),
+        Error::Full("what".to_owned()),
     ]
 }
 
@@ -683,7 +685,7 @@ fn error_kinds() -> Messages {
     encoded(each_variant!(Error {
         NoLeader, NoServers, NoPath, PermissionDenied, PermissionDeniedBecause, AclNotFound,
         NotFound, Invalid, Restored, OutcomeUnknown, Unavailable, Internal, Remote,
-        Busy, Overloaded, Unsupported, AclsDisabled, NotServing, Unenrolled, Conflict,
+        Busy, Overloaded, Unsupported, AclsDisabled, NotServing, Unenrolled, Conflict, Full,
     } of errors()))
 }
 
@@ -960,14 +962,16 @@ fn messages_match_their_recordings() {
             AclVersion, AclReplication, AclReplicationAcceptLoss, ResolveRules,
             CompareStates, RequestDigests, ReportDigests, Revert, Undo, ReportArchives,
             Trust, Login, Logout, Backup, RunExternalChecks, UnattendedChecks, Takeover, Upgrade,
-        } of [operations(), history::operations(), identity::operations(), vec![backup::operation(), Operation::Takeover, Operation::Upgrade], external::operations()].concat())),
+            Capacity,
+        } of [operations(), history::operations(), identity::operations(), vec![backup::operation(), Operation::Takeover, Operation::Upgrade, Operation::Capacity], external::operations()].concat())),
         encoded(each_variant!(OperationResponse {
             Nothing, Peers, RaftConfiguration, Keyring, Policy, Fired, Session,
             Datacenters, DatacenterCoordinates, Role, KvReplication,
             AutopilotConfig, AutopilotHealth, Limits,
             AclVersion, AclReplication, StateComparison, Verdict, Reverted, Trust, Token, Backup,
             ShareUpdate, UnattendedChecks, Takeover, Upgrade,
-        } of operated().into_iter().chain(identity::operated()).chain([backup::operated(), takeover::operated(), upgrade::operated()]).chain(external::operated()))),
+            Capacity,
+        } of operated().into_iter().chain(identity::operated()).chain([backup::operated(), takeover::operated(), upgrade::operated(), capacity::operated()]).chain(external::operated()))),
         parts().concat(),
         behavior::fields(),
         catalog::fields(),

@@ -310,6 +310,7 @@ fn is_definite(error: &Error) -> bool {
         | Error::Invalid(_)
         | Error::Unenrolled(_)
         | Error::Conflict(_)
+        | Error::Full(_)
         | Error::AclsDisabled => true,
         Error::NoLeader
         | Error::NoServers

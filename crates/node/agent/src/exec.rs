@@ -450,6 +450,7 @@ fn is_transient(error: &Error) -> bool {
         | Error::Invalid(_)
         | Error::Unenrolled(_)
         | Error::Conflict(_)
+        | Error::Full(_)
         | Error::AclsDisabled
         | Error::Internal(_)
         | Error::Remote(_) => false,

@@ -10,7 +10,7 @@ pub(crate) fn cluster_error(error: &Error) -> Response {
     match error.retry_after() {
         Some(delay) => Response::text(StatusCode::TOO_MANY_REQUESTS, error.kind().to_string())
             .with_header("Retry-After", delay.as_secs()),
-        None if matches!(error.kind(), Error::Conflict(_)) => {
+        None if matches!(error.kind(), Error::Conflict(_) | Error::Full(_)) => {
             Response::text(status(error), error.kind().to_string())
         }
         None => Response::text(status(error), error.to_string()),
@@ -53,6 +53,7 @@ fn status(error: &Error) -> StatusCode {
             StatusCode::FORBIDDEN
         }
         Error::Conflict(_) => StatusCode::CONFLICT,
+        Error::Full(_) => StatusCode::INSUFFICIENT_STORAGE,
         // Consul 0.7.1 responds 500 to every error of its servers, and clients retry after it.
         Error::NoLeader
         | Error::NoServers

@@ -178,6 +178,7 @@ pub(crate) fn is_outage(error: &Error) -> bool {
         | Error::Unsupported(_)
         | Error::AclsDisabled
         | Error::Unenrolled(_)
-        | Error::Conflict(_) => false,
+        | Error::Conflict(_)
+        | Error::Full(_) => false,
     }
 }

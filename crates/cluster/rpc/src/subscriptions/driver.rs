@@ -283,6 +283,7 @@ fn is_outage(error: &Error) -> bool {
         | Error::AclNotFound
         | Error::Unenrolled(_)
         | Error::Conflict(_)
+        | Error::Full(_)
         | Error::AclsDisabled
         | Error::NotFound(_)
         | Error::Invalid(_)

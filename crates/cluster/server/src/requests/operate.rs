@@ -162,6 +162,10 @@ async fn operate_local(
         Operation::Logout => Box::pin(login::logout(&core.acls, &options.token))
             .await
             .map(|()| OperationResponse::Nothing),
+        Operation::Capacity => {
+            let size = model::capacity::Capacity::default();
+            Ok(OperationResponse::Capacity(Box::new(size)))
+        }
         Operation::Limits => {
             Ok(OperationResponse::Limits(core.proposer.lanes.usage(&local.state.view())))
         }

@@ -293,6 +293,7 @@ impl Operation {
             | Self::Limits
             | Self::Takeover
             | Self::Upgrade
+            | Self::Capacity
             | Self::CompareStates
             | Self::AutopilotHealth => permissions.require(Resource::Operator, b"", Access::Read),
             Self::RaftRemovePeer(_) | Self::TransferLeader(_) => {

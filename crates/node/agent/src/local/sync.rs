@@ -59,6 +59,7 @@ impl Outcome {
                 | Error::Invalid(_)
                 | Error::Unenrolled(_)
                 | Error::Conflict(_)
+                | Error::Full(_)
                 | Error::AclsDisabled
                 | Error::Unsupported(_) => Self::Rejected,
                 Error::NoLeader
