@@ -4,6 +4,7 @@ pub(crate) mod listing;
 pub(crate) mod page;
 pub(crate) mod replication;
 pub(crate) mod txn;
+pub(crate) mod usage;
 
 use std::fmt;
 

@@ -120,6 +120,7 @@ pub use kv::replication::{
     KvReplicationStatus, KvSource,
 };
 pub use kv::txn::{TXN_OPS_MAX, TxnError, TxnOutcome, TxnRead, TxnResult};
+pub use kv::usage::{KeysSize, KvSizes, KvUsage};
 pub use kv::{KvEntry, KvGet, KvKeys, KvList, KvOp, KvParts, KvVerb, VALUE_MAX};
 pub use operation::{Operation, OperationResponse, TypedOperation};
 pub use operator::autopilot::{AutopilotConfig, AutopilotSet, ClusterHealth, ServerHealth};

@@ -9,6 +9,7 @@ use crate::history::{
     KeyCount, Refusal, Status,
 };
 use crate::kv::page::{KvListPage, KvListed};
+use crate::kv::usage::{KvSizes, KvUsage};
 use crate::pages::{ListPage, Page};
 use crate::subscription::{ListChanges, ListOutcome};
 use crate::{
@@ -102,6 +103,7 @@ read_requests! {
     KvList => Vec<KvEntry>, token Exists;
     KvKeys => Vec<Text>, token Exists;
     KvListPage => KvListed, token Exists;
+    KvUsage => KvSizes, token Exists;
     TxnRead => TxnOutcome, token Exists;
     CatalogTxnRead => CatalogTxnOutcome, token Exists;
     CatalogNodes => Vec<Arc<Node>>, token ExistsIfVersion8;

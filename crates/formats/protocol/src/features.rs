@@ -5,7 +5,7 @@
 
 use model::history::HistoryOp;
 use model::trust::TrustRequest;
-use model::{Command, Operation};
+use model::{Command, Operation, ReadRequest};
 
 use crate::{FeatureLevel, Request};
 
@@ -117,6 +117,7 @@ impl Leveled for Request {
                 Feature::KeptJoinTokens.level()
             }
             Self::Operate(Operation::Capacity, _) => Feature::Capacity.level(),
+            Self::Read(ReadRequest::KvUsage(_), _) => Feature::Capacity.level(),
             Self::Operate(..) | Self::Read(..) | Self::Ping => FeatureLevel::PREVIOUS,
         }
     }

@@ -133,6 +133,7 @@ pub(crate) fn list_of_read(response: &mut ReadResponse) -> Option<&mut dyn List>
         // The list of services is shared, so taking its rows would copy more than their encoding.
         R::CatalogServices(_)
         | R::CatalogUsage(_)
+        | R::KvUsage(_)
         | R::HistoryKeyCount(_)
         | R::HistoryStatus(_)
         | R::HistoryExport(_)

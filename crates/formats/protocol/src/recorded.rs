@@ -374,6 +374,7 @@ fn read_requests() -> Vec<ReadRequest> {
         KvChanges { source: kv_source(), since: 56, from: "n".into(), limit: 57 }.into(),
         CatalogServices.into(),
         CatalogUsage.into(),
+        KvUsage { prefix: "a/".into(), limit: 9 }.into(),
         CatalogService { service: "api".into(), tag: Some("blue".into()) }.into(),
         CatalogNode { node: "web1".into() }.into(),
         HealthNode { node: "web1".into() }.into(),
@@ -474,6 +475,11 @@ pub(crate) fn answers() -> Vec<ReadResponse> {
         ReadResponse::KvGet(None),
         ReadResponse::CatalogUsage(Usage { nodes: 1, services: 2, instances: 4, servers: 3 }),
         ReadResponse::KvList(vec![entry()]),
+        ReadResponse::KvUsage(KvSizes {
+            largest: vec![("a/b/".into(), KeysSize { bytes: 3, keys: 1 })],
+            rest_names: 2,
+            rest: KeysSize { bytes: 5, keys: 4 },
+        }),
         ReadResponse::KvKeys(vec!["a/b".into()]),
         ReadResponse::KvListPage(KvListed {
             rows: KvRows::Keys(vec!["a/b".into()]),
@@ -931,7 +937,7 @@ fn messages_match_their_recordings() {
             Takeover, FinishUpgrade, BackupRows,
         } of commands().into_iter().chain([identity::command(), backup::command(), takeover::command(), upgrade::command(), backup::rows()]))),
         encoded(each_variant!(ReadRequest {
-            KvGet, KvList, KvKeys, KvListPage, TxnRead, CatalogNodes, CatalogServices, CatalogService,
+            KvGet, KvList, KvKeys, KvListPage, KvUsage, TxnRead, CatalogNodes, CatalogServices, CatalogService,
             CatalogNode, HealthNode, HealthChecks, HealthState, HealthService, SessionInfo,
             SessionList, SessionNode, AclInfo, AclList, QueryGet, QueryList, QueryExecute,
             TokenGet, TokenSelf, TokenList, PolicyGet, PolicyList, RoleGet, RoleList, AclObjects,
@@ -943,7 +949,7 @@ fn messages_match_their_recordings() {
             AuthMethodGet, AuthMethodList, BindingRuleGet, BindingRuleList, TokenLinks,
         } of acl::requests(read_requests()).into_iter().chain(history::requests()).chain([subscription::request(), pages::request()]).chain(identity::requests()))),
         encoded(each_variant!(ReadResponse {
-            KvGet, KvList, KvKeys, KvListPage, TxnRead, CatalogNodes, CatalogServices, CatalogService,
+            KvGet, KvList, KvKeys, KvListPage, KvUsage, TxnRead, CatalogNodes, CatalogServices, CatalogService,
             CatalogNode, HealthNode, HealthChecks, HealthState, HealthService, SessionInfo,
             SessionList, SessionNode, AclInfo, AclList, QueryGet, QueryList, QueryExecute,
             TokenGet, TokenSelf, TokenList, PolicyGet, PolicyList, RoleGet, RoleList, AclObjects,

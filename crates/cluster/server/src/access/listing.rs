@@ -23,6 +23,7 @@ pub(crate) fn authorize_read(
         ReadRequest::KvList(read) => require(&view.resolve_prefix(&read.prefix, permissions)),
         ReadRequest::KvKeys(read) => require(&view.resolve_prefix(&read.prefix, permissions)),
         ReadRequest::KvListPage(read) => require(&view.resolve_prefix(&read.prefix, permissions)),
+        ReadRequest::KvUsage(read) => require(&view.resolve_prefix(&read.prefix, permissions)),
         ReadRequest::KeySummaries(read) => require(&read.prefix),
         ReadRequest::KvChanges(read) => require(&read.source.prefix),
         ReadRequest::TxnRead(read) => require_trees(read.ops.iter(), permissions),

@@ -14,6 +14,7 @@ pub(crate) fn read(
         ReadRequest::KvList(request) => read_for(request, view, cx),
         ReadRequest::KvKeys(request) => read_for(request, view, cx),
         ReadRequest::KvListPage(request) => read_for(request, view, cx),
+        ReadRequest::KvUsage(request) => read_for(request, view, cx),
         ReadRequest::KvChanges(request) => read_for(request, view, cx),
         ReadRequest::TxnRead(request) => read_for(request, view, cx),
         ReadRequest::CatalogTxnRead(request) => read_for(request, view, cx),

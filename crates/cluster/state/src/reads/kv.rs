@@ -5,6 +5,7 @@
 mod missing;
 mod page;
 pub(super) mod readable;
+mod usage;
 
 use std::borrow::Cow;
 

@@ -714,6 +714,7 @@ impl Naive {
             | ReadRequest::CatalogTxnRead(_)
             | ReadRequest::KvChanges(_)
             | ReadRequest::KvListPage(_)
+            | ReadRequest::KvUsage(_)
             | ReadRequest::TokenGet(_)
             | ReadRequest::TokenSelf(_)
             | ReadRequest::TokenList(_)

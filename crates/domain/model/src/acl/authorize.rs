@@ -197,6 +197,7 @@ impl ReadRequest {
             | Self::KvList(_)
             | Self::KvKeys(_)
             | Self::KvListPage(_)
+            | Self::KvUsage(_)
             | Self::CatalogNodes(_)
             | Self::CatalogServices(_)
             | Self::CatalogService(_)

@@ -82,6 +82,7 @@ impl ReadResponse {
             (ReadRequest::KvList(list), _) => hides_below(Resource::Key, &list.prefix),
             (ReadRequest::KvKeys(list), _) => hides_below(Resource::Key, &list.prefix),
             (ReadRequest::KvListPage(list), _) => hides_below(Resource::Key, &list.prefix),
+            (ReadRequest::KvUsage(usage), _) => hides_below(Resource::Key, &usage.prefix),
             (ReadRequest::TxnRead(txn), _) => txn.ops.iter().any(hides_keys),
             (ReadRequest::CatalogTxnRead(txn), _) => txn.ops.iter().any(|op| match op {
                 TxnOp::Kv(op) => hides_keys(op),

@@ -122,7 +122,7 @@ pub(super) async fn read(
         Q::AuthMethodList(_) => acl::auth_methods(read),
         Q::BindingRuleGet(it) => acl::binding_rule(read, it.0),
         Q::BindingRuleList(it) => acl::binding_rules(read, it.0),
-        Q::CatalogUsage(_) => return Err(server.unsupported("usage reports")),
+        Q::CatalogUsage(_) | Q::KvUsage(_) => return Err(server.unsupported("usage reports")),
         Q::KvChanges(_) => return Err(server.unsupported("replicas of keys")),
         Q::ServiceSummaries(_) | Q::NodeSummaries(_) | Q::FailingChecks(_) | Q::KeySummaries(_) => {
             return Err(server.unsupported("summaries of the catalog and the keys"));
