@@ -2,12 +2,15 @@
 //!
 //! The modules of both systems have the same functions. `docs/reference/packages.md` lists what macOS lacks.
 
+#[cfg(target_os = "linux")]
+mod control_group;
 pub mod disk_wait;
 pub mod file;
 #[cfg(target_os = "linux")]
 mod linux;
 #[cfg(target_os = "macos")]
 mod macos;
+mod memory;
 #[cfg(any(target_os = "macos", test))]
 mod programs;
 pub mod sockets;
@@ -16,6 +19,7 @@ pub mod sockets;
 pub use linux::*;
 #[cfg(target_os = "macos")]
 pub use macos::*;
+pub use memory::{MemoryLimit, limits_mappings, memory_limit};
 
 #[cfg(not(any(target_os = "linux", target_os = "macos")))]
 compile_error!("only Linux and macOS are supported");

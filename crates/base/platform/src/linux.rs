@@ -64,6 +64,24 @@ pub fn open_files_max() -> Option<u64> {
     process::getrlimit(Resource::Nofile).maximum
 }
 
+/// Returns the machine's memory in bytes.
+pub(crate) fn machine_memory() -> Option<u64> {
+    let machine = rustix::system::sysinfo();
+    u64::try_from(u128::from(machine.totalram) * u128::from(machine.mem_unit)).ok()
+}
+
+/// Returns the memory limit of this process's control group in bytes.
+pub(crate) fn control_group_memory() -> Option<u64> {
+    crate::control_group::memory(Path::new("/"))
+}
+
+/// Returns the bytes of address space that can't hold data: the program, its libraries, and a rest that is too small for
+/// an arena of the allocator.
+pub(crate) fn address_space_overhead() -> u64 {
+    const LIBRARIES_AND_REST: u64 = 72 << 20;
+    fs::metadata("/proc/self/exe").map_or(0, |program| program.len()) + LIBRARIES_AND_REST
+}
+
 /// Returns whether this process ignores the signal with this number.
 pub fn is_signal_ignored(number: i32) -> bool {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::process::Command;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use nix::libc::{CLOCK_MONOTONIC_RAW, CLOCK_UPTIME_RAW, clockid_t};
@@ -66,6 +67,23 @@ pub fn open_files_max() -> Option<u64> {
     let kernel = sysctl("kern.maxfilesperproc").ok().and_then(|text| text.parse().ok());
     let hard = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX);
     Some(hard.min(kernel.unwrap_or(OPEN_MAX)))
+}
+
+/// Returns the machine's memory in bytes.
+pub(crate) fn machine_memory() -> Option<u64> {
+    // It never changes, and reading it starts a program.
+    static BYTES: LazyLock<Option<u64>> = LazyLock::new(|| sysctl("hw.memsize").ok()?.parse().ok());
+    *BYTES
+}
+
+/// Returns nothing, since there are no control groups.
+pub(crate) fn control_group_memory() -> Option<u64> {
+    None
+}
+
+/// Returns 0: the size of the system's shared mappings needs calls that have no safe binding.
+pub(crate) fn address_space_overhead() -> u64 {
+    0
 }
 
 /// Returns whether this process ignores the signal with this number.
