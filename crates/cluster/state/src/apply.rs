@@ -153,7 +153,11 @@ impl Applier<'_> {
                 HistoryOp::Recover(id) => Ok(self.recover_history(id)),
                 HistoryOp::Purge(purge) => Ok(self.purge_history(purge)),
                 HistoryOp::ForgetRestores(upto) => {
-                    self.state.restores.forget(upto);
+                    self.state.forget_kept(..=upto);
+                    Ok(CommandResponse::Nothing)
+                }
+                HistoryOp::ForgetRestore(index) => {
+                    self.state.forget_kept(index..=index);
                     Ok(CommandResponse::Nothing)
                 }
                 HistoryOp::Acknowledge(index) => {

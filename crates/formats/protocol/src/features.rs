@@ -40,6 +40,8 @@ pub enum Feature {
     DefaultCleanup,
     /// The log records that the stores in the servers' configurations count for nothing.
     IgnoredStores,
+    /// The state before an unacknowledged loss stays, while later ones make room.
+    KeptLosses,
     /// Servers say how full the cluster is, and who fills it.
     Capacity,
 }
@@ -61,6 +63,7 @@ impl Feature {
             | Self::KeptJoinTokens
             | Self::DefaultCleanup
             | Self::IgnoredStores
+            | Self::KeptLosses
             | Self::Capacity
             | Self::PreviewedUndo => FeatureLevel::Nine,
         }
@@ -86,6 +89,9 @@ impl Leveled for Command {
             {
                 Feature::LivingSessions.level()
             }
+            Self::RestoreCommit(commit) if commit.terms.is_some_and(|terms| terms.keeps_losses) => {
+                Feature::KeptLosses.level()
+            }
             Self::AutopilotSet(set) if set.config.is_cleanup_default => {
                 Feature::DefaultCleanup.level()
             }
@@ -97,6 +103,10 @@ impl Leveled for Command {
                 HistoryOp::UndoRestore(undo) if undo.fingerprint.is_some() => {
                     Feature::PreviewedUndo.level()
                 }
+                HistoryOp::UndoRestore(undo) if undo.terms.keeps_losses => {
+                    Feature::KeptLosses.level()
+                }
+                HistoryOp::ForgetRestore(_) => Feature::KeptLosses.level(),
                 _ => FeatureLevel::PREVIOUS,
             },
             _ => FeatureLevel::PREVIOUS,

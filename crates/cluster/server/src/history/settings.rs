@@ -25,6 +25,7 @@ pub(crate) async fn prepare(history: &History, mut op: Box<HistoryOp>) -> Result
         | HistoryOp::UndoRestore(_)
         | HistoryOp::SetBackup(_)
         | HistoryOp::Exported(_)
+        | HistoryOp::ForgetRestore(_)
         | HistoryOp::ForgetRestores(_) => state.is_some(),
     };
     if !changes {
@@ -48,7 +49,10 @@ fn complete(local: &LocalServer, op: &mut HistoryOp) -> Result<(), Error> {
         HistoryOp::SetBackup(_) => {
             Err(Error::invalid("only a leader writes the settings of the backup"))
         }
-        HistoryOp::Revert(_) | HistoryOp::UndoRestore(_) | HistoryOp::ForgetRestores(_) => {
+        HistoryOp::Revert(_)
+        | HistoryOp::UndoRestore(_)
+        | HistoryOp::ForgetRestores(_)
+        | HistoryOp::ForgetRestore(_) => {
             Err(Error::invalid("revert commands are internal to the leader"))
         }
         HistoryOp::Recover(_) => {

@@ -73,6 +73,7 @@ impl Claim {
                 | HistoryOp::Recover(_)
                 | HistoryOp::UndoRestore(_)
                 | HistoryOp::ForgetRestores(_)
+                | HistoryOp::ForgetRestore(_)
                 | HistoryOp::SetBackup(_)
                 | HistoryOp::Exported(_)
                 | HistoryOp::Acknowledge(_) => 1,

@@ -43,7 +43,7 @@ pub(crate) fn needed_by(command: &Command) -> Space {
         // Disabling and purging free space, and a backup needs its new timeline.
         Command::History(op) => match &**op {
             HistoryOp::Configure(_) | HistoryOp::Purge(_) | HistoryOp::Recover(_) | HistoryOp::ForgetRestores(_) | HistoryOp::Acknowledge(_)
-            | HistoryOp::SetBackup(_) | HistoryOp::Exported(_) => true,
+            | HistoryOp::ForgetRestore(_) | HistoryOp::SetBackup(_) | HistoryOp::Exported(_) => true,
  HistoryOp::UndoRestore(_) => false,
             HistoryOp::Revert(revert) => revert.rows.iter().all(|row| row.image.is_none()),
         },

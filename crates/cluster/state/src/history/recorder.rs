@@ -180,7 +180,9 @@ pub(crate) fn operation(command: &Command) -> &'static str {
             HistoryOp::SetBackup(_) => "operator.backup",
             HistoryOp::Exported(_) => "snapshot.save",
             HistoryOp::UndoRestore(_) => "restore",
-            HistoryOp::ForgetRestores(_) | HistoryOp::Acknowledge(_) => "",
+            HistoryOp::ForgetRestores(_)
+            | HistoryOp::ForgetRestore(_)
+            | HistoryOp::Acknowledge(_) => "",
             HistoryOp::Revert(revert) => match revert.cause {
                 RevertCause::Undo => "undo",
                 RevertCause::Revert => "revert",

@@ -41,7 +41,7 @@ impl Applier<'_> {
         if !change.enabled.unwrap_or(current.is_some()) {
             self.state.leave_timeline();
             self.state.history = None;
-            self.state.restores.forget_all();
+            self.state.forget_all_kept();
             return CommandResponse::Applied(false);
         }
         let mut wanted = change.exclude_prefixes.or_else(|| current.cloned()).unwrap_or_default();

@@ -1,5 +1,6 @@
 //! What restores leave behind: the states that they have replaced, and the notices of large losses.
 
+use std::ops::RangeBounds;
 use std::sync::Arc;
 
 use model::history::{
@@ -55,22 +56,17 @@ impl Restores {
         }
     }
 
-    /// Drops the states that the restores up to this index have replaced.
-    pub(crate) fn forget(&mut self, upto: Index) {
-        for index in self.kept.iter().map(|it| it.head.index).take_while(|it| *it <= upto) {
-            let losses = Arc::make_mut(&mut self.losses).iter_mut();
-            losses.filter(|it| it.index == index).for_each(|it| it.can_undo = false);
+    /// Drops the states that the restores with these indexes have replaced.
+    fn forget(&mut self, indexes: &impl RangeBounds<Index>) {
+        let all = Arc::make_mut(&mut self.kept);
+        for kept in all.extract_if(.., |kept| indexes.contains(&kept.head.index)) {
+            for loss in Arc::make_mut(&mut self.losses) {
+                loss.can_undo &= loss.index != kept.head.index;
+            }
         }
-        Arc::make_mut(&mut self.kept).retain(|it| it.head.index > upto);
         if self.kept.is_empty() {
             self.writes = 0;
         }
-    }
-
-    /// Drops all states, when history is disabled.
-    pub(crate) fn forget_all(&mut self) {
-        self.forget(Index::MAX);
-        Arc::make_mut(&mut self.losses).iter_mut().for_each(|it| it.can_undo = false);
     }
 
     /// Ends the notice of the loss at this index, or of all.
@@ -129,7 +125,7 @@ impl State {
         let (images, mut tally) = (live.images(), Tally::default());
         tally.add_keys(&live.kv, &self.kv);
         tally.add_images(&images, &self.images());
-        self.restores.forget(terms.forgets_upto);
+        self.restores.forget(&(..=terms.forgets_upto));
         // For the undo of an earlier restore, this one is a later write.
         self.restores.writes += u64::from(!self.restores.kept.is_empty());
         let kept = terms.kept_bytes.zip(live.history.as_ref()).map(|(bytes, history)| KeptHead {
@@ -254,6 +250,19 @@ impl State {
         }
         state.succeed_keys(self);
         Ok((state, session_keys))
+    }
+
+    /// Drops the states that the restores with these indexes have replaced.
+    pub(crate) fn forget_kept(&mut self, indexes: impl RangeBounds<Index>) {
+        self.restores.forget(&indexes);
+    }
+
+    /// Drops all kept states, when history is disabled.
+    pub(crate) fn forget_all_kept(&mut self) {
+        self.forget_kept(..);
+        for loss in Arc::make_mut(&mut self.restores.losses) {
+            loss.can_undo = false;
+        }
     }
 
     /// Removes the versions that a purge names from the kept states.

@@ -35,6 +35,8 @@ pub enum HistoryOp {
     SetBackup(crate::backup::Settings),
     /// Records that a client has got the snapshot of this index.
     Exported(Index),
+    /// Drops only the state that the restore at this index has replaced. Only the leader proposes it.
+    ForgetRestore(Index),
 }
 
 /// A change of the settings of history. What it leaves out stays as it is.

@@ -15,11 +15,14 @@ pub struct RestoreTerms {
     pub time_ms: u64,
     /// The estimated size of the replaced state, if it is to be kept.
     pub kept_bytes: Option<u64>,
-    /// The states that restores up to this index have replaced are dropped, which makes room.
+    /// The states that restores up to this index have replaced are dropped, which makes room. Only release 0.7.0 sets it.
     pub forgets_upto: Index,
     /// With it, the living sessions stay. Without it, as in the entries of release 0.7.0, the sessions are those of the snapshot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub locks: Option<LockRule>,
+    /// Whether a [`Loss`] stays noted while its state is kept. Otherwise the restore ends those that are older than a day.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub keeps_losses: bool,
 }
 
 /// What a restore needs to know to decide about sessions and their keys.
@@ -133,7 +136,7 @@ pub struct Loss {
 }
 
 impl Loss {
-    /// For how long it is reported, in milliseconds.
+    /// For how long it is critical, in milliseconds. Afterwards it is reported only while the state before it is kept.
     const SHOWN_MS: u64 = 24 * 60 * 60 * 1000;
 
     /// The fewest removed objects of a kind.
@@ -151,7 +154,7 @@ impl Loss {
         (!changes.is_empty()).then_some(Self { index, time_ms, changes, can_undo })
     }
 
-    /// Returns whether it is still reported at this time.
+    /// Returns whether it is still critical at this time.
     pub fn is_recent(&self, now_ms: u64) -> bool {
         now_ms.saturating_sub(self.time_ms) < Self::SHOWN_MS
     }

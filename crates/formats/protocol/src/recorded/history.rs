@@ -11,8 +11,13 @@ use crate::{Hop, Meta, RestoreOptions, Saved, SnapshotHistory, SnapshotRequest, 
 
 const RECORD: RecordId = RecordId { index: 7, time_ms: 1_800_000_000_000 };
 const GAP: Gap = Gap { from: 2, to: 3 };
-const TERMS: RestoreTerms =
-    RestoreTerms { time_ms: 1, kept_bytes: Some(2), forgets_upto: 3, locks: None };
+const TERMS: RestoreTerms = RestoreTerms {
+    time_ms: 1,
+    kept_bytes: Some(2),
+    forgets_upto: 3,
+    locks: None,
+    keeps_losses: false,
+};
 
 fn cursor() -> Cursor {
     Cursor { timeline: id(1), record: RECORD, position: 4 }
@@ -32,7 +37,7 @@ fn archive() -> ArchivePosition {
     ArchivePosition { destination: "s3://a".into(), timeline: id(1), first, last: RECORD }
 }
 
-fn ops() -> [HistoryOp; 9] {
+fn ops() -> [HistoryOp; 10] {
     let row = RowWrite {
         kind: Kind::Kv,
         name: "a".into(),
@@ -61,6 +66,7 @@ fn ops() -> [HistoryOp; 9] {
         HistoryOp::Acknowledge(Some(7)),
         HistoryOp::SetBackup(model::backup::Settings::default()),
         HistoryOp::Exported(7),
+        HistoryOp::ForgetRestore(7),
         HistoryOp::Revert(Revert {
             id: id(2),
             sequence: 3,
@@ -251,6 +257,10 @@ fn living_sessions() -> Messages {
     let summary = crate::RestoreSummary { restored, session_keys, ..Default::default() };
     [
         encoded(vec![("UndoRestore.Locks".to_owned(), undo)]),
+        encoded(vec![(
+            "RestoreTerms.KeepsLosses".to_owned(),
+            RestoreTerms { keeps_losses: true, ..TERMS },
+        )]),
         encoded(vec![("UndoRequest.Fingerprint".to_owned(), request)]),
         encoded(vec![("Reverted.Fingerprint".to_owned(), reverted)]),
         replies(vec![("RestoreSummary.SessionKeys".to_owned(), Ok(summary))]),
@@ -276,7 +286,7 @@ fn enums() -> Messages {
     let shown =
         [ShownImage::Row(Image::Purge(Arc::new(purge()))), ShownImage::Token(Arc::default())];
     [
-        encoded(each_variant!(HistoryOp { Configure, Purge, Recover, Revert, UndoRestore, ForgetRestores, Acknowledge, SetBackup, Exported } of ops())),
+        encoded(each_variant!(HistoryOp { Configure, Purge, Recover, Revert, UndoRestore, ForgetRestores, Acknowledge, SetBackup, Exported, ForgetRestore } of ops())),
         encoded(each_variant!(Point { Index, Time, Age } of points)),
         encoded(each_variant!(Position { Point, Cursor } of positions)),
         encoded(each_variant!(RevertTarget { Record, Keys } of targets)),
