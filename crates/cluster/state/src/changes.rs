@@ -3,6 +3,8 @@
 use imbl::OrdMap;
 use model::{Index, Text};
 
+use crate::size::rows::change_bytes;
+
 /// The kind of a changed object. The numbers are part of checkpoints and must never change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
@@ -93,12 +95,17 @@ impl ChangeKey {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Changes {
     last: OrdMap<ChangeKey, Index>,
+    /// The memory of the entries.
+    pub(crate) bytes: u64,
 }
 
 impl Changes {
     /// Records a change. Indexes must not decrease.
     pub(crate) fn insert(&mut self, subject: ChangeKey, index: Index) {
-        self.last.insert(subject, index);
+        let name_len = subject.split().1.len();
+        if self.last.insert(subject, index).is_none() {
+            self.bytes += change_bytes(name_len);
+        }
     }
 
     /// Returns the index of the last known change.
@@ -125,6 +132,7 @@ impl Changes {
             .collect();
         for (subject, _) in &removed {
             self.last.remove(subject);
+            self.bytes -= change_bytes(subject.split().1.len());
         }
         removed.iter().map(|(_, index)| *index).max().unwrap_or(0)
     }

@@ -41,6 +41,7 @@ mod cost;
 mod digest;
 mod earlier;
 mod restore;
+mod size;
 mod state;
 mod tables;
 
@@ -62,6 +63,7 @@ pub use budget::RowBudget;
 pub use checkpoint::LoadError;
 pub use digest::Digest;
 pub use reads::{MatchedTable, Matches, RowSelection};
+pub use size::key_size;
 pub use store::{Applied, Store};
 pub use tables::acl_policy::AclDefinitions;
 pub use tables::acl_replica::AclReplica;

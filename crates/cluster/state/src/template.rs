@@ -4,11 +4,13 @@
 //! `$$` is an escaped `$`. Syntax and error texts are those of HIL, as Consul 0.7.1 has it.
 
 use std::cell::Cell;
+use std::convert::Infallible;
 
 use gocompat::re2::{self, Regex};
 use model::{Error, PreparedQuery, QueryService, Text};
 
 use crate::budget::RowBudget;
+use crate::size::memory::{Heap, allocation};
 
 mod expression;
 
@@ -91,6 +93,29 @@ pub fn check_template_size(query: &PreparedQuery) -> Result<(), Error> {
         Err(error) if error.is_too_large() => Err(error.into()),
         Ok(()) | Err(_) => Ok(()),
     }
+}
+
+/// Returns about the memory of a [`Template`] for this service part, without its regular expression.
+pub(crate) fn parsed_bytes(service: &QueryService) -> u64 {
+    /// The segments of a text, of which the shortest list has room for four.
+    const SEGMENTS: u64 = 224;
+    /// An expression, an argument or an operand.
+    const OPERAND: u64 = 160;
+
+    let mut texts = 0;
+    let mut bytes = 0;
+    let Ok(()) = visit(&mut service.clone(), &mut |_, text| {
+        texts += 1;
+        if !text.is_empty() {
+            bytes += SEGMENTS + allocation(text.len());
+        }
+        if text.contains(&b'$') {
+            let operands = text.iter().filter(|byte| b"{(,+-*/%".contains(byte)).count();
+            bytes += operands as u64 * OPERAND;
+        }
+        Ok::<_, Infallible>(())
+    });
+    bytes + service.heap() + allocation(size_of::<Interpolated>() * usize::next_power_of_two(texts))
 }
 
 /// A compiled template.

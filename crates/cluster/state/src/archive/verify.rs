@@ -17,6 +17,7 @@ use super::loader::Loader;
 use super::part::convert_record;
 use super::provenance::{Provenance, ProvenanceReader};
 use super::validator::{INDEX_MAX, RecordValidator};
+use crate::size::SnapshotSize;
 
 /// The treatment of records whose type was introduced in newer releases.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,6 +57,8 @@ pub struct Verified {
     pub skipped: BTreeMap<u8, RecordStats>,
     /// The number of chunks that [`Chunks`] will return.
     pub chunks: u32,
+    /// About the memory that these records will take on a server, as [`View::size`](crate::View::size) counts it.
+    pub memory_bytes: u64,
     /// The level of the last upgrade that its cluster had finished, from the header.
     pub finished: Option<FeatureLevel>,
     /// The ends of the timelines from which it has come, from the header.
@@ -121,6 +124,7 @@ pub fn verify_each(
         records: BTreeMap::new(),
         skipped: BTreeMap::new(),
         chunks: 0,
+        memory_bytes: 0,
         finished,
         follows: follows.unwrap_or_default(),
         warnings: Vec::new(),
@@ -133,6 +137,7 @@ pub fn verify_each(
     }
     let (mut filter, mut rules) = (RecordFilter::default(), RecordValidator::default());
     let mut packing = ChunkSplitter::default();
+    let mut size = SnapshotSize::default();
     let mut room = Vec::new();
     while let Some(record) = reader.next_record()? {
         let len = 1 + record.bytes.len();
@@ -157,11 +162,13 @@ pub fn verify_each(
         }
         each(record.kind, object)?;
         filter.review(&validated);
+        size.add(&validated);
         verified.records.entry(kind).or_default().add(len);
         if packing.starts_chunk(len) {
             verified.chunks = verified.chunks.saturating_add(1);
         }
     }
+    verified.memory_bytes = size.finish();
     verified.warnings = filter.into_warnings();
     verified.provenance =
         Provenance { mesh_root: verified.mesh_authority.active_root(), ..provenance.finish() };

@@ -14,6 +14,7 @@ use crate::changes::ChangeKind;
 use crate::digest::{RowSum, hash_token};
 use crate::history::RowKey;
 use crate::restore::deletes_missing;
+use crate::size::rows::token_bytes;
 use crate::state::State;
 use crate::tables::Table;
 use crate::tables::acl_accessor::accessor;
@@ -36,6 +37,8 @@ pub(crate) struct Acls {
     expiring: OrdMap<(bool, u64, Digest), Arc<AclToken>>,
     /// The digest of the rows.
     pub(crate) sum: RowSum,
+    /// The memory of the rows and their indexes.
+    pub(crate) bytes: u64,
     /// Whether it has ever had a token besides the anonymous one. The digest omits this, since older releases lack it.
     pub(crate) was_bootstrapped: bool,
 }
@@ -52,6 +55,7 @@ impl Acls {
     pub(crate) fn insert(&mut self, token: AclToken) {
         self.remove(&token.id);
         self.sum.add(hash_token(&token));
+        self.bytes += token_bytes(&token);
         self.was_bootstrapped |= token.id != ANONYMOUS;
         let (digest, token) = (digest(&token.id), Arc::new(token));
         self.by_digest.insert(digest, Arc::clone(&token));
@@ -68,6 +72,7 @@ impl Acls {
         let digest = digest(id);
         let token = self.by_digest.remove(&digest)?;
         self.sum.subtract(hash_token(&token));
+        self.bytes -= token_bytes(&token);
         self.accessors.remove(&(accessor(&token), digest));
         self.by_link.remove(&token, digest);
         if let Some(at_ms) = token.expires_ms() {

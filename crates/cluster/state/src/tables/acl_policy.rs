@@ -14,6 +14,8 @@ use crate::apply::Applier;
 use crate::digest::{RowSum, hash_row};
 use crate::history::RowKey;
 use crate::restore::deletes_missing;
+use crate::size::memory::Heap;
+use crate::size::rows::definition_bytes;
 
 /// The policies, roles, auth methods and binding rules. Each change allocates a new value, so its address identifies a version.
 #[derive(Debug, Clone, Default)]
@@ -25,7 +27,7 @@ pub struct AclDefinitions {
 }
 
 /// A policy, role, auth method or binding rule.
-pub(crate) trait Definition: Clone + PartialEq + Serialize + 'static {
+pub(crate) trait Definition: Clone + PartialEq + Serialize + Heap + 'static {
     /// The name of the kind in errors.
     const KIND: &str;
     fn id(&self) -> Uuid;
@@ -100,12 +102,15 @@ pub(crate) struct Definitions<T> {
     names: OrdSet<(Text, Uuid)>,
     /// The digest of the rows.
     pub(crate) sum: RowSum,
+    /// The memory of the rows and their indexes.
+    pub(crate) bytes: u64,
 }
 
 impl<T: Definition> Definitions<T> {
     fn insert(&mut self, row: T) {
         self.remove(row.id());
         self.sum.add(hash_row(&row));
+        self.bytes += definition_bytes(&row);
         self.names.insert((row.name().to_lowercase(), row.id()));
         self.rows.insert(row.id(), Arc::new(row));
     }
@@ -113,6 +118,7 @@ impl<T: Definition> Definitions<T> {
     fn remove(&mut self, id: Uuid) {
         if let Some(row) = self.rows.remove(&id) {
             self.sum.subtract(hash_row(&*row));
+            self.bytes -= definition_bytes(&*row);
             self.names.remove(&(row.name().to_lowercase(), id));
         }
     }
@@ -195,6 +201,11 @@ pub(super) fn not_found(kind: &str, id: Uuid) -> Error {
 }
 
 impl AclDefinitions {
+    /// Returns the memory of the stored rows.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.policies.bytes + self.roles.bytes + self.auth_methods.bytes + self.binding_rules.bytes
+    }
+
     /// Returns the built-in and the stored policies.
     pub fn all_policies(&self) -> impl Iterator<Item = &AclPolicy> {
         self.policies.iter().map(Arc::as_ref)

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::apply::Applier;
 use crate::digest::{RowSum, hash_row};
+use crate::size::memory::index_entry;
 use crate::state::State;
 use crate::tables::Table;
 use crate::view::View;
@@ -37,6 +38,11 @@ pub struct AclReplica {
 }
 
 impl AclReplica {
+    /// Returns the memory of the records of retained objects.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.retained.len() as u64 * index_entry::<(AclKey, Retention)>()
+    }
+
     /// Records that an object is retained.
     pub(crate) fn retain(&mut self, key: AclKey, retention: Retention) {
         self.release(&key);

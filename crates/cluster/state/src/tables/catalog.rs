@@ -8,6 +8,7 @@ use imbl::{OrdMap, OrdSet};
 use model::{Check, Index, Node, Service, Text};
 
 use crate::digest::{hash_check, hash_node};
+use crate::size::rows::{check_bytes, node_bytes, service_bytes};
 
 mod addresses;
 mod apply;
@@ -32,8 +33,8 @@ use addresses::AddressIndex;
 pub(crate) use healthy::{AddressGroup, HealthyInstance, HealthyInstances};
 pub(crate) use ids::is_id_prefix;
 pub(crate) use instances::InstanceRow;
-pub(crate) use labels::Label;
 use labels::Labels;
+pub(crate) use labels::{Label, UNINDEXED_MAX};
 use names::ServiceNames;
 pub(crate) use rows::CatalogRows;
 use sums::{CatalogSums, hash_service};
@@ -56,6 +57,8 @@ pub(crate) struct Catalog {
     checks: OrdMap<Key, Arc<Check>>,
     /// The digest of these three tables.
     pub(crate) sums: CatalogSums,
+    /// The memory of the rows, their instances and their indexes, apart from what `service_names` counts.
+    bytes: u64,
     /// The instances by lower-case service name. They are replaced when the node, the service or a check changes.
     instances: OrdMap<IndexKey, InstanceRow>,
     /// The healthy instances by lower-case service name.
@@ -90,6 +93,7 @@ impl Catalog {
         let key = node.name.to_lowercase();
         let is_equal = self.has_equal_node(&node);
         self.sums.nodes.add(hash_node(&node));
+        self.bytes += node_bytes(&node);
         if !is_equal {
             self.addresses.replace_node(&key, [self.nodes.get(&key).map(Arc::as_ref), Some(&node)]);
             self.nodes_by_meta.replace(&key, [self.nodes.get(&key).map(Arc::as_ref), Some(&node)]);
@@ -97,6 +101,7 @@ impl Catalog {
         self.node_ids.replace(&key, self.nodes.get(&key).map(Arc::as_ref), Some(&node));
         let before = self.nodes.insert(key.clone(), Arc::new(node));
         self.sums.nodes.subtract(before.as_deref().map(hash_node));
+        self.bytes -= before.as_deref().map_or(0, node_bytes);
         if !(is_equal && self.has_many_services(&key)) {
             self.outdated.insert((key, Text::default()));
         }
@@ -109,6 +114,8 @@ impl Catalog {
         let before = self.services.insert(key.clone(), Arc::clone(&service));
         self.sums.services.add(hash_service(node_lower, &service));
         self.sums.services.subtract(before.as_ref().map(|it| hash_service(node_lower, it)));
+        self.bytes += service_bytes(node_lower, &service);
+        self.bytes -= before.as_ref().map_or(0, |before| service_bytes(node_lower, before));
         self.service_names.replace(before.as_deref(), &service);
         self.addresses.replace_service(node_lower, &key.1, [before.as_deref(), Some(&service)]);
         match before.map(|before| before.name.to_lowercase()) {
@@ -126,6 +133,8 @@ impl Catalog {
         let before = self.checks.insert(key.clone(), Arc::clone(&check));
         self.sums.checks.add(hash_check(&check));
         self.sums.checks.subtract(before.as_deref().map(hash_check));
+        self.bytes += check_bytes(&check);
+        self.bytes -= before.as_deref().map_or(0, check_bytes);
         self.reindex_check(&key, before.as_deref(), Some(&check));
         self.track_status(&key, before.as_deref(), Some(&check));
         for check in before.iter().chain([&check]) {
@@ -137,6 +146,7 @@ impl Catalog {
     pub(crate) fn remove_node(&mut self, node_lower: &Text) -> Option<Arc<Node>> {
         let node = self.nodes.remove(node_lower)?;
         self.sums.nodes.subtract(hash_node(&node));
+        self.bytes -= node_bytes(&node);
         self.addresses.replace_node(node_lower, [Some(&node), None]);
         self.node_ids.replace(node_lower, Some(&node), None);
         self.nodes_by_meta.replace(node_lower, [Some(&node), None]);
@@ -151,6 +161,7 @@ impl Catalog {
     ) -> Option<Arc<Service>> {
         let service = self.services.remove(&(node_lower.clone(), id_lower.clone()))?;
         self.sums.services.subtract(hash_service(node_lower, &service));
+        self.bytes -= service_bytes(node_lower, &service);
         self.service_names.remove(&service);
         self.addresses.replace_service(node_lower, id_lower, [Some(&service), None]);
         self.remove_instance(&(service.name.to_lowercase(), node_lower.clone(), id_lower.clone()));
@@ -166,6 +177,7 @@ impl Catalog {
         let key = (node_lower.clone(), id_lower.clone());
         let check = self.checks.remove(&key)?;
         self.sums.checks.subtract(hash_check(&check));
+        self.bytes -= check_bytes(&check);
         self.reindex_check(&key, Some(&check), None);
         self.track_status(&key, Some(&check), None);
         self.outdated.insert((key.0, check.service_id.to_lowercase()));
@@ -205,6 +217,11 @@ impl Catalog {
             (&known.name, &known.address, &known.id) == (name, address, id)
                 && (&known.tagged_addresses, &known.meta) == (tagged_addresses, meta)
         })
+    }
+
+    /// Returns the memory of the catalog.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes + self.service_names.bytes
     }
 
     /// Returns the names of all services with their tags.

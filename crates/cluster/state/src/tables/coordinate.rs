@@ -6,6 +6,7 @@ use model::{NodeCoordinate, RestoreMode, Text};
 use crate::apply::Applier;
 use crate::digest::{RowSum, hash_row};
 use crate::restore::deletes_missing;
+use crate::size::rows::coordinate_bytes;
 use crate::tables::Table;
 
 /// The coordinates, by lower-case node name.
@@ -14,20 +15,25 @@ pub(crate) struct Coordinates {
     rows: OrdMap<Text, NodeCoordinate>,
     /// The digest of the rows.
     pub(crate) sum: RowSum,
+    /// The memory of the rows and their indexes.
+    pub(crate) bytes: u64,
 }
 
 impl Coordinates {
     /// Inserts or replaces a coordinate. The node must exist.
     pub(crate) fn insert(&mut self, row: NodeCoordinate) {
         self.sum.add(hash_row(&row));
+        self.bytes += coordinate_bytes(&row);
         let old = self.rows.insert(row.node.to_lowercase(), row);
         self.sum.subtract(old.as_ref().map(hash_row));
+        self.bytes -= old.as_ref().map_or(0, coordinate_bytes);
     }
 
     /// Removes the coordinate of a node. Returns whether it existed.
     pub(crate) fn remove(&mut self, node_lower: &Text) -> bool {
         let old = self.rows.remove(node_lower);
         self.sum.subtract(old.as_ref().map(hash_row));
+        self.bytes -= old.as_ref().map_or(0, coordinate_bytes);
         old.is_some()
     }
 

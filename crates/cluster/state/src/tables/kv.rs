@@ -9,6 +9,7 @@ use model::{
 use crate::apply::Applier;
 use crate::budget::RowBudget;
 use crate::digest::{RowSum, hash_entry};
+use crate::size::key_size;
 use crate::state::State;
 use crate::tables::Table;
 use crate::tables::op_error::KeyError;
@@ -30,6 +31,8 @@ pub(crate) struct Kv {
     locked_keys: OrdSet<Text>,
     /// The digest of the rows.
     pub(crate) sum: RowSum,
+    /// The memory of the rows and their indexes.
+    pub(crate) bytes: u64,
 }
 
 impl Kv {
@@ -38,8 +41,10 @@ impl Kv {
         let session = entry.session();
         let locked = session.map(|id| (id, Text::from(entry.key())));
         self.sum.add(hash_entry(&entry));
+        self.bytes += key_size(&entry);
         let old = self.rows.insert(entry);
         self.sum.subtract(old.as_ref().map(hash_entry));
+        self.bytes -= old.as_ref().map_or(0, key_size);
         if let Some(before) = old.as_ref().and_then(KvEntry::session)
             && Some(before) != session
             && let Some(old) = &old
@@ -58,6 +63,7 @@ impl Kv {
     pub(crate) fn remove(&mut self, key: &[u8]) -> Option<KvEntry> {
         let entry = self.rows.remove(key)?;
         self.sum.subtract(hash_entry(&entry));
+        self.bytes -= key_size(&entry);
         if let Some(session) = entry.session() {
             self.locked.remove(&(session, Text::from(entry.key())));
             self.locked_keys.remove(entry.key());
@@ -69,6 +75,7 @@ impl Kv {
     pub(crate) fn remove_prefix(&mut self, prefix: &[u8], mut removed: impl FnMut(&KvEntry)) {
         self.rows.remove_prefix(prefix, |entry| {
             self.sum.subtract(hash_entry(entry));
+            self.bytes -= key_size(entry);
             if let Some(session) = entry.session() {
                 self.locked.remove(&(session, Text::from(entry.key())));
                 self.locked_keys.remove(entry.key());
@@ -147,6 +154,7 @@ impl SortedKeys {
             && kv.rows.can_append(&entries)
         {
             entries.iter().for_each(|it| kv.sum.add(hash_entry(it)));
+            kv.bytes += entries.iter().map(key_size).sum::<u64>();
             kv.rows.append(entries);
         } else {
             entries.into_iter().for_each(|it| drop(kv.insert(it)));

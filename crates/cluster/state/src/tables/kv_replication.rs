@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::apply::Applier;
 use crate::digest::{RowSum, hash_row};
+use crate::size::rows::copy_bytes;
 use crate::state::State;
 
 /// The record of one copied key, as checkpoints and snapshots contain it.
@@ -38,12 +39,17 @@ pub(crate) struct Replica {
     pub(crate) held: OrdSet<Text>,
     /// The digest of the copies.
     pub(crate) sum: RowSum,
+    /// The memory of the rows and their indexes.
+    pub(crate) bytes: u64,
 }
 
 impl Replica {
     /// Sets or removes the record of a copy.
     fn set_copy(&mut self, suffix: Text, index: Option<Index>, is_held: bool) {
-        self.sum.subtract(self.hash_copy(&suffix));
+        if let Some(hash) = self.hash_copy(&suffix) {
+            self.sum.subtract(hash);
+            self.bytes -= copy_bytes(&suffix);
+        }
         if is_held {
             self.held.insert(suffix.clone());
         } else {
@@ -52,6 +58,7 @@ impl Replica {
         match index {
             Some(index) => {
                 self.sum.add(hash_row(&(&suffix, index, is_held)));
+                self.bytes += copy_bytes(&suffix);
                 self.copies.insert(suffix, index);
             }
             None => drop(self.copies.remove(&suffix)),
@@ -75,6 +82,11 @@ pub(crate) struct Replicas {
 }
 
 impl Replicas {
+    /// Returns the memory of the records. There are only as many replicas as the servers' settings have named.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.by_prefix.values().map(|replica| replica.bytes).sum()
+    }
+
     /// Returns the replica of a target prefix, which is created if it is missing.
     pub(crate) fn entry(&mut self, target_prefix: Text) -> &mut Replica {
         self.by_prefix.entry(target_prefix).or_default()

@@ -9,6 +9,7 @@ use imbl::{OrdMap, OrdSet};
 use model::Text;
 
 use crate::digest::{RowSum, hash_row};
+use crate::size::rows::lock_delay_bytes;
 
 /// The lock-delay of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,6 +39,8 @@ pub(crate) struct LockDelays {
     pending: OrdSet<(u64, Text)>,
     /// The digest of the rows.
     pub(crate) sum: RowSum,
+    /// The memory of the rows and their indexes.
+    pub(crate) bytes: u64,
 }
 
 impl LockDelays {
@@ -53,7 +56,7 @@ impl LockDelays {
             Some(Delay::Pending { log_index: since, .. }) => {
                 self.pending.remove(&(since, key.clone()));
             }
-            None => {}
+            None => self.bytes += lock_delay_bytes(&key),
         }
         match delay {
             Delay::Until(until_ms) => self.by_deadline.insert((until_ms, key)),
@@ -92,6 +95,7 @@ impl LockDelays {
             && until <= now_ms
         {
             self.sum.subtract(self.rows.remove(&key).map(|old| old.hash(&key)));
+            self.bytes -= lock_delay_bytes(&key);
             self.by_deadline.remove(&(until, key));
         }
     }

@@ -16,6 +16,7 @@ use crate::changes::ChangeKind;
 use crate::digest::{RowSum, hash_row};
 use crate::history::RowKey;
 use crate::restore::deletes_missing;
+use crate::size::rows::query_bytes;
 use crate::tables::Table;
 use crate::tables::reversed_name::ReversedName;
 use crate::template::{Template, TemplateError, check_template};
@@ -34,6 +35,8 @@ pub(crate) struct Queries {
     by_session: OrdSet<(Uuid, Uuid)>,
     /// The digest of the rows.
     pub(crate) sum: RowSum,
+    /// The memory of the rows and their indexes.
+    pub(crate) bytes: u64,
 }
 
 /// A query with its compiled template.
@@ -67,6 +70,7 @@ impl Queries {
     pub(crate) fn insert(&mut self, query: PreparedQuery) {
         self.remove(query.id);
         self.sum.add(hash_row(&query));
+        self.bytes += query_bytes(&query);
         if let Some(name) = name_lower(&query) {
             if is_template(&query) {
                 self.templates.insert(name.clone(), query.id);
@@ -87,6 +91,7 @@ impl Queries {
     pub(crate) fn remove(&mut self, id: Uuid) -> Option<Arc<PreparedQuery>> {
         let query = Arc::clone(&self.rows.remove(&id)?.query);
         self.sum.subtract(hash_row(&*query));
+        self.bytes -= query_bytes(&query);
         if let Some(name) = name_lower(&query)
             && self.by_name.get(&name) == Some(&id)
         {

@@ -8,6 +8,7 @@ use protocol::Feature;
 use sha2::{Digest as _, Sha256};
 
 use crate::digest::RowSum;
+use crate::size::rows::REMOVED_TOKEN;
 use crate::state::State;
 use crate::tables::acl::Acls;
 
@@ -55,6 +56,11 @@ pub(crate) struct RemovedTokens {
 }
 
 impl RemovedTokens {
+    /// Returns the memory of the rows.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.rows.len() as u64 * REMOVED_TOKEN
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.rows.is_empty() && self.unrecorded_until == 0
     }

@@ -14,6 +14,7 @@ use crate::changes::ChangeKind;
 use crate::digest::{RowSum, hash_row};
 use crate::history::RowKey;
 use crate::restore::deletes_missing;
+use crate::size::rows::session_bytes;
 use crate::tables::Table;
 use crate::tables::lock_delay::Delay;
 
@@ -27,6 +28,8 @@ pub(crate) struct Sessions {
     by_check: OrdSet<(Text, Text, Uuid)>,
     /// The digest of the rows.
     pub(crate) sum: RowSum,
+    /// The memory of the rows and their indexes.
+    pub(crate) bytes: u64,
 }
 
 impl Sessions {
@@ -39,6 +42,7 @@ impl Sessions {
         }
         self.by_node.insert((node, session.id));
         self.sum.add(hash_row(&session));
+        self.bytes += session_bytes(&session);
         self.rows.insert(session.id, Arc::new(session));
     }
 
@@ -56,6 +60,7 @@ impl Sessions {
     pub(crate) fn remove(&mut self, id: Uuid) -> Option<Arc<Session>> {
         let session = self.rows.remove(&id)?;
         self.sum.subtract(hash_row(&*session));
+        self.bytes -= session_bytes(&session);
         let node = session.node.to_lowercase();
         for check in &session.checks {
             self.by_check.remove(&(node.clone(), check.to_lowercase(), id));

@@ -3,6 +3,7 @@
 use model::{Index, Text};
 
 use crate::digest::{RowSum, hash_tombstone};
+use crate::size::rows::tombstone_bytes;
 use crate::tables::rows::{Keyed, Rows};
 
 impl Keyed for (Text, Index) {
@@ -21,13 +22,19 @@ pub(crate) struct Tombstones {
     rows: Rows<(Text, Index)>,
     /// The digest of the rows.
     pub(crate) sum: RowSum,
+    /// The memory of the rows and their indexes.
+    pub(crate) bytes: u64,
 }
 
 impl Tombstones {
     /// Records a deletion, and replaces an older one of the same key.
     pub(crate) fn insert(&mut self, key: Text, index: Index) {
         self.sum.add(hash_tombstone(&key, index));
+        let bytes = tombstone_bytes(key.len());
         let old = self.rows.insert((key, index));
+        if old.is_none() {
+            self.bytes += bytes;
+        }
         self.sum.subtract(old.map(|(key, index)| hash_tombstone(&key, index)));
     }
 
@@ -70,6 +77,7 @@ impl Tombstones {
         } else {
             for (key, index) in expired().take(count) {
                 self.sum.subtract(hash_tombstone(key, index));
+                self.bytes -= tombstone_bytes(key.len());
                 self.rows.remove(key);
             }
         }

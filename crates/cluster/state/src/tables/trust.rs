@@ -12,6 +12,7 @@ use super::acl::Acls;
 use crate::apply::Applier;
 use crate::digest::{RowSum, hash_row};
 use crate::history::RowKey;
+use crate::size::rows::trust_bytes;
 use crate::view::View;
 
 /// The rows of the authority, by name.
@@ -20,6 +21,8 @@ pub struct TrustTable {
     rows: OrdMap<Text, Arc<TrustRow>>,
     /// The digest of the rows.
     pub(crate) sum: RowSum,
+    /// The memory of the rows and their indexes.
+    pub(crate) bytes: u64,
 }
 
 impl TrustTable {
@@ -27,11 +30,15 @@ impl TrustTable {
         let name = row.name();
         self.remove(&name);
         self.sum.add(hash_row(&*row));
+        self.bytes += trust_bytes(&row);
         self.rows.insert(name, row);
     }
 
     fn remove(&mut self, name: &[u8]) {
-        self.sum.subtract(self.rows.remove(name).map(|row| hash_row(&*row)));
+        if let Some(row) = self.rows.remove(name) {
+            self.sum.subtract(hash_row(&*row));
+            self.bytes -= trust_bytes(&row);
+        }
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Arc<TrustRow>> {

@@ -7,6 +7,7 @@ use model::{Check, Index, Instance, Node, Service, Text};
 
 use super::{Catalog, HealthyInstance, HealthyInstances, IndexKey, Key, after};
 use crate::budget::RowBudget;
+use crate::size::rows::CHECK_LINK;
 
 /// The maximum number of services on a node for which a new modify index of the node alone updates all their instances.
 ///
@@ -201,12 +202,15 @@ impl Catalog {
         let instance = Arc::clone(&row.instance);
         let before = self.instances.insert(key.clone(), row);
         let before = before.as_ref().map(|row| &*row.instance);
+        self.bytes += link_bytes(&instance);
+        self.bytes -= before.map_or(0, link_bytes);
         self.tallies.replace(before, Some(&instance));
         self.relabel(&key, [before.map(|it| &*it.service), Some(&instance.service)]);
     }
 
     pub(super) fn remove_instance(&mut self, key: &IndexKey) {
         let Some(row) = self.instances.remove(key) else { return };
+        self.bytes -= link_bytes(&row.instance);
         self.tallies.replace(Some(&row.instance), None);
         self.relabel(key, [Some(&row.instance.service), None]);
         if let Some(position) = row.healthy_position {
@@ -227,4 +231,9 @@ impl Catalog {
             self.healthy.remove(name);
         }
     }
+}
+
+/// Returns the memory of an instance's list of checks. Each check of a node is in the lists of all its instances.
+fn link_bytes(instance: &Instance) -> u64 {
+    instance.checks.len() as u64 * CHECK_LINK
 }

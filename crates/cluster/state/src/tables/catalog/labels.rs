@@ -12,7 +12,7 @@ use crate::budget::RowBudget;
 use crate::tables::reversed_name::ReversedName;
 
 /// Services up to this size have no index, since visiting their instances is cheap and an index takes memory.
-const UNINDEXED_MAX: usize = 64;
+pub(crate) const UNINDEXED_MAX: usize = 64;
 
 /// The number of index entries that cost as much to visit as one row.
 const ENTRIES_PER_ROW: usize = 8;

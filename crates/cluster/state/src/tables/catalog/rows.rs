@@ -10,6 +10,7 @@ use model::{Check, Node, Service, Text};
 
 use super::instances::{EAGER_SERVICES_MAX, InstanceRow};
 use super::{Catalog, Key};
+use crate::size::rows::{check_bytes, node_bytes, service_bytes};
 
 /// The number of services from which a thread of its own builds the catalog sooner.
 const AHEAD_SERVICES_MIN: usize = 1000;
@@ -87,6 +88,7 @@ impl CatalogRows {
         let mut of_nodes: BTreeMap<&Text, Vec<(&Text, &Arc<Check>)>> = BTreeMap::new();
         let mut of_services: BTreeMap<Key, Vec<(&Text, &Arc<Check>)>> = BTreeMap::new();
         for ((node, id), check) in &self.checks {
+            catalog.bytes += check_bytes(check);
             if check.service_id.is_empty() {
                 of_nodes.entry(node).or_default().push((id, check));
             } else {
@@ -100,6 +102,7 @@ impl CatalogRows {
         }
         for (key, service) in &self.services {
             let (node_lower, id) = key;
+            catalog.bytes += service_bytes(node_lower, service);
             let Some(node) = self.nodes.get(node_lower) else {
                 continue;
             };
@@ -117,6 +120,7 @@ impl CatalogRows {
             catalog.insert_instance(index_key, row);
         }
         for (lower, node) in &self.nodes {
+            catalog.bytes += node_bytes(node);
             catalog.addresses.replace_node(lower, [None, Some(node)]);
             catalog.node_ids.replace(lower, None, Some(node));
             catalog.nodes_by_meta.replace(lower, [None, Some(node)]);
