@@ -915,6 +915,7 @@ pub(crate) fn plain_config(slot: usize, name: &str, seed: u64) -> server::Config
         compress_threads: 1,
         in_place: None,
         is_dev: false,
+        capacity: server::CapacityConfig::default(),
         snapshot_execution: SnapshotExecution::InPlace,
         step_rows_max: step_rows_max(slot),
         seed: Some(seed),

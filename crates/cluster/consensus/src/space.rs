@@ -3,7 +3,7 @@
 //! A server holds a [`Reserve`] for votes, a few small segments and its next checkpoint. While the reserve is incomplete, the
 //! server is [`Space::Short`]: it tells its peers, compacts its log, and hands over its leadership. A log is a sequence, so one
 //! entry that no majority can store would block all deletions behind it. The leader therefore refuses other writes as soon
-//! as a majority is short, and the rest of the reserve is left for deletions.
+//! as a majority is short, and the rest of the reserve is left for deletions and small writes.
 //!
 //! A server whose files have vanished, and that can't write them again, counts as [`Space::Full`].
 
@@ -208,6 +208,32 @@ impl Consensus {
     /// Returns the free bytes on the disk of this server, besides the reserve; `None` if they are unknown.
     pub fn free_bytes(&self) -> Option<u64> {
         self.log().space().disk.free_bytes()
+    }
+
+    /// Returns the bytes of this server's log, checkpoints and reserve.
+    ///
+    /// # Errors
+    /// If the files can't be listed.
+    pub async fn data_bytes(&self) -> io::Result<u64> {
+        let disk = &self.log().space().disk;
+        let listed = Arc::clone(disk);
+        crate::tasks::blocking(disk, move || {
+            let mut bytes = 0;
+            for name in listed.list()? {
+                match listed.open(&name) {
+                    Ok(file) => bytes += file.len()?,
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                    Err(error) => return Err(error),
+                }
+            }
+            Ok(bytes)
+        })
+        .await
+    }
+
+    /// Returns the size of the reserve without the part for a checkpoint.
+    pub fn reserve_bytes_min(&self) -> u64 {
+        self.log().space().base_bytes()
     }
 
     /// Returns the cause if this server stores nothing because its files have vanished.

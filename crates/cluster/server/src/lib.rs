@@ -21,7 +21,7 @@
 //! | `trust` | the certificate authority, revocations, gossip keys |
 //! | `access` | resolves a token to its permissions |
 //! | `datacenters` | the WAN pool, calls to other datacenters, the replication of keys |
-//! | `proposer` | the only way into the log: lanes, stamps, disk space |
+//! | `proposer` | the only way into the log: lanes, stamps, the capacity, disk space |
 //! | `generation` | keeps one history after a recovery or a rebuild |
 //! | `leadership` | who leads, the way to the leader, the consistency of reads |
 //! | `local` | this server's settings, and its handles to the log, the state and gossip |
@@ -54,8 +54,8 @@ pub use generation::{KeepError, generations_in, judge_statements};
 pub use journal::{HistoryConfig, Journal, Limits as JournalLimits};
 pub use local::clock::{SystemClock, WallClock};
 pub use local::config::{
-    BackupConfig, BackupFounding, BootstrapMode, CheckSetting, Config, InPlace, InvalidSetting,
-    SnapshotExecution, TrustConfig,
+    BackupConfig, BackupFounding, BootstrapMode, CapacityConfig, CheckSetting, Config, InPlace,
+    InvalidSetting, MaxStateBytes, MemoryProbe, SnapshotExecution, TrustConfig,
 };
 pub use local::directory::RAFT as RAFT_ID_TAG;
 pub use local::gate::ServingGate;

@@ -1,6 +1,7 @@
 //! This server's settings and its handles to the layers below. All other parts build on it.
 
 pub(crate) mod addresses;
+pub(crate) mod capacity;
 pub(crate) mod clock;
 pub(crate) mod config;
 pub(crate) mod directory;
@@ -29,6 +30,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use self::addresses::Addresses;
+use self::capacity::Capacity;
 use self::clock::WallClock;
 use self::config::{BootstrapMode, Config};
 use self::gate::ServingGate;
@@ -53,6 +55,7 @@ pub(crate) struct LocalServer {
     pub(crate) wan: Option<Gossip>,
     /// The current addresses of the other servers.
     pub(crate) addresses: Addresses,
+    pub(crate) capacity: Capacity,
     pub(crate) too_old: TooOld,
     /// Verifies bearer tokens.
     pub(crate) logins: login::Verifier,

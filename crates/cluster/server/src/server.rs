@@ -231,6 +231,7 @@ impl Server {
             gossip,
             wan,
             addresses,
+            capacity: crate::local::capacity::Capacity::default(),
             too_old,
             clock,
             started: Instant::now(),
@@ -282,6 +283,11 @@ impl Server {
     /// Returns the handle through which the token for ACL replication is replaced.
     pub fn replication_token(&self) -> ReplicationToken {
         self.core.local.replication_token.clone()
+    }
+
+    /// Returns the handle through which `limits.max_state_bytes` is replaced.
+    pub fn max_state_bytes(&self) -> crate::MaxStateBytes {
+        self.core.local.config.capacity.max_state_bytes.clone()
     }
 
     /// Returns the handler for RPCs from other members. It uses the same pipelines as

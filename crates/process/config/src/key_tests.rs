@@ -93,6 +93,7 @@ fn samples() -> Vec<(&'static str, Value, Value)> {
         alone("ui_config.dir", json!("/ui")),
         alone("session_ttl_min", json!("5s")),
         alone("kv_replication", json!([{"source_datacenter": "dc2", "prefix": "app/"}])),
+        alone("limits.max_state_bytes", json!(1 << 20)),
         alone("history.bootstrap", json!(false)),
         alone("history.max_age", json!("1h")),
         alone("history.max_bytes", json!(1 << 20)),

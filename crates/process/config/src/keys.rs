@@ -222,6 +222,9 @@ declare! {
         limits_kv_max_value_size "limits.kv_max_value_size": Int = "524288" => restart!(api.limits.value_bytes_max);
         /// bytes of a transaction's body, at most 4 MiB; see [limits.md](limits.md) for the default
         limits_txn_max_req_len "limits.txn_max_req_len": Int => restart!(api.limits.txn_bytes_max);
+        /// servers only: the [capacity](../concepts/capacity.md) in bytes, at least 1 MiB, for a server that shares its machine;
+        /// default: two fifths of its memory
+        limits_max_state_bytes "limits.max_state_bytes": Uint => Live(MaxStateBytes);
         /// wait of a blocking query without `?wait` at this agent
         default_query_time: Duration = "5m" => restart!(api.limits.wait_default);
         /// longest wait of a blocking query at this agent

@@ -74,6 +74,8 @@ pub enum Live {
     AclTokens,
     /// `history.max_age` and `history.max_bytes`.
     HistoryLimits,
+    /// `limits.max_state_bytes`.
+    MaxStateBytes,
 }
 
 impl Live {
@@ -93,6 +95,7 @@ impl Live {
             }
             Self::ResponseHeaders => old.api.response_headers != new.api.response_headers,
             Self::AclTokens => old.acl.with_tokens_of(&new.acl) != old.acl,
+            Self::MaxStateBytes => old.server.max_state_bytes != new.server.max_state_bytes,
             Self::HistoryLimits => old.server.history.limits != new.server.history.limits,
         }
     }

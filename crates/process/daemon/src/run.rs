@@ -218,6 +218,7 @@ async fn run(
         agent: components.agent.clone(),
         api: components.api.clone(),
         journal: components.node.role.journal(),
+        max_state_bytes: components.node.role.max_state_bytes(),
         watches: Watches::default(),
         dns,
     };

@@ -1,6 +1,7 @@
 //! Server configuration.
 
 mod backup;
+mod capacity;
 mod trust;
 
 use std::net::IpAddr;
@@ -14,6 +15,7 @@ use protocol::FeatureLevel;
 use specs::Acl;
 
 pub use self::backup::{BackupConfig, BackupFounding, CheckSetting, InvalidSetting};
+pub use self::capacity::{CapacityConfig, MaxStateBytes, MemoryProbe};
 pub use self::trust::TrustConfig;
 
 /// Settings of a server.
@@ -31,6 +33,8 @@ pub struct Config {
     pub server_port: u16,
     /// ACL settings.
     pub acl: Acl,
+    /// Its own part of the capacity.
+    pub capacity: CapacityConfig,
     /// Settings of history.
     pub history: HistoryConfig,
     /// The settings of the cluster's certificate authority.

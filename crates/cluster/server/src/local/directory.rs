@@ -13,7 +13,7 @@
 //! | `_level` | the newest supported [`FeatureLevel`]; the first level if absent |
 //! | `_roots` | the [`RootsVersion`] on the disk of a server that has a certificate of the cluster |
 //!
-//! Tags that start with `_` are internal and hidden from users. `datacenters/wan/` defines further ones.
+//! Tags that start with `_` are internal and hidden from users. `capacity.rs` and `datacenters/wan/` define further ones.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

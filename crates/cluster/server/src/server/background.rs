@@ -11,7 +11,7 @@ use crate::access::refresh_tokens;
 use crate::datacenters::wan;
 use crate::expiry::tombstones;
 use crate::leadership::in_place;
-use crate::local::state_age;
+use crate::local::{capacity, state_age};
 use crate::membership::comparison::repair;
 use crate::membership::too_old;
 use crate::reads::subscriptions;
@@ -35,6 +35,7 @@ pub(crate) async fn run(core: Arc<Core>, signals: MachineSignals, mut stop: watc
         biased;
         _ = stop.wait_for(|stop| *stop) => {}
         () = job(tracking_addresses) => {}
+        () = job(capacity::run(local)) => {}
         () = job(too_old::run(local)) => {}
         () = job(eviction::ban(local)) => {}
         () = job(generation::duty::run(local, leadership, &core.generations)) => {}

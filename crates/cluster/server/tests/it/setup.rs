@@ -38,6 +38,7 @@ pub(crate) fn config(node: &str) -> Config {
         compress_threads: 1,
         in_place: None,
         is_dev: false,
+        capacity: server::CapacityConfig::default(),
         snapshot_execution: server::SnapshotExecution::OnAThread,
         trust: server::TrustConfig::default(),
         backup: server::BackupConfig::default(),

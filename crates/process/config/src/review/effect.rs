@@ -97,7 +97,7 @@ fn of_role(values: &Values<'_>, settings: &Settings) -> Vec<Condition> {
     let is_source = acl.datacenter == settings.node.datacenter;
     vec![
         (!is_server, "bootstrap autopilot.* performance.raft_multiplier session_ttl_min", SERVERS),
-        (!is_server, "history.*", SERVERS),
+        (!is_server, "history.* limits.max_state_bytes", SERVERS),
         (!is_server, "ports.server ports.serf_wan advertise_addrs.rpc", SERVERS),
         (
             !is_server,

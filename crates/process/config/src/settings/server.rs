@@ -24,6 +24,8 @@ pub struct ServerConfig {
     pub fast_failover: bool,
     /// The minimum session TTL. Default: 10 s.
     pub session_ttl_min: Duration,
+    /// The capacity in bytes; 0 if it follows the memory.
+    pub max_state_bytes: u64,
     /// The settings of history.
     pub history: HistoryConfig,
     /// The keys to copy from other datacenters. Servers only.
@@ -49,6 +51,7 @@ pub(super) fn read(
         raft_multiplier: raft_multiplier(values, dev)?,
         fast_failover: !dev && !values.performance_raft_multiplier.is_set(),
         session_ttl_min: values.session_ttl_min.get(),
+        max_state_bytes: max_state_bytes(values)?,
         history: history(values)?,
         kv_replication: kv_replication::read(values.kv_replication.get(), datacenter, enabled)?,
         autopilot: autopilot(values)?,
@@ -112,6 +115,19 @@ fn raft_multiplier(values: &Values<'_>, dev: bool) -> Result<u32, Problem> {
         Ok(_) => Err(factor.problem("Performance.RaftMultiplier must be <= 10")),
         Err(_) => Err(factor.problem("Performance.RaftMultiplier must not be negative")),
     }
+}
+
+/// A lower capacity was meant in another unit. It would refuse nearly all writes.
+const STATE_BYTES_MIN: u64 = 1 << 20;
+
+fn max_state_bytes(values: &Values<'_>) -> Result<u64, Problem> {
+    let setting = values.limits_max_state_bytes;
+    let bytes = setting.given().unwrap_or(0);
+    if (1..STATE_BYTES_MIN).contains(&bytes) {
+        let why = format!("limits.max_state_bytes must be at least {STATE_BYTES_MIN}");
+        return Err(setting.problem(why));
+    }
+    Ok(bytes)
 }
 
 fn history(values: &Values<'_>) -> Result<HistoryConfig, Problem> {

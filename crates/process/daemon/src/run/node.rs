@@ -92,6 +92,14 @@ impl Role {
         }))
     }
 
+    /// Returns a server's `limits.max_state_bytes`.
+    pub(super) fn max_state_bytes(&self) -> Option<server::MaxStateBytes> {
+        match self {
+            Self::Server(server) => Some(server.max_state_bytes()),
+            Self::Client(_) => None,
+        }
+    }
+
     /// Returns a server's journal of history.
     pub(super) fn journal(&self) -> Option<server::Journal> {
         match self {
@@ -413,6 +421,10 @@ pub(super) fn server_config(
         advertise_address_wan: settings.network.advertise_addr_wan,
         server_port: settings.network.rpc_advertise.port(),
         acl: settings.acl.server.clone(),
+        capacity: server::CapacityConfig {
+            memory: Some(Arc::new(|| platform::memory_limit().map(|limit| limit.bytes))),
+            max_state_bytes: server::MaxStateBytes::new(settings.server.max_state_bytes),
+        },
         history: settings.server.history,
         session_ttl_min: settings.server.session_ttl_min,
         rpc_hold_timeout: server::Config::RPC_HOLD_TIMEOUT,

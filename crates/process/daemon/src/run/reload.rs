@@ -41,6 +41,7 @@ pub(super) struct Reload<'a> {
     pub(super) agent: Agent,
     pub(super) api: Router,
     pub(super) journal: Option<server::Journal>,
+    pub(super) max_state_bytes: Option<server::MaxStateBytes>,
     pub(super) watches: Watches,
     pub(super) dns: locks::watch::Sender<dns::Config>,
 }
@@ -130,6 +131,12 @@ impl Reload<'_> {
                 self.current.server.history.limits = new.server.history.limits;
                 if let Some(journal) = &self.journal {
                     journal.set_limits(new.server.history.limits);
+                }
+            }
+            Live::MaxStateBytes => {
+                self.current.server.max_state_bytes = new.server.max_state_bytes;
+                if let Some(setting) = &self.max_state_bytes {
+                    setting.set(new.server.max_state_bytes);
                 }
             }
             Live::NodeMeta => self.current.node.meta.clone_from(&new.node.meta),

@@ -1,0 +1,44 @@
+//! What a server knows of its machine, for the capacity of the cluster.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// Returns the bytes of memory that the process may take; `None` if that is unknown.
+pub type MemoryProbe = Arc<dyn Fn() -> Option<u64> + Send + Sync>;
+
+/// A server's own part of the capacity. By default, only its disk counts.
+#[derive(Clone, Default)]
+pub struct CapacityConfig {
+    /// It is asked again and again, since the limit of a container may change.
+    pub memory: Option<MemoryProbe>,
+    /// Replaces the capacity that follows from the memory.
+    pub max_state_bytes: MaxStateBytes,
+}
+
+impl std::fmt::Debug for CapacityConfig {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("CapacityConfig")
+            .field("max_state_bytes", &self.max_state_bytes)
+            .finish_non_exhaustive()
+    }
+}
+
+/// The setting `limits.max_state_bytes`, which a reload replaces. Clones share it.
+#[derive(Debug, Clone, Default)]
+pub struct MaxStateBytes(Arc<AtomicU64>);
+
+impl MaxStateBytes {
+    /// Creates the setting; 0 leaves it unset.
+    pub fn new(bytes: u64) -> Self {
+        Self(Arc::new(AtomicU64::new(bytes)))
+    }
+
+    /// Replaces it. The cluster follows within seconds.
+    pub fn set(&self, bytes: u64) {
+        self.0.store(bytes, Ordering::Relaxed);
+    }
+
+    pub(crate) fn get(&self) -> Option<u64> {
+        Some(self.0.load(Ordering::Relaxed)).filter(|bytes| *bytes > 0)
+    }
+}
