@@ -31,7 +31,7 @@ impl Kind {
     /// Large clusters, in which delays are measured.
     const CROWD: Self = Self::new(&["--crowd", "200"], "crowds", 0, 120);
 
-    pub(crate) const ALL: [Self; 13] = [
+    pub(crate) const ALL: [Self; 14] = [
         Self::KEYS,
         Self::new(&["--agents"], "agents", 2, 120),
         Self::new(&["--locks"], "locks", 4, 120),
@@ -42,6 +42,7 @@ impl Kind {
         Self::new(&["--operator"], "operators", 3, 60),
         Self::new(&["--history"], "history", 2, 30),
         Self::new(&["--restores"], "restores", 3, 40),
+        Self::new(&["--capacity"], "floods", 2, 30),
         Self::new(&["--subscriptions"], "subscriptions", 6, 20),
         Self::new(&["--year"], "years", 2, 52),
         Self::new(&["--liveness"], "liveness", 6, 30),

@@ -74,6 +74,8 @@ pub(crate) struct Slot {
     pub(crate) storage: Storage,
     /// The disk of its journal, which loses power and is lost with the other.
     pub(crate) journal: Storage,
+    /// The memory that its server reports, if any.
+    pub(crate) memory_bytes: Option<u64>,
     pub(crate) wall: Arc<SkewedClock>,
     /// Rate of its monotonic clock.
     drift: f64,
@@ -121,6 +123,8 @@ pub(crate) struct Cluster {
     has_default_timing: bool,
     /// The bytes per second that each disk writes, if that is limited.
     disk_bandwidth: Option<u32>,
+    /// The factor for the size of the segments of the log, and for its cache.
+    log_scale: u16,
 }
 
 /// Counts of injected faults.
@@ -167,6 +171,7 @@ impl Cluster {
             has_fast_failover: rng.random_bool(0.75),
             has_default_timing: false,
             disk_bandwidth: None,
+            log_scale: 1,
             rng,
         }
     }
@@ -185,10 +190,16 @@ impl Cluster {
     pub(crate) fn with_disk_bandwidth(self, bytes: u32) -> Self {
         Self {
             disk_bandwidth: Some(bytes),
+            log_scale: 256,
             checkpoint_entries: self.checkpoint_entries + 1_000,
             trailing_entries: self.trailing_entries + 100,
             ..self
         }
+    }
+
+    /// Sizes the log, and with it the reserve of the disks, for entries of some kilobytes.
+    pub(crate) fn with_large_segments(self) -> Self {
+        Self { log_scale: 32, ..self }
     }
 
     /// Makes the cluster one of several datacenters.
@@ -268,7 +279,7 @@ impl Cluster {
     pub(crate) fn log_config(&mut self, slot: usize) -> consensus::Config {
         let Slot { number, drift, id, .. } = self.slots[slot];
         let rate = drift / f64::from(self.slowdown());
-        let scale: u16 = if self.disk_bandwidth.is_some() { 256 } else { 1 };
+        let scale = self.log_scale;
         let timing = if self.has_default_timing {
             consensus::Config::timed(5, true)
         } else {
@@ -301,7 +312,12 @@ impl Cluster {
     }
 
     fn server_config(&mut self, slot: usize, level: FeatureLevel) -> server::Config {
+        let memory_bytes = self.slots[slot].memory_bytes;
         server::Config {
+            capacity: server::CapacityConfig {
+                memory: Some(Arc::new(move || memory_bytes)),
+                ..Default::default()
+            },
             acl: self.acl.clone(),
             history: self.history,
             level,
@@ -871,6 +887,7 @@ impl Slot {
             name: format!("server-{number}"),
             storage: Storage::new(&format!("disk {number}"), seed, world.trace.clone()),
             journal: Storage::new(&format!("journal {number}"), !seed, world.trace.clone()),
+            memory_bytes: None,
             wall: Arc::new(SkewedClock { started_at, offset_ms, drift }),
             drift,
             id: rng.random(),

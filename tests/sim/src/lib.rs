@@ -13,7 +13,7 @@
 //! [`run_backups`] for snapshot agents, [`run_datacenters`] for several datacenters,
 //! [`run_overload`] for bulk writes beside sessions, [`run_operator`] for disasters,
 //! [`run_history`] for journals and continuous backup, [`run_subscriptions`] for the lists that agents keep,
-//! [`run_restores`] for restores and their undos,
+//! [`run_restores`] for restores and their undos, [`run_capacity`] for a flood,
 //! [`run_year`] for a year of two secure datacenters, and [`run_liveness`] for progress beside permanent faults.
 //! A new fault goes into `faults.rs`; a new property is a function in [`check`].
 //!
@@ -37,6 +37,7 @@ pub mod history;
 mod agents;
 pub mod archive;
 mod backups;
+mod capacity;
 mod clients;
 mod cluster;
 mod datacenters;
@@ -57,6 +58,7 @@ mod year;
 
 pub use agents::{AgentsReport, CrowdReport, run_agents, run_crowd};
 pub use backups::{BackupsReport, run_backups};
+pub use capacity::{CapacityReport, run_capacity};
 pub use cluster::Counts;
 pub use datacenters::{DatacentersReport, run_datacenters};
 pub use journals::{HistoryReport, run_history};

@@ -15,11 +15,12 @@ use std::time::{Duration, Instant};
 use locks::Mutex;
 use rustix::time::{ClockId, clock_gettime};
 use simulation::{
-    Failure, Plan, run, run_agents, run_backups, run_crowd, run_datacenters, run_history,
-    run_liveness, run_locks, run_operator, run_overload, run_restores, run_subscriptions, run_year,
+    Failure, Plan, run, run_agents, run_backups, run_capacity, run_crowd, run_datacenters,
+    run_history, run_liveness, run_locks, run_operator, run_overload, run_restores,
+    run_subscriptions, run_year,
 };
 
-const USAGE: &str = "usage: simulation FROM TO [--agents | --locks | --backups | --datacenters | --overload | --operator | --history | --restores | --subscriptions | --year | --liveness | --crowd AGENTS] [--seconds S] [--cpu-seconds C] [--threads N] [--trace] [--twice EVERY]";
+const USAGE: &str = "usage: simulation FROM TO [--agents | --locks | --backups | --datacenters | --overload | --operator | --history | --restores | --capacity | --subscriptions | --year | --liveness | --crowd AGENTS] [--seconds S] [--cpu-seconds C] [--threads N] [--trace] [--twice EVERY]";
 
 /// The scenario to run. Each has independent seeds.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -42,6 +43,8 @@ enum Kind {
     History,
     /// An operator restores snapshots, and takes that back.
     Restores,
+    /// An application floods small servers.
+    Capacity,
     /// Readers at agents share subscriptions.
     Subscriptions,
     /// Two secure datacenters go through a year.
@@ -93,6 +96,7 @@ fn parse_arguments() -> Option<Arguments> {
             "--restores" => arguments.kind = Kind::Restores,
             "--subscriptions" => arguments.kind = Kind::Subscriptions,
             "--year" => arguments.kind = Kind::Year,
+            "--capacity" => arguments.kind = Kind::Capacity,
             "--liveness" => arguments.kind = Kind::Liveness,
             "--crowd" => arguments.kind = Kind::Crowd(args.next()?.parse().ok()?),
             "--trace" => arguments.trace = true,
@@ -180,7 +184,7 @@ fn print_summary(kind: Kind, total: &Total) {
                 total.delay.as_secs_f64()
             );
         }
-        Kind::History | Kind::Restores | Kind::Subscriptions | Kind::Year => {
+        Kind::History | Kind::Restores | Kind::Capacity | Kind::Subscriptions | Kind::Year => {
             let cases = total.cases.iter().map(|(case, count)| format!("{count} × {case}"));
             println!("cases: {}", cases.collect::<Vec<_>>().join(", "));
         }
@@ -348,6 +352,12 @@ fn simulate(kind: Kind, plan: Plan) -> Result<RunResult, Box<Failure>> {
         }
         Kind::Restores => {
             let report = run_restores(plan)?;
+            let common =
+                result(format!("{report:?}"), report.summary.simulated, report.summary.hash);
+            RunResult { cases: report.cases, ..common }
+        }
+        Kind::Capacity => {
+            let report = run_capacity(plan)?;
             let common =
                 result(format!("{report:?}"), report.summary.simulated, report.summary.hash);
             RunResult { cases: report.cases, ..common }

@@ -21,6 +21,9 @@ type Timing = LazyLock<Histogram>;
 pub(crate) static QUERIES: Count = LazyLock::new(|| counter!("consul.rpc.query"));
 /// Attempts to forward a request that did not reach a live leader.
 pub(crate) static FORWARDS_FAILED: Count = LazyLock::new(|| counter!("consul.rpc.forward_failed"));
+/// Writes that were refused because they would grow the state too far.
+pub(crate) static REFUSED_FOR_CAPACITY: Count =
+    LazyLock::new(|| counter!("consul.capacity.refused"));
 /// Time to confirm leadership for a read.
 pub(crate) static CONSISTENT: Timing = LazyLock::new(|| histogram!("consul.rpc.consistentRead"));
 /// Time to resolve a token, under the names of Consul 0.7.1 and of a current Consul.

@@ -1,5 +1,6 @@
 //! Puts prepared commands into the log: admits, stamps, encodes and proposes them.
 
+pub(crate) mod capacity;
 pub(crate) mod lanes;
 pub(crate) mod node_locks;
 pub(crate) mod registration;
@@ -17,6 +18,7 @@ use model::{
 use protocol::log::PendingEntry;
 use protocol::{FeatureLevel, Leveled as _};
 
+use self::capacity::Admission;
 use self::lanes::{Claim, Lanes};
 use self::node_locks::NodeLocks;
 use self::stamp::{Author, Stamper};
@@ -45,6 +47,7 @@ pub(crate) struct Proposer {
     leadership: Arc<LeaderTracker>,
     clock: LogClock,
     stamper: Stamper,
+    pub(crate) admission: Admission,
     pub(crate) lanes: Lanes,
     pub(crate) node_locks: NodeLocks,
     /// Orders the writes that move a node id after all others with that id.
@@ -56,7 +59,8 @@ impl Proposer {
         let clock = LogClock::new(Arc::clone(&local.clock));
         let (node_locks, id_locks) = (NodeLocks::new(), NodeLocks::new());
         let (stamper, lanes) = (Stamper::default(), Lanes::default());
-        Self { local, leadership, clock, stamper, lanes, node_locks, id_locks }
+        let admission = Admission::new(Arc::clone(&local));
+        Self { local, leadership, clock, stamper, admission, lanes, node_locks, id_locks }
     }
 
     /// Resumes the log clock. A new leader calls it once it has caught up.
@@ -108,7 +112,7 @@ impl Proposer {
             node_lock = (claim.lane() != Lane::Consensus)
                 .then(|| self.node_locks.of(&registration.node.name));
         }
-        let needed_space = space::needed_by(&command);
+        let mut ticket = self.admission.admit(&command, claim.author())?;
         let enables_history = Stamper::enables(&command);
         let needs_stamp = || enables_history || self.stamper.is_recording(&self.local);
         let mut entry =
@@ -134,7 +138,7 @@ impl Proposer {
         {
             return Err(Error::PermissionDeniedBecause(format!("the node {name:?} is revoked")));
         }
-        space::require(&self.local.consensus, needed_space)?;
+        ticket.require_space(claim.author(), entry.bytes().len())?;
         if self.local.consensus.space() == consensus::Space::Full {
             // The others have space, and one of them is about to lead.
             return Err(Error::NoLeader);
@@ -151,7 +155,10 @@ impl Proposer {
             entry = self.encode(decoded, claim, needs_stamp())?;
         }
         let _enabling = enables_history.then(|| self.stamper.begin_enabling());
-        self.append(entry.finish(|| self.local.clock.now_ms())).await
+        ticket.proposed();
+        let committed = self.append(entry.finish(|| self.local.clock.now_ms())).await;
+        ticket.settle(&committed);
+        committed
     }
 
     fn encode(

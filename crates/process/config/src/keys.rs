@@ -9,8 +9,8 @@ use crate::key::Effect::{Ignored, NoOp, Refused, Supported, Unimplemented};
 use crate::key::Shape::{Any, Bool, Definition, Duration, Int, List, Map, Text};
 use crate::key::{Key, Shape, declare};
 use crate::reload::Live::{
-    AclTokens, Definitions, HistoryLimits, LeaveOnTerminate, LogLevel, NodeMeta, ResponseHeaders,
-    SkipLeaveOnInterrupt, TlsFiles, Watches,
+    AclTokens, Definitions, HistoryLimits, LeaveOnTerminate, LogLevel, MaxStateBytes, NodeMeta,
+    ResponseHeaders, SkipLeaveOnInterrupt, TlsFiles, Watches,
 };
 use crate::reload::Reload::{self, Like, Live, Restart};
 use crate::reload::restart;

@@ -104,8 +104,23 @@ impl Replicator<'_> {
         let compared_at = view.index();
         let (target, token) = (version.clone(), self.local.replication_token.get().to_string());
         let compare = move || plan::batches(plan::changes(&view, target, objects, &token));
+        let mut refusal = None;
         for changes in scheduler::offload(Priority::Normal, compare).await {
-            self.write(compared_at, changes).await?;
+            if refusal.is_none() {
+                match self.write(compared_at, changes.clone()).await {
+                    Ok(()) => continue,
+                    Err(full @ Error::Full(_)) => refusal = Some(full),
+                    Err(error) => return Err(error),
+                }
+            }
+            // A full cluster must still learn of revocations.
+            let changes = plan::without_new_tokens(&self.local.state.view(), changes);
+            if !changes.is_empty() {
+                self.write(compared_at, changes).await?;
+            }
+        }
+        if let Some(full) = refusal {
+            return Err(full);
         }
         metrics::record(&metrics::REPLICATE_ACLS, started);
         Ok(version)

@@ -3,6 +3,8 @@
 //! Tombstones let a blocking query on a prefix see the index advance after a deletion. The TTL
 //! exceeds the longest wait, ten minutes.
 //!
+//! A cluster that is nearly full reaps them early. Blocking queries then return once without a change.
+//!
 //! Every server tracks their age, and the leader reaps them. If each leader counted from its
 //! election, frequent elections would keep them for ever.
 
@@ -10,6 +12,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use locks::watch;
+use model::capacity::WARNING_PERCENT;
 use model::{Command, Index};
 use tokio::time::Instant;
 
@@ -24,6 +27,9 @@ const TOMBSTONE_TTL: Duration = Duration::from_secs(15 * 60);
 /// The interval at which tombstones are grouped and reaped.
 const GRANULARITY: Duration = Duration::from_secs(30);
 
+/// The interval while the cluster is nearly full, so that a deletion soon makes room.
+const HASTY_GRANULARITY: Duration = Duration::from_secs(5);
+
 /// Reaps expired tombstones. Never returns.
 pub(crate) async fn run(
     local: &LocalServer,
@@ -33,23 +39,37 @@ pub(crate) async fn run(
 ) {
     let mut schedule = ReapSchedule::default();
     let mut replacements = 0;
+    // What the last early reaping has left, such as the changes of objects that still exist.
+    let mut remaining_bytes = 0;
     loop {
         // The indexes of another state say nothing about the tombstones of this one.
         if std::mem::replace(&mut replacements, *replaced.borrow()) != replacements {
             schedule = ReapSchedule::default();
         }
-        schedule.record(Instant::now(), local.state.view().newest_deletion());
-        if let Some(index) = schedule.due(Instant::now())
+        let newest = local.state.view().newest_deletion();
+        schedule.record(Instant::now(), newest);
+        let size = local.state.view().size();
+        let capacity = local.capacity.bytes().unwrap_or(u64::MAX);
+        let is_nearly_full = size.total() >= capacity / 100 * WARNING_PERCENT;
+        remaining_bytes = remaining_bytes.min(size.deletions);
+        let is_worth_reaping = is_nearly_full && size.deletions - remaining_bytes > capacity / 50;
+        let due = schedule.due(Instant::now());
+        if let Some(index) = if is_worth_reaping { Some(newest) } else { due }
             && leadership.leads()
         {
             let started = Instant::now();
             match proposer.propose(Command::TombstoneReap(index)).await {
-                Ok(_) => schedule.mark_reaped(),
+                Ok(_) => {
+                    schedule.mark_reaped(index);
+                    if is_worth_reaping {
+                        remaining_bytes = local.state.view().size().deletions;
+                    }
+                }
                 Err(error) => tracing::warn!("cannot reap tombstones: {error}; trying again later"),
             }
             metrics::record(&metrics::REAP, started);
         }
-        tokio::time::sleep(GRANULARITY).await;
+        tokio::time::sleep(if is_nearly_full { HASTY_GRANULARITY } else { GRANULARITY }).await;
     }
 }
 
@@ -82,9 +102,9 @@ impl ReapSchedule {
         (now >= seen + TOMBSTONE_TTL).then_some(index)
     }
 
-    /// Removes the entry that was due.
-    fn mark_reaped(&mut self) {
-        self.seen.pop_front();
+    /// Removes the entries up to the reaped index.
+    fn mark_reaped(&mut self, reaped: Index) {
+        self.seen.retain(|(_, index)| *index > reaped);
     }
 }
 
@@ -103,7 +123,7 @@ mod tests {
         schedule.record(start + GRANULARITY * 2, 9);
         assert_eq!(schedule.due(start + TOMBSTONE_TTL - Duration::from_nanos(1)), None);
         assert_eq!(schedule.due(start + TOMBSTONE_TTL), Some(7));
-        schedule.mark_reaped();
+        schedule.mark_reaped(7);
         assert_eq!(schedule.due(start + TOMBSTONE_TTL), None);
         assert_eq!(schedule.due(start + TOMBSTONE_TTL + GRANULARITY * 2), Some(9));
     }

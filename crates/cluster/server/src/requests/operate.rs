@@ -163,8 +163,7 @@ async fn operate_local(
             .await
             .map(|()| OperationResponse::Nothing),
         Operation::Capacity => {
-            let size = model::capacity::Capacity::default();
-            Ok(OperationResponse::Capacity(Box::new(size)))
+            Ok(OperationResponse::Capacity(Box::new(core.proposer.admission.report(&permissions))))
         }
         Operation::Limits => {
             Ok(OperationResponse::Limits(core.proposer.lanes.usage(&local.state.view())))

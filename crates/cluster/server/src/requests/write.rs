@@ -35,7 +35,7 @@ pub(crate) async fn write(
         gate::check_write(core, &command)?;
         // Servers that can't store may have no leader, and the caller should learn why.
         if !core.leadership.knows_leader() {
-            space::require(&core.local.consensus, space::needed_by(&command))
+            space::require(&core.local.consensus, consensus::Space::Short)
                 .map_err(ServerError::Failed)?;
         }
         let target = routing.target().await?;

@@ -14,7 +14,7 @@ use crate::catalog::presence;
 use crate::generation;
 use crate::local::{LocalServer, directory};
 use crate::metrics::acl::record_replication;
-use crate::metrics::{TIMERS, WAITING_QUERIES};
+use crate::metrics::{REFUSED_FOR_CAPACITY, TIMERS, WAITING_QUERIES};
 use crate::requests::core::Core;
 
 /// The interval of the gauges that alerts watch: that of autopilot.
@@ -48,6 +48,7 @@ pub(crate) async fn run(core: &Core) {
                 gauge!("consul.raft.generations").set(to_f64(generations.len()));
             }
             record_backups(core);
+            record_capacity(&core.local);
             gauge!("consul.rpc.queries_blocking").set(WAITING_QUERIES.load(Ordering::Relaxed));
             scheduler::grid::sleep(INTERVAL).await;
         }
@@ -112,6 +113,20 @@ async fn count_catalog(view: View, rows_max: usize) -> Usage {
             scheduler::offload(Priority::Low, move || count(RowBudget::unlimited()).0).await
         }
     }
+}
+
+fn record_capacity(local: &LocalServer) {
+    let as_gauge = |bytes: u64| to_f64(usize::try_from(bytes).unwrap_or(usize::MAX));
+    let rooms = local.capacity.rooms();
+    gauge!("consul.capacity.used_bytes").set(as_gauge(local.state.view().size().total()));
+    if let Some(limit) = &rooms.limit {
+        gauge!("consul.capacity.limit_bytes").set(as_gauge(limit.bytes));
+    }
+    if let Some(bytes) = rooms.own.disk_state_bytes {
+        gauge!("consul.capacity.disk_bytes").set(as_gauge(bytes));
+    }
+    // An alert sees the first refusal only if the counter was there before.
+    REFUSED_FOR_CAPACITY.increment(0);
 }
 
 fn record_history(local: &LocalServer) {

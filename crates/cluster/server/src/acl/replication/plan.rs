@@ -93,6 +93,16 @@ pub(super) fn changes(
     changes
 }
 
+/// Returns the changes without the tokens that `view` lacks, and without the claim that the replica is complete.
+pub(super) fn without_new_tokens(view: &View, mut changes: Vec<AclChange>) -> Vec<AclChange> {
+    changes.retain(|change| match change {
+        AclChange::Put(AclObject::Token(token)) => view.token(&token.id).is_some(),
+        AclChange::Complete(_) => false,
+        _ => true,
+    });
+    changes
+}
+
 /// Whether even an empty source has this object by the time it can be read.
 fn is_built_in(object: &AclObject, replication_token: &str) -> bool {
     match object {
