@@ -9,9 +9,11 @@
 //! 2. Where it allows no interruption, the primary and the job stay the same processes, and no commit is lost.
 //! 3. The application has each change of its setting within 2 s.
 //! 4. Two jobs never run at once, and a stopped `consul lock` exits with 0.
+//! 5. An application that floods small servers is refused, ends none of them, and leaves no gap in the backup.
 
 mod deployment;
 mod events;
+mod flood;
 mod job;
 mod programs;
 mod unit;

@@ -6,8 +6,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use harness::{TIMEOUT, retry};
+use serde_json::{Value, json};
 
 use super::deployment::{Deployment, EDGE, PRICE_KEY, SHOP_PORT};
+use super::flood::{self, Flood, Rows};
 use super::users::get_price;
 use super::verdict::{Limits, UNNOTICED, Verdict};
 
@@ -22,6 +24,9 @@ const OUTAGE: Duration = Duration::from_secs(35);
 
 /// The snapshot that [`fail_over`] saves first.
 const BEFORE_FAILOVER: &str = "before-failover.snap";
+
+/// The memory of the servers during a flood, as an option of prlimit(1).
+const SMALL_MEMORY: &str = "--data=268435456";
 
 /// Patroni's session ends after 30 s. Replication is asynchronous, so the commits of the last second may be lost.
 /// A lock ends when gossip has noticed, and is free after its lock-delay of 15 s.
@@ -69,6 +74,7 @@ pub(super) const EVENTS: &[Event] = &[
     event("outage", interrupt_servers, SERVERS_LOST),
     event("rebuild", rebuild, SERVERS_LOST),
     event("setting-again", change_setting, UNNOTICED),
+    Event { prepare: Some(shrink_servers), ..event("flood", fail_over_in_flood, MACHINE_LOST) },
 ];
 
 impl Event {
@@ -193,6 +199,54 @@ fn have_failover(deployment: &mut Deployment) -> Result<()> {
     if !deployment.folder().join(BEFORE_FAILOVER).exists() {
         FAILOVER.try_run(deployment)?;
         deployment.verdict.figures.clear();
+    }
+    Ok(())
+}
+
+/// Restarts the servers with little memory.
+fn shrink_servers(deployment: &mut Deployment) -> Result<()> {
+    let site = &mut deployment.site;
+    for server in site.servers() {
+        site.cluster.agents[server].spec.command_prefix =
+            vec!["prlimit".to_owned(), SMALL_MEMORY.to_owned()];
+        site.restart(server)?;
+        site.wait_until_whole()?;
+    }
+    Ok(())
+}
+
+/// An application beside the replica runs into the capacity, and goes on trying while the primary's machine is lost.
+fn fail_over_in_flood(deployment: &mut Deployment) -> Result<()> {
+    let token = flood::install(deployment.operator())?;
+    let beside_replica = deployment.site.agent(1 - deployment.primary()?).spec.clone();
+    let mut floods = Vec::new();
+    for rows in Rows::ALL {
+        let flood = Flood::start(rows, beside_replica.clone(), token.clone());
+        deployment.verdict.figures.push(flood.wait_for_refusals()?);
+        floods.push(flood);
+    }
+    raise_price(deployment)?;
+    fail_over(deployment)?;
+    deployment.wait_until_steady()?;
+    let status = deployment.operator().run(&["status"])?.out;
+    let is_named = status.contains(&format!("{}/", flood::NAME));
+    deployment
+        .verdict
+        .require(is_named, format_args!("the status doesn't name the flood: {status}"));
+    drop(floods);
+
+    deployment.consul(&["kv", "delete", "-recurse", &format!("{}/", flood::NAME)])?;
+    deployment.site.back_up()?;
+    let store = deployment.site.path("store").display().to_string();
+    let timelines =
+        deployment.consul(&["snapshot", "list", "-timelines", "-format=json", &store])?;
+    let timelines: Vec<Value> = serde_json::from_str(&timelines)?;
+    let is_whole =
+        !timelines.is_empty() && timelines.iter().all(|timeline| timeline["Gaps"] == json!([]));
+    deployment.verdict.require(is_whole, format_args!("the backup has a gap: {timelines:?}"));
+    for server in deployment.site.servers() {
+        let has_ended = deployment.site.cluster.agents[server].has_exited();
+        deployment.verdict.require(!has_ended, "the flood has ended a server");
     }
     Ok(())
 }

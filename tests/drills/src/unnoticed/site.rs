@@ -170,7 +170,7 @@ impl Site {
     }
 
     /// Returns the path of a file that outlasts the servers. The backup is in `store`.
-    pub(super) fn path(&self, name: &str) -> PathBuf {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.folder.path().join(name)
     }
 

@@ -215,15 +215,16 @@ impl Admission {
         let of_capacity = fill.limit.map_or(0, |limit| limit.bytes / 1000);
         let of_disks = self.local.consensus.reserve_bytes_min() / 164;
         let share = of_capacity.max(of_disks).max(SHARE_BYTES_MIN);
-        // All checks of a machine may fail at once, each with a longer output.
-        let of_writer = if purpose == Purpose::Status { 8 * share } else { share };
+        // All checks of a machine may fail at once, each with a longer output. Each lock that has ended leaves a tombstone.
+        let is_frequent = matches!(purpose, Purpose::Status | Purpose::Lock);
+        let of_writer = if is_frequent { 8 * share } else { share };
         if added <= SMALL_BYTES || purpose == Purpose::Status {
             let pool = Pool::Reserve(purpose);
             shares.push(Share {
                 pool,
                 period: HOUR,
                 of_writer,
-                of_application: 32 * of_writer,
+                of_application: 64 * share,
                 of_everyone: None,
             });
         }

@@ -7,6 +7,7 @@ mod agent_paths;
 mod autopilot;
 mod backups;
 mod behavior;
+mod capacity;
 mod catalog;
 mod comparison;
 mod criteria;
