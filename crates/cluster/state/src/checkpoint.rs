@@ -363,7 +363,7 @@ pub(crate) fn read(source: &mut dyn Read) -> Result<State, LoadError> {
     }
     keys.flush(&mut state.kv);
     state.catalog = catalog.build();
-    state.restores.kept = kept.finish();
+    kept.finish(&mut state);
     // Later changes may remove the proof.
     state.acls.was_bootstrapped |= state.proves_bootstrap();
     // An older release may have moved a value before its row.

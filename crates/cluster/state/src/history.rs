@@ -17,7 +17,7 @@ mod succession;
 
 pub use codec::{DecodeError, decode, decode_image, encode, encode_image, parts, weight};
 pub use digest::RecordedDigest;
-pub(crate) use images::Images;
+pub(crate) use images::{Images, keyed};
 pub use preview::UndoPreview;
 pub(crate) use recorder::{Recorder, operation};
 pub use replay::{Replay, ReplayError};

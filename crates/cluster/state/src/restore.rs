@@ -15,10 +15,13 @@ mod changes;
 mod kept;
 mod keys;
 mod living;
+mod packed;
 mod part;
 mod undo;
 
+pub(crate) use changes::pairs;
 pub(crate) use kept::Kept;
+pub(crate) use packed::{Packer, Section};
 pub(crate) use part::deletes_missing;
 pub(crate) use undo::Restores;
 

@@ -32,7 +32,7 @@ impl State {
             tokens: acls + self.trust.bytes,
             queries: self.queries.bytes,
             deletions: self.tombstones.bytes + self.changes.bytes + self.removed_tokens.bytes(),
-            ..StateSize::default()
+            kept: self.kept_memory(),
         }
     }
 }

@@ -204,7 +204,7 @@ impl Store {
                 restored
             }
             RestoredState::Part(loaded, part) => {
-                self.apply_to_copy(outputs, |applier| applier.restore_part(&loaded, &part))?;
+                self.apply_to_copy(outputs, |applier| applier.restore_part(loaded, &part))?;
                 terms.map(|terms| self.state.note_part(&live, &part, terms))
             }
         };
@@ -221,6 +221,7 @@ impl Store {
     /// Makes a restored state the current one. With history, it begins the timeline with this id.
     fn replace_state(&mut self, state: State, timeline: Uuid, outputs: &mut Outputs) {
         self.state = state;
+        self.state.measure_kept();
         self.changed.mark_everything();
         outputs.effects.push(Effect::StateReplaced);
         if let Some(history) = &self.state.history {

@@ -236,7 +236,7 @@ impl Loader {
         let newest = state.indexes.newest().max(live.index());
         let (mut touched, mut effects) = (ChangeSet::default(), Vec::new());
         Applier::new(&mut state, newest + 1, &mut touched, &mut effects)
-            .restore_part(&loaded, part)?;
+            .restore_part(loaded, part)?;
         Ok((View::new(0, state), session_keys.unwrap_or_default()))
     }
 

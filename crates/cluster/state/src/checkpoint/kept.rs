@@ -5,18 +5,16 @@
 use std::io;
 use std::sync::Arc;
 
-use model::history::Image;
 use model::{KvEntry, Text};
 use wire::msgpack::Record;
 
-use super::{CheckpointWriter, LoadError, kind, row};
-use crate::history::RowKey;
-use crate::restore::{Kept, Restores};
+use super::{CheckpointWriter, FRAME_SIZE, LoadError, kind, row};
+use crate::restore::{Kept, Packer, Restores, Section};
 use crate::state::State;
 use crate::tables::kv::{Kv, SortedKeys};
 
 pub(super) fn write(state: &State, out: &mut CheckpointWriter<'_>) -> io::Result<()> {
-    let Restores { kept, writes, losses } = &state.restores;
+    let Restores { kept, writes, losses, .. } = &state.restores;
     if state.restores.is_empty() {
         return Ok(());
     }
@@ -25,11 +23,23 @@ pub(super) fn write(state: &State, out: &mut CheckpointWriter<'_>) -> io::Result
     for kept in kept.iter().rev() {
         out.record(kind::KEPT, &kept.head)?;
         write_keys(&kept.kv, successor, out)?;
-        kept.images.values().try_for_each(|it| out.record(kind::KEPT_ROW, it))?;
-        kept.coordinates.iter().try_for_each(|it| out.record(kind::KEPT_COORDINATE, it))?;
-        kept.kv_replicas.keys().try_for_each(|it| out.record(kind::KEPT_COPY, &it))?;
-        kept.purged.iter().try_for_each(|it| out.record(kind::KEPT_PURGED, it))?;
+        kept.rows.write(|section, encoded| write_row(section, encoded, out))?;
         successor = &kept.kv;
+    }
+    Ok(())
+}
+
+fn write_row(section: Section, encoded: &[u8], out: &mut CheckpointWriter<'_>) -> io::Result<()> {
+    out.records += 1;
+    out.buffer.push(match section {
+        Section::Images(_) => kind::KEPT_ROW,
+        Section::Coordinates => kind::KEPT_COORDINATE,
+        Section::Copies => kind::KEPT_COPY,
+        Section::Purged => kind::KEPT_PURGED,
+    });
+    out.buffer.extend_from_slice(encoded);
+    if out.buffer.len() >= FRAME_SIZE {
+        out.flush()?;
     }
     Ok(())
 }
@@ -65,6 +75,7 @@ pub(super) struct KeptLoader {
     complete: Vec<Kept>,
     open: Option<Kept>,
     keys: SortedKeys,
+    packer: Packer,
 }
 
 impl KeptLoader {
@@ -72,10 +83,8 @@ impl KeptLoader {
     pub(super) fn add(&mut self, record: &Record<'_>, current: &Kv) -> Result<(), LoadError> {
         let misplaced = LoadError::UnknownKind { number: record.number, kind: record.kind };
         if record.kind == kind::KEPT {
-            self.close();
-            let mut kept = Kept::default();
-            kept.head = row(record)?;
-            self.open = Some(kept);
+            self.close(current);
+            self.open = Some(Kept::new(row(record)?));
             return Ok(());
         }
         let Some(kept) = &mut self.open else { return Err(misplaced) };
@@ -88,30 +97,30 @@ impl KeptLoader {
                     self.keys.push(&mut kept.kv, entry.clone());
                 }
             }
-            kind::KEPT_ROW => {
-                let image: Image = row(record)?;
-                Arc::make_mut(&mut kept.images).insert(RowKey::of(&image), image);
-            }
-            kind::KEPT_COORDINATE => kept.coordinates.insert(row(record)?),
-            kind::KEPT_COPY => kept.kv_replicas.insert_key(row(record)?),
-            kind::KEPT_PURGED => drop(kept.purged.insert(row(record)?)),
+            kind::KEPT_ROW => kept.add_image(row(record)?, &mut self.packer),
+            kind::KEPT_COORDINATE => kept.add_coordinate(&row(record)?, &mut self.packer),
+            kind::KEPT_COPY => kept.add_copy(&row(record)?, &mut self.packer),
+            kind::KEPT_PURGED => kept.add_purged(&row(record)?, &mut self.packer),
             _ => return Err(misplaced),
         }
         Ok(())
     }
 
-    fn close(&mut self) {
+    fn close(&mut self, current: &Kv) {
         if let Some(mut kept) = self.open.take() {
             self.keys.flush(&mut kept.kv);
-            kept.sum_rows();
+            let successor = self.complete.last().map_or(current, |newer| &newer.kv);
+            kept.kv = kept.kv.with_leaves_of(successor);
+            self.packer.flush_into(&mut kept.rows);
             self.complete.push(kept);
         }
     }
 
-    /// Returns the states, oldest first.
-    pub(super) fn finish(mut self) -> Arc<Vec<Kept>> {
-        self.close();
+    /// Gives the kept states to the current state.
+    pub(super) fn finish(mut self, state: &mut State) {
+        self.close(&state.kv);
         self.complete.reverse();
-        Arc::new(self.complete)
+        state.restores.kept = Arc::new(self.complete);
+        state.measure_kept();
     }
 }

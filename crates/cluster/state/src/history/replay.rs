@@ -66,7 +66,7 @@ impl Replay {
             coordinates: base.coordinates.clone(),
             ..State::default()
         };
-        Self { state, rows: base.images(), unknown: BTreeMap::new() }
+        Self { state, rows: base.images().map(super::keyed).collect(), unknown: BTreeMap::new() }
     }
 
     /// Applies a record, or a part of one.
@@ -190,7 +190,7 @@ impl Replay {
             return Err(ReplayError::Purged { index: *index, kind: *kind, name: name.clone() });
         }
         let mut state = self.state.clone();
-        state.load_images(&self.rows);
+        state.load_images(self.rows.values().cloned());
         Ok(View::new(0, state))
     }
 }

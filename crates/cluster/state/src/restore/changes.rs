@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 use model::history::{Action, Image, Kind, KindChanges};
 use model::{KvEntry, SERF_HEALTH, Text};
 
-use crate::history::{Images, RowKey, UndoPreview};
+use crate::history::{RowKey, UndoPreview, keyed};
+use crate::state::State;
 use crate::tables::kv::Kv;
 
 /// The differences between two states, apart from indexes.
@@ -30,7 +31,9 @@ impl Tally {
         if before.sum == after.sum {
             return;
         }
-        for (one, other) in pairs(before.iter(), after.iter(), |entry| entry.key()) {
+        for (one, other) in
+            pairs(before.iter(), after.iter(), |one, other| one.key().cmp(other.key()))
+        {
             let Some(entry) = one.or(other) else { continue };
             let is_same = one.zip(other).is_some_and(|(one, other)| {
                 one.session() == other.session() && has_same_value(one, other)
@@ -49,10 +52,13 @@ impl Tally {
     }
 
     /// Compares the other rows.
-    pub(crate) fn add_images(&mut self, before: &Images, after: &Images) {
-        for (one, other) in pairs(before.iter(), after.iter(), |(key, _)| key) {
+    pub(crate) fn add_images(&mut self, before: &State, after: &State) {
+        let earlier = before.images().map(keyed);
+        let later = after.images().map(keyed);
+        for (one, other) in pairs(earlier, later, |one, other| one.0.cmp(&other.0)) {
+            let (one, other) = (one.as_ref(), other.as_ref());
             let Some((key, image)) = one.or(other) else { continue };
-            let is_same = one.zip(other).is_some_and(|(one, other)| is_alike(one.1, other.1));
+            let is_same = one.zip(other).is_some_and(|(one, other)| is_alike(&one.1, &other.1));
             let kind = image.kind();
             let Some(action) = self.count(kind, (one.is_some(), other.is_some(), is_same)) else {
                 continue;
@@ -98,11 +104,11 @@ impl Tally {
 }
 
 /// Returns whether a row is in the catalog, on a node that has an agent.
-fn has_agent(key: &RowKey, images: &Images) -> bool {
+fn has_agent(key: &RowKey, state: &State) -> bool {
     let (RowKey::Node(node) | RowKey::Service(node, _) | RowKey::Check(node, _)) = key else {
         return false;
     };
-    images.contains_key(&RowKey::Check(node.clone(), Text::from(SERF_HEALTH).to_lowercase()))
+    state.catalog.check(node, &Text::from(SERF_HEALTH).to_lowercase()).is_some()
 }
 
 /// Estimates the bytes of a key in a checkpoint.
@@ -126,16 +132,16 @@ fn is_alike(one: &Image, other: &Image) -> bool {
     one == other || one.without_indexes() == other.without_indexes()
 }
 
-/// Joins two sequences that are sorted by `key`.
-pub(super) fn pairs<'a, T: Copy, K: Ord + ?Sized + 'a>(
-    one: impl Iterator<Item = T>,
-    other: impl Iterator<Item = T>,
-    key: impl Fn(T) -> &'a K,
-) -> impl Iterator<Item = (Option<T>, Option<T>)> {
+/// Joins two sequences that are sorted by `compare`.
+pub(crate) fn pairs<A, B>(
+    one: impl Iterator<Item = A>,
+    other: impl Iterator<Item = B>,
+    compare: impl Fn(&A, &B) -> Ordering,
+) -> impl Iterator<Item = (Option<A>, Option<B>)> {
     let (mut one, mut other) = (one.peekable(), other.peekable());
     std::iter::from_fn(move || {
         let order = match (one.peek(), other.peek()) {
-            (Some(one), Some(other)) => key(*one).cmp(key(*other)),
+            (Some(one), Some(other)) => compare(one, other),
             (Some(_), None) => Ordering::Less,
             (None, Some(_)) => Ordering::Greater,
             (None, None) => return None,

@@ -6,17 +6,25 @@ use super::changes::pairs;
 use crate::state::State;
 use crate::tables::Table;
 use crate::tables::kv::{Kv, SortedKeys};
+use crate::tables::kv_replication::ReplicatedKey;
 use crate::tables::lock_delay::Delay;
 use crate::tables::session::lock_delay_ms;
 
 impl State {
     /// Fits the keys of a restored state, which has its index, to those of the state that it replaces.
+    ///
+    /// Each loaded entry is freed once its successor is made, so the keys are never in memory a third time.
     pub(super) fn succeed_keys(&mut self, live: &Self) {
         self.lock_delays = live.lock_delays.clone();
-        let loaded = std::mem::take(&mut self.kv);
+        let copies = self.kv_replicas.keys();
+        let is_copy = |copy| modify_index(&self.kv, &copy) == Some(copy.index);
+        let are_copies = Vec::from_iter(copies.map(is_copy));
+        let loaded = std::mem::take(&mut self.kv).into_entries();
         let (mut kv, mut sorted) = (Kv::default(), SortedKeys::default());
-        for (before, wanted) in pairs(live.kv.iter(), loaded.iter(), |it| it.key()) {
-            let entry = wanted.map(|wanted| self.successor(before, wanted));
+        for (before, wanted) in
+            pairs(live.kv.iter(), loaded, |one, other| one.key().cmp(other.key()))
+        {
+            let entry = wanted.map(|wanted| self.successor(before, &wanted));
             if let Some(before) = before
                 && let Some(holder) = before.session()
                 && entry.as_ref().and_then(KvEntry::session) != Some(holder)
@@ -31,8 +39,8 @@ impl State {
             }
         }
         sorted.flush(&mut kv);
-        self.follow_copies(&loaded, &kv);
-        self.kv = kv;
+        self.kv = kv.with_leaves_of(&live.kv);
+        self.follow_copies(&are_copies);
         self.indexes.raise(Table::Kvs, self.restore_index);
     }
 
@@ -62,15 +70,20 @@ impl State {
     }
 
     /// Gives the copies from other datacenters their new indexes. With another one, a key counts as a client's.
-    fn follow_copies(&mut self, loaded: &Kv, restored: &Kv) {
-        for mut copy in self.kv_replicas.clone().keys() {
-            let key = [&*copy.target_prefix, &*copy.suffix].concat();
-            let index_in = |kv: &Kv| -> Option<Index> { Some(kv.get(&key)?.modify_index()) };
-            if let Some(index) = index_in(restored).filter(|_| index_in(loaded) == Some(copy.index))
-            {
+    ///
+    /// `are_copies` says for each record whether the loaded key had its index.
+    fn follow_copies(&mut self, are_copies: &[bool]) {
+        for (mut copy, is_copy) in self.kv_replicas.clone().keys().zip(are_copies) {
+            if *is_copy && let Some(index) = modify_index(&self.kv, &copy) {
                 copy.index = index;
                 self.kv_replicas.insert_key(copy);
             }
         }
     }
+}
+
+/// Returns the index of the key that a record of a copy names.
+fn modify_index(kv: &Kv, copy: &ReplicatedKey) -> Option<Index> {
+    let key = [&*copy.target_prefix, &*copy.suffix].concat();
+    Some(kv.get(&key)?.modify_index())
 }

@@ -11,7 +11,11 @@ use crate::state::State;
 
 impl Applier<'_> {
     /// Merges the loaded part into the state. After an error the state is inconsistent, so it has to be a copy.
-    pub(crate) fn restore_part(&mut self, loaded: &State, part: &RestorePart) -> Result<(), Error> {
+    pub(crate) fn restore_part(
+        &mut self,
+        mut loaded: State,
+        part: &RestorePart,
+    ) -> Result<(), Error> {
         let mode = part.mode();
         for section in Section::ALL {
             if !part.includes(section) {
@@ -31,7 +35,7 @@ impl Applier<'_> {
                     let tokens = self.state.trust.keep_tokens(&self.state.acls, &loaded.acls);
                     self.restore_tokens(&tokens, mode)?;
                 }
-                Section::Kv => self.restore_keys(&loaded.kv, part),
+                Section::Kv => self.restore_keys(&mut loaded.kv, part),
                 Section::Queries => self.restore_queries(&loaded.queries, mode)?,
             }
         }

@@ -1,19 +1,21 @@
 //! What restores leave behind: the states that they have replaced, and the notices of large losses.
 
+use std::collections::BTreeSet;
 use std::ops::RangeBounds;
 use std::sync::Arc;
 
 use model::history::{
-    KeptRestore, Kind, Loss, Purge, Record, RestoreTerms, Restored, Reverted, SessionKeys, Stamp,
-    UndoRestore,
+    KeptRestore, Kind, KindChanges, Loss, Purge, Record, RestoreTerms, Restored, Reverted,
+    SessionKeys, Stamp, UndoRestore,
 };
-use model::{CONSUL, Error, Index, RestorePart, SERF_HEALTH, Section, Session, Text};
+use model::{CONSUL, Error, Index, RestorePart, SERF_HEALTH, Section, Session, Text, Uuid};
 
 use super::changes::{Tally, key_bytes, row_bytes};
 use super::kept::{Kept, KeptHead};
+use super::packed::{self, Packer};
 use crate::archive::Credentials;
 use crate::digest::{hash_numbers, hash_row};
-use crate::history::{RowKey, UndoPreview};
+use crate::history::UndoPreview;
 use crate::state::State;
 use crate::tables::Table;
 use crate::tables::removed_tokens::Removal;
@@ -29,6 +31,8 @@ pub(crate) struct Restores {
     pub(crate) writes: u64,
     /// Oldest first.
     pub(crate) losses: Arc<Vec<Loss>>,
+    /// The memory of the kept states when they last changed. It is in no checkpoint and no digest.
+    measured_bytes: u64,
 }
 
 impl Restores {
@@ -74,14 +78,23 @@ impl Restores {
         Arc::make_mut(&mut self.losses).retain(|it| index.is_some_and(|index| it.index != index));
     }
 
-    fn note_loss(&mut self, restored: &Restored, time_ms: u64) {
-        let losses = Arc::make_mut(&mut self.losses);
-        losses.retain(|it| it.is_recent(time_ms));
-        losses.extend(Loss::of(restored, time_ms));
-        if losses.len() > KeptRestore::COUNT_MAX {
-            // The first one leads back furthest.
-            losses.remove(1);
+    fn note_loss(&mut self, restored: &Restored, terms: RestoreTerms) {
+        let stays = |loss: &Loss| terms.keeps_losses && self.find(loss.index).is_some();
+        let mut losses = Vec::clone(&self.losses);
+        losses.retain(|loss| loss.is_recent(terms.time_ms) || stays(loss));
+        losses.extend(Loss::of(restored, terms.time_ms));
+        // The first one leads back furthest, and the last one is the news.
+        if losses.len() > KeptRestore::COUNT_MAX
+            && let Some(position) = (1..losses.len() - 1).find(|at| !stays(&losses[*at]))
+        {
+            losses.remove(position);
         }
+        self.losses = Arc::new(losses);
+    }
+
+    /// Returns a packer whose blocks are shared with the kept states.
+    pub(super) fn packer(&self) -> Packer {
+        Packer::sharing(self.kept.iter().map(|kept| &kept.rows))
     }
 
     fn find(&self, index: Index) -> Option<&Kept> {
@@ -122,9 +135,9 @@ impl State {
         terms: RestoreTerms,
         is_undo: bool,
     ) -> Restored {
-        let (images, mut tally) = (live.images(), Tally::default());
+        let mut tally = Tally::default();
         tally.add_keys(&live.kv, &self.kv);
-        tally.add_images(&images, &self.images());
+        tally.add_images(live, self);
         self.restores.forget(&(..=terms.forgets_upto));
         // For the undo of an earlier restore, this one is a later write.
         self.restores.writes += u64::from(!self.restores.kept.is_empty());
@@ -143,7 +156,7 @@ impl State {
         });
         let (index, changes) = (self.restore_index, tally.changes());
         let restored = Restored { index, changes, can_undo: kept.is_some(), ..Restored::default() };
-        let kept = kept.map(|head| Kept::new(head, live, images, tally.replaced_bytes));
+        let kept = kept.map(|head| Kept::of(head, live, tally.replaced_bytes));
         Arc::make_mut(&mut self.restores.kept).extend(kept);
         // The record of an earlier part is in another timeline now.
         let Restores { kept, losses, .. } = &mut self.restores;
@@ -151,7 +164,7 @@ impl State {
             loss.can_undo = kept.iter().any(|it| it.head.index == loss.index);
         }
         if !is_undo {
-            self.restores.note_loss(&restored, terms.time_ms);
+            self.restores.note_loss(&restored, terms);
         }
         restored
     }
@@ -166,7 +179,7 @@ impl State {
         let mut tally = Tally::default();
         tally.add_keys(&before.kv, &self.kv);
         if Section::ALL.into_iter().any(|it| it != Section::Kv && part.includes(it)) {
-            tally.add_images(&before.images(), &self.images());
+            tally.add_images(before, self);
         }
         let changes = tally.changes();
         let can_undo = self.history.is_some() && changes.iter().any(|it| it.kind.can_undo());
@@ -176,7 +189,7 @@ impl State {
             can_undo,
             ..Restored::default()
         };
-        self.restores.note_loss(&restored, terms.time_ms);
+        self.restores.note_loss(&restored, terms);
         restored
     }
 
@@ -187,31 +200,58 @@ impl State {
             UndoPreview::confirm(&self.preview(&state), undo.fingerprint)?;
         }
         let is_undo = self.restores.find(undo.index).is_some_and(|kept| !kept.head.is_undo);
-        Arc::make_mut(&mut state.restores.losses).retain(|it| it.index < undo.index);
+        let mut losses = Vec::clone(&state.restores.losses);
+        losses.retain(|loss| loss.index < undo.index || state.outlasts(loss, undo));
+        state.restores.losses = Arc::new(losses);
         let restored = state.keep_replaced(self, undo.terms, is_undo);
         Ok((state, Restored { session_keys, ..restored }))
+    }
+
+    /// Returns whether a loss stays noted in this state, which the undo of an earlier restore has made.
+    ///
+    /// The earlier state may lack the lost objects too. The state before the loss is then still the only one that has them.
+    fn outlasts(&self, loss: &Loss, undo: &UndoRestore) -> bool {
+        let is_lacking = |lost: &KindChanges| {
+            let count = match lost.kind {
+                Kind::Kv => self.kv.len(),
+                Kind::Service => self.catalog.services().count(),
+                _ => self.acls.iter().count(),
+            };
+            (count as u64) < lost.before / 2
+        };
+        undo.terms.keeps_losses
+            && loss.index > undo.index
+            && self.restores.find(loss.index).is_some()
+            && loss.changes.iter().any(is_lacking)
     }
 
     /// Returns what a dry run shows of the change from this state to another.
     fn preview(&self, after: &Self) -> Reverted {
         let mut tally = Tally::with_preview();
         tally.add_keys(&self.kv, &after.kv);
-        tally.add_images(&self.images(), &after.images());
+        tally.add_images(self, after);
         let counted = Reverted::of(&Restored { changes: tally.changes(), ..Restored::default() });
         tally.preview.unwrap_or_default().complete(counted)
     }
 
-    /// Returns whether a session has only come with one of the restores from this index on, and has written no key since.
+    /// Returns the sessions that have only come with one of the restores from this index on, and have written no key since.
     ///
     /// The undo takes such a session back like any other row of the snapshot. It may be another cluster's, with that cluster's keys.
-    fn is_only_restored(&self, session: &Session, since: Index) -> bool {
-        let keys = self.kv.locked_by(session.id).filter_map(|key| self.kv.get(key));
-        let last_write =
-            keys.map(model::KvEntry::modify_index).fold(session.create_index, Index::max);
-        self.restores.kept.iter().any(|kept| {
-            kept.head.index >= since.max(last_write)
-                && !kept.images.contains_key(&RowKey::Session(session.id))
-        })
+    fn only_restored_sessions(&self, since: Index) -> BTreeSet<Uuid> {
+        let last_write = |session: &Session| {
+            let keys = self.kv.locked_by(session.id).filter_map(|key| self.kv.get(key));
+            keys.map(model::KvEntry::modify_index).fold(session.create_index, Index::max)
+        };
+        let mut restored = BTreeSet::new();
+        for kept in self.restores.kept.iter().filter(|kept| kept.head.index >= since) {
+            let earlier = BTreeSet::from_iter(kept.session_ids());
+            for session in self.sessions.iter() {
+                if !earlier.contains(&session.id) && kept.head.index >= last_write(session) {
+                    restored.insert(session.id);
+                }
+            }
+        }
+        restored
     }
 
     fn before_restore(&self, undo: &UndoRestore) -> Result<(Self, SessionKeys), Error> {
@@ -229,10 +269,8 @@ impl State {
         let mut live = self.clone();
         let mut session_keys = SessionKeys::default();
         if let Some(rule) = undo.terms.locks {
-            for session in self.sessions.iter() {
-                if self.is_only_restored(session, undo.index) {
-                    live.sessions.remove(session.id);
-                }
+            for id in self.only_restored_sessions(undo.index) {
+                live.sessions.remove(id);
             }
             session_keys = state.spare_living(&live, rule, None);
         }
@@ -255,6 +293,7 @@ impl State {
     /// Drops the states that the restores with these indexes have replaced.
     pub(crate) fn forget_kept(&mut self, indexes: impl RangeBounds<Index>) {
         self.restores.forget(&indexes);
+        self.measure_kept();
     }
 
     /// Drops all kept states, when history is disabled.
@@ -267,9 +306,37 @@ impl State {
 
     /// Removes the versions that a purge names from the kept states.
     pub(crate) fn purge_kept(&mut self, purge: &Purge) {
-        let mut all = Arc::clone(&self.restores.kept);
-        Arc::make_mut(&mut all).iter_mut().for_each(|kept| kept.purge(purge, self));
-        self.restores.kept = all;
+        let mut all = Vec::clone(&self.restores.kept);
+        let mut packer = self.restores.packer();
+        let mut successor = self.kv.clone();
+        for kept in all.iter_mut().rev() {
+            let key_count = kept.kv.len();
+            kept.purge(purge, self, &mut packer);
+            if purge.is_prefix && kept.kv.len() < key_count {
+                kept.kv = std::mem::take(&mut kept.kv).with_leaves_of(&successor);
+            }
+            successor = kept.kv.clone();
+        }
+        self.restores.kept = Arc::new(all);
+        self.measure_kept();
+    }
+
+    /// Measures the memory of the kept states. It is due whenever they have changed, or all keys were replaced.
+    pub(crate) fn measure_kept(&mut self) {
+        let all = &self.restores.kept;
+        let mut bytes = packed::memory_bytes(all.iter().map(|kept| &kept.rows));
+        for [older, newer] in all.array_windows() {
+            bytes += older.kv.bytes_beyond(&newer.kv);
+        }
+        bytes += all.last().map_or(0, |newest| newest.kv.bytes_beyond_live(&self.kv));
+        // A restore gives its own index to each key that it doesn't share with the replaced state.
+        self.kv.count_outlived(all.last().map_or(0, |newest| newest.head.index));
+        self.restores.measured_bytes = bytes;
+    }
+
+    /// Returns the memory that the kept states take beside this one, in constant time.
+    pub(crate) fn kept_memory(&self) -> u64 {
+        self.restores.measured_bytes + self.kv.outlived_bytes()
     }
 }
 
@@ -288,9 +355,30 @@ impl View {
         })
     }
 
-    /// Returns the losses that are reported at this time, oldest first.
+    /// Returns the losses that are reported at this time, oldest first: the recent ones, and those whose states are kept.
     pub fn losses(&self, now_ms: u64) -> Vec<Loss> {
-        self.state().restores.losses.iter().filter(|it| it.is_recent(now_ms)).cloned().collect()
+        let restores = &self.state().restores;
+        let is_reported = |loss: &&Loss| loss.is_recent(now_ms) || self.guards_loss(loss.index);
+        restores.losses.iter().filter(is_reported).cloned().collect()
+    }
+
+    /// Returns whether the restore at this index is a loss that nobody has acknowledged, and the state before it is kept.
+    pub fn guards_loss(&self, index: Index) -> bool {
+        let restores = &self.state().restores;
+        restores.find(index).is_some() && restores.losses.iter().any(|loss| loss.index == index)
+    }
+
+    /// Returns the part of the state's size that the leader frees on demand: the kept states, unless one guards a loss.
+    pub fn spare_bytes(&self) -> u64 {
+        let state = self.state();
+        let has_guard = state.restores.losses.iter().any(|loss| self.guards_loss(loss.index));
+        if has_guard { 0 } else { state.kept_memory() }
+    }
+
+    /// Returns the memory that the undo of the restore at this index needs. It visits all rows.
+    pub fn bytes_to_undo(&self, index: Index) -> u64 {
+        let state = self.state();
+        state.restores.find(index).map_or(0, |kept| kept.bytes_to_load(state))
     }
 
     /// Estimates the bytes that a restore would keep of this state. It visits all rows.
@@ -299,7 +387,7 @@ impl View {
         let is_kept =
             |key: &[u8]| state.history.as_ref().is_some_and(|it| !it.timeline.excludes(key));
         let keys = state.kv.starting_at(b"").filter(|it| is_kept(it.key()));
-        let images = state.images().into_values().map(|image| {
+        let images = state.images().map(|image| {
             encoded.clear();
             crate::history::encode_image(&image, &mut encoded);
             row_bytes(encoded.len())
@@ -313,9 +401,10 @@ impl View {
     }
 
     /// Returns the prefixes that were not kept of the state before a restore, and its purged objects.
-    pub fn unkept(&self, index: Index) -> (&[Text], Vec<&(Kind, Text)>) {
+    pub fn unkept(&self, index: Index) -> (&[Text], impl Iterator<Item = (Kind, Text)>) {
         let kept = self.state().restores.find(index);
-        kept.map_or((&[], Vec::new()), |it| (&it.head.excluded, it.purged.iter().collect()))
+        let excluded = kept.map_or(&[][..], |kept| &kept.head.excluded);
+        (excluded, kept.into_iter().flat_map(Kept::purged))
     }
 
     /// Returns what the undo of a restore would change. It visits all rows.

@@ -20,6 +20,7 @@ pub(crate) use reads::read_only_txn;
 
 mod part;
 mod reads;
+mod sharing;
 
 /// The entries by key, and the locked keys by session.
 #[derive(Debug, Clone, Default)]
@@ -33,6 +34,7 @@ pub(crate) struct Kv {
     pub(crate) sum: RowSum,
     /// The memory of the rows and their indexes.
     pub(crate) bytes: u64,
+    outlived: sharing::Outlived,
 }
 
 impl Kv {
@@ -44,7 +46,10 @@ impl Kv {
         self.bytes += key_size(&entry);
         let old = self.rows.insert(entry);
         self.sum.subtract(old.as_ref().map(hash_entry));
-        self.bytes -= old.as_ref().map_or(0, key_size);
+        if let Some(old) = &old {
+            self.bytes -= key_size(old);
+            self.outlived.note(old);
+        }
         if let Some(before) = old.as_ref().and_then(KvEntry::session)
             && Some(before) != session
             && let Some(old) = &old
@@ -64,6 +69,7 @@ impl Kv {
         let entry = self.rows.remove(key)?;
         self.sum.subtract(hash_entry(&entry));
         self.bytes -= key_size(&entry);
+        self.outlived.note(&entry);
         if let Some(session) = entry.session() {
             self.locked.remove(&(session, Text::from(entry.key())));
             self.locked_keys.remove(entry.key());
@@ -76,6 +82,7 @@ impl Kv {
         self.rows.remove_prefix(prefix, |entry| {
             self.sum.subtract(hash_entry(entry));
             self.bytes -= key_size(entry);
+            self.outlived.note(entry);
             if let Some(session) = entry.session() {
                 self.locked.remove(&(session, Text::from(entry.key())));
                 self.locked_keys.remove(entry.key());

@@ -16,6 +16,7 @@ use self::spans::Spans;
 
 mod range;
 mod separator;
+mod sharing;
 mod spans;
 
 pub(crate) use range::KeyRange;

@@ -102,16 +102,19 @@ async fn commit(history: &History, undo: UndoRestore, author: &Author) -> Result
 
 /// Returns the warnings about the objects that the kept state lacks.
 fn unkept(view: &View, index: Index) -> Vec<String> {
-    let (excluded, purged) = view.unkept(index);
+    let (excluded, mut purged) = view.unkept(index);
     let excluded = excluded.iter().map(|prefix| {
         format!(
             "the keys with the prefix {prefix:?} stay as they are, because history excludes them"
         )
     });
-    let named =
-        purged.iter().take(NAMED_MAX).map(|(kind, name)| format!("{} {name:?}", kind.name()));
-    let purged = (!purged.is_empty()).then(|| {
-        let (count, named) = (purged.len(), Vec::from_iter(named).join(", "));
+    let mut named = Vec::new();
+    for (kind, name) in purged.by_ref().take(NAMED_MAX) {
+        named.push(format!("{} {name:?}", kind.name()));
+    }
+    let purged = (!named.is_empty()).then(|| {
+        let count = named.len() + purged.count();
+        let named = named.join(", ");
         format!("{count} object(s) don't return, because their earlier versions were purged, such as: {named}")
     });
     excluded.chain(purged).collect()

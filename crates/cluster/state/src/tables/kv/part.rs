@@ -9,7 +9,9 @@ use crate::restore::deletes_missing;
 
 impl Applier<'_> {
     /// Writes the keys of a snapshot. With [`RestoreMode::Replace`](model::RestoreMode::Replace), deletes the others.
-    pub(crate) fn restore_keys(&mut self, loaded: &Kv, part: &RestorePart) {
+    ///
+    /// Each loaded entry is freed once it is written, so the keys are never in memory a third time.
+    pub(crate) fn restore_keys(&mut self, loaded: &mut Kv, part: &RestorePart) {
         // A lock belongs to the original name of a key, so it isn't restored under another one.
         let with_locks = part.includes(Section::Sessions) && part.into_prefix().is_none();
         for place in part.target_prefixes() {
@@ -25,9 +27,7 @@ impl Applier<'_> {
                     self.delete_key(&key);
                 }
             }
-            for entry in loaded.with_prefix(&place) {
-                self.restore_key(entry, with_locks);
-            }
+            loaded.remove_prefix(&place, |entry| self.restore_key(entry, with_locks));
         }
     }
 
