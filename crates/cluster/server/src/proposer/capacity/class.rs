@@ -62,6 +62,7 @@ impl Class {
                 | HistoryOp::Purge(_)
                 | HistoryOp::Recover(_)
                 | HistoryOp::ForgetRestores(_)
+                | HistoryOp::ForgetRestore(_)
                 | HistoryOp::Acknowledge(_)
                 | HistoryOp::SetBackup(_)
                 | HistoryOp::Exported(_) => Self::Vital,
