@@ -13,7 +13,16 @@ use crate::{development, tidy};
 /// Runs everything that a change must pass, also if the first part fails.
 pub(crate) fn check(arguments: Arguments) -> Result<()> {
     arguments.clone().expect_no_operands()?;
-    lint(arguments.clone()).and(development::test(arguments))
+    lint(arguments.clone()).and(documentation()).and(development::test(arguments))
+}
+
+/// Checks the links and the markup of the doc comments. CI leaves it out, since it checks all crates once more.
+fn documentation() -> Result<()> {
+    // With an example among its targets, cargo reuses the dependencies that the lints have checked.
+    // The other programs have the names of their libraries, and cargo can't document both.
+    run(cargo(&["doc", "--workspace", "--no-deps", "--locked", "--quiet"])
+        .args(["--lib", "--bin=contender", "--bin=drills", "--example=nothing"])
+        .env("RUSTDOCFLAGS", "-D warnings"))
 }
 
 /// Runs the checks that run no test.
@@ -38,13 +47,6 @@ pub(crate) fn lint(arguments: Arguments) -> Result<()> {
         ]))
     });
     steps.run("fuzz targets", || check_fuzz_targets(&["--locked"]));
-    steps.run("documentation", || {
-        // With an example among its targets, cargo reuses the dependencies that the lints have checked.
-        // The other programs have the names of their libraries, and cargo can't document both.
-        run(cargo(&["doc", "--workspace", "--no-deps", "--locked", "--quiet"])
-            .args(["--lib", "--bin=contender", "--bin=drills", "--example=nothing"])
-            .env("RUSTDOCFLAGS", "-D warnings"))
-    });
     steps.finish()
 }
 

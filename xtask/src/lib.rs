@@ -55,10 +55,15 @@ const COMMANDS: &[Command] = &[
     Command {
         name: "lint",
         operands: "",
-        about: "check format, lints, tidy rules, dependencies and documentation; change no file",
+        about: "check format, lints, tidy rules and dependencies; change no file",
         run: check::lint,
     },
-    Command { name: "check", operands: "", about: "run lint and test", run: check::check },
+    Command {
+        name: "check",
+        operands: "",
+        about: "run lint and test, and check the doc comments",
+        run: check::check,
+    },
     Command { name: "fix", operands: "", about: "fix lints and format", run: check::fix },
     Command {
         name: "tidy",

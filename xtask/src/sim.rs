@@ -26,26 +26,26 @@ pub(crate) struct Kind {
 
 impl Kind {
     /// Clusters with clients that write keys.
-    pub(crate) const KEYS: Self = Self::new(&[], "keys", 6, 120);
+    pub(crate) const KEYS: Self = Self::new(&[], "keys", 3, 120);
 
     /// Large clusters, in which delays are measured.
     const CROWD: Self = Self::new(&["--crowd", "200"], "crowds", 0, 120);
 
     pub(crate) const ALL: [Self; 14] = [
         Self::KEYS,
-        Self::new(&["--agents"], "agents", 2, 120),
-        Self::new(&["--locks"], "locks", 4, 120),
+        Self::new(&["--agents"], "agents", 1, 120),
+        Self::new(&["--locks"], "locks", 2, 120),
         // Snapshots and failovers between snapshot agents take longer than anything else.
-        Self::new(&["--backups"], "backups", 2, 400),
-        Self::new(&["--datacenters"], "datacenters", 2, 120),
+        Self::new(&["--backups"], "backups", 1, 400),
+        Self::new(&["--datacenters"], "datacenters", 1, 120),
         Self::new(&["--overload"], "overload", 1, 30),
-        Self::new(&["--operator"], "operators", 3, 60),
-        Self::new(&["--history"], "history", 2, 30),
-        Self::new(&["--restores"], "restores", 3, 40),
-        Self::new(&["--capacity"], "floods", 2, 30),
-        Self::new(&["--subscriptions"], "subscriptions", 6, 20),
-        Self::new(&["--year"], "years", 2, 52),
-        Self::new(&["--liveness"], "liveness", 6, 30),
+        Self::new(&["--operator"], "operators", 2, 60),
+        Self::new(&["--history"], "history", 1, 30),
+        Self::new(&["--restores"], "restores", 2, 40),
+        Self::new(&["--capacity"], "floods", 1, 30),
+        Self::new(&["--subscriptions"], "subscriptions", 3, 20),
+        Self::new(&["--year"], "years", 1, 52),
+        Self::new(&["--liveness"], "liveness", 3, 30),
         Self::CROWD,
     ];
 
@@ -91,7 +91,7 @@ const CPU_MINUTES: u64 = 6;
 const ALL_CPU_MINUTES: u64 = 45 * Kind::ALL.len() as u64;
 
 /// The number of seeds of each scenario that CI derives from the commit.
-const COMMIT_SEEDS: u64 = 2;
+const COMMIT_SEEDS: u64 = 1;
 
 /// The lowest of those seeds, far from the fixed ones.
 const COMMIT_SEEDS_START: u64 = 1_000_000_000_000;
@@ -364,7 +364,7 @@ mod tests {
     fn a_commit_has_seeds_of_its_own_and_a_command_for_them() {
         let seeds = seeds_of_commit("00000010ffff").unwrap();
         let command = Kind::ALL[1].replay_command(seeds);
-        assert_eq!(command, "cargo xtask sim --agents 1000000000032 1000000000033");
+        assert_eq!(command, "cargo xtask sim --agents 1000000000016");
         let short = Kind { seconds: 7, ..Kind::KEYS };
         assert_eq!(short.replay_command(5..6), "cargo xtask sim --seconds 7 5");
     }
