@@ -43,6 +43,7 @@ mod authority;
 mod autopilot;
 mod backup;
 mod base64;
+mod capacity;
 mod catalog;
 mod catalog_filter;
 mod clock;
@@ -89,6 +90,9 @@ pub use autopilot::{AutopilotConfiguration, AutopilotState};
 pub use backup::{
     BackupContents, BackupDestination, BackupFailure, BackupReread, BackupSettings, BackupStatus,
     BackupSynced, BackupTest, LastRehearsal, Rehearsal,
+};
+pub use capacity::{
+    Capacity, CapacityLimit, CapacityWriter, KvUsage, KvUsageRest, KvUsageRow, ServerRoom,
 };
 pub use catalog::{CatalogNode, CatalogServices};
 pub use catalog_filter::{CatalogFilter, NodeDetails};

@@ -282,7 +282,7 @@ mod tests {
     fn bash_completes() {
         let cases: &[(&[&str], &[&str])] = &[
             (&["sn"], &["snapshot"]),
-            (&["kv", ""], &["delete", "export", "get", "import", "put", "revert", "sync"]),
+            (&["kv", ""], &["delete", "export", "get", "import", "put", "revert", "sync", "usage"]),
             (&["snapshot", "re"], &["redact", "rehearse", "release", "restore"]),
             (&["acl", "token", "c"], &["clone", "create"]),
             (&["acl", "token", "read", "-se"], &["-self"]),

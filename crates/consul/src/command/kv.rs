@@ -1,9 +1,10 @@
-//! `consul kv`: get, put, delete, export, import, sync.
+//! `consul kv`: get, put, delete, export, import, sync, usage.
 
 mod import;
 pub(super) mod neighbours;
 mod reader;
 pub(super) mod sync;
+pub(super) mod usage;
 
 use std::borrow::Cow;
 use std::io::Read;

@@ -62,6 +62,7 @@ fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Request)>> {
         ("GET", "/v1/kv/") => {
             vec![get("/v1/kv/app/x"), get("/v1/kv/?recurse"), get("/v1/kv/?keys&separator=/")]
         }
+        ("GET", "/v1/kv-usage") => vec![get(path)],
         ("PUT", "/v1/kv/") => vec![put("/v1/kv/app/y", "x")],
         ("DELETE", "/v1/kv/") => {
             vec![send("DELETE", "/v1/kv/app/y", ""), send("DELETE", "/v1/kv/app/y?recurse", "")]
@@ -273,6 +274,7 @@ fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Request)>> {
             | "/v1/operator/autopilot/state"
             | "/v1/operator/backup"
             | "/v1/operator/backup/syncs"
+            | "/v1/operator/capacity"
             | "/v1/operator/limits"
             | "/v1/operator/takeover"
             | "/v1/operator/upgrade"

@@ -17,6 +17,15 @@ pub(crate) fn cluster_error(error: &Error) -> Response {
     }
 }
 
+/// Like [`cluster_error`], for a report that older servers can't make. A status of its own tells that from an outage.
+pub(crate) fn report_error(error: &Error) -> Response {
+    if error.is_unsupported() {
+        Response::text(StatusCode::NOT_IMPLEMENTED, error.kind().to_string())
+    } else {
+        cluster_error(error)
+    }
+}
+
 /// The text of the 401 response if ACLs are disabled.
 pub(crate) const ACLS_DISABLED: &str = "ACL support disabled";
 

@@ -41,7 +41,7 @@ async fn lists_that_may_lack_results_are_flagged() {
     let env = start(&[1]).await;
     let tree =
         KvOp { verb: KvVerb::GetTree, key: "app/".into(), value: Default::default(), flags: 0 };
-    let cases: [(ReadRequest, &[&str]); 7] = [
+    let cases: [(ReadRequest, &[&str]); 9] = [
         (CatalogNodes.into(), &[""]),
         (CatalogServices.into(), &["", "app"]),
         (CatalogNode { node: peer(11).name.as_str().into() }.into(), &["", "app"]),
@@ -49,6 +49,8 @@ async fn lists_that_may_lack_results_are_flagged() {
         // There are no keys: the flag doesn't reveal whether hidden ones exist.
         (KvList { prefix: "app/".into() }.into(), &[""]),
         (KvKeys { prefix: "a".into(), separator: "".into() }.into(), &["", "app"]),
+        (model::KvUsage { prefix: "app/".into(), limit: 9 }.into(), &[""]),
+        (model::KvUsage { prefix: "".into(), limit: 9 }.into(), &["", "app"]),
         (TxnRead { ops: vec![tree] }.into(), &[""]),
     ];
     for (read, flagged) in cases {

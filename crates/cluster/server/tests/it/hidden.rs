@@ -58,6 +58,7 @@ async fn hidden_names_look_like_missing_ones() {
     for key in ["deal/secret/a", "deal/secret/gone"] {
         assert_alike!(all, key, none, |prefix| KvList { prefix });
         assert_alike!(all, key, none, |prefix| KvKeys { prefix, separator: "/".into() });
+        assert_alike!(all, key, none, |prefix| KvUsage { prefix, limit: 9 });
         assert_alike!(all, key, none, |prefix| KeySummaries { prefix, ..Default::default() });
         assert_alike!(all, key, none, |key| TxnRead {
             ops: vec![KvOp { key, ..kv(KvVerb::Get, "") }]

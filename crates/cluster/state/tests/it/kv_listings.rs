@@ -128,3 +128,60 @@ proptest! {
         prop_assert_eq!((list.last_change, keys.last_change), (newest, newest));
     }
 }
+
+#[test]
+fn usage_adds_up_to_the_counted_size_and_is_bounded() {
+    let mut store = Store::new();
+    let long = "n".repeat(KvUsage::NAME_BYTES_MAX / 2);
+    let mut keys = Vec::from_iter((0..3000).map(|number| format!("flat/{number:04}")));
+    keys.extend((0..5).map(|number| format!("long/{number}{long}")));
+    apply(&mut store, Command::Txn(keys.iter().map(|key| op(KvVerb::Set, key)).collect()));
+    let usage = |prefix: &str, limit| {
+        let request = KvUsage { prefix: prefix.into(), limit };
+        read(&store, &request, &Permissions::unlimited())
+    };
+    let all = KeysSize { bytes: store.freeze().size().keys, keys: 3005 };
+    for prefix in ["", "/"] {
+        assert_eq!(usage(prefix, 9).0.response.total(), all);
+    }
+    for (prefix, listed, rest) in [("flat/", 1000, 2000), ("/flat/", 1000, 2000), ("long/", 2, 3)] {
+        let (found, cost) = usage(prefix, usize::MAX);
+        assert_eq!((found.response.largest.len(), found.response.rest_names), (listed, rest));
+        // The budget moves a long count off the event loop.
+        assert!(cost > listed, "{cost}");
+    }
+}
+
+proptest! {
+    #[test]
+    fn usage_has_the_largest_readable_names_and_the_sum_of_the_others(
+        sizes in prop::collection::btree_map("[ab](/?[abc]){0,3}/?", 0..200_usize, 0..30),
+        prefix in "([ab]/?)?",
+        hidden in "[ab]/[abc]",
+        limit in 0..6_usize,
+    ) {
+        let mut store = Store::new();
+        let mut names = BTreeMap::<Text, KeysSize>::new();
+        for (key, size) in &sizes {
+            let value = vec![0; *size];
+            let set = KvOp { value: value[..].into(), ..op(KvVerb::Set, key) };
+            apply(&mut store, Command::Txn(vec![set]));
+            if key.starts_with(&prefix) && !key.starts_with(&hidden) {
+                let end = key[prefix.len()..].find('/').map_or(key.len(), |at| prefix.len() + at + 1);
+                let parts = KvParts { key: key.as_bytes(), value: &value, ..KvParts::default() };
+                let bytes = state::key_size(&KvEntry::new(&parts));
+                *names.entry(key[..end].into()).or_default() += KeysSize { bytes, keys: 1 };
+            }
+        }
+        let mut expected = KvSizes { largest: Vec::from_iter(names), ..KvSizes::default() };
+        expected.largest.sort_by_key(|(_, size)| std::cmp::Reverse(*size));
+        for (_, size) in expected.largest.split_off(limit.min(expected.largest.len())) {
+            expected.rest += size;
+            expected.rest_names += 1;
+        }
+        let rules = [Rule::prefix(Resource::Key, hidden.as_str(), Access::Deny)];
+        let permissions = Permissions::limited(Policy::merge(rules, Access::Read), true);
+        let request = KvUsage { prefix: prefix.as_str().into(), limit };
+        prop_assert_eq!(read(&store, &request, &permissions).0.response, expected);
+    }
+}

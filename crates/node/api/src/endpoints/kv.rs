@@ -1,6 +1,7 @@
 //! `/v1/kv/`: keys and values.
 
 mod page;
+pub(crate) mod usage;
 
 use std::future::ready;
 

@@ -14,6 +14,7 @@ use crate::json::{DecodeError, Encode, Reader, decode, object};
 pub(crate) mod authority;
 pub(crate) mod autopilot;
 pub(crate) mod backup;
+pub(crate) mod capacity;
 pub(crate) mod comparison;
 pub(crate) mod generation;
 pub(crate) mod kv_replication;

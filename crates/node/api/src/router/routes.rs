@@ -68,6 +68,7 @@ pub(super) const ROUTES: &[Route] = &[
     route(Put, Prefix(KV_PREFIX), Write, kv::put),
     route(Delete, Prefix(KV_PREFIX), Write, kv::delete),
     // A transaction that only reads could be cancelled, but only its body shows that it does.
+    route(Get, Exact("/v1/kv-usage"), Read, kv::usage::get),
     route(Put, Exact("/v1/txn"), Write, txn::txn),
     route(Any, Prefix("/v1/health/service/"), Read, health::service),
     route(Any, Prefix("/v1/health/node/"), Read, health::node),
@@ -232,6 +233,7 @@ pub(super) const ROUTES: &[Route] = &[
     route(Get, Exact("/v1/operator/backup/syncs"), Read, operator::backup::syncs),
     route(Put, Exact("/v1/operator/backup/report"), Write, operator::backup::report),
     route(Put, Exact("/v1/operator/backup/rehearsal"), Write, operator::backup::rehearsal),
+    route(Get, Exact("/v1/operator/capacity"), Read, operator::capacity::report),
     route(Put, Exact("/v1/operator/generation/keep"), Write, operator::generation::keep),
     route(Get, Exact("/v1/operator/limits"), Read, operator::lanes::limits),
     route(Put, Exact("/v1/operator/limits"), Write, operator::lanes::set_limits),

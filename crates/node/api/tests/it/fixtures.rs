@@ -101,6 +101,8 @@ pub(crate) fn response(name: &str, meta: &Meta) -> FakeResponse {
         "backup" => return FakeResponse::Operate(backup(rest)),
         "upgrade" => return FakeResponse::Operate(upgrade()),
         "takeover" => return FakeResponse::Operate(takeover(rest)),
+        "capacity" => return FakeResponse::Operate(capacity(rest)),
+        "kv-usage" => kv_usage(),
         "limits" => return FakeResponse::Operate(limits()),
         "autopilot" => return FakeResponse::Operate(autopilot(rest)),
         "usage" => ReadResponse::CatalogUsage(model::Usage {
@@ -923,6 +925,38 @@ fn takeover(plan: &str) -> OperationResponse {
         status.is_confirmed = true;
     }
     OperationResponse::Takeover(Box::new(status))
+}
+
+/// A report with this many bytes of keys and a limit of 1,000; without a number, one without a limit.
+fn capacity(keys: &str) -> OperationResponse {
+    use model::capacity::{Bound, Capacity, Limit, ServerRoom, StateSize, Writer};
+    let mut capacity = Capacity::default();
+    if let Ok(keys) = keys.parse() {
+        capacity.size = StateSize { keys, catalog: 60, kept: 40, ..StateSize::default() };
+        capacity.limit = Some(Limit { bytes: 1000, bound: Bound::Memory, server: "n1".into() });
+    }
+    if capacity.percent() == Some(75) {
+        capacity.servers.push(ServerRoom {
+            name: "n1".into(),
+            memory_bytes: Some(2500),
+            max_state_bytes: None,
+            disk_state_bytes: Some(9000),
+        });
+        capacity.writers.push(Writer {
+            accessor: Some(model::Uuid::from_u128(7)),
+            description: "shop".into(),
+            address: "10.0.0.7".into(),
+            growth_bytes: 300,
+            refused: 2,
+        });
+    }
+    OperationResponse::Capacity(Box::new(capacity))
+}
+
+fn kv_usage() -> ReadResponse {
+    let size = |keys, bytes| model::KeysSize { bytes, keys };
+    let largest = vec![("app/cache/".into(), size(7, 900)), ("app/flag".into(), size(1, 80))];
+    ReadResponse::KvUsage(model::KvSizes { largest, rest_names: 2, rest: size(3, 120) })
 }
 
 fn limits() -> OperationResponse {

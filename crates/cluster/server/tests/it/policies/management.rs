@@ -192,12 +192,13 @@ async fn recursive_reads_need_list_if_configured() {
             let (ops, mixed) = (vec![tree.clone()], vec![TxnOp::Kv(tree)]);
             let errors = [
                 caller.read(KvList { prefix: prefix.into() }).await.is_err(),
+                caller.read(model::KvUsage { prefix: prefix.into(), limit: 9 }).await.is_err(),
                 caller.read(TxnRead { ops: ops.clone() }).await.is_err(),
                 caller.read(CatalogTxnRead { ops: mixed.clone() }).await.is_err(),
                 caller.write(Command::Txn(ops)).await.is_err(),
                 caller.write(Command::CatalogTxn(mixed)).await.is_err(),
             ];
-            assert_eq!(errors, [is_denied; 5], "{prefix}");
+            assert_eq!(errors, [is_denied; 6], "{prefix}");
         }
     }
 }

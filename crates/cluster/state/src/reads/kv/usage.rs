@@ -6,6 +6,7 @@ use std::collections::BinaryHeap;
 use model::{KeysSize, KvSizes, KvUsage, Text, truncate_at_separator};
 
 use super::{listed_entries, response_for_prefix};
+use crate::key_size;
 use crate::view::{IndexedResponse, Read, ReadContext, View};
 
 impl Read for KvUsage {
@@ -16,8 +17,7 @@ impl Read for KvUsage {
         let mut current: Option<(&[u8], KeysSize)> = None;
         for entry in listed_entries(view, &prefix, b"", &cx) {
             let name = truncate_at_separator(entry.key(), prefix.len(), b"/");
-            let size =
-                KeysSize { bytes: (entry.key().len() + entry.value().len()) as u64, keys: 1 };
+            let size = KeysSize { bytes: key_size(entry), keys: 1 };
             if let Some((folder, sum)) = &mut current
                 && *folder == name
             {

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use http_server::{Response, StatusCode};
+use http_server::Response;
 use model::external::{CheckNames, UnattendedChecks};
 use model::{Error, HealthService, SERF_HEALTH, Text, operation};
 use rpc::{Cluster, OperateOptions, ReadOptions};
 
 use crate::call::{Call, ResponseFuture, json_list};
-use crate::error::cluster_error;
+use crate::error::report_error;
 use crate::json::{Encode, object};
 
 /// The most checks that are named, of each kind.
@@ -24,20 +24,12 @@ pub(crate) fn unattended(call: Call<'_>) -> Result<ResponseFuture, Response> {
             Some(service) => of_service(&cluster, service, &options).await,
             None => all(&cluster, &options).await,
         };
-        let UnattendedChecks { without_runner, unsupported } = found.map_err(|it| failure(&it))?;
+        let UnattendedChecks { without_runner, unsupported } =
+            found.map_err(|error| report_error(&error))?;
         let kinds = [Kind("no_runner", without_runner), Kind("unsupported", unsupported)];
         let kinds = Vec::from_iter(kinds.into_iter().filter(|it| it.1.total > 0));
         Ok(json_list(kinds, pretty))
     }))
-}
-
-/// HashiCorp's servers have no runners, which a status of its own tells from an outage.
-fn failure(error: &Error) -> Response {
-    if error.is_unsupported() {
-        Response::text(StatusCode::NOT_IMPLEMENTED, error.to_string())
-    } else {
-        cluster_error(error)
-    }
 }
 
 /// Asks the leader, which visits every node.
