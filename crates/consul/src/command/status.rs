@@ -25,7 +25,7 @@ pub(super) const SYNTAX: Syntax = Syntax {
     arguments: "",
     summary: "Show the state of the cluster and what is broken",
     about: "Show the leader of the agent's datacenter, how many servers may fail, the releases of the agents, the state of \
-            the backup, and what is broken: services, agents, and the findings of consul doctor.\n\n\
+            the backup, how full the cluster is, and what is broken: services, agents, and the findings of consul doctor.\n\n\
             The exit status is 2 if a problem is critical, else 1 if a line says UNCHECKED, and else 0. Such a line \
             names a part that could not be read, or external checks that no agent runs.",
     example: "consul status",

@@ -7,6 +7,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+mod capacity;
+
+pub use capacity::{Capacity, CapacityLimit, Folders, Writer};
+
 /// A fact, or the reason why it could not be collected.
 pub type Observed<T> = Result<T, String>;
 
@@ -25,6 +29,8 @@ pub struct Agent {
     pub traffic: Option<Traffic>,
     /// The write lanes of the leader.
     pub lanes: Observed<Vec<LaneLoad>>,
+    /// How full the cluster is; `None` with servers that can't tell.
+    pub capacity: Option<Observed<Capacity>>,
     /// The servers' verdict on backups.
     pub backup: Observed<Backup>,
     /// Why the leader's last attempt to replicate the ACLs has failed.

@@ -46,6 +46,9 @@ impl Finding {
     /// The check of the last step of an upgrade.
     pub const UPGRADE: &str = "upgrade";
 
+    /// The check of how full the cluster is.
+    pub const CAPACITY: &str = "capacity";
+
     /// The check that says what a client agent can never see of the servers. It is no sign of a fault.
     pub const SCOPE: &str = "scope";
 

@@ -7,4 +7,4 @@ mod finding;
 mod rules;
 
 pub use finding::{Finding, Severity};
-pub use rules::{diagnose_agent, diagnose_files, diagnose_startup};
+pub use rules::{diagnose_agent, diagnose_files, diagnose_startup, mebibytes};

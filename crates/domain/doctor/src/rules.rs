@@ -1,6 +1,7 @@
 //! Applies all rules, and sorts their findings.
 
 mod backup;
+mod capacity;
 mod comparison;
 mod datacenters;
 mod dns;
@@ -19,6 +20,7 @@ mod tests;
 mod upgrade;
 mod workload;
 
+pub use self::capacity::mebibytes;
 pub use self::startup::diagnose_startup;
 use crate::Finding;
 use crate::facts::{Agent, DataDir, Host, Observed};
@@ -42,6 +44,7 @@ pub fn diagnose_agent(facts: &Agent) -> Vec<Finding> {
     findings.extend(servers::logs(facts));
     findings.extend(comparison::check(&facts.states));
     findings.extend(history::check(facts));
+    findings.extend(capacity::check(facts.capacity.as_ref()));
     findings.extend(facts.upgrade.as_ref().and_then(upgrade::check));
     findings.extend(backup::check(&facts.backup));
     findings.extend(backup::absent_agents(&facts.absent_agents));

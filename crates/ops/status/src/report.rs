@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Result, anyhow};
-use client::{AutopilotState, BackupStatus, Client, Member, QueryOptions, ServiceHealth};
-use doctor::Finding;
+use client::{AutopilotState, BackupStatus, Capacity, Client, Member, QueryOptions, ServiceHealth};
 use doctor::Severity::{Critical, Info, Unchecked, Warning};
+use doctor::{Finding, mebibytes};
 use model::member_tags::MemberTags;
 use model::upgrade::too_old;
 use serde::Serialize;
@@ -19,7 +19,7 @@ use crate::releases::{RELEASE_TAG, is_refused};
 /// The time for each response. Resolving the token may wait 7 s for a leader, and the read as long again.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The state of a datacenter. A part that could not be read is `None`, and has a problem that says why.
+/// The state of a datacenter. A part that could not be read is `None`, and has a problem or a note that says why.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Report {
@@ -30,6 +30,7 @@ pub struct Report {
     /// The state of the servers' verdict.
     backup: Option<String>,
     services: Option<Services>,
+    capacity: Option<Fullness>,
     /// The worst comes first.
     pub problems: Vec<Finding>,
     /// What this agent can never examine, an upgrade that is not finished, and snapshots from before a loss.
@@ -68,6 +69,15 @@ struct Services {
     degraded: usize,
 }
 
+/// How full the cluster is. The limit is `None` if no server knows its memory or its disk.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Fullness {
+    used_bytes: u64,
+    limit_bytes: Option<u64>,
+    percent: Option<u64>,
+}
+
 /// Returns what the caller's user can do about a failed request, or nothing.
 pub type Remedy = fn(&anyhow::Error) -> &'static str;
 
@@ -77,13 +87,14 @@ pub type Remedy = fn(&anyhow::Error) -> &'static str;
 /// If none can be read.
 pub async fn collect(client: &Client, remedy: Remedy) -> Result<Report> {
     let options = &QueryOptions::default();
-    let (leader, servers, members, backup, services, unattended, findings) = tokio::join!(
+    let (leader, servers, members, backup, services, unattended, capacity, findings) = tokio::join!(
         ask(client.status_leader()),
         ask(client.autopilot_state(options)),
         ask(client.agent_members(false)),
         ask(client.backup_status(options)),
         ask(client.health_services(options)),
         within(TIMEOUT, unattended(client, options, "")),
+        within(TIMEOUT, capacity(client, options)),
         ask(client.agent_doctor::<Vec<Finding>>()),
     );
     let leader = match leader {
@@ -123,6 +134,11 @@ pub async fn collect(client: &Client, remedy: Remedy) -> Result<Report> {
     }
     let findings = report.known("doctor", findings, remedy).unwrap_or_default();
     report.add_findings(findings);
+    match report.known(Finding::CAPACITY, capacity, remedy) {
+        Some(Ok(capacity)) => report.add_capacity(&capacity),
+        Some(Err(reason)) => report.notes.push(format!("the capacity is unknown: {reason}.")),
+        None => {}
+    }
     report.problems.sort_by_key(|it| it.severity);
     report.is_complete = report.problems.iter().all(|it| it.severity != Unchecked);
     Ok(report)
@@ -145,6 +161,19 @@ async fn ask<T>(request: impl Future<Output = Result<T, client::Error>>) -> Resu
         }
         response => Ok(response?),
     }
+}
+
+/// Reads how full the cluster is. The inner error says why this caller can't know that, which is no fault of the cluster.
+async fn capacity(
+    client: &Client,
+    options: &QueryOptions,
+) -> Result<Result<Capacity, &'static str>> {
+    Ok(match client.capacity(options).await {
+        Err(client::Error::Unexpected { code: 403, .. }) => Err("it needs `operator` read"),
+        Err(client::Error::Unexpected { code: 404, .. }) => Err("the agent is older"),
+        Err(client::Error::Unexpected { code: 501, .. }) => Err("a server is older"),
+        response => Ok(response?),
+    })
 }
 
 fn visible<T>(rows: Vec<T>, if_none: &str) -> Result<Vec<T>> {
@@ -236,6 +265,32 @@ impl Report {
         self.services = Some(services);
     }
 
+    /// Adds the capacity. Call it after the doctor's findings, which say more.
+    fn add_capacity(&mut self, capacity: &Capacity) {
+        let fullness = Fullness {
+            used_bytes: capacity.used_bytes,
+            limit_bytes: capacity.limit.as_ref().map(|limit| limit.bytes),
+            percent: capacity.percent,
+        };
+        let severity = match capacity.state.as_str() {
+            "critical" => Some(Critical),
+            "warning" => Some(Warning),
+            _ => None,
+        };
+        let is_reported = |severity| {
+            let mut problems = self.problems.iter();
+            problems
+                .any(|problem| problem.check == Finding::CAPACITY && problem.severity <= severity)
+        };
+        if let Some(severity) = severity
+            && !is_reported(severity)
+        {
+            let finding = severity.finding(Finding::CAPACITY, fullness.describe());
+            self.problems.push(finding.remedy("See `consul doctor` and `consul kv usage`"));
+        }
+        self.capacity = Some(fullness);
+    }
+
     fn add_findings(&mut self, mut findings: Vec<Finding>) {
         let notes = findings.extract_if(.., |it| {
             it.check == Finding::SCOPE || (it.check == Finding::UPGRADE && it.severity == Info)
@@ -264,7 +319,7 @@ impl Report {
     }
 
     /// Returns the label and the text of each part.
-    pub fn summary(&self) -> [(&'static str, String); 5] {
+    pub fn summary(&self) -> [(&'static str, String); 6] {
         let leader = self.leader.as_deref().map(|address| match &self.servers {
             _ if address.is_empty() => "none".to_owned(),
             Some(it) if !it.leader_name.is_empty() => format!("{} ({address})", it.leader_name),
@@ -288,6 +343,7 @@ impl Report {
             ("Releases", releases),
             ("Backup", backup),
             ("Services", services),
+            ("Capacity", self.capacity.as_ref().map(Fullness::describe)),
         ]
         .map(|(label, text)| (label, text.unwrap_or_else(|| "unknown".to_owned())))
     }
@@ -295,6 +351,16 @@ impl Report {
     /// Removes the problem of each failing service, for a reader that lists those itself. There may be thousands.
     pub fn omit_services(&mut self) {
         self.problems.retain(|it| it.check != "health" || it.severity == Unchecked);
+    }
+}
+
+impl Fullness {
+    fn describe(&self) -> String {
+        let used = mebibytes(self.used_bytes);
+        match self.percent.zip(self.limit_bytes) {
+            Some((percent, limit)) => format!("{percent} % used ({used} of {})", mebibytes(limit)),
+            None => format!("unknown ({used} used)"),
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! Collects the facts for `consul doctor`. The crate `doctor` has the rules.
 
 mod backup;
+mod capacity;
 mod catalog;
 mod comparison;
 mod data_dir;
@@ -21,6 +22,7 @@ mod timeout;
 mod traffic;
 mod upgrade;
 
+pub(crate) use self::capacity::RecentFolders;
 pub(crate) use self::pools::NO_WAN_PORT;
 pub(crate) use self::security::Protection;
 use std::path::Path;
@@ -71,6 +73,7 @@ pub(crate) struct Examiner {
     pub(crate) dns_copies: dns::Copies,
     pub(crate) limits: Limits,
     pub(crate) protection: Protection,
+    pub(crate) recent_folders: RecentFolders,
 }
 
 impl Examiner {
@@ -100,6 +103,7 @@ impl Examiner {
             (client, servers),
             catalog,
             lanes,
+            capacity,
             (backup, absent_agents),
             acl_replication,
             absent_datacenters,
@@ -113,6 +117,7 @@ impl Examiner {
             self.reporter.survey().boxed(),
             timeout::bounded(catalog::collect(&self.cluster, &self.agent, token.clone()).boxed()),
             lanes::collect(&self.cluster, token.clone()).boxed(),
+            capacity::collect(&self.cluster, &self.recent_folders, token.clone()).boxed(),
             backup::collect(&self.cluster, token.clone()).boxed(),
             replication::failure(&self.cluster).boxed(),
             datacenters::absent(&self.cluster, token.clone()).boxed(),
@@ -131,6 +136,7 @@ impl Examiner {
             load,
             traffic,
             lanes,
+            capacity,
             backup,
             acl_replication,
             absent_datacenters,

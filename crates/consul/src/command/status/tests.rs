@@ -20,7 +20,13 @@ fn service(name: &str, healthy: u64) -> Value {
     })
 }
 
-/// Runs the command against a sound cluster, in which `changes` replace responses by path. `null` denies the request.
+fn capacity(state: &str, percent: u64) -> Value {
+    let limit = json!({"Bytes": 100 << 20});
+    json!({"State": state, "Percent": percent, "UsedBytes": percent << 20, "Limit": limit})
+}
+
+/// Runs the command against a sound cluster, in which `changes` replace responses by path. `null` denies the request, and a
+/// number fails it with that status.
 fn run(changes: &Value, format: &str) -> Output {
     let mut responses = json!({
         "/v1/status/leader": "10.0.0.1:8300",
@@ -34,6 +40,7 @@ fn run(changes: &Value, format: &str) -> Output {
         "/v1/operator/backup": {"State": "ok"},
         "/v1/health/services": [service("web", 2)],
         "/v1/health/unattended": [],
+        "/v1/operator/capacity": capacity("ok", 3),
         "/v1/agent/doctor": [{"Severity": "info", "Check": "disk", "Message": "free", "Remedy": ""}],
     });
     responses.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
@@ -41,6 +48,9 @@ fn run(changes: &Value, format: &str) -> Output {
         let headers = &[("X-Consul-Knownleader", "true")];
         match &responses[request.line.trim_start_matches("GET ")] {
             Value::Null => MockResponse::status(403, "Permission denied"),
+            Value::Number(code) => {
+                MockResponse::status(code.to_string().parse().unwrap(), "failed")
+            }
             body => MockResponse { headers, ..MockResponse::ok(body.to_string()) },
         }
     });
@@ -48,13 +58,14 @@ fn run(changes: &Value, format: &str) -> Output {
 }
 
 #[test]
-fn a_sound_cluster_takes_seven_lines() {
+fn a_sound_cluster_takes_eight_lines() {
     let expected = "\
 Leader:             s1 (10.0.0.1:8300)
 Failure tolerance:  1 (voters: 3)
 Releases:           0.7.0 (servers: 1, clients: 1)
 Backup:             ok
 Services:           1 (0 down, 0 degraded)
+Capacity:           3 % used (3.0 MiB of 100.0 MiB)
 
 No problem was found.
 ";
@@ -119,6 +130,13 @@ fn what_is_broken_or_unknown_is_named() {
             "these checks could not examine everything: server. See",
         ),
         ("agent/doctor", unchecked("scope"), 0, "No problem was found.\nNote: disks. Ask."),
+        ("operator/capacity", capacity("warning", 70), 0, "WARNING   capacity: 70 % used"),
+        ("operator/capacity", capacity("critical", 75), 2, "CRITICAL  capacity: 75 % used"),
+        ("operator/capacity", json!({"State": "unknown"}), 0, "Capacity:           unknown ("),
+        ("operator/capacity", Value::Null, 0, "Capacity:           unknown\n"),
+        ("operator/capacity", json!(404), 0, "Note: the capacity is unknown: the agent is older."),
+        ("operator/capacity", json!(501), 0, "Note: the capacity is unknown: a server is older."),
+        ("operator/capacity", json!("garbled"), 1, "UNCHECKED capacity: "),
         ("agent/doctor", Value::Null, 1, "UNCHECKED doctor: "),
     ] {
         let changes = json!({format!("/v1/{path}"): body});
@@ -135,7 +153,17 @@ fn many_problems_fit_on_a_screen_and_are_all_in_the_json() {
     let services = Vec::from_iter((0..100).map(|number| service(&format!("s{number}"), 0)));
     let changes = json!({"/v1/health/services": services});
     let screen = run(&changes, "pretty").stdout;
-    assert!(screen.lines().count() == 11 && screen.contains("and 96 more"), "{screen}");
+    assert!(screen.lines().count() == 12 && screen.contains("and 96 more"), "{screen}");
     let report: Value = serde_json::from_str(&run(&changes, "json").stdout).unwrap();
     assert_eq!(report["Problems"].as_array().unwrap().len(), 100);
+}
+
+#[test]
+fn a_full_cluster_is_reported_once_in_the_words_of_the_doctor() {
+    let found =
+        json!({"Severity": "critical", "Check": "capacity", "Message": "app/", "Remedy": ""});
+    let changes =
+        json!({"/v1/operator/capacity": capacity("critical", 80), "/v1/agent/doctor": [found]});
+    let screen = run(&changes, "pretty").stdout;
+    assert!(screen.ends_with("of 100.0 MiB)\n\nCRITICAL  capacity: app/\n"), "{screen}");
 }

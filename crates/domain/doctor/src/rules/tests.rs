@@ -47,6 +47,7 @@ fn healthy() -> Agent {
         load: Ok(Load::default()),
         traffic: None,
         lanes: Ok(Vec::new()),
+        capacity: Some(Ok(Capacity::default())),
         backup: Ok(crate::facts::Backup::Ok),
         acl_replication: None,
         absent_datacenters: Vec::new(),

@@ -62,6 +62,7 @@ pub fn diagnose_report(bytes: &[u8]) -> Vec<Finding> {
         load: Err(String::new()),
         traffic: None,
         lanes: Ok(Vec::new()),
+        capacity: None,
         backup: Err(String::new()),
         acl_replication: None,
         absent_datacenters: Vec::new(),

@@ -103,6 +103,7 @@ impl Components {
             },
             agent: agent.clone(),
             dns_copies: dns_copies.clone(),
+            recent_folders: crate::doctor::RecentFolders::default(),
             limits: Limits::new(settings, &limits),
             protection: Protection::new(
                 settings,
