@@ -3,9 +3,11 @@
 
 pub(crate) mod absentees;
 pub(crate) mod kept;
+pub(crate) mod memory;
 mod preview;
 pub(crate) mod rebuild;
 pub(crate) mod review;
+pub(crate) mod room;
 pub(crate) mod snapshots;
 pub(crate) mod survivor;
 pub(crate) mod takeover;
@@ -149,10 +151,7 @@ pub(crate) async fn replicate(
     // Lock only after verification, so that a slow upload blocks no other restore.
     let _one_at_a_time = restorer.snapshots.try_lock_restore()?;
     let Decision { terms, warnings } = match extent {
-        Some(extent) => {
-            let locks = restorer.local.state.view().lock_rule(&checked.credentials.provenance);
-            Box::pin(kept::decide(&restorer.local, extent, locks)).await?
-        }
+        Some(extent) => Box::pin(admit(restorer, &checked, extent)).await?,
         None => Decision::default(),
     };
     let (mut verified, is_whole) = (checked.verified.clone(), checked.part.is_none());
@@ -185,7 +184,27 @@ pub(crate) async fn replicate(
     summary.warnings.extend(warnings);
     summary.deleted_tokens = of_access.deleted_tokens;
     summary.restored = of_access.restored;
+    if is_whole && let Some(restored) = &mut summary.restored {
+        let Restorer { local, proposer, .. } = restorer;
+        let settled = room::settle(local, proposer, restored.index, &mut summary.warnings);
+        restored.can_undo &= Box::pin(settled).await;
+    }
     Ok(summary)
+}
+
+/// Decides on the terms of a restore into a running cluster, and frees the memory that it needs.
+async fn admit(
+    restorer: &Restorer,
+    checked: &VerifiedArchive,
+    extent: Extent,
+) -> Result<Decision, Error> {
+    let Restorer { local, proposer, .. } = restorer;
+    let loaded_bytes = checked.verified.memory_bytes;
+    memory::foresee(local, loaded_bytes)?;
+    let locks = local.state.view().lock_rule(&checked.credentials.provenance);
+    let mut decision = kept::decide(local, extent, locks, None).await?;
+    decision.warnings.extend(memory::free(local, proposer, loaded_bytes).await?);
+    Ok(decision)
 }
 
 /// Logs and returns what a restore leaves out.

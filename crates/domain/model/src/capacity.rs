@@ -3,6 +3,8 @@
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::Error;
+
 /// The memory that a server takes without data.
 pub const PROCESS_BYTES: u64 = 64 << 20;
 
@@ -141,17 +143,49 @@ pub struct Capacity {
     pub servers: Vec<ServerRoom>,
     /// The fastest writers, refused ones first. The leader counts from half of the capacity on.
     pub writers: Vec<Writer>,
+    /// The part of the kept states that makes room on demand, and so counts against no writer.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub spare_bytes: u64,
 }
 
 impl Capacity {
+    /// Returns what counts against the limit.
+    pub fn used_bytes(&self) -> u64 {
+        self.size.total().saturating_sub(self.spare_bytes)
+    }
+
     /// Returns the used percentage of the limit, rounded down. It may exceed 100.
     pub fn percent(&self) -> Option<u64> {
         let limit = self.limit.as_ref()?;
-        Some(self.size.total().saturating_mul(100) / limit.bytes.max(1))
+        Some(self.used_bytes().saturating_mul(100) / limit.bytes.max(1))
     }
 
     /// Returns whether operators are to be warned.
     pub fn is_warning(&self) -> bool {
         self.percent() >= Some(WARNING_PERCENT)
     }
+}
+
+/// Checks that a server with a state of `used_bytes` has the memory for a restore that loads another of `loaded_bytes`.
+///
+/// # Errors
+/// [`Error::Full`] with the memory that the server needs.
+pub fn require_memory_to_load(
+    (server, memory_bytes): (&str, u64),
+    used_bytes: u64,
+    loaded_bytes: u64,
+) -> Result<(), Error> {
+    // The chunks of the log, and the tables from which indexes are built.
+    let working_bytes = loaded_bytes / 4;
+    let data_bytes = used_bytes.saturating_add(loaded_bytes).saturating_add(working_bytes);
+    if data_bytes <= memory_bytes - PROCESS_BYTES.min(memory_bytes / 2) {
+        return Ok(());
+    }
+    let [memory, needed, used, loaded] =
+        [memory_bytes, data_bytes.saturating_add(PROCESS_BYTES), used_bytes, loaded_bytes]
+            .map(|bytes| bytes.div_ceil(1 << 20));
+    Err(Error::Full(format!(
+        "the server {server} has {memory} MiB of memory, and needs {needed} MiB to load a state of {loaded} MiB beside the \
+         present one of {used} MiB. Give the servers more memory, or first delete data (see consul status); nothing was changed"
+    )))
 }

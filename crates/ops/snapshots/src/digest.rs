@@ -85,6 +85,8 @@ pub struct Verification {
     pub warnings: Vec<String>,
     /// Its tokens, and where it comes from.
     pub credentials: Credentials,
+    /// About the memory that its state takes on a server.
+    pub memory_bytes: u64,
 }
 
 /// Loads an archive into an empty store, as a restore does, and returns the digest of the result.
@@ -120,6 +122,7 @@ pub fn verify_with(
         loaded: SnapshotDigest { meta, state_size, digest },
         skipped: skipped.collect(),
         warnings: verified.warnings,
+        memory_bytes: verified.memory_bytes,
         credentials: Credentials { provenance: verified.provenance, ..credentials },
     })
 }

@@ -1,6 +1,8 @@
 //! Prepares the commands that configure and purge history, and starts the timelines of new and recovered clusters.
 
-use model::history::{Configure, EXCLUDED_PREFIXES_MAX, HistoryOp, HistoryState, Kind, Purge};
+use model::history::{
+    Configure, EXCLUDED_PREFIXES_MAX, HistoryOp, HistoryState, Kind, Loss, Purge,
+};
 use model::{Command, CommandResponse, Error, Text};
 
 use super::History;
@@ -11,7 +13,7 @@ use crate::proposer::{Prepared, Proposer};
 /// The longest excluded prefix and the longest name in a purge, in bytes. The state keeps both.
 const NAME_MAX: usize = 1024;
 
-/// Prepares a client's command. It fails if the command would end a backup.
+/// Prepares a client's command. It fails if the command would end a backup, or the undo of an unacknowledged loss.
 pub(crate) async fn prepare(history: &History, mut op: Box<HistoryOp>) -> Result<Prepared, Error> {
     complete(&history.local, &mut op)?;
     let view = history.leadership.confirmed_view().await?;
@@ -33,6 +35,7 @@ pub(crate) async fn prepare(history: &History, mut op: Box<HistoryOp>) -> Result
     }
     if matches!(&*op, HistoryOp::Configure(it) if it.enabled == Some(false)) {
         refuse_while_backed_up(history)?;
+        refuse_after_loss(&view.losses(history.local.clock.now_ms()))?;
     }
     Ok(Prepared::Proposal(Command::History(op)))
 }
@@ -103,6 +106,15 @@ fn refuse_while_backed_up(history: &History) -> Result<(), Error> {
         "the continuous backup to {name} is made of history, and would end with it; to give that backup up, stop its \
          snapshot agent if it has one, and run: consul snapshot configure -remove={}",
         wire::shell::quote(&name)
+    )))
+}
+
+fn refuse_after_loss(losses: &[Loss]) -> Result<(), Error> {
+    let Some(loss) = losses.iter().find(|loss| loss.can_undo) else { return Ok(()) };
+    Err(Error::Conflict(format!(
+        "{}, and its undo would end with history; nothing was changed. {}",
+        loss.message(),
+        loss.remedy()
     )))
 }
 

@@ -167,7 +167,7 @@ impl Admission {
             return Ok(ticket);
         }
         let view = self.local.state.view();
-        let size = view.size().total();
+        let size = view.size().total() - view.spare_bytes();
         let shortage = space::require(&self.local.consensus, Space::Ample).err();
         let is_near =
             self.local.capacity.bytes().is_some_and(|bytes| size + IN_FLIGHT_BYTES_MAX > bytes / 2);
@@ -274,6 +274,7 @@ impl Admission {
             limit: rooms.limit.clone(),
             servers: rooms.servers.clone(),
             writers: writers.collect(),
+            spare_bytes: view.spare_bytes(),
         }
     }
 }

@@ -1,18 +1,15 @@
-//! The leader's decisions about the states that restores replace: whether there is room for one, and when it expires.
+//! The leader's decision about the state that a restore replaces: whether it is kept, and whether there is room for it.
 
-use std::time::Duration;
-
-use model::history::{HistoryOp, KeptRestore, LockRule, RestoreTerms};
+use model::history::{KeptRestore, LockRule, Loss, RestoreTerms};
 use model::takeover::Phase;
-use model::{Command, Error, Index};
+use model::{Error, Index};
 use protocol::Feature;
 use scheduler::{Priority, offload};
+use state::View;
 
+use super::room::{self, Candidates, Cause};
 use crate::local::LocalServer;
-use crate::proposer::{Proposer, space};
-
-/// How often the leader looks for kept states that have expired.
-const INTERVAL: Duration = Duration::from_secs(5);
+use crate::proposer::space;
 
 /// The terms of a restore, and the warnings that follow from them.
 #[derive(Default)]
@@ -34,19 +31,30 @@ pub(crate) enum Extent {
 
 /// Decides what a restore keeps: the replaced state, and by the rule for `locks` the living sessions.
 ///
+/// For an undo, `undone` is the index of its restore.
+///
 /// # Errors
-/// [`Error::Conflict`] if there is no room for the replaced state.
+/// [`Error::Conflict`] if there is no room for the replaced state, or the undo of an unacknowledged loss would be given up.
 pub(crate) async fn decide(
     local: &LocalServer,
     extent: Extent,
     locks: Option<LockRule>,
+    undone: Option<Index>,
 ) -> Result<Decision, Error> {
     let view = local.state.view();
     if local.gate.phase() != Phase::Serving || !view.has(Feature::KeptRestores) {
         return Ok(Decision::default());
     }
     let may_end_sessions = locks.is_none() && view.sessions().next().is_some();
-    let terms = RestoreTerms { time_ms: local.clock.now_ms(), locks, ..RestoreTerms::default() };
+    let terms = RestoreTerms {
+        time_ms: local.clock.now_ms(),
+        locks,
+        keeps_losses: view.has(Feature::KeptLosses),
+        ..RestoreTerms::default()
+    };
+    if undone.is_none() {
+        spare_undos(&view, extent, terms)?;
+    }
     let mut decision = match extent {
         _ if view.history().is_none() => {
             without_undo(view, terms, "history is disabled; 'consul history enable' starts it")
@@ -54,7 +62,7 @@ pub(crate) async fn decide(
         }
         Extent::Part => Decision { terms: Some(terms), warnings: Vec::new() },
         Extent::WithoutUndo => without_undo(view, terms, "-no-undo was given").await,
-        Extent::Whole(incoming) => keep(local, terms, incoming).await?,
+        Extent::Whole(incoming) => keep(local, terms, incoming, undone).await?,
     };
     if may_end_sessions {
         decision.warnings.push(format!(
@@ -65,15 +73,53 @@ pub(crate) async fn decide(
     Ok(decision)
 }
 
-async fn without_undo(view: state::View, terms: RestoreTerms, obstacle: &str) -> Decision {
+/// Refuses a restore whose commit would end the undo of a loss, or the note by which its state stays.
+fn spare_undos(view: &View, extent: Extent, terms: RestoreTerms) -> Result<(), Error> {
+    let losses = view.losses(terms.time_ms);
+    for (position, loss) in losses.iter().enumerate() {
+        if view.guards_loss(loss.index) {
+            let is_crowded_out = position == 1 && losses.len() >= KeptRestore::COUNT_MAX;
+            if !terms.keeps_losses && (is_crowded_out || !loss.is_recent(terms.time_ms)) {
+                return Err(refusal(loss, &["finish the upgrade"]));
+            }
+        } else if loss.can_undo && !matches!(extent, Extent::Part) {
+            // The undo of a part needs its record, which would be in another timeline.
+            return Err(refusal(loss, &[]));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the refusal of a restore that would give up the undo of a loss. `ways_on` are further remedies, as imperatives.
+fn refusal(loss: &Loss, ways_on: &[&str]) -> Error {
+    let others: String = ways_on.iter().flat_map(|way_on| [", or ", way_on]).collect();
+    Error::Conflict(format!(
+        "{}, and this restore would give up the undo of that; nothing was changed. If that loss was meant, run \
+         `consul status -acknowledge`{others}. Otherwise take it back with: consul history undo {}",
+        loss.message(),
+        loss.index
+    ))
+}
+
+async fn without_undo(view: View, terms: RestoreTerms, obstacle: &str) -> Decision {
     let has_data = offload(Priority::Normal, move || !view.is_blank()).await;
     let warning = has_data.then(|| format!("this restore can't be undone, because {obstacle}"));
     Decision { terms: Some(terms), warnings: Vec::from_iter(warning) }
 }
 
-async fn keep(local: &LocalServer, terms: RestoreTerms, incoming: u64) -> Result<Decision, Error> {
+async fn keep(
+    local: &LocalServer,
+    terms: RestoreTerms,
+    incoming: u64,
+    undone: Option<Index>,
+) -> Result<Decision, Error> {
     let view = local.state.view();
-    let kept = Vec::from_iter(view.kept_restores().map(|(it, _)| it));
+    let mut candidates = Candidates::of(&view);
+    for kept in &mut candidates.all {
+        kept.is_guard &= Some(kept.index) != undone;
+    }
+    let mut guarded = view.losses(terms.time_ms);
+    guarded.retain(|loss| view.guards_loss(loss.index) && Some(loss.index) != undone);
     let excluded = view.history().iter().flat_map(|it| &it.timeline.exclude_prefixes).map(|prefix| {
         format!("no undo brings back the keys with the prefix {prefix:?}, because history excludes them")
     }).collect::<Vec<_>>();
@@ -94,58 +140,15 @@ async fn keep(local: &LocalServer, terms: RestoreTerms, incoming: u64) -> Result
     if let Some(free) = local.consensus.free_bytes().filter(|free| *free < needed) {
         return Err(no_room(format!("the leader's disk has {free} of {needed} bytes. Free space")));
     }
-    let forgets_upto = beyond(&kept, max_bytes - bytes, KeptRestore::COUNT_MAX - 1);
-    let warning = (forgets_upto > 0).then(|| {
-        format!("to make room, the restores up to index {forgets_upto} can no longer be undone")
-    });
-    let terms = RestoreTerms { kept_bytes: Some(bytes), forgets_upto, ..terms };
-    let warnings = excluded.into_iter().filter(|_| bytes > 0).chain(warning).collect();
-    Ok(Decision { terms: Some(terms), warnings })
-}
-
-/// Returns the index of the newest restore whose state doesn't fit in after the newer ones; 0 if all do.
-fn beyond(kept: &[KeptRestore], max_bytes: u64, max_count: usize) -> Index {
-    let mut bytes = 0;
-    let first = kept.iter().rev().enumerate().find(|(newer, it)| {
-        bytes += it.bytes;
-        *newer >= max_count || bytes > max_bytes
-    });
-    first.map_or(0, |(_, it)| it.index)
-}
-
-/// Drops the kept states that exceed the limits of history. Never returns; the leader restarts it after each restore.
-pub(crate) async fn expire(local: &LocalServer, proposer: &Proposer) {
-    while local.state.view().kept_restores().next().is_some() {
-        tokio::time::sleep(INTERVAL).await;
-        let (kept, times): (Vec<_>, Vec<_>) = local.state.view().kept_restores().unzip();
-        let (limits, now_ms) = (local.journal.configured_limits(), proposer.now_ms());
-        let is_old =
-            |at_ms: u64| Duration::from_millis(now_ms.saturating_sub(at_ms)) > limits.max_age;
-        let old =
-            kept.iter().zip(times).filter(|(_, at_ms)| is_old(*at_ms)).map(|(it, _)| it.index);
-        let upto = old.fold(beyond(&kept, limits.max_bytes, KeptRestore::COUNT_MAX), Index::max);
-        let forget = Command::History(Box::new(HistoryOp::ForgetRestores(upto)));
-        if upto > 0
-            && let Err(error) = proposer.propose(forget).await
-        {
-            tracing::warn!("cannot drop the state before the restore at index {upto}: {error}");
-        }
+    let (surplus, fits) = candidates.surplus(max_bytes - bytes, KeptRestore::COUNT_MAX - 1);
+    if !fits && let Some(loss) = guarded.first() {
+        let ways_on = ["add -no-undo", "finish the upgrade"];
+        return Err(refusal(
+            loss,
+            if candidates.can_skip_guards { &ways_on[..1] } else { &ways_on },
+        ));
     }
-    std::future::pending().await
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_oldest_states_make_room() {
-        let kept = [(1, 10), (2, 50), (3, 30)];
-        let kept = kept.map(|(index, bytes)| KeptRestore { index, bytes, ..Default::default() });
-        for (max_bytes, max_count, expected) in
-            [(90, 3, 0), (89, 3, 1), (79, 3, 2), (29, 3, 3), (90, 1, 2)]
-        {
-            assert_eq!(beyond(&kept, max_bytes, max_count), expected, "{max_bytes}, {max_count}");
-        }
-    }
+    let mut warnings = if bytes > 0 { excluded } else { Vec::new() };
+    warnings.extend(surplus.into_iter().map(|index| room::warning(index, Cause::Limits)));
+    Ok(Decision { terms: Some(RestoreTerms { kept_bytes: Some(bytes), ..terms }), warnings })
 }

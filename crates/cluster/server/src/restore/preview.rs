@@ -20,6 +20,7 @@ pub(crate) async fn preview(
         verify_upload(&restorer.local, options, archive).await?;
     // The upload may have outlasted this server's leadership.
     restorer.leadership.ensure_consistency(Consistency::Consistent).await?;
+    super::memory::foresee(&restorer.local, verified.memory_bytes)?;
     let live = restorer.local.state.view();
     let compare = move || {
         // The work holds the permit, because it goes on when the request is cancelled.

@@ -26,7 +26,7 @@ use crate::membership::reconcile::Catalog;
 use crate::membership::{self, restored_nodes, upgrade};
 use crate::metrics;
 use crate::requests::core::Core;
-use crate::restore::{self, absentees, kept, takeover};
+use crate::restore::{self, absentees, room, takeover};
 use crate::trust::{self, datacenters, departures, eviction, gossip_keys};
 
 /// The state machine's notifications of background work.
@@ -192,7 +192,7 @@ async fn run_restartable_duties(
             () = label("eviction", eviction::run(trust)) => {}
             () = label("backups", backups::duty::run(backups)) => {}
             () = label("external checks", Box::pin(external_checks::run(local, proposer, &core.runners))) => {}
-            () = label("kept states", Box::pin(kept::expire(local, proposer))) => {}
+            () = label("kept states", Box::pin(room::run(local, proposer))) => {}
             () = label("token expiry", expiry::tokens::run(local, proposer)) => {}
             () = label("acl replication", acl_replicator.run()) => {}
             () = label("kv replication", kv_replication::run(&core.datacenters, proposer, &core.kv_replication)) => {}

@@ -118,7 +118,8 @@ async fn count_catalog(view: View, rows_max: usize) -> Usage {
 fn record_capacity(local: &LocalServer) {
     let as_gauge = |bytes: u64| to_f64(usize::try_from(bytes).unwrap_or(usize::MAX));
     let rooms = local.capacity.rooms();
-    gauge!("consul.capacity.used_bytes").set(as_gauge(local.state.view().size().total()));
+    let view = local.state.view();
+    gauge!("consul.capacity.used_bytes").set(as_gauge(view.size().total() - view.spare_bytes()));
     if let Some(limit) = &rooms.limit {
         gauge!("consul.capacity.limit_bytes").set(as_gauge(limit.bytes));
     }

@@ -27,7 +27,12 @@ pub(super) fn operated() -> OperationResponse {
         growth_bytes: 13,
         refused: 14,
     };
-    let capacity =
-        Capacity { size, limit: Some(limit), servers: vec![server], writers: vec![writer] };
+    let capacity = Capacity {
+        size,
+        limit: Some(limit),
+        servers: vec![server],
+        writers: vec![writer],
+        spare_bytes: 0,
+    };
     OperationResponse::Capacity(Box::new(capacity))
 }

@@ -16,6 +16,7 @@ use crate::proposer::stamp::Author;
 use crate::restore::Reviser as _;
 use crate::restore::kept::{self, Extent};
 use crate::restore::review::Review;
+use crate::restore::{memory, room};
 
 /// The most purged objects that a warning names.
 const NAMED_MAX: usize = 10;
@@ -38,7 +39,10 @@ pub(super) async fn undo(
     let extent = if request.restore.no_undo { Extent::WithoutUndo } else { Extent::Whole(0) };
     let own = LockRule { is_own_snapshot: true, writes_held_keys: false };
     let locks = history.local.has(Feature::LivingSessions).then_some(own);
-    let decision = kept::decide(&history.local, extent, locks).await?;
+    let decision = kept::decide(&history.local, extent, locks, Some(index)).await?;
+    let view = history.local.state.view();
+    let loaded_bytes = offload(Priority::Normal, move || view.bytes_to_undo(index)).await;
+    memory::require(&history.local, loaded_bytes)?;
     let options = RestoreOptions {
         token: token.clone(),
         // The state is this cluster's own, whatever has replaced it.
@@ -82,7 +86,9 @@ pub(super) async fn undo(
         drop(view);
     }
     let restored = commit(history, undo, author).await?;
-    let Restored { can_undo, session_keys, .. } = restored;
+    let settled = room::settle(&history.local, &history.proposer, restored.index, &mut warnings);
+    let can_undo = Box::pin(settled).await;
+    let session_keys = restored.session_keys;
     let restore = RestoreUndone { later_writes, warnings, can_undo, session_keys };
     Ok(Reverted { restore: Some(restore), ..Reverted::of(&restored) })
 }

@@ -2,6 +2,7 @@
 
 mod living;
 mod previews;
+mod room;
 
 use model::history::{RestoreChoices, UndoRequest, UndoScope};
 use model::{KvEntry, KvGet, KvOp, Session};
