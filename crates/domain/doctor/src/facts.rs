@@ -260,6 +260,9 @@ pub struct History {
     /// What restores have lost, each with its remedy.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub losses: Vec<(String, String)>,
+    /// The same for the losses that are older than a day, and whose states are kept since nobody has acknowledged them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub old_losses: Vec<(String, String)>,
 }
 
 /// An agent's problems with gossip.

@@ -223,6 +223,12 @@ pub(super) fn dry_run(
                 .eprintln(format_args!("Warning: the restore itself would end with:\n{refusal:#}"));
         }
     }
+    if part.is_none()
+        && let Err(refusal) = require_memory(&client, &leader, verification.memory_bytes)
+    {
+        connection::disconnect(&client, console);
+        return Err(anyhow!("This snapshot can't be restored: {refusal}").into());
+    }
     let has_locks = verification.loaded.digest.counts.get(ItemKind::Session.plural()) > Some(&0);
     if !has_locks
         && let Some((keys, part)) = request.objects.as_ref().and_then(Objects::only_keys).zip(part)
@@ -263,6 +269,22 @@ pub(super) fn dry_run(
         Some(part) => snapshots::diff_part(&state, || wanted.open(identities), part, locks),
     };
     Ok(print_difference(&foreseen.map_err(would_fail)?, as_json, (names, part.is_some()), console))
+}
+
+/// Fails if the leader would refuse a state of this size for the memory of a server.
+///
+/// It passes if the servers don't tell their memory, as those of earlier releases don't. The leader decides in any case.
+fn require_memory(
+    client: &Client,
+    leader: &QueryOptions,
+    loaded_bytes: u64,
+) -> Result<(), model::Error> {
+    let capacity = http::block_on(async { Ok(client.capacity(leader).await?) });
+    let Ok(capacity) = capacity else { return Ok(()) };
+    let servers = capacity.servers.iter();
+    let smallest = servers.filter_map(|room| Some((room.memory_bytes?, &room.name))).min();
+    let Some((bytes, name)) = smallest else { return Ok(()) };
+    model::capacity::require_memory_to_load((name, bytes), capacity.used_bytes, loaded_bytes)
 }
 
 fn print_difference(

@@ -3,7 +3,7 @@
 use super::list;
 use crate::Finding;
 use crate::Severity::{Critical, Info, Warning};
-use crate::facts::{Agent, Report};
+use crate::facts::{Agent, History, Report};
 
 pub(super) fn check(facts: &Agent) -> Vec<Finding> {
     facts
@@ -23,9 +23,18 @@ fn cut_short(report: &Report) -> Option<Finding> {
 
 /// All servers have the same losses, unless one lags. The report of one is enough.
 fn losses(facts: &Agent) -> Vec<Finding> {
-    let mut all = facts.reports().filter_map(|report| Some(&report.history.as_ref()?.losses));
-    let losses = all.find(|it| !it.is_empty()).into_iter().flatten();
-    losses.map(|(message, remedy)| Critical.finding("history", message).remedy(remedy)).collect()
+    let mut all = facts.reports().filter_map(|report| report.history.as_ref());
+    let has_losses = |history: &&History| history.losses.len() + history.old_losses.len() > 0;
+    let Some(history) = all.find(has_losses) else { return Vec::new() };
+    let mut findings = Vec::new();
+    for (message, remedy) in &history.losses {
+        findings.push(Critical.finding("history", message).remedy(remedy));
+    }
+    for (message, remedy) in &history.old_losses {
+        let message = format!("{message}, and the servers still keep the state before it");
+        findings.push(Warning.finding("history", message).remedy(remedy));
+    }
+    findings
 }
 
 fn gaps(report: &Report) -> Option<Finding> {

@@ -112,7 +112,7 @@ fn to_facts(report: &capacity::Capacity) -> Capacity {
     let servers = report.servers.iter();
     let disks = servers.filter_map(|server| Some((server.name.clone(), server.disk_state_bytes?)));
     Capacity {
-        used: report.size.total(),
+        used: report.used_bytes(),
         limit,
         warning_percent: WARNING_PERCENT,
         refusal_percent: ALLOWANCE_PERCENT,

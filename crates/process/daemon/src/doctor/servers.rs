@@ -141,9 +141,15 @@ impl Reporter {
         let gaps = coverage.iter().flat_map(|it| it.gaps.iter().rev().take(GAPS_MAX));
         let gaps = gaps.map(|gap| (gap.from, gap.to)).collect();
         let cut_short = self.journal.as_ref()?.cut_short().map(|it| (it.message, it.remedy));
-        let losses = self.journal.as_ref()?.losses(server::WallClock::now_ms(&server::SystemClock));
-        let losses = losses.iter().map(|it| (it.message(), it.remedy())).collect();
-        Some(History { is_enabled: coverage.is_some(), gaps, cut_short, losses })
+        let mut history =
+            History { is_enabled: coverage.is_some(), gaps, cut_short, ..History::default() };
+        let now_ms = server::WallClock::now_ms(&server::SystemClock);
+        for loss in self.journal.as_ref()?.losses(now_ms) {
+            let is_recent = loss.is_recent(now_ms);
+            let list = if is_recent { &mut history.losses } else { &mut history.old_losses };
+            list.push((loss.message(), loss.remedy()));
+        }
+        Some(history)
     }
 
     /// Returns a pool without connections. Open ones would hide a new firewall rule or an expired certificate.

@@ -31,7 +31,7 @@ impl Encode for Capacity {
         object(out, |o| {
             o.field("State", state)
                 .field("Percent", &self.percent())
-                .field("UsedBytes", &self.size.total())
+                .field("UsedBytes", &self.used_bytes())
                 .field("Limit", &self.limit)
                 .field("Kinds", &self.size)
                 .field("Servers", &self.servers)
