@@ -10,7 +10,8 @@ use std::time::Duration;
 use consensus::{NodeId, Peer};
 use gossip::{Member, Status};
 use locks::Mutex;
-use model::capacity::{Bound, Limit, PROCESS_BYTES, ServerRoom};
+use model::capacity::{Bound, Limit, PROCESS_BYTES, ServerRoom, WARNING_PERCENT};
+use tokio::time::Instant;
 
 use super::LocalServer;
 use super::directory::{self, ServerInfo};
@@ -24,8 +25,11 @@ const INTERVAL: Duration = Duration::from_secs(2);
 /// The limit of the memory is read once in so many intervals.
 const MEMORY_INTERVALS: usize = 5;
 
-/// The intervals after which less space counts. A restore or a snapshot takes some for a moment.
-const DISK_INTERVALS: usize = 15;
+/// The interval while the disks limit writers, so that freed space counts at once.
+const HASTY_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The time after which less space counts. A restore or a snapshot takes some for a moment.
+const DISK_DELAY: Duration = Duration::from_secs(30);
 
 /// The copies of the state that a disk must hold: two checkpoints, the log since then, and the reserve for the next one.
 const DISK_COPIES: u64 = 4;
@@ -79,8 +83,13 @@ pub(crate) async fn run(local: &LocalServer) {
                     gossip.pin_tag(TAG, Some(&to_tag(&own)));
                 }
             }
-            *local.capacity.0.lock() = Arc::new(collect(local, &own));
-            scheduler::grid::sleep(INTERVAL).await;
+            let rooms = collect(local, &own);
+            let size = local.state.view().size().total();
+            let is_pressed = rooms.limit.as_ref().is_some_and(|limit| {
+                limit.bound == Bound::Disk && size >= limit.percent(WARNING_PERCENT)
+            });
+            *local.capacity.0.lock() = Arc::new(rooms);
+            scheduler::grid::sleep(if is_pressed { HASTY_INTERVAL } else { INTERVAL }).await;
         }
     }
 }
@@ -91,7 +100,7 @@ struct DiskMeter {
     /// The free bytes at the last listing of the files, and the space that the server then had in all.
     listed: Option<(u64, u64)>,
     /// The last measurements of that space, oldest first.
-    recent: VecDeque<u64>,
+    recent: VecDeque<(Instant, u64)>,
     published: Option<u64>,
 }
 
@@ -107,16 +116,14 @@ impl DiskMeter {
             self.listed = Some((free, space));
         }
         let (_, space) = self.listed?;
-        Some(self.smooth(space / DISK_COPIES))
+        Some(self.smooth(space / DISK_COPIES, Instant::now()))
     }
 
     /// Returns the value to publish. It ignores brief dips and small changes, since each new tag goes to all agents.
-    fn smooth(&mut self, measured: u64) -> u64 {
-        if self.recent.len() == DISK_INTERVALS {
-            self.recent.pop_front();
-        }
-        self.recent.push_back(measured);
-        let highest = self.recent.iter().copied().fold(measured, u64::max);
+    fn smooth(&mut self, measured: u64, now: Instant) -> u64 {
+        self.recent.retain(|(at, _)| now < *at + DISK_DELAY);
+        self.recent.push_back((now, measured));
+        let highest = self.recent.iter().map(|(_, bytes)| *bytes).fold(measured, u64::max);
         let kept = self.published.filter(|published| published.abs_diff(highest) <= published / 16);
         *self.published.insert(kept.unwrap_or(highest))
     }
@@ -226,10 +233,11 @@ mod tests {
 
     #[test]
     fn a_disk_counts_as_larger_at_once_and_as_smaller_after_a_while() {
-        let mut meter = DiskMeter::default();
-        assert_eq!([1000, 1050, 2000].map(|bytes| meter.smooth(bytes)), [1000, 1000, 2000]);
-        let during_dip: Vec<u64> = (1..DISK_INTERVALS).map(|_| meter.smooth(500)).collect();
-        assert_eq!(during_dip, [2000; DISK_INTERVALS - 1]);
-        assert_eq!(meter.smooth(500), 500);
+        let (mut meter, start) = (DiskMeter::default(), Instant::now());
+        for (second, measured, expected) in
+            [(0, 1000, 1000), (1, 1050, 1000), (2, 2000, 2000), (31, 500, 2000), (32, 500, 500)]
+        {
+            assert_eq!(meter.smooth(measured, start + Duration::from_secs(second)), expected);
+        }
     }
 }
