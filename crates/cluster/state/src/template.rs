@@ -98,9 +98,9 @@ pub fn check_template_size(query: &PreparedQuery) -> Result<(), Error> {
 /// Returns about the memory of a [`Template`] for this service part, without its regular expression.
 pub(crate) fn parsed_bytes(service: &QueryService) -> u64 {
     /// The segments of a text, of which the shortest list has room for four.
-    const SEGMENTS: u64 = 224;
+    const SEGMENTS: u64 = 192;
     /// An expression, an argument or an operand.
-    const OPERAND: u64 = 160;
+    const OPERAND: u64 = 128;
 
     let mut texts = 0;
     let mut bytes = 0;
@@ -110,7 +110,7 @@ pub(crate) fn parsed_bytes(service: &QueryService) -> u64 {
             bytes += SEGMENTS + allocation(text.len());
         }
         if text.contains(&b'$') {
-            let operands = text.iter().filter(|byte| b"{(,+-*/%".contains(byte)).count();
+            let operands = text.iter().filter(|byte| b"(,+-*/%".contains(byte)).count();
             bytes += operands as u64 * OPERAND;
         }
         Ok::<_, Infallible>(())

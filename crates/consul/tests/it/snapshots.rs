@@ -194,7 +194,7 @@ fn inspect(file: &Path) -> Value {
     shown
         .as_object_mut()
         .unwrap()
-        .retain(|name, _| !["Meta", "TotalSize"].contains(&name.as_str()));
+        .retain(|name, _| !["Meta", "TotalSize", "MemorySize"].contains(&name.as_str()));
     for row in shown["Stats"].as_array_mut().unwrap() {
         if row["Name"] == "Register" {
             row["Sum"] = Value::Null;

@@ -9,7 +9,7 @@ use std::sync::mpsc::SyncSender;
 use std::thread;
 
 use bytes::Bytes;
-use state::archive::{RecordKind, StateError, TypeName, UnknownRecords};
+use state::archive::{RecordKind, StateError, TypeName, UnknownRecords, Verified};
 use wire::archive::{self, ArchiveError, Contents, Meta};
 use wire::msgpack::{DecodeError, Decoder, RecordError, RecordReader};
 
@@ -38,6 +38,8 @@ pub struct Report {
     pub meta: Meta,
     /// The actual size of the state, in bytes.
     pub state_size: u64,
+    /// About the memory that the state takes on a server, in bytes; `None` if its records are invalid.
+    pub memory_size: Option<u64>,
     /// The first reason why a restore would reject the snapshot.
     /// The counts then cover the records before the first one that can't be parsed.
     pub fault: Option<String>,
@@ -86,7 +88,8 @@ pub fn inspect(input: impl Read, options: &Options) -> Result<Report, ArchiveErr
             meta,
             state_size,
             fault: fault.or_else(|| verdict.as_ref().err().map(ToString::to_string)),
-            warnings: verdict.unwrap_or_default(),
+            memory_size: verdict.as_ref().ok().map(|verified| verified.memory_bytes),
+            warnings: verdict.map(|verified| verified.warnings).unwrap_or_default(),
             types: sorted(types.into_iter().map(named)),
             skipped: sorted(skipped.into_iter().map(named)),
             keys: sorted(counts.keys),
@@ -116,15 +119,15 @@ fn sorted(tallies: impl IntoIterator<Item = Usage>) -> Vec<Usage> {
     tallies
 }
 
-/// Returns the warnings of a restore, or why it would reject the state.
-fn verify_state(mut state: PipeReader) -> Result<Vec<String>, StateError> {
+/// Verifies the state like a restore, with a further warning for a redacted one.
+fn verify_state(mut state: PipeReader) -> Result<Verified, StateError> {
     let verdict = state::archive::verify(&mut state, UnknownRecords::Skip);
     state.drain();
     verdict.map(|mut verified| {
         verified
             .warnings
             .extend(verified.provenance.is_redacted.then(|| crate::digest::REDACTED.to_owned()));
-        verified.warnings
+        verified
     })
 }
 

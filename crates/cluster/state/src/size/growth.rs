@@ -6,8 +6,9 @@ use model::history::{HistoryOp, Image, Revert};
 use model::trust::TrustChange;
 use model::{
     AclChange, AclKey, AclObject, AclOp, AclRole, AclToken, Behavior, CatalogRow, CatalogVerb,
-    Check, Command, DeregisterTarget, KvOp, KvParts, KvReplicationOp, KvVerb, Node, NodeCoordinate,
-    Registration, RegistrationMode, Service, Text, Token, TokenDetails, TokenId, TxnOp, Uuid,
+    Check, Command, DeregisterTarget, Health, KvOp, KvParts, KvReplicationOp, KvVerb, Node,
+    NodeCoordinate, Registration, RegistrationMode, Service, Text, Token, TokenDetails, TokenId,
+    TxnOp, Uuid,
 };
 
 use super::rows::{
@@ -303,11 +304,18 @@ impl Estimate<'_> {
             let no_service = Text::default();
             let checks = self.visit(catalog.checks_with_service_id(&node, &no_service));
             self.added += checks.len() as u64 * CHECK_LINK;
-        } else if let Some(stored) = catalog.service(&node, &id) {
+            return;
+        }
+        let Some(stored) = catalog.service(&node, &id) else { return };
+        if stored.name == service.name {
             // Only the number of tags counts, so that a failover may exchange them.
             let tags = |service: &Service| service.tags.as_ref().map_or(0, Vec::len) as u64;
             self.added += tags(service) * NAME_ENTRY;
             self.freed += tags(stored) * NAME_ENTRY;
+        } else {
+            self.added += catalog.service_names().growth(service);
+            self.freed += catalog.service_names().shrinkage(stored);
+            self.note_change(ChangeKind::Instances, &service.name);
         }
     }
 
@@ -322,8 +330,19 @@ impl Estimate<'_> {
         };
         let service_name = service.map_or(&check.service_name, |service| &service.name).clone();
         let check = Check { node: node.clone(), service_name, ..check.clone() };
-        let key = RowKey::Check(node_lower.clone(), check.check_id.to_lowercase());
-        if self.put(key, check_bytes(&check)) > 0 {
+        let id = check.check_id.to_lowercase();
+        let stored = catalog.check(&node_lower, &id);
+        let is_new = self.put(RowKey::Check(node_lower.clone(), id), check_bytes(&check)) == 0;
+        let is_custom = !check.status.is_empty() && Health::of(&check).is_none();
+        // A status may be any text, and each has the index of its last change.
+        if is_custom && stored.is_none_or(|stored| stored.status != check.status) {
+            self.added += change_bytes(check.status.len());
+        }
+        let has_moved = stored.is_some_and(|stored| {
+            stored.service_id.to_lowercase() != service_id
+                || stored.service_name != check.service_name
+        });
+        if !is_new && !has_moved {
             return;
         }
         self.note_change(ChangeKind::NodeChecks, node);

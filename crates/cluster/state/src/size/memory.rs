@@ -38,7 +38,7 @@ pub(crate) const fn shared<T>() -> u64 {
 ///
 /// A node has room for 16 entries. It has 8 if they come in order, and 11 at random. A tenth of the nodes are branches.
 pub(crate) const fn index_entry<T>() -> u64 {
-    allocation(2 * COUNTS + 16 * size_of::<T>()) * 2 / 17
+    allocation(2 * COUNTS + 16 * size_of::<T>()) * 3 / 26
 }
 
 /// Returns the size of the allocation of a [`Text`] with this length.

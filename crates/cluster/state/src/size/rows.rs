@@ -1,6 +1,6 @@
 //! The memory of each kind of row, with its entries in all indexes.
 //!
-//! The types of the entries are those of the tables. `tests/memory.rs` compares the results with the allocator.
+//! The types of the entries are those of the tables. `tests/it/size.rs` compares the results with the allocator.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -53,8 +53,8 @@ pub(crate) fn key_bytes(entry: &KvParts<'_>) -> u64 {
 }
 
 pub(crate) fn tombstone_bytes(key_len: usize) -> u64 {
-    /// The share in a leaf and its separator.
-    const SLOT: u64 = 52;
+    /// The share in a leaf and its separator: 46 bytes if keys are deleted in order, and up to 76 at random.
+    const SLOT: u64 = 62;
     SLOT + text_of(key_len) + separator_share(key_len)
 }
 
@@ -212,21 +212,31 @@ pub(crate) fn query_bytes(query: &PreparedQuery) -> u64 {
 /// Returns about the size of a compiled expression after a search. The `regex` crate doesn't tell it.
 fn regexp_bytes(regexp: &Text) -> u64 {
     /// The engines and their caches.
-    const BASE: u64 = 12_000;
+    const BASE: usize = 11_000;
     /// The states for one position of the expression.
-    const POSITION: u64 = 300;
-    /// The same if the expression has a Unicode class, such as `\pL`.
-    const UNICODE_POSITION: u64 = 3000;
+    const POSITION: usize = 220;
+    /// The further states for a position that matches characters of several bytes, as a dot does.
+    const WIDE_POSITION: usize = 2000;
+    /// The states for each of the positions that a Unicode class counts as.
+    const UNICODE_POSITION: usize = 4800;
 
     if regexp.is_empty() {
         return 0;
     }
     let Ok(expression) = re2::Expression::parse(regexp) else { return 0 };
-    let has_unicode_class = regexp.windows(2).any(|pair| pair.eq_ignore_ascii_case(br"\p"));
-    let position = if has_unicode_class { UNICODE_POSITION } else { POSITION };
+    let positions = expression.steps_per_byte();
+    let count = |parts: &[&str]| -> usize {
+        parts.iter().map(|part| memchr::memmem::find_iter(regexp, part).count()).sum()
+    };
+    let has_unicode_class = count(&[r"\p", r"\P"]) > 0;
+    let mut states = positions * if has_unicode_class { UNICODE_POSITION } else { POSITION };
+    let wide = count(&[".", "[^", r"\D", r"\S", r"\W", r"\x"]) + usize::from(!regexp.is_ascii());
+    if wide > 0 {
+        // Any of the positions that counted repetitions add may be wide.
+        states += (wide + positions.saturating_sub(regexp.len())) * WIDE_POSITION;
+    }
     // There is a program for each direction.
-    let programs_max = 2 * re2::PROGRAM_SIZE_MAX as u64;
-    BASE + regexp.heap() + (expression.steps_per_byte() as u64 * position).min(programs_max)
+    (BASE + states.min(2 * re2::PROGRAM_SIZE_MAX)) as u64 + regexp.heap()
 }
 
 /// Returns the size of a row of any table; 0 for a setting.

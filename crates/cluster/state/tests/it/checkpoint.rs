@@ -2,19 +2,22 @@
 
 use std::io;
 
-use model::{Command, KvOp, KvVerb, Text};
+use model::{Command, KvOp, KvVerb, StateSize, Text};
 use proptest::prelude::*;
 use state::checkpoint::{self, LoadError};
 use state::{Store, View};
 
 use crate::archive::{fixture, restored};
 
-/// Writes a checkpoint, and checks that the digest matches the rows, and that of a server that starts from it.
+/// Writes a checkpoint, and checks that the digest matches the rows, and that a server that starts from it has the same digest and size.
 pub(crate) fn checkpoint(view: &View) -> Vec<u8> {
     let mut bytes = Vec::new();
     checkpoint::write(view, &mut bytes).unwrap();
     assert_eq!(view.damaged_tables(), [""; 0]);
-    assert_eq!(installed(&bytes).unwrap().digest(), (view.log_index(), view.digest()));
+    let loaded = installed(&bytes).unwrap();
+    assert_eq!(loaded.digest(), (view.log_index(), view.digest()));
+    let size_of_rows = |view: &View| StateSize { kept: 0, ..view.size() };
+    assert_eq!(size_of_rows(&loaded.freeze()), size_of_rows(view));
     bytes
 }
 

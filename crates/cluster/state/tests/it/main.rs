@@ -23,6 +23,7 @@ mod parts;
 mod released;
 mod scale;
 mod script;
+mod size;
 mod summary;
 mod takeover;
 mod waking;

@@ -33,7 +33,7 @@ pub(in crate::command) const INSPECT: Syntax = Syntax {
     arguments: "FILE",
     summary: "Display information about a Consul snapshot file",
     about: describe_with_file!(
-        "Verify a snapshot and print its metadata and the number and size of its records. No agent is needed."
+        "Verify a snapshot and print its metadata, the number and size of its records, and the memory that they take on a server. No agent is needed."
     ),
     example: "consul snapshot inspect backup.snap\n\
               consul snapshot inspect -kvdetails -kvdepth=1 backup.snap\n\
@@ -95,6 +95,9 @@ fn as_text(report: &Report, options: &Options) -> String {
     );
     text.push('\n');
     text.push_str(&table("Type", &report.types));
+    if let Some(size) = report.memory_size {
+        text.push_str(&format!("\nMemory       {}\n", human_size(size)));
+    }
     if options.keys.is_some() {
         text.push('\n');
         text.push_str(&table("Key Name", &report.keys));
@@ -149,6 +152,7 @@ fn as_json(report: &Report, options: &Options) -> String {
         "Stats": list(&report.types),
         "Skipped": list(&report.skipped),
         "TotalSize": total_size(&report.types),
+        "MemorySize": report.memory_size,
     });
     if options.keys.is_some() {
         value["StatsKV"] = list(&report.keys);

@@ -362,8 +362,10 @@ fn inspects_without_an_agent() {
     let path = fixture("full-0.7.1.snap");
     let printed = consul(&["snapshot", "inspect", path.to_str().unwrap()], b"", &[]);
     assert_eq!(printed.status, 0);
+    let (counts, memory) = printed.stdout.split_once("\nMemory       ").unwrap();
+    assert!(memory.ends_with("KB\n"), "{memory}");
     assert_eq!(
-        printed.stdout,
+        counts,
         "ID           2-68-1795329324463\n\
          Size         141161\n\
          Index        68\n\
@@ -404,6 +406,7 @@ fn inspects_keys_and_prints_json() {
     assert_eq!(json["Meta"]["ID"], "2-68-1795329324463");
     assert_eq!(json["Stats"][0], json!({"Name": "KVS", "Sum": 134_145, "Count": 24}));
     assert_eq!(json["TotalSize"], 141_161);
+    assert!((141_161..2 * 141_161).contains(&json["MemorySize"].as_u64().unwrap()), "{json}");
     assert_eq!(json["TotalSizeKV"], 134_145, "{json}");
     let printed = consul(&["snapshot", "inspect", "-format=xml", path], b"", &[]);
     assert_eq!(
