@@ -39,6 +39,7 @@ await register(agent, {
 const VIEWS = [
   ["sign-in", "You need a token", (user) => user.click("Sign in")],
   ["overview", "Just before", (user) => user.signIn(MASTER_TOKEN).then(() => user.click("Overview"))],
+  ["overview-folders", "Count again", (user) => user.click("Show the largest folders")],
   ["datacenters", "failing checks", (user) => user.click("Datacenter dc1")],
   ["palette", CONFIG_KEY, (user) => user.press("Control+k", "c", "h", "e")],
   ["services", "Healthy instances", (user) => user.click("Services")],

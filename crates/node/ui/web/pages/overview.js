@@ -33,6 +33,7 @@ import { readPeers } from "../lib/peers.js";
 import { describeQuorum, findEvents, groupProblems } from "../lib/problems.js";
 import { author, deed, moment } from "./history/line.js";
 import { explain } from "./history/refusal.js";
+import { CapacityCard } from "./overview/capacity.js";
 import { StatusReport } from "./overview/status.js";
 
 const EVENTS_MAX = 5;
@@ -65,6 +66,7 @@ export function open(page) {
   });
   const peers = page.pollResult(() => readPeers(page));
   const backup = page.pollOptional("operator/backup");
+  const capacity = new CapacityCard(page);
   const report = new StatusReport(page);
   const follow = () =>
     report.follow({
@@ -72,6 +74,7 @@ export function open(page) {
       servers: services.get("consul")?.InstanceCount,
       quorum: peers.data ? describeQuorum(peers.data) : undefined,
       backup: backup.data?.State,
+      capacity: capacity.state,
     });
   page.advice = () => {
     follow();
@@ -106,6 +109,7 @@ export function open(page) {
         summaryCard(page, "Services", "services", serviceSummary(page, [...services.values()])),
         summaryCard(page, "Backup", "backup", summarize(backup, backupSummary)),
       ),
+      capacity.view(),
       isOnTop && report.view(),
       h(
         "div",

@@ -17,7 +17,7 @@ import { moment } from "../history/line.js";
 const CALM_MS = 60_000;
 const URGENT_MS = 10_000;
 /** The overview has these live. */
-const LIVE_PARTS = ["Leader", "Services"];
+const LIVE_PARTS = ["Leader", "Services", "Capacity"];
 
 export class StatusReport {
   /** @type {Report | null} */
