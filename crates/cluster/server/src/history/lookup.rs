@@ -10,6 +10,14 @@ use model::{Error, Index};
 use scheduler::Priority;
 use tokio::sync::Semaphore;
 
+use crate::local::LocalServer;
+
+/// The most bytes of earlier versions that one request needs.
+pub(super) const VERSIONS_MAX: usize = 256 << 20;
+
+/// The part of a server's memory that one request may collect of them. Small keys take twice their estimate.
+const VERSIONS_SHARE: u64 = 6;
+
 /// The most bytes that a response of changes or records has, unless a single change is larger.
 pub(super) const RESPONSE_MAX: usize = 4 << 20;
 
@@ -68,12 +76,17 @@ pub(super) struct Lookup {
     pub(super) is_confirmed: bool,
     /// A cursor that this server has issued during the request, and that needs no check.
     pub(super) resumed: Option<Cursor>,
+    /// The most bytes of earlier versions that it may collect.
+    pub(super) versions_max: usize,
     is_inline: bool,
 }
 
 impl Lookup {
-    pub(super) fn new(reader: Reader, now_ms: u64) -> Self {
-        Self { reader, now_ms, is_confirmed: false, resumed: None, is_inline: false }
+    pub(super) fn new(local: &LocalServer, reader: Reader, now_ms: u64) -> Self {
+        let memory_bytes = local.capacity.smallest_memory().map_or(u64::MAX, |(_, bytes)| bytes);
+        let share = usize::try_from(memory_bytes / VERSIONS_SHARE).unwrap_or(usize::MAX);
+        let versions_max = share.min(VERSIONS_MAX);
+        Self { reader, now_ms, is_confirmed: false, resumed: None, versions_max, is_inline: false }
     }
 
     /// Runs `work` in the background, after it has got one of the `permits`.

@@ -10,9 +10,6 @@ use state::{Read as _, View, WatchSet};
 
 use super::lookup::{Lookup, Stop};
 
-/// The most bytes of earlier versions that one request holds in memory.
-const VERSIONS_MAX: usize = 256 << 20;
-
 /// How far a client's clock may be ahead of the server's, in milliseconds.
 const CLOCK_SKEW_MAX_MS: u64 = 60_000;
 
@@ -126,7 +123,7 @@ fn versions_at(lookup: &Lookup, request: &HistoryKv, index: Index) -> Result<Ver
             };
             size += VERSION_OVERHEAD + first.key().len();
             size += version.as_ref().map_or(0, |entry| entry.value().len());
-            require_within_memory(size)?;
+            require_within_memory(size, lookup.versions_max)?;
             first.insert(version);
         }
         if !recurse {
@@ -137,13 +134,13 @@ fn versions_at(lookup: &Lookup, request: &HistoryKv, index: Index) -> Result<Ver
 }
 
 /// Fails if one request would hold too many bytes of earlier versions.
-pub(super) fn require_within_memory(size: usize) -> Result<(), Error> {
-    if size <= VERSIONS_MAX {
+pub(super) fn require_within_memory(size: usize, max: usize) -> Result<(), Error> {
+    if size <= max {
         return Ok(());
     }
     Err(Error::Invalid(format!(
         "the earlier versions exceed {} MiB; read or revert the keys prefix by prefix",
-        VERSIONS_MAX >> 20
+        max >> 20
     )))
 }
 

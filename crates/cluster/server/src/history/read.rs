@@ -61,7 +61,7 @@ pub(crate) async fn read(
         drop(view);
         let outcome = match reader {
             Some(reader) => {
-                let mut lookup = Lookup::new(reader, now_ms);
+                let mut lookup = Lookup::new(&history.local, reader, now_ms);
                 (lookup.is_confirmed, lookup.resumed) = (is_confirmed, resumed);
                 execute(history, lookup, Job::new(history, &request, permissions, options)).await
             }

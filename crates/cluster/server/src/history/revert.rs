@@ -127,7 +127,8 @@ async fn compute(
 ) -> Result<Plan, Stop> {
     history.leadership.ensure_consistency(Consistency::Consistent).await?;
     let reader = history.local.journal.reader(&history.local.state.view());
-    let mut lookup = Lookup::new(reader.ok_or(Stop::Refused(Refusal::Disabled))?, now_ms);
+    let mut lookup =
+        Lookup::new(&history.local, reader.ok_or(Stop::Refused(Refusal::Disabled))?, now_ms);
     lookup.is_confirmed = true;
     let (request, caller) = (request.clone(), Arc::clone(caller));
     let tokens = Arc::clone(&history.deleted_tokens);

@@ -11,7 +11,7 @@ use state::View;
 
 use super::plan::is_alike;
 use super::rules::{Caller, authorize};
-use crate::history::lookup::{Lookup, Stop};
+use crate::history::lookup::{Lookup, Stop, VERSIONS_MAX};
 use crate::history::past::{VERSION_OVERHEAD, require_past, require_within_memory};
 
 /// What some records have done to one object, and the object as it is.
@@ -99,7 +99,8 @@ pub(super) fn of_record(
             let reversal = Reversal::new(change, index, view);
             reversal.authorize_early(caller, view)?;
             size += reversal.size();
-            require_within_memory(size)?;
+            // The plan waits in a file.
+            require_within_memory(size, VERSIONS_MAX)?;
             each(reversal)?;
         }
     }
@@ -179,7 +180,7 @@ fn read(
             };
             reversal.authorize_early(caller, view)?;
             size += reversal.size();
-            require_within_memory(size)?;
+            require_within_memory(size, lookup.versions_max)?;
             reversals.insert(object, reversal);
         }
     }
