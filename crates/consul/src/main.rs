@@ -8,6 +8,12 @@ use daemon::allocator::Allocator;
 static ALLOCATOR: Allocator = Allocator;
 
 fn main() -> ExitCode {
+    if std::env::args_os().nth(1).is_some_and(|command| command == "agent")
+        && let Err(error) = daemon::allocator::restart_within_mapping_limits()
+    {
+        daemon::run::say(&format!("==> Error starting agent: {error}"));
+        return ExitCode::FAILURE;
+    }
     daemon::allocator::lift_ban_on_huge_pages();
     consul::command::main()
 }

@@ -3,9 +3,11 @@
 //! `docs/internals/design-decisions.md` compares the alternatives.
 
 use std::cell::Cell;
+use std::os::unix::process::CommandExt as _;
+use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
-use std::{io, thread};
+use std::{env, io, thread};
 
 pub use mimalloc::MiMalloc as Allocator;
 
@@ -25,9 +27,34 @@ static PURGES: AtomicU32 = AtomicU32::new(0);
 /// `PR_SET_THP_DISABLE` (`_mi_prim_mem_init` in its `src/prim/unix/prim.c`), which children inherit, such as the program under
 /// `consul lock`. Only `MIMALLOC_DEFINES` separates the two at build time, and `cargo install --git` takes no variable from us.
 pub fn lift_ban_on_huge_pages() {
-    if std::env::var_os("MIMALLOC_ALLOW_THP").is_none() {
+    if env::var_os("MIMALLOC_ALLOW_THP").is_none() {
         platform::allow_huge_pages();
     }
+}
+
+/// Executes this program again with allocators that map only what they use, if `RLIMIT_DATA` or `RLIMIT_AS` is set.
+///
+/// Both limits count mapped memory. mimalloc maps a writable arena of 1 GiB before `main`, which may leave no room for the
+/// stacks of threads, and glibc maps 64 MiB for each thread (`M_ARENA_MAX` in mallopt(3)). With 512 MiB of address space, a
+/// server died at 167 MB, and with these variables at 402 MB. Only the environment reaches both allocators in time.
+///
+/// # Errors
+/// If the program can't be executed. The attempt has reset the handling of signals, so the process must end.
+pub fn restart_within_mapping_limits() -> anyhow::Result<()> {
+    const COMMIT: &str = "MIMALLOC_ARENA_EAGER_COMMIT";
+    const VARIABLES: [(&str, &str); 3] =
+        [(COMMIT, "0"), ("MIMALLOC_ARENA_RESERVE", "64MiB"), ("MALLOC_ARENA_MAX", "1")];
+    // glibc removes its own variable for a program with capabilities, so that one can't mark the second start.
+    if env::var_os(COMMIT).is_some() || !platform::limits_mappings() {
+        return Ok(());
+    }
+    let mut arguments = env::args_os();
+    let (Ok(program), Some(name)) = (env::current_exe(), arguments.next()) else { return Ok(()) };
+    let unset = VARIABLES.into_iter().filter(|(name, _)| env::var_os(name).is_none());
+    let error = Command::new(program).arg0(name).args(arguments).envs(unset).exec();
+    anyhow::bail!(
+        "cannot execute the agent again to fit its allocator into RLIMIT_DATA or RLIMIT_AS: {error}; start it with {COMMIT}=0"
+    )
 }
 
 /// Returns all empty pages of this thread to the system, if that is due. Lasting threads call it between their jobs.
