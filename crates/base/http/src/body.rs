@@ -8,6 +8,7 @@ use std::task::{Context, Poll, Waker};
 use bytes::{Bytes, BytesMut};
 use locks::{Mutex, MutexGuard};
 
+use crate::body_limit::{BodyBudget, BodyPermit, SHORT_BYTES_MAX};
 use crate::http2::request::Upload;
 
 /// The body of a request.
@@ -17,6 +18,7 @@ use crate::http2::request::Upload;
 pub struct Body {
     kind: Source,
     length: Option<u64>,
+    permit: Option<Arc<BodyPermit>>,
 }
 
 enum Source {
@@ -52,15 +54,15 @@ impl std::error::Error for BodyError {}
 impl Body {
     /// An empty body.
     pub fn empty() -> Self {
-        Self { kind: Source::Buffered(None), length: Some(0) }
+        Self { kind: Source::Buffered(None), length: Some(0), permit: None }
     }
 
     pub(crate) fn streaming(feed: Arc<BodyChannel>, length: Option<u64>) -> Self {
-        Self { kind: Source::Streaming(feed), length }
+        Self { kind: Source::Streaming(feed), length, permit: None }
     }
 
     pub(crate) fn http2(upload: Upload, length: Option<u64>) -> Self {
-        Self { kind: Source::Http2(Box::new(upload)), length }
+        Self { kind: Source::Http2(Box::new(upload)), length, permit: None }
     }
 
     /// The value of `Content-Length`; `None` for a body without one. The client may send less, so don't
@@ -69,11 +71,21 @@ impl Body {
         self.length
     }
 
+    /// Makes [`collect`](Self::collect) wait for room in a budget. Keep the permit as long as the content is in memory.
+    pub fn charge_to(&mut self, budget: &BodyBudget) -> Option<Arc<BodyPermit>> {
+        self.permit = budget.permit(self.length);
+        self.permit.clone()
+    }
+
     /// Reads the whole body, which may have at most `limit` bytes. Memory grows with the bytes that
     /// arrive. A `Content-Length` beyond the limit is an error before anything is read.
     pub async fn collect(mut self, limit: usize) -> Result<Bytes, BodyError> {
         if self.length.is_some_and(|length| length > limit as u64) {
             return Err(BodyError::TooLarge);
+        }
+        let permit = self.permit.take();
+        if let (Some(permit), Some(length)) = (&permit, self.length) {
+            Box::pin(permit.acquire(usize::try_from(length).unwrap_or(limit))).await;
         }
         let mut whole = BodyBuffer::default();
         while let Some(chunk) = self.next().await.transpose()? {
@@ -81,6 +93,12 @@ impl Body {
                 return Err(BodyError::TooLarge);
             }
             whole.push(chunk);
+            // Most bodies without a length are short. A longer one may become as large as the limit.
+            if let (Some(permit), None) = (&permit, self.length)
+                && whole.len() > SHORT_BYTES_MAX
+            {
+                Box::pin(permit.acquire(limit)).await;
+            }
         }
         Ok(whole.into_bytes())
     }
@@ -98,7 +116,11 @@ impl Body {
 impl From<Bytes> for Body {
     fn from(bytes: Bytes) -> Self {
         let length = Some(bytes.len() as u64);
-        Self { kind: Source::Buffered(Some(bytes).filter(|bytes| !bytes.is_empty())), length }
+        Self {
+            kind: Source::Buffered(Some(bytes).filter(|bytes| !bytes.is_empty())),
+            length,
+            permit: None,
+        }
     }
 }
 

@@ -18,6 +18,7 @@
 
 mod admission;
 mod body;
+mod body_limit;
 mod client_limit;
 mod config;
 mod connection;
@@ -32,6 +33,7 @@ mod serve;
 mod stream_limit;
 
 pub use body::{Body, BodyError};
+pub use body_limit::{BodyBudget, BodyPermit};
 pub use config::Config;
 #[doc(hidden)]
 pub use http2::fuzzing::serve_http2_frames;

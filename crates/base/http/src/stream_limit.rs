@@ -9,6 +9,9 @@ use locks::Mutex;
 use crate::admission::retry_later;
 use crate::{Config, Response, StatusCode};
 
+/// The most that a short request counts for. Larger ones are uploads.
+const SHORT_STREAM_BYTES_MAX: usize = 32 << 10;
+
 /// The bytes that the open streams of a server count for.
 #[derive(Debug, Default)]
 pub(crate) struct StreamBudget(Mutex<Usage>);
@@ -30,7 +33,8 @@ impl StreamBudget {
         config: &Config,
     ) -> Result<StreamPermit, Response> {
         // The last eighth is left to short requests, such as the renewals of sessions.
-        let limit = config.stream_bytes_max / 8 * if is_blocking { 7 } else { 8 };
+        let is_short = !is_blocking && bytes <= SHORT_STREAM_BYTES_MAX;
+        let limit = config.stream_bytes_max / 8 * if is_short { 8 } else { 7 };
         let mut usage = self.0.lock();
         let own = usage.clients.get(&client).copied().unwrap_or(0) + bytes;
         if config.limit_of(client).is_some() && own > limit / 4 {

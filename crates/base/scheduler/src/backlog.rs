@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
 use tokio::sync::Notify;
 
-/// The rows from which further long reads wait. A row is a pointer, or a short key: 8 to 24 bytes.
-pub const ROWS_MAX: usize = 8 << 20;
+/// The memory of a row, which is a pointer. A short key takes three times as much.
+pub const ROW_BYTES: usize = 8;
 
 /// The longest list that doesn't count. Its pointers take less memory than a chunk of its JSON.
 pub const SHORT_ROWS_MAX: usize = 16 << 10;
@@ -30,9 +30,9 @@ pub fn hold(rows: usize) -> Held {
     BACKLOG.hold(rows)
 }
 
-/// Waits until fewer than [`ROWS_MAX`] rows are held.
-pub async fn until_short() {
-    BACKLOG.until_short().await;
+/// Waits until fewer than `rows_max` rows are held.
+pub async fn until_short(rows_max: usize) {
+    BACKLOG.until_short(rows_max).await;
 }
 
 impl Backlog {
@@ -46,11 +46,11 @@ impl Backlog {
         Held(self, rows)
     }
 
-    async fn until_short(&self) {
+    async fn until_short(&self, rows_max: usize) {
         loop {
             let mut shrunk = pin!(self.shrunk.notified());
             shrunk.as_mut().enable();
-            if self.rows.load(SeqCst) < ROWS_MAX {
+            if self.rows.load(SeqCst) < rows_max {
                 return;
             }
             shrunk.await;
@@ -60,7 +60,8 @@ impl Backlog {
 
 impl Drop for Held {
     fn drop(&mut self) {
-        if self.0.rows.fetch_sub(self.1, SeqCst) >= ROWS_MAX {
+        if self.1 > 0 {
+            self.0.rows.fetch_sub(self.1, SeqCst);
             self.0.shrunk.notify_waiters();
         }
     }
@@ -74,12 +75,13 @@ mod tests {
 
     #[test]
     fn long_reads_wait_until_rows_are_released() {
+        const ROWS_MAX: usize = 1 << 20;
         static OWN: Backlog = Backlog::new();
         let cx = &mut Context::from_waker(Waker::noop());
         let _short: Vec<_> = (0..1000).map(|_| OWN.hold(SHORT_ROWS_MAX)).collect();
         let _long = OWN.hold(ROWS_MAX / 2);
-        assert!(pin!(OWN.until_short()).poll(cx).is_ready());
-        let (last, mut waiting) = (OWN.hold(ROWS_MAX / 2), pin!(OWN.until_short()));
+        assert!(pin!(OWN.until_short(ROWS_MAX)).poll(cx).is_ready());
+        let (last, mut waiting) = (OWN.hold(ROWS_MAX / 2), pin!(OWN.until_short(ROWS_MAX)));
         assert!(waiting.as_mut().poll(cx).is_pending());
         drop(last);
         assert!(waiting.poll(cx).is_ready());

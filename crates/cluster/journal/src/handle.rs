@@ -67,6 +67,8 @@ pub(crate) struct Current {
     pub(crate) limits: Limits,
     /// The limits before those of a journal in memory were applied.
     configured: Limits,
+    /// Bounds the queue.
+    memory: model::MemoryShares,
     pub(crate) checkpoint_bytes: u64,
     pub(crate) reach: crate::reach::Reach,
     /// The number of requests for a sync.
@@ -138,6 +140,11 @@ impl Journal {
         self.shared.current().configured
     }
 
+    /// Bounds the records that wait for the disk by their share of the memory.
+    pub fn set_memory(&self, memory: model::MemoryShares) {
+        self.shared.current().memory = memory;
+    }
+
     /// Sets the size of the newest checkpoint, for which the journal leaves space.
     pub fn set_checkpoint_bytes(&self, bytes: u64) {
         self.shared.current().checkpoint_bytes = bytes;
@@ -149,7 +156,8 @@ impl Journal {
         let mut current = self.shared.current();
         let limits = current.limits;
         current.reach.note(&record, bytes, limits);
-        if current.queue.push(record, bytes) {
+        let bytes_max = current.memory.bytes(model::Buffer::JournalQueue) as u64;
+        if current.queue.push(record, bytes, bytes_max) {
             let is_batch = current.queue.bytes >= BATCH_BYTES;
             drop(current);
             if is_batch { self.shared.wake_now() } else { self.shared.wake.notify_one() }

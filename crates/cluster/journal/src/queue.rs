@@ -8,9 +8,6 @@ use model::history::{HistoryState, Image, Purge, Record, RecordId};
 
 use crate::place::Span;
 
-/// The most that waits beside the largest chunk. Beyond it the oldest records are dropped, and become a gap.
-const BYTES_MAX: u64 = 64 << 20;
-
 /// The size from which a chunk is complete. A reader copies the list of chunks, and may cause a copy of the last one.
 const CHUNK_BYTES: u64 = 256 << 10;
 
@@ -53,14 +50,16 @@ pub(crate) struct Queue {
 
 impl Queue {
     /// Adds a record of this weight, and returns whether it begins a chunk.
-    pub(crate) fn push(&mut self, record: Arc<Record>, bytes: u64) -> bool {
+    ///
+    /// At most `bytes_max` wait beside the largest chunk. Beyond that the oldest records are dropped, and become a gap.
+    pub(crate) fn push(&mut self, record: Arc<Record>, bytes: u64, bytes_max: u64) -> bool {
         if record.previous.index == 0 {
             self.reset(record.index);
         }
         if let Some(Image::Purge(purge)) = record.changes.first().and_then(|it| it.after.image()) {
             self.add_purge(purge);
         }
-        self.shed();
+        self.shed(bytes_max);
         self.bytes += bytes;
         let span = Span::of(&record, 0, record.total);
         if let Some(last) = self.chunks.back_mut()
@@ -88,10 +87,10 @@ impl Queue {
     }
 
     /// Drops the oldest chunks while too much waits. The newest records are those that consumers of the feed need.
-    fn shed(&mut self) {
+    fn shed(&mut self, bytes_max: u64) {
         let largest = |queue: &Self| queue.chunks.iter().map(|it| it.bytes).max().unwrap_or(0);
-        while self.bytes > BYTES_MAX
-            && self.bytes - largest(self) > BYTES_MAX
+        while self.bytes > bytes_max
+            && self.bytes - largest(self) > bytes_max
             && let Some(oldest) = self.chunks.pop_front()
         {
             self.bytes -= oldest.bytes;

@@ -7,7 +7,7 @@
 //!
 //! No memory is allocated from a received length: a payload is read when it has arrived, and [`Assembler`] bounds the memory of incomplete messages.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -110,7 +110,8 @@ pub enum FrameError {
     /// More than [`PARTIAL_MAX`] messages are incomplete.
     #[error("more than {PARTIAL_MAX} incomplete messages")]
     TooManyPartial,
-    /// The incomplete messages of all connections together exceed their budget.
+    /// The message was discarded, since the incomplete ones of all connections together exceeded their budget. The
+    /// connection can go on.
     #[error("incomplete messages exceed the memory limit")]
     BudgetExceeded,
     /// A frame of a kind that is not allowed here.
@@ -205,6 +206,8 @@ impl ByteBudget {
 #[derive(Debug)]
 pub struct Assembler {
     partial: BTreeMap<u32, Message>,
+    /// The incomplete messages that have exceeded the budget. Their further parts are dropped.
+    discarded: BTreeSet<u32>,
     segment_size: usize,
     message_max: usize,
     budget: Arc<ByteBudget>,
@@ -213,27 +216,35 @@ pub struct Assembler {
 impl Assembler {
     /// Creates an assembler for messages of at most `message_max` bytes. The parts of incomplete messages are charged to `budget`.
     pub fn new(message_max: usize, room: Arc<ByteBudget>) -> Self {
-        Self { partial: BTreeMap::new(), segment_size: usize::MAX, message_max, budget: room }
+        let (partial, discarded) = Default::default();
+        Self { partial, discarded, segment_size: usize::MAX, message_max, budget: room }
     }
 
     /// Creates an assembler for responses, which may be too long to be copied on the event loop.
     pub(crate) fn for_responses(message_max: usize) -> Self {
-        let budget = ByteBudget::new(usize::MAX);
-        Self { partial: BTreeMap::new(), segment_size: SEGMENT_SIZE, message_max, budget }
+        let mut assembler = Self::new(message_max, ByteBudget::new(usize::MAX));
+        assembler.segment_size = SEGMENT_SIZE;
+        assembler
     }
 
     /// Whether there are no incomplete messages.
     pub(crate) fn is_empty(&self) -> bool {
-        self.partial.is_empty()
+        self.partial.is_empty() && self.discarded.is_empty()
     }
 
-    /// Adds a part of a message.
+    /// Adds a part of a message. Beyond the budget, the message is discarded, which its last part reports.
     pub fn add_part(&mut self, id: u32, payload: &[u8]) -> Result<(), FrameError> {
-        if !self.partial.contains_key(&id) && self.partial.len() >= PARTIAL_MAX {
+        if self.discarded.contains(&id) {
+            return Ok(());
+        }
+        let count = self.partial.len() + self.discarded.len();
+        if !self.partial.contains_key(&id) && count >= PARTIAL_MAX {
             return Err(FrameError::TooManyPartial);
         }
         if !self.budget.try_reserve(payload.len()) {
-            return Err(FrameError::BudgetExceeded);
+            self.take_parts(id);
+            self.discarded.insert(id);
+            return Ok(());
         }
         let message = self.partial.entry(id).or_default();
         // Stored even if the message becomes too large, so that `drop` releases what was reserved.
@@ -255,13 +266,22 @@ impl Assembler {
         id: u32,
         payload: &[u8],
     ) -> Result<Message, FrameError> {
-        let parts = self.partial.remove(&id).inspect(|parts| self.budget.release(parts.len()));
-        let mut message = parts.unwrap_or_default();
+        if self.discarded.remove(&id) {
+            return Err(FrameError::BudgetExceeded);
+        }
+        let mut message = self.take_parts(id);
         if message.len() + payload.len() > self.message_max {
             return Err(FrameError::MessageTooLong(self.message_max));
         }
         message.append(payload, self.segment_size);
         Ok(message)
+    }
+
+    /// Removes the parts of a message, and releases their share of the budget.
+    fn take_parts(&mut self, id: u32) -> Message {
+        let Some(parts) = self.partial.remove(&id) else { return Message::default() };
+        self.budget.release(parts.len());
+        parts
     }
 }
 

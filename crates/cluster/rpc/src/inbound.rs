@@ -68,6 +68,8 @@ pub(crate) struct Shared {
     requests_max: usize,
     /// Admits urgent requests when others have used up the limits.
     reserve: Arc<ByteBudget>,
+    /// The incomplete messages of Raft. The requests of applications must not displace them.
+    raft_partial: Arc<ByteBudget>,
     /// The level of this server.
     level: FeatureLevel,
 }
@@ -76,7 +78,8 @@ impl Shared {
     pub(crate) fn new(config: &ListenerConfig) -> Self {
         let ListenerConfig { requests_max, level, .. } = *config;
         let reserve = ByteBudget::new(RESERVED_REQUESTS * RESERVED_SIZE);
-        Self { requests: AtomicUsize::new(0), requests_max, reserve, level }
+        let raft_partial = ByteBudget::new(Protocol::Raft.queue_max());
+        Self { requests: AtomicUsize::new(0), requests_max, reserve, raft_partial, level }
     }
 
     /// Returns a permit from the reserve, if the message is a small urgent request.
@@ -121,9 +124,9 @@ where
 {
     let now = Instant::now();
     // Raft messages can't be rejected, so their size is only counted; it limits what is read.
-    let running_bytes = match protocol {
-        Protocol::Raft => ByteBudget::new(usize::MAX),
-        Protocol::Requests | Protocol::Snapshot => budgets.running,
+    let (running_bytes, partial_bytes) = match protocol {
+        Protocol::Raft => (ByteBudget::new(usize::MAX), Arc::clone(&shared.raft_partial)),
+        Protocol::Requests | Protocol::Snapshot => (budgets.running, budgets.partial),
     };
     let mut connection = InboundConnection {
         peer,
@@ -140,7 +143,7 @@ where
         running: FuturesUnordered::new(),
         finished: VecDeque::new(),
         blocking_reads: BTreeMap::new(),
-        assembler: Assembler::new(protocol.request_max(), budgets.partial),
+        assembler: Assembler::new(protocol.request_max(), partial_bytes),
         handler,
         shared,
         running_bytes,
@@ -389,10 +392,12 @@ impl<T: AsyncRead + AsyncWrite + Unpin> InboundConnection<T> {
         {
             let id = frame.id;
             match frame.kind {
-                Kind::Request => {
-                    let message = self.assembler.finish(id, frame.payload)?;
-                    self.start_request(id, message);
-                }
+                Kind::Request => match self.assembler.finish(id, frame.payload) {
+                    Err(FrameError::BudgetExceeded) if self.is_welcome => {
+                        self.respond_with_error(id, Limit::RequestBytes.error());
+                    }
+                    message => self.start_request(id, message?),
+                },
                 Kind::RequestPart => self.assembler.add_part(id, frame.payload)?,
                 Kind::Cancel => {
                     // It may have finished meanwhile.

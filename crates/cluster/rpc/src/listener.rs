@@ -43,7 +43,7 @@ pub struct ListenerConfig {
     pub requests_max: usize,
     /// The total size of concurrent requests in bytes, blocking queries included; those from one address may use a quarter of it. Further ones are refused. Default 512 MiB.
     pub request_bytes_max: usize,
-    /// The total size of incomplete requests in bytes; those from one address may use half of it. A connection that exceeds it is closed. Default 256 MiB.
+    /// The total size of incomplete requests in bytes; those from one address may use half of it. Further ones are refused. Default 256 MiB.
     pub partial_bytes_max: usize,
     /// How long a connection may take to send its preface; default 5 s, and again within TLS.
     pub preface_timeout: Duration,

@@ -60,13 +60,14 @@ impl Resolver {
         leadership: Arc<LeaderTracker>,
         datacenters: Arc<Datacenters>,
     ) -> Self {
+        let tenth = local.config.capacity.shares().bytes(model::Buffer::CompiledRules) / 10;
         Self {
             local,
             leadership,
             datacenters,
-            policies: PolicyCache::default(),
-            privileges: PrivilegesCache::default(),
-            accessors: AccessorCache::default(),
+            policies: PolicyCache::new(3 * tenth),
+            privileges: PrivilegesCache::new(6 * tenth),
+            accessors: AccessorCache::new(tenth),
             remote: RemoteTokens::default(),
             denial_log: DenialLog::default(),
         }

@@ -152,6 +152,7 @@ impl Server {
         let history_disk = history_disk.unwrap_or_else(|| Arc::new(MemoryDisk::new()));
         let (journal, journal_writer) =
             Journal::start(history_disk, state.clone(), config.history.limits).await;
+        journal.set_memory(config.capacity.shares());
         let replaced = Arc::new(watch::Sender::new(0));
         let timers = Arc::new(SessionTimers::default());
         let signals = MachineSignals {

@@ -73,6 +73,15 @@ impl RuleSources {
         self.depends_on_datacenter |= is_scoped;
     }
 
+    /// Returns an estimate of the memory that it takes, with the policies that it may keep alive.
+    pub fn memory_bytes(&self) -> usize {
+        // A node of these B-trees has room for 11 entries of up to 32 bytes, and holds 6 after a split.
+        let nodes = self.policies.len().div_ceil(6) + self.identities.len().div_ceil(6);
+        let texts = self.policies.values().map(|policy| policy.rules.heap_bytes());
+        let names = self.identities.iter().map(|rule| rule.name.heap_bytes());
+        nodes * 384 + texts.chain(names).sum::<usize>()
+    }
+
     /// Returns the approximate size in bytes of rule text.
     pub fn size(&self) -> usize {
         let texts = self.policies.values().map(|policy| policy.rules.len() + RULE_SIZE);

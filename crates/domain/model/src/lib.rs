@@ -24,6 +24,7 @@ mod event;
 pub mod history;
 mod kv;
 pub mod member_tags;
+mod memory_shares;
 mod open_enum;
 pub mod operation;
 mod operator;
@@ -122,6 +123,7 @@ pub use kv::replication::{
 pub use kv::txn::{TXN_OPS_MAX, TxnError, TxnOutcome, TxnRead, TxnResult};
 pub use kv::usage::{KeysSize, KvSizes, KvUsage};
 pub use kv::{KvEntry, KvGet, KvKeys, KvList, KvOp, KvParts, KvVerb, VALUE_MAX};
+pub use memory_shares::{Buffer, MemoryShares};
 pub use operation::{Operation, OperationResponse, TypedOperation};
 pub use operator::autopilot::{AutopilotConfig, AutopilotSet, ClusterHealth, ServerHealth};
 pub use operator::comparison::{

@@ -40,6 +40,15 @@ impl Text {
         }
     }
 
+    /// Returns the memory that it takes outside of its own three words, which its clones share.
+    pub fn heap_bytes(&self) -> usize {
+        match &self.0 {
+            Repr::Inline { .. } => 0,
+            // The two counters of the `Arc`.
+            Repr::Shared(bytes) => (16 + bytes.len()).next_multiple_of(16),
+        }
+    }
+
     /// Converts it to a string, with U+FFFD in place of invalid UTF-8.
     pub fn to_str_lossy(&self) -> std::borrow::Cow<'_, str> {
         String::from_utf8_lossy(self)

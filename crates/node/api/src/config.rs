@@ -60,8 +60,8 @@ pub struct Config {
     pub discovery_max_stale: Option<Duration>,
     /// Whether `?cached` has an effect. Default: true.
     pub use_cache: bool,
-    /// Maximum total size of the request bodies in memory, in bytes. Bodies up to 16 KiB don't count. Further bodies are
-    /// read when others are done. Default: 256 MiB.
+    /// Maximum total size of the request bodies in memory, in bytes. Those up to 16 KiB have as much again. Further bodies
+    /// are read when others are done. Default: 256 MiB.
     pub bodies_bytes_max: u32,
     /// How long a blocking query without `?wait` waits. Default: 5 minutes.
     pub wait_default: Duration,

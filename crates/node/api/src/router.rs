@@ -5,11 +5,12 @@ use std::time::Instant;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use http_server::{Request, Response, Service, ServiceResponse, StatusCode};
+use http_server::{
+    BodyBudget, BodyPermit, Request, Response, Service, ServiceResponse, StatusCode,
+};
 use locks::RwLock;
 use model::Text;
 use rpc::Source;
-use tokio::sync::Semaphore;
 
 use crate::call::query_string::QueryString;
 use crate::call::{Call, ResponseFuture, blocking, parameters, unsupported};
@@ -34,9 +35,6 @@ use latency::{Latencies, Timer};
 use routes::Policy::{Read, Stream, Write};
 use routes::{KV_PREFIX, ROUTES, RouteMatch, find_route};
 
-/// Maximum size of a body that needs no permits. The limit of connections bounds the memory for these.
-const SMALL_BODY: usize = 16 * 1024;
-
 /// The HTTP API. Created by [`service`](crate::service); clones share all state.
 #[derive(Debug, Clone)]
 pub struct Router {
@@ -45,8 +43,7 @@ pub struct Router {
     agent_name: Text,
     headers: Arc<RwLock<Headers>>,
     latencies: Arc<Latencies>,
-    /// Limits the total size of large request bodies in memory. One permit is one byte.
-    body_permits: Arc<Semaphore>,
+    bodies: BodyBudget,
     compressor: Compressor,
 }
 
@@ -75,7 +72,7 @@ impl Router {
             agent_name: format!("{}.{}", agent.node(), agent.datacenter()).into(),
             headers: Arc::new(RwLock::new(response_headers(&config.response_headers, agent))),
             latencies: Arc::new(Latencies::new(agent.node())),
-            body_permits: Arc::new(Semaphore::new(config.bodies_bytes_max as usize)),
+            bodies: BodyBudget::new(config.bodies_bytes_max),
             compressor: Compressor::new(),
             api: Arc::new(api),
         }
@@ -92,10 +89,7 @@ impl Router {
         {
             return response;
         }
-        let body = request.take_body();
-        // A chunked body may be as large as the limit.
-        let length = body.length().and_then(|length| usize::try_from(length).ok());
-        let length = length.unwrap_or(usize::MAX).min(self.api.config.json_bytes_max);
+        let mut body = request.take_body();
         // The HTTP server has validated the escapes, so this doesn't fail.
         let Some(path) = percent::decode(request.path(), Part::Path) else {
             return Response::new(StatusCode::BAD_REQUEST).into();
@@ -125,6 +119,8 @@ impl Router {
             }
         };
         let route = &ROUTES[index];
+        let body_permit =
+            if matches!(route.policy, Write) { body.charge_to(&self.bodies) } else { None };
         let timer = self.latencies.timer(index, request.method(), began);
         let response = if let Some(text) = disabled_message(&self.api, &path) {
             Response::text(StatusCode::UNAUTHORIZED, text).into()
@@ -162,10 +158,8 @@ impl Router {
                 ServiceResponse::LongPoll(self.finish(timer, response))
             }
             (ResponseFuture::Pending(response), Write) => {
-                let response = rpc::with_source(
-                    self.source(&request),
-                    self.with_body_permit(length, response),
-                );
+                let response =
+                    rpc::with_source(self.source(&request), holding(body_permit, response));
                 ServiceResponse::Deferred(self.finish(timer, response))
             }
             (ResponseFuture::Pending(response), Stream) => {
@@ -185,25 +179,6 @@ impl Router {
     /// Returns the client that the writes of this request count for.
     fn source(&self, request: &Request) -> Source {
         Source::of_client(&self.agent_name, request.peer().map(|peer| peer.ip()))
-    }
-
-    /// Delays a handler until the permits for a body of this length are available.
-    fn with_body_permit(
-        &self,
-        length: usize,
-        response: BoxFuture<'static, Response>,
-    ) -> BoxFuture<'static, Response> {
-        if length <= SMALL_BODY {
-            return response;
-        }
-        let permits = Arc::clone(&self.body_permits);
-        let length = u32::try_from(length).unwrap_or(u32::MAX);
-        let length = length.min(self.api.config.bodies_bytes_max);
-        Box::pin(async move {
-            // This fails only if the semaphore is closed, which never happens.
-            let _permit = permits.acquire_many_owned(length).await;
-            response.await
-        })
     }
 
     /// Adds the configured headers to a response and records its latency.
@@ -229,6 +204,15 @@ impl Router {
         let headers = self.headers.read();
         Arc::clone(&headers)
     }
+}
+
+/// Keeps the permit of a request's body until its handler has ended.
+fn holding(
+    permit: Option<Arc<BodyPermit>>,
+    response: BoxFuture<'static, Response>,
+) -> BoxFuture<'static, Response> {
+    let Some(permit) = permit else { return response };
+    Box::pin(response.inspect(move |_| drop(permit)))
 }
 
 /// The text of the 401 response if the feature of this path is disabled.

@@ -126,15 +126,18 @@ impl Copies {
         file: Option<CopiesFile>,
         token: Box<dyn Fn() -> Text + Send + Sync>,
         host: Box<dyn Host>,
+        memory: model::MemoryShares,
     ) -> Self {
-        let table = file.as_ref().map(|it| it.load(&token())).unwrap_or_default();
+        let mut table = file.as_ref().map(|it| it.load(&token())).unwrap_or_default();
+        table.memory = memory;
         let state = Mutex::new(State { table, outage: None });
         Self(Arc::new(Shared { state, contact: Contact::default(), host, token, file }))
     }
 
     /// Creates copies in memory, for a server without an agent that always uses this token.
     pub fn without_agent(token: Text) -> Self {
-        Self::open(None, Box::new(move || token.clone()), Box::new(NoAgent))
+        let memory = model::MemoryShares::default();
+        Self::open(None, Box::new(move || token.clone()), Box::new(NoAgent), memory)
     }
 
     /// Returns the stale answers of the present outage, if there are any.

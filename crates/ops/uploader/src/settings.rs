@@ -58,6 +58,8 @@ pub struct Continuous {
     pub flush_interval: Duration,
     /// For how long every point can be restored. Default: 168 h.
     pub retain: Duration,
+    /// The size from which the changes that wait for a store are uploaded at once. Default: 8 MiB.
+    pub batch_bytes: usize,
 }
 
 impl Continuous {
@@ -68,7 +70,11 @@ impl Continuous {
 
 impl Default for Continuous {
     fn default() -> Self {
-        Self { flush_interval: Duration::from_secs(2), retain: Duration::from_secs(168 * 60 * 60) }
+        Self {
+            flush_interval: Duration::from_secs(2),
+            retain: Duration::from_secs(168 * 60 * 60),
+            batch_bytes: 8 << 20,
+        }
     }
 }
 

@@ -20,7 +20,12 @@ fn unfinished_messages_are_bounded_in_number_length_and_sum() {
     let mut assembly = Assembler::new(60, Arc::clone(&room));
     assembly.add_part(1, &[1; 60]).unwrap();
     assert_eq!(assembly.add_part(1, &[1]), Err(FrameError::MessageTooLong(60)));
-    assert_eq!(assembly.add_part(2, &[2; 50]), Err(FrameError::BudgetExceeded));
+    for part in [&[2; 30][..], &[2; 20], &[2]] {
+        assembly.add_part(2, part).unwrap();
+    }
+    assert_eq!(room.taken(), 61);
+    assert_eq!(assembly.finish(2, &[2]), Err(FrameError::BudgetExceeded));
+    assert_eq!(assembly.finish(2, &[4]), Ok(vec![4]));
     assert_eq!(assembly.finish(3, &[3; 61]), Err(FrameError::MessageTooLong(60)));
     drop(assembly);
     assert_eq!(room.taken(), 0);

@@ -116,6 +116,22 @@ async fn a_small_read_overtakes_a_long_response() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_request_beyond_the_memory_for_incomplete_ones_is_refused_alone() {
+    let mut peer = Peer::connect(0, async {}).await;
+    let mut bytes = Vec::new();
+    for kind in [Kind::RequestPart, Kind::RequestPart, Kind::Request] {
+        frame::append(&mut bytes, Frame { kind, id: 1, payload: &[0; 100] });
+    }
+    peer.stream.write_all(&bytes).await.unwrap();
+    peer.request(2, 0).await;
+    for (id, result) in [(1, Err(ServerError::Failed(Limit::RequestBytes.error()))), (2, keys(0))] {
+        let mut expected = Vec::new();
+        Reply::new(result).write(Some(&mut expected), usize::MAX).unwrap();
+        assert_eq!(peer.receive().await, (Kind::Response, id, expected));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_slow_peer_receives_many_long_responses() {
     let mut peer = Peer::connect(1100, async {}).await;
     let mut pending = PARTIAL_MAX + 2;

@@ -9,10 +9,13 @@ use state::View;
 use super::generations::Generations;
 
 /// The accessors by the address of their row, which each entry keeps from being reused.
-#[derive(Default)]
 pub(super) struct AccessorCache(Mutex<Generations<usize, (Weak<AclToken>, Uuid)>>);
 
 impl AccessorCache {
+    pub(super) fn new(bytes_max: usize) -> Self {
+        Self(Mutex::new(Generations::new(bytes_max)))
+    }
+
     /// Returns the accessor of a token.
     pub(super) fn get(&self, row: &Arc<AclToken>) -> Uuid {
         if let Some(details) = &row.details {

@@ -5,14 +5,11 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The maximum bytes of rule text per generation. A compiled policy is a few times larger.
-pub(super) const GENERATION_MAX: usize = 16 * 1024 * 1024;
-
 /// How long a generation takes new entries. Without this limit, deleted tokens would stay until the cache is full.
 const GENERATION_AGE_MAX: Duration = Duration::from_secs(5 * 60);
 
-/// The bytes charged per entry in addition to its rule text.
-const ENTRY_OVERHEAD: usize = 256;
+/// The memory of an entry in the tree, with the allocation of a row that a weak pointer keeps.
+const ENTRY_OVERHEAD: usize = 384;
 
 /// Recently used values with their sizes.
 ///
@@ -23,16 +20,18 @@ pub(super) struct Generations<K, V> {
     pub(super) old: BTreeMap<K, (V, usize)>,
     /// The size of the young generation, in bytes.
     pub(super) size: usize,
+    /// The most that it may grow to. A larger entry is a generation of its own.
+    size_max: usize,
     young_since: Instant,
 }
 
-impl<K, V> Default for Generations<K, V> {
-    fn default() -> Self {
-        Self { young: BTreeMap::new(), old: BTreeMap::new(), size: 0, young_since: Instant::now() }
-    }
-}
-
 impl<K: Ord, V> Generations<K, V> {
+    /// Creates a cache whose generations take so many bytes together.
+    pub(super) fn new(bytes_max: usize) -> Self {
+        let (young, old) = (BTreeMap::new(), BTreeMap::new());
+        Self { young, old, size: 0, size_max: bytes_max / 2, young_since: Instant::now() }
+    }
+
     /// Returns what `read` takes from a value. It returns `None` for an outdated one.
     pub(super) fn find<T>(&mut self, key: &K, read: impl FnOnce(&V) -> Option<T>) -> Option<T> {
         if let Some((value, _)) = self.young.get(key) {
@@ -44,11 +43,13 @@ impl<K: Ord, V> Generations<K, V> {
         Some(found)
     }
 
+    /// Adds a value that keeps `size` bytes of memory alive.
     pub(super) fn insert(&mut self, key: K, value: V, size: usize) {
-        if self.size + size + ENTRY_OVERHEAD > GENERATION_MAX
+        if self.size + size + ENTRY_OVERHEAD > self.size_max
             || self.young_since.elapsed() > GENERATION_AGE_MAX
         {
-            *self = Self { old: std::mem::take(&mut self.young), ..Self::default() };
+            self.old = std::mem::take(&mut self.young);
+            (self.size, self.young_since) = (0, Instant::now());
         }
         self.size += size + ENTRY_OVERHEAD;
         self.young.insert(key, (value, size));
@@ -61,7 +62,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn under_churn_only_used_and_recent_entries_stay() {
-        let mut cache = Generations::default();
+        let mut cache = Generations::new(1 << 20);
         cache.insert(0, (), 0);
         for minute in 1..=60 {
             tokio::time::advance(Duration::from_secs(60)).await;

@@ -10,7 +10,6 @@ use specs::Acl;
 use super::generations::Generations;
 
 /// The policies of recently used tokens.
-#[derive(Default)]
 pub(crate) struct PolicyCache(Mutex<Generations<RowAddress, CachedPolicy>>);
 
 /// The cache key: the memory address of a token's row. Rows are immutable and each entry keeps its
@@ -25,6 +24,10 @@ struct CachedPolicy {
 }
 
 impl PolicyCache {
+    pub(super) fn new(bytes_max: usize) -> Self {
+        Self(Mutex::new(Generations::new(bytes_max)))
+    }
+
     /// Returns the permissions of a client token, compiling its rules on a miss.
     pub(crate) async fn get(
         &self,
@@ -57,7 +60,9 @@ impl PolicyCache {
             default_policy,
             permissions: permissions.clone(),
         };
-        self.generations().insert(row_address(row), cached, row.rules.len());
+        let compiled_bytes = permissions.as_ref().map_or(0, Permissions::memory_bytes);
+        let size = compiled_bytes + row.rules.heap_bytes() + row.name.heap_bytes();
+        self.generations().insert(row_address(row), cached, size);
         permissions
     }
 
@@ -99,7 +104,8 @@ mod tests {
     use model::{Access, Resource, Text, TokenKind};
 
     use super::*;
-    use crate::access::generations::GENERATION_MAX;
+
+    const BYTES_MAX: usize = 32 << 20;
 
     fn token(rules: &str) -> Arc<AclToken> {
         Arc::new(AclToken {
@@ -116,7 +122,7 @@ mod tests {
 
     #[tokio::test]
     async fn each_row_has_its_own_policy() {
-        let policies = PolicyCache::default();
+        let policies = PolicyCache::new(BYTES_MAX);
         let reader = token(r#"key "a" { policy = "read" }"#);
         let writer = token(r#"key "a" { policy = "write" }"#);
         for _ in 0..3 {
@@ -133,7 +139,7 @@ mod tests {
     #[tokio::test]
     async fn stored_rules_of_later_releases_keep_working_and_are_logged_once() {
         let log = testkit::Log::begin("server::access");
-        let policies = PolicyCache::default();
+        let policies = PolicyCache::new(BYTES_MAX);
         let stored = token(r#"key "a" { policy = "read" } key_prefix "b" { policy = "read" }"#);
         for _ in 0..3 {
             let permissions = policies.get(&stored, &deny()).await.unwrap();
@@ -149,14 +155,14 @@ mod tests {
 
     #[tokio::test]
     async fn a_changed_default_policy_applies_to_a_cached_row() {
-        let (policies, row) = (PolicyCache::default(), token(""));
+        let (policies, row) = (PolicyCache::new(BYTES_MAX), token(""));
         assert!(!policies.get(&row, &Acl::default()).await.unwrap().denies_by_default());
         assert!(policies.get(&row, &deny()).await.unwrap().denies_by_default());
     }
 
     #[tokio::test]
     async fn invalid_rules_are_rejected() {
-        let policies = PolicyCache::default();
+        let policies = PolicyCache::new(BYTES_MAX);
         let broken = token(r#"key "a" { policy = "nope" }"#);
         for _ in 0..2 {
             let error = policies.get(&broken, &Acl::default()).await.unwrap_err();
@@ -169,14 +175,14 @@ mod tests {
 
     #[tokio::test]
     async fn the_cache_is_bounded_and_keeps_used_entries() {
-        let policies = PolicyCache::default();
+        let policies = PolicyCache::new(BYTES_MAX);
         let long = "#".repeat(1024 * 1024);
         let used = token(r#"key "a" { policy = "read" }"#);
         for _ in 0..100 {
             policies.get(&token(&long), &deny()).await.unwrap();
             policies.get(&used, &deny()).await.unwrap();
             let generations = policies.generations();
-            assert!(generations.size <= GENERATION_MAX);
+            assert!(generations.size <= BYTES_MAX / 2);
             assert!(generations.young.len() + generations.old.len() <= 40);
             assert!(generations.young.contains_key(&row_address(&used)));
         }

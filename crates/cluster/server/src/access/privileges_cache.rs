@@ -23,11 +23,9 @@ pub(super) struct Scope {
 type Compiled = Result<Permissions, Error>;
 
 /// The permissions of recently used tokens.
-#[derive(Default)]
 pub(super) struct PrivilegesCache(Mutex<Entries>);
 
 /// Rows are immutable and identified by their addresses, which the entries keep from being reused.
-#[derive(Default)]
 struct Entries {
     by_token: Generations<(usize, Text), TokenEntry>,
     by_sources: Generations<SourcesKey, (RuleSources, Compiled)>,
@@ -54,6 +52,12 @@ fn token_key(row: &Arc<AclToken>, scope: &Scope) -> (usize, Text) {
 }
 
 impl PrivilegesCache {
+    pub(super) fn new(bytes_max: usize) -> Self {
+        let (by_token, by_sources) =
+            (Generations::new(bytes_max / 2), Generations::new(bytes_max / 2));
+        Self(Mutex::new(Entries { by_token, by_sources }))
+    }
+
     /// Returns the cached permissions of a token, if they are those in `view`.
     pub(super) fn get(&self, view: &View, row: &Arc<AclToken>, scope: &Scope) -> Option<Compiled> {
         self.entries().by_token.find(&token_key(row, scope), |entry| {
@@ -74,7 +78,6 @@ impl PrivilegesCache {
         version_8: bool,
     ) -> Compiled {
         let sources = view.rule_sources(privileges, &scope.datacenter);
-        let size = sources.size();
         let shared = self.compile(sources, scope.default_policy, version_8).await;
         let permissions = shared.map(|it| acl::with_accessor(it, row));
         let entry = TokenEntry {
@@ -84,6 +87,8 @@ impl PrivilegesCache {
             default_policy: scope.default_policy,
             permissions: permissions.clone(),
         };
+        // The entry may outlive that of its sources, with which it shares the rules.
+        let size = permissions.as_ref().map_or(0, Permissions::memory_bytes);
         self.entries().by_token.insert(token_key(row, scope), entry, size);
         permissions
     }
@@ -103,9 +108,13 @@ impl PrivilegesCache {
         if let Some(compiled) = cached {
             return compiled;
         }
-        let (size, input) = (sources.size(), sources.clone());
-        let compiled =
-            super::parsing(size, move || compile(&input, default_policy, version_8)).await;
+        let input = sources.clone();
+        let work = move || compile(&input, default_policy, version_8);
+        let compiled = super::parsing(sources.size(), work).await;
+        // The key has a copy of the identities.
+        let key_bytes = size_of_val(&*key.policies) + key.identities.len() * 2 * size_of::<Rule>();
+        let compiled_bytes = compiled.as_ref().map_or(0, Permissions::memory_bytes);
+        let size = key_bytes + sources.memory_bytes() + compiled_bytes;
         self.entries().by_sources.insert(key, (sources, compiled.clone()), size);
         compiled
     }
@@ -125,4 +134,28 @@ fn compile(sources: &RuleSources, default_policy: DefaultPolicy, version_8: bool
         // Agents would apply their down policy to an internal error.
         Error::Invalid(error.to_string())
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use model::{Access, Resource};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn short_rules_count_with_their_compiled_size() {
+        let cache = PrivilegesCache::new(1 << 20);
+        for number in 0..2000 {
+            let name = format!("web-{number}");
+            let rules = [Resource::Service, Resource::Node]
+                .map(|resource| Rule::exact(resource, name.as_str(), Access::Write));
+            let sources = RuleSources { identities: rules.into(), ..RuleSources::default() };
+            let compiled = cache.compile(sources, DefaultPolicy::Deny, true).await.unwrap();
+            assert!(compiled.allows(Resource::Service, name.as_bytes(), Access::Write));
+        }
+        // Each has five nodes of B-trees, of at least 290 bytes, in half of the cache.
+        let by_sources = &cache.entries().by_sources;
+        let count = by_sources.young.len() + by_sources.old.len();
+        assert!((100..=(512 << 10) / (5 * 290)).contains(&count), "{count}");
+    }
 }

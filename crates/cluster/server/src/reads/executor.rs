@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use locks::Mutex;
-use model::{Error, Index, Permissions, ReadRequest, ReadResponse};
+use model::{Buffer, Error, Index, MemoryShares, Permissions, ReadRequest, ReadResponse};
 use scheduler::{Priority, backlog};
 use state::{IndexedResponse, ReadContext, RowBudget, StoreReader, Subscription, View, WatchSet};
 use tokio::sync::Semaphore;
@@ -38,8 +38,8 @@ pub(crate) struct ReadExecutor {
 }
 
 /// The wait of the longest reads for the backlog.
-#[derive(Default)]
 struct BacklogWait {
+    rows_max: usize,
     full_since: Mutex<Option<Instant>>,
 }
 
@@ -68,14 +68,14 @@ pub(crate) enum Outcome {
 }
 
 impl ReadExecutor {
-    pub(crate) fn new(state: StoreReader, rows_max: usize) -> Self {
+    pub(crate) fn new(state: StoreReader, rows_max: usize, memory: MemoryShares) -> Self {
         Self {
             state,
             rows_max,
             longest_inline: AtomicUsize::new(0),
             filter_permits: Arc::new(Semaphore::new(1)),
             longest_permits: Arc::new(Semaphore::new(LONGEST_READS_MAX)),
-            backlog: Arc::default(),
+            backlog: Arc::new(BacklogWait::new(memory)),
             recent_matches: Arc::default(),
         }
     }
@@ -152,12 +152,20 @@ impl ReadExecutor {
 }
 
 impl BacklogWait {
+    fn new(memory: MemoryShares) -> Self {
+        let rows_max = memory.bytes(Buffer::HeldLists) / backlog::ROW_BYTES;
+        Self { rows_max, full_since: Mutex::default() }
+    }
+
     /// Waits while too many rows are held. Once that has lasted for the timeout, reads fail at once.
     async fn until_short(&self) -> Result<(), Error> {
         let full_since = || self.full_since.lock();
         let waited = full_since().get_or_insert_with(Instant::now).elapsed();
-        if timeout(BACKLOG_TIMEOUT.saturating_sub(waited), backlog::until_short()).await.is_err() {
-            let rows = backlog::ROWS_MAX;
+        let rows = self.rows_max;
+        if timeout(BACKLOG_TIMEOUT.saturating_sub(waited), backlog::until_short(rows))
+            .await
+            .is_err()
+        {
             return Err(Error::Busy(format!("{rows} rows of long lists wait for slow clients")));
         }
         *full_since() = None;
@@ -213,7 +221,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_suspended_read_does_not_stall_the_others() {
         let store = state::Store::new();
-        let executor = ReadExecutor::new(store.reader(), 1);
+        let executor = ReadExecutor::new(store.reader(), 1, MemoryShares::default());
         let read = || {
             let expression = "Node == a".into();
             let request = model::MatchingServices { expression, ..Default::default() }.into();
@@ -239,8 +247,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn long_reads_fail_while_slow_clients_hold_too_many_rows() {
-        let wait = BacklogWait::default();
-        let (held, started) = (backlog::hold(backlog::ROWS_MAX), Instant::now());
+        let wait = BacklogWait::new(MemoryShares::default());
+        let (held, started) = (backlog::hold(8_388_608), Instant::now());
         // Only the first one waits.
         for _ in 0..2 {
             assert!(matches!(wait.until_short().await, Err(Error::Busy(_))));

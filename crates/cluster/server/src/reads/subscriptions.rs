@@ -49,14 +49,8 @@ impl Subscriptions {
         resolver: Arc<Resolver>,
         recent_matches: Arc<RecentMatches>,
     ) -> Self {
-        Self {
-            local,
-            leadership,
-            resolver,
-            recent_matches,
-            feeds: Feeds::default(),
-            rights: Rights::default(),
-        }
+        let feeds = Feeds::new(local.config.capacity.shares().bytes(model::Buffer::Feeds));
+        Self { local, leadership, resolver, recent_matches, feeds, rights: Rights::default() }
     }
 }
 

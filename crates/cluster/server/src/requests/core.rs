@@ -107,7 +107,11 @@ impl Core {
         ));
         let snapshots = Arc::new(Snapshots::new());
         let comparisons = Arc::<Comparisons>::default();
-        let reads = ReadExecutor::new(local.state.clone(), local.config.step_rows_max);
+        let reads = ReadExecutor::new(
+            local.state.clone(),
+            local.config.step_rows_max,
+            local.config.capacity.shares(),
+        );
         Self {
             acls: Acls::new(
                 local.clone(),

@@ -52,6 +52,12 @@ impl Restriction {
 }
 
 impl PartlyEnforced {
+    /// Returns an estimate of the memory that it takes.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        let names = self.restrictions.iter().map(|restriction| restriction.rule.name.heap_bytes());
+        self.policy.memory_bytes() + size_of_val(&*self.restrictions) + names.sum::<usize>()
+    }
+
     /// Merges enforced rules with unenforced ones, each of which comes with the name of its policy.
     ///
     /// A name gets the widest access that enforcing any subset of the unenforced policies would give it. So a policy's own

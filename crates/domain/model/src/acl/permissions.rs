@@ -193,6 +193,16 @@ impl Permissions {
         })))
     }
 
+    /// Returns an estimate of the memory that its rules take. Clones share it.
+    pub fn memory_bytes(&self) -> usize {
+        let Some(limits) = &self.0 else { return 0 };
+        let rules = match &limits.rules {
+            Rules::Enforced(policy) => policy.memory_bytes(),
+            Rules::PartlyEnforced(rules, _) => rules.memory_bytes(),
+        };
+        size_of::<Limits>() + rules
+    }
+
     /// Returns the error for a token that is denied everything because it can't be resolved.
     pub fn unresolved_denial(&self) -> Option<Error> {
         self.unresolved_error().filter(|_| self.denies_by_default())

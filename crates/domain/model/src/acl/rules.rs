@@ -204,6 +204,21 @@ impl Policy {
         Self { rules: rules.collect(), exact, default_access, is_merged: false }
     }
 
+    /// Returns an estimate of the memory that it takes.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        // A node of these B-trees has room for 11 entries of 25 bytes, and holds 6 after a split.
+        let tree_bytes = |entries: usize| entries.div_ceil(6) * 320;
+        let mut bytes = size_of::<Self>() + tree_bytes(self.rules.len());
+        for rule in self.rules.values().flat_map(|rules| &rules.0) {
+            bytes += size_of::<PrefixRule>() + rule.prefix.heap_bytes();
+        }
+        bytes += tree_bytes(self.exact.len());
+        for names in self.exact.values() {
+            bytes += tree_bytes(names.len()) + names.keys().map(Text::heap_bytes).sum::<usize>();
+        }
+        bytes
+    }
+
     /// Returns the targets of the rules that cover all of `target`, the most specific first.
     pub(crate) fn matching<'a>(&'a self, target: Target<'a>) -> impl Iterator<Item = Target<'a>> {
         let (resource, name, is_prefix) = target;

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use model::Text;
+use model::{Buffer, MemoryShares, Text};
 use serde::{Deserialize, Serialize};
 
 use super::answers::{Answer, Answers, RECENT};
@@ -12,7 +12,7 @@ use crate::lookup::Lookup;
 /// The most names.
 pub(super) const NAMES_MAX: usize = 32_768;
 
-/// The most memory of all answers, in bytes.
+/// The most memory of all answers on any machine, and the largest file, in bytes.
 pub(super) const BYTES_MAX: usize = 64 << 20;
 
 /// A name, in one form for all of its spellings.
@@ -93,6 +93,8 @@ struct Entry {
 pub(super) struct Table {
     entries: HashMap<Key, Entry>,
     bytes: usize,
+    /// Limits `bytes`.
+    pub(super) memory: MemoryShares,
     /// The token to which the servers have given the answers.
     pub(super) token: Text,
     /// The cluster that has given them, if that is known.
@@ -124,7 +126,7 @@ impl Table {
         entry.answers.add(answer);
         self.bytes += entry.answers.size();
         self.note(Unsaved::Answers);
-        if self.entries.len() > NAMES_MAX || self.bytes > BYTES_MAX {
+        if self.entries.len() > NAMES_MAX || self.bytes > self.memory.bytes(Buffer::DnsCopies) {
             self.evict(now);
         }
     }
@@ -142,8 +144,9 @@ impl Table {
         let mut ranked = Vec::from_iter(self.entries.iter().map(|(key, it)| (rank(it), key, it)));
         ranked.sort_unstable_by_key(|(rank, key, _)| (*rank, *key));
         let (mut names, mut bytes) = (self.entries.len(), self.bytes);
+        let bytes_max = self.memory.bytes(Buffer::DnsCopies);
         let evicted = ranked.into_iter().take_while(|(_, _, entry)| {
-            let is_full = names > NAMES_MAX / 8 * 7 || bytes > BYTES_MAX / 8 * 7;
+            let is_full = names > NAMES_MAX / 8 * 7 || bytes > bytes_max / 8 * 7;
             (names, bytes) = (names - 1, bytes - entry.answers.size());
             is_full
         });

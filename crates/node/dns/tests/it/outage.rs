@@ -61,7 +61,8 @@ impl Agent {
         let file = file.map(|path| CopiesFile { path: path.to_owned(), cluster: Vec::new() });
         let holder = machine.clone();
         let token = Box::new(move || holder.0.lock().token.clone());
-        let copies = Copies::open(file, token, Box::new(machine.clone()));
+        let copies =
+            Copies::open(file, token, Box::new(machine.clone()), model::MemoryShares::default());
         let (stop, stopped) = oneshot::channel();
         let settings = watch::channel(config.clone()).1;
         let upkeep = copies.clone().run(settings, catalog.cluster(), stopped.map(drop).boxed());

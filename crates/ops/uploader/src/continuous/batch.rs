@@ -9,9 +9,6 @@ use tokio::time::Instant;
 
 use super::source::Page;
 
-/// The size at which a batch takes no further page.
-const BYTES_MAX: usize = 8 << 20;
-
 /// How long changes of sessions and checks wait for another change.
 const LAZY_DELAY: Duration = Duration::from_secs(60);
 
@@ -37,11 +34,13 @@ pub(super) struct Batch {
     stored: Index,
     pages: VecDeque<(Page, Instant)>,
     bytes: usize,
+    /// The size at which it takes no further page.
+    bytes_max: usize,
 }
 
 impl Batch {
-    pub(super) fn new(start: Cursor, stored: Index) -> Self {
-        Self { start, stored, pages: VecDeque::new(), bytes: 0 }
+    pub(super) fn new(start: Cursor, stored: Index, bytes_max: usize) -> Self {
+        Self { start, stored, pages: VecDeque::new(), bytes: 0, bytes_max }
     }
 
     pub(super) fn start(&self) -> Cursor {
@@ -59,7 +58,7 @@ impl Batch {
 
     /// Returns whether it takes no further page. The rest of a large record is read while it is uploaded.
     pub(super) fn is_full(&self) -> bool {
-        self.bytes >= BYTES_MAX || self.end().position != Cursor::END
+        self.bytes >= self.bytes_max || self.end().position != Cursor::END
     }
 
     /// Returns whether further records can't bring the upload forward.
@@ -129,13 +128,15 @@ mod tests {
 
     use super::*;
 
+    const BYTES_MAX: usize = 1000;
+
     fn cursor(index: Index) -> Cursor {
         Cursor::after(Uuid::nil(), RecordId { index, time_ms: index })
     }
 
     /// Reads one page per second: `k` changes a key, `s` a session, `b` is big, and `p` the first part of a record.
     fn batch(pages: &str, began: Instant) -> Batch {
-        let mut batch = Batch::new(cursor(0), 0);
+        let mut batch = Batch::new(cursor(0), 0, BYTES_MAX);
         for (index, kind) in (1..).zip(pages.chars()) {
             let page = Page {
                 records: vec![0; if kind == 'b' { BYTES_MAX } else { 1 }],

@@ -83,7 +83,7 @@ impl<'a, 's> Follower<'a, 's> {
         let stop = self.stop.clone();
         while let Some((start, was_leading)) = unless_stopped(&stop, Box::pin(self.search())).await
         {
-            let batch = Batch::new(start.cursor, start.stored);
+            let batch = Batch::new(start.cursor, start.stored, self.backup.rules.batch_bytes);
             let mut run = Run { start, batch, has_more: false, refusal: None };
             Box::pin(self.follow(&mut run, was_leading)).await;
             self.stored = Some(run.batch.start());

@@ -63,7 +63,8 @@ pub(super) async fn open(
         role: node.role.clone(),
         gossip: node.gossip.clone(),
     };
-    let open = move || Copies::open(file, Box::new(move || token.get()), Box::new(host));
+    let memory = super::process::memory::shares(matches!(node.role, Role::Server(_)));
+    let open = move || Copies::open(file, Box::new(move || token.get()), Box::new(host), memory);
     let opened = tokio::task::spawn_blocking(open).await;
     opened.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
 }

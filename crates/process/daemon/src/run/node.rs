@@ -128,6 +128,8 @@ impl Node {
         let barred = enrolled.as_ref().map(|it| revocations::barred(it, &[])).unwrap_or_default();
         revocations::enforce(tls, &barred, &server::TrustTable::default());
         // Bind first: a port in use is the most likely failure.
+        let body_bytes_max = super::reports::describe::api_limits(settings).json_bytes_max;
+        let rpc_config = super::process::memory::limit_rpc(rpc_config, body_bytes_max);
         let listener = bind_rpc(settings, rpc_config, &workers)?;
         let mut tags = lan_tags(settings, identity, reported);
         tags.extend(revocations::holder_tag(settings, enrolled.as_ref())?);

@@ -15,6 +15,13 @@ pub struct CapacityConfig {
     pub max_state_bytes: MaxStateBytes,
 }
 
+impl CapacityConfig {
+    /// Returns the sizes of the caches and buffers for the present memory. Each takes its size when the server starts.
+    pub(crate) fn shares(&self) -> model::MemoryShares {
+        model::MemoryShares::of_server(self.memory.as_ref().and_then(|probe| probe()))
+    }
+}
+
 impl std::fmt::Debug for CapacityConfig {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("CapacityConfig")

@@ -26,9 +26,6 @@ const SPELLINGS_MAX: usize = 64;
 /// The most bytes that are encoded on the event loop.
 const INLINE_BYTES_MAX: usize = 64 << 10;
 
-/// The most memory of all feeds of a server.
-const MEMORY_MAX: usize = 256 << 20;
-
 /// The result of reading a feed.
 pub(super) enum Reading {
     Found(Box<Found>),
@@ -137,12 +134,13 @@ impl Feed {
         }
     }
 
-    /// Returns the changes up to the newest view, if its ACLs have this index.
+    /// Returns the changes up to the newest view, if its ACLs have this index and all feeds fit into `memory_max`.
     pub(super) async fn read(
         self,
         local: &LocalServer,
         request: &ListChanges,
         acl_index: Index,
+        memory_max: usize,
     ) -> Reading {
         let mut state = Arc::clone(&self.0).lock_owned().await;
         // Taken under the lock, so the list never goes back.
@@ -181,7 +179,7 @@ impl Feed {
             let work = move || (state.update(&request, &view, &mut basis, effort), state);
             (found, state) = Box::pin(scheduler::offload(Priority::Low, work)).await;
         }
-        let fits = state.count_memory() <= MEMORY_MAX;
+        let fits = state.count_memory() <= memory_max;
         let update = found.ok().filter(|update| fits && update.bytes <= LIST_BYTES_MAX);
         let (Some(update), Some(read), Some(list)) = (update, &state.read, &state.list) else {
             scheduler::drop_in_background((state.list.take(), state.read.take()));

@@ -28,11 +28,11 @@ const IDLE_MAX: Duration = Duration::from_secs(60);
 /// The time between two searches for unused feeds.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 
-#[derive(Default)]
 pub(super) struct Feeds {
     table: Mutex<Table>,
     /// The memory of all feeds, which they keep up to date.
     memory: Arc<AtomicUsize>,
+    memory_max: usize,
     added: Notify,
 }
 
@@ -50,6 +50,11 @@ struct Slot {
 }
 
 impl Feeds {
+    /// Creates the feeds of a server, which may take so many bytes together.
+    pub(super) fn new(memory_max: usize) -> Self {
+        Self { table: Mutex::default(), memory: Arc::default(), memory_max, added: Notify::new() }
+    }
+
     fn lock(&self) -> MutexGuard<'_, Table> {
         self.table.lock()
     }
@@ -71,7 +76,7 @@ impl Feeds {
             let Some(feed) = self.find(&request.query, selection, &Permissions::unlimited()) else {
                 return Reading::Declined;
             };
-            match feed.read(local, request, acl_index).await {
+            match feed.read(local, request, acl_index, self.memory_max).await {
                 // Only those who may write a check see its credentials.
                 Reading::Found(found) if found.has_credentials && !permissions.is_unlimited() => {}
                 // Lookups ignore the case of a service's name, and rules don't.
@@ -84,7 +89,7 @@ impl Feeds {
             }
         }
         match self.find(&request.query, selection, permissions) {
-            Some(feed) => feed.read(local, request, acl_index).await,
+            Some(feed) => feed.read(local, request, acl_index, self.memory_max).await,
             None => Reading::Declined,
         }
     }

@@ -124,6 +124,9 @@ async fn save(
     let (stores, destinations): (Vec<_>, _) = opened.into_iter().unzip();
     let (defaults, continuous) = (engine::Settings::default(), Continuous::default());
     let retain = rules.continuous_retain.unwrap_or(continuous.retain);
+    // An upload holds several copies of its records.
+    let queue_bytes = crate::run::process::memory::shares(true).bytes(model::Buffer::JournalQueue);
+    let batch_bytes = continuous.batch_bytes.min(queue_bytes / 4);
     let ends = host.backups.timeline_ends().unwrap_or_default();
     let retired = host.backups.retired_recipients();
     let predecessors = (ends.len() > 1 && !recipients.is_empty())
@@ -133,7 +136,7 @@ async fn save(
         recipients: recipients.iter().map(|it| it.parse()).collect::<Result<_, _>>()?,
         predecessors,
         destinations,
-        continuous: Some(Continuous { retain, ..continuous }),
+        continuous: Some(Continuous { retain, batch_bytes, ..continuous }),
         heartbeat: host.heartbeat.clone().filter(|_| stores.len() == all.len()),
         ..defaults
     };

@@ -72,6 +72,7 @@ pub(crate) fn http_config(
         connections_max: connections_max.unwrap_or(descriptors_max),
         descriptors_max,
         reserve_size: http_reserve_size(open_files),
+        stream_bytes_max: super::memory::shares(is_server).bytes(model::Buffer::Http2Streams),
         ..http_server::Config::default()
     }
 }

@@ -73,7 +73,10 @@ pub(crate) fn agent_settings(settings: &Settings) -> agent::Settings {
 /// Builds the configuration of the HTTP API.
 pub(crate) fn api_config(settings: &Settings, tokens: &TokenStore) -> api::Config {
     let embedded = settings.api.ui.then_some(crate::console::FILES);
+    let shares = crate::run::process::memory::shares(settings.server.enabled);
     api::Config {
+        bodies_bytes_max: u32::try_from(shares.bytes(model::Buffer::HttpBodies))
+            .unwrap_or(u32::MAX),
         acl_datacenter: settings.acl.server.datacenter.as_str().into(),
         acl_token: tokens.shared(agent::TokenKind::Default),
         response_headers: response_headers(settings),

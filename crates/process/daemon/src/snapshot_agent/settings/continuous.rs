@@ -48,7 +48,7 @@ impl Layers<'_> {
                 "continuous.enabled can't be combined with aws_storage.s3_static_snapshot_name: changes need the earlier snapshots"
             );
         }
-        Ok(Some(Continuous { flush_interval, retain }))
+        Ok(Some(Continuous { flush_interval, retain, ..Continuous::default() }))
     }
 }
 
@@ -65,7 +65,10 @@ mod tests {
         let files = r#"{"continuous": {"enabled": true, "flush_interval": "1m", "retain": "1h"}}"#;
         let (flush_interval, retain) = (Duration::from_millis(100), Duration::from_secs(3600));
         let settings = read(&["-flush-interval=100ms"], files);
-        assert_eq!(settings.continuous, Some(Continuous { flush_interval, retain }));
+        assert_eq!(
+            settings.continuous,
+            Some(Continuous { flush_interval, retain, ..Continuous::default() })
+        );
         let warnings = read(&["-continuous-retain=1h"], "{}").warnings;
         assert_eq!(warnings, ["ignoring continuous.retain: continuous.enabled is false"]);
     }

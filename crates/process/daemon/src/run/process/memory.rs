@@ -1,0 +1,17 @@
+//! The division of the process's memory among its caches and buffers.
+
+use model::{Buffer, MemoryShares};
+use rpc::ListenerConfig;
+
+/// Returns the sizes of the caches and buffers of a server or a client agent in this process.
+pub(crate) fn shares(is_server: bool) -> MemoryShares {
+    let bytes = platform::memory_limit().map(|limit| limit.bytes);
+    if is_server { MemoryShares::of_server(bytes) } else { MemoryShares::of_client(bytes) }
+}
+
+/// Bounds the memory of the requests of other members. One address can still send a request of `request_bytes_max`.
+pub(crate) fn limit_rpc(config: ListenerConfig, request_bytes_max: usize) -> ListenerConfig {
+    // An address may take a quarter, part of which its blocking queries hold.
+    let bytes = shares(true).bytes(Buffer::MemberRequests).max(5 * request_bytes_max);
+    ListenerConfig { request_bytes_max: bytes, partial_bytes_max: bytes / 2, ..config }
+}
