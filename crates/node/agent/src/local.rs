@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use locks::{RwLock, RwLockReadGuard};
-use model::{Access, Check, Resource, Service, Text, TextMap};
+use model::{Access, Check, MemoryShares, Resource, Service, Text, TextMap};
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::acl::Authorization;
@@ -22,6 +22,7 @@ use crate::{Boot, SharedToken};
 
 mod alias;
 mod authorize;
+mod backlog;
 mod differences;
 mod fallback;
 mod files;
@@ -89,6 +90,8 @@ pub struct LocalConfig {
     pub disables_file_scripts: bool,
     /// The configuration shared by all checks.
     pub checks: checks::Config,
+    /// Bounds the memory of the registrations over the API.
+    pub memory: MemoryShares,
     /// Seeds the random generators.
     pub seed: u64,
 }
@@ -153,6 +156,9 @@ pub enum LocalError {
     /// The request is invalid.
     #[error("{0}")]
     Refused(String),
+    /// The catalog or this agent has no room for the registration. Nothing was changed.
+    #[error("{0}")]
+    Full(String),
     /// The id is unknown, and ACLs are enforced or the caller requires it.
     #[error("Unknown {kind} \"{id}\"")]
     Unknown {

@@ -21,6 +21,8 @@ pub(super) struct Catalog {
 pub(super) struct Differences {
     /// The items to update or remove.
     pub(super) items: BTreeSet<Item>,
+    /// The checks among them that the catalog has with another status.
+    pub(super) statuses: BTreeSet<Item>,
     /// The ids of the items to remove.
     pub(super) removals: BTreeMap<Item, Text>,
     /// Services that take their tags from the catalog (`EnableTagOverride`).
@@ -66,6 +68,9 @@ pub(super) fn compare(state: &State, catalog: &Catalog) -> Differences {
         let remote = checks.remove(key);
         if remote.is_none_or(|remote| !is_same_check(state, local_check, remote)) {
             differences.items.insert(Item::Check(key.clone()));
+        }
+        if remote.is_some_and(|remote| remote.status != local_check.check.status) {
+            differences.statuses.insert(Item::Check(key.clone()));
         }
         // The token of a check that has moved may not replace its former entry, so that is removed first.
         if let Some(remote) = remote

@@ -13,13 +13,15 @@ use model::{
 use super::state::{Item, LocalCheck, Requester, State};
 use super::sync::Push;
 
-/// What the agent's token does for a check whose own token was denied.
+/// What the agent's token does for a check whose own update was denied, or had no room.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fallback {
     /// It registers the check, which belongs to the node.
     Register,
     /// It sets the status and the output of the check in the catalog.
     Report,
+    /// It sets the status of the check and removes its output, which needs no room.
+    Status,
     /// It removes the check's service from the catalog.
     Withdraw,
 }
@@ -48,6 +50,11 @@ impl Fallbacks {
     /// Returns the fallback that replaces the next update of a check.
     pub(super) fn next(&self, key: &Text) -> Option<Fallback> {
         self.pending.get(key).copied()
+    }
+
+    /// Replaces the next update of a check.
+    pub(super) fn set(&mut self, key: &Text, fallback: Fallback) {
+        self.pending.insert(key.clone(), fallback);
     }
 
     /// Makes the next update of a check begin with its own token again.
@@ -89,7 +96,7 @@ impl State {
             } else if let Item::Check(key) = item
                 && let Some(fallback) = self.fallback_after(push, key, error)
             {
-                self.fallbacks.pending.insert(key.clone(), fallback);
+                self.fallbacks.set(key, fallback);
                 if fallback == Fallback::Register {
                     retry = Retry::OtherToken;
                 }
@@ -119,11 +126,10 @@ impl State {
         let local_check = self.checks.get(key).filter(|_| !self.removals.contains_key(&item))?;
         let service_key = local_check.check.service_id.to_lowercase();
         let service = Item::Service(service_key.clone());
-        let may_exist = |it: &Item| !self.was_compared || self.fallbacks.in_catalog.contains(it);
         let withdraws = local_check.is_failing()
             && !service_key.is_empty()
             && !self.is_own(&service_key)
-            && may_exist(&service);
+            && self.may_be_in_catalog(&service);
         // Otherwise a new definition's success would count for the address that the catalog still has.
         let is_reportable =
             local_check.check.is_critical() || !self.rejections.contains_key(&service);
@@ -133,12 +139,17 @@ impl State {
             {
                 Some(Fallback::Register)
             }
-            None if may_exist(&item) && is_reportable => Some(Fallback::Report),
+            None if self.may_be_in_catalog(&item) && is_reportable => Some(Fallback::Report),
             // The comparison that follows the agent's next token begins again.
             Some(Fallback::Report) if *error.kind() == Error::AclNotFound => None,
             None | Some(Fallback::Report) => withdraws.then_some(Fallback::Withdraw),
-            Some(Fallback::Register | Fallback::Withdraw) => None,
+            Some(Fallback::Register | Fallback::Status | Fallback::Withdraw) => None,
         }
+    }
+
+    /// Whether the catalog has this item, or has not been read yet.
+    pub(super) fn may_be_in_catalog(&self, item: &Item) -> bool {
+        !self.was_compared || self.fallbacks.in_catalog.contains(item)
     }
 
     /// Returns the command of a fallback.
@@ -164,6 +175,9 @@ impl State {
             }),
             Fallback::Register => register(check, RegistrationMode::SkipUnchanged),
             Fallback::Report => register(check, RegistrationMode::Report),
+            Fallback::Status => {
+                register(Check { output: Text::default(), ..check }, RegistrationMode::Report)
+            }
         };
         Push { fallback: Some(fallback), ..Push::new(command, self.agent_token.get(), vec![cover]) }
     }

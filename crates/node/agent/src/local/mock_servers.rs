@@ -112,6 +112,8 @@ pub(super) struct Inner {
     pub(super) error: Option<Error>,
     /// The token whose writes are denied.
     pub(super) refused: Option<Text>,
+    /// Whether registrations with the notes, output or tag `large` are refused for room.
+    pub(super) is_full: bool,
     /// The delay of writes.
     pub(super) delay: Duration,
     /// Whether the question for the leader gets no response.
@@ -162,6 +164,19 @@ impl Inner {
         }
         if self.refused.as_ref() == Some(token) {
             return Err(Error::PermissionDenied.into_remote());
+        }
+        if let Command::Register(registration) = command
+            && self.is_full
+        {
+            let tags =
+                registration.service.iter().flat_map(|service| service.tags.iter().flatten());
+            let stores_notes = registration.mode != RegistrationMode::Report;
+            let notes =
+                registration.checks.iter().map(|check| &check.notes).filter(|_| stores_notes);
+            let outputs = registration.checks.iter().map(|check| &check.output);
+            if tags.chain(notes).chain(outputs).any(|text| *text == "large") {
+                return Err(Error::Full("no room".to_owned()).into_remote());
+            }
         }
         self.model.apply(command).map(|()| CommandResponse::Nothing)
     }

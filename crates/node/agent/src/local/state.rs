@@ -8,10 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{Check, NODE_MAINTENANCE, Node, SERVICE_MAINTENANCE, Service, Text};
+use model::{Buffer, Check, NODE_MAINTENANCE, Node, SERVICE_MAINTENANCE, Service, Text};
 use tokio::time::Instant;
 
 use crate::definition::{CheckKind, Status};
+use crate::local::backlog::Backlog;
 use crate::local::fallback::Fallbacks;
 use crate::local::files::FileChange;
 use crate::local::{ApiScripts, LocalConfig, LocalCounts};
@@ -20,6 +21,7 @@ use crate::{SharedToken, checks};
 mod check_table;
 mod load;
 mod maintenance;
+mod memory;
 mod queue;
 mod resume;
 mod service_checks;
@@ -27,10 +29,12 @@ mod service_table;
 mod status;
 mod timers;
 mod ttl_states;
+mod undo;
 mod validate;
 
 pub(super) use queue::{Item, Queue, Requester};
 pub(super) use service_checks::is_maintenance;
+pub(super) use undo::Undo;
 
 /// The largest number of services, of checks, and of pending removals of each. Further ones are
 /// rejected.
@@ -91,12 +95,17 @@ pub(super) struct State {
     own_service: Option<Service>,
     pub(super) services: BTreeMap<Text, LocalService>,
     pub(super) checks: BTreeMap<Text, LocalCheck>,
+    /// The memory of the services and checks, and the most that registrations over the API may raise it to.
+    bytes: usize,
+    bytes_max: usize,
     /// The keys of the checks that were resumed without a result, until the first comparison.
     resumed: BTreeSet<Text>,
     /// The checks by service: the keys of both. Checks of the node have an empty service key.
     checks_of: BTreeSet<(Text, Text)>,
     /// Updates to send to the catalog, in order.
     pub(super) queue: Queue,
+    /// The items that wait for room in the catalog.
+    pub(super) backlog: Backlog,
     /// The items that have left the queue, and that the servers have not answered yet.
     pub(super) sending: Vec<Item>,
     /// Items to remove from the catalog. Each one is queued or being sent.
@@ -127,6 +136,8 @@ pub(super) struct LocalService {
     pub(super) service: Arc<Service>,
     pub(super) token: Text,
     pub(super) origin: Origin,
+    /// Its part of the state's memory.
+    bytes: usize,
     /// The tags of its definition, if the catalog's tags have replaced them.
     defined_tags: Option<Option<Vec<Text>>>,
     /// Whether its tags have changed since the last catalog update. The catalog's tags are outdated
@@ -149,6 +160,8 @@ pub(super) struct LocalCheck {
     pub(super) check: Arc<Check>,
     pub(super) token: Text,
     pub(super) origin: Origin,
+    /// Its part of the state's memory.
+    bytes: usize,
     /// `None` for a check with a fixed status.
     kind: Option<CheckKind>,
     /// How long it may be critical before its service is deregistered, if at all.
@@ -202,6 +215,8 @@ pub(super) struct Removal {
     pub(super) token: Text,
     /// Selects the token if `token` is empty.
     pub(super) origin: Origin,
+    /// For a check: the key of its last service.
+    pub(super) service: Text,
     /// For a service: the checks that the catalog removes with it.
     pub(super) checks: Vec<Text>,
 }
@@ -259,9 +274,12 @@ impl State {
             own_service: config.own_service.clone(),
             services: BTreeMap::new(),
             checks: BTreeMap::new(),
+            bytes: 0,
+            bytes_max: config.memory.bytes(Buffer::Registrations),
             resumed: BTreeSet::new(),
             checks_of: BTreeSet::new(),
             queue: Queue::default(),
+            backlog: Backlog::default(),
             sending: Vec::new(),
             removals: BTreeMap::new(),
             rejections: BTreeMap::new(),
@@ -328,8 +346,10 @@ impl State {
     /// Queues the removal of an item from the catalog. Beyond the limit, only the next full
     /// comparison removes it.
     fn queue_removal(&mut self, item: Item, id: Text, token: Text, origin: Origin) {
+        self.backlog.remove(&item);
         if self.removals.len() < 2 * ITEMS_MAX || self.removals.contains_key(&item) {
-            let removal = Removal { id, token, origin, checks: Vec::new() };
+            let removal =
+                Removal { id, token, origin, service: Text::default(), checks: Vec::new() };
             self.removals.insert(item.clone(), removal);
             self.queue.enqueue(item);
         }

@@ -143,6 +143,7 @@ impl State {
                 id,
                 token,
                 origin,
+                service: Text::default(),
                 // The checks removed with it are not among the differences.
                 checks: Vec::new(),
             };
@@ -154,8 +155,13 @@ impl State {
         for item in in_sync {
             self.queue.remove(&item);
         }
+        self.backlog.compared(&differences.items);
         for item in differences.items {
-            self.queue.enqueue_update(item);
+            let waits = self.backlog.contains(&item)
+                || matches!(&item, Item::Check(key) if self.waits_for_room(key));
+            if !waits || differences.statuses.contains(&item) {
+                self.queue.enqueue_update(item);
+            }
         }
     }
 
@@ -165,9 +171,23 @@ impl State {
             && self.services.values().any(|it| it.service.enable_tag_override && !it.has_new_tags)
     }
 
-    /// Returns the next commands, which may be applied in any order: one, or the registrations of several services. Sent
-    /// together, these share the servers' syncs.
+    /// Whether there may be a command to send.
+    pub(super) fn has_pushes(&self) -> bool {
+        !self.queue.is_empty() || self.backlog.is_due()
+    }
+
+    /// Returns the next commands, which may be applied in any order. Those of the backlog come last.
     pub(super) fn next_pushes(&mut self) -> Vec<Push> {
+        let mut pushes = self.queued_pushes();
+        while pushes.is_empty() && self.backlog.is_due() {
+            self.queue_from_backlog(PUSHES_MAX);
+            pushes = self.queued_pushes();
+        }
+        pushes
+    }
+
+    /// Returns one command, or the registrations of several services. Sent together, these share the servers' syncs.
+    fn queued_pushes(&mut self) -> Vec<Push> {
         // The entry of the node may have to precede the others.
         let has_node = self.queue.contains(&Item::Node);
         let (mut pushes, mut count) = (Vec::new(), if has_node { 1 } else { PUSHES_MAX });
@@ -240,10 +260,11 @@ impl State {
             };
             let token = self.next_token(&item);
             let mut covers = vec![(position, item.clone())];
+            let service_key = removal.id.to_lowercase();
             for check in &removal.checks {
                 let item = Item::Check(check.clone());
-                // A check that exists again must be sent.
-                if self.removals.contains_key(&item)
+                // A check that exists again must be sent, and so must the removal of one that has moved.
+                if self.removals.get(&item).is_some_and(|of_check| of_check.service == service_key)
                     && let Some(position) = self.queue.remove(&item)
                 {
                     covers.push((position, item));
@@ -260,6 +281,7 @@ impl State {
             Item::Service(key) if self.is_withheld(key) => None,
             Item::Service(key) => {
                 let key = key.clone();
+                self.readmit_checks_of(&key);
                 self.push_service(&key, (position, item))
             }
             Item::Check(key) => {
@@ -271,6 +293,9 @@ impl State {
                     // may contain both.
                     self.queue.requeue(position, item);
                     return self.command_for(of_service, service);
+                }
+                if self.waits_for_room(&key) {
+                    return None;
                 }
                 let check = Check::clone(&local_check.check);
                 let token = self.next_token(&item);
@@ -383,7 +408,7 @@ impl State {
     /// Remembers which items the servers have rejected, and why.
     pub(super) fn record_results(&mut self, push: &Push, outcome: Outcome, error: Option<&Error>) {
         // The registration stays rejected, whatever becomes of these.
-        if matches!(push.fallback, Some(Fallback::Report | Fallback::Withdraw)) {
+        if matches!(push.fallback, Some(Fallback::Report | Fallback::Status | Fallback::Withdraw)) {
             return;
         }
         let error = match outcome {
@@ -412,15 +437,20 @@ impl State {
     }
 
     /// Updates the queue after the outcome of a command.
-    pub(super) fn finish_push(&mut self, push: Push, outcome: Outcome) {
+    pub(super) fn finish_push(&mut self, push: &Push, outcome: Outcome) {
         match outcome {
-            Outcome::Done => self.note_applied(&push),
-            Outcome::Failed => self.restore_requester(&push),
+            Outcome::Done => {
+                self.note_applied(push);
+                for (_, item) in push.covers.iter().filter(|_| push.fallback.is_none()) {
+                    self.backlog.remove(item);
+                }
+            }
+            Outcome::Failed => self.restore_requester(push),
             Outcome::Rejected => {}
         }
         let agent_token = self.agent_token.get();
         let has_other_token = !agent_token.is_empty() && agent_token != push.token;
-        for (position, item) in push.covers {
+        for (position, item) in push.covers.iter().cloned() {
             match outcome {
                 Outcome::Failed => self.queue.requeue(position, item),
                 // It was queued again in the meantime.

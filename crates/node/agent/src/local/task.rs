@@ -20,13 +20,14 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use super::alias::AliasCheck;
+use super::backlog::is_full;
 use super::differences::{Catalog, compare};
 use super::fallback::{Fallback, Retry, is_denied};
 use super::files::{self, Batch, PersistedState};
 use super::results;
 use super::schedule::{Schedule, Task};
 use super::silence::Silence;
-use super::state::{Effect, State};
+use super::state::{Effect, State, Undo};
 use super::sync::{Outcome, Push};
 use super::{Change, Definitions, LocalConfig, LocalError, Request, Shared};
 use crate::acl::Authorization;
@@ -49,6 +50,9 @@ const SERVER_TIMEOUT: Duration = Duration::from_secs(60);
 ///
 /// A crash loses the heartbeats of at most this time, and their checks then expire by the heartbeats before.
 const WRITE_PAUSE: Duration = Duration::from_secs(1);
+
+/// The shortest time between two warnings that the catalog has no room.
+const FULL_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The task that changes the local state, runs the checks, and synchronises the catalog.
 pub struct LocalStateTask {
@@ -156,6 +160,9 @@ struct RunningTask {
     writing: Option<BoxFuture<'static, io::Result<()>>>,
     waiters: Vec<Waiter>,
     silence: Silence,
+    /// The commands that were refused for room since the start, and the time of the last warning about that.
+    full_count: u64,
+    full_warned_at: Option<Instant>,
     stopped: BoxFuture<'static, ()>,
     /// Whether the task was stopped.
     is_stopped: bool,
@@ -185,6 +192,8 @@ struct Waiter {
     awaits_idle: bool,
     /// Whether it is a heartbeat, a deregistration or a service's maintenance, which don't wait for servers that are away.
     is_impatient: bool,
+    /// What a registration has replaced, for the case that the catalog has no room for it.
+    undo: Option<Box<Undo>>,
     outcome: Result<(), LocalError>,
 }
 
@@ -243,6 +252,8 @@ impl RunningTask {
             writing: None,
             waiters: Vec::new(),
             silence: Silence::default(),
+            full_count: 0,
+            full_warned_at: None,
             stopped,
             is_stopped: false,
         }
@@ -280,7 +291,7 @@ impl RunningTask {
     /// Starts requests and writes that are due, and completes requests.
     fn start_due_work(&mut self, now: Instant) {
         if self.call.is_none() {
-            let has_pending = !self.state().queue.is_empty();
+            let has_pending = self.state().has_pushes();
             self.call = match self.schedule.next(now, has_pending) {
                 Some(Task::Compare) => Some(self.start_comparison()),
                 // The push would overwrite tags that were set in the catalog while the agent was stopped, or its last results.
@@ -440,6 +451,7 @@ impl RunningTask {
                     | Change::DeregisterCheck(_)
                     | Change::ServiceMaintenance { .. }
             );
+        let undo = self.state().undo_of(&change).map(Box::new);
         let outcome = self.change(|state| {
             state.authorize(&change, &authorization)?;
             state.queue.current_requester = requester;
@@ -463,6 +475,7 @@ impl RunningTask {
             position: if is_reload { 0 } else { position },
             awaits_idle,
             is_impatient,
+            undo: undo.filter(|_| position > 0),
             outcome,
         });
     }
@@ -480,11 +493,15 @@ impl RunningTask {
             Some(_) => self.batch_number.saturating_sub(2),
             None => self.batch_number.saturating_sub(1),
         };
+        let is_synced = |position: u64| oldest.is_none_or(|oldest| position < oldest);
+        for waiter in self.waiters.iter_mut().filter(|waiter| is_synced(waiter.position)) {
+            waiter.undo = None;
+        }
         let is_idle = self.call.is_none();
         let is_done = |waiter: &mut Waiter| {
             waiter.batch <= on_disk
                 && (is_idle || !waiter.awaits_idle)
-                && oldest.is_none_or(|oldest| waiter.position < oldest)
+                && is_synced(waiter.position)
         };
         for waiter in self.waiters.extract_if(.., is_done) {
             // The requester may be gone.
@@ -601,7 +618,14 @@ impl RunningTask {
             Err(error) if outcome == Outcome::Rejected => self.state_mut().fall_back(&push, error),
             _ => Retry::None,
         };
+        let full = answer.as_ref().err().filter(|error| is_full(error)).cloned();
         match answer {
+            Err(error) if is_full(&error) => self.log_full(&subject, &error, now),
+            Ok(_) if push.fallback == Some(Fallback::Status) => {
+                tracing::debug!(
+                    "the catalog has the status of {subject}, but no room for the rest"
+                );
+            }
             Ok(_) if push.fallback == Some(Fallback::Withdraw) => tracing::warn!(
                 "Synced {subject}, because its failure cannot be reported; register it again with a valid token"
             ),
@@ -627,13 +651,53 @@ impl RunningTask {
             }
             Err(error) => tracing::error!("cannot sync {subject}: {error}"),
         }
-        self.state_mut().finish_push(push, outcome);
+        self.state_mut().finish_push(&push, outcome);
+        if let Some(error) = full {
+            self.handle_full(&push, &error, now);
+        }
         if outcome == Outcome::Failed {
             match retry_after {
                 Some(delay) => self.schedule.push_refused(now, delay),
                 None => self.schedule.push_failed(now, members),
             }
             self.release_waiters();
+        }
+    }
+
+    /// Takes back the registrations of a command that the catalog has no room for, if their clients still wait. The others
+    /// wait for room.
+    fn handle_full(&mut self, push: &Push, error: &Error, now: Instant) {
+        self.state_mut().set_aside(push);
+        let mut waiters = std::mem::take(&mut self.waiters);
+        // A later registration has replaced the earlier one.
+        for waiter in waiters.iter_mut().rev() {
+            let Some(undo) = waiter.undo.take_if(|undo| undo.is_sent_by(push)) else { continue };
+            self.change(|state| state.undo(*undo, push, now));
+            waiter.outcome = Err(LocalError::Full(error.kind().to_string()));
+            waiter.position = 0;
+            if self.batch_is_urgent {
+                waiter.batch = self.batch_number;
+            }
+            self.shared.registrants_changed.notify_one();
+            self.shared.changed.notify_waiters();
+        }
+        let awaited_since =
+            waiters.iter().filter_map(|waiter| Some(waiter.undo.as_ref()?.since)).min();
+        self.waiters = waiters;
+        let mut state = self.state_mut();
+        let last_position = awaited_since.unwrap_or(state.queue.last_position());
+        state.postpone_new_services(last_position);
+    }
+
+    /// Counts a refusal for room, and warns of it unless a warning is recent.
+    fn log_full(&mut self, subject: &str, error: &Error, now: Instant) {
+        self.full_count += 1;
+        if self.full_warned_at.is_none_or(|warned_at| now - warned_at >= FULL_WARNING_INTERVAL) {
+            self.full_warned_at = Some(now);
+            let (count, cause) = (self.full_count, error.kind());
+            tracing::warn!(
+                "the catalog has no room for {subject} (refusal {count} since the start): {cause}"
+            );
         }
     }
 

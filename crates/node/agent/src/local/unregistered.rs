@@ -58,8 +58,11 @@ pub enum ServiceSync {
 
 impl State {
     fn unregistered(&self) -> Vec<Unregistered> {
-        let is_missing =
-            |item: &Item| self.queue.contains(item) || self.rejections.contains_key(item);
+        let is_missing = |item: &Item| {
+            self.queue.contains(item)
+                || self.backlog.contains(item)
+                || self.rejections.contains_key(item)
+        };
         let describe =
             |item: &Item, kind: &'static str, id: &Text, service: &Text, token: &Text| {
                 let error = self.rejections.get(item).filter(|_| !self.queue.contains(item));
@@ -110,7 +113,11 @@ impl LocalState {
         if state.queue.contains(&item) || state.sending.contains(&item) {
             return ServiceSync::Pending;
         }
-        state.rejections.get(&item).cloned().map_or(ServiceSync::Accepted, ServiceSync::Rejected)
+        match state.rejections.get(&item) {
+            Some(error) => ServiceSync::Rejected(error.clone()),
+            None if state.backlog.contains(&item) => ServiceSync::Pending,
+            None => ServiceSync::Accepted,
+        }
     }
 
     /// Waits until the servers have answered all that is due, and returns the result for the configured definitions.

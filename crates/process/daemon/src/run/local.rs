@@ -135,6 +135,7 @@ pub(super) fn config(
         },
         disables_file_scripts: !settings.local.runs_file_scripts,
         checks: checks_config(settings, tls),
+        memory: super::process::memory::shares(settings.server.enabled),
         seed: rand::random(),
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use model::{Check, CheckType, SERF_HEALTH, Text};
 use tokio::time::Instant;
 
+use super::memory::SMALL_BYTES_MAX;
 use super::validate::{deregister_after, invalid_check_type, too_many, validate_check};
 use super::{
     Effect, ITEMS_MAX, Item, LocalCheck, Origin, PreviousResult, State, good_result, is_maintenance,
@@ -82,6 +83,12 @@ impl State {
         if !self.checks.contains_key(&key) && self.checks.len() >= ITEMS_MAX {
             return Err(too_many("checks"));
         }
+        let growth = self.check_bytes(&definition).saturating_sub(self.held_by_check(&key));
+        // Maintenance mode must always be able to begin, and each service has only one such check.
+        let is_exempt = definition.kind.is_none() && growth <= SMALL_BYTES_MAX;
+        if origin == Origin::Api && !is_exempt {
+            self.require_memory(growth)?;
+        }
         Ok(self.insert_check(definition, origin, previous, now))
     }
 
@@ -126,6 +133,7 @@ impl State {
         };
         let is_bound = !check.service_id.is_empty();
         let local_check = LocalCheck {
+            bytes: self.check_bytes(&definition),
             token: definition.token,
             origin,
             deregister_after: deregister_after(&definition.id, definition.deregister_after)
@@ -162,6 +170,7 @@ impl State {
         }
         self.removals.remove(&Item::Check(key.clone()));
         if !is_same {
+            self.backlog.remove(&Item::Check(key.clone()));
             self.queue.enqueue(Item::Check(key.clone()));
         }
         key
@@ -199,7 +208,7 @@ impl State {
         }
     }
 
-    fn output_max_of(&self, definition: &CheckDefinition) -> usize {
+    pub(super) fn output_max_of(&self, definition: &CheckDefinition) -> usize {
         match definition.output_max_size {
             0 => self.output_max,
             size => self.output_max.min(size as usize),
@@ -218,6 +227,7 @@ impl State {
         }
         let service = local_check.check.service_id.to_lowercase();
         self.checks_of.insert((service, key.clone()));
+        self.bytes += local_check.bytes;
         self.checks.insert(key, local_check);
     }
 
@@ -276,6 +286,7 @@ impl State {
     /// Removes a check from all indexes, but not from the catalog or the disk.
     fn take_check(&mut self, key: &Text) -> Option<LocalCheck> {
         let local_check = self.checks.remove(key)?;
+        self.bytes -= local_check.bytes;
         if let Some(expires) = local_check.expires {
             self.ttl_deadlines.remove(&(expires, key.clone()));
         }
@@ -310,5 +321,8 @@ impl State {
         }
         let origin = self.token_origin(&local_check);
         self.queue_removal(Item::Check(key.clone()), id, local_check.token, origin);
+        if let Some(removal) = self.removals.get_mut(&Item::Check(key.clone())) {
+            removal.service = local_check.check.service_id.to_lowercase();
+        }
     }
 }

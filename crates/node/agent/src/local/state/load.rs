@@ -25,6 +25,8 @@ impl State {
         persisted: PersistedState,
         now: Instant,
     ) -> Result<(), LocalError> {
+        // What the agent has accepted stays, also if it has less memory now.
+        let bytes_max = std::mem::replace(&mut self.bytes_max, usize::MAX);
         for definition in definitions.services {
             self.put_defined_service(definition, now)?;
         }
@@ -53,6 +55,7 @@ impl State {
             let reason = persisted.reasons.get(&definition.id).cloned();
             self.restore_check(definition, reason, now);
         }
+        self.bytes_max = bytes_max;
         self.restore_ttl_states(persisted.states);
         for result in persisted.results {
             self.restore_result(result, now);

@@ -135,6 +135,12 @@ impl Queue {
         self.by_position.is_empty()
     }
 
+    /// Returns the items from one position to another, both included.
+    pub(in crate::local) fn between(&self, first: u64, last: u64) -> Vec<Item> {
+        let items = self.by_position.range(first..).take_while(|(position, _)| **position <= last);
+        items.map(|(_, item)| item.clone()).collect()
+    }
+
     /// The queued items.
     pub(in crate::local) fn items(&self) -> impl Iterator<Item = &Item> {
         self.positions.keys()

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use model::{Service, Text};
 use tokio::time::Instant;
 
+use super::memory::service_bytes;
 use super::service_checks::keys_if_named;
 use super::validate::{too_many, validate_service, warn_about_dns_names};
 use super::{Effect, ITEMS_MAX, Item, LocalService, Origin, PreviousResult, State};
@@ -59,10 +60,11 @@ impl State {
                 service: Arc::new(own.clone()),
                 token: Text::default(),
                 origin: Origin::Own,
+                bytes: 0,
                 defined_tags: None,
                 has_new_tags: false,
             };
-            self.services.insert(key.clone(), local_service);
+            self.store_service(key.clone(), local_service);
             self.queue.enqueue(Item::Service(key));
         }
     }
@@ -129,6 +131,15 @@ impl State {
         if self.checks.len() + new_checks.count() > ITEMS_MAX {
             return Err(too_many("checks"));
         }
+        if origin == Origin::Api {
+            let mut wanted = service_bytes(&service, &token);
+            let mut held = self.services.get(&key).map_or(0, |before| before.bytes);
+            for check in &checks {
+                wanted += self.check_bytes(check);
+                held += self.held_by_check(&check.id);
+            }
+            self.require_memory(wanted.saturating_sub(held))?;
+        }
         warn_about_dns_names(&service);
         // A registration without checks leaves the earlier ones registered.
         let defined_checks = match self.services.get(&key) {
@@ -148,7 +159,7 @@ impl State {
         Ok((key, keys))
     }
 
-    fn insert_service(
+    pub(super) fn insert_service(
         &mut self,
         key: Text,
         mut service: Service,
@@ -195,13 +206,27 @@ impl State {
                 defined_checks: defined_checks.clone(),
             }));
         }
-        let local_service =
-            LocalService { service, token, origin, defined_tags, has_new_tags, defined_checks };
-        self.services.insert(key.clone(), local_service);
+        let bytes = service_bytes(&service, &token);
+        let local_service = LocalService {
+            service,
+            token,
+            origin,
+            bytes,
+            defined_tags,
+            has_new_tags,
+            defined_checks,
+        };
+        self.store_service(key.clone(), local_service);
         self.removals.remove(&Item::Service(key.clone()));
         if !is_same {
             self.queue.enqueue(Item::Service(key));
         }
+    }
+
+    /// Adds or replaces the row of a service.
+    pub(super) fn store_service(&mut self, key: Text, local_service: LocalService) {
+        self.bytes += local_service.bytes;
+        self.bytes -= self.services.insert(key, local_service).map_or(0, |before| before.bytes);
     }
 
     /// Updates the service's id and name in its checks.
@@ -230,7 +255,7 @@ impl State {
         if self.is_own(key) {
             self.register_own_service();
         } else {
-            self.services.remove(key);
+            self.bytes -= self.services.remove(key).map_or(0, |removed| removed.bytes);
             self.queue_removal(Item::Service(key.clone()), id, token, origin);
         }
         let checks = self.keys_of_checks(key);

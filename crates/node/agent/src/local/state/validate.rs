@@ -22,11 +22,18 @@ pub(super) fn too_many(what: &str) -> LocalError {
 
 /// Validates the size of a service.
 pub(super) fn validate_service(service: &Service) -> Result<(), LocalError> {
+    // Each item has some overhead.
+    let size = texts_of(service).map(|text| text.len() + 8).sum();
+    validate_sizes("service", &service.id, &[&service.id, &service.name, &service.address], size)
+}
+
+/// Returns the texts of a service other than its id, name and address.
+pub(super) fn texts_of(service: &Service) -> impl Iterator<Item = &Text> {
     let Service {
-        id,
-        name,
+        id: _,
+        name: _,
         tags,
-        address,
+        address: _,
         port: _,
         enable_tag_override: _,
         meta,
@@ -36,7 +43,6 @@ pub(super) fn validate_service(service: &Service) -> Result<(), LocalError> {
     } = service;
     let ServiceDetails { weights: _, tagged_addresses, socket_path, ports, locality } =
         service.details();
-    let names = [id, name, address];
     let tags = tags.iter().flatten();
     let meta = meta.iter().flat_map(|(name, value)| [name, value]);
     let tagged = tagged_addresses.iter().flat_map(|(tag, it)| [tag, &it.address]);
@@ -45,10 +51,8 @@ pub(super) fn validate_service(service: &Service) -> Result<(), LocalError> {
         .filter(|it| !it.is_empty())
         .into_iter()
         .flat_map(|it| [&it.region, &it.zone]);
-    let texts = tags.chain(meta).chain(tagged).chain(ports).chain(locality);
-    // Each item has some overhead.
-    let size: usize = texts.map(|text| text.len() + 8).sum();
-    validate_sizes("service", &service.id, &names, size + socket_path.len())
+    let socket_path = Some(socket_path).filter(|path| !path.is_empty());
+    tags.chain(meta).chain(tagged).chain(ports).chain(locality).chain(socket_path)
 }
 
 /// Validates the id and the size of a check.

@@ -139,7 +139,7 @@ fn perform(state: &mut State, model: &mut ModelCatalog, operation: Operation, no
                     // A rejected command is found by the next comparison.
                     let _ = model.apply(&push.command);
                 }
-                state.finish_push(push, outcome);
+                state.finish_push(&push, outcome);
             }
         }
     }
@@ -196,7 +196,7 @@ fn sync(state: &mut State, model: &mut ModelCatalog) -> usize {
     let mut pushes = 0;
     while let Some(push) = state.next_push() {
         model.apply(&push.command).expect("no push is rejected");
-        state.finish_push(push, Outcome::Done);
+        state.finish_push(&push, Outcome::Done);
         pushes += 1;
     }
     pushes
@@ -275,7 +275,7 @@ proptest! {
             // Commands that are sent together may overtake each other.
             for push in state.next_pushes().into_iter().rev() {
                 model.apply(&push.command).expect("no push is rejected");
-                state.finish_push(push, Outcome::Done);
+                state.finish_push(&push, Outcome::Done);
             }
         }
         assert_in_sync(&state, &model, true);
@@ -293,7 +293,7 @@ proptest! {
         let items: Vec<Item> = state.queue.items().cloned().collect();
         let positions: BTreeMap<_, _> = items.into_iter().map(|item| (state.queue.position(&item), item)).collect();
         while let Some(push) = state.next_push() {
-            state.finish_push(push, Outcome::Done);
+            state.finish_push(&push, Outcome::Done);
             let oldest = state.queue.first_position().unwrap_or(u64::MAX);
             for (position, item) in &positions {
                 if *position < oldest {
@@ -317,7 +317,7 @@ proptest! {
                 let own = match &*tokens[&check.check_id.to_string()] { "" => "agent", own => own };
                 prop_assert_eq!(&push.token, &Text::from(own));
             }
-            state.finish_push(push, Outcome::Done);
+            state.finish_push(&push, Outcome::Done);
         }
     }
 }
@@ -344,13 +344,13 @@ fn a_service_takes_its_checks_along() {
     assert_eq!(registration.checks.len(), 2);
     assert_eq!(registration.node.tagged_addresses, Some(config().tagged_addresses));
     assert_eq!(push.token, "t");
-    state.finish_push(push, Outcome::Failed);
+    state.finish_push(&push, Outcome::Failed);
     assert_eq!(state.queue.items().count(), 4, "nothing is forgotten");
     let push = state.next_push().unwrap();
-    state.finish_push(push, Outcome::Done);
+    state.finish_push(&push, Outcome::Done);
     let push = state.next_push().unwrap();
     assert_eq!(push.token, "u");
-    state.finish_push(push, Outcome::Done);
+    state.finish_push(&push, Outcome::Done);
     assert!(state.next_push().is_none());
     // Later updates are sent alone.
     state.update_ttl(&"service:web:2".into(), Status::Passing, "".into(), now).unwrap();
@@ -371,10 +371,10 @@ fn rejected_items_wait_for_a_comparison_and_the_node_uses_the_agent_token() {
     let push = state.next_push().unwrap();
     assert_eq!(push.token, "agent");
     model.apply(&push.command).unwrap();
-    state.finish_push(push, Outcome::Done);
+    state.finish_push(&push, Outcome::Done);
     let push = state.next_push().unwrap();
     assert_eq!(push.token, "bad");
-    state.finish_push(push, Outcome::Rejected);
+    state.finish_push(&push, Outcome::Rejected);
     assert!(state.next_push().is_none());
     let differences = compare(&state, &model.catalog());
     assert_eq!(differences.items, [Item::Check("c".into())].into());
@@ -390,7 +390,7 @@ fn a_rejected_removal_is_tried_once_with_the_agent_token() {
     for token in ["expired", "agent"] {
         let push = state.next_push().unwrap();
         assert_eq!(push.token, token);
-        state.finish_push(push, Outcome::Rejected);
+        state.finish_push(&push, Outcome::Rejected);
     }
     assert!(state.next_push().is_none() && state.removals.is_empty());
 }
@@ -403,19 +403,19 @@ fn item_changed_during_a_push_is_pushed_again() {
     state.register_check(check, now).unwrap();
     let push = state.next_push().unwrap();
     state.update_ttl(&"c".into(), Status::Passing, "".into(), now).unwrap();
-    state.finish_push(push, Outcome::Done);
+    state.finish_push(&push, Outcome::Done);
     let push = state.next_push().unwrap();
     state.deregister_check(&"c".into()).unwrap();
-    state.finish_push(push, Outcome::Done);
+    state.finish_push(&push, Outcome::Done);
     let push = state.next_push().unwrap();
     std::assert_matches!(push.command, Command::Deregister(_));
     // Registered again before the servers respond.
     let check = CheckDefinition { id: "c".into(), ..ttl() };
     state.register_check(check, now).unwrap();
-    state.finish_push(push, Outcome::Done);
+    state.finish_push(&push, Outcome::Done);
     let push = state.next_push().unwrap();
     std::assert_matches!(push.command, Command::Register(_));
-    state.finish_push(push, Outcome::Done);
+    state.finish_push(&push, Outcome::Done);
     assert!(state.next_push().is_none() && state.removals.is_empty());
 }
 
@@ -435,9 +435,33 @@ fn a_service_that_is_back_at_once_leaves_no_check_behind() {
     state.register_service(definition(vec![]), now).unwrap();
     while let Some(push) = state.next_push() {
         model.apply(&push.command).unwrap();
-        state.finish_push(push, Outcome::Done);
+        state.finish_push(&push, Outcome::Done);
     }
     assert_eq!(model.lines(), ["web 0"]);
+}
+
+#[test]
+fn a_check_that_has_moved_is_not_removed_with_its_former_service() {
+    let now = Instant::now();
+    let mut state = State::new(&config());
+    let mut model = ModelCatalog::default();
+    let definition = |name: &str, checks| ServiceDefinition {
+        service: Service { name: name.into(), ..Service::default() },
+        checks,
+        ..ServiceDefinition::default()
+    };
+    let check = CheckDefinition { id: "c".into(), ..ttl() };
+    state.register_service(definition("old", vec![check.clone()]), now).unwrap();
+    sync(&mut state, &mut model);
+    state.register_service(definition("new", vec![]), now).unwrap();
+    state.deregister_service(&"old".into()).unwrap();
+    state.register_check(CheckDefinition { service_id: "new".into(), ..check }, now).unwrap();
+    perform(&mut state, &mut model, Operation::Push(Outcome::Done), now);
+    state.deregister_check(&"c".into()).unwrap();
+    while !state.queue.is_empty() {
+        perform(&mut state, &mut model, Operation::Push(Outcome::Done), now);
+    }
+    assert_eq!(model.lines(), ["new 0"]);
 }
 
 #[test]
@@ -547,7 +571,7 @@ fn many_small_checks_are_pushed_in_batches() {
             assert!(size.sum::<usize>() <= CHECKS_BYTES_MAX);
             synced += registration.checks.len();
         }
-        state.finish_push(push, Outcome::Done);
+        state.finish_push(&push, Outcome::Done);
     }
     assert_eq!(synced, 300);
 }

@@ -14,6 +14,7 @@ use crate::definition::{CheckDefinition, CheckKind, ServiceDefinition, Status, T
 
 mod alias;
 mod details;
+mod full;
 mod restart;
 mod tokens;
 mod unregistered;

@@ -281,6 +281,7 @@ fn refusal(error: LocalError) -> Response {
             not_found(error.to_string())
         }
         LocalError::Denied(error) => permission_denied(&error),
+        LocalError::Full(text) => Response::text(StatusCode::INSUFFICIENT_STORAGE, text),
         error => internal_error(error.to_string()),
     }
 }
