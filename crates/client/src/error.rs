@@ -74,6 +74,18 @@ pub enum Error {
     TooLarge(u64),
 }
 
+impl Error {
+    /// Returns whether the servers or the agent have no room for a write. Nothing was changed, and repeating it doesn't help.
+    pub fn is_full(&self) -> bool {
+        matches!(self, Self::Unexpected { code: 507, .. })
+    }
+
+    /// Returns whether the agent has refused the request, so that it has certainly changed nothing.
+    pub fn is_refusal(&self) -> bool {
+        self.is_full() || matches!(self, Self::Unexpected { code: 400..500, .. })
+    }
+}
+
 /// Explains Consul 0.7.1's response to a login with an unknown auth method.
 fn login_hint(why: &Error) -> &'static str {
     match why {

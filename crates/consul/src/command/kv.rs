@@ -14,7 +14,6 @@ use bytes::Bytes;
 use client::{Client, DeleteCondition, KvPair, KvPut, PutCondition};
 use serde::Serialize;
 use serde_json::json;
-use wording::cause;
 
 use self::neighbours::Matches;
 use self::reader::Reader;
@@ -504,8 +503,17 @@ pub(super) fn import(parsed: &Parsed, console: &mut Console<'_>) -> Result<Statu
             let (batch, after) = rest.split_at(batch_len(rest));
             rest = after;
             // Write many keys in one transaction. If that fails, write them one by one to find out which key is at fault.
-            let together =
-                batch.len() > 1 && client.kv_put_all(batch, &options).await.is_ok_and(|all| all);
+            let (mut together, mut unknown_end) = (false, 0);
+            if batch.len() > 1 {
+                match client.kv_put_all(batch, &options).await {
+                    Ok(is_written) => together = is_written,
+                    Err(full) if full.is_full() => {
+                        return Err(import::stopped(full.into(), &puts, count, 0));
+                    }
+                    Err(error) if error.is_refusal() => {}
+                    Err(_) => unknown_end = count + batch.len(),
+                }
+            }
             for put in batch {
                 let key = &put.key;
                 if !together {
@@ -514,14 +522,7 @@ pub(super) fn import(parsed: &Parsed, console: &mut Console<'_>) -> Result<Statu
                     } else {
                         client.kv_put_all(std::slice::from_ref(put), &options).await
                     };
-                    let failed = |reason: anyhow::Error| {
-                        let message = format!(
-                            "Error! Failed writing data for key {key}: {reason}\n\
-                             {count} of {} keys were written before it",
-                            puts.len()
-                        );
-                        cause::reword(message, reason)
-                    };
+                    let failed = |reason| import::stopped(reason, &puts, count, unknown_end);
                     match written {
                         Ok(true) => {}
                         Ok(false) => return Err(failed(anyhow!("rejected by the server"))),
@@ -1050,6 +1051,29 @@ mod tests {
             )
         );
         assert_eq!(mock.request_lines(), ["PUT /v1/txn", "PUT /v1/kv/a", "PUT /v1/kv/bad"]);
+    }
+
+    #[test]
+    fn an_import_repeats_no_refusal_for_room_and_says_what_may_be_written() {
+        let entries = (0..130).map(|number| json!({"key": format!("k{number}"), "value": ""}));
+        let list = json!(Vec::from_iter(entries)).to_string();
+        let stopped = "Error! Failed writing data for key k64: Unexpected response code: 507 (full)\n\
+                       64 of 130 keys were written before it";
+        for (status, requests, rest) in [
+            (507, 2, "\n"),
+            (500, 3, ", and perhaps the next 64 by a transaction whose outcome is unknown\n"),
+        ] {
+            let mock = MockAgent::tcp(move |received| match received.line.as_str() {
+                "PUT /v1/txn" if received.body.windows(4).any(|part| part == b"\"k0\"") => {
+                    MockResponse::ok("{}")
+                }
+                "PUT /v1/txn" => MockResponse::status(status, "full"),
+                _ => MockResponse::status(507, "full"),
+            });
+            let printed = run(&mock, &["kv", "import", &list], b"");
+            assert_eq!((printed.status, printed.stderr), (1, format!("{stopped}{rest}")));
+            assert_eq!((printed.stdout.lines().count(), mock.requests().len()), (64, requests));
+        }
     }
 
     #[test]

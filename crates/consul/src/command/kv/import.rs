@@ -181,6 +181,25 @@ fn json_type(json: &Value) -> &'static str {
     }
 }
 
+/// Returns the error of an import that has written `count` keys, and perhaps those before the position `unknown_end`.
+pub(super) fn stopped(
+    reason: anyhow::Error,
+    puts: &[KvPut],
+    count: usize,
+    unknown_end: usize,
+) -> anyhow::Error {
+    let perhaps = match unknown_end.saturating_sub(count) {
+        0 => String::new(),
+        more => format!(", and perhaps the next {more} by a transaction whose outcome is unknown"),
+    };
+    let message = format!(
+        "Error! Failed writing data for key {}: {reason}\n{count} of {} keys were written before it{perhaps}",
+        puts[count].key,
+        puts.len()
+    );
+    wording::cause::reword(message, reason)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -162,7 +162,7 @@ async fn write(
     } else {
         client.kv_cas_all(&writes, options).await
     };
-    if matches!(result, Ok(_) | Err(client::Error::Unexpected { code: 400..500, .. })) {
+    if result.as_ref().err().is_none_or(client::Error::is_refusal) {
         count.unknown = 0;
     }
     let Err(refusals) = result? else {

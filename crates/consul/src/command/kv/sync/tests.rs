@@ -97,6 +97,7 @@ fn a_write_that_fails_stops_the_sync_and_is_not_repeated() {
     for (files, response, expected) in [
         (two, MockResponse::status(409, stale), "\n  app/b: index is stale\n"),
         (two, MockResponse::status(409, "{}"), "0 of 2 changes were written. "),
+        (two, MockResponse::status(507, "full"), "507 (full)\n0 of 2 changes were written. "),
         (&two[..1], MockResponse::ok("false"), "\n  app/a: index is stale\n"),
         (two, MockResponse::status(500, "no"), "0 of 2 changes were written, and perhaps 2 more."),
     ] {

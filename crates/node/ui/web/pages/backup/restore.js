@@ -193,7 +193,8 @@ export class Restore {
     } catch (error) {
       [this.error, this.form.typed] = [error, ""];
       if (messageOf(error).includes("add -no-undo")) this.noUndo ??= false;
-      const isRefused = error instanceof ApiError && error.status >= 400 && error.status < 500;
+      const status = error instanceof ApiError ? error.status : 0;
+      const isRefused = (status >= 400 && status < 500) || status === 507;
       if (isRefused && backups.delete(page.dc) && earlier) backups.set(page.dc, earlier);
       if (page.signal.aborted)
         toast(`The restore of ${file.name} in ${page.dc} didn't finish. Preview it again.`, true);
