@@ -73,6 +73,7 @@ mod snapshot;
 mod takeover;
 mod tls;
 mod token_source;
+mod top;
 mod transport;
 mod trial;
 mod upgrade;
@@ -125,6 +126,7 @@ pub use snapshot::{
 pub use takeover::TakeoverStatus;
 pub use tls::Tls;
 pub use token_source::{Denial, TokenSource};
+pub use top::{Top, TopEndpoint, TopLoad, TopMachine, TopServer, TopToken};
 pub use transport::{Body, Pieces, Request, Response, Transport};
 pub use upgrade::{UpgradeClients, UpgradeServer, UpgradeStatus};
 pub use usage::Usage;

@@ -64,6 +64,7 @@ mod status;
 mod supervisor;
 mod table;
 mod tls;
+mod top;
 mod troubleshoot;
 mod typos;
 mod ui;
@@ -221,6 +222,7 @@ impl Command {
         }),
         Self::new(&operator::RAFT, operator::raft),
         Self::new(&operator_recover::SYNTAX, operator_recover::run),
+        Self::new(&top::SYNTAX, top::run),
         Self::new(&upgrade::FINISH, upgrade::finish),
         Self::new(&upgrade::STATUS, upgrade::status),
         Self::new(&operator_usage::INSTANCES, |parsed, console| {
@@ -701,6 +703,7 @@ mod tests {
             ("operator verify", &[&flag]),
             ("operator raft", &[&flag, "-list-peers"]),
             ("operator recover", &["-data-dir=/nonexistent"]),
+            ("operator top", &[&flag]),
             ("operator upgrade finish", &[&flag]),
             ("operator upgrade status", &[&flag]),
             ("operator usage instances", &[&flag]),

@@ -9,11 +9,12 @@ mod recording;
 mod tests;
 
 use std::cell::RefCell;
-use std::fmt::{Display, Write as _};
+use std::fmt::{self, Display, Write as _};
 use std::marker::PhantomData;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 pub use recording::{Cost, Origin, Recording, costs, is_recording};
 use recording::{Counters, Reading};
@@ -27,12 +28,26 @@ struct Thread {
     /// The labels, outermost first, separated by semicolons.
     stack: String,
     origin: Option<Arc<Counters>>,
+    meter: Option<Arc<Meter>>,
     reading: Reading,
+}
+
+/// Takes the CPU time of one request, from the moment at which [`RequestLabel::metered`] sets it.
+#[derive(Default)]
+struct Meter(OnceLock<Box<dyn Fn(Duration) + Send + Sync>>);
+
+impl fmt::Debug for Meter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Meter")
+    }
 }
 
 impl Thread {
     fn charge(&mut self) {
-        self.reading.advance(&self.stack, self.origin.as_deref());
+        let spent = self.reading.advance(&self.stack, self.origin.as_deref());
+        if let Some(add) = self.meter.as_ref().and_then(|meter| meter.0.get()) {
+            add(spent);
+        }
     }
 }
 
@@ -50,20 +65,26 @@ impl Drop for Thread {
 pub struct Scope {
     outer_length: usize,
     outer_origin: Option<Arc<Counters>>,
+    outer_meter: Option<Arc<Meter>>,
     not_send: PhantomData<*const ()>,
 }
 
 impl Scope {
     #[cold]
-    fn new(name: &dyn Display, origin: Option<&Arc<Counters>>) -> Self {
+    fn new(name: &dyn Display, origin: Option<&Arc<Counters>>, meter: Option<&Arc<Meter>>) -> Self {
         THREAD.with_borrow_mut(|thread| {
             thread.charge();
             let (outer_length, outer_origin) = (thread.stack.len(), thread.origin.clone());
             let separator = if outer_length == 0 { "" } else { ";" };
             // Writing to a string does not fail.
             let _ = write!(thread.stack, "{separator}{name}");
+            if thread.stack.len() == outer_length + separator.len() {
+                thread.stack.truncate(outer_length);
+            }
             thread.origin = origin.or(outer_origin.as_ref()).cloned();
-            Self { outer_length, outer_origin, not_send: PhantomData }
+            let outer_meter = thread.meter.take();
+            thread.meter = meter.or(outer_meter.as_ref()).cloned();
+            Self { outer_length, outer_origin, outer_meter, not_send: PhantomData }
         })
     }
 }
@@ -74,6 +95,7 @@ impl Drop for Scope {
             thread.charge();
             thread.stack.truncate(self.outer_length);
             thread.origin = self.outer_origin.take();
+            thread.meter = self.outer_meter.take();
         });
     }
 }
@@ -82,7 +104,7 @@ impl Drop for Scope {
 #[inline]
 #[must_use]
 pub fn enter(name: impl Display) -> Option<Scope> {
-    is_recording().then(|| Scope::new(&name, None))
+    is_recording().then(|| Scope::new(&name, None, None))
 }
 
 /// Labels this thread's work until it ends, for short-lived threads that offer only a hook at their start.
@@ -122,20 +144,32 @@ impl<N: Display, F: Future> Future for Labeled<N, F> {
 pub struct RequestLabel {
     name: String,
     origin: Option<Arc<Counters>>,
+    meter: Option<Arc<Meter>>,
 }
 
 impl RequestLabel {
     /// Counts a request.
     pub fn new(name: String, origin: Origin) -> Self {
-        Self { name, origin: recording::count_request(origin) }
+        Self { name, origin: recording::count_request(origin), meter: Some(Arc::default()) }
+    }
+
+    /// Returns a label without a name, whose CPU time on all threads is passed to `add`.
+    ///
+    /// The first such label within another request also gets the rest of that request's time, such as the encoding of its
+    /// response. `add` must not use labels.
+    pub fn metered(add: impl Fn(Duration) + Send + Sync + 'static) -> Self {
+        let outer = THREAD.with_borrow(|thread| thread.meter.clone());
+        let meter = outer.filter(|meter| meter.0.get().is_none()).unwrap_or_default();
+        meter.0.get_or_init(|| Box::new(add));
+        Self { name: String::new(), origin: None, meter: Some(meter) }
     }
 
     /// Returns the label with which another thread or task continues this thread's work, with further frames.
     pub(crate) fn continued(frames: &str) -> Option<Box<Self>> {
         is_recording().then(|| {
-            THREAD.with_borrow(|Thread { stack, origin, .. }| {
+            THREAD.with_borrow(|Thread { stack, origin, meter, .. }| {
                 let name = format!("{stack}{frames}").trim_start_matches(';').to_owned();
-                Box::new(Self { name, origin: origin.clone() })
+                Box::new(Self { name, origin: origin.clone(), meter: meter.clone() })
             })
         })
     }
@@ -143,7 +177,7 @@ impl RequestLabel {
     /// Like [`enter`].
     #[must_use]
     pub fn enter(&self) -> Option<Scope> {
-        is_recording().then(|| Scope::new(&self.name, self.origin.as_ref()))
+        is_recording().then(|| Scope::new(&self.name, self.origin.as_ref(), self.meter.as_ref()))
     }
 
     /// Like [`label`].

@@ -1,6 +1,6 @@
 //! What accompanies a request from member to member: its source and its trace.
 //!
-//! Within a member both are task-local, so the futures of other requests, such as blocking queries, don't grow.
+//! Within a member both are task-local, so the layers between the listener and the server need not pass them on.
 
 use std::net::IpAddr;
 
@@ -14,7 +14,7 @@ tokio::task_local! {
     static SOURCE: Source;
 }
 
-/// Returns the source of the running write; `None` for this agent's own writes.
+/// Returns the source of the running request; `None` for this agent's own requests.
 pub fn current_source() -> Option<Source> {
     SOURCE.try_with(Source::clone).ok()
 }
@@ -36,15 +36,14 @@ pub fn forward(
     hop: Hop,
     request: Request,
 ) -> BoxFuture<'static, Result<Response, CallError>> {
-    let source = if request.has_source() { current_source() } else { None };
-    let envelope = Envelope { source, trace: SpanContext::current() };
+    let envelope = Envelope { source: current_source(), trace: SpanContext::current() };
     crate::trace::call(client, server, hop, request, envelope)
 }
 
 /// The context of a request.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Envelope {
-    /// The client that a write counts for.
+    /// The client that the request counts for.
     pub source: Option<Source>,
     /// The caller's span.
     pub trace: Option<SpanContext>,
@@ -66,7 +65,7 @@ impl Envelope {
 
     /// Runs a received request in this context.
     ///
-    /// A write without a source counts for the member at `sender`.
+    /// A request without a source counts for the member at `sender`.
     pub fn dispatch(
         self,
         sender: IpAddr,
@@ -75,16 +74,11 @@ impl Envelope {
         request: Request,
     ) -> BoxFuture<'static, Result<Response, ServerError>> {
         let Self { source, trace } = self;
-        let has_source = request.has_source();
         let response: BoxFuture<'static, _> = match trace {
             Some(parent) => Box::pin(parent.scope(|| handler.handle(hop, request))),
             None => handler.handle(hop, request),
         };
-        if has_source {
-            Box::pin(with_source(accept_source(source, sender), response))
-        } else {
-            response
-        }
+        Box::pin(with_source(accept_source(source, sender), response))
     }
 }
 

@@ -458,10 +458,8 @@ impl<T: AsyncRead + AsyncWrite + Unpin> InboundConnection<T> {
             let text = "this server is short of connections".to_owned();
             return self.respond_with_error(id, Error::Busy(text));
         }
-        let (is_read, is_blocking) = match &request {
-            Request::Read(_, options) => (true, options.index > 0),
-            Request::Write(..) | Request::Operate(..) | Request::Ping => (false, false),
-        };
+        let is_read = matches!(request, Request::Read(..));
+        let is_blocking = request.is_blocking();
         let label =
             scheduler::profile::is_recording().then(|| crate::profile::label(&request, self.peer));
         let mut response = envelope.dispatch(self.peer, &*self.handler, hop, request);

@@ -382,7 +382,7 @@ impl Pool {
     ) -> Result<Response, CallError> {
         let deadline = Instant::now() + self.response_timeout(&call.request);
         let kind = match &call.request {
-            Request::Read(_, options) if options.index > 0 => CallKind::Blocking,
+            request if request.is_blocking() => CallKind::Blocking,
             request if request.is_idempotent() => CallKind::Repeatable,
             _ => CallKind::Write,
         };

@@ -243,6 +243,7 @@ pub(crate) async fn save(
     hop: Hop,
     options: SaveOptions,
 ) -> Result<SnapshotStream, CallError> {
+    let options = SaveOptions { source: crate::current_source(), ..options };
     let request = SnapshotRequest::Save(hop, options);
     let (mut incoming, outgoing) = open(&pool, &server, &request).await?;
     let response = incoming.response().await;
@@ -317,9 +318,9 @@ where
         }
         let request = SnapshotRequest::decode(&payload).map_err(|error| error.to_string())?;
         match request {
-            SnapshotRequest::Save(hop, options) => {
-                let save =
-                    crate::with_source(accept_source(None, peer), handler.save(hop, options));
+            SnapshotRequest::Save(hop, mut options) => {
+                let source = accept_source(options.source.take(), peer);
+                let save = crate::with_source(source, handler.save(hop, options));
                 let saving = send_snapshot(Box::pin(save), &mut outgoing);
                 tokio::select! {
                     biased;

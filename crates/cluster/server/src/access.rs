@@ -134,13 +134,15 @@ impl Resolver {
         datacenter: &[u8],
     ) -> Result<ResolvedToken, Error> {
         let acl = &self.local.config.acl;
+        let without_token =
+            |grant| ResolvedToken { grant, ttl: acl.ttl, expires_in: None, accessor: None };
         if !acl.is_enabled() {
-            return Ok(ResolvedToken { grant: Grant::Disabled, ttl: acl.ttl, expires_in: None });
+            return Ok(without_token(Grant::Disabled));
         }
         let resolved = resolve(self, hop, &self.local.state.view(), token, datacenter).await;
         let Resolved { permissions, ttl, expires_in } = match resolved {
             Err(error) if *error.kind() == Error::AclNotFound => {
-                return Ok(ResolvedToken { grant: Grant::Unknown, ttl: acl.ttl, expires_in: None });
+                return Ok(without_token(Grant::Unknown));
             }
             resolved => resolved?,
         };
@@ -152,7 +154,8 @@ impl Resolver {
             Some(rules) => Grant::PartlyEnforced(rules.clone()),
             None => permissions.policy().cloned().map_or(Grant::Everything, Grant::Rules),
         };
-        Ok(ResolvedToken { grant, ttl, expires_in })
+        let accessor = self.accessor(&self.local.state.view(), token);
+        Ok(ResolvedToken { grant, ttl, expires_in, accessor })
     }
 
     /// Compiles the rules of all tokens, which logs the invalid ones, and returns their number.
@@ -177,15 +180,12 @@ impl Resolver {
 /// Returns a grant of the default policy, which must not be cached.
 pub(crate) fn default_grant(local: &LocalServer) -> ResolvedToken {
     let policy = Policy::new([], local.config.acl.default_policy.access());
-    ResolvedToken { grant: Grant::Rules(policy), ttl: std::time::Duration::ZERO, expires_in: None }
-}
-
-/// Returns the result of an ACL check unchanged, logging it if it is an error.
-pub(crate) fn log_denial<T>(checked: Result<T, Error>, what: &str) -> Result<T, Error> {
-    if let Err(error) = &checked {
-        tracing::info!("{what} was refused: {error}");
+    ResolvedToken {
+        grant: Grant::Rules(policy),
+        ttl: std::time::Duration::ZERO,
+        expires_in: None,
+        accessor: None,
     }
-    checked
 }
 
 /// Validates rules, with Consul 0.7.1's error text.

@@ -4,6 +4,7 @@ mod bootstrap;
 pub(crate) mod built_in;
 pub(crate) mod denial;
 pub(crate) mod login;
+pub(crate) mod outcome;
 mod prepare;
 pub(crate) mod replication;
 mod route;
@@ -31,6 +32,7 @@ pub(crate) struct Acls {
     resolver: Arc<Resolver>,
     proposer: Arc<Proposer>,
     replication: PassResults,
+    refusal_log: ::acl::RefusalLog,
 }
 
 impl Acls {
@@ -48,6 +50,7 @@ impl Acls {
             resolver,
             proposer,
             replication: PassResults::default(),
+            refusal_log: ::acl::RefusalLog::default(),
         }
     }
 

@@ -22,6 +22,7 @@
 //! | `access` | resolves a token to its permissions |
 //! | `datacenters` | the WAN pool, calls to other datacenters, the replication of keys |
 //! | `proposer` | the only way into the log: lanes, stamps, the capacity, disk space |
+//! | `traffic` | counts requests for the samples of `consul operator top` |
 //! | `generation` | keeps one history after a recovery or a rebuild |
 //! | `leadership` | who leads, the way to the leader, the consistency of reads |
 //! | `local` | this server's settings, and its handles to the log, the state and gossip |
@@ -46,6 +47,7 @@ mod reads;
 mod requests;
 mod restore;
 mod server;
+mod traffic;
 mod trust;
 
 pub use backups::{BackupAssignment, Backups, recorded_backup};

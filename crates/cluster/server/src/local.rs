@@ -94,6 +94,12 @@ impl LocalServer {
         voters.into_iter().chain(learners).filter(|peer| peer.id != self.consensus.id()).collect()
     }
 
+    /// Returns the name of a request's machine. A request without a source is one of this server's own agent.
+    pub(crate) fn machine(&self, source: Option<rpc::Source>) -> String {
+        source
+            .map_or_else(|| self.config.advertise_address.to_string(), |source| source.to_string())
+    }
+
     /// Whether a request that names this datacenter is for the server's own.
     pub(crate) fn serves(&self, datacenter: &[u8]) -> bool {
         datacenter.is_empty() || datacenter == self.config.datacenter.as_bytes()

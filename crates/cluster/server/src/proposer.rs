@@ -25,6 +25,7 @@ use self::stamp::{Author, Stamper};
 use crate::leadership::LeaderTracker;
 use crate::local::clock::LogClock;
 use crate::local::{LocalServer, gate, revoked};
+use crate::traffic::Growth;
 
 /// What the leader makes of a client's command.
 pub(crate) enum Prepared {
@@ -113,6 +114,7 @@ impl Proposer {
                 .then(|| self.node_locks.of(&registration.node.name));
         }
         let mut ticket = self.admission.admit(&command, claim.author())?;
+        let growth = Growth::of(&self.local, &command);
         let enables_history = Stamper::enables(&command);
         let needs_stamp = || enables_history || self.stamper.is_recording(&self.local);
         let mut entry =
@@ -158,6 +160,7 @@ impl Proposer {
         ticket.proposed();
         let committed = self.append(entry.finish(|| self.local.clock.now_ms())).await;
         ticket.settle(&committed);
+        growth.count(&committed);
         committed
     }
 

@@ -2,6 +2,7 @@
 
 pub(crate) mod coordinates;
 pub(crate) mod core;
+mod counted;
 mod failover;
 mod gate;
 pub(crate) mod handlers;
@@ -11,4 +12,5 @@ mod prepare;
 pub(crate) mod read;
 mod save;
 mod stopping;
+mod top;
 mod write;

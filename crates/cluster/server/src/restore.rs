@@ -38,7 +38,7 @@ use wire::archive::pipe::unpack_and_copy;
 use self::kept::{Decision, Extent};
 use self::review::{Review, is_own};
 use self::snapshots::Snapshots;
-use crate::access::{self, Resolver};
+use crate::access::Resolver;
 use crate::acl;
 use crate::datacenters::Datacenters;
 use crate::leadership::LeaderTracker;
@@ -120,7 +120,7 @@ async fn restore_local(
     let accessor = restorer.resolver.accessor(&view, &options.token);
     let author = Author::Client { accessor, source: options.source.clone() };
     drop(view);
-    access::log_denial(authorized, "Restore")?;
+    authorized?;
     if options.dry_run {
         return preview::preview(restorer, options, archive).await;
     }

@@ -231,6 +231,7 @@ fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Request)>> {
             "PUT",
             "/v1/agent/reload" | "/v1/acl/replication/accept-loss" | "/v1/history/acknowledge",
         ) => vec![put(path, "")],
+        ("GET", "/v1/operator/top") => vec![send("GET", "/v1/operator/top?sample=0s", "")],
         ("GET", "/v1/agent/profile") => vec![send("GET", "/v1/agent/profile?sample=0s", "")],
         ("GET", "/v1/agent/monitor" | "/v1/agent/metrics/stream") => {
             vec![(Streams, ("GET", path.to_owned(), String::new()))]

@@ -181,6 +181,9 @@ pub struct ResolvedToken {
     /// The rest of the token's life, after which no cache may honor it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_in: Option<Duration>,
+    /// The token's accessor, by which the log names it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub accessor: Option<uuid::Uuid>,
 }
 
 impl ResolvedToken {

@@ -2,6 +2,8 @@
 //!
 //! Each variant of [`Operation`] also has a struct of the same name here, whose response type is known at compile time.
 
+pub mod top;
+
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -233,6 +235,9 @@ operations! {
     Upgrade => Upgrade(Box<crate::upgrade::Status>), token Exists, leader true, idempotent true;
     /// Returns how full the cluster is.
     Capacity => Capacity(Box<crate::capacity::Capacity>), token Exists, leader true, idempotent true;
+    /// Counts the requests of all servers for some seconds.
+    Top(request: top::Request) => Top(Box<top::Sample>),
+        token Exists, leader false, idempotent true;
 }
 
 /// The response to an [`Operation`].
@@ -292,4 +297,6 @@ pub enum OperationResponse {
     Upgrade(Box<crate::upgrade::Status>),
     /// How full the cluster is.
     Capacity(Box<crate::capacity::Capacity>),
+    /// Who loads the servers.
+    Top(Box<top::Sample>),
 }

@@ -14,7 +14,7 @@ pub struct Call {
     pub hop: Hop,
     /// The request.
     pub request: Request,
-    /// The client that a write counts for.
+    /// The client that the request counts for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source: Option<Source>,
     /// The caller's span, if the request is traced.
@@ -78,14 +78,13 @@ impl Request {
         }
     }
 
-    /// Whether it writes on behalf of a client, and so carries that client's [`Source`].
-    pub fn has_source(&self) -> bool {
-        use Operation::{Backup, Login, Logout, Revert, Trust, Undo};
-        matches!(
-            self,
-            Self::Write(..)
-                | Self::Operate(Revert(_) | Undo(_) | Login(_) | Logout | Trust(_) | Backup(_), _)
-        )
+    /// Whether it waits by design. The server ends it when its caller gives up.
+    pub fn is_blocking(&self) -> bool {
+        match self {
+            Self::Read(_, options) => options.index > 0,
+            Self::Operate(operation, _) => matches!(operation, Operation::Top(_)),
+            Self::Write(..) | Self::Ping => false,
+        }
     }
 
     /// Whether it keeps a session or a lock, or lets an operator end an overload. It must not wait behind bulk.
@@ -95,7 +94,10 @@ impl Request {
             Self::Operate(operation, _) => {
                 matches!(
                     operation,
-                    Operation::SessionRenew(_) | Operation::Limits | Operation::Capacity
+                    Operation::SessionRenew(_)
+                        | Operation::Limits
+                        | Operation::Capacity
+                        | Operation::Top(_)
                 )
             }
             Self::Read(..) | Self::Ping => false,

@@ -139,6 +139,9 @@ pub struct SaveOptions {
     pub datacenter: Text,
     /// Whether any server may answer from its own, possibly stale, state.
     pub stale: bool,
+    /// The client that asks. It is set only on the way between two members.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source: Option<Source>,
 }
 
 /// Options of restoring a snapshot.
@@ -253,7 +256,7 @@ macro_rules! shown_without_token {
 shown_without_token! {
     ReadOptions { datacenter, consistency, index, wait, accepts_pages, criteria }
     WriteOptions { datacenter }
-    SaveOptions { datacenter, stale }
+    SaveOptions { datacenter, stale; without source }
     RestoreOptions { datacenter, skip_unknown, part, dry_run, keeps_deleted_tokens, takeover, foreign, revives_deleted_tokens, no_undo; without source }
     OperateOptions { datacenter, stale }
 }

@@ -27,6 +27,7 @@ mod identity;
 mod pages;
 pub(crate) mod subscription;
 mod takeover;
+mod top;
 mod upgrade;
 
 mod acl;
@@ -597,6 +598,7 @@ fn operated() -> Vec<OperationResponse> {
             ..KeyringPool::default()
         }]),
         OperationResponse::Policy(Box::new(ResolvedToken {
+            accessor: None,
             grant: Grant::Rules(Policy::new(rules, Access::Deny)),
             expires_in: None,
             ttl: Duration::from_secs(30),
@@ -757,7 +759,8 @@ fn envelopes() -> Messages {
 
 /// The request and the responses on a snapshot connection.
 fn snapshots() -> Messages {
-    let save = SaveOptions { token: "token".into(), datacenter: "dc1".into(), stale: true };
+    let save =
+        SaveOptions { token: "token".into(), datacenter: "dc1".into(), stale: true, source: None };
     let restore = RestoreOptions {
         token: "token".into(),
         datacenter: "dc1".into(),
@@ -968,16 +971,16 @@ fn messages_match_their_recordings() {
             AclVersion, AclReplication, AclReplicationAcceptLoss, ResolveRules,
             CompareStates, RequestDigests, ReportDigests, Revert, Undo, ReportArchives,
             Trust, Login, Logout, Backup, RunExternalChecks, UnattendedChecks, Takeover, Upgrade,
-            Capacity,
-        } of [operations(), history::operations(), identity::operations(), vec![backup::operation(), Operation::Takeover, Operation::Upgrade, Operation::Capacity], external::operations()].concat())),
+            Capacity, Top,
+        } of [operations(), history::operations(), identity::operations(), vec![backup::operation(), Operation::Takeover, Operation::Upgrade, Operation::Capacity, top::operation()], external::operations()].concat())),
         encoded(each_variant!(OperationResponse {
             Nothing, Peers, RaftConfiguration, Keyring, Policy, Fired, Session,
             Datacenters, DatacenterCoordinates, Role, KvReplication,
             AutopilotConfig, AutopilotHealth, Limits,
             AclVersion, AclReplication, StateComparison, Verdict, Reverted, Trust, Token, Backup,
             ShareUpdate, UnattendedChecks, Takeover, Upgrade,
-            Capacity,
-        } of operated().into_iter().chain(identity::operated()).chain([backup::operated(), takeover::operated(), upgrade::operated(), capacity::operated()]).chain(external::operated()))),
+            Capacity, Top,
+        } of operated().into_iter().chain(identity::operated()).chain([backup::operated(), takeover::operated(), upgrade::operated(), capacity::operated(), top::operated()]).chain(external::operated()))),
         parts().concat(),
         behavior::fields(),
         catalog::fields(),
@@ -987,6 +990,7 @@ fn messages_match_their_recordings() {
         identity::parts(),
         backup::parts(),
         takeover::parts(),
+        top::parts(),
     ];
     let (first, second) =
         (include_str!("recorded/format1.txt"), include_str!("recorded/format2.txt"));

@@ -1,4 +1,4 @@
-//! The client that a write counts for.
+//! The client that a request counts for.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -9,10 +9,10 @@ use serde::{Deserialize, Serialize};
 /// The longest name of an agent that is accepted from another member, in bytes.
 const AGENT_NAME_MAX: usize = 512;
 
-/// The client that sent a write to the first agent. Members assert it, so it must not decide about access.
+/// The client that sent a request to the first agent. Members assert it, so it must not decide about access.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Source {
-    /// A client on the network, or a member that sent a write without a source.
+    /// A client on the network, or a member that sent a request without a source.
     Address(IpAddr),
     /// A client on a loopback address of the agent `node.datacenter`.
     Loopback(Text, IpAddr),

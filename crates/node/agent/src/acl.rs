@@ -19,11 +19,11 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use acl::DenialLog;
+use acl::{DenialLog, Refusal, RefusalLog};
 use locks::{Mutex, MutexGuard};
 use model::{
     Access, CatalogNode, DownPolicy, Error, Grant, Permissions, Policy, ResolvedToken, Resource,
-    Text,
+    Text, Uuid,
 };
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -153,6 +153,7 @@ struct Inner {
     /// Never locked across an await.
     cache: Mutex<Cache>,
     denial_log: DenialLog,
+    refusal_log: RefusalLog,
     folder: Option<Folder>,
     /// Notified when a record is to be saved.
     records_changed: Notify,
@@ -195,6 +196,7 @@ struct Cache {
 
 /// The permissions of a token, as resolved by the servers.
 struct CachedToken {
+    accessor: Option<Uuid>,
     permissions: Permissions,
     expires: Instant,
     /// When the token itself expires, or when the agent has heard of its end. No outage extends this.
@@ -231,6 +233,7 @@ impl AclResolver {
             allows_by_default: AtomicBool::new(false),
             cache: Mutex::new(Cache { records, ..Cache::default() }),
             denial_log: DenialLog::default(),
+            refusal_log: RefusalLog::default(),
             folder,
             records_changed: Notify::new(),
             verdict_changed: Notify::new(),
@@ -298,6 +301,13 @@ impl AclResolver {
             None => inner.look_up(token, &digest).await,
         }
     }
+
+    /// Logs a request that the agent has denied, with the accessor that the servers have named for its token.
+    pub fn log_denial(&self, request: &str, token: &Text, machine: &str, reason: &str) {
+        let Some(inner) = &self.inner else { return };
+        let accessor = inner.accessor(&inner.digest(token));
+        inner.refusal_log.write(Refusal { request, accessor, machine, reason });
+    }
 }
 
 /// Whether an error is the servers' verdict on a token, and not the lack of one.
@@ -346,6 +356,10 @@ impl Inner {
 
     fn digest(&self, token: &Text) -> TokenDigest {
         hmac::sign(&self.key, token).as_ref().to_vec()
+    }
+
+    fn accessor(&self, digest: &TokenDigest) -> Option<Uuid> {
+        self.cache().tokens.get(digest)?.accessor
     }
 
     /// Returns the authorization if it is known without a request to the servers.
@@ -467,6 +481,7 @@ impl Inner {
             self.verdict_changed.notify_one();
         }
         let known = CachedToken {
+            accessor: resolved.accessor,
             permissions: permissions.clone(),
             expires: now + resolved.ttl.min(TTL_MAX),
             valid_until: resolved.expires_in.and_then(|rest| now.checked_add(rest)),

@@ -123,9 +123,3 @@ pub(crate) fn body_error(error: BodyError, too_long: impl FnOnce() -> String) ->
         BodyError::Broken => bad_request(error.to_string()),
     }
 }
-
-/// The response to a request that the agent denies. The error is also logged.
-pub(crate) fn permission_denied(error: &Error) -> Response {
-    tracing::warn!("denied a request to the agent API: {error}");
-    cluster_error(error)
-}

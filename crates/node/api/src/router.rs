@@ -22,6 +22,7 @@ use crate::state::Api;
 
 mod bearer;
 pub(crate) mod cross_site;
+mod denials;
 mod headers;
 pub(crate) mod host;
 mod latency;
@@ -122,6 +123,7 @@ impl Router {
         let body_permit =
             if matches!(route.policy, Write) { body.charge_to(&self.bodies) } else { None };
         let timer = self.latencies.timer(index, request.method(), began);
+        let source = self.source(&request);
         let response = if let Some(text) = disabled_message(&self.api, &path) {
             Response::text(StatusCode::UNAUTHORIZED, text).into()
         } else {
@@ -135,17 +137,10 @@ impl Router {
                     self.check_site(&request)?;
                 }
                 unsupported::check(&call, &path)?;
-                match route.policy {
-                    Write | Stream => {
-                        parameters::check(&call.query, route.endpoint())?;
-                        rpc::with_source_sync(self.source(&request), || route.call(call))
-                    }
-                    // History records who saves a snapshot.
-                    Read if *path == *b"/v1/snapshot" => {
-                        rpc::with_source_sync(self.source(&request), || route.call(call))
-                    }
-                    Read => route.call(call),
+                if writes {
+                    parameters::check(&call.query, route.endpoint())?;
                 }
+                rpc::with_source_sync(source.clone(), || route.call(call))
             };
             respond().unwrap_or_else(ResponseFuture::Ready)
         };
@@ -155,11 +150,10 @@ impl Router {
                 with_headers(response, &self.headers()).into()
             }
             (ResponseFuture::Pending(response), Read) => {
-                ServiceResponse::LongPoll(self.finish(timer, response))
+                ServiceResponse::LongPoll(self.finish(timer, rpc::with_source(source, response)))
             }
             (ResponseFuture::Pending(response), Write) => {
-                let response =
-                    rpc::with_source(self.source(&request), holding(body_permit, response));
+                let response = rpc::with_source(source, holding(body_permit, response));
                 ServiceResponse::Deferred(self.finish(timer, response))
             }
             (ResponseFuture::Pending(response), Stream) => {
@@ -176,7 +170,7 @@ impl Router {
         cross_site::check(request, allowed.as_deref().map(str::as_bytes))
     }
 
-    /// Returns the client that the writes of this request count for.
+    /// Returns the client that this request counts for.
     fn source(&self, request: &Request) -> Source {
         Source::of_client(&self.agent_name, request.peer().map(|peer| peer.ip()))
     }

@@ -74,6 +74,8 @@ pub(crate) struct Resolver {
     local_datacenter: Text,
     /// The origin from which prepared queries sort by distance if they are near this agent.
     source: QuerySource,
+    /// This agent as `node.datacenter`, for the sources of its local clients.
+    agent_name: Text,
     only_passing: bool,
     allow_stale: bool,
     /// What it accepts from the agent's subscriptions, if it uses them.
@@ -121,6 +123,7 @@ impl Resolver {
                 node: config.node.clone(),
                 ..QuerySource::default()
             },
+            agent_name: format!("{node}.{}", config.datacenter).into(),
             only_passing: config.only_passing,
             allow_stale: config.allow_stale,
             cache: config
@@ -163,9 +166,9 @@ impl Resolver {
             }
             Decoded::Request(request) => {
                 let resolver = Arc::clone(self);
-                Response::Pending(Box::pin(async move {
-                    resolver.answer(request, transport, peer).await
-                }))
+                let source = rpc::Source::of_client(&self.agent_name, Some(peer.ip()));
+                let answer = async move { resolver.answer(request, transport, peer).await };
+                Response::Pending(Box::pin(rpc::with_source(source, answer)))
             }
         }
     }

@@ -63,6 +63,7 @@ pub(crate) async fn serve(io: impl AsyncRead + AsyncWrite + Unpin, state: StateA
             accepted = connection.accept() => match accepted {
                 Some(Ok((request, response))) => {
                     let stream = serve_stream(request, response, Arc::clone(&state), Arc::clone(&turns));
+                    let stream = rpc::with_source(rpc::Source::Address(state.caller), stream);
                     streams.spawn(scheduler::profile::label("rpc", stream));
                 }
                 Some(Err(error)) => return error.to_string(),

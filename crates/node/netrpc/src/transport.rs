@@ -58,6 +58,7 @@ pub(crate) fn handler_with(
             admission,
         };
         let state = |admission| StateAccess {
+            caller: address,
             cluster: cluster.clone(),
             is_held: Arc::clone(&is_held),
             admission,
@@ -70,7 +71,7 @@ pub(crate) fn handler_with(
                 Box::pin(multiplexed::serve(stream, received, calls(admission)))
             }
             HashicorpProtocol::Snapshot => {
-                Box::pin(snapshots::serve(stream, received, address, state(admission)))
+                Box::pin(snapshots::serve(stream, received, state(admission)))
             }
             HashicorpProtocol::Grpc => Box::pin(crate::streaming::serve(stream, state(admission))),
         }
@@ -79,6 +80,7 @@ pub(crate) fn handler_with(
 
 /// What snapshots and streams use in place of [`Methods`].
 pub(crate) struct StateAccess {
+    pub(crate) caller: std::net::IpAddr,
     pub(crate) cluster: Cluster,
     pub(crate) is_held: IsHeld,
     pub(crate) admission: Admission,

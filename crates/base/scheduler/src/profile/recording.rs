@@ -114,15 +114,15 @@ pub(super) struct Reading {
 }
 
 impl Reading {
-    /// Reads the clock, and adds the time since the last reading to the stack and the origin.
-    pub(super) fn advance(&mut self, stack: &str, origin: Option<&Counters>) {
+    /// Reads the clock, and adds the time since the last reading to the stack and the origin. Returns that time.
+    pub(super) fn advance(&mut self, stack: &str, origin: Option<&Counters>) -> Duration {
         let now = read(ClockId::ThreadCPUTime);
         let spent = now.saturating_sub(std::mem::replace(&mut self.cpu, now));
         if let Some(origin) = origin {
             origin.cpu_ns.fetch_add(u64::try_from(spent.as_nanos()).unwrap_or(0), Relaxed);
         }
         let mut totals = totals();
-        let Some(totals) = totals.as_mut() else { return };
+        let Some(totals) = totals.as_mut() else { return spent };
         let is_first = self.totals_began.replace(totals.began) != Some(totals.began);
         if !stack.is_empty() {
             totals.add(stack, spent);
@@ -130,6 +130,7 @@ impl Reading {
             // A first reading would add time from before the recording.
             totals.add(&format!("{OTHER};{name}"), spent);
         }
+        spent
     }
 }
 

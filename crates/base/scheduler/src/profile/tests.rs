@@ -92,3 +92,26 @@ fn time_between_labels_counts_for_the_thread_but_not_between_recordings() {
     };
     std::thread::Builder::new().name("loop".to_owned()).spawn(work).unwrap().join().unwrap();
 }
+
+#[test]
+fn a_meter_gets_the_rest_of_its_request_on_all_threads_and_nothing_else() {
+    let _turn = TURN.lock();
+    let recording = Recording::start().unwrap();
+    let total = Arc::new(Mutex::new(Duration::ZERO));
+    let (outer, sum) = (request("a"), Arc::clone(&total));
+    let offloaded = {
+        let _outer = outer.enter();
+        let _metered = RequestLabel::metered(move |spent| *sum.lock() += spent).enter();
+        spin(3);
+        RequestLabel::continued(";offloaded").unwrap()
+    };
+    let work = |label: &RequestLabel, ms| {
+        let _scope = label.enter();
+        spin(ms);
+    };
+    std::thread::spawn(move || work(&offloaded, 3)).join().unwrap();
+    work(&request("b"), 40);
+    work(&outer, 3);
+    assert!((9..40).contains(&total.lock().as_millis()));
+    assert!(milliseconds(&recording, "get;offloaded") >= 3);
+}

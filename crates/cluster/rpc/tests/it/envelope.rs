@@ -16,7 +16,7 @@ async fn the_context_of_a_request_reaches_the_server() {
     for (request, sent, source) in [
         (write(), &client, Some(&client)),
         (write(), &oversized, Some(&member)),
-        (get("k", 0), &client, None),
+        (get("k", 0), &client, Some(&client)),
     ] {
         let call = async { forward(&pool, &listening.server, Hop::First, request).await };
         with_source(sent.clone(), span.scope(|| call)).await.unwrap();

@@ -5,7 +5,6 @@ use model::{
 };
 use state::View;
 
-use super::log_denial;
 use crate::local::LocalServer;
 
 /// Checks a read.
@@ -19,7 +18,7 @@ pub(crate) fn authorize_read(
         return Ok(());
     }
     let require = |prefix: &Text| permissions.require(Resource::Key, prefix, Access::List);
-    let checked = match request {
+    match request {
         ReadRequest::KvList(read) => require(&view.resolve_prefix(&read.prefix, permissions)),
         ReadRequest::KvKeys(read) => require(&view.resolve_prefix(&read.prefix, permissions)),
         ReadRequest::KvListPage(read) => require(&view.resolve_prefix(&read.prefix, permissions)),
@@ -29,8 +28,7 @@ pub(crate) fn authorize_read(
         ReadRequest::TxnRead(read) => require_trees(read.ops.iter(), permissions),
         ReadRequest::CatalogTxnRead(read) => require_trees(kv_ops(&read.ops), permissions),
         _ => Ok(()),
-    };
-    log_denial(checked, request.name())
+    }
 }
 
 /// Checks the reads in a transaction that also writes.
@@ -42,12 +40,11 @@ pub(crate) fn authorize_write(
     if !local.config.acl.enable_key_list_policy {
         return Ok(());
     }
-    let checked = match command {
+    match command {
         Command::Txn(ops) => require_trees(ops.iter(), permissions),
         Command::CatalogTxn(ops) => require_trees(kv_ops(ops), permissions),
         _ => Ok(()),
-    };
-    log_denial(checked, command.name())
+    }
 }
 
 fn require_trees<'a>(

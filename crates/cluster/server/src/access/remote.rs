@@ -61,7 +61,7 @@ impl RemoteTokens {
         self.outage.lock()
     }
 
-    /// Returns the accessor of a global token that was resolved while history was enabled.
+    /// Returns the accessor of a global token that was resolved.
     pub(super) fn accessor(&self, token: &Text) -> Option<Uuid> {
         self.cache.accessor(token)
     }
@@ -167,6 +167,7 @@ async fn look_up(resolver: &Resolver, token: &Text) -> Result<Answer, LookupErro
     let (response, accessor) = join(asked, Box::pin(find_accessor(resolver, token))).await;
     let answered = match response {
         Ok(OperationResponse::Policy(resolved)) if resolved.grant != Grant::Disabled => {
+            let accessor = resolved.accessor.or(accessor);
             Resolved::from_response(&resolver.local, *resolved).map(|resolved| {
                 let Resolved { permissions, ttl, expires_in } = resolved;
                 Answer { permissions, ttl, expires_in, asked_at, replica_index, accessor }

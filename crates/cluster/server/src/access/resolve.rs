@@ -40,7 +40,7 @@ impl Resolved {
         local: &LocalServer,
         response: ResolvedToken,
     ) -> Result<Self, Error> {
-        let ResolvedToken { grant, ttl, expires_in } = response;
+        let ResolvedToken { grant, ttl, expires_in, .. } = response;
         // This server enforces ACLs even if the other one doesn't.
         if grant == Grant::Disabled {
             return Err(Error::AclNotFound);

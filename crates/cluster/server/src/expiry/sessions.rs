@@ -35,7 +35,6 @@ use state::StoreReader;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::access;
 use crate::metrics;
 use crate::proposer::Proposer;
 
@@ -491,7 +490,7 @@ pub(crate) async fn renew<F: Future<Output = Result<(), Error>>>(
         let Some(mut session) = state.view().session(id).cloned() else {
             return Ok(None);
         };
-        access::log_denial(authorize_session(&session, permissions), "SessionRenew")?;
+        authorize_session(&session, permissions)?;
         state.view().add_service_checks(&mut session);
         if session.lifetime().is_some() {
             match timers.renew(id) {

@@ -15,7 +15,7 @@ use super::lookup::{Lookup, Stop};
 use super::{History, archives, changes, export, past};
 use crate::backups;
 use crate::local::own;
-use crate::{access, metrics};
+use crate::metrics;
 
 /// The most indexes that a feed may be behind before its scan counts as long.
 const SHORT_SCAN_MAX: u64 = 4096;
@@ -100,9 +100,9 @@ async fn authorize(
 ) -> Result<Permissions, Error> {
     let permissions =
         history.resolver.authorize(view, &options.token, request.token_check()).await?;
-    access::log_denial(request.authorize(&permissions), request.name())?;
+    request.authorize(&permissions)?;
     if let ReadRequest::HistoryChanges(list) = &*request {
-        access::log_denial(changes::check(list, &permissions), request.name())?;
+        changes::check(list, &permissions)?;
     }
     if let ReadRequest::HistoryExport(export) = request {
         let stored = std::mem::take(&mut export.stored);

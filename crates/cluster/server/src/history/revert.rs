@@ -25,7 +25,6 @@ use self::undo::Planner;
 use super::History;
 use super::authors::DeletedTokens;
 use super::lookup::{Lookup, Stop};
-use crate::access;
 use crate::proposer::stamp::Author;
 
 /// How often a request is computed, while other writes come between.
@@ -67,7 +66,7 @@ async fn execute(
     if let UndoScope::Record(index) = request.scope {
         history.leadership.ensure_consistency(Consistency::Consistent).await?;
         if history.local.state.view().kept_restores().any(|(it, _)| it.index == index) {
-            access::log_denial(caller.permissions.require_management(), "Revert")?;
+            caller.permissions.require_management()?;
             return Box::pin(restore::undo(history, index, request, &caller.token, &author))
                 .await
                 .map(Ok);
@@ -83,7 +82,7 @@ async fn execute(
         let mut plan = match compute(history, request, caller, now_ms).await {
             Ok(plan) => plan,
             Err(Stop::Refused(refusal)) => return Ok(Err(refusal)),
-            Err(Stop::Failed(error)) => return access::log_denial(Err(error), "Revert"),
+            Err(Stop::Failed(error)) => return Err(error),
             Err(Stop::Unconfirmed | Stop::TooLong) => return Err(Error::NoLeader),
         };
         let preview = std::mem::take(&mut plan.preview).complete(plan.summary.clone());

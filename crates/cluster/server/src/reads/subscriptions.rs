@@ -80,7 +80,7 @@ pub(crate) async fn read(
                 subscriptions.leadership.meta(age, view.index()),
             ));
         }
-        access::log_denial(plain.authorize(&permissions), plain.name())?;
+        plain.authorize(&permissions)?;
         access::listing::authorize_read(&subscriptions.local, &view, &plain, &permissions)?;
         let acl_index = view.acl_index(&mut WatchSet::disabled());
         drop(view);

@@ -32,6 +32,7 @@ use crate::reads::subscriptions::Subscriptions;
 use crate::restore::Restorer;
 use crate::restore::rebuild::BuiltState;
 use crate::restore::snapshots::Snapshots;
+use crate::traffic::Traffic;
 use crate::trust::Trust;
 
 /// All parts of a server. Each has one job, keeps its locks private, and holds the other parts that it needs.
@@ -64,6 +65,7 @@ pub(crate) struct Core {
     pub(crate) autopilot: Autopilot,
     pub(crate) comparisons: Arc<Comparisons>,
     pub(crate) repair: Repair,
+    pub(crate) traffic: Traffic,
 }
 
 /// What the parts share with the state machine, which exists before them.
@@ -147,6 +149,7 @@ impl Core {
             lists: HeldLists::default(),
             change_times: Sampler::new(local.clone(), leadership.clone()),
             stopping: Stopping::default(),
+            traffic: Traffic::default(),
             coordinates: CoordinateBuffer::default(),
             presence: Arc::new(Presence::new(local.clone(), leadership.clone())),
             runners: Runners::default(),

@@ -16,6 +16,7 @@ use rpc::{
 };
 
 use super::core::Core;
+use super::counted::{Counted, Description};
 use super::{gate, operate, read, save, write};
 use crate::backups;
 use crate::leadership::route::caller_error;
@@ -46,10 +47,12 @@ impl Backend for LocalBackend {
         options: ReadOptions,
     ) -> BoxFuture<'static, Result<WithMeta<ReadResponse>, Error>> {
         let core = self.begin();
-        Box::pin(async move {
+        let counted =
+            Counted::new(&core, Hop::First, || Description::of_read(&request, &options.token));
+        counted.run(Box::pin(async move {
             let result = read::read_in_process(&core, &request, &options).await;
             result.map_err(caller_error)
-        })
+        }))
     }
 
     fn write(
@@ -58,21 +61,24 @@ impl Backend for LocalBackend {
         options: WriteOptions,
     ) -> BoxFuture<'static, Result<CommandResponse, Error>> {
         let core = self.begin();
-        Box::pin(async move {
+        let counted =
+            Counted::new(&core, Hop::First, || Description::of_write(&command, &options.token));
+        counted.run(Box::pin(async move {
             if gate::delays(&core.local, &options.datacenter, |phase| phase.accepts(&command)) {
                 Box::pin(gate::wait(&core.local)).await;
             }
             let reply = write::write(&core, Hop::First, command, options).await;
             reply.map_err(caller_error).inspect_err(client_metrics::count_if_exceeded)
-        })
+        }))
     }
 
     fn save(&self, options: SaveOptions) -> BoxFuture<'static, Result<SnapshotStream, Error>> {
         let core = self.begin();
-        Box::pin(async move {
+        let counted = Counted::new(&core, Hop::First, || Description::of_save(&options));
+        counted.run(Box::pin(async move {
             let save = save::save(&core, Hop::First, options).await;
             save.map_err(caller_error)
-        })
+        }))
     }
 
     fn restore(
@@ -81,10 +87,11 @@ impl Backend for LocalBackend {
         archive: ByteStream,
     ) -> BoxFuture<'static, Result<RestoreSummary, Error>> {
         let core = self.begin();
-        Box::pin(async move {
-            let restored = restore::restore(&core.restorer, Hop::First, options, archive).await;
+        let counted = Counted::new(&core, Hop::First, || Description::of_restore(&options));
+        counted.run(Box::pin(async move {
+            let restored = restore_logged(&core, Hop::First, options, archive).await;
             restored.map_err(caller_error)
-        })
+        }))
     }
 
     fn operate(
@@ -93,7 +100,10 @@ impl Backend for LocalBackend {
         options: OperateOptions,
     ) -> BoxFuture<'static, Result<OperationResponse, Error>> {
         let core = self.begin();
-        Box::pin(async move {
+        let counted = Counted::new(&core, Hop::First, || {
+            Description::of_operation(&operation, &options.token)
+        });
+        counted.run(Box::pin(async move {
             if gate::delays(&core.local, &options.datacenter, |phase| {
                 gate::executes(phase, &operation)
             }) {
@@ -109,8 +119,21 @@ impl Backend for LocalBackend {
                 }
                 outcome => outcome.map_err(caller_error),
             }
-        })
+        }))
     }
+}
+
+/// Restores a snapshot, and logs a denial.
+async fn restore_logged(
+    core: &Core,
+    hop: Hop,
+    options: RestoreOptions,
+    archive: ByteStream,
+) -> Result<RestoreSummary, ServerError> {
+    let (token, source) = (options.token.clone(), options.source.clone());
+    let restored = restore::restore(&core.restorer, hop, options, archive).await;
+    core.acls.log_denial_from(|| source, "Restore", &token, &restored);
+    restored
 }
 
 /// Converts a refusal by the phase into the error after which members of all releases try another server.
@@ -148,7 +171,8 @@ impl RpcHandler for MemberHandler {
             Err(error) => return Box::pin(std::future::ready(Err(error))),
         };
         let is_idempotent = request.is_idempotent();
-        match request {
+        let counted = Counted::new(&core, hop, || Description::of_call(&request));
+        counted.run(match request {
             Request::Read(request, options) => Box::pin(async move {
                 let WithMeta { mut response, meta } =
                     read::read(&core, hop, &request, &options).await.map_err(member_error)?;
@@ -175,7 +199,7 @@ impl RpcHandler for MemberHandler {
                 response.map(Response::Operate).map_err(member_error)
             }),
             Request::Ping => Box::pin(std::future::ready(Ok(Response::Ping))),
-        }
+        })
     }
 
     fn save(
@@ -184,10 +208,11 @@ impl RpcHandler for MemberHandler {
         options: SaveOptions,
     ) -> BoxFuture<'static, Result<SnapshotStream, ServerError>> {
         let core = Arc::clone(&self.0);
-        Box::pin(async move {
+        let counted = Counted::new(&core, hop, || Description::of_save(&options));
+        counted.run(Box::pin(async move {
             let hop = core.datacenters.admit(hop, &options.datacenter)?;
             save::save(&core, hop, options).await
-        })
+        }))
     }
 
     fn restore(
@@ -197,10 +222,11 @@ impl RpcHandler for MemberHandler {
         archive: ByteStream,
     ) -> BoxFuture<'static, Result<RestoreSummary, ServerError>> {
         let core = Arc::clone(&self.0);
-        Box::pin(async move {
+        let counted = Counted::new(&core, hop, || Description::of_restore(&options));
+        counted.run(Box::pin(async move {
             let hop = core.datacenters.admit(hop, &options.datacenter)?;
-            restore::restore(&core.restorer, hop, options, archive).await
-        })
+            restore_logged(&core, hop, options, archive).await
+        }))
     }
 
     fn raft_message(&self, message: Bytes) -> BoxFuture<'static, Bytes> {

@@ -9,8 +9,8 @@ use model::{
 use rpc::{Consistency, Hop, OperateOptions, Request, Response, ServerError};
 
 use super::core::Core;
-use super::gate;
-use crate::access::{self, source};
+use super::{gate, top};
+use crate::access::source;
 use crate::acl::login;
 use crate::backups;
 use crate::catalog::external_checks;
@@ -95,11 +95,22 @@ async fn operate_local(
     operation: &Operation,
     options: &OperateOptions,
 ) -> Result<OperationResponse, Error> {
+    let result = execute(core, hop, operation, options).await;
+    core.acls.log_denial(operation.name(), &options.token, &result);
+    result
+}
+
+async fn execute(
+    core: &Core,
+    hop: Hop,
+    operation: &Operation,
+    options: &OperateOptions,
+) -> Result<OperationResponse, Error> {
     let Core { local, leadership, runners, .. } = core;
     let view = local.state.view();
     let permissions =
         core.resolver.authorize(&view, &options.token, operation.token_check()).await?;
-    access::log_denial(operation.authorize(&permissions, &view), operation.name())?;
+    operation.authorize(&permissions, &view)?;
     drop(view);
     match operation {
         Operation::Peers => peers(local, leadership).await.map(OperationResponse::Peers),
@@ -156,6 +167,11 @@ async fn operate_local(
             Ok(OperationResponse::Takeover(Box::new(status)))
         }
         Operation::Upgrade => Ok(OperationResponse::Upgrade(Box::new(upgrade::status(local)))),
+        Operation::Top(request) => {
+            let sample =
+                Box::pin(top::sample(core, *request, &options.token, &permissions)).await?;
+            Ok(OperationResponse::Top(Box::new(sample)))
+        }
         Operation::Login(login) => {
             Box::pin(login::login(&core.acls, login)).await.map(OperationResponse::Token)
         }

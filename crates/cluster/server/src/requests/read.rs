@@ -52,7 +52,9 @@ pub(crate) async fn read(
     let is_stale = options.consistency == Consistency::Stale;
     let is_catching_up = || core.local.is_behind_relayed_reads() && core.leadership.knows_leader();
     if is_stale && core.local.has_state() && !is_catching_up() {
-        match read_local(core, request, options, deadline).await {
+        let result = read_local(core, request, options, deadline).await;
+        core.acls.log_denial(request.name(), &options.token, &result);
+        match result {
             // The leader answers for a server that must not use its state.
             Err(Error::NoLeader) if core.local.is_quarantined() => {}
             // It also answers for one that is behind a cursor, or has a gap.
@@ -77,6 +79,7 @@ pub(crate) async fn read(
                     result = read_local(core, request, options, deadline) => result,
                     () = core.leadership.until_deposed(), if is_handed_back => Err(Error::NoLeader),
                 };
+                core.acls.log_denial(request.name(), &options.token, &result);
                 if !matches!(result, Err(Error::NoLeader)) {
                     return result.map_err(ServerError::Failed);
                 }
@@ -185,7 +188,7 @@ async fn read_local(
             Ok(None) => access::keys::authorize_read(&view, request, &permissions),
             refused => refused.map_err(reword),
         };
-        if let Some(response) = access::log_denial(checked, request.name())? {
+        if let Some(response) = checked? {
             let meta = core.leadership.meta(age, view.index());
             return Ok(WithMeta { response, meta });
         }

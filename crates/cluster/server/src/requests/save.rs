@@ -17,7 +17,6 @@ use wire::archive;
 
 use super::core::Core;
 use super::{operate, write};
-use crate::access;
 use crate::leadership::route::{self, Target};
 use crate::local::config::SnapshotExecution;
 use crate::local::{LocalServer, own};
@@ -103,7 +102,7 @@ async fn save_local(core: &Core, options: &SaveOptions) -> Result<SnapshotStream
     let age = core.leadership.last_contact();
     let view = core.local.state.view();
     let authorized = core.resolver.authorize(&view, &options.token, TokenCheck::Management).await;
-    access::log_denial(authorized, "Save")?;
+    authorized.inspect_err(|error| core.acls.log_denial("Save", &options.token, error))?;
     if view.index() == 0 {
         return Err(Error::invalid("Raft error when taking snapshot: nothing new to snapshot"));
     }

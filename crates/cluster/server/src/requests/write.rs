@@ -45,7 +45,10 @@ pub(crate) async fn write(
                     routing.failed(&target);
                     continue;
                 }
-                result => return result.map_err(ServerError::Failed),
+                result => {
+                    core.acls.log_denial(command.name(), &options.token, &result);
+                    return result.map_err(ServerError::Failed);
+                }
             },
             Target::Remote(leader) => leader,
         };
@@ -105,7 +108,7 @@ fn authorize(
 ) -> Result<Option<CommandResponse>, Error> {
     prepare::resolve_key_path(view, command, permissions);
     node_identity::resolve_deleted_ids(view, command, permissions);
-    let denial = access::log_denial(command.authorize(permissions, view), command.name())?;
+    let denial = command.authorize(permissions, view)?;
     if let Some(denial) = denial.or_else(|| access::keys::authorize_write(command, permissions)) {
         return Ok(Some(denial));
     }

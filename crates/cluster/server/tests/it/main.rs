@@ -54,4 +54,5 @@ mod takeover;
 mod traces;
 mod upgrade;
 mod wan_pool;
+mod who;
 mod without_state;

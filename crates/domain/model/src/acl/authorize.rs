@@ -295,6 +295,7 @@ impl Operation {
             | Self::Takeover
             | Self::Upgrade
             | Self::Capacity
+            | Self::Top(_)
             | Self::CompareStates
             | Self::AutopilotHealth => permissions.require(Resource::Operator, b"", Access::Read),
             Self::RaftRemovePeer(_) | Self::TransferLeader(_) => {

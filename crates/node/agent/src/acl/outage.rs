@@ -157,7 +157,11 @@ impl Inner {
         if record.is_some() || cache.tokens.contains_key(&digest) {
             let permissions = Permissions::limited(Policy::new([], Access::Deny), true);
             let (valid_until, last_used) = (Some(now), cache.uses);
-            cache.insert(digest, CachedToken { permissions, expires: now, valid_until, last_used });
+            let accessor = cache.tokens.get(&digest).and_then(|known| known.accessor);
+            cache.insert(
+                digest,
+                CachedToken { accessor, permissions, expires: now, valid_until, last_used },
+            );
         }
         if record.is_none_or(|it| it == Record::Ended) {
             return;

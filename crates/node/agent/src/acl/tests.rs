@@ -67,7 +67,12 @@ impl Backend for Servers {
         let response = state.response.clone().unwrap();
         Box::pin(async move {
             response.map(|grant| {
-                OperationResponse::Policy(Box::new(ResolvedToken { grant, ttl: TTL, expires_in }))
+                OperationResponse::Policy(Box::new(ResolvedToken {
+                    grant,
+                    ttl: TTL,
+                    expires_in,
+                    accessor: None,
+                }))
             })
         })
     }

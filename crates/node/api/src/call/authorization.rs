@@ -7,7 +7,7 @@ use http_server::Response;
 use model::{Access, Resource};
 
 use crate::call::{Call, ResponseFuture};
-use crate::error::permission_denied;
+use crate::error::cluster_error;
 
 /// How often the token of a stream or of a long recording is checked again.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -20,7 +20,7 @@ impl Call<'_> {
         let (agent, token) = (self.api.agent.clone(), self.token());
         async move {
             let authorization = agent.acl().resolve(&token).await;
-            authorization.map_err(|error| permission_denied(&error))
+            authorization.map_err(|error| cluster_error(&error))
         }
     }
 
@@ -38,7 +38,7 @@ impl Call<'_> {
                     }
                 });
                 if let Err(error) = checked {
-                    return permission_denied(&error);
+                    return cluster_error(&error);
                 }
             }
         }
@@ -55,7 +55,7 @@ impl Call<'_> {
         ResponseFuture::new(async move {
             let node = agent.node().as_bytes();
             let permission = authorization.await?.require(Resource::Agent, node, access);
-            permission.map_err(|error| permission_denied(&error))?;
+            permission.map_err(|error| cluster_error(&error))?;
             tokio::select! {
                 biased;
                 response = response => response,

@@ -20,6 +20,7 @@ pub(crate) mod generation;
 pub(crate) mod kv_replication;
 pub(crate) mod lanes;
 pub(crate) mod takeover;
+pub(crate) mod top;
 pub(crate) mod upgrade;
 pub(crate) mod usage;
 

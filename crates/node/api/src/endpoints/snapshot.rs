@@ -22,15 +22,11 @@ pub(crate) fn save(call: Call<'_>) -> Result<ResponseFuture, Response> {
         token: call.token(),
         datacenter: call.datacenter(),
         stale: call.query.is_on("stale"),
+        source: None,
     };
-    let (cluster, source) = (call.api.cluster.clone(), rpc::current_source());
+    let cluster = call.api.cluster.clone();
     Ok(ResponseFuture::new(async move {
-        // History records who has saved it.
-        let save = match source {
-            Some(source) => rpc::with_source(source, cluster.save(options)).await,
-            None => cluster.save(options).await,
-        };
-        let save = save.map_err(|error| cluster_error(&error))?;
+        let save = cluster.save(options).await.map_err(|error| cluster_error(&error))?;
         let chunks = futures::stream::unfold(save.archive, |mut archive| async move {
             archive.next().await.map(|chunk| (chunk, archive))
         });

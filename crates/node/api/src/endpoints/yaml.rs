@@ -8,7 +8,7 @@ use saphyr_parser::{Event, Parser, ScanError};
 use scheduler::Priority;
 
 use crate::call::{Call, ResponseFuture, json};
-use crate::error::{bad_request, body_error, permission_denied};
+use crate::error::{bad_request, body_error, cluster_error};
 use crate::json::{Encode, object};
 
 /// Returns the first syntax error of the body, or `null`. It is for those who may write `?key`.
@@ -18,7 +18,7 @@ pub(crate) fn check(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let limit = call.api.config.value_bytes_max;
     Ok(ResponseFuture::new(async move {
         let permission = authorization.await?.require(Resource::Key, &key, Access::Write);
-        permission.map_err(|error| permission_denied(&error))?;
+        permission.map_err(|error| cluster_error(&error))?;
         let body = (call.body.collect(limit).await)
             .map_err(|error| body_error(error, || format!("Value exceeds {limit} byte limit")))?;
         let parse = move || str::from_utf8(&body).map(|text| validate(text).err());

@@ -24,6 +24,8 @@ pub(super) struct Route {
     pub(super) path: Path,
     pub(super) policy: Policy,
     handler: Handler,
+    /// Whether the agent checks the token, and so logs a denial.
+    checks_token: bool,
 }
 
 /// The method of a route.
@@ -59,7 +61,8 @@ pub(super) enum Policy {
 }
 
 const fn route(verb: Verb, path: Path, policy: Policy, handler: Handler) -> Route {
-    Route { verb, path, policy, handler }
+    let (Exact(text) | Prefix(text)) = path;
+    Route { verb, path, policy, handler, checks_token: super::denials::are_made_at(text) }
 }
 
 /// All endpoints.
@@ -239,6 +242,7 @@ pub(super) const ROUTES: &[Route] = &[
     route(Put, Exact("/v1/operator/limits"), Write, operator::lanes::set_limits),
     route(Get, Exact("/v1/operator/takeover"), Read, operator::takeover::status),
     route(Put, Exact("/v1/operator/takeover"), Write, operator::takeover::set),
+    route(Get, Exact("/v1/operator/top"), Read, operator::top::sample),
     route(Get, Exact("/v1/operator/upgrade"), Read, operator::upgrade::status),
     route(Put, Exact("/v1/operator/upgrade/finish"), Write, operator::upgrade::finish),
     route(Get, Exact("/v1/operator/verify"), Read, operator::comparison::verify),
@@ -305,6 +309,13 @@ impl Route {
     }
 
     pub(super) fn call(&self, call: Call<'_>) -> Result<ResponseFuture, Response> {
+        if self.checks_token {
+            return Ok(super::denials::logged(call, self.endpoint().1, |call| self.handle(call)));
+        }
+        self.handle(call)
+    }
+
+    fn handle(&self, call: Call<'_>) -> Result<ResponseFuture, Response> {
         if scheduler::profile::is_recording() {
             return agent::profile::call_labeled(call, self.endpoint(), self.handler);
         }

@@ -216,3 +216,18 @@ async fn the_log_stream_ends_with_its_token() {
         assert_eq!(counted.is_ok(), ends, "{later}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_agent_logs_its_own_denial_once_with_the_accessor_and_the_route() {
+    let node = node("nothing", ApiScripts::Allowed).await;
+    let log = testkit::Log::begin("rpc::refusals");
+    for _ in 0..3 {
+        assert_eq!(node.request("PUT service/register", r#"{"Name":"db"}"#).await.0, 403);
+    }
+    assert_eq!(node.request("GET services", "").await.0, 200);
+    let [line] = &log.lines()[..] else { panic!("{:?}", log.lines()) };
+    let accessor = model::Uuid::from_u128(7);
+    let start = format!("/v1/agent/service/register was refused to accessor {accessor} from ");
+    let end = r#" on n1.dc1: Permission denied: requires write on service "db""#;
+    assert!(line.contains(&start) && line.ends_with(end), "{line}");
+}

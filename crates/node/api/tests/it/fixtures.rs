@@ -99,6 +99,7 @@ pub(crate) fn response(name: &str, meta: &Meta) -> FakeResponse {
         }
         "comparison" => return FakeResponse::Operate(comparison()),
         "backup" => return FakeResponse::Operate(backup(rest)),
+        "top" => return FakeResponse::Operate(top()),
         "upgrade" => return FakeResponse::Operate(upgrade()),
         "takeover" => return FakeResponse::Operate(takeover(rest)),
         "capacity" => return FakeResponse::Operate(capacity(rest)),
@@ -583,7 +584,12 @@ fn acl_resolver_with(grants: impl Iterator<Item = Grant>) -> ::agent::AclResolve
     for grant in grants {
         // Not cached.
         let ttl = Duration::ZERO;
-        let resolved = Box::new(ResolvedToken { grant, ttl, expires_in: None });
+        let resolved = Box::new(ResolvedToken {
+            grant,
+            ttl,
+            expires_in: None,
+            accessor: Some(model::Uuid::from_u128(7)),
+        });
         fake.push_response(FakeResponse::Operate(OperationResponse::Policy(resolved)));
     }
     let config = ::agent::acl::Config { node: "n1".into(), ..::agent::acl::Config::default() };
@@ -906,6 +912,31 @@ fn backup(kind: &str) -> OperationResponse {
             takes_reread: true,
         }),
         _ => Response::Status(Box::new(status)),
+    }))
+}
+
+fn top() -> OperationResponse {
+    use model::operation::top::{Caller, Endpoint, Load, Sample, Server, Subject, Table};
+    let cpu = Duration::from_millis(4);
+    let load = Load { requests: 3, denied: 1, refused: 2, cpu, growth_bytes: -5 };
+    let (accessor, others) = (model::Uuid::from_u128(7), Load::default());
+    let server = |name: &str, error: Option<&str>| Server {
+        name: name.into(),
+        error: error.map(Into::into),
+    };
+    let endpoint = |subject| (Endpoint { request: "Txn".into(), subject }, load);
+    let subjects =
+        [Subject::Folder("shop/".into()), Subject::Service("web".into()), Subject::Hidden];
+    OperationResponse::Top(Box::new(Sample {
+        duration: Duration::from_millis(1500),
+        servers: vec![server("s1", None), server("s2", Some("why"))],
+        tokens: Table {
+            rows: vec![(Caller::Token(accessor), load), (Caller::Unknown, load)],
+            others,
+        },
+        descriptions: [(accessor, "shop".into())].into(),
+        machines: Table { rows: vec![("10.0.0.7".into(), load)], others: load },
+        endpoints: Table { rows: subjects.map(endpoint).into(), others },
     }))
 }
 

@@ -84,6 +84,7 @@ pub(super) async fn operate(
         Operation::Takeover => return Err(server.unsupported("takeovers")),
         Operation::Upgrade => return Err(server.unsupported("steps of an upgrade")),
         Operation::Capacity => return Err(server.unsupported("reports of the capacity")),
+        Operation::Top(_) => return Err(server.unsupported("samples of requests")),
         Operation::Limits => return Err(server.unsupported("limits of lanes")),
         Operation::Backup(_) => return Err(server.unsupported("verdicts on backups")),
         Operation::RunExternalChecks(_) | Operation::UnattendedChecks => {

@@ -24,7 +24,7 @@ pub(crate) async fn save(
     server: &ServerAddress,
     options: SaveOptions,
 ) -> Result<SnapshotStream, CallError> {
-    let SaveOptions { token, datacenter, stale } = options;
+    let SaveOptions { token, datacenter, stale, source: _ } = options;
     let request = SnapshotRequest { datacenter, token, stale, operation: SAVE };
     let stream = send_request(pool, server, request).await?;
     let (meta, mut input) = receive_response(server, stream).await?;

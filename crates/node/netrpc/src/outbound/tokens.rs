@@ -59,15 +59,15 @@ pub(super) async fn resolve(
     let datacenter = if datacenter.is_empty() { options.datacenter.clone() } else { datacenter };
     let is_foreign = datacenter != options.datacenter;
     let lookup = Lookup::new(server, options, is_foreign);
-    let resolved = |grant, expires_in| {
-        Ok(ResolvedToken { grant, ttl: server.shared.config.token_ttl, expires_in })
+    let resolved = |grant, expires_in, accessor| {
+        Ok(ResolvedToken { grant, ttl: server.shared.config.token_ttl, expires_in, accessor })
     };
     let Linked { token, roles, policies, .. } = match lookup.run().await {
         Ok(linked) => linked,
         Err(error) => {
             return match errors::kind(&error) {
-                Some(Error::AclsDisabled) => resolved(Grant::Disabled, None),
-                Some(Error::AclNotFound) => resolved(Grant::Unknown, None),
+                Some(Error::AclsDisabled) => resolved(Grant::Disabled, None, None),
+                Some(Error::AclNotFound) => resolved(Grant::Unknown, None, None),
                 _ => Err(error),
             };
         }
@@ -77,10 +77,11 @@ pub(super) async fn resolve(
     let sources = token.privileges().map_or_else(RuleSources::default, |privileges| {
         RuleSources::collect(privileges, &datacenter, |id| roles.get(&id), |id| policies.get(&id))
     });
+    let accessor = token.details.as_ref().map(|details| details.accessor);
     let default_policy = server.shared.config.default_policy;
     let compile = move || compile(&token, &sources, default_policy);
     let grant = scheduler::offload(Priority::Normal, compile).await;
-    resolved(grant.map_err(errors::failed)?, expires_in)
+    resolved(grant.map_err(errors::failed)?, expires_in, accessor)
 }
 
 /// Reads the roles and policies of a token, for an agent of another datacenter.

@@ -68,6 +68,7 @@ impl Peer {
     async fn connect(is_held: bool) -> Self {
         let (sender, reads) = mpsc::unbounded_channel();
         let state = StateAccess {
+            caller: [127, 0, 0, 1].into(),
             cluster: Cluster::new(Reads(sender)),
             is_held: Arc::new(move || is_held),
             admission: Admission::new(&ListenerConfig::default()),

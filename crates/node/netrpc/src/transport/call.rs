@@ -8,6 +8,7 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use rpc::{Admission, RequestPermit, Source};
+use scheduler::profile::{self, Origin, RequestLabel};
 
 use super::Dispatch;
 use crate::Caller;
@@ -41,10 +42,16 @@ impl Calls {
         REQUESTS.increment(1);
         let method = str::from_utf8(&header.method).unwrap_or_default();
         let kind = inbound::kind(method);
-        let (permit, result) = match self.admission.admit(body.len(), kind == Some(Kind::Session)) {
-            Ok(permit) => (Some(permit), (self.dispatch)(method, body, self.caller.clone())),
-            Err(error) => (None, inbound::refusal(error_text(&error))),
-        };
+        let (permit, mut result) =
+            match self.admission.admit(body.len(), kind == Some(Kind::Session)) {
+                Ok(permit) => (Some(permit), (self.dispatch)(method, body, self.caller.clone())),
+                Err(error) => (None, inbound::refusal(error_text(&error))),
+            };
+        // An unknown method is the caller's text, which no label may have.
+        if profile::is_recording() && kind.is_some() {
+            let origin = Origin { client: format!("agent {}", self.caller.address), watch: None };
+            result = Box::pin(RequestLabel::new(method.to_owned(), origin).attach(result));
+        }
         Call { kind, header, source: Source::Address(self.caller.address), result, _permit: permit }
     }
 }

@@ -1,6 +1,5 @@
 //! A connection that saves or restores one snapshot.
 
-use std::net::IpAddr;
 use std::time::Duration;
 
 use model::Error;
@@ -21,12 +20,11 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) async fn serve(
     io: impl AsyncRead + AsyncWrite,
     received: Option<u8>,
-    caller: IpAddr,
     state: StateAccess,
 ) -> String {
     let (input, mut output) = tokio::io::split(io);
     let mut input = Reader::new(input, received.as_slice());
-    if let Err(reason) = run(&mut input, &mut output, caller, &state).await {
+    if let Err(reason) = run(&mut input, &mut output, &state).await {
         return reason.to_string();
     }
     let close = async {
@@ -40,7 +38,6 @@ pub(super) async fn serve(
 async fn run(
     input: &mut Reader<impl AsyncRead + Unpin>,
     output: &mut (impl AsyncWrite + Unpin),
-    caller: IpAddr,
     state: &StateAccess,
 ) -> Result<(), ConnectionError> {
     let message = input.message(snapshot::splitter(), Some(state.admission.reserve_partial()));
@@ -49,7 +46,7 @@ async fn run(
     let request = SnapshotRequest::decode(&message).map_err(ConnectionError::invalid_data)?;
     let permit = state.check_released().and_then(|()| state.admission.admit(message.len(), false));
     let result = match &permit {
-        Ok(_) => execute(request, input, caller, state).await,
+        Ok(_) => execute(request, input, state).await,
         Err(error) => Err(error.clone()),
     };
     let saved = match result {
@@ -74,15 +71,17 @@ async fn run(
 async fn execute(
     request: SnapshotRequest,
     input: &mut Reader<impl AsyncRead + Unpin>,
-    caller: IpAddr,
     state: &StateAccess,
 ) -> Result<Option<SnapshotStream>, Error> {
     let SnapshotRequest { datacenter, token, stale, operation } = request;
     match operation {
-        SAVE => state.cluster.save(SaveOptions { token, datacenter, stale }).await.map(Some),
+        SAVE => {
+            let save = state.cluster.save(SaveOptions { token, datacenter, stale, source: None });
+            rpc::with_source(Source::Address(state.caller), save).await.map(Some)
+        }
         RESTORE if stale => Err(Error::invalid("stale not allowed for restore")),
         RESTORE => {
-            let source = Some(Source::Address(caller));
+            let source = Some(Source::Address(state.caller));
             let options = RestoreOptions { token, datacenter, source, ..RestoreOptions::default() };
             let (sender, archive) = rpc::byte_stream();
             let upload = async {

@@ -433,7 +433,7 @@ async fn answers_the_recorded_requests_for_a_snapshot() {
         stream.shutdown().await.unwrap();
         assert_eq!(rest(stream).await, [&snapshot::encode_response(Ok(meta)), archive].concat());
         let token = "00000000-0000-0000-0000-00000000aaaa".into();
-        let options = SaveOptions { token, datacenter: "dc1".into(), stale: false };
+        let options = SaveOptions { token, datacenter: "dc1".into(), ..SaveOptions::default() };
         assert_eq!(port.cluster.take_requests(), [ReceivedRequest::Save(options)]);
     }
 }

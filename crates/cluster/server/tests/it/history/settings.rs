@@ -131,7 +131,8 @@ async fn a_datacenter_without_a_replica_knows_the_author() {
     let changes = remote.page(of_keys("")).await.changes;
     let authors = Vec::from_iter(changes.iter().map(|it| it.author.as_ref().unwrap().accessor));
     assert_eq!(authors, [Some(own.0.details.accessor); 2]);
-    let options = SaveOptions { token: "root".into(), datacenter: "dc2".into(), stale: false };
+    let options =
+        SaveOptions { token: "root".into(), datacenter: "dc2".into(), ..SaveOptions::default() };
     let saved = root.cluster.save(options).await.unwrap().history.unwrap();
     assert_eq!(saved.cursor.timeline, changes[0].timeline);
 }

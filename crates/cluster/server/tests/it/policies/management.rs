@@ -115,7 +115,7 @@ async fn a_token_and_its_clone_expire_also_for_older_agents() {
     let clone = root.token(AclOp::TokenClone { source, token: Token::default() }).await;
     let options = OperateOptions { token: token.secret.0.clone(), ..OperateOptions::default() };
     let resolved = root.0.operate(operation::ResolveToken, options).await.unwrap();
-    let ResolvedToken { grant, ttl, expires_in } = *resolved;
+    let ResolvedToken { grant, ttl, expires_in, .. } = *resolved;
     assert_eq!((grant, expires_in), (Grant::Rules(Policy::new([], Access::Deny)), None));
     assert!(ttl <= MINUTE);
     for (wait, is_valid) in [(59, true), (2, false)] {

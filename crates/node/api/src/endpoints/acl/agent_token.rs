@@ -6,8 +6,7 @@ use model::{Access, Error, Resource, Text, TokenId};
 
 use crate::call::{Call, ResponseFuture, collect_json, decode_body};
 use crate::endpoints::catalog::fields::refuse_unknown;
-use crate::error::permission_denied;
-use crate::error::{bad_request, internal_error, not_found};
+use crate::error::{bad_request, cluster_error, internal_error, not_found};
 use crate::json::{Decode, DecodeError, Reader};
 use crate::state::Api;
 
@@ -23,7 +22,7 @@ pub(crate) fn set(call: Call<'_>) -> Result<ResponseFuture, Response> {
     })?;
     let (api, caller) = (call.api.clone(), call.token());
     Ok(ResponseFuture::new(async move {
-        authorize(&api, caller).await.map_err(|error| permission_denied(&error))?;
+        authorize(&api, caller).await.map_err(|error| cluster_error(&error))?;
         let token = decode_body(&collect_json(&api, call.body).await?, read_token)?;
         if token.len() > TOKEN_BYTES_MAX {
             return Err(bad_request(format!("Token exceeds {TOKEN_BYTES_MAX} bytes")));

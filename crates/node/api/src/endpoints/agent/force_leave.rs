@@ -9,7 +9,7 @@ use rpc::{Cluster, OperateOptions};
 use tokio::time::{sleep, timeout};
 
 use crate::call::{Call, ResponseFuture};
-use crate::error::{cluster_error, internal_error, not_found, permission_denied};
+use crate::error::{cluster_error, internal_error, not_found};
 use crate::state::Api;
 
 /// How long the request waits for the leader if gossip knows the server. The leader then usually removes it by itself.
@@ -31,7 +31,7 @@ pub(crate) fn force_leave(call: Call<'_>) -> Result<ResponseFuture, Response> {
     Ok(ResponseFuture::new(async move {
         authorize(&api, &authorization.await?, &options)
             .await
-            .map_err(|error| permission_denied(&error))?;
+            .map_err(|error| cluster_error(&error))?;
         let lan: Option<&dyn Membership> = (!only_wan).then(|| agent.membership());
         let in_lan = lan.and_then(|pool| pool.member(&node));
         let mut is_known = false;

@@ -9,7 +9,7 @@ use rpc::{ByteStream, byte_stream};
 
 use crate::call::{Call, ResponseFuture, json};
 use crate::endpoints::snapshot::forward_body;
-use crate::error::{bad_request, handover_error, permission_denied};
+use crate::error::{bad_request, cluster_error, handover_error};
 use crate::json::{Encode, object};
 
 /// The most servers in a staged directory.
@@ -84,7 +84,7 @@ fn authorize(
     async move {
         let resolved = cluster.resolve_token(token).await;
         let permitted = resolved.and_then(|it| it.grant.permissions(true)?.require_management());
-        permitted.map_err(|error| permission_denied(&error))?;
+        permitted.map_err(|error| cluster_error(&error))?;
         handover.ok_or_else(|| bad_request("This agent is not a server with a data directory"))
     }
 }

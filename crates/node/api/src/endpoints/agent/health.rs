@@ -10,8 +10,7 @@ use model::{Service, Text};
 use super::services::AgentService;
 use crate::call::{Call, ResponseFuture, json};
 use crate::endpoints::catalog::{EncodeRow, RowFormat, content_hash};
-use crate::error::not_found;
-use crate::error::permission_denied;
+use crate::error::{cluster_error, not_found};
 use crate::json::Object;
 
 /// Returns a service. With `?hash`, it waits until the service has another hash.
@@ -24,7 +23,7 @@ pub(crate) fn service(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let [before, after] = [(); 2].map(|()| call.local_for(LocalState::registrant_of_service));
     Ok(ResponseFuture::new(async move {
         let find = |local: &LocalState| {
-            let service = local.service(&id).map_err(|error| permission_denied(&error))?;
+            let service = local.service(&id).map_err(|error| cluster_error(&error))?;
             service.ok_or_else(|| not_found(format!("unknown service ID: {id}")))
         };
         let local = before.await?;
@@ -46,7 +45,7 @@ pub(crate) fn by_id(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let (local, is_text) = (call.local_for(LocalState::registrant_of_service), wants_text(&call));
     let (pretty, format) = (call.pretty(), call.row_format());
     Ok(ResponseFuture::new(async move {
-        let health = local.await?.service_health(&id).map_err(|error| permission_denied(&error))?;
+        let health = local.await?.service_health(&id).map_err(|error| cluster_error(&error))?;
         let (code, text) = summary(health.as_slice(), || format!("ServiceId {id} not found"));
         let body = (!is_text).then(|| json(&format.show(&health), pretty));
         Ok(respond(code, text, body))
@@ -60,7 +59,7 @@ pub(crate) fn by_name(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let (pretty, format) = (call.pretty(), call.row_format());
     Ok(ResponseFuture::new(async move {
         let local = local.await?;
-        let services = local.services_named(&name).map_err(|error| permission_denied(&error))?;
+        let services = local.services_named(&name).map_err(|error| cluster_error(&error))?;
         let rows: Vec<_> =
             services.iter().filter_map(|service| local.service_health(&service.id).ok()?).collect();
         let (code, text) = summary(&rows, || format!("ServiceName {name} Not Found"));

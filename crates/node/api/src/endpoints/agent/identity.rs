@@ -7,7 +7,7 @@ use scheduler::{Priority, offload};
 
 use super::debug_config;
 use crate::call::{Call, ResponseFuture, json};
-use crate::error::permission_denied;
+use crate::error::cluster_error;
 use crate::json::{Encode, object};
 
 /// Returns the configuration of the agent, its gossip member and its statistics.
@@ -34,7 +34,7 @@ pub(crate) fn host(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let settings = call.api.agent.settings();
     Ok(ResponseFuture::new(async move {
         let permission = authorization.await?.require(Resource::Operator, b"", Access::Read);
-        permission.map_err(|error| permission_denied(&error))?;
+        permission.map_err(|error| cluster_error(&error))?;
         let report = move || {
             let path = if settings.data_dir.is_empty() { "/" } else { &settings.data_dir };
             json(&Encoded(agent::host::report(path)), pretty)

@@ -28,14 +28,23 @@ pub(crate) fn profile(call: Call<'_>) -> Result<ResponseFuture, Response> {
 
 /// Parses `?sample`.
 pub(crate) fn sample_duration(call: &Call<'_>) -> Result<Option<Duration>, Response> {
+    sample_duration_within(call, SAMPLE_MAX, "5m")
+}
+
+/// Parses `?sample`, up to `max`. An error names that as `max_text`.
+pub(crate) fn sample_duration_within(
+    call: &Call<'_>,
+    max: Duration,
+    max_text: &str,
+) -> Result<Option<Duration>, Response> {
     let Some(text) = call.query.non_empty("sample").map(String::from_utf8_lossy) else {
         return Ok(None);
     };
     let nanos = GoDuration::parse(&text).ok().and_then(|it| u64::try_from(it.0).ok());
-    let duration = nanos.map(Duration::from_nanos).filter(|it| *it <= SAMPLE_MAX);
+    let duration = nanos.map(Duration::from_nanos).filter(|it| *it <= max);
     duration
         .map(Some)
-        .ok_or_else(|| bad_request(format!("Invalid sample {text:?}: expected 0s to 5m")))
+        .ok_or_else(|| bad_request(format!("Invalid sample {text:?}: expected 0s to {max_text}")))
 }
 
 /// Returns a recording of this length; `None` if there are too many.

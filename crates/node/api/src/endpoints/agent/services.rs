@@ -16,8 +16,7 @@ use crate::call::{Call, ResponseFuture, collect_json, decode_body, json, mark_fi
 use crate::endpoints::agent::definition::{read_check, read_service};
 use crate::endpoints::agent::origin;
 use crate::endpoints::catalog::{EncodeRow, RowFormat};
-use crate::error::permission_denied;
-use crate::error::{bad_request, internal_error, not_found};
+use crate::error::{bad_request, cluster_error, internal_error, not_found};
 use crate::json::{Decode, Encode, Object, decode, object, table};
 
 impl Call<'_> {
@@ -39,7 +38,7 @@ impl Call<'_> {
         let (token, author) = (self.token(), self.request_token());
         async move {
             let resolved = agent.acl().resolve_for(&token, registrant(agent.local(), &id)).await;
-            let authorization = resolved.map_err(|error| permission_denied(&error))?;
+            let authorization = resolved.map_err(|error| cluster_error(&error))?;
             Ok(agent.local().authorized_as(authorization).requested_by(author))
         }
     }
@@ -53,7 +52,7 @@ impl Call<'_> {
         async move {
             let registrants = agent.local().registrants_of_name(&name);
             let resolved = agent.acl().resolve_for_any(&token, registrants).await;
-            Ok(agent.local().authorized_as(resolved.map_err(|error| permission_denied(&error))?))
+            Ok(agent.local().authorized_as(resolved.map_err(|error| cluster_error(&error))?))
         }
     }
 }
@@ -280,7 +279,7 @@ fn refusal(error: LocalError) -> Response {
         LocalError::UnknownService(_) | LocalError::UnknownServiceOfCheck(_) => {
             not_found(error.to_string())
         }
-        LocalError::Denied(error) => permission_denied(&error),
+        LocalError::Denied(error) => cluster_error(&error),
         LocalError::Full(text) => Response::text(StatusCode::INSUFFICIENT_STORAGE, text),
         error => internal_error(error.to_string()),
     }

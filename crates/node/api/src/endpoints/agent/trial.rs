@@ -6,7 +6,7 @@ use http_server::Response;
 use model::{Access, Resource};
 
 use crate::call::{Call, ResponseFuture, json};
-use crate::error::{bad_request, permission_denied};
+use crate::error::{bad_request, cluster_error};
 use crate::json::{Encode, object};
 
 /// A connection that a server is to try.
@@ -61,7 +61,7 @@ pub(crate) fn trial(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let authorization = call.authorization();
     Ok(ResponseFuture::new(async move {
         let permission = authorization.await?.require(Resource::Operator, b"", Access::Write);
-        permission.map_err(|error| permission_denied(&error))?;
+        permission.map_err(|error| cluster_error(&error))?;
         let connect = connect
             .ok_or_else(|| bad_request("This is a client agent; send the request to a server"))?;
         Ok(json(&Outcome(connect(trial).await.err().map(|it| it.to_string())), pretty))

@@ -4,7 +4,7 @@ use http_server::Response;
 use model::{Access, Resource};
 
 use crate::call::{Call, ResponseFuture, json};
-use crate::error::{bad_request, permission_denied};
+use crate::error::{bad_request, cluster_error};
 use crate::json::{Encode, object};
 
 /// The agent answers it itself: the server that gets the request is of the side that stays.
@@ -15,7 +15,7 @@ pub(crate) fn keep(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let authorization = call.authorization();
     Ok(ResponseFuture::new(async move {
         let permission = authorization.await?.require(Resource::Operator, b"", Access::Write);
-        permission.map_err(|error| permission_denied(&error))?;
+        permission.map_err(|error| cluster_error(&error))?;
         let keep = keep.ok_or_else(|| {
             bad_request("This is a client agent; send the request to a server of the generation")
         })?;
