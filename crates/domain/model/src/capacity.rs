@@ -175,9 +175,9 @@ pub fn require_memory_to_load(
     used_bytes: u64,
     loaded_bytes: u64,
 ) -> Result<(), Error> {
-    // The chunks of the log, and the tables from which indexes are built.
-    let working_bytes = loaded_bytes / 4;
-    let data_bytes = used_bytes.saturating_add(loaded_bytes).saturating_add(working_bytes);
+    let state_bytes = used_bytes.saturating_add(loaded_bytes);
+    // The log and the buffers have a fifth of the memory. A small snapshot doesn't fill that.
+    let data_bytes = state_bytes.saturating_add(loaded_bytes.min(state_bytes / 4));
     if data_bytes <= memory_bytes - PROCESS_BYTES.min(memory_bytes / 2) {
         return Ok(());
     }
