@@ -60,10 +60,7 @@ fn fullness(capacity: &Capacity) -> Finding {
     };
     let mut sentences = vec![size + &effect, kinds(capacity)];
     sentences.extend(capacity.folders.as_ref().and_then(folders));
-    if !capacity.writers.is_empty() {
-        let writers = Vec::from_iter(capacity.writers.iter().take(LARGEST_MAX).map(writer));
-        sentences.push(format!("Fastest writers: {}", writers.join(", ")));
-    }
+    sentences.extend(writers(&capacity.writers));
     severity.finding(Finding::CAPACITY, sentences.join(". ")).remedy(format!(
         "See `consul kv usage` and `consul operator top`. Then delete data, take the token's right to write, or {remedy}"
     ))
@@ -90,6 +87,14 @@ fn folders(observed: &Observed<Folders>) -> Option<String> {
     let names = largest.iter().take(LARGEST_MAX);
     let names = names.map(|(name, bytes)| format!("{} ({})", quoted(name), mebibytes(*bytes)));
     Some(format!("Largest folders{scope}: {}", Vec::from_iter(names).join(", ")))
+}
+
+/// Leaves out those that have added less than a hundredth of the fastest, since an operator may take a named token's rights.
+fn writers(all: &[Writer]) -> Option<String> {
+    let most = all.iter().map(|writer| writer.growth).max()?;
+    let named = all.iter().filter(|writer| writer.refused > 0 || writer.growth >= most / 100);
+    let named = Vec::from_iter(named.take(LARGEST_MAX).map(writer));
+    Some(format!("Fastest writers: {}", named.join(", ")))
 }
 
 fn writer(Writer { accessor, description, address, growth, refused }: &Writer) -> String {
@@ -173,11 +178,12 @@ mod tests {
             growth: 9 << 20,
             refused: 4,
         };
-        capacity.writers = vec![shop, Writer { address: "10.0.0.8".into(), ..Writer::default() }];
+        let other = |growth| Writer { address: "10.0.0.8".into(), growth, ..Writer::default() };
+        capacity.writers = vec![shop, other(1 << 20), other(4000)];
         let expected = "CRITICAL  capacity: the state takes 80.0 MiB, 80 % of the 100.0 MiB that the memory of s1 allows, \
             so writers that grow it are refused. Largest kinds: keys (79.0 MiB), catalog (1.0 MiB). \
             Largest folders: \"app/\" (77.5 MiB), \"a\\n\\\"b\" (1.0 MiB). \
-            Fastest writers: token 5f3a \"shop\" at 10.0.0.7 (+9.0 MiB, 4 refused), 10.0.0.8 (+0.0 MiB, 0 refused). \
+            Fastest writers: token 5f3a \"shop\" at 10.0.0.7 (+9.0 MiB, 4 refused), 10.0.0.8 (+1.0 MiB, 0 refused). \
             See `consul kv usage` and `consul operator top`. \
             Then delete data, take the token's right to write, or add memory.";
         assert_eq!(lines(capacity), [expected]);
