@@ -112,6 +112,29 @@ groups:
         annotations:
           summary: "The leader of {{ $labels.job }} changed more than three times in 15 minutes"
           description: Check the servers' disks and network, or raise performance.raft_multiplier.
+      - alert: ConsulCapacityLow
+        expr: max by (job) (consul_capacity_used_bytes / (consul_capacity_limit_bytes > 0)) >= 0.7
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The state of {{ $labels.job }} takes {{ $value | humanizePercentage }} of its capacity"
+          description: Run consul status, which names the largest folders and the fastest writers. Delete data, or add memory or disk.
+      - alert: ConsulCapacityRefusals
+        expr: sum by (job) (increase(consul_capacity_refused[10m])) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} refuses writes for lack of room"
+          description: Run consul status and consul operator top. Delete data, take the token's right to write, or add memory or disk.
+      # No write is refused for the sake of one disk.
+      - alert: ConsulDiskShort
+        expr: >-
+          consul_capacity_used_bytes / consul_capacity_disk_bytes >= 0.7
+          unless consul_capacity_disk_bytes >= (consul_capacity_limit_bytes > 0)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} will be full before the cluster refuses writes"
+          description: Free space outside of raft/, or enlarge the volume.
       - alert: ConsulDiskFull
         expr: consul_raft_diskFull == 1
         for: 1m

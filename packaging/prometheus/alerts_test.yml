@@ -108,6 +108,44 @@ tests:
           - {labels: '{alertname="ConsulStaleDns",job="consul-faulty"}', value: 1}
           - {labels: '{alertname="ConsulKeyReplicationLagging",job="consul-faulty"}', value: 1}
           - {labels: '{alertname="ConsulKeyDeletionsHeld",job="consul-faulty"}', value: 1}
+  - name: capacity
+    interval: 1m
+    input_series:
+      - {series: 'consul_capacity_used_bytes{job="roomy",instance="a"}', values: 690x30}
+      - {series: 'consul_capacity_limit_bytes{job="roomy",instance="a"}', values: 1000x30}
+      - {series: 'consul_capacity_disk_bytes{job="roomy",instance="a"}', values: 5000x30}
+      - {series: 'consul_capacity_used_bytes{job="low",instance="a"}', values: 700x30}
+      - {series: 'consul_capacity_limit_bytes{job="low",instance="a"}', values: 1000x30}
+      - {series: 'consul_capacity_disk_bytes{job="low",instance="a"}', values: 5000x30}
+      - {series: 'consul_capacity_used_bytes{job="all-disks",instance="a"}', values: 800x30}
+      - {series: 'consul_capacity_limit_bytes{job="all-disks",instance="a"}', values: 1000x30}
+      - {series: 'consul_capacity_disk_bytes{job="all-disks",instance="a"}', values: 1000x30}
+      - {series: 'consul_capacity_used_bytes{job="one-disk",instance="a"}', values: 350x30}
+      - {series: 'consul_capacity_limit_bytes{job="one-disk",instance="a"}', values: 1000x30}
+      - {series: 'consul_capacity_disk_bytes{job="one-disk",instance="a"}', values: 500x30}
+      - {series: 'consul_capacity_used_bytes{job="one-disk",instance="b"}', values: 350x30}
+      - {series: 'consul_capacity_limit_bytes{job="one-disk",instance="b"}', values: 1000x30}
+      - {series: 'consul_capacity_disk_bytes{job="one-disk",instance="b"}', values: 501x30}
+      - {series: 'consul_capacity_used_bytes{job="one-disk",instance="c"}', values: 350x30}
+      - {series: 'consul_capacity_limit_bytes{job="one-disk",instance="c"}', values: 1000x30}
+      - {series: 'consul_capacity_disk_bytes{job="one-disk",instance="c"}', values: 0x30}
+      - {series: 'consul_capacity_used_bytes{job="unknown",instance="a"}', values: 350x30}
+      - {series: 'consul_capacity_limit_bytes{job="unknown",instance="a"}', values: 0x30}
+      - {series: 'consul_capacity_disk_bytes{job="unknown",instance="a"}', values: 5000x30}
+      - {series: 'consul_capacity_refused{job="roomy"}', values: 0x30}
+      - {series: 'consul_capacity_refused{job="earlier"}', values: 0x5 9x24}
+      - {series: 'consul_capacity_refused{job="again"}', values: 9x25 10x4}
+      - {series: 'consul_capacity_refused{job="first"}', values: 0x28 1x1}
+    promql_expr_test:
+      - expr: count by (alertname, job, instance) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="ConsulCapacityLow",job="low"}', value: 1}
+          - {labels: '{alertname="ConsulCapacityLow",job="all-disks"}', value: 1}
+          - {labels: '{alertname="ConsulCapacityRefusals",job="again"}', value: 1}
+          - {labels: '{alertname="ConsulCapacityRefusals",job="first"}', value: 1}
+          - {labels: '{alertname="ConsulDiskShort",job="one-disk",instance="a"}', value: 1}
+          - {labels: '{alertname="ConsulDiskShort",job="one-disk",instance="c"}', value: 1}
   - name: services
     interval: 1m
     input_series:

@@ -14,10 +14,13 @@ const METRICS: &str = include_str!("../../../process/telemetry/metrics.txt");
 const PACKAGING: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../packaging");
 
 /// Title, metric and Grafana unit of the panels, three to a row.
-const PANELS: [(&str, &str, &str); 33] = [
+const PANELS: [(&str, &str, &str); 36] = [
     ("Leader", "raft.isLeader", "none"),
     ("Last contact with the leader", "raft.lastContact", "ms"),
     ("Elections won", "raft.state.leader", "none"),
+    ("Size of the state", "consul.capacity.used_bytes", "bytes"),
+    ("Writes refused for lack of room", "consul.capacity.refused", "none"),
+    ("Room for the state on each disk", "consul.capacity.disk_bytes", "bytes"),
     ("Writes", "raft.apply", "ops"),
     ("Commit time", "raft.commitTime", "ms"),
     ("Log write and sync time", "raft.leader.dispatchLog", "ms"),
@@ -51,7 +54,11 @@ const PANELS: [(&str, &str, &str); 33] = [
 ];
 
 /// Counters of rare events, which are shown as totals. Most counters appear with the value 1, so a rate misses the first event.
-const RARE_EVENTS: [&str; 3] = ["raft.state.leader", "serf.member.failed", "consul.state.rebuilds"];
+const RARE_EVENTS: [&str; 4] =
+    ["raft.state.leader", "serf.member.failed", "consul.state.rebuilds", "consul.capacity.refused"];
+
+/// Gauges whose panel also draws their limit.
+const LIMITS: [(&str, &str); 1] = [("consul.capacity.used_bytes", "consul.capacity.limit_bytes")];
 
 /// Returns the name, kind, labels and meaning of each metric.
 fn table() -> impl Iterator<Item = [&'static str; 4]> {
@@ -94,6 +101,11 @@ fn panel(at: usize, (title, metric, unit): (&str, &str, &str)) -> Value {
     };
     let labels = ["instance"].into_iter().chain(labels.split(", ").filter(|it| *it != "–"));
     let legend: Vec<_> = labels.map(|label| ["{{", label, "}}"].concat()).collect();
+    let mut targets = vec![json!({"refId": "A", "expr": query, "legendFormat": legend.join(" ")})];
+    if let Some((_, limit)) = LIMITS.iter().find(|(gauge, _)| *gauge == metric) {
+        let query = query.replace(&name, &prometheus_name(limit));
+        targets.push(json!({"refId": "B", "expr": query, "legendFormat": "limit at {{instance}}"}));
+    }
     // Links into the manual lead nowhere in Grafana.
     let words = meaning.trim_end_matches("; not in 0.7.1").split('[').map(|part| {
         match part.split_once("](") {
@@ -106,7 +118,7 @@ fn panel(at: usize, (title, metric, unit): (&str, &str, &str)) -> Value {
         "description": format!("{statistic}: {}", words.collect::<String>()),
         "gridPos": {"x": at % 3 * 8, "y": at / 3 * 8, "w": 8, "h": 8},
         "fieldConfig": {"defaults": {"unit": unit, "min": 0}, "overrides": []},
-        "targets": [{"refId": "A", "expr": query, "legendFormat": legend.join(" ")}],
+        "targets": targets,
     })
 }
 
