@@ -9,6 +9,8 @@ use state::{Store, View};
 
 use crate::archive::{fixture, restored};
 
+mod kept;
+
 /// Writes a checkpoint, and checks that the digest matches the rows, and that a server that starts from it has the same digest and size.
 pub(crate) fn checkpoint(view: &View) -> Vec<u8> {
     let mut bytes = Vec::new();

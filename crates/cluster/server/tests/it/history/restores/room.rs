@@ -220,7 +220,7 @@ async fn a_restore_is_refused_only_if_a_server_would_run_out() {
     }
     assert_eq!(root.kept().await, [first]);
 
-    resize(5 * MIB).await;
+    resize(6 * MIB).await;
     let summary = root.try_restore(&old, false).await.unwrap();
     assert!(
         summary.warnings.concat().contains(&format!("index {first} can no longer")),
