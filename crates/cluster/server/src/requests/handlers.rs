@@ -166,12 +166,13 @@ impl RpcHandler for MemberHandler {
         request: Request,
     ) -> BoxFuture<'static, Result<Response, ServerError>> {
         let core = Arc::clone(&self.0);
+        // Before the hop of an agent's direct call becomes that of a forwarded one.
+        let counted = Counted::new(&core, hop, || Description::of_call(&request));
         let hop = match core.datacenters.admit(hop, request.datacenter()) {
             Ok(hop) => hop,
             Err(error) => return Box::pin(std::future::ready(Err(error))),
         };
         let is_idempotent = request.is_idempotent();
-        let counted = Counted::new(&core, hop, || Description::of_call(&request));
         counted.run(match request {
             Request::Read(request, options) => Box::pin(async move {
                 let WithMeta { mut response, meta } =

@@ -97,7 +97,11 @@ async fn each_request_counts_once_for_its_token_machine_and_endpoint() {
         for consistency in [Consistency::Default, Consistency::Stale] {
             cluster.read(get(), reading(SHOP, consistency)).await.unwrap();
         }
-        cluster.read(get(), reading("guess", Consistency::Default)).await.unwrap_err();
+        // A client agent's call to a server that it takes for the leader, and then to the leader.
+        for id in [follower, leader] {
+            let request = rpc::Request::Read(get().into(), reading("guess", Consistency::Default));
+            env.servers[&id].serve().handle(rpc::Hop::Direct, request).await.unwrap_err();
+        }
         cluster.write(Command::LimitsSet(vec![(Lane::Keys, 1)]), writing("root")).await.unwrap();
         let many =
             || Command::Txn(vec![KvOp { value: "".into(), ..op(KvVerb::Delete, "shop/x") }; 9]);
