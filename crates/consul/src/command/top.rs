@@ -127,7 +127,8 @@ mod tests {
             "Machines":[{"Address":"10.0.0.7","Requests":9,"GrowthBytes":-10}],
             "Endpoints":[{"Request":"KvPut","Folder":"shop/","Requests":8},{"Request":"KvGet","Hidden":true,"Requests":1}]}"#;
         let mock = MockAgent::tcp(move |_| MockResponse::ok(body));
-        let (status, output) = mock.run("operator top", "-sample=2s");
+        let words = ["operator", "top", "-http-addr", &mock.address, "-sample=2s"];
+        let output = crate::console::tests::consul(&words, b"", &[]);
         let expected = r#"Requests in 2s, on 1 of 2 servers
 
 Requests  Denied  Refused  CPU    Growth  Token
@@ -139,9 +140,9 @@ Requests  Denied  Refused  CPU    Growth  Machine
 Requests  Denied  Refused  CPU    Growth  Endpoint
 8         0       0        0.0ms  0       KvPut "shop/"
 1         0       0        0.0ms  0       KvGet (hidden)
-The requests of s2 are missing: it has not answered in time
 "#;
-        assert_eq!((status, output.as_str()), (1, expected));
+        assert_eq!((output.status, output.stdout.as_str()), (1, expected));
+        assert_eq!(output.stderr, "The requests of s2 are missing: it has not answered in time\n");
         for sample in ["0s", "31s", "-1s"] {
             let (status, output) = mock.run("operator top", &format!("-sample={sample}"));
             assert!(status == 1 && output.contains("between 1ms and 30s"), "{sample}");
