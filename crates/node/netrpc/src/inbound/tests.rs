@@ -59,6 +59,7 @@ impl Subject {
     /// Starts a server with ACLs that deny by default.
     async fn start(config: Config) -> Self {
         let settings = server::Config {
+            capacity: server::CapacityConfig::default(),
             datacenter: "dc1".to_owned(),
             node_name: "s1".to_owned(),
             advertise_address: HERE,
