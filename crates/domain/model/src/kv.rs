@@ -26,16 +26,20 @@ pub struct KvEntry(ThinArc<Header, u8>);
 
 /// The fixed-size header of an entry.
 ///
-/// It is followed by [`EXTRA_LEN`] bytes of flags, lock index and session if `has_extra`, then the key, then the value.
-#[derive(Clone, Copy)]
-struct Header {
-    create_index: Index,
-    modify_index: Index,
-    key_len: u32,
-    has_extra: bool,
+/// It is followed by [`EXTRA_LEN`] bytes of flags, lock index and session if `has_extra`, and then the key.
+enum Header {
+    /// The value follows the key.
+    Whole { create_index: Index, modify_index: Index, key_len: u32, has_extra: bool },
+    /// The value is that of `owner`. The create index follows the key.
+    Sharing { owner: KvEntry, modify_index: Index, key_len: u32, has_extra: bool },
 }
 
+const _: () = assert!(size_of::<Header>() <= 24);
+
 const EXTRA_LEN: usize = 8 + 8 + 16;
+
+/// The length from which versions of an entry share their value. Sharing keeps a second header and key.
+const SHARED_VALUE_MIN: usize = 1024;
 
 /// The fields of a [`KvEntry`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -65,21 +69,43 @@ impl KvEntry {
     /// # Panics
     /// If the key is longer than 4 GiB, which all decoders reject.
     pub fn new(parts: &KvParts<'_>) -> Self {
-        let extra = parts.flags != 0 || parts.lock_index != 0 || parts.session.is_some();
-        let mut tail = Vec::with_capacity(EXTRA_LEN + parts.key.len() + parts.value.len());
-        if extra {
+        Self::assemble(parts, None)
+    }
+
+    /// Like [`Self::new`], but a long value that `parts` has from this entry is shared, and not copied.
+    ///
+    /// One log entry may rewrite all keys while readers hold their old versions, as the end of a session does.
+    #[must_use]
+    pub fn next_version(&self, parts: &KvParts<'_>) -> Self {
+        let is_long = parts.value.len() >= SHARED_VALUE_MIN.max(8 * parts.key.len());
+        if !is_long || !std::ptr::eq(parts.value, self.value()) {
+            return Self::new(parts);
+        }
+        match self.header() {
+            Header::Whole { .. } => Self::assemble(parts, Some(self)),
+            Header::Sharing { owner, .. } => Self::assemble(parts, Some(owner)),
+        }
+    }
+
+    fn assemble(parts: &KvParts<'_>, owner: Option<&Self>) -> Self {
+        let KvParts { create_index, modify_index, .. } = *parts;
+        let has_extra = parts.flags != 0 || parts.lock_index != 0 || parts.session.is_some();
+        let key_len = u32::try_from(parts.key.len()).expect("keys are bounded by the decoders");
+        let created = create_index.to_le_bytes();
+        let (head, rest) = match owner.cloned() {
+            None => (Header::Whole { create_index, modify_index, key_len, has_extra }, parts.value),
+            Some(owner) => {
+                (Header::Sharing { owner, modify_index, key_len, has_extra }, &created[..])
+            }
+        };
+        let mut tail = Vec::with_capacity(EXTRA_LEN + parts.key.len() + rest.len());
+        if has_extra {
             tail.extend_from_slice(&parts.flags.to_le_bytes());
             tail.extend_from_slice(&parts.lock_index.to_le_bytes());
             tail.extend_from_slice(parts.session.unwrap_or_default().as_bytes());
         }
         tail.extend_from_slice(parts.key);
-        tail.extend_from_slice(parts.value);
-        let head = Header {
-            create_index: parts.create_index,
-            modify_index: parts.modify_index,
-            key_len: u32::try_from(parts.key.len()).expect("keys are bounded by the decoders"),
-            has_extra: extra,
-        };
+        tail.extend_from_slice(rest);
         Self(ThinArc::from_header_and_slice(head, &tail))
     }
 
@@ -89,19 +115,23 @@ impl KvEntry {
     }
 
     #[inline]
+    fn has_extra(&self) -> bool {
+        let (Header::Whole { has_extra, .. } | Header::Sharing { has_extra, .. }) = self.header();
+        *has_extra
+    }
+
+    #[inline]
     fn key_start(&self) -> usize {
-        if self.header().has_extra { EXTRA_LEN } else { 0 }
+        if self.has_extra() { EXTRA_LEN } else { 0 }
     }
 
     #[inline]
     fn key_end(&self) -> usize {
-        self.key_start() + self.header().key_len as usize
+        let (Header::Whole { key_len, .. } | Header::Sharing { key_len, .. }) = self.header();
+        self.key_start() + *key_len as usize
     }
 
     fn read_u64(&self, offset: usize) -> u64 {
-        if !self.header().has_extra {
-            return 0;
-        }
         let bytes = self.0.slice[offset..offset + 8].try_into().expect("eight bytes were cut out");
         u64::from_le_bytes(bytes)
     }
@@ -115,22 +145,26 @@ impl KvEntry {
     /// Returns the value. An empty one is `null` in JSON.
     #[inline]
     pub fn value(&self) -> &[u8] {
-        &self.0.slice[self.key_end()..]
+        let owner = match self.header() {
+            Header::Whole { .. } => self,
+            Header::Sharing { owner, .. } => owner,
+        };
+        &owner.0.slice[owner.key_end()..]
     }
 
     /// Returns the number for the application's own use.
     pub fn flags(&self) -> u64 {
-        self.read_u64(0)
+        if self.has_extra() { self.read_u64(0) } else { 0 }
     }
 
     /// Returns the number of times that the key was locked.
     pub fn lock_index(&self) -> u64 {
-        self.read_u64(8)
+        if self.has_extra() { self.read_u64(8) } else { 0 }
     }
 
     /// Returns the session that holds the lock.
     pub fn session(&self) -> Option<Uuid> {
-        if !self.header().has_extra {
+        if !self.has_extra() {
             return None;
         }
         let bytes = self.0.slice[16..EXTRA_LEN].try_into().expect("sixteen bytes were cut out");
@@ -140,12 +174,17 @@ impl KvEntry {
 
     /// Returns the index at which it was created.
     pub fn create_index(&self) -> Index {
-        self.header().create_index
+        match self.header() {
+            Header::Whole { create_index, .. } => *create_index,
+            Header::Sharing { .. } => self.read_u64(self.key_end()),
+        }
     }
 
     /// Returns the index at which it was last modified.
     pub fn modify_index(&self) -> Index {
-        self.header().modify_index
+        let (Header::Whole { modify_index, .. } | Header::Sharing { modify_index, .. }) =
+            self.header();
+        *modify_index
     }
 
     /// Returns all fields, borrowed.
@@ -314,6 +353,23 @@ pub struct KvKeys {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn versions_share_a_long_value_with_the_first() {
+        for (len, is_shared) in [(SHARED_VALUE_MIN - 1, false), (SHARED_VALUE_MIN, true)] {
+            let value = vec![7; len];
+            let parts = KvParts { key: b"k", value: &value, create_index: 1, ..KvParts::default() };
+            let first = KvEntry::new(&KvParts { session: Some(Uuid::max()), ..parts });
+            let mut entry = first.clone();
+            for flags in [0, 5] {
+                let wanted = KvParts { flags, create_index: flags + 2, modify_index: 9, ..parts };
+                entry = entry.next_version(&KvParts { value: entry.value(), ..wanted });
+                assert_eq!(entry.parts(), wanted);
+                assert_eq!(std::ptr::eq(entry.value(), first.value()), is_shared);
+            }
+            assert_eq!(entry.next_version(&KvParts { value: &[8; 2000], ..parts }).value()[0], 8);
+        }
+    }
 
     #[test]
     fn entries_round_trip() {
