@@ -5,12 +5,13 @@ use std::sync::Arc;
 
 use consensus::Disk;
 use model::Index;
-use model::history::Record;
+use state::history::WholeRecord;
 
 use crate::builder::Builder;
 use crate::format::{self, SEGMENT_SUFFIX};
 use crate::handle::Shared;
 use crate::limits::Limits;
+use crate::place::Span;
 use crate::segment::Segment;
 
 /// The end of the names of unfinished files, which a start removes.
@@ -151,7 +152,11 @@ impl Directory {
     }
 
     /// Appends whole records above all that it has, without a sync.
-    pub(crate) fn append(&mut self, records: &[Arc<Record>], limits: Limits) -> io::Result<()> {
+    pub(crate) fn append(
+        &mut self,
+        records: &[Arc<WholeRecord>],
+        limits: Limits,
+    ) -> io::Result<()> {
         let appended = records.iter().try_for_each(|record| self.push(record, limits));
         let flushed = appended.and_then(|()| self.flush());
         if flushed.is_err() {
@@ -160,9 +165,13 @@ impl Directory {
         flushed
     }
 
-    fn push(&mut self, record: &Record, limits: Limits) -> io::Result<()> {
-        let is_complete =
-            |open: &Builder| !open.accepts(record) || is_due(open, record.at_ms, limits);
+    fn push(&mut self, whole: &WholeRecord, limits: Limits) -> io::Result<()> {
+        let record = whole.head();
+        let span = Span::of(record, 0, record.total);
+        let is_complete = |open: &Builder| {
+            open.summary().is_some_and(|summary| !summary.span.is_followed_by(&span))
+                || is_due(open, record.at_ms, limits)
+        };
         if self.open.as_ref().is_some_and(is_complete) {
             self.close()?;
         }
@@ -173,7 +182,7 @@ impl Directory {
                 self.open.insert(Builder::new(file))
             }
         };
-        open.push(record).inspect_err(|_| {
+        whole.parts().try_for_each(|part| open.push(&part)).inspect_err(|_| {
             if open.summary().is_none() {
                 // The next start removes it otherwise.
                 let _ = self.shared.disk.remove(&format::segment_name(record.index));

@@ -7,7 +7,7 @@ use consensus::Disk;
 use consensus::disk::Scope;
 use locks::{Mutex, MutexGuard, watch};
 use model::Index;
-use model::history::Record;
+use state::history::WholeRecord;
 use state::{StoreReader, View};
 use tokio::sync::{Notify, Semaphore};
 
@@ -151,7 +151,7 @@ impl Journal {
     }
 
     /// Takes the whole record of an entry, before the store publishes that entry. It does no I/O.
-    pub fn append(&self, record: Record) {
+    pub fn append(&self, record: WholeRecord) {
         let (bytes, record) = (queue::weigh(&record), Arc::new(record));
         let mut current = self.shared.current();
         let limits = current.limits;

@@ -4,7 +4,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use model::Index;
-use model::history::{HistoryState, Image, Purge, Record, RecordId};
+use model::history::{HistoryState, Image, Purge, RecordId};
+use state::history::WholeRecord;
 
 use crate::place::Span;
 
@@ -21,13 +22,13 @@ const PURGES_MAX: usize = 16 << 10;
 #[derive(Debug, Clone)]
 pub(crate) struct Chunk {
     pub(crate) span: Span,
-    pub(crate) records: Vec<Arc<Record>>,
+    pub(crate) records: Vec<Arc<WholeRecord>>,
     pub(crate) bytes: u64,
 }
 
 /// Returns the estimated memory of a record.
-pub(crate) fn weigh(record: &Record) -> u64 {
-    RECORD_BYTES + record.changes.iter().map(|it| state::history::weight(it) as u64).sum::<u64>()
+pub(crate) fn weigh(record: &WholeRecord) -> u64 {
+    RECORD_BYTES + record.weight() as u64
 }
 
 #[derive(Debug, Default)]
@@ -52,16 +53,17 @@ impl Queue {
     /// Adds a record of this weight, and returns whether it begins a chunk.
     ///
     /// At most `bytes_max` wait beside the largest chunk. Beyond that the oldest records are dropped, and become a gap.
-    pub(crate) fn push(&mut self, record: Arc<Record>, bytes: u64, bytes_max: u64) -> bool {
-        if record.previous.index == 0 {
-            self.reset(record.index);
+    pub(crate) fn push(&mut self, record: Arc<WholeRecord>, bytes: u64, bytes_max: u64) -> bool {
+        let head = record.head();
+        if head.previous.index == 0 {
+            self.reset(head.index);
         }
-        if let Some(Image::Purge(purge)) = record.changes.first().and_then(|it| it.after.image()) {
+        if let Some(Image::Purge(purge)) = head.changes.first().and_then(|it| it.after.image()) {
             self.add_purge(purge);
         }
         self.shed(bytes_max);
         self.bytes += bytes;
-        let span = Span::of(&record, 0, record.total);
+        let span = Span::of(head, 0, head.total);
         if let Some(last) = self.chunks.back_mut()
             && self.is_open
             && last.bytes + bytes <= CHUNK_BYTES

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use model::Text;
-use model::history::{CutShort, Kind, Record, Timeline};
+use model::history::{CutShort, Kind, Timeline};
+use state::history::WholeRecord;
 
 use crate::limits::Limits;
 
@@ -30,15 +31,17 @@ pub(crate) enum Limit {
 
 impl Reach {
     /// Takes a record of this weight.
-    pub(crate) fn note(&mut self, record: &Record, bytes: u64, limits: Limits) {
+    pub(crate) fn note(&mut self, record: &WholeRecord, bytes: u64, limits: Limits) {
         let distance = (limits.max_bytes / SAMPLES as u64).max(1);
         self.passed += bytes;
         let due = usize::try_from(self.passed / distance).map_or(SAMPLES, |it| it.min(SAMPLES));
         self.passed %= distance;
         for number in 0..due {
-            let change = record.changes.get((2 * number + 1) * record.changes.len() / (2 * due));
-            self.samples
-                .push_front(change.filter(|it| it.kind == Kind::Kv).map(|it| it.name.clone()));
+            let middle = (2 * number + 1) * record.head().total as usize / (2 * due);
+            let position = u32::try_from(middle).unwrap_or(0);
+            let sampled = record.changes(position..position + 1);
+            let key = sampled.first().filter(|change| change.kind == Kind::Kv);
+            self.samples.push_front(key.map(|change| change.name.clone()));
         }
         self.samples.truncate(SAMPLES);
     }

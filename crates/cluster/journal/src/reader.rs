@@ -293,7 +293,10 @@ impl Reader {
             let segment = match piece.source {
                 Source::Segment(segment) => segment,
                 Source::Chunk(chunk) => {
-                    let spans = chunk.records.iter().map(|it| Span::of(it, 0, it.total));
+                    let spans = chunk
+                        .records
+                        .iter()
+                        .map(|record| Span::of(record.head(), 0, record.head().total));
                     match order.arrange(spans).find(is_match) {
                         None => continue,
                         found => return Ok(found),

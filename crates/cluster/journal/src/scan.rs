@@ -1,5 +1,6 @@
 //! Reads the changes of a range, and skips what a filter excludes as early as possible.
 
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::io;
 use std::iter::once;
@@ -10,6 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use memchr::memmem;
 use model::history::{ChangeFilter, Cursor, Kind, Record, RowChange};
+use state::history::WholeRecord;
 
 use crate::builder::BLOCK_BYTES;
 use crate::format::{Block, kind_bit};
@@ -144,24 +146,27 @@ impl<'a> PieceScan<'a> {
             Source::Chunk(chunk) => {
                 let (low, high) =
                     (self.selection.after.passed_index(), self.before().reached_index());
+                let is_within = move |index| low < index && index <= high;
                 let records =
-                    chunk.records.iter().filter(move |it| low < it.index && it.index <= high);
+                    chunk.records.iter().filter(move |record| is_within(record.id().index));
                 Box::new(order.arrange(records).flat_map(move |record| self.clone().queued(record)))
             }
         }
     }
 
-    fn queued(self, record: &'a Record) -> impl Iterator<Item = Item> + Send + use<'a> {
+    fn queued(self, whole: &'a WholeRecord) -> impl Iterator<Item = Item> + Send + use<'a> {
+        let record = whole.head();
         let windows = self.selection.order.arrange(0..record.total.div_ceil(WINDOW));
         windows.flat_map(move |window| {
             let start = window * WINDOW;
             let positions = start..record.total.min(start.saturating_add(WINDOW));
+            let changes = LazyCell::new(|| whole.changes(positions.clone()));
             let load = |position: u32| {
-                let change = &record.changes[position as usize];
+                let change = &changes[(position - start) as usize];
                 self.count(state::history::weight(change) as u64);
                 Ok(self.is_selected(change.kind, &change.name).then(|| change.clone()))
             };
-            self.select(record, positions, load).unwrap_or_default()
+            self.select(record, positions.clone(), load).unwrap_or_default()
         })
     }
 

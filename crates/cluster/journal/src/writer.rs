@@ -33,6 +33,9 @@ const SPACE_PAUSE: Duration = Duration::from_secs(2);
 /// The number of segments that one step searches for purged names.
 const PURGE_SEGMENTS_PER_STEP: usize = 16;
 
+/// The weight beyond which a record certainly exceeds a journal in memory. Files store an image only once.
+const VOLATILE_CHUNK_BYTES_MAX: u64 = 3 * Limits::MEMORY_BYTES_MAX;
+
 /// Returns the space that the journal leaves free.
 pub(crate) fn free_bytes_min(checkpoint_bytes: u64) -> u64 {
     FREE_BYTES_MIN.max(checkpoint_bytes.saturating_mul(FREE_CHECKPOINTS))
@@ -157,6 +160,9 @@ impl Writer {
             let unwritten = self.make_room(directory, chunk)?;
             // What can't be written becomes a gap.
             written = written.and_then(|()| {
+                if directory.disk().is_volatile() && chunk.bytes > VOLATILE_CHUNK_BYTES_MAX {
+                    return self.expire_unwritten(directory, chunk);
+                }
                 require_space(directory, chunk.bytes)?;
                 directory.append(&chunk.records[unwritten..], work.limits)
             });
@@ -164,6 +170,15 @@ impl Writer {
         }
         // A failed write may have left images that a purge would not find.
         written.and(repair(directory).and_then(|()| self.purge(directory, work)))
+    }
+
+    /// Has the effect of writing a chunk that exceeds the limit, and of the retention that follows.
+    fn expire_unwritten(&mut self, directory: &mut Directory, chunk: &Chunk) -> io::Result<()> {
+        let expired = chunk.span.last().index;
+        self.round = None;
+        self.shared.current().reach.limit = Some(Limit::Size);
+        directory.set_marker(Marker { expired, ..directory.layout().marker })?;
+        directory.remove_all()
     }
 
     /// Erases a journal of history that was disabled since, that has missed a purge, or that was discarded.
@@ -229,9 +244,9 @@ impl Writer {
     fn make_room(&mut self, directory: &mut Directory, chunk: &Chunk) -> io::Result<usize> {
         let (marker, last) = (directory.layout().marker, directory.layout().last_index());
         let (after, first) = (chunk.span.after(), chunk.span.first().index);
-        let known = chunk.records.partition_point(|record| record.index <= last);
+        let known = chunk.records.partition_point(|record| record.id().index <= last);
         let is_replayed = known > 0
-            && (known == chunk.records.len() || chunk.records[known - 1].index == last)
+            && (known == chunk.records.len() || chunk.records[known - 1].id().index == last)
             && self.contains(directory, chunk.records[known - 1].id(), first);
         let end = if is_replayed { last } else { after };
         if is_replayed && known == chunk.records.len() {

@@ -5,11 +5,13 @@ use std::collections::BTreeSet;
 use model::history::HistoryOp;
 use model::{ApplyResult, Command, CommandResponse, Error, Index, KvEntry, Text, Uuid};
 
+use crate::budget::RowBudget;
 use crate::changes::{ChangeKey, ChangeKind};
 use crate::history::Recorder;
 use crate::state::State;
 use crate::tables::Table;
 use crate::tables::catalog::Catalog;
+use crate::tables::kv::tree_results;
 use crate::watch::ChangeSet;
 
 /// A side effect of a command that the leader has to handle.
@@ -50,6 +52,8 @@ pub(crate) struct Applier<'a> {
     pub(crate) retagged: BTreeSet<(Text, Text)>,
     /// The rows for the entry's record.
     pub(crate) recorder: Recorder,
+    /// The keys that the `get-tree` operations of a transaction may return.
+    pub(crate) tree_results: RowBudget,
     changed: &'a mut ChangeSet,
     effects: &'a mut Vec<Effect>,
     /// Where `effects` has the effect of a deletion, if it has one.
@@ -69,6 +73,7 @@ impl<'a> Applier<'a> {
             keeps_unchanged: false,
             retagged: BTreeSet::new(),
             recorder: Recorder::default(),
+            tree_results: RowBudget::new(tree_results::LISTED_MAX),
             changed,
             effects,
             deletion_position: 0,
@@ -117,8 +122,14 @@ impl Applier<'_> {
                 Err(Error::Internal("takeover applied to the tables".to_owned()))
             }
             Command::KvReplication(op) => self.kv_replication(op),
-            Command::Txn(ops) => Ok(CommandResponse::Txn(self.txn(&ops))),
-            Command::CatalogTxn(ops) => Ok(CommandResponse::CatalogTxn(self.catalog_txn(&ops))),
+            Command::Txn(ops) => {
+                let outcome = self.txn(&ops);
+                self.unless_truncated(CommandResponse::Txn(outcome))
+            }
+            Command::CatalogTxn(ops) => {
+                let outcome = self.catalog_txn(&ops);
+                self.unless_truncated(CommandResponse::CatalogTxn(outcome))
+            }
             Command::SessionCreate(session) => self.create_session(*session),
             Command::SessionDestroy(id) => {
                 self.destroy_session(id);

@@ -155,7 +155,7 @@ fn for_each_record<'a, E>(
         emit(&|out| kv::encode(begin(out, RecordKind::Kvs), &row.parts()))?;
     }
     for (key, index) in state.tombstones.iter() {
-        emit(&|out| kv::encode_tombstone(begin(out, RecordKind::Tombstone), key, index))?;
+        emit(&|out| kv::encode_tombstone(begin(out, RecordKind::Tombstone), &key, index))?;
     }
     for row in state.queries.iter() {
         emit(&|out| query::encode(begin(out, RecordKind::Query), row))?;

@@ -124,16 +124,15 @@ impl Changes {
 
     /// Removes the changes of deleted objects up to this index. Returns the newest removed index; 0 if there was none.
     pub(crate) fn reap(&mut self, upto: Index, is_gone: impl Fn(&ChangeKey) -> bool) -> Index {
-        let removed: Vec<(ChangeKey, Index)> = self
-            .last
-            .iter()
-            .filter(|(subject, index)| **index <= upto && is_gone(subject))
-            .map(|(subject, index)| (subject.clone(), *index))
-            .collect();
-        for (subject, _) in &removed {
-            self.last.remove(subject);
-            self.bytes -= change_bytes(subject.split().1.len());
+        let all = self.last.clone();
+        let mut newest = 0;
+        for (subject, index) in &all {
+            if *index <= upto && is_gone(subject) {
+                self.last.remove(subject);
+                self.bytes -= change_bytes(subject.split().1.len());
+                newest = newest.max(*index);
+            }
         }
-        removed.iter().map(|(_, index)| *index).max().unwrap_or(0)
+        newest
     }
 }

@@ -407,8 +407,8 @@ fn insert(
         }
         kind::CHECK => catalog.insert_check(row::<Check>(record)?),
         kind::TOMBSTONE => {
-            let (key, index) = row(record)?;
-            state.tombstones.insert(key, index);
+            let (key, index): (Text, u64) = row(record)?;
+            state.tombstones.insert(&key, index);
         }
         kind::SESSION => state.sessions.insert(row::<Session>(record)?),
         kind::ACL => state.acls.insert(row::<AclToken>(record)?),
@@ -438,12 +438,12 @@ fn insert(
         }
         kind::LOCK_DELAY => {
             let (key, until_ms) = row(record)?;
-            state.lock_delays.insert(key, Delay::Until(until_ms));
+            state.lock_delays.insert(&key, Delay::Until(until_ms));
         }
         kind::LOCK_DELAY_WAITING => {
             let (key, since, span_ms) = row(record)?;
             let delay = Delay::Pending { log_index: since, duration_ms: span_ms };
-            state.lock_delays.insert(key, delay);
+            state.lock_delays.insert(&key, delay);
         }
         kind::KV_REPLICA => {
             let (prefix, revision, cursor) = row(record)?;

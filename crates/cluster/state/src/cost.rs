@@ -59,7 +59,7 @@ pub(crate) fn charge(state: &State, command: &Command, budget: &RowBudget) {
             }
         }
         Command::TombstoneReap(_) => {
-            estimate.each(state.tombstones.iter(), 1);
+            estimate.each(state.tombstones.rows().numbers(), 1);
             estimate.each(state.changes.iter(), KEY);
         }
         Command::SessionCreate(session) => {

@@ -12,7 +12,7 @@
 
 use std::sync::Arc;
 
-use model::{AclToken, AutopilotConfig, Check, KvEntry, KvParts, Node, Text};
+use model::{AclToken, AutopilotConfig, Check, KvEntry, KvParts, Node};
 use rapidhash::v3::rapidhash_v3;
 use serde::Serialize;
 
@@ -71,7 +71,7 @@ pub(crate) fn hash_entry(entry: &KvEntry) -> u64 {
 }
 
 /// Hashes a key and an index.
-pub(crate) fn hash_tombstone(key: &Text, index: u64) -> u64 {
+pub(crate) fn hash_tombstone(key: &[u8], index: u64) -> u64 {
     hash_numbers([rapidhash_v3(key), index])
 }
 
@@ -147,7 +147,7 @@ const PARTS: [Part; 18] = [
         name: "tombstones",
         running: |state| state.tombstones.sum,
         from_rows: |state| {
-            state.tombstones.iter().map(|(key, at)| hash_tombstone(key, at)).collect()
+            state.tombstones.iter().map(|(key, at)| hash_tombstone(&key, at)).collect()
         },
     },
     Part {
@@ -158,7 +158,7 @@ const PARTS: [Part; 18] = [
     Part {
         name: "lock-delays",
         running: |state| state.lock_delays.sum,
-        from_rows: |state| state.lock_delays.iter().map(|(key, delay)| delay.hash(key)).collect(),
+        from_rows: |state| state.lock_delays.iter().map(|(key, delay)| delay.hash(&key)).collect(),
     },
     Part {
         name: "queries",

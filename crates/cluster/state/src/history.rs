@@ -7,6 +7,7 @@
 mod codec;
 mod digest;
 mod images;
+mod key_changes;
 mod preview;
 mod recorder;
 mod replay;
@@ -14,6 +15,7 @@ mod revert;
 mod row_key;
 mod settings;
 mod succession;
+mod whole_record;
 
 pub use codec::{DecodeError, decode, decode_image, encode, encode_image, parts, weight};
 pub use digest::RecordedDigest;
@@ -24,3 +26,4 @@ pub use replay::{Replay, ReplayError};
 pub(crate) use revert::OpenRevert;
 pub(crate) use row_key::RowKey;
 pub(crate) use settings::start_timeline;
+pub use whole_record::WholeRecord;

@@ -83,15 +83,15 @@ impl KvReplica {
 }
 
 /// Returns the rows that fit into a page, at least one, and the first row that doesn't.
-pub(crate) fn take_page<'a, T>(
-    rows: impl Iterator<Item = &'a T>,
+pub(crate) fn take_page<T>(
+    rows: impl Iterator<Item = T>,
     limit: usize,
     bytes_max: usize,
     size: impl Fn(&T) -> usize,
-) -> (Vec<&'a T>, Option<&'a T>) {
+) -> (Vec<T>, Option<T>) {
     let (mut page, mut bytes) = (Vec::new(), 0);
     for row in rows {
-        bytes += size(row);
+        bytes += size(&row);
         if !page.is_empty() && (page.len() >= limit.min(PAGE_ROWS_MAX) || bytes > bytes_max) {
             return (page, Some(row));
         }

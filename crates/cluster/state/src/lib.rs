@@ -67,6 +67,7 @@ pub use size::key_size;
 pub use store::{Applied, Store};
 pub use tables::acl_policy::AclDefinitions;
 pub use tables::acl_replica::AclReplica;
+pub use tables::kv::tree_results::TreeReads;
 pub use tables::trust::TrustTable;
 pub use template::{check_saved_template, check_template_size, has_recent_regexp};
 pub use view::{IndexedResponse, Read, ReadContext, StoreReader, View};

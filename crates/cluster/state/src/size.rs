@@ -28,10 +28,10 @@ impl State {
         StateSize {
             keys: self.kv.bytes + self.kv_replicas.bytes(),
             catalog: self.catalog.bytes() + self.coordinates.bytes,
-            sessions: self.sessions.bytes + self.lock_delays.bytes,
+            sessions: self.sessions.bytes + self.lock_delays.bytes(),
             tokens: acls + self.trust.bytes,
             queries: self.queries.bytes,
-            deletions: self.tombstones.bytes + self.changes.bytes + self.removed_tokens.bytes(),
+            deletions: self.tombstones.bytes() + self.changes.bytes + self.removed_tokens.bytes(),
             kept: self.kept_memory(),
         }
     }

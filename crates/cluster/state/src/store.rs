@@ -2,7 +2,7 @@
 
 use std::io;
 
-use model::history::{HistoryOp, Origin, Record, Restored, Revert, UndoRestore};
+use model::history::{HistoryOp, Origin, Restored, Revert, UndoRestore};
 use model::takeover::{Change, Phase};
 use model::{
     ApplyResult, Command, CommandResponse, Error, Index, LogEntry, RestoreBegin, RestoreChunk,
@@ -14,7 +14,7 @@ use crate::budget::RowBudget;
 use crate::checkpoint::{self, LoadError};
 use crate::cost;
 use crate::digest::Digest;
-use crate::history::{self, OpenRevert, Recorder};
+use crate::history::{self, OpenRevert, Recorder, WholeRecord};
 use crate::restore::{OpenRestore, RestoredState};
 use crate::state::State;
 use crate::view::{StoreReader, View};
@@ -30,7 +30,7 @@ pub struct Applied {
     /// The follow-up work for the leader.
     pub effects: Vec<Effect>,
     /// The rows that it has changed, while history is enabled.
-    pub record: Option<Record>,
+    pub record: Option<WholeRecord>,
 }
 
 /// What applying an entry collects beside its result.
@@ -95,7 +95,6 @@ impl Store {
             },
             command => self.apply_command(command, &mut outputs),
         };
-        self.changed.coarsen();
         let record = outputs.recorder.finish(&mut self.state, operation, entry.stamp);
         Applied {
             index: self.state.user_index(log_index),
@@ -150,13 +149,12 @@ impl Store {
     }
 
     fn revert(&mut self, part: Revert, outputs: &mut Outputs) -> ApplyResult {
-        let Some((revert, created)) = OpenRevert::collect(&mut self.revert, &self.state, part)?
-        else {
+        let Some((revert, keys)) = OpenRevert::collect(&mut self.revert, &self.state, part)? else {
             return Ok(CommandResponse::Nothing);
         };
-        let outcome = match self.state.check_revert(&revert, &created) {
+        let outcome = match self.state.check_revert(&revert, &keys) {
             Ok(()) => {
-                Ok(self.apply_to_copy(outputs, |applier| applier.revert(&revert.rows, created))?)
+                Ok(self.apply_to_copy(outputs, |applier| applier.revert(&revert.rows, keys))?)
             }
             Err(refusal) => Err(refusal),
         };

@@ -21,6 +21,7 @@ pub(crate) mod kv_replication;
 mod lanes;
 pub(crate) mod lock_delay;
 mod op_error;
+pub(crate) mod packed;
 pub(crate) mod query;
 pub(crate) mod removed_tokens;
 mod reversed_name;

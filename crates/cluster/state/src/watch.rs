@@ -103,6 +103,7 @@ pub(crate) struct ChangeSet {
 impl ChangeSet {
     pub(crate) fn entry(&mut self, entry: KvEntry) {
         self.entries.push(entry);
+        self.coarsen();
     }
 
     pub(crate) fn tree(&mut self, prefix: Text) {
@@ -111,10 +112,12 @@ impl ChangeSet {
 
     pub(crate) fn subject(&mut self, subject: ChangeKey) {
         self.subjects.push(subject);
+        self.coarsen();
     }
 
     pub(crate) fn node(&mut self, lower: Text) {
         self.nodes.insert(lower);
+        self.coarsen();
     }
 
     pub(crate) fn table(&mut self, table: Table) {
@@ -135,9 +138,9 @@ impl ChangeSet {
         self.everything = true;
     }
 
-    /// Replaces a very large set by "everything", so that publishing stays short. Queries whose response is unchanged
-    /// wake, compare their index and continue to wait.
-    pub(crate) fn coarsen(&mut self) {
+    /// Replaces a very large set by "everything", which bounds its memory and keeps publishing short. Queries whose
+    /// response is unchanged wake, compare their index and continue to wait.
+    fn coarsen(&mut self) {
         if self.entries.len() + self.subjects.len() + self.nodes.len() > EXACT_CHANGES_MAX {
             *self = Self { everything: true, ..Self::default() };
         }
@@ -154,6 +157,7 @@ impl ChangeSet {
             *known |= changed;
         }
         self.everything |= everything;
+        self.coarsen();
     }
 }
 

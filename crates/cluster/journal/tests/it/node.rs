@@ -60,7 +60,7 @@ impl Node {
         self.log.push(entry.clone());
         let applied = self.store.apply(self.log.len() as u64, 1, entry);
         if let Some(record) = applied.record {
-            self.expected.extend(rows(&record));
+            self.expected.extend(rows(&record.to_record()));
             self.journal.append(record);
         }
         drop(self.store.publish());

@@ -155,3 +155,28 @@ async fn a_page_of_a_large_record_reads_only_its_own_blocks() {
         assert!(scan.bytes_scanned() < 400 << 10, "{order:?}: {scan:?}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_large_record_reads_the_same_from_the_queue_and_from_the_files() {
+    let mut node = Node::start(1, Limits::default()).await;
+    for number in 0..3000 {
+        node.put(&format!("key/{number}"), "");
+    }
+    settle().await;
+    let index = node.delete_tree("key/");
+    let deleted = node.expected[node.expected.len() - 3000..].to_vec();
+    node.put("key/1", "later");
+    for is_queued in [true, false] {
+        let reader = node.reader();
+        assert_eq!(reader.is_in_memory(index - 1), is_queued);
+        for order in [Order::Ascending, Order::Descending] {
+            let [after, before] = [700, 2900].map(|position| Place { index, position });
+            let scan = reader.scan(after, before, order, &ChangeFilter::default());
+            let mut found = collect(scan, order);
+            found.sort_by_key(place);
+            assert!(found == deleted[700..2900], "{is_queued} {order:?}");
+        }
+        node.assert_complete();
+        settle().await;
+    }
+}

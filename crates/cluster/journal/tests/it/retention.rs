@@ -1,7 +1,10 @@
 //! The bounds of a journal.
 
-use journal::Limits;
-use model::history::MissingReason;
+use std::sync::Arc;
+
+use journal::{Journal, Limits};
+use model::history::{Configure, HistoryOp, MissingReason};
+use model::{Command, KvOp, KvVerb, LogEntry, Text};
 
 use crate::node::{Node, SMALL, settle};
 
@@ -114,4 +117,32 @@ async fn a_journal_that_size_ends_names_the_heaviest_prefix() {
         }
         assert_eq!(node.reader().cut_short(), None, "more room, or age, ends the warning");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_journal_in_memory_never_writes_a_record_that_exceeds_it() {
+    let mut store = state::Store::new();
+    let disk = Arc::new(consensus::MemoryDisk::new());
+    let (journal, _writer) = Journal::start(disk, store.reader(), Limits::default()).await;
+    let enable = Configure { enabled: Some(true), ..Configure::default() };
+    let value = Text::from(vec![0; 1 << 20]);
+    let set = |key: u32| KvOp {
+        verb: KvVerb::Set,
+        key: key.to_string().into(),
+        value: value.clone(),
+        flags: 0,
+    };
+    let commands = [
+        Command::History(Box::new(HistoryOp::Configure(enable))),
+        Command::Txn((0..49).map(set).collect()),
+        Command::Kv(set(50)),
+    ];
+    for (index, command) in (1..).zip(commands) {
+        journal.append(store.apply(index, 1, LogEntry::new(1, command)).record.unwrap());
+        drop(store.publish());
+        journal.published();
+    }
+    settle().await;
+    let coverage = journal.coverage().unwrap();
+    assert_eq!((coverage.expired, coverage.first.index, coverage.gaps), (2, 3, Vec::new()));
 }

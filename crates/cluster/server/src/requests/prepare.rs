@@ -10,7 +10,7 @@ use model::{
     TokenKind, TxnOp, parse_typed_uuid, parse_uuid,
 };
 use scheduler::Priority;
-use state::{View, check_template_size};
+use state::{TreeReads, View, check_template_size};
 
 use super::coordinates;
 use super::core::Core;
@@ -54,8 +54,8 @@ pub(super) async fn prepare(
     // The boxes keep the rarer cases out of the future of every write.
     match command {
         Command::Kv(op) => prepare_key(op),
-        Command::Txn(ops) => Ok(prepare_txn(ops)),
-        Command::CatalogTxn(ops) => Ok(prepare_catalog_txn(ops)),
+        Command::Txn(ops) => check_trees(local, prepare_txn(ops)).await,
+        Command::CatalogTxn(ops) => check_trees(local, prepare_catalog_txn(ops)).await,
         Command::Register(it) => registration::prepare(local, leadership, it).await,
         Command::Deregister(it) => prepare_deregistration(it),
         Command::Coordinates(batch) => prepare_coordinates(&core.presence, batch),
@@ -110,18 +110,27 @@ fn prepare_key(mut op: KvOp) -> Result<Prepared, Error> {
     Ok(Prepared::Proposal(Command::Kv(op)))
 }
 
-fn prepare_txn(mut ops: Vec<KvOp>) -> Prepared {
+fn prepare_txn(mut ops: Vec<KvOp>) -> Command {
     ops.iter_mut().for_each(normalize_session);
-    Prepared::Proposal(Command::Txn(ops))
+    Command::Txn(ops)
 }
 
-fn prepare_catalog_txn(mut ops: Vec<TxnOp>) -> Prepared {
+fn prepare_catalog_txn(mut ops: Vec<TxnOp>) -> Command {
     for op in &mut ops {
         if let TxnOp::Kv(op) = op {
             normalize_session(op);
         }
     }
-    Prepared::Proposal(Command::CatalogTxn(ops))
+    Command::CatalogTxn(ops)
+}
+
+/// Refuses a transaction whose response would take too much memory on every server.
+async fn check_trees(local: &LocalServer, txn: Command) -> Result<Prepared, Error> {
+    let view = local.state.view();
+    if let Some(trees) = TreeReads::to_check(&txn, &view) {
+        Box::pin(scheduler::offload(Priority::Normal, move || trees.check(&view))).await?;
+    }
+    Ok(Prepared::Proposal(txn))
 }
 
 /// Rewrites a lock's session id in canonical form, the only form that every server version parses.

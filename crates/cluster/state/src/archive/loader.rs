@@ -1,7 +1,7 @@
 //! Loading records into a state, with the indexes of a restore.
 
 use model::history::{LockRule, SessionKeys};
-use model::{Check, Error, Index, KvEntry, Node, Registration, RestorePart, Service, Text};
+use model::{Check, Error, Index, KvEntry, Node, Registration, RestorePart, Service};
 use wire::msgpack::Decoder;
 
 use super::error::{RecordPosition, StateError};
@@ -166,7 +166,7 @@ impl Loader {
             }
             Record::Tombstone(key, index) => {
                 state.indexes.raise(Table::Tombstones, index);
-                state.tombstones.insert(Text::from(key), index);
+                state.tombstones.insert(key, index);
             }
             Record::Coordinates(batch) => {
                 state.indexes.raise(Table::Coordinates, *last_index);

@@ -2,6 +2,7 @@
 //!
 //! A field that this release lacks is an error, since a state that is built without it would be wrong.
 
+use model::KvEntry;
 use model::history::{Image, Record, RowChange};
 use protocol::Format;
 use serde::Serialize;
@@ -90,13 +91,23 @@ pub fn decode_image(bytes: &[u8]) -> Result<Image, DecodeError> {
 pub fn weight(change: &RowChange) -> usize {
     let of_image = |image: &Image| {
         if let Image::Kv(entry) = image {
-            return ENTRY_OVERHEAD + entry.key().len() + entry.value().len();
+            return entry_weight(entry);
         }
         let mut encoded = Vec::with_capacity(512);
         encode_image(image, &mut encoded);
         encoded.len()
     };
     CHANGE_OVERHEAD + change.name.len() + images(change).map(of_image).sum::<usize>()
+}
+
+/// Returns the [`weight`] of the change between two versions of a key.
+pub(super) fn key_weight(before: Option<&KvEntry>, after: Option<&KvEntry>) -> usize {
+    let name_len = before.or(after).map_or(0, |entry| entry.key().len());
+    CHANGE_OVERHEAD + name_len + before.map_or(0, entry_weight) + after.map_or(0, entry_weight)
+}
+
+fn entry_weight(entry: &KvEntry) -> usize {
+    ENTRY_OVERHEAD + entry.key().len() + entry.value().len()
 }
 
 /// Splits a record into parts of about `max_bytes`. Each has at least one change.

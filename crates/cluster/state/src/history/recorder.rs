@@ -1,19 +1,26 @@
 //! Collects the rows that a log entry writes, and makes its record.
 
-use model::history::{
-    HistoryOp, HistoryState, Image, Kind, Record, RevertCause, RowChange, Slot, Stamp,
-};
+use std::sync::Arc;
+
+use model::history::{HistoryOp, Image, Kind, Record, RevertCause, RowChange, Slot, Stamp};
 use model::{AclOp, Command, KvEntry, KvVerb, Text};
 
-use super::RowKey;
+use super::key_changes::KeyChanges;
+use super::{RowKey, WholeRecord};
 use crate::apply::Applier;
 use crate::state::State;
+use crate::tables::kv::Kv;
+
+/// The most writes of keys that are noted one by one. Keeping the old table instead makes each write copy a path in it.
+const LISTED_KEYS_MAX: usize = 1024;
 
 /// The rows that an entry has touched, each with its version before that write.
 #[derive(Debug, Default)]
 pub(crate) struct Recorder {
-    /// The keys, without their new versions yet. There may be millions, so they become the record in place.
+    /// The keys, without their new versions yet.
     keys: Vec<RowChange>,
+    /// The recorded keys as they were before the entry. It replaces `keys` once those are too many.
+    old_keys: Option<Box<Kv>>,
     touched: Vec<(RowKey, Option<Image>)>,
     /// The start of a timeline, a purge, or an export.
     event: Option<Image>,
@@ -21,22 +28,48 @@ pub(crate) struct Recorder {
 }
 
 impl Recorder {
-    /// Notes the replaced version of a key, unless the key is not recorded.
-    pub(crate) fn replaced_key(
-        &mut self,
-        history: Option<&HistoryState>,
-        key: &[u8],
-        before: Option<KvEntry>,
-    ) {
-        if history.is_some_and(|history| !history.timeline.excludes(key)) {
-            let (before, after) = (before.map(Image::Kv).into(), Slot::Absent);
-            self.keys.push(RowChange { kind: Kind::Kv, name: key.into(), before, after });
+    /// Notes the version of a key that a write has just replaced, unless the key is not recorded.
+    pub(crate) fn replaced_key(&mut self, state: &State, key: &[u8], before: Option<KvEntry>) {
+        let Some(history) = &state.history else { return };
+        if self.old_keys.is_none() && !history.timeline.excludes(key) {
+            self.list_key(key, before);
+            if self.keys.len() > LISTED_KEYS_MAX {
+                self.keep_old_keys(&state.kv);
+            }
         }
     }
 
-    /// Makes room for this many further keys.
-    pub(super) fn reserve_keys(&mut self, count: usize) {
-        self.keys.reserve_exact(count);
+    /// Notes the keys of a tree that is about to be deleted.
+    pub(crate) fn will_delete_tree(&mut self, state: &State, prefix: &[u8]) {
+        let Some(history) = &state.history else { return };
+        for (position, entry) in state.kv.with_prefix(prefix).enumerate() {
+            if self.old_keys.is_some() {
+                return;
+            }
+            if position.max(self.keys.len()) >= LISTED_KEYS_MAX {
+                self.keep_old_keys(&state.kv);
+            } else if !history.timeline.excludes(entry.key()) {
+                self.list_key(entry.key(), Some(entry.clone()));
+            }
+        }
+    }
+
+    fn list_key(&mut self, key: &[u8], before: Option<KvEntry>) {
+        let (before, after) = (before.map(Image::Kv).into(), Slot::Absent);
+        self.keys.push(RowChange { kind: Kind::Kv, name: key.into(), before, after });
+    }
+
+    /// Takes the listed writes back in a copy of the table, which shares all else.
+    fn keep_old_keys(&mut self, current: &Kv) {
+        let mut old = current.clone();
+        for RowChange { name, before, .. } in std::mem::take(&mut self.keys).into_iter().rev() {
+            if let Slot::Present(Image::Kv(entry)) = before {
+                old.insert(entry);
+            } else {
+                old.remove(&name);
+            }
+        }
+        self.old_keys = Some(Box::new(old));
     }
 
     /// Makes an event of history the entry's change.
@@ -73,15 +106,17 @@ impl Recorder {
 
     /// Returns the record of the entry that was just applied, and makes it the state's newest.
     pub(crate) fn finish(
-        self,
+        mut self,
         state: &mut State,
         operation: &'static str,
         stamp: Option<Stamp>,
-    ) -> Option<Record> {
-        state.history.as_ref()?;
+    ) -> Option<WholeRecord> {
+        let timeline = &state.history.as_ref()?.timeline;
+        let compare = |old: Box<Kv>| KeyChanges::between(&old, &state.kv, Arc::clone(timeline));
+        let keys = self.old_keys.take().map(compare).filter(|keys| keys.count > 0);
         let changes = self.changes(state);
         let (index, at_ms) = (state.user_index(state.log_index), state.clock_ms);
-        let history = state.history.as_mut().filter(|_| !changes.is_empty())?;
+        let history = state.history.as_mut().filter(|_| keys.is_some() || !changes.is_empty())?;
         let previous = history.last;
         let record = Record {
             index,
@@ -96,7 +131,11 @@ impl Recorder {
             changes,
         };
         history.last = record.id();
-        state.restores.count(&record);
+        let record = WholeRecord::new(keys, record);
+        // Any part with keys stands for the whole.
+        if let Some(first) = record.parts().next() {
+            state.restores.count(&first);
+        }
         Some(record)
     }
 }

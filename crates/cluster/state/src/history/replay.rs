@@ -151,7 +151,7 @@ impl Replay {
     /// Removes a row that was deleted.
     fn remove(&mut self, index: Index, change: &RowChange) -> Option<Image> {
         if change.kind == Kind::Kv {
-            self.state.tombstones.insert(change.name.clone(), index);
+            self.state.tombstones.insert(&change.name, index);
         } else if change.kind == Kind::Node {
             self.state.coordinates.remove(&change.name);
         }

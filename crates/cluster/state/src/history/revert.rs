@@ -6,7 +6,7 @@ use model::history::{
     Gap, Image, Kind, Missing, MissingReason, Refusal, Revert, Reverted, RowWrite,
 };
 use model::{
-    ANONYMOUS, AclPolicy, AclRole, AclToken, BindingRule, Error, KvEntry, PreparedQuery,
+    ANONYMOUS, AclPolicy, AclRole, AclToken, BindingRule, Error, Index, KvEntry, PreparedQuery,
     RESTORE_OPEN_MAX_MS, Uuid,
 };
 
@@ -23,8 +23,45 @@ pub(crate) struct OpenRevert {
     begun_ms: u64,
     parts: u32,
     rows: Vec<RowWrite>,
-    /// The keys that it creates, apart from `rows`. A deleted tree has millions, and this takes a tenth of the memory.
+    keys: RevertedKeys,
+}
+
+/// The keys of a revert with several parts. There may be millions, and a key takes a tenth of the memory of a [`RowWrite`].
+#[derive(Debug, Default)]
+pub(crate) struct RevertedKeys {
     created: Vec<KvEntry>,
+    /// Each after the modify index that it must replace.
+    replaced: Vec<(Index, KvEntry)>,
+    /// The versions to delete, which the state shares.
+    deleted: Vec<KvEntry>,
+}
+
+impl RevertedKeys {
+    /// Takes a row, or returns it if it has no short form.
+    fn add(&mut self, row: RowWrite, state: &State) -> Option<RowWrite> {
+        match (row.kind, row.expected, &row.image) {
+            (Kind::Kv, expected, Some(Image::Kv(entry))) if entry.key() == row.name.as_bytes() => {
+                match expected {
+                    None => self.created.push(entry.clone()),
+                    Some(index) => self.replaced.push((index, entry.clone())),
+                }
+            }
+            (Kind::Kv, Some(index), None) => match state.kv.get(&row.name) {
+                Some(live) if live.modify_index() == index => self.deleted.push(live.clone()),
+                Some(_) | None => return Some(row),
+            },
+            _ => return Some(row),
+        }
+        None
+    }
+
+    /// Returns each key with the modify index that it must have; `None` if it must not exist.
+    fn expectations(&self) -> impl Iterator<Item = (&[u8], Option<Index>)> {
+        let created = self.created.iter().map(|entry| (entry.key(), None));
+        let replaced = self.replaced.iter().map(|(index, entry)| (entry.key(), Some(*index)));
+        let deleted = self.deleted.iter().map(|entry| (entry.key(), Some(entry.modify_index())));
+        created.chain(replaced).chain(deleted)
+    }
 }
 
 impl OpenRevert {
@@ -33,12 +70,12 @@ impl OpenRevert {
         self.term == term && now_ms.saturating_sub(self.begun_ms) <= RESTORE_OPEN_MAX_MS
     }
 
-    /// Adds a part. After the last one, it returns the whole revert, and further keys that this creates.
+    /// Adds a part. After the last one, it returns the whole revert, and its further keys.
     pub(crate) fn collect(
         open: &mut Option<Self>,
         state: &State,
         mut part: Revert,
-    ) -> Result<Option<(Revert, Vec<KvEntry>)>, Error> {
+    ) -> Result<Option<(Revert, RevertedKeys)>, Error> {
         let Revert { id, sequence, is_last, .. } = part;
         let mut whole = if sequence > 0 {
             let earlier = open.take_if(|it| it.id == id).filter(|it| it.parts == sequence);
@@ -46,26 +83,16 @@ impl OpenRevert {
                 Error::Unavailable("the revert was interrupted; nothing was changed".to_owned())
             })?
         } else if is_last {
-            return Ok(Some((part, Vec::new())));
+            return Ok(Some((part, RevertedKeys::default())));
         } else {
             let (term, begun_ms) = (state.term, state.clock_ms);
-            Self { id, term, begun_ms, parts: 0, rows: Vec::new(), created: Vec::new() }
+            Self { id, term, begun_ms, parts: 0, rows: Vec::new(), keys: RevertedKeys::default() }
         };
         for row in std::mem::take(&mut part.rows) {
-            match row {
-                RowWrite {
-                    kind: Kind::Kv,
-                    name,
-                    expected: None,
-                    image: Some(Image::Kv(entry)),
-                } if entry.key() == name.as_bytes() => {
-                    whole.created.push(entry);
-                }
-                other => whole.rows.push(other),
-            }
+            whole.rows.extend(whole.keys.add(row, state));
         }
         if is_last {
-            return Ok(Some((Revert { rows: whole.rows, ..part }, whole.created)));
+            return Ok(Some((Revert { rows: whole.rows, ..part }, whole.keys)));
         }
         *open = Some(Self { parts: sequence.saturating_add(1), ..whole });
         Ok(None)
@@ -74,7 +101,7 @@ impl OpenRevert {
 
 impl State {
     /// Checks that nothing has changed since the leader computed the rows.
-    pub(crate) fn check_revert(&self, revert: &Revert, created: &[KvEntry]) -> Result<(), Refusal> {
+    pub(crate) fn check_revert(&self, revert: &Revert, keys: &RevertedKeys) -> Result<(), Refusal> {
         let history = self.history.as_ref().ok_or(Refusal::Disabled)?;
         if history.timeline.id != revert.timeline {
             let range = Gap { from: history.since, to: history.timeline.first_index };
@@ -86,8 +113,10 @@ impl State {
             live.as_ref().map(Image::modify_index) != row.expected
                 || (revert.spares_sessions && self.ends_session(live.as_ref(), row.image.as_ref()))
         });
-        let taken = created.iter().filter(|entry| self.kv.get(entry.key()).is_some());
-        let mut changed = (taken.map(|entry| (Kind::Kv, entry.key().into())))
+        let changed_keys = keys
+            .expectations()
+            .filter(|(key, expected)| self.kv.get(key).map(KvEntry::modify_index) != *expected);
+        let mut changed = (changed_keys.map(|(key, _)| (Kind::Kv, key.into())))
             .chain(changed.map(|row| (row.kind, row.name.clone())));
         let first = Vec::from_iter(changed.by_ref().take(Reverted::OBJECTS_MAX));
         let count = (first.len() + changed.count()) as u64;
@@ -116,13 +145,22 @@ impl Applier<'_> {
     pub(crate) fn revert(
         &mut self,
         rows: &[RowWrite],
-        created: Vec<KvEntry>,
+        RevertedKeys { created, replaced, deleted }: RevertedKeys,
     ) -> Result<Reverted, Error> {
-        let mut done =
-            Reverted { index: self.index, created: created.len() as u64, ..Reverted::default() };
-        self.recorder.reserve_keys(created.len() + rows.len());
+        let mut done = Reverted {
+            index: self.index,
+            created: created.len() as u64,
+            changed: replaced.len() as u64,
+            deleted: deleted.len() as u64,
+            ..Reverted::default()
+        };
+        for entry in deleted {
+            self.delete_key(&entry.key().into());
+        }
         // Each is freed as soon as it has its copy with the new index.
-        created.into_iter().for_each(|entry| self.restore_key(&entry, false));
+        for entry in created.into_iter().chain(replaced.into_iter().map(|(_, entry)| entry)) {
+            self.restore_key(&entry, false);
+        }
         let (mut written, mut removed) = (Vec::new(), Vec::new());
         // Rows may have exchanged names, so deletions come first and names are checked last.
         for row in rows {

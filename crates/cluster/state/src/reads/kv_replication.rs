@@ -49,21 +49,21 @@ fn fill(page: &mut KvPage, request: &KvChanges, state: &State, budget: &RowBudge
         .filter(|entry| {
             is_requested(request, entry.modify_index()) && !source.excludes(entry.key())
         });
-    let size = |entry: &KvEntry| entry.key().len() + entry.value().len();
+    let size = |entry: &&KvEntry| entry.key().len() + entry.value().len();
     let (entries, next_entry) = take_page(written, *limit, ENTRY_BYTES_MAX, size);
     let end = next_entry.map(KvEntry::key);
 
     let after = page.history.restore_index.max(*since);
-    let deleted = (budget.take(state.tombstones.starting_at(&start)))
+    let deleted = (budget.take(state.tombstones.rows().starting_at(&start)))
         .take_while(|(key, _)| key.starts_with(&source.prefix) && is_before(key, end))
         .filter(|(key, index)| *index > after && !source.excludes(key))
         .map(|(key, _)| key)
         // A tombstone stays when its key is written again.
         .filter(|key| state.kv.get(key).is_none());
     let (deleted, next_deleted) = take_page(deleted, *limit, KEY_BYTES_MAX, |key| key.len());
-    let end = next_deleted.map(Text::as_bytes).or(end);
+    let end = next_deleted.as_ref().map(Text::as_bytes).or(end);
 
     page.entries = entries.into_iter().filter(|it| is_before(it.key(), end)).cloned().collect();
-    page.deleted = deleted.into_iter().cloned().collect();
+    page.deleted = deleted;
     page.next = end.map(|key| Text::from(&key[source.prefix.len()..]));
 }

@@ -32,7 +32,7 @@ impl State {
                     live.sessions.get(holder).and_then(|it| lock_delay_ms(it))
             {
                 let delay = Delay::Pending { log_index: self.log_index, duration_ms };
-                self.lock_delays.insert(before.key().into(), delay);
+                self.lock_delays.insert(&before.key().into(), delay);
             }
             if let Some(entry) = entry {
                 sorted.push(&mut kv, entry);

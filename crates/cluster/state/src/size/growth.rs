@@ -14,7 +14,7 @@ use model::{
 use super::rows::{
     CHECK_LINK, NAME_ENTRY, REMOVED_TOKEN, change_bytes, check_bytes, coordinate_bytes, copy_bytes,
     definition_bytes, image_bytes, key_bytes, node_bytes, query_bytes, service_bytes,
-    session_bytes, token_bytes, tombstone_bytes, trust_bytes,
+    session_bytes, token_bytes, trust_bytes,
 };
 use crate::budget::RowBudget;
 use crate::changes::{ChangeKey, ChangeKind};
@@ -189,8 +189,7 @@ impl Estimate<'_> {
     }
 
     fn delete_key(&mut self, key: &[u8]) {
-        let has_tombstone = self.state.tombstones.get(key).is_some();
-        let tombstone = if has_tombstone { 0 } else { tombstone_bytes(key.len()) };
+        let tombstone = self.state.tombstones.rows().growth(key);
         self.remove(RowKey::Kv(key.into()), tombstone);
     }
 

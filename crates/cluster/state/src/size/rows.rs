@@ -17,7 +17,6 @@ use model::{
 use super::memory::{Heap, allocation, index_entry, lowercase_copy, shared, text_of};
 use crate::tables::acl_policy::Definition;
 use crate::tables::catalog::{HealthyInstance, InstanceRow, Key, UNINDEXED_MAX};
-use crate::tables::lock_delay::Delay;
 use crate::template::Template;
 
 /// The hash by which tokens are indexed.
@@ -52,12 +51,6 @@ pub(crate) fn key_bytes(entry: &KvParts<'_>) -> u64 {
     bytes + index_entry::<(Uuid, Text)>() + index_entry::<Text>() + text_of(key_len)
 }
 
-pub(crate) fn tombstone_bytes(key_len: usize) -> u64 {
-    /// The share in a leaf and its separator: 46 bytes if keys are deleted in order, and up to 76 at random.
-    const SLOT: u64 = 62;
-    SLOT + text_of(key_len) + separator_share(key_len)
-}
-
 /// Returns the size of the index of a name's last change.
 pub(crate) fn change_bytes(name_len: usize) -> u64 {
     index_entry::<(Text, Index)>() + text_of(1 + name_len)
@@ -66,10 +59,6 @@ pub(crate) fn change_bytes(name_len: usize) -> u64 {
 /// Returns the size of the record of a key that was copied from another datacenter.
 pub(crate) fn copy_bytes(suffix: &Text) -> u64 {
     index_entry::<(Text, Index)>() + suffix.heap()
-}
-
-pub(crate) fn lock_delay_bytes(key: &Text) -> u64 {
-    index_entry::<(Text, Delay)>() + index_entry::<(u64, Text)>() + key.heap()
 }
 
 fn address_bytes(addresses: DualStack<'_>) -> u64 {

@@ -8,10 +8,11 @@ use rapidhash::v3::rapidhash_v3;
 use super::rows::{
     CHECK_LINK, NAME_ENTRY, check_bytes, coordinate_bytes, copy_bytes, definition_bytes,
     has_labels, key_bytes, labels_bytes, node_bytes, query_bytes, service_bytes,
-    service_name_bytes, session_bytes, token_bytes, tombstone_bytes, trust_bytes,
+    service_name_bytes, session_bytes, token_bytes, trust_bytes,
 };
 use crate::archive::Record;
 use crate::digest::hash_numbers;
+use crate::tables::packed;
 
 /// Sums the sizes of records. It keeps hashes in place of names, and so takes a fraction of the memory of the indexes.
 #[derive(Debug, Default)]
@@ -21,6 +22,7 @@ pub(crate) struct SnapshotSize {
     service_names: BTreeMap<u64, NamedInstances>,
     /// The distinct pairs of a service's name and a tag.
     tags: BTreeSet<u64>,
+    last_tombstone: Vec<u8>,
 }
 
 /// The number of a node's services, and of its own checks.
@@ -48,12 +50,19 @@ impl SnapshotSize {
             Record::AclRole(row) => definition_bytes(row),
             Record::AuthMethod(row) => definition_bytes(row),
             Record::BindingRule(row) => definition_bytes(row),
-            Record::Tombstone(key, _) => tombstone_bytes(key.len()),
+            Record::Tombstone(key, _) => self.tombstone_bytes(key),
             Record::Coordinates(batch) => batch.iter().map(coordinate_bytes).sum(),
             Record::Query(row) => query_bytes(row),
             Record::ReplicatedKey(row) => copy_bytes(&row.suffix),
             Record::Trust(row) => trust_bytes(row),
         };
+    }
+
+    /// Returns the size of the next tombstone. Snapshots have them sorted; in another order the result is too high.
+    fn tombstone_bytes(&mut self, key: &[u8]) -> u64 {
+        let shared_len = packed::common_len(&self.last_tombstone, key);
+        key.clone_into(&mut self.last_tombstone);
+        packed::key_bytes(key.len(), shared_len)
     }
 
     /// Adds a service or checks. Each of these records repeats its node.

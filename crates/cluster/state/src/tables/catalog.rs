@@ -165,6 +165,9 @@ impl Catalog {
         self.service_names.remove(&service);
         self.addresses.replace_service(node_lower, id_lower, [Some(&service), None]);
         self.remove_instance(&(service.name.to_lowercase(), node_lower.clone(), id_lower.clone()));
+        if !id_lower.is_empty() {
+            self.outdated.remove(&(node_lower.clone(), id_lower.clone()));
+        }
         Some(service)
     }
 

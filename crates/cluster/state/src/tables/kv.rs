@@ -7,7 +7,6 @@ use model::{
 };
 
 use crate::apply::Applier;
-use crate::budget::RowBudget;
 use crate::digest::{RowSum, hash_entry};
 use crate::size::key_size;
 use crate::state::State;
@@ -21,6 +20,7 @@ pub(crate) use reads::read_only_txn;
 mod part;
 mod reads;
 mod sharing;
+pub(crate) mod tree_results;
 
 /// The entries by key, and the locked keys by session.
 #[derive(Debug, Clone, Default)]
@@ -219,7 +219,7 @@ impl Applier<'_> {
             let done = if op.verb.is_write() {
                 self.write_in_txn(op)
             } else {
-                read_in_txn(&self.state.kv, op, &RowBudget::unlimited())
+                read_in_txn(&self.state.kv, op, &self.tree_results)
             };
             match done {
                 Ok(results) => outcome.results.extend(results),
@@ -339,7 +339,7 @@ impl Applier<'_> {
 
     fn put_entry(&mut self, entry: KvEntry) {
         let before = self.state.kv.insert(entry.clone());
-        self.recorder.replaced_key(self.state.history.as_ref(), entry.key(), before);
+        self.recorder.replaced_key(self.state, entry.key(), before);
         self.touch_table(Table::Kvs);
         self.notify_key(entry);
     }
@@ -349,21 +349,17 @@ impl Applier<'_> {
         let Some(entry) = self.state.kv.remove(key) else {
             return;
         };
-        self.recorder.replaced_key(self.state.history.as_ref(), key, Some(entry.clone()));
-        self.state.tombstones.insert(key.clone(), self.index);
+        self.recorder.replaced_key(self.state, key, Some(entry.clone()));
+        self.state.tombstones.insert(key, self.index);
         self.wrote_deletions();
         self.notify_key(entry);
     }
 
     fn delete_tree(&mut self, prefix: &Text) {
-        let State { kv, tombstones, history, .. } = &mut *self.state;
+        self.recorder.will_delete_tree(self.state, prefix);
+        let State { kv, tombstones, .. } = &mut *self.state;
         let before = kv.len();
-        kv.remove_prefix(prefix, |entry| {
-            tombstones.insert(Text::from(entry.key()), self.index);
-            if history.is_some() {
-                self.recorder.replaced_key(history.as_ref(), entry.key(), Some(entry.clone()));
-            }
-        });
+        kv.remove_prefix(prefix, |entry| tombstones.insert(entry.key(), self.index));
         if kv.len() == before {
             return;
         }
@@ -382,7 +378,7 @@ impl Applier<'_> {
         let Some(entry) = self.state.kv.get(key).cloned() else {
             return;
         };
-        self.put_entry(KvEntry::new(&KvParts {
+        self.put_entry(entry.next_version(&KvParts {
             session: None,
             modify_index: self.index,
             ..entry.parts()

@@ -5,11 +5,10 @@
 //! A delay doesn't start at the entry that destroys the session: that entry has the time of its proposal, and may be committed seconds later, while the lock's holder could still read that it holds the lock.
 //! Instead the leader proposes [`model::Command::LockDelaysBegin`] after it has applied that entry, and the delay starts there. Until then the key can't be locked.
 
-use imbl::{OrdMap, OrdSet};
 use model::Text;
 
 use crate::digest::{RowSum, hash_row};
-use crate::size::rows::lock_delay_bytes;
+use crate::tables::packed::PackedKeys;
 
 /// The lock-delay of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,75 +32,99 @@ impl Delay {
 /// The keys with a lock-delay.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct LockDelays {
-    rows: OrdMap<Text, Delay>,
-    by_deadline: OrdSet<(u64, Text)>,
-    /// The delays that haven't started, as (log index, key).
-    pending: OrdSet<(u64, Text)>,
+    /// Each key with its position in one of the queues.
+    rows: PackedKeys,
+    /// The delays that have started, by their end.
+    by_deadline: PackedKeys,
+    /// The delays that haven't started, by log index, each with its duration.
+    pending: PackedKeys,
     /// The digest of the rows.
     pub(crate) sum: RowSum,
-    /// The memory of the rows and their indexes.
-    pub(crate) bytes: u64,
+}
+
+/// Returns the key of a queue, which sorts by position.
+fn queued(position: u64, key: &[u8]) -> Vec<u8> {
+    [&position.to_be_bytes()[..], key].concat()
+}
+
+/// Returns the first key of a queue, if its position is at most `upto`.
+fn first_due(queue: &PackedKeys, upto: u64) -> Option<Text> {
+    let (position, key) = queue.first()?.0.split_first_chunk()?;
+    (u64::from_be_bytes(*position) <= upto).then(|| key.into())
 }
 
 impl LockDelays {
     /// Inserts a delay, and replaces the key's previous one.
-    pub(crate) fn insert(&mut self, key: Text, delay: Delay) {
-        let old = self.rows.insert(key.clone(), delay);
-        self.sum.add(delay.hash(&key));
-        self.sum.subtract(old.map(|old| old.hash(&key)));
-        match old {
-            Some(Delay::Until(until_ms)) => {
-                self.by_deadline.remove(&(until_ms, key.clone()));
-            }
-            Some(Delay::Pending { log_index: since, .. }) => {
-                self.pending.remove(&(since, key.clone()));
-            }
-            None => self.bytes += lock_delay_bytes(&key),
+    pub(crate) fn insert(&mut self, key: &Text, delay: Delay) {
+        let (Delay::Until(position) | Delay::Pending { log_index: position, .. }) = delay;
+        if let Some(old) = self.rows.insert(key, position) {
+            self.dequeue(key, old);
         }
+        self.sum.add(delay.hash(key));
         match delay {
-            Delay::Until(until_ms) => self.by_deadline.insert((until_ms, key)),
-            Delay::Pending { log_index: since, .. } => self.pending.insert((since, key)),
+            Delay::Until(_) => self.by_deadline.insert(&queued(position, key), 0),
+            Delay::Pending { duration_ms, .. } => {
+                self.pending.insert(&queued(position, key), duration_ms)
+            }
         };
+    }
+
+    /// Removes a delay from its queue and from the digest.
+    fn dequeue(&mut self, key: &Text, position: u64) {
+        let delay = self.delay_at(key, position);
+        self.sum.subtract(delay.hash(key));
+        match delay {
+            Delay::Until(_) => self.by_deadline.remove(&queued(position, key)),
+            Delay::Pending { .. } => self.pending.remove(&queued(position, key)),
+        };
+    }
+
+    fn delay_at(&self, key: &[u8], position: u64) -> Delay {
+        match self.pending.get(&queued(position, key)) {
+            Some(duration_ms) => Delay::Pending { log_index: position, duration_ms },
+            None => Delay::Until(position),
+        }
     }
 
     /// Returns whether the key has a lock-delay. Expired ones must have been removed.
     pub(crate) fn contains(&self, key: &[u8]) -> bool {
-        self.rows.contains_key(key)
+        self.rows.get(key).is_some()
     }
 
     /// Starts the delays of keys that were lost up to this log index.
     pub(crate) fn start(&mut self, upto: u64, now_ms: u64) {
-        while let Some((since, key)) = self.pending.get_min().cloned()
-            && since <= upto
+        while let Some(key) = first_due(&self.pending, upto)
+            && let Some((_, duration_ms)) = self.pending.first()
         {
-            let Some(Delay::Pending { duration_ms: span_ms, .. }) = self.rows.get(&key).copied()
-            else {
-                // Every pending delay has a row, so this is unreachable.
-                self.pending.remove(&(since, key));
-                continue;
-            };
-            self.insert(key, Delay::Until(now_ms.saturating_add(span_ms)));
+            self.insert(&key, Delay::Until(now_ms.saturating_add(duration_ms)));
         }
     }
 
     /// Returns the newest log index at which a key was lost whose delay hasn't started.
     pub(crate) fn newest_pending(&self) -> Option<u64> {
-        self.pending.get_max().map(|(since, _)| *since)
+        let (newest, _) = self.pending.last()?;
+        newest.first_chunk().copied().map(u64::from_be_bytes)
     }
 
     /// Removes the delays that have ended.
     pub(crate) fn expire(&mut self, now_ms: u64) {
-        while let Some((until, key)) = self.by_deadline.get_min().cloned()
-            && until <= now_ms
+        while let Some(key) = first_due(&self.by_deadline, now_ms)
+            && let Some(until_ms) = self.rows.remove(&key)
         {
-            self.sum.subtract(self.rows.remove(&key).map(|old| old.hash(&key)));
-            self.bytes -= lock_delay_bytes(&key);
-            self.by_deadline.remove(&(until, key));
+            self.dequeue(&key, until_ms);
         }
     }
 
+    /// Returns the memory of the rows and their queues.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.rows.bytes() + self.by_deadline.bytes() + self.pending.bytes()
+    }
+
     /// Returns all lock-delays, sorted by key.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&Text, Delay)> {
-        self.rows.iter().map(|(key, delay)| (key, *delay))
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (Text, Delay)> {
+        self.rows.iter().map(|(key, position)| {
+            let delay = self.delay_at(&key, position);
+            (key, delay)
+        })
     }
 }

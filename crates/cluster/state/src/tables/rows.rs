@@ -18,8 +18,10 @@ mod range;
 mod separator;
 mod sharing;
 mod spans;
+mod versions;
 
 pub(crate) use range::KeyRange;
+pub(crate) use versions::OwnLeaves;
 
 /// The maximum length of a leaf. Longer leaves cost more to copy on write, shorter ones need more separators.
 pub(super) const LEAF_MAX: usize = 16;

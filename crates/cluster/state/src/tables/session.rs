@@ -182,21 +182,22 @@ impl Applier<'_> {
         self.push_effect(Effect::SessionDestroyed { id });
         self.record_deletion();
 
-        let keys: Vec<Text> = self.state.kv.locked_by(id).cloned().collect();
+        let first_key = |applier: &Self| applier.state.kv.locked_by(id).next().cloned();
         let delay = lock_delay_ms(session).map(|span_ms| Delay::Pending {
             log_index: self.state.log_index,
             duration_ms: span_ms,
         });
-        if delay.is_some() && !keys.is_empty() {
+        if delay.is_some() && first_key(self).is_some() {
             self.push_effect(Effect::LockDelaysPending);
         }
-        for key in keys {
+        // Both behaviors end the lock of the key.
+        while let Some(key) = first_key(self) {
             match session.behavior {
                 Behavior::Release => self.release_key(&key),
                 Behavior::Delete => self.delete_key(&key),
             }
             if let Some(delay) = delay {
-                self.state.lock_delays.insert(key, delay);
+                self.state.lock_delays.insert(&key, delay);
             }
         }
 

@@ -10,12 +10,18 @@ use model::{
 use proptest::prelude::*;
 use state::archive::{self, RecordValidator, UnknownRecords};
 use state::history::{self, RecordedDigest, Replay, ReplayError};
-use state::{Applied, Store, View};
+use state::{Store, View};
 
 const TIMELINE: Uuid = Uuid::from_u128(29);
 
+struct Applied {
+    result: model::ApplyResult,
+    record: Option<Record>,
+}
+
 fn apply(store: &mut Store, command: Command) -> Applied {
-    store.apply(store.freeze().log_index() + 1, 1, LogEntry::new(1, command))
+    let applied = store.apply(store.freeze().log_index() + 1, 1, LogEntry::new(1, command));
+    Applied { result: applied.result, record: applied.record.map(|whole| whole.to_record()) }
 }
 
 fn configure(store: &mut Store, change: Configure) -> Option<Record> {

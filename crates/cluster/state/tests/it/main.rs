@@ -16,6 +16,7 @@ mod kv_listings;
 mod kv_pages;
 mod kv_replication;
 mod labels;
+mod large_entries;
 mod lookup;
 mod model;
 mod naive;

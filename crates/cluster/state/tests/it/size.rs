@@ -15,6 +15,7 @@ use crate::model::{cases, entries};
 use floods::*;
 
 mod floods;
+mod removals;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -77,18 +78,25 @@ fn measure(store: &mut Store, flood: &Flood, rounds: Range<u32>, is_ordered: boo
     (total(store), allocated())
 }
 
+/// Returns whether the test runs in a process of its own, for which the allocator counts. Otherwise runs it in one.
+fn is_alone() -> bool {
+    const IS_ALONE: &str = "STATE_TEST_IS_ALONE";
+    if std::env::var_os(IS_ALONE).is_some() {
+        return true;
+    }
+    let output = std::process::Command::new(std::env::current_exe().unwrap())
+        .args([std::thread::current().name().unwrap(), "--exact", "--nocapture"])
+        .env(IS_ALONE, "1")
+        .output()
+        .unwrap();
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert!(printed.contains(" 1 passed;"), "{}", String::from_utf8_lossy(&output.stderr));
+    false
+}
+
 #[test]
 fn the_counted_size_is_within_a_fifth_of_the_allocated_memory() {
-    // The allocator counts for the whole process, so no other test may run in it.
-    const IS_ALONE: &str = "STATE_TEST_IS_ALONE";
-    if std::env::var_os(IS_ALONE).is_none() {
-        let output = std::process::Command::new(std::env::current_exe().unwrap())
-            .args([std::thread::current().name().unwrap(), "--exact", "--nocapture"])
-            .env(IS_ALONE, "1")
-            .output()
-            .unwrap();
-        let printed = String::from_utf8_lossy(&output.stdout);
-        assert!(printed.contains(" 1 passed;"), "{}", String::from_utf8_lossy(&output.stderr));
+    if !is_alone() {
         return;
     }
     let mut misses = Vec::new();

@@ -1,16 +1,47 @@
 //! The keys that a caller may read. What the rules hide, and the rest of a listed folder, is skipped without a visit.
 
+use std::borrow::Cow;
 use std::iter;
 
 use model::{Access, Index, KvEntry, Permissions, Resource, first_beyond};
 
 use super::truncate_at_separator;
 use crate::budget::RowBudget;
-use crate::tables::rows::{KeyRange, Keyed, Rows};
+use crate::tables::packed::PackedKeys;
+use crate::tables::rows::{KeyRange, Rows};
 use crate::view::View;
 
 /// The cost of searching a key, relative to reading a row.
 const SEEK: usize = 2;
+
+/// A sorted table of keys, each with the index of its last change: the entries, or the tombstones.
+pub(super) trait KeyTable {
+    /// Returns the smallest key that is at least `key`.
+    fn first_from(&self, key: &[u8]) -> Option<Cow<'_, [u8]>>;
+
+    /// Returns the newest index in a range; `None` if it has no key.
+    fn newest_index(&self, range: &KeyRange, budget: &RowBudget) -> Option<Index>;
+}
+
+impl KeyTable for Rows<KvEntry> {
+    fn first_from(&self, key: &[u8]) -> Option<Cow<'_, [u8]>> {
+        self.from(key).next().map(|entry| entry.key().into())
+    }
+
+    fn newest_index(&self, range: &KeyRange, budget: &RowBudget) -> Option<Index> {
+        self.newest_in(range, budget)
+    }
+}
+
+impl KeyTable for PackedKeys {
+    fn first_from(&self, key: &[u8]) -> Option<Cow<'_, [u8]>> {
+        self.starting_at(key).next().map(|(first, _)| first.to_vec().into())
+    }
+
+    fn newest_index(&self, range: &KeyRange, budget: &RowBudget) -> Option<Index> {
+        self.highest_in(range, budget)
+    }
+}
 
 /// Returns the readable entries of a range in order. Of each folder that `separator` makes, it leaves out all but a few.
 pub(in crate::reads) fn entries<'a>(
@@ -42,25 +73,27 @@ pub(in crate::reads) fn entries<'a>(
 }
 
 /// Returns the newest index of the readable rows of a range.
-pub(super) fn newest<E: Keyed>(
-    rows: &Rows<E>,
+pub(super) fn newest(
+    rows: &impl KeyTable,
     range: KeyRange,
     permissions: &Permissions,
     budget: &RowBudget,
 ) -> Option<Index> {
-    parts(rows, range, permissions, budget).filter_map(|part| rows.newest_in(&part, budget)).max()
+    parts(rows, range, permissions, budget)
+        .filter_map(|part| rows.newest_index(&part, budget))
+        .max()
 }
 
 /// Returns whether a range has a readable row.
-pub(super) fn exists<E: Keyed>(rows: &Rows<E>, range: KeyRange, permissions: &Permissions) -> bool {
+pub(super) fn exists(rows: &impl KeyTable, range: KeyRange, permissions: &Permissions) -> bool {
     let has_row =
-        |part: KeyRange| rows.from(&part.from).next().is_some_and(|row| part.reaches(row.key()));
+        |part: KeyRange| rows.first_from(&part.from).is_some_and(|key| part.reaches(&key));
     parts(rows, range, permissions, &RowBudget::unlimited()).any(has_row)
 }
 
 /// Returns the parts of a range that the rules allow. It takes a step for each rule that decides about some row.
-fn parts<'a, E: Keyed>(
-    rows: &'a Rows<E>,
+fn parts<'a>(
+    rows: &'a impl KeyTable,
     range: KeyRange,
     permissions: &'a Permissions,
     budget: &'a RowBudget,
@@ -70,7 +103,7 @@ fn parts<'a, E: Keyed>(
         let Some(policy) = permissions.policy() else { return rest.take() };
         loop {
             let range = rest.take()?;
-            let key = rows.from(&range.from).next()?.key();
+            let key = &*rows.first_from(&range.from)?;
             if !range.reaches(key) || !budget.spend(SEEK) {
                 return None;
             }

@@ -210,9 +210,10 @@ impl Applier<'_> {
         if self.state.catalog.node(node_lower).is_none() {
             return;
         }
-        let services: Vec<Text> =
-            self.state.catalog.services_of(node_lower).map(|(id, _)| id.clone()).collect();
-        for id in services {
+        let first_service = |applier: &Self| {
+            applier.state.catalog.services_of(node_lower).next().map(|(id, _)| id.clone())
+        };
+        while let Some(id) = first_service(self) {
             self.remove_service(node_lower, &id);
         }
         let checks: Vec<Text> = self

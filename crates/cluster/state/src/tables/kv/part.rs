@@ -16,15 +16,15 @@ impl Applier<'_> {
         let with_locks = part.includes(Section::Sessions) && part.into_prefix().is_none();
         for place in part.target_prefixes() {
             if deletes_missing(part.mode()) {
-                let removed: Vec<Text> = (self.state.kv.with_prefix(&place))
-                    .filter(|entry| loaded.get(entry.key()).is_none())
-                    .map(|entry| Text::from(entry.key()))
-                    .collect();
-                if !removed.is_empty() {
+                let old = self.state.kv.clone();
+                let missing =
+                    old.with_prefix(&place).filter(|entry| loaded.get(entry.key()).is_none());
+                let mut missing = missing.peekable();
+                if missing.peek().is_some() {
                     self.state.changes.insert(ChangeKey::keys_restored(), self.index);
                 }
-                for key in removed {
-                    self.delete_key(&key);
+                for entry in missing {
+                    self.delete_key(&Text::from(entry.key()));
                 }
             }
             loaded.remove_prefix(&place, |entry| self.restore_key(entry, with_locks));
@@ -62,6 +62,6 @@ impl Applier<'_> {
         if before == Some(wanted) {
             return;
         }
-        self.put_entry(KvEntry::new(&KvParts { modify_index: self.index, ..wanted }));
+        self.put_entry(entry.next_version(&KvParts { modify_index: self.index, ..wanted }));
     }
 }

@@ -106,6 +106,16 @@ mod tests {
 
     use super::*;
 
+    impl Keyed for (Text, Index) {
+        fn key(&self) -> &[u8] {
+            &self.0
+        }
+
+        fn index(&self) -> Index {
+            self.1
+        }
+    }
+
     fn key(number: u16) -> Text {
         format!("{number:04}").into()
     }

@@ -94,8 +94,8 @@ pub(super) const FLOODS: &[Flood] = &[
 ];
 
 pub(super) const NODE: &str = "base";
-const METHOD: &str = "method";
-const SESSION: Uuid = Uuid::from_u128(u128::MAX - 1);
+pub(super) const METHOD: &str = "method";
+pub(super) const SESSION: Uuid = Uuid::from_u128(u128::MAX - 1);
 
 /// The number of checks and policies that [`base`] creates.
 const BASE_ROWS: u32 = 8;
@@ -264,7 +264,7 @@ pub(super) fn token(n: u32, link_count: u32) -> Token {
     Token { secret: secret(n), description: filler(40), details, ..Token::default() }
 }
 
-fn login(n: u32) -> Command {
+pub(super) fn login(n: u32) -> Command {
     let mut token = token(n, 0);
     token.details.auth_method = METHOD.into();
     token.details.expires_ms = Some(n.into());
