@@ -1,6 +1,8 @@
 //! Writes a segment.
 
+use std::borrow::Cow;
 use std::io::{self, Read};
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
@@ -8,6 +10,7 @@ use consensus::disk::File;
 use consensus::{Disk, MemoryDisk};
 use model::Index;
 use model::history::{Cursor, Kind, Record, Slot};
+use state::history::WholeRecord;
 
 use crate::format::{
     self, Block, Extent, MAGIC, Output, StoredChange, StoredPart, StoredSlot, Summary, Tag, damaged,
@@ -89,22 +92,39 @@ impl Builder {
 
     /// Appends a record, or a part of one, that it [accepts](Self::accepts).
     pub(crate) fn push(&mut self, record: &Record) -> io::Result<()> {
-        if self.summary().is_some_and(|it| it.span.end.timeline != record.timeline) {
+        self.push_parts(record, record.offset..record.end(), [Cow::Borrowed(record)])
+    }
+
+    /// Like [`Self::push`]. The file gets the same bytes as from a single part with all changes.
+    pub(crate) fn push_whole(&mut self, whole: &WholeRecord) -> io::Result<()> {
+        self.push_parts(whole.head(), 0..whole.head().total, whole.parts())
+    }
+
+    /// Appends the consecutive parts that have these positions of a record.
+    fn push_parts<'a>(
+        &mut self,
+        head: &Record,
+        positions: Range<u32>,
+        parts: impl IntoIterator<Item = Cow<'a, Record>>,
+    ) -> io::Result<()> {
+        if self.summary().is_some_and(|it| it.span.end.timeline != head.timeline) {
             self.names.forget_images();
         }
-        let (mut part, mut bytes) = (StoredPart::new(record, record.offset), 0);
-        for change in &record.changes {
-            let (name, block) = (change.name.clone(), self.next_block());
-            let newest = &mut self.names.add(&name, block).newest_image;
-            let before = store(&mut self.output, &change.before, newest)?;
-            newest.take_if(|(known, _)| matches!(known, Fingerprint::Key(_)));
-            let after = store(&mut self.output, &change.after, newest)?;
-            bytes += name.len() as u64 + before.len() + after.len();
-            part.changes.push(StoredChange { kind: change.kind, name, before, after });
-            if bytes >= BLOCK_BYTES || part.end() == record.end() {
-                self.append(&part)?;
-                (part.offset, bytes) = (part.end(), 0);
-                part.changes.clear();
+        let (mut part, mut bytes) = (StoredPart::new(head, positions.start), 0);
+        for given in parts {
+            for change in &given.changes {
+                let (name, block) = (change.name.clone(), self.next_block());
+                let newest = &mut self.names.add(&name, block).newest_image;
+                let before = store(&mut self.output, &change.before, newest)?;
+                newest.take_if(|(known, _)| matches!(known, Fingerprint::Key(_)));
+                let after = store(&mut self.output, &change.after, newest)?;
+                bytes += name.len() as u64 + before.len() + after.len();
+                part.changes.push(StoredChange { kind: change.kind, name, before, after });
+                if bytes >= BLOCK_BYTES || part.end() == positions.end {
+                    self.append(&part)?;
+                    (part.offset, bytes) = (part.end(), 0);
+                    part.changes.clear();
+                }
             }
         }
         Ok(())

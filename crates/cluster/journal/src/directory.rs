@@ -182,7 +182,7 @@ impl Directory {
                 self.open.insert(Builder::new(file))
             }
         };
-        whole.parts().try_for_each(|part| open.push(&part)).inspect_err(|_| {
+        open.push_whole(whole).inspect_err(|_| {
             if open.summary().is_none() {
                 // The next start removes it otherwise.
                 let _ = self.shared.disk.remove(&format::segment_name(record.index));
