@@ -8,6 +8,8 @@ mod writers;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use consensus::RESERVE_FILE;
+use consensus::sim::Storage;
 use futures::future::join;
 use model::LogEntry;
 use rand::RngExt;
@@ -93,7 +95,11 @@ async fn run_scenario(mut sim: Simulation) -> Result<CapacityReport, Violation> 
     let length = sim.plan.length;
     let squeeze = async {
         sleep(length / 2).await;
-        while is_squeezed && cases.count(writers::REFUSED) == 0 && !world.has_violation() {
+        // A server gives its reserve up while it starts. Nothing is promised if other files take that too.
+        let has_reserve =
+            |disk: &Storage| disk.read(RESERVE_FILE).is_some_and(|file| !file.is_empty());
+        let is_ready = || cases.count(writers::REFUSED) > 0 && disks.iter().all(has_reserve);
+        while is_squeezed && !is_ready() && !world.has_violation() {
             sleep(Duration::from_secs(1)).await;
         }
         if is_squeezed {

@@ -287,7 +287,7 @@ impl Server {
     }
 
     /// Returns the handle through which `limits.max_state_bytes` is replaced.
-    pub fn max_state_bytes(&self) -> crate::MaxStateBytes {
+    pub fn max_state_bytes(&self) -> crate::local::config::MaxStateBytes {
         self.core.local.config.capacity.max_state_bytes.clone()
     }
 

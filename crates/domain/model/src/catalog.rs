@@ -110,7 +110,7 @@ pub struct Instance {
     pub checks: Vec<Arc<Check>>,
     /// The JSON of this value, cached by the HTTP API. The value never changes, so the cache stays valid.
     #[serde(skip)]
-    pub rendered: OnceLock<Box<[u8]>>,
+    pub rendered: OnceLock<crate::CachedJson>,
 }
 
 impl Instance {

@@ -14,6 +14,7 @@
 
 mod acl;
 pub mod backup;
+mod cached_json;
 pub mod capacity;
 mod catalog;
 mod command;
@@ -67,6 +68,7 @@ pub use acl::{
     ANONYMOUS, AclInfo, AclList, AclToken, DefaultPolicy, DownPolicy, Grant, ResolvedToken,
     TokenCheck, TokenId, TokenKind,
 };
+pub use cached_json::CachedJson;
 pub use capacity::StateSize;
 pub use catalog::check_details::{CheckDetails, CheckType};
 pub use catalog::credentials::url_without_credentials;

@@ -25,6 +25,8 @@ pub enum Buffer {
     Feeds,
     /// The pointers of long lists that wait for their readers.
     HeldLists,
+    /// The JSON of service instances.
+    CachedJson,
     /// The copies of DNS answers.
     DnsCopies,
     /// The services and checks that are registered at this agent.
@@ -42,7 +44,8 @@ impl Buffer {
             Self::CompiledRules => (15, 96 * MIB),
             Self::JournalQueue => (35, 64 * MIB),
             Self::Feeds => (15, 256 * MIB),
-            Self::HeldLists => (30, 64 * MIB),
+            Self::HeldLists => (20, 64 * MIB),
+            Self::CachedJson => (15, u64::MAX),
             Self::DnsCopies => (5, 64 * MIB),
             Self::Registrations => (25, u64::MAX),
         }
@@ -85,7 +88,8 @@ mod tests {
     use super::Buffer::*;
     use super::*;
 
-    const OF_ALL_AGENTS: [Buffer; 4] = [HttpBodies, Http2Streams, DnsCopies, Registrations];
+    const OF_ALL_AGENTS: [Buffer; 5] =
+        [CachedJson, HttpBodies, Http2Streams, DnsCopies, Registrations];
     const OF_SERVERS: [Buffer; 5] = [MemberRequests, CompiledRules, JournalQueue, Feeds, HeldLists];
 
     fn sum(shares: MemoryShares, buffers: &[Buffer]) -> u64 {
@@ -98,7 +102,7 @@ mod tests {
             let server = MemoryShares::of_server(Some(memory));
             let taken = sum(server, &OF_ALL_AGENTS) + sum(server, &OF_SERVERS);
             assert!((19..=21).contains(&(taken * 100 / memory)), "{taken} of {memory}");
-            assert!(sum(MemoryShares::of_client(Some(memory)), &OF_ALL_AGENTS) < memory / 5 * 3);
+            assert!(sum(MemoryShares::of_client(Some(memory)), &OF_ALL_AGENTS) < memory / 10 * 7);
         }
     }
 

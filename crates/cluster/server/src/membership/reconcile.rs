@@ -553,7 +553,7 @@ mod tests {
             compress_threads: 1,
             in_place: None,
             is_dev: false,
-            capacity: crate::CapacityConfig::default(),
+            capacity: crate::local::config::CapacityConfig::default(),
             snapshot_execution: crate::local::config::SnapshotExecution::InPlace,
             trust: crate::local::config::TrustConfig::default(),
             backup: crate::local::config::BackupConfig::default(),

@@ -151,6 +151,9 @@ impl Fill<'_> {
 }
 
 fn shown(bytes: u64) -> String {
+    if bytes < 1 << 20 {
+        return format!("{} KiB", bytes >> 10);
+    }
     format!("{}.{} MiB", bytes >> 20, (bytes % (1 << 20) * 10) >> 20)
 }
 

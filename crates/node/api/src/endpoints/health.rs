@@ -102,15 +102,19 @@ pub(crate) fn instance_encoder(
     move |instance, out| match uses_wan_addresses.then(|| translate::instance(&instance)).flatten()
     {
         Some(translated) => format.show(&translated).encode(out),
-        None => out.extend_from_slice(encoded_instance(&instance, &format)),
+        None => encode_cached(&instance, &format, out),
     }
 }
 
 /// One cache is enough: an instance belongs to one datacenter, and a process has one kind of responses.
-fn encoded_instance<'a>(instance: &'a Instance, format: &RowFormat) -> &'a [u8] {
-    instance.rendered.get_or_init(|| {
-        let mut out = Vec::with_capacity(1024);
-        format.show(&instance.shown()).encode(&mut out);
-        out.into_boxed_slice()
-    })
+fn encode_cached(instance: &Instance, format: &RowFormat, out: &mut Vec<u8>) {
+    if let Some(cached) = instance.rendered.get() {
+        return out.extend_from_slice(cached.as_bytes());
+    }
+    let start = out.len();
+    format.show(&instance.shown()).encode(out);
+    if let Some(json) = model::CachedJson::new(&out[start..]) {
+        // Another thread may have been first.
+        let _ = instance.rendered.set(json);
+    }
 }

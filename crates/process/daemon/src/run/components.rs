@@ -78,6 +78,8 @@ impl Components {
         local::end_former_sessions(&local, &identity, &node, &tokens);
         let (control, requests) = mpsc::channel(CONTROL_REQUESTS_MAX);
         let events = EventBuffer::default();
+        let shares = crate::run::process::memory::shares(settings.server.enabled);
+        model::CachedJson::limit_to(shares.bytes(model::Buffer::CachedJson));
         let parts = Parts {
             membership: Box::new(membership(settings, &node)),
             log_buffer: process.log.buffer().clone(),
