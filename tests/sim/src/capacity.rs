@@ -8,7 +8,7 @@ mod writers;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use consensus::RESERVE_FILE;
+use consensus::disk::RESERVE_FILE;
 use consensus::sim::Storage;
 use futures::future::join;
 use model::LogEntry;

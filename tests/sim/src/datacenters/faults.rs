@@ -136,7 +136,10 @@ impl Operator<'_> {
     async fn save(&self) -> Option<Snapshot> {
         let handle = self.federation.any_server(self.federation.draw(DATACENTERS))?;
         let WriteOptions { token, datacenter, .. } = write_options(self.datacenter);
-        let call = download(&handle.cluster, SaveOptions { token, datacenter, stale: false });
+        let call = download(
+            &handle.cluster,
+            SaveOptions { token, datacenter, stale: false, source: None },
+        );
         let archive = answer(self.cluster.world.call(&handle, TIMEOUT, call).await).ok()?;
         self.cluster.world.record("saved", || format!("{} bytes", archive.len()));
         let is_emptied = self.federation.emptied_at[self.datacenter].get().is_some();
