@@ -62,7 +62,6 @@ fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Request)>> {
         ("GET", "/v1/kv/") => {
             vec![get("/v1/kv/app/x"), get("/v1/kv/?recurse"), get("/v1/kv/?keys&separator=/")]
         }
-        ("GET", "/v1/kv-usage") => vec![get(path)],
         ("PUT", "/v1/kv/") => vec![put("/v1/kv/app/y", "x")],
         ("DELETE", "/v1/kv/") => {
             vec![send("DELETE", "/v1/kv/app/y", ""), send("DELETE", "/v1/kv/app/y?recurse", "")]
@@ -75,7 +74,10 @@ fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Request)>> {
         ("ANY", "/v1/health/service/") => vec![get("/v1/health/service/web")],
         ("ANY", "/v1/health/checks/") => vec![get("/v1/health/checks/web")],
         ("ANY", "/v1/health/node/") => vec![get("/v1/health/node/other")],
-        ("GET", "/v1/health/services" | "/v1/health/metrics" | "/v1/health/unattended") => same(),
+        (
+            "GET",
+            "/v1/kv-usage" | "/v1/health/services" | "/v1/health/metrics" | "/v1/health/unattended",
+        ) => same(),
         ("ANY", "/v1/health/state/") => vec![get("/v1/health/state/any")],
         ("ANY", "/v1/catalog/register") => {
             vec![put(path, &node.replace("NODE", "{fresh}")), put(path, web), put(path, check)]

@@ -126,8 +126,8 @@ impl Leveled for Request {
             {
                 Feature::KeptJoinTokens.level()
             }
-            Self::Operate(Operation::Capacity | Operation::Top(_), _) => Feature::Capacity.level(),
-            Self::Read(ReadRequest::KvUsage(_), _) => Feature::Capacity.level(),
+            Self::Operate(Operation::Capacity | Operation::Top(_), _)
+            | Self::Read(ReadRequest::KvUsage(_), _) => Feature::Capacity.level(),
             Self::Operate(..) | Self::Read(..) | Self::Ping => FeatureLevel::PREVIOUS,
         }
     }

@@ -130,7 +130,7 @@ impl Fill<'_> {
             }
         };
         let rule = if class == Class::Copy {
-            format!("This would add {}", shown(growth))
+            format!("This would add at least {}", shown(growth))
         } else if self.room_below(RESERVE_PERCENT) == 0 {
             format!("Above {RESERVE_PERCENT}%, only a few small writes may add to it")
         } else {
@@ -186,14 +186,15 @@ impl Admission {
             let rooms = self.local.capacity.rooms();
             let now = Instant::now();
             let mut ledger = self.ledger.lock();
-            let used_bytes = size + ledger.pending_bytes + ledger.earlier_parts(command, added);
+            let used_bytes = size + ledger.pending_bytes;
+            let needed = ledger.earlier_parts(command, added) + added;
             let fill = Fill { used_bytes, limit: rooms.limit.as_ref(), shortage };
             let free_percent = if class == Class::Copy { 100 } else { ALLOWANCE_PERCENT };
-            if added > fill.room_below(free_percent) {
+            if needed > fill.room_below(free_percent) {
                 let shares = self.shares(&fill, Purpose::of(command, &view), added);
                 pool = ledger.take_any(&writer, &shares, added, now);
                 if pool.is_none() {
-                    let refusal = fill.refusal(added, class);
+                    let refusal = fill.refusal(needed, class);
                     metrics::REFUSED_FOR_CAPACITY.increment(1);
                     if ledger.accounts.record_refusal(&writer, accessor, now) {
                         let token = accessor.map_or_else(|| "none".to_owned(), |id| id.to_string());
@@ -204,7 +205,10 @@ impl Admission {
                 }
             }
             ledger.pending_bytes += added;
-            ledger.accounts.record_growth(&writer, accessor, added, now);
+            // Whoever brings data back is not its writer.
+            if class != Class::Copy {
+                ledger.accounts.record_growth(&writer, accessor, added, now);
+            }
         }
         ticket.charge = Some(Box::new(Charge { writer, growth, pool, outcome: Outcome::NoEffect }));
         Ok(ticket)
