@@ -15,6 +15,13 @@ const CHUNK_BYTES: u64 = 256 << 10;
 /// The memory of a record without its changes.
 const RECORD_BYTES: u64 = 256;
 
+/// The number of changes beyond which a record is large, and the part of its size that then counts against the limit.
+///
+/// Such a record holds the rows that its entry has removed or replaced. They take the room of the state's second copy, so an
+/// operator can delete several large folders in a row without a gap.
+const LARGE_CHANGES: u32 = 1024;
+const LARGE_DIVISOR: u64 = 8;
+
 /// The number of waiting purges beyond which they count as missed.
 const PURGES_MAX: usize = 16 << 10;
 
@@ -24,6 +31,8 @@ pub(crate) struct Chunk {
     pub(crate) span: Span,
     pub(crate) records: Vec<Arc<WholeRecord>>,
     pub(crate) bytes: u64,
+    /// What it counts against the limit of the queue.
+    load: u64,
 }
 
 /// Returns the estimated memory of a record.
@@ -39,6 +48,8 @@ pub(crate) struct Queue {
     /// Whether the last chunk takes further records.
     is_open: bool,
     pub(crate) bytes: u64,
+    /// The sum of the loads of the chunks.
+    load: u64,
     /// The purges that the files may lack, oldest first.
     pub(crate) purges: Arc<Vec<Purge>>,
     /// The index of the newest purge that was handed over.
@@ -62,7 +73,9 @@ impl Queue {
             self.add_purge(purge);
         }
         self.shed(bytes_max);
+        let load = if head.total > LARGE_CHANGES { bytes / LARGE_DIVISOR } else { bytes };
         self.bytes += bytes;
+        self.load += load;
         let span = Span::of(head, 0, head.total);
         if let Some(last) = self.chunks.back_mut()
             && self.is_open
@@ -72,9 +85,10 @@ impl Queue {
             let last = Arc::make_mut(last);
             last.records.push(record);
             (last.span.end, last.bytes) = (span.end, last.bytes + bytes);
+            last.load += load;
             return false;
         }
-        self.chunks.push_back(Arc::new(Chunk { span, records: vec![record], bytes }));
+        self.chunks.push_back(Arc::new(Chunk { span, records: vec![record], bytes, load }));
         self.is_open = true;
         true
     }
@@ -90,18 +104,20 @@ impl Queue {
 
     /// Drops the oldest chunks while too much waits. The newest records are those that consumers of the feed need.
     fn shed(&mut self, bytes_max: u64) {
-        let largest = |queue: &Self| queue.chunks.iter().map(|it| it.bytes).max().unwrap_or(0);
-        while self.bytes > bytes_max
-            && self.bytes - largest(self) > bytes_max
+        let largest = |queue: &Self| queue.chunks.iter().map(|chunk| chunk.load).max().unwrap_or(0);
+        while self.load > bytes_max
+            && self.load - largest(self) > bytes_max
             && let Some(oldest) = self.chunks.pop_front()
         {
             self.bytes -= oldest.bytes;
+            self.load -= oldest.load;
             scheduler::drop_in_background(oldest);
         }
     }
 
     pub(crate) fn drop_records(&mut self) {
         self.bytes = 0;
+        self.load = 0;
         if !self.chunks.is_empty() {
             scheduler::drop_in_background(std::mem::take(&mut self.chunks));
         }
@@ -140,6 +156,7 @@ impl Queue {
     pub(crate) fn remove(&mut self, chunk: &Arc<Chunk>) {
         if self.chunks.pop_front_if(|oldest| Arc::ptr_eq(oldest, chunk)).is_some() {
             self.bytes -= chunk.bytes;
+            self.load -= chunk.load;
         }
     }
 }

@@ -68,7 +68,7 @@ impl Resolver {
             policies: PolicyCache::new(3 * tenth),
             privileges: PrivilegesCache::new(6 * tenth),
             accessors: AccessorCache::new(tenth),
-            remote: RemoteTokens::default(),
+            remote: RemoteTokens::new(10 * tenth),
             denial_log: DenialLog::default(),
         }
     }

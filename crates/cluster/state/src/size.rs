@@ -13,6 +13,7 @@ use crate::view::View;
 mod growth;
 pub(crate) mod memory;
 pub(crate) mod rows;
+mod small;
 mod snapshot;
 
 pub(crate) use snapshot::SnapshotSize;

@@ -17,13 +17,13 @@ pub enum Buffer {
     Http2Streams,
     /// The running requests of other members. Incomplete ones may take half as much again.
     MemberRequests,
-    /// The compiled rules of tokens.
+    /// The compiled rules of tokens. Each cache of resolved tokens may take as much again.
     CompiledRules,
     /// The records of history that wait for the disk.
     JournalQueue,
     /// The lists that agents subscribe to.
     Feeds,
-    /// The pointers of long lists that wait for their readers.
+    /// The pointers of long lists that wait for their readers. The results of recent filters may take as much again.
     HeldLists,
     /// The JSON of service instances.
     CachedJson,

@@ -103,6 +103,8 @@ pub struct Config {
     pub agent_master_token: SharedToken,
     /// The directory for the records of tokens; `None` keeps them in memory only.
     pub data_dir: Option<PathBuf>,
+    /// Bounds the rules of the cached tokens.
+    pub memory: model::MemoryShares,
     /// Seeds the random generator.
     pub seed: u64,
 }
@@ -179,6 +181,8 @@ type TokenDigest = Vec<u8>;
 #[derive(Default)]
 struct Cache {
     tokens: BTreeMap<TokenDigest, CachedToken>,
+    /// The most memory that the rules of the other tokens take beside a new one.
+    bytes_max: usize,
     /// Counts accesses, to find the least recently used token.
     uses: u64,
     /// How long ACLs are known to be disabled.
@@ -202,6 +206,8 @@ struct CachedToken {
     /// When the token itself expires, or when the agent has heard of its end. No outage extends this.
     valid_until: Option<Instant>,
     last_used: u64,
+    /// The memory of its rules.
+    bytes: usize,
 }
 
 impl CachedToken {
@@ -223,6 +229,7 @@ impl AclResolver {
         let key = hmac::Key::new(hmac::HMAC_SHA256, &secret);
         let folder = config.data_dir.as_deref().map(Folder::within);
         let records = folder.as_ref().map(Folder::load).unwrap_or_default();
+        let bytes_max = config.memory.bytes(model::Buffer::CompiledRules);
         let inner = Inner {
             cluster,
             node: config.node.clone(),
@@ -231,7 +238,7 @@ impl AclResolver {
             master_permissions: master_permissions(config.node),
             down_policy: config.down_policy,
             allows_by_default: AtomicBool::new(false),
-            cache: Mutex::new(Cache { records, ..Cache::default() }),
+            cache: Mutex::new(Cache { records, bytes_max, ..Cache::default() }),
             denial_log: DenialLog::default(),
             refusal_log: RefusalLog::default(),
             folder,
@@ -486,6 +493,7 @@ impl Inner {
             expires: now + resolved.ttl.min(TTL_MAX),
             valid_until: resolved.expires_in.and_then(|rest| now.checked_add(rest)),
             last_used: cache.uses,
+            bytes: permissions.memory_bytes(),
         };
         cache.insert(digest.clone(), known);
         Ok(self.for_request(permissions))
@@ -545,11 +553,15 @@ impl Cache {
     }
 
     fn insert(&mut self, digest: TokenDigest, known: CachedToken) {
-        if self.tokens.len() >= TOKENS_MAX && !self.tokens.contains_key(&digest) {
-            let oldest = self.tokens.iter().min_by_key(|(_, known)| known.last_used);
-            if let Some(oldest) = oldest.map(|(mark, _)| mark.clone()) {
-                self.tokens.remove(&oldest);
-            }
+        self.tokens.remove(&digest);
+        let mut used_bytes: usize = self.tokens.values().map(|other| other.bytes).sum();
+        while (self.tokens.len() >= TOKENS_MAX || used_bytes > self.bytes_max)
+            && let Some((oldest, other)) =
+                self.tokens.iter().min_by_key(|(_, other)| other.last_used)
+        {
+            used_bytes -= other.bytes;
+            let oldest = oldest.clone();
+            self.tokens.remove(&oldest);
         }
         self.tokens.insert(digest, known);
     }

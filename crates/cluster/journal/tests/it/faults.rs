@@ -116,6 +116,27 @@ async fn a_sync_after_a_failed_one_makes_all_records_durable() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn large_deletions_in_a_row_leave_no_gap() {
+    let mut node = Node::start(1, Limits::default()).await;
+    node.journal.set_memory(model::MemoryShares::of_server(Some(256 << 20)));
+    let folders = ["a/", "b/", "c/"];
+    for folder in folders {
+        for number in 0..1100 {
+            node.put(&format!("{folder}{number}"), [1; 5000]);
+        }
+        settle().await;
+    }
+    node.storage.stall();
+    for folder in folders {
+        node.delete_tree(folder);
+    }
+    node.put("after", "1");
+    node.storage.unstall();
+    settle().await;
+    assert_eq!(node.coverage().gaps, []);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_hanging_disk_bounds_the_queue_and_the_wait_of_a_checkpoint() {
     let mut node = Node::start(1, Limits::default()).await;
     settle().await;

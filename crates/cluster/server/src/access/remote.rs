@@ -34,7 +34,6 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// What this server knows from, and about, the ACL datacenter.
-#[derive(Default)]
 pub(super) struct RemoteTokens {
     cache: TokenCache,
     outage: Mutex<Option<Outage>>,
@@ -57,6 +56,10 @@ enum LookupError {
 }
 
 impl RemoteTokens {
+    pub(super) fn new(cached_bytes_max: usize) -> Self {
+        Self { cache: TokenCache::new(cached_bytes_max), outage: Mutex::default() }
+    }
+
     fn outage(&self) -> MutexGuard<'_, Option<Outage>> {
         self.outage.lock()
     }

@@ -22,8 +22,11 @@ const GRACE: Duration = Duration::from_secs(30);
 const CHANGED_AGE_MIN: Duration = Duration::from_secs(5);
 
 /// Resolved tokens, keyed by digest so that lookup timing leaks nothing about other tokens.
-#[derive(Default)]
-pub(super) struct TokenCache(Mutex<BTreeMap<Digest, CachedToken>>);
+pub(super) struct TokenCache {
+    entries: Mutex<BTreeMap<Digest, CachedToken>>,
+    /// The most memory that the rules of the other tokens take beside a new one.
+    bytes_max: usize,
+}
 
 type Digest = [u8; 32];
 
@@ -31,6 +34,8 @@ struct CachedToken {
     token: Text,
     answer: Answer,
     used_at: Instant,
+    /// The memory of its rules.
+    bytes: usize,
 }
 
 /// The ACL datacenter's answer about a token.
@@ -77,6 +82,10 @@ impl Answer {
 }
 
 impl TokenCache {
+    pub(super) fn new(bytes_max: usize) -> Self {
+        Self { entries: Mutex::default(), bytes_max }
+    }
+
     /// Returns the last answer, even if it has expired.
     pub(super) fn get(&self, token: &Text, now: Instant) -> Option<Answer> {
         let mut entries = self.entries();
@@ -93,19 +102,26 @@ impl TokenCache {
     /// Caches an answer, unless that of a later lookup has arrived first.
     pub(super) fn insert(&self, token: &Text, answer: Answer) {
         let key = digest(token);
+        let bytes = answer.permissions.memory_bytes();
         let mut entries = self.entries();
         if let Some(entry) = entries.get_mut(&key) {
             if answer.asked_at >= entry.answer.asked_at {
                 entry.answer = answer;
+                entry.bytes = bytes;
             }
             return;
         }
-        if entries.len() >= TOKENS_MAX
-            && let Some((&oldest, _)) = entries.iter().min_by_key(|(_, entry)| entry.used_at)
+        let mut used_bytes: usize = entries.values().map(|entry| entry.bytes).sum();
+        while (entries.len() >= TOKENS_MAX || used_bytes > self.bytes_max)
+            && let Some((&oldest, entry)) = entries.iter().min_by_key(|(_, entry)| entry.used_at)
         {
+            used_bytes -= entry.bytes;
             entries.remove(&oldest);
         }
-        entries.insert(key, CachedToken { token: token.clone(), used_at: answer.asked_at, answer });
+        entries.insert(
+            key,
+            CachedToken { token: token.clone(), used_at: answer.asked_at, answer, bytes },
+        );
     }
 
     /// Evicts a token that the ACL datacenter has rejected.
@@ -124,7 +140,7 @@ impl TokenCache {
     }
 
     fn entries(&self) -> MutexGuard<'_, BTreeMap<Digest, CachedToken>> {
-        self.0.lock()
+        self.entries.lock()
     }
 }
 
@@ -151,7 +167,7 @@ mod tests {
 
     #[test]
     fn an_answer_becomes_due_then_expires_then_leaves_its_grace() {
-        let cache = TokenCache::default();
+        let cache = TokenCache::new(usize::MAX);
         let (token, start) = (Text::from("t"), Instant::now());
         cache.insert(&token, answer(start));
         for (age, due, remaining, in_grace) in
@@ -170,7 +186,7 @@ mod tests {
 
     #[test]
     fn a_late_answer_does_not_replace_a_newer_one() {
-        let cache = TokenCache::default();
+        let cache = TokenCache::new(usize::MAX);
         let (token, start) = (Text::from("t"), Instant::now());
         cache.insert(&token, answer(start + SECOND));
         cache.insert(&token, answer(start));
@@ -178,8 +194,19 @@ mod tests {
     }
 
     #[test]
+    fn the_rules_of_the_tokens_are_bounded() {
+        let permissions = Permissions::unresolved(model::Access::Deny, true, String::new());
+        let cache = TokenCache::new(2 * permissions.memory_bytes());
+        for number in 0..10 {
+            let answer = Answer { permissions: permissions.clone(), ..answer(Instant::now()) };
+            cache.insert(&Text::from(number.to_string()), answer);
+        }
+        assert_eq!(cache.entries().len(), 3);
+    }
+
+    #[test]
     fn the_cache_is_bounded_and_keeps_used_tokens() {
-        let cache = TokenCache::default();
+        let cache = TokenCache::new(usize::MAX);
         let mut now = Instant::now();
         for number in 0..TOKENS_MAX + 10 {
             cache.insert(&Text::from(number.to_string()), answer(now));

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use consensus::Space;
 use locks::Mutex;
-use model::capacity::{ALLOWANCE_PERCENT, Capacity, Limit, RESERVE_PERCENT};
+use model::capacity::{ALLOWANCE_PERCENT, Capacity, Limit, RESERVE_PERCENT, WARNING_PERCENT};
 use model::history::HistoryOp;
 use model::{
     Access, AclOp, ApplyResult, Command, CommandResponse, Error, Permissions, Resource,
@@ -28,7 +28,7 @@ use super::stamp::Author;
 use crate::local::LocalServer;
 use crate::metrics;
 
-/// More than the writes in flight can add to the state. While it is this far from half of the capacity, nothing is counted.
+/// About the most that the usual writes in flight add. While the state is this far from half of the capacity, they aren't counted.
 const IN_FLIGHT_BYTES_MAX: u64 = 16 << 20;
 
 /// The period of the shares of growth.
@@ -129,7 +129,8 @@ impl Fill<'_> {
                 return Error::Internal("a write was refused without a limit".to_owned());
             }
         };
-        let rule = if class == Class::Copy {
+        let is_large = self.room_below(WARNING_PERCENT) > 0;
+        let rule = if class == Class::Copy || is_large {
             format!("This would add at least {}", shown(growth))
         } else if self.room_below(RESERVE_PERCENT) == 0 {
             format!("Above {RESERVE_PERCENT}%, only a few small writes may add to it")
@@ -174,7 +175,8 @@ impl Admission {
         let shortage = space::require(&self.local.consensus, Space::Ample).err();
         let is_near =
             self.local.capacity.bytes().is_some_and(|bytes| size + IN_FLIGHT_BYTES_MAX > bytes / 2);
-        if !is_near && shortage.is_none() && class != Class::Copy {
+        let is_small = || class == Class::Removal || view.has_small_growth(command);
+        if !is_near && shortage.is_none() && is_small() {
             return Ok(ticket);
         }
 

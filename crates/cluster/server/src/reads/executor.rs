@@ -76,7 +76,7 @@ impl ReadExecutor {
             filter_permits: Arc::new(Semaphore::new(1)),
             longest_permits: Arc::new(Semaphore::new(LONGEST_READS_MAX)),
             backlog: Arc::new(BacklogWait::new(memory)),
-            recent_matches: Arc::default(),
+            recent_matches: Arc::new(RecentMatches::new(memory)),
         }
     }
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use model::capacity::{Bound, Capacity};
 use model::{
-    CRITICAL, Check, Command, CommandResponse, Error, KvGet, KvOp, KvVerb, Node, Registration,
-    Session, Text, operation,
+    CRITICAL, CatalogRow, CatalogVerb, Check, Command, CommandResponse, Error, KvGet, KvOp, KvVerb,
+    Node, Registration, Service, Session, Text, TxnOp, operation,
 };
 use rpc::{Consistency, Source};
 use server::{BootstrapMode, CapacityConfig};
@@ -129,6 +129,33 @@ async fn the_offender_is_refused_first_also_by_the_next_leader() {
 
     write(&env, OFFENDER, Command::Kv(key_op(KvVerb::DeleteTree, "flood/"))).await.unwrap();
     write(&env, OFFENDER, large_key(0)).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_write_that_would_multiply_beyond_the_capacity_is_refused_in_an_empty_cluster() {
+    let env = TestServers::start(1).await;
+    env.servers[&1].max_state_bytes().set(40 << 20);
+    sleep(Duration::from_secs(5)).await;
+    let node = Node { name: "n".into(), address: "10.1.0.1".into(), ..Node::default() };
+    let register = |service, checks| {
+        Command::Register(Box::new(Registration {
+            node: node.clone(),
+            service,
+            checks,
+            ..Registration::default()
+        }))
+    };
+    let operations = (0..2500).map(|number| {
+        let service =
+            Service { id: number.to_string().into(), name: "web".into(), ..Service::default() };
+        TxnOp::Catalog(CatalogVerb::Set, Box::new(CatalogRow::Service("n".into(), service)))
+    });
+    env.write(1, register(None, Vec::new())).await.unwrap();
+    env.write(1, Command::CatalogTxn(operations.collect())).await.unwrap();
+    let checks =
+        (0..2500).map(|number| Check { check_id: number.to_string().into(), ..Check::default() });
+    let refusal = env.write(1, register(None, checks.collect())).await.unwrap_err();
+    std::assert_matches!(refusal.kind(), Error::Full(text) if text.contains("This would add at least 49."));
 }
 
 #[tokio::test(start_paused = true)]

@@ -24,7 +24,7 @@ use crate::tables::acl_policy::Definition;
 use crate::tables::kv_replication::join;
 use crate::view::View;
 
-/// The most rows that an estimate visits beside those that the command names.
+/// The most rows that the estimate of a deletion visits beside those that the command names.
 const VISITED_MAX: usize = 256;
 
 impl View {
@@ -37,6 +37,7 @@ impl View {
             state: self.state(),
             budget: RowBudget::new(VISITED_MAX),
             written: BTreeMap::new(),
+            service_counts: BTreeMap::new(),
             added: 0,
             freed: 0,
         };
@@ -50,6 +51,8 @@ struct Estimate<'a> {
     budget: RowBudget,
     /// The sizes of the rows that the command has written so far; 0 after a deletion.
     written: BTreeMap<RowKey, u64>,
+    /// The number of services on each node that gets a check of its own, by lower-case name.
+    service_counts: BTreeMap<Text, usize>,
     added: u64,
     freed: u64,
 }
@@ -300,9 +303,8 @@ impl Estimate<'_> {
         if is_new {
             self.added += catalog.service_names().growth(service);
             self.note_change(ChangeKind::Instances, &service.name);
-            let no_service = Text::default();
-            let checks = self.visit(catalog.checks_with_service_id(&node, &no_service));
-            self.added += checks.len() as u64 * CHECK_LINK;
+            let checks = catalog.checks_with_service_id(&node, &Text::default()).count();
+            self.added += checks as u64 * CHECK_LINK;
             return;
         }
         let Some(stored) = catalog.service(&node, &id) else { return };
@@ -346,7 +348,9 @@ impl Estimate<'_> {
         }
         self.note_change(ChangeKind::NodeChecks, node);
         if service_id.is_empty() {
-            self.added += self.visit(catalog.services_of(&node_lower)).len() as u64 * CHECK_LINK;
+            let count = || catalog.services_of(&node_lower).count();
+            let services = *self.service_counts.entry(node_lower.clone()).or_insert_with(count);
+            self.added += services as u64 * CHECK_LINK;
         } else {
             self.added += CHECK_LINK;
             self.note_change(ChangeKind::ServiceChecks, &check.service_name);

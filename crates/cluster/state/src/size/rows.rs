@@ -87,7 +87,9 @@ pub(crate) fn service_bytes(node_lower: &Text, service: &Service) -> u64 {
     let by_name = index_entry::<([Text; 3], InstanceRow)>() + lowercase_copy(name);
     let instance = shared::<Instance>() + size_of::<HealthyInstance>() as u64;
     let by_address = address_bytes(DualStack::of_service(service, false));
-    row + tags.heap() + meta.heap() + details + by_id + by_name + instance + by_address
+    // Only a large service has this index, but few have ports.
+    let by_port: u64 = service.ports().iter().map(|port| label_bytes(&port.name)).sum();
+    row + tags.heap() + meta.heap() + details + by_id + by_name + instance + by_address + by_port
 }
 
 /// The entry of a service's name, or of one of its distinct tags, in the list of names.

@@ -221,6 +221,37 @@ fn a_new_name_grows_the_state_although_its_row_is_no_larger() {
 }
 
 #[test]
+fn a_write_that_multiplies_is_estimated_in_full() {
+    let checks =
+        |numbers: Range<u32>| register(base_node(), None, numbers.map(|n| check(n, 0)).collect());
+    let tags = Some((0..1000).map(|n| n.to_string().into()).collect());
+    let mut store = with_base();
+    for command in [set("k", 100_000), checked_service(0), checks(0..1), session(id(1), 1)] {
+        assert!(store.freeze().has_small_growth(&command), "{command:?}");
+    }
+    for n in 0..600 {
+        apply(&mut store, on_node(service(n, "web")));
+    }
+    for command in [
+        checks(0..1),
+        checks(1..300),
+        on_node(service(600, "web")),
+        on_node(Service { tags, ..service(0, "db") }),
+    ] {
+        let before = total(&store);
+        let view = store.freeze();
+        assert!(!view.has_small_growth(&command));
+        let growth = view.growth(&command);
+        apply(&mut store, command);
+        assert!(
+            is_within(5, growth, total(&store) - before),
+            "{growth} for {}",
+            total(&store) - before
+        );
+    }
+}
+
+#[test]
 fn deletions_free_each_row_once_and_visit_few() {
     let mut store = Store::new();
     apply(&mut store, set("large", 10_000));

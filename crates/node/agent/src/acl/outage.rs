@@ -160,7 +160,14 @@ impl Inner {
             let accessor = cache.tokens.get(&digest).and_then(|known| known.accessor);
             cache.insert(
                 digest,
-                CachedToken { accessor, permissions, expires: now, valid_until, last_used },
+                CachedToken {
+                    accessor,
+                    permissions,
+                    expires: now,
+                    valid_until,
+                    last_used,
+                    bytes: 0,
+                },
             );
         }
         if record.is_none_or(|it| it == Record::Ended) {

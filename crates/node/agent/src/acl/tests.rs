@@ -46,7 +46,7 @@ impl Servers {
 
     fn tokens(&self, down_policy: DownPolicy) -> AclResolver {
         let (node, agent_master_token) = ("n1".into(), "master".into());
-        let config = Config { node, down_policy, agent_master_token, data_dir: None, seed: 7 };
+        let config = Config { node, down_policy, agent_master_token, seed: 7, ..Config::default() };
         AclResolver::enforced(config, Cluster::new(self.clone()))
     }
 }

@@ -205,6 +205,7 @@ fn configured_resolver(settings: &Settings, tokens: &TokenStore, node: &Node) ->
         down_policy: acl.server.down_policy,
         agent_master_token: tokens.shared(TokenKind::AgentRecovery),
         data_dir: settings.node.data_dir.clone(),
+        memory: super::process::memory::shares(settings.server.enabled),
         seed: rand::random(),
     };
     let resolver = AclResolver::enforced(config, node.cluster.clone());

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use locks::Mutex;
-use model::{Criteria, Permissions};
+use model::{Buffer, Criteria, MemoryShares, Permissions};
 use state::{MatchedTable, Matches, RowBudget, View};
 use tokio::time::{Duration, Instant, sleep};
 
@@ -14,6 +14,10 @@ const RESULTS_MAX: usize = 1024;
 /// The most matching rows in all of them.
 const ROWS_MAX: usize = 250_000;
 
+/// What a result with its expression, and each of its rows, is taken to need. A server with little memory keeps fewer.
+const RESULT_BYTES: usize = 32 << 10;
+const ROW_BYTES: usize = 128;
+
 /// How long an unused result is kept. It holds on to the rows that have been replaced since.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 
@@ -22,7 +26,6 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(15);
 
 type Question = (MatchedTable, Arc<Criteria>);
 
-#[derive(Default)]
 pub(crate) struct RecentMatches(Mutex<Table>);
 
 #[derive(Default)]
@@ -31,6 +34,8 @@ struct Table {
     /// The numbers of slots, and of their rows.
     count: usize,
     rows: usize,
+    count_max: usize,
+    rows_max: usize,
 }
 
 struct Slot {
@@ -40,6 +45,13 @@ struct Slot {
 }
 
 impl RecentMatches {
+    pub(crate) fn new(memory: MemoryShares) -> Self {
+        let half = memory.bytes(Buffer::HeldLists) / 2;
+        let count_max = RESULTS_MAX.min(half / RESULT_BYTES);
+        let rows_max = ROWS_MAX.min(half / ROW_BYTES);
+        Self(Mutex::new(Table { count_max, rows_max, ..Table::default() }))
+    }
+
     /// Returns the matches in a view, and keeps them if there is room. `None` as for [`Matches::new`].
     pub(super) fn find(
         &self,
@@ -88,7 +100,7 @@ impl Table {
             Some(slots.swap_remove(at))
         });
         self.subtract(replaced.as_slice());
-        if self.count < RESULTS_MAX && self.rows + slot.matches.count() <= ROWS_MAX {
+        if self.count < self.count_max && self.rows + slot.matches.count() <= self.rows_max {
             (self.count, self.rows) = (self.count + 1, self.rows + slot.matches.count());
             self.slots.entry(question).or_default().push(slot);
         }

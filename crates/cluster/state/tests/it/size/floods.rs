@@ -26,6 +26,16 @@ pub(super) const FLOODS: &[Flood] = &[
     ("shared tags", 60, |n| vec![on_node(tagged(service(n, "web"), 0))]),
     ("shared tags with an index", 100, |n| vec![on_node(tagged(service(n, "web"), 0))]),
     ("distinct tags", 100, |n| vec![on_node(tagged(service(n, "web"), n))]),
+    ("instances with ports", 200, |n| {
+        let port = |port| ServicePort {
+            name: format!("port-{port}").into(),
+            port,
+            ..ServicePort::default()
+        };
+        let mut service = service(n, "web");
+        service.set_ports((1..10).map(port).collect());
+        vec![on_node(service)]
+    }),
     ("services with metadata", 50, |n| {
         vec![on_node(Service { meta: meta(40), ..service(n, "web") })]
     }),
