@@ -10,6 +10,7 @@ mod images;
 mod key_changes;
 mod preview;
 mod recorder;
+mod removed_rows;
 mod replay;
 mod revert;
 mod row_key;

@@ -31,6 +31,9 @@ const HASTY_INTERVAL: Duration = Duration::from_millis(500);
 /// The time after which less space counts. A restore or a snapshot takes some for a moment.
 const DISK_DELAY: Duration = Duration::from_secs(30);
 
+/// The buffers of the log, of history and of the backup that are the same in every server.
+const FIXED_BUFFERS_BYTES: u64 = 32 << 20;
+
 /// The copies of the state that a disk must hold: two checkpoints, the log since then, and the reserve for the next one.
 const DISK_COPIES: u64 = 4;
 
@@ -199,7 +202,7 @@ fn limit(servers: &[ServerRoom], voter_count: usize) -> Option<Limit> {
 ///
 /// A server has two states while it restores one or installs a checkpoint. The last fifth is for caches and buffers.
 fn state_bytes_in(memory_bytes: u64) -> u64 {
-    let for_data = memory_bytes - PROCESS_BYTES.min(memory_bytes / 2);
+    let for_data = memory_bytes - (PROCESS_BYTES + FIXED_BUFFERS_BYTES).min(memory_bytes / 2);
     for_data / 5 * 2
 }
 
@@ -211,7 +214,7 @@ mod tests {
 
     #[test]
     fn memory_follows_the_smallest_server_and_the_disk_the_majority() {
-        let (small, large) = (format!("{},,", 564 * MIB), format!("{},,", 2064 * MIB));
+        let (small, large) = (format!("{},,", 596 * MIB), format!("{},,", 2096 * MIB));
         for (tags, voter_count, expected) in [
             (vec!["", "", ""], 3, None),
             (vec![&large, &small, &large], 3, Some((200 * MIB, Bound::Memory, "s1"))),

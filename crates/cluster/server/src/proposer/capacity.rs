@@ -6,6 +6,7 @@
 
 mod accounts;
 mod class;
+mod pressure;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,6 +24,7 @@ use tokio::time::Instant;
 
 use self::accounts::{Accounts, Identity, Pool, Share, Writer};
 use self::class::{Class, Purpose};
+use self::pressure::Pressure;
 use super::space;
 use super::stamp::Author;
 use crate::local::LocalServer;
@@ -43,6 +45,15 @@ const SMALL_BYTES: u64 = 16 << 10;
 /// The least that a share has, also on the smallest disks.
 const SHARE_BYTES_MIN: u64 = 4 << 10;
 
+/// What each writer may write while the leader's memory is under [`Pressure`].
+const PRESSURE_SHARE: Share = Share {
+    pool: Pool::Pressure,
+    period: Duration::from_secs(1),
+    of_writer: 128 << 10,
+    of_application: 1 << 20,
+    of_everyone: None,
+};
+
 /// The number of writers that are reported.
 const FASTEST: usize = 10;
 
@@ -50,6 +61,7 @@ const FASTEST: usize = 10;
 pub(crate) struct Admission {
     local: Arc<LocalServer>,
     ledger: Mutex<Ledger>,
+    pressure: Pressure,
 }
 
 #[derive(Default)]
@@ -160,7 +172,7 @@ fn shown(bytes: u64) -> String {
 
 impl Admission {
     pub(crate) fn new(local: Arc<LocalServer>) -> Self {
-        Self { local, ledger: Mutex::default() }
+        Self { local, ledger: Mutex::default(), pressure: Pressure::default() }
     }
 
     /// Admits a prepared command by what it would add to the state.
@@ -344,9 +356,24 @@ fn identify(author: &Author, command: Option<&Command>, view: &View) -> (Writer,
 }
 
 impl Ticket<'_> {
-    /// Fails unless the disks take the write's entry of `bytes`. The caller proposes it next.
+    /// Fails unless the disks and the leader's memory take the write's entry of `bytes`. The caller proposes it next.
     pub(crate) fn require_space(&mut self, author: &Author, bytes: usize) -> Result<(), Error> {
-        let Admission { local, ledger } = self.admission;
+        let Admission { local, ledger, pressure } = self.admission;
+        let take = |share: &Share| {
+            let writer = match &self.charge {
+                Some(charge) => charge.writer.clone(),
+                None => identify(author, None, &local.state.view()).0,
+            };
+            ledger.lock().accounts.take(&writer, share, bytes as u64, Instant::now())
+        };
+        if self.class == Class::Ordinary
+            && pressure.is_high_with(local, bytes)
+            && !take(&PRESSURE_SHARE)
+        {
+            let cause =
+                "the leader's memory is nearly full of replaced data, so large writes have to wait";
+            return Err(Error::Overloaded { retry_seconds: 1, cause: cause.to_owned() });
+        }
         if let Err(shortage) = space::require(&local.consensus, Space::Ample) {
             space::require(&local.consensus, Space::Short)?;
             let may_use_reserve = match self.class {
@@ -356,14 +383,7 @@ impl Ticket<'_> {
                 Class::Removal if self.charge.as_ref().is_none_or(|charge| charge.growth < 0) => {
                     true
                 }
-                Class::Removal | Class::Ordinary | Class::Copy => {
-                    let writer = match &self.charge {
-                        Some(charge) => charge.writer.clone(),
-                        None => identify(author, None, &local.state.view()).0,
-                    };
-                    let share = self.admission.log_share();
-                    ledger.lock().accounts.take(&writer, &share, bytes as u64, Instant::now())
-                }
+                Class::Removal | Class::Ordinary | Class::Copy => take(&self.admission.log_share()),
             };
             if !may_use_reserve {
                 return Err(shortage);

@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use model::capacity::{Bound, Capacity};
@@ -188,6 +189,32 @@ async fn beyond_the_capacity_only_growth_is_refused() {
         assert_eq!(locked, Ok(CommandResponse::Applied(true)));
         write(&env, OTHER, Command::SessionDestroy(model::parse_uuid(&id).unwrap())).await.unwrap();
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn large_overwrites_wait_while_replaced_data_fills_the_leader() {
+    let used = Arc::new(AtomicU64::new(950 << 20));
+    let measured = Arc::clone(&used);
+    let capacity = CapacityConfig {
+        memory: Some(Arc::new(|| Some(1 << 30))),
+        used_memory: Some(Arc::new(move || Some(measured.load(Relaxed)))),
+        ..CapacityConfig::default()
+    };
+    let mut env = TestServers::empty(1);
+    env.run_with_config(
+        server::Config { capacity, ..server_config(1) },
+        1,
+        BootstrapMode::Bootstrap,
+    )
+    .await;
+    env.leader().await;
+    let overwrite = || write(&env, OFFENDER, set("large", &"x".repeat(400_000)));
+    overwrite().await.unwrap();
+    overwrite().await.unwrap();
+    assert!(overwrite().await.unwrap_err().retry_after().is_some());
+    write(&env, OTHER, set("small", "1")).await.unwrap();
+    used.store(500 << 20, Relaxed);
+    overwrite().await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]

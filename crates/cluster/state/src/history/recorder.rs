@@ -1,11 +1,13 @@
 //! Collects the rows that a log entry writes, and makes its record.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use model::history::{HistoryOp, Image, Kind, Record, RevertCause, RowChange, Slot, Stamp};
 use model::{AclOp, Command, KvEntry, KvVerb, Text};
 
 use super::key_changes::KeyChanges;
+use super::removed_rows::{self, CompactChange};
 use super::{RowKey, WholeRecord};
 use crate::apply::Applier;
 use crate::state::State;
@@ -13,6 +15,9 @@ use crate::tables::kv::Kv;
 
 /// The most writes of keys that are noted one by one. Keeping the old table instead makes each write copy a path in it.
 const LISTED_KEYS_MAX: usize = 1024;
+
+/// The same for the other rows.
+const LISTED_ROWS_MAX: usize = 1024;
 
 /// The rows that an entry has touched, each with its version before that write.
 #[derive(Debug, Default)]
@@ -22,6 +27,10 @@ pub(crate) struct Recorder {
     /// The recorded keys as they were before the entry. It replaces `keys` once those are too many.
     old_keys: Option<Box<Kv>>,
     touched: Vec<(RowKey, Option<Image>)>,
+    /// The state at the moment when `touched` became too long.
+    old_state: Option<Box<State>>,
+    /// Its rows that were touched since. Each counts as removed until the entry ends.
+    old_rows: Vec<CompactChange>,
     /// The start of a timeline, a purge, or an export.
     event: Option<Image>,
     noted: Option<RowChange>,
@@ -72,6 +81,44 @@ impl Recorder {
         self.old_keys = Some(Box::new(old));
     }
 
+    /// Notes the version of a row that is about to be written or removed.
+    fn will_write(&mut self, state: &State, key: RowKey) {
+        if self.old_state.is_none() && self.touched.len() >= LISTED_ROWS_MAX {
+            self.old_state = Some(Box::new(state.clone()));
+        }
+        match self.old_state.as_ref().map(|old| old.row(&key)) {
+            None => {
+                let before = state.row(&key);
+                self.touched.push((key, before));
+            }
+            Some(None) => self.touched.push((key, None)),
+            Some(Some(image)) => self.old_rows.push(CompactChange::Removed(image)),
+        }
+    }
+
+    /// Returns the old rows that are gone. The others, and those with an earlier version, are left to `touched`.
+    fn take_removed(&mut self, state: &State) -> Vec<CompactChange> {
+        let mut removed = std::mem::take(&mut self.old_rows);
+        if removed.is_empty() {
+            return removed;
+        }
+        let listed: BTreeSet<RowKey> =
+            self.touched[..LISTED_ROWS_MAX].iter().map(|(key, _)| key.clone()).collect();
+        removed.retain(|change| {
+            let CompactChange::Removed(image) = change else { return true };
+            let key = RowKey::of(image);
+            if listed.contains(&key) {
+                return false;
+            }
+            let is_gone = state.row(&key).is_none();
+            if !is_gone {
+                self.touched.push((key, Some(image.clone())));
+            }
+            is_gone
+        });
+        removed
+    }
+
     /// Makes an event of history the entry's change.
     pub(crate) fn event(&mut self, event: Image) {
         self.event = Some(event);
@@ -114,9 +161,15 @@ impl Recorder {
         let timeline = &state.history.as_ref()?.timeline;
         let compare = |old: Box<Kv>| KeyChanges::between(&old, &state.kv, Arc::clone(timeline));
         let keys = self.old_keys.take().map(compare).filter(|keys| keys.count > 0);
-        let changes = self.changes(state);
+        let removed = self.take_removed(state);
+        let mut changes = self.changes(state);
+        let mut rows = Vec::new();
+        if !removed.is_empty() {
+            rows = removed_rows::merge(removed, std::mem::take(&mut changes));
+        }
+        let has_changes = keys.is_some() || !rows.is_empty() || !changes.is_empty();
         let (index, at_ms) = (state.user_index(state.log_index), state.clock_ms);
-        let history = state.history.as_mut().filter(|_| keys.is_some() || !changes.is_empty())?;
+        let history = state.history.as_mut().filter(|_| has_changes)?;
         let previous = history.last;
         let record = Record {
             index,
@@ -131,7 +184,7 @@ impl Recorder {
             changes,
         };
         history.last = record.id();
-        let record = WholeRecord::new(keys, record);
+        let record = WholeRecord::new(keys, rows, record);
         // Any part with keys stands for the whole.
         if let Some(first) = record.parts().next() {
             state.restores.count(&first);
@@ -172,8 +225,7 @@ impl Applier<'_> {
     /// Notes the current version of a row that is about to be written or removed.
     pub(crate) fn will_write(&mut self, key: RowKey) {
         if self.state.history.is_some() {
-            let before = self.state.row(&key);
-            self.recorder.touched.push((key, before));
+            self.recorder.will_write(self.state, key);
         }
     }
 }

@@ -7,6 +7,7 @@ use model::history::{Record, RecordId, RowChange};
 
 use super::codec;
 use super::key_changes::KeyChanges;
+use super::removed_rows::CompactChange;
 
 /// The number of changes in each part of a large record.
 const PART_CHANGES: u32 = 1024;
@@ -16,16 +17,19 @@ const PART_CHANGES: u32 = 1024;
 pub struct WholeRecord {
     /// The first changes, if the entry has written very many keys.
     keys: Option<Box<KeyChanges>>,
-    /// The part with all other changes. Its offset is the number of `keys`.
+    /// The next changes, if it has removed very many other rows.
+    rows: Vec<CompactChange>,
+    /// The part with all other changes. Its offset is the number of `keys` and `rows`.
     rest: Record,
 }
 
 impl WholeRecord {
-    /// Puts keys before the changes of a record.
-    pub(super) fn new(keys: Option<KeyChanges>, rest: Record) -> Self {
-        let offset = keys.as_ref().map_or(0, |keys| u32::try_from(keys.count).unwrap_or(u32::MAX));
+    /// Puts keys and rows before the changes of a record.
+    pub(super) fn new(keys: Option<KeyChanges>, rows: Vec<CompactChange>, rest: Record) -> Self {
+        let count = keys.as_ref().map_or(0, |keys| keys.count) + rows.len();
+        let offset = u32::try_from(count).unwrap_or(u32::MAX);
         let total = rest.total.saturating_add(offset);
-        Self { keys: keys.map(Box::new), rest: Record { offset, total, ..rest } }
+        Self { keys: keys.map(Box::new), rows, rest: Record { offset, total, ..rest } }
     }
 
     /// Returns the fields that all parts have in common. Its `offset` and `changes` are those of any part.
@@ -41,7 +45,8 @@ impl WholeRecord {
     /// Returns the sum of the [weights](super::weight) of its changes.
     pub fn weight(&self) -> usize {
         let of_keys = self.keys.as_ref().map_or(0, |keys| keys.weight);
-        of_keys + self.rest.changes.iter().map(codec::weight).sum::<usize>()
+        let of_rows: usize = self.rows.iter().map(|row| codec::weight(&row.expand())).sum();
+        of_keys + of_rows + self.rest.changes.iter().map(codec::weight).sum::<usize>()
     }
 
     /// Returns the changes at these positions, which must be below its total.
@@ -49,22 +54,31 @@ impl WholeRecord {
         let [start, end, offset] =
             [positions.start, positions.end, self.rest.offset].map(|position| position as usize);
         let listed = &self.rest.changes[start.saturating_sub(offset)..end.saturating_sub(offset)];
-        match &self.keys {
-            Some(keys) if start < offset => {
-                keys.get(start..end.min(offset)).chain(listed.iter().cloned()).collect()
-            }
-            Some(_) | None => Cow::Borrowed(listed),
+        if start >= offset {
+            return Cow::Borrowed(listed);
         }
+        let key_count = offset - self.rows.len();
+        let mut changes = Vec::with_capacity(end - start);
+        if let Some(keys) = &self.keys
+            && start < key_count
+        {
+            changes.extend(keys.get(start..end.min(key_count)));
+        }
+        let rows =
+            &self.rows[start.saturating_sub(key_count)..end.min(offset).saturating_sub(key_count)];
+        changes.extend(rows.iter().map(CompactChange::expand));
+        changes.extend_from_slice(listed);
+        Cow::Owned(changes)
     }
 
     /// Returns its parts in order, each made when it is asked for.
     pub fn parts(&self) -> impl Iterator<Item = Cow<'_, Record>> {
-        let key_count = self.rest.offset;
-        let of_keys = (0..key_count).step_by(PART_CHANGES as usize).map(move |start| {
-            let changes = self.changes(start..key_count.min(start.saturating_add(PART_CHANGES)));
+        let count = self.rest.offset;
+        let made = (0..count).step_by(PART_CHANGES as usize).map(move |start| {
+            let changes = self.changes(start..count.min(start.saturating_add(PART_CHANGES)));
             Cow::Owned(self.rest.part(start, changes.into_owned()))
         });
-        of_keys.chain((!self.rest.changes.is_empty()).then_some(Cow::Borrowed(&self.rest)))
+        made.chain((!self.rest.changes.is_empty()).then_some(Cow::Borrowed(&self.rest)))
     }
 
     /// Returns it as a single part, whose memory grows with its changes.

@@ -1,4 +1,4 @@
-//! Entries that change very many keys: their records, and the bound on their responses.
+//! Entries that change very many rows: their records, and the bound on their responses.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -118,6 +118,49 @@ fn the_parts_of_a_large_record_have_each_changed_key_once() {
         let record = apply_and_compare(&mut filled(behavior), command);
         assert_eq!(record.map(|whole| whole.head().total as usize), total);
     }
+}
+
+#[test]
+fn a_large_removal_records_each_row_once_with_its_first_version() {
+    let service = |id: &str, port| {
+        let service = Service { id: id.into(), name: "web".into(), port, ..Service::default() };
+        TxnOp::Catalog(CatalogVerb::Set, Box::new(CatalogRow::Service("n".into(), service)))
+    };
+    let node = |verb| {
+        let node = Node { name: "n".into(), address: "10.0.0.1".into(), ..Node::default() };
+        TxnOp::Catalog(verb, Box::new(CatalogRow::Node(node)))
+    };
+    let ids = Vec::from_iter((0..1500).map(|n| format!("S{n}")));
+    let sessions = Vec::from_iter((1..1500).map(|n| Uuid::from_u128(n << 115)).chain([SESSION]));
+    let mut store = filled(Behavior::Release);
+    apply(&mut store, Command::CatalogTxn(ids.iter().map(|id| service(id, 1)).collect()));
+    for id in sessions.iter().filter(|id| **id != SESSION) {
+        let session = Session { id: *id, node: "n".into(), ..Session::default() };
+        apply(&mut store, Command::SessionCreate(Box::new(session))).result.unwrap();
+    }
+    let mut names =
+        BTreeSet::from([(Kind::Node, "n".to_owned()), (Kind::Service, "n/new".to_owned())]);
+    names.extend(ids.iter().map(|id| (Kind::Service, format!("n/{}", id.to_lowercase()))));
+    names.extend(sessions.iter().map(|id| (Kind::Session, id.to_string())));
+
+    // Rows change before their removal, and return after it, among the first changes and among the later ones.
+    let mut ops = vec![
+        service("S999", 2),
+        service("brief", 2),
+        node(CatalogVerb::Delete),
+        node(CatalogVerb::Set),
+    ];
+    ops.extend(["S0", "S998", "new", "new"].map(|id| service(id, 3)));
+    let before = store.freeze();
+    let whole = apply_and_compare(&mut store, Command::CatalogTxn(ops)).unwrap();
+    let after = store.freeze();
+    let expected = names.into_iter().map(|(kind, name)| {
+        let [before, after] = [&before, &after].map(|view| view.row(kind, name.as_bytes()).into());
+        RowChange { kind, name: name.into(), before, after }
+    });
+    assert!(
+        whole.to_record().changes.into_iter().filter(|change| change.kind != Kind::Kv).eq(expected)
+    );
 }
 
 fn revert(sequence: u32, is_last: bool, rows: Vec<RowWrite>) -> Command {

@@ -425,6 +425,9 @@ pub(super) fn server_config(
         acl: settings.acl.server.clone(),
         capacity: server::CapacityConfig {
             memory: Some(Arc::new(|| platform::memory_limit().map(|limit| limit.bytes))),
+            used_memory: Some(Arc::new(|| {
+                super::runtime_metrics::memory("RssAnon:").map(|bytes| bytes as u64)
+            })),
             max_state_bytes: server::MaxStateBytes::new(settings.server.max_state_bytes),
         },
         history: settings.server.history,

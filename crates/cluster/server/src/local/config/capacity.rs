@@ -3,14 +3,16 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Returns the bytes of memory that the process may take; `None` if that is unknown.
+/// Returns bytes of memory; `None` if they are unknown.
 pub type MemoryProbe = Arc<dyn Fn() -> Option<u64> + Send + Sync>;
 
 /// A server's own part of the capacity. By default, only its disk counts.
 #[derive(Clone, Default)]
 pub struct CapacityConfig {
-    /// It is asked again and again, since the limit of a container may change.
+    /// The memory that the process may take. It is asked again and again, since the limit of a container may change.
     pub memory: Option<MemoryProbe>,
+    /// The memory that the process takes at the moment.
+    pub used_memory: Option<MemoryProbe>,
     /// Replaces the capacity that follows from the memory.
     pub max_state_bytes: MaxStateBytes,
 }

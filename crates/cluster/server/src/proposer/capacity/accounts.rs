@@ -59,6 +59,8 @@ pub(super) enum Pool {
     Reserve(Purpose),
     /// The log entries that full disks still take.
     Log,
+    /// The writes that a leader with little free memory still takes.
+    Pressure,
 }
 
 /// How much of a pool may be taken at once, and again in each period.
@@ -201,7 +203,7 @@ impl Accounts {
             // The reserve comes first, since it is the last room that the writer has.
             account.debts.sort_by_key(|(pool, _)| Reverse(*pool));
             for (owed_to, debt) in &mut account.debts {
-                if pool.map_or(*owed_to != Pool::Log, |pool| pool == *owed_to) {
+                if pool.map_or(*owed_to < Pool::Log, |pool| pool == *owed_to) {
                     let repaid = rest.min(debt.bytes);
                     debt.bytes -= repaid;
                     rest -= repaid;
