@@ -424,7 +424,7 @@ pub(super) fn server_config(
         server_port: settings.network.rpc_advertise.port(),
         acl: settings.acl.server.clone(),
         capacity: server::CapacityConfig {
-            memory: Some(Arc::new(|| platform::memory_limit().map(|limit| limit.bytes))),
+            memory: Some(Arc::new(super::process::memory::usable_bytes)),
             used_memory: Some(Arc::new(|| {
                 super::runtime_metrics::memory("RssAnon:").map(|bytes| bytes as u64)
             })),

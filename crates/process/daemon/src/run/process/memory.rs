@@ -3,9 +3,19 @@
 use model::{Buffer, MemoryShares};
 use rpc::ListenerConfig;
 
+/// Returns the memory that this process can fill; `None` if that is unknown.
+///
+/// A resource limit also counts the stacks of threads, and the gaps between the allocator's pages, which stay mapped. With
+/// 256 MiB of `RLIMIT_DATA`, an allocation has failed at 186 MiB of resident memory.
+pub(crate) fn usable_bytes() -> Option<u64> {
+    let limit = platform::memory_limit()?;
+    let counts_mappings = limit.source.starts_with("RLIMIT");
+    Some(if counts_mappings { limit.bytes / 8 * 7 } else { limit.bytes })
+}
+
 /// Returns the sizes of the caches and buffers of a server or a client agent in this process.
 pub(crate) fn shares(is_server: bool) -> MemoryShares {
-    let bytes = platform::memory_limit().map(|limit| limit.bytes);
+    let bytes = usable_bytes();
     if is_server { MemoryShares::of_server(bytes) } else { MemoryShares::of_client(bytes) }
 }
 
