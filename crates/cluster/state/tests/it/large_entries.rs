@@ -127,7 +127,7 @@ fn a_large_removal_records_each_row_once_with_its_first_version() {
         TxnOp::Catalog(CatalogVerb::Set, Box::new(CatalogRow::Service("n".into(), service)))
     };
     let node = |verb| {
-        let node = Node { name: "n".into(), address: "10.0.0.1".into(), ..Node::default() };
+        let node = Node { name: "n".into(), address: "10.0.0.2".into(), ..Node::default() };
         TxnOp::Catalog(verb, Box::new(CatalogRow::Node(node)))
     };
     let ids = Vec::from_iter((0..1500).map(|n| format!("S{n}")));
@@ -158,9 +158,12 @@ fn a_large_removal_records_each_row_once_with_its_first_version() {
         let [before, after] = [&before, &after].map(|view| view.row(kind, name.as_bytes()).into());
         RowChange { kind, name: name.into(), before, after }
     });
-    assert!(
-        whole.to_record().changes.into_iter().filter(|change| change.kind != Kind::Kv).eq(expected)
-    );
+    let mut recorded =
+        whole.to_record().changes.into_iter().filter(|change| change.kind != Kind::Kv);
+    for change in expected {
+        assert_eq!(recorded.next(), Some(change));
+    }
+    assert_eq!(recorded.next(), None);
 }
 
 fn revert(sequence: u32, is_last: bool, rows: Vec<RowWrite>) -> Command {
