@@ -236,7 +236,7 @@ fn fail_over_in_flood(deployment: &mut Deployment) -> Result<()> {
     drop(floods);
 
     deployment.consul(&["kv", "delete", "-recurse", &format!("{}/", flood::NAME)])?;
-    deployment.site.back_up()?;
+    retry(TIMEOUT, "the backup", || deployment.consul(&["snapshot", "sync"]))?;
     let store = deployment.site.path("store").display().to_string();
     let timelines =
         deployment.consul(&["snapshot", "list", "-timelines", "-format=json", &store])?;
