@@ -3,6 +3,7 @@
 use std::fmt::Display;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
+use std::sync::Arc;
 
 use snapshots::seal::Recipient;
 
@@ -29,7 +30,7 @@ impl Encryption {
     /// # Errors
     /// If the store fails, or has an encrypted backup whose keys can't be read. [`StoreError::AccessDenied`] means that
     /// nothing at all is known of it.
-    pub async fn of(store: &dyn Store) -> Result<Self, StoreError> {
+    pub async fn of(store: &Store) -> Result<Self, StoreError> {
         if store.has_static_name() {
             let keys = noted_keys(store, Name { id: 0, encrypted: false }).await?;
             return Ok(keys.map_or(Self::NoBackup, Self::with));
@@ -63,14 +64,12 @@ impl Encryption {
     ///
     /// # Errors
     /// As [`Self::of`], but a folder that denies access is passed over: credentials are often limited to one prefix.
-    pub async fn of_enclosing(
-        folders: &[impl AsRef<dyn Store>],
-    ) -> Result<Option<Self>, StoreError> {
+    pub async fn of_enclosing(folders: &[Arc<Store>]) -> Result<Option<Self>, StoreError> {
         for folder in folders {
-            match Self::of(folder.as_ref()).await {
+            match Self::of(folder).await {
                 Ok(found @ Self::To(_)) => return Ok(Some(found)),
                 Ok(Self::NoBackup | Self::Plain) | Err(StoreError::AccessDenied { .. }) => {}
-                Err(error) => return Err(StoreError::failed(folder.as_ref().describe(), error)),
+                Err(error) => return Err(StoreError::failed(folder.describe(), error)),
             }
         }
         Ok(None)
@@ -104,12 +103,12 @@ pub fn enclosing(store: &StoreSettings) -> Vec<StoreSettings> {
     above.map(|it| StoreSettings::Local(it.to_owned())).collect()
 }
 
-async fn recorded_keys(store: &dyn Store, name: RecordName) -> Result<Vec<Recipient>, StoreError> {
+async fn recorded_keys(store: &Store, name: RecordName) -> Result<Vec<Recipient>, StoreError> {
     let record = OwnerRecord::decode(&store.read_record(name).await?);
     parse(record.map_err(|it| invalid(&name, &it))?.recipients(), &name)
 }
 
-async fn noted_keys(store: &dyn Store, name: Name) -> Result<Option<Vec<Recipient>>, StoreError> {
+async fn noted_keys(store: &Store, name: Name) -> Result<Option<Vec<Recipient>>, StoreError> {
     let Some(text) = store.read_note(name).await? else { return Ok(None) };
     let note = Note::decode(&text).map_err(|it| invalid(&"the newest note", &it))?;
     parse(&note.recipients, &"the newest note").map(Some)
@@ -131,7 +130,7 @@ mod tests {
     use snapshots::seal::Identities;
 
     use super::*;
-    use crate::stores::{Layout, StoredSnapshot};
+    use crate::stores::{Store, StoredSnapshot};
 
     const SNAPSHOT: &str = "consul-1479503772206993731.snap";
     const RECORD: &str = "owner-0000000001-0000000000000001.json";
@@ -164,7 +163,7 @@ mod tests {
         ] {
             let folder = tempfile::tempdir().unwrap();
             files.iter().for_each(|it| fs::write(folder.path().join(it.0), &it.1).unwrap());
-            let found = Encryption::of(&Layout::local(folder.path())).await;
+            let found = Encryption::of(&Store::local(folder.path())).await;
             assert_eq!(found.ok(), expected, "{files:?}");
         }
     }

@@ -21,8 +21,6 @@ mod preview;
 pub mod rebuild;
 mod retain;
 mod retention;
-#[cfg(any(test, feature = "sim"))]
-pub mod sim;
 pub mod stores;
 mod tampering;
 

@@ -43,7 +43,7 @@ pub enum Rotator {
 
 impl NoteState {
     /// Reads the note of a snapshot.
-    pub async fn read(store: &dyn Store, name: crate::Name) -> Self {
+    pub async fn read(store: &Store, name: crate::Name) -> Self {
         match store.read_note(name).await {
             Ok(Some(text)) => match Note::decode(&text) {
                 Ok(note) => Self::Present(Box::new(note)),
@@ -65,7 +65,7 @@ impl NoteState {
 
 impl Listed {
     /// Reads the notes of these snapshots, and keeps their order.
-    pub async fn read_all(store: &dyn Store, snapshots: Vec<StoredSnapshot>) -> Vec<Self> {
+    pub async fn read_all(store: &Store, snapshots: Vec<StoredSnapshot>) -> Vec<Self> {
         let read = |stored: StoredSnapshot| async move {
             let note = if stored.has_note {
                 NoteState::read(store, stored.name).await

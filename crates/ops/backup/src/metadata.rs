@@ -46,7 +46,7 @@ impl StoreMetadata {
     ///
     /// # Errors
     /// If it can't be listed.
-    pub async fn read(store: &dyn Store, depth: Depth) -> Result<Self, StoreError> {
+    pub async fn read(store: &Store, depth: Depth) -> Result<Self, StoreError> {
         let Inventory { mut snapshots, record } = store.inventory().await?;
         let omitted = match depth {
             Depth::All => 0,
@@ -84,14 +84,14 @@ impl StoreMetadata {
     ///
     /// # Errors
     /// If the store can't be listed.
-    pub async fn recent_changes(&self, store: &dyn Store) -> Result<Changes, StoreError> {
+    pub async fn recent_changes(&self, store: &Store) -> Result<Changes, StoreError> {
         self.changes_since(store, u64::MAX, PAGE).await
     }
 
     /// Lists the first `head` changes, and those that follow the last base of each timeline before the snapshot id `cutoff`.
     pub async fn changes_since(
         &self,
-        store: &dyn Store,
+        store: &Store,
         cutoff: u64,
         head: usize,
     ) -> Result<Changes, StoreError> {
@@ -126,7 +126,7 @@ impl StoreMetadata {
     /// If the store fails.
     pub async fn choose(
         mut self,
-        store: &dyn Store,
+        store: &Store,
         timeline: Option<Uuid>,
         random: u64,
     ) -> Result<(), StoreError> {
@@ -197,7 +197,7 @@ impl StoreMetadata {
     /// Appends an owner record, unless the newest is up to date.
     pub async fn append(
         &self,
-        store: &dyn Store,
+        store: &Store,
         ownership: &Ownership,
         random: u64,
     ) -> Result<(), StoreError> {
@@ -206,7 +206,7 @@ impl StoreMetadata {
 
     async fn write(
         &self,
-        store: &dyn Store,
+        store: &Store,
         record: Option<OwnerRecord>,
         random: u64,
     ) -> Result<(), StoreError> {

@@ -16,7 +16,7 @@ use crate::{Name, Ownership, Reason, Rotator, elapsed_after, retain};
 /// # Errors
 /// If the store can't be listed, or has a conflict.
 pub async fn preview(
-    store: &dyn Store,
+    store: &Store,
     rules: Rules,
     defaulted: Defaulted,
     now_ns: u64,

@@ -1,184 +1,195 @@
-//! What a backup keeps in a store: snapshots with their notes, owner records, and changes.
+//! A backup in a directory or a bucket: which objects it has, and under which keys.
 //!
-//! [`Layout`] gives them their keys in a directory or a bucket of the crate `storage`. Tests have other implementations of
-//! [`Store`]. An upload is never visible under the snapshot's name before [`Upload::publish`].
+//! | key | object | module |
+//! | --- | --- | --- |
+//! | `consul-ID.snap`, or `….snap.age` | a snapshot | `snapshots` |
+//! | the key of a snapshot with `.json` | its note, which says what it has and where it stands in history | `snapshots` |
+//! | `owner-….json` | an owner record, which says which cluster saves here; the newest counts | `snapshots` |
+//! | `changes/TIMELINE/…` | the records between two marks | `changes` |
+//! | `checksums/…` | the hashes of change objects, and the progress of rereading | `checksums` |
+//!
+//! Objects with other keys belong to somebody else, so nothing here lists or removes them.
+//! There is one [`Store`]. The crate `storage` moves its bytes, and tests replace only that layer.
 
-use std::fmt;
-use std::time::SystemTime;
+mod cache;
+mod changes;
+mod checksums;
+mod snapshots;
 
-use bytes::Bytes;
-use futures::future::BoxFuture;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::{Bytes, BytesMut};
+use futures::TryStreamExt as _;
+use locks::Mutex;
 pub use storage::{
     Azure, AzureCloud, Content, Directory, Gcs, S3, StoreError, StoreLocation, StoreSettings,
     Timeouts, Upload, as_owner, check_upload_size, process_env,
 };
+use storage::{Entry, Query, Storage};
 
-pub use self::layout::{ChecksumList, Kept, Layout};
-use crate::history::{ChangeName, PAGE};
+use self::cache::NoteCache;
+pub use self::changes::StoredChanges;
+pub use self::checksums::{ChecksumList, Kept};
+pub use self::snapshots::{Inventory, NOTE_SIZE_MAX, StoredSnapshot};
 use crate::location::EnvLookup;
-use crate::{Name, RecordName};
 
-mod cache;
-mod layout;
-
-/// A snapshot in a store.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct StoredSnapshot {
-    /// The snapshot's name.
-    pub name: Name,
-    /// The size in bytes.
-    pub size: u64,
-    /// When it was stored.
-    pub modified_at: SystemTime,
-    /// Whether there is a note; [`Store::read_note`] reads it.
-    pub has_note: bool,
+/// A backup in a directory or a bucket.
+#[derive(Debug)]
+pub struct Store {
+    storage: Arc<dyn Storage>,
+    /// The same place as `storage`, if that is a directory. Unlike a bucket, a directory is created by its first write, and
+    /// can vanish with its mount.
+    directory: Option<Directory>,
+    /// The one key of all snapshots, if each replaces the last. Such a store is never listed, and takes no changes.
+    static_key: Option<String>,
+    /// Whether the cluster has saved here before; see [`Self::expect_backup`].
+    expects_backup: AtomicBool,
+    notes: Mutex<NoteCache>,
 }
 
-/// A change object in a store.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct StoredChanges {
-    /// The object's name.
-    pub name: ChangeName,
-    /// The size in bytes.
-    pub size: u64,
-    /// When it was stored.
-    pub modified_at: SystemTime,
-}
-
-/// What a store has beside its changes.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Inventory {
-    /// The snapshots, oldest first.
-    pub snapshots: Vec<StoredSnapshot>,
-    /// The newest owner record.
-    pub record: Option<RecordName>,
-}
-
-/// The most change objects that are held in memory.
-const CHANGES_MAX: usize = 10_000_000;
-
-/// The most change objects that one call lists.
-const STEP: usize = 200_000;
-
-/// The maximum size of a note or an owner record, in bytes, for reading and writing.
-pub const NOTE_SIZE_MAX: usize = 64 << 10;
-
-/// A store for snapshots, and for the changes between them.
-pub trait Store: Send + Sync + fmt::Debug + 'static {
-    /// Returns the location of the store.
-    fn describe(&self) -> StoreLocation;
-
-    /// Returns whether all names refer to one object, which isn't listed.
-    fn has_static_name(&self) -> bool {
-        false
+impl Store {
+    /// Keeps a backup in an opened bucket.
+    pub fn new(storage: Arc<dyn Storage>) -> Self {
+        Self {
+            storage,
+            directory: None,
+            static_key: None,
+            expects_backup: AtomicBool::new(false),
+            notes: Mutex::default(),
+        }
     }
 
-    /// Says whether the cluster has saved there. An empty directory is then [vanished](Self::vanished), and is not created.
-    fn expect_backup(&self, _is_expected: bool) {}
-
-    /// Returns the error for a backup that is gone; `None` unless it is a directory, whose share may not be mounted.
-    fn vanished(&self) -> Option<StoreError> {
-        None
+    /// Opens a store for a command, without sending a request.
+    ///
+    /// # Errors
+    /// [`StoreError::Settings`] if the settings are invalid.
+    pub fn open(
+        settings: &StoreSettings,
+        environment: EnvLookup<'_>,
+        timeouts: Timeouts,
+    ) -> Result<Self, StoreError> {
+        let storage = storage::open(settings, environment, timeouts)?;
+        Ok(Self::with_settings(storage, settings, timeouts))
     }
 
-    /// Returns the directory or the bucket, which also keeps checksums; `None` for the stores of tests.
-    fn layout(&self) -> Option<&Layout> {
-        None
+    /// Opens a store for a process that keeps running, as [`storage::open_lasting`] does.
+    pub fn lasting(settings: &StoreSettings) -> Self {
+        Self::with_settings(storage::open_lasting(settings), settings, Timeouts::lasting())
     }
 
-    /// Returns how many change objects a long listing asks for at a time. A directory reads a whole folder for each call.
-    fn page_size(&self) -> usize {
-        if self.layout().and_then(Layout::directory).is_some() { STEP } else { PAGE }
+    /// Opens a directory.
+    pub fn local(folder: &Path) -> Self {
+        Self::lasting(&StoreSettings::Local(folder.to_owned()))
     }
 
-    /// Lists all snapshots and finds the newest owner record. Objects with other names are ignored.
-    fn inventory(&self) -> BoxFuture<'_, Result<Inventory, StoreError>>;
-
-    /// Lists all snapshots, oldest first.
-    fn list(&self) -> BoxFuture<'_, Result<Vec<StoredSnapshot>, StoreError>> {
-        Box::pin(async { Ok(self.inventory().await?.snapshots) })
-    }
-
-    /// Stores an owner record under a name that was never used.
-    fn append_record(
-        &self,
-        name: RecordName,
-        record: Bytes,
-    ) -> BoxFuture<'_, Result<(), StoreError>>;
-
-    /// Reads an owner record.
-    fn read_record(&self, name: RecordName) -> BoxFuture<'_, Result<Bytes, StoreError>>;
-
-    /// Starts to upload a snapshot.
-    fn begin_upload(&self, name: Name) -> BoxFuture<'_, Result<Box<dyn Upload>, StoreError>>;
-
-    /// Reads a snapshot.
-    fn get(&self, name: Name) -> BoxFuture<'_, Result<Content, StoreError>>;
-
-    /// Creates or replaces the note of a snapshot, a short JSON document with metadata.
-    fn write_note(&self, name: Name, note: Bytes) -> BoxFuture<'_, Result<(), StoreError>>;
-
-    /// Reads the note of a snapshot, if there is one.
-    fn read_note(&self, name: Name) -> BoxFuture<'_, Result<Option<Bytes>, StoreError>>;
-
-    /// Removes a snapshot and its note. It is no error if they don't exist.
-    fn remove(&self, name: Name) -> BoxFuture<'_, Result<(), StoreError>>;
-
-    /// Lists the first `limit` change objects whose names sort behind `after`; fewer only at the end. Other names are ignored.
-    fn list_changes_after(
-        &self,
-        after: Option<ChangeName>,
-        limit: usize,
-    ) -> BoxFuture<'_, Result<Vec<StoredChanges>, StoreError>>;
-
-    /// Lists the change objects of all timelines, by name.
-    fn list_changes(&self) -> BoxFuture<'_, Result<Vec<StoredChanges>, StoreError>> {
-        Box::pin(async {
-            let mut all: Vec<StoredChanges> = Vec::new();
-            loop {
-                let next = self.list_changes_after(all.last().map(|it| it.name), STEP).await?;
-                all.extend(&next);
-                check_changes_count(self, all.len())?;
-                if next.len() < STEP {
-                    return Ok(all);
-                }
+    fn with_settings(
+        storage: Arc<dyn Storage>,
+        settings: &StoreSettings,
+        timeouts: Timeouts,
+    ) -> Self {
+        let mut store = Self::new(storage);
+        match settings {
+            StoreSettings::Local(folder) => {
+                store.directory = Some(Directory::new(folder, timeouts));
             }
-        })
+            StoreSettings::S3(s3) if !s3.static_snapshot_name.is_empty() => {
+                store.static_key = Some(s3.static_snapshot_name.clone());
+            }
+            StoreSettings::S3(_) | StoreSettings::Gcs(_) | StoreSettings::Azure(_) => {}
+        }
+        store
     }
 
-    /// Starts to upload a change object. It replaces one with the same name, whose marks say that it has the same records.
-    fn begin_changes(&self, name: ChangeName)
-    -> BoxFuture<'_, Result<Box<dyn Upload>, StoreError>>;
-
-    /// Reads a change object.
-    fn get_changes(&self, name: ChangeName) -> BoxFuture<'_, Result<Content, StoreError>>;
-
-    /// Removes a change object. It is no error if it doesn't exist.
-    fn remove_changes(&self, name: ChangeName) -> BoxFuture<'_, Result<(), StoreError>>;
-}
-
-/// Returns an error for more change objects than are held in memory.
-pub(crate) fn check_changes_count(
-    store: &(impl Store + ?Sized),
-    count: usize,
-) -> Result<(), StoreError> {
-    if count <= CHANGES_MAX {
-        return Ok(());
+    /// Returns the location of the store.
+    pub fn describe(&self) -> StoreLocation {
+        self.storage.describe()
     }
-    Err(StoreError::failed(
-        format_args!("cannot list all changes ({})", store.describe()),
-        format_args!("there are more than {CHANGES_MAX} objects; let the old ones expire"),
-    ))
-}
 
-/// Opens a store for a command, without sending a request.
-///
-/// # Errors
-/// [`StoreError::Settings`] if the settings are invalid.
-pub fn open_with(
-    settings: &StoreSettings,
-    environment: EnvLookup<'_>,
-    timeouts: Timeouts,
-) -> Result<Box<dyn Store>, StoreError> {
-    Ok(Box::new(Layout::open(settings, environment, timeouts)?))
+    /// Returns its directory, unless it is a bucket.
+    pub fn directory(&self) -> Option<&Directory> {
+        self.directory.as_ref()
+    }
+
+    /// Returns whether all snapshots have one key, so that each replaces the last.
+    pub fn has_static_name(&self) -> bool {
+        self.static_key.is_some()
+    }
+
+    /// Sets whether the cluster has saved here before.
+    ///
+    /// If it has, a directory without a backup is an error and not a new store: its share is probably not mounted.
+    pub fn expect_backup(&self, expects_backup: bool) {
+        self.expects_backup.store(expects_backup, Ordering::Relaxed);
+    }
+
+    /// Returns the error for a directory whose backup is gone; `None` for a bucket, which has no mount to lose.
+    pub fn vanished(&self) -> Option<StoreError> {
+        self.directory.as_ref().map(Directory::vanished)
+    }
+
+    /// Proves the right to write with an object that no listing shows.
+    ///
+    /// # Errors
+    /// If the store doesn't take it.
+    pub async fn test_write(&self) -> Result<(), StoreError> {
+        self.prepare_write().await?;
+        self.storage.test_write().await
+    }
+
+    /// Creates the directory of a new store. Fails if that of a known store has vanished, as when its share isn't mounted.
+    ///
+    /// Every write calls this first. It would otherwise land on the local disk below the mount point, and look like a success.
+    async fn prepare_write(&self) -> Result<(), StoreError> {
+        let Some(directory) = &self.directory else { return Ok(()) };
+        if !self.expects_backup.load(Ordering::Relaxed) {
+            return directory.create().await;
+        }
+        let any_object = self.list_top_level(1).await?;
+        self.check_not_vanished(&any_object)
+    }
+
+    /// Fails if the top level of a directory that must have a backup is empty.
+    fn check_not_vanished(&self, top_level: &[Entry]) -> Result<(), StoreError> {
+        if top_level.is_empty()
+            && self.expects_backup.load(Ordering::Relaxed)
+            && let Some(vanished) = self.vanished()
+        {
+            return Err(vanished);
+        }
+        Ok(())
+    }
+
+    /// Lists objects. A directory that wasn't created yet has none.
+    async fn list_objects(&self, query: Query) -> Result<Vec<Entry>, StoreError> {
+        if self.has_static_name() {
+            return Ok(Vec::new());
+        }
+        match self.storage.list(query).await {
+            Err(StoreError::NotFound(_)) if self.directory.is_some() => Ok(Vec::new()),
+            listed => listed,
+        }
+    }
+
+    /// Reads an object of at most `size_max` bytes into memory.
+    async fn read_whole(&self, key: &str, size_max: usize) -> Result<Bytes, StoreError> {
+        let mut pieces = self.storage.get(key.to_owned()).await?;
+        let mut content = BytesMut::new();
+        loop {
+            let piece = match pieces.try_next().await {
+                Ok(Some(piece)) => piece,
+                Ok(None) => return Ok(content.freeze()),
+                Err(error) => return Err(StoreError::of_content(key, error)),
+            };
+            if content.len() + piece.len() > size_max {
+                return Err(self.too_large("read", key, size_max));
+            }
+            content.extend_from_slice(&piece);
+        }
+    }
+
+    fn too_large(&self, verb: &str, key: &str, max: usize) -> StoreError {
+        StoreError::TooLarge { what: format!("cannot {verb} {key} ({})", self.describe()), max }
+    }
 }

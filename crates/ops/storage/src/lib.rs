@@ -13,6 +13,8 @@ mod parameters;
 mod reopening;
 mod s3;
 mod settings;
+#[cfg(any(test, feature = "sim"))]
+pub mod sim;
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};

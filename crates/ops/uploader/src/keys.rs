@@ -60,7 +60,7 @@ async fn of_cluster(client: &Client, settings: &Settings) -> Result<Vec<Recipien
 
 /// Returns `None` if the credentials permit only uploads.
 async fn of_store(place: &Destination) -> Result<Option<Vec<Recipient>>, StoreError> {
-    let found = match Encryption::of(&*place.store).await {
+    let found = match Encryption::of(&place.store).await {
         Err(StoreError::AccessDenied { .. }) => return Ok(None),
         // From its first snapshot on, the store records the keys itself.
         Ok(Encryption::NoBackup) => Encryption::of_enclosing(&place.enclosing).await?,

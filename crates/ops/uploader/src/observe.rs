@@ -64,7 +64,7 @@ fn needs_listing(place: &Destination) -> bool {
 
 /// Reads the note of a snapshot; `None` if that fails.
 async fn read_note(place: &Destination, name: Name) -> Option<Note> {
-    timeout(NOTES_TIMEOUT, NoteState::read(&*place.store, name)).await.ok()?.present().cloned()
+    timeout(NOTES_TIMEOUT, NoteState::read(&place.store, name)).await.ok()?.present().cloned()
 }
 
 /// Returns whether the store denies writing, by storing a snapshot's note again.
@@ -78,7 +78,7 @@ async fn holds(place: &Destination, found: Found, rotator: Rotator) -> BTreeMap<
     if !needs_listing(place) {
         return BTreeMap::new();
     }
-    let listed = timeout(NOTES_TIMEOUT, Listed::read_all(&*place.store, found.stored)).await;
+    let listed = timeout(NOTES_TIMEOUT, Listed::read_all(&place.store, found.stored)).await;
     let mut listed = listed.unwrap_or_default();
     listed.retain(|snapshot| snapshot.note.present().is_some() && snapshot.is_rotated_by(rotator));
     find_holds(&listed)
@@ -143,7 +143,7 @@ impl Saver<'_> {
     pub(super) async fn newest_own(&self, stored: &[StoredSnapshot]) -> Option<Listed> {
         let Taker { client, settings, .. } = *self.taker;
         let newest = vec![*stored.iter().rfind(|it| it.has_note)?];
-        let listed = timeout(NOTES_TIMEOUT, Listed::read_all(&*self.place.store, newest))
+        let listed = timeout(NOTES_TIMEOUT, Listed::read_all(&self.place.store, newest))
             .await
             .ok()?
             .pop()?;

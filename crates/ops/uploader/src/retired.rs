@@ -50,7 +50,7 @@ impl Predecessors {
         if self.seen.lock().stores.contains(&place.arguments) {
             return Ok(());
         }
-        let metadata = StoreMetadata::read(&*place.store, Depth::Recent).await?;
+        let metadata = StoreMetadata::read(&place.store, Depth::Recent).await?;
         let mut seen = self.seen.lock();
         seen.keys.learn(&metadata.snapshots);
         // A share that is away looks empty.

@@ -68,7 +68,7 @@ impl Saver<'_> {
             return rotated;
         }
         let read = async {
-            let mut metadata = StoreMetadata::read(&**store, Depth::All).await?;
+            let mut metadata = StoreMetadata::read(store, Depth::All).await?;
             metadata.insert(saved);
             let (writer, reach) = (Writer::Saved(name), Reach::Retention(u64::MAX));
             StoreStanding::read(settings, self.place, metadata, writer, reach).await
@@ -115,7 +115,7 @@ impl Saver<'_> {
     /// Rotates a bucket that [permits no read](write_only); `None` for any other store.
     async fn run_by_names(&self, saved: Name, lock: &LeaderLock<'_>) -> Option<Rotated> {
         let store = &self.place.store;
-        let expired = write_only::expired(&**store, self.place.retention, saved);
+        let expired = write_only::expired(store, self.place.retention, saved);
         let expired = within(LONG_STORE_TIMEOUT, expired).await.ok()??;
         Some(Rotated { failures: self.remove(expired, lock).await, ..Rotated::default() })
     }

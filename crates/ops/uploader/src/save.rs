@@ -249,7 +249,7 @@ impl<'a> Saver<'a> {
             return None;
         }
         let read = async {
-            let mut metadata = StoreMetadata::read(&*place.store, Depth::Recent).await?;
+            let mut metadata = StoreMetadata::read(&place.store, Depth::Recent).await?;
             // Ids decide what is latest. The takeover may have missed greater ones, and not every destination has a rotation.
             taker.update_newest(metadata.snapshots.last().map(|newest| newest.stored.name.id));
             let unreadable = metadata.unreadable();
@@ -299,9 +299,9 @@ impl<'a> Saver<'a> {
         }
         self.noted = Some((name.id, note.elapsed.unwrap_or_default(), fresh.began));
         match taker.backup {
-            Some(backup) => backup.progress.set_alarms(self.position, &*place.store, alarms),
+            Some(backup) => backup.progress.set_alarms(self.position, &place.store, alarms),
             None => {
-                standing::log_new(&*place.store, &self.alarms, &alarms);
+                standing::log_new(&place.store, &self.alarms, &alarms);
                 self.alarms = alarms;
             }
         }

@@ -82,7 +82,7 @@ impl Default for Continuous {
 #[derive(Debug, Clone)]
 pub struct Destination {
     /// The store.
-    pub store: Arc<dyn Store>,
+    pub store: Arc<Store>,
     /// Which snapshots are kept there.
     pub retention: Retention,
     /// Which of the rules are defaults, and give way to those that the store has recorded.
@@ -90,7 +90,7 @@ pub struct Destination {
     /// The arguments that select the store on the command line, for messages that name a command.
     pub arguments: String,
     /// The folders above the store, whose keys a new store takes.
-    pub enclosing: Vec<Arc<dyn Store>>,
+    pub enclosing: Vec<Arc<Store>>,
     /// The keys that it was found to need.
     pub(super) adopted: Arc<Mutex<Option<Vec<Recipient>>>>,
     /// What the store could restore when it was last listed.
@@ -102,7 +102,7 @@ pub struct Destination {
 impl Destination {
     /// Combines a store with its rules.
     pub fn new(
-        store: Arc<dyn Store>,
+        store: Arc<Store>,
         retention: Retention,
         defaulted: Defaulted,
         arguments: String,

@@ -51,7 +51,7 @@ pub(super) fn texts(recipients: &[Recipient]) -> Vec<String> {
 }
 
 /// Logs the alarms of a store that it hasn't had before.
-pub(super) fn log_new(store: &dyn Store, before: &[String], alarms: &[String]) {
+pub(super) fn log_new(store: &Store, before: &[String], alarms: &[String]) {
     for alarm in alarms.iter().filter(|it| !before.contains(it)) {
         tracing::warn!("{}: {alarm}", store.describe());
     }
@@ -91,7 +91,7 @@ impl StoreStanding {
                 (cutoff(&metadata.snapshots, retain).min(id), EXPIRING_MAX)
             }
         };
-        let changes = metadata.changes_since(&*place.store, since, head).await?;
+        let changes = metadata.changes_since(&place.store, since, head).await?;
         let timelines = metadata.timelines(&changes);
         let mut ownership = Ownership::new(&metadata, &timelines, Some(writer));
         let keys = texts(&place.recipients(settings));
@@ -115,7 +115,7 @@ impl StoreStanding {
 
     /// Appends an owner record if the store's is outdated. Returns the alarm if that fails.
     pub(super) async fn record(&self, place: &Destination, random: u64) -> Option<String> {
-        let append = self.metadata.append(&*place.store, &self.ownership, random);
+        let append = self.metadata.append(&place.store, &self.ownership, random);
         let error = within(STORE_TIMEOUT, append).await.err()?;
         Some(format!("its owner and rules can't be recorded: {error}"))
     }

@@ -1,12 +1,11 @@
 //! Runs of snapshot agents against a cluster and stores in memory, with paused time.
 
+mod bucket;
 mod cluster;
 mod continuous;
-mod counted;
 mod destinations;
 mod holds;
 mod journal;
-mod memory;
 mod reread;
 mod stores;
 
@@ -20,10 +19,9 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
+use self::bucket::{Fault, MemoryStore};
 use self::cluster::{Cluster, Sent};
-use self::memory::{Fault, MemoryStore};
 use super::*;
-use backup::stores::Store;
 use backup::{Defaulted, Retention};
 use snapshots::digest;
 use snapshots::fixtures::snapshot;
@@ -106,12 +104,7 @@ impl Instance {
 
 fn place(store: &MemoryStore) -> Destination {
     let retention = Retention { newest: 3, ..Retention::default() };
-    Destination::new(
-        Arc::new(store.clone()),
-        retention,
-        Defaulted::default(),
-        store.describe().name(),
-    )
+    Destination::new(store.open(), retention, Defaulted::default(), store.describe().name())
 }
 
 fn settings(stores: &[&MemoryStore]) -> Settings {
@@ -588,6 +581,7 @@ async fn clocks_that_are_wrong() {
     ids(8);
     // There is no id after the greatest possible one.
     store.put(u64::MAX);
+    store.write_note(Name { id: u64::MAX, encrypted: false }, "{}".into()).await.unwrap();
     agent.stop().await;
     let agent = fixture.start(cluster.client("e"), 5, settings(&[&store]));
     sleep(TAKES).await;

@@ -17,7 +17,7 @@ use snapshots::seal::{Identities, SnapshotReader};
 use snapshots::{ArchiveError, SnapshotDigest, SnapshotError, verify_restore};
 
 /// Verifies a stored snapshot.
-pub(super) async fn verify(store: &Arc<dyn Store>, fresh: &Fresh, checking: VerifyMode) -> Outcome {
+pub(super) async fn verify(store: &Arc<Store>, fresh: &Fresh, checking: VerifyMode) -> Outcome {
     let (identities, taken) = (fresh.identities.clone(), Arc::clone(&fresh.taken));
     let work = move |read: Box<dyn Read + Send>| load(read, identities.as_ref(), &taken, checking);
     let (place, name, sent) = (store.describe(), fresh.name, fresh.taken.size);
@@ -33,7 +33,7 @@ pub(super) async fn verify(store: &Arc<dyn Store>, fresh: &Fresh, checking: Veri
 
 /// Downloads a snapshot into `work`. Returns its result and the number of bytes.
 pub(super) async fn read_stored<T: Send + 'static>(
-    store: &Arc<dyn Store>,
+    store: &Arc<Store>,
     name: Name,
     checking: VerifyMode,
     work: impl FnOnce(Box<dyn Read + Send>) -> T + Send + 'static,

@@ -9,7 +9,7 @@ use backup::{Name, Retention};
 
 /// Returns the snapshots that have expired before `saved`; `None` unless the store is such a bucket.
 pub(super) async fn expired(
-    store: &dyn Store,
+    store: &Store,
     retention: Retention,
     saved: Name,
 ) -> Result<Option<Vec<Name>>, StoreError> {

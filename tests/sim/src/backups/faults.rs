@@ -12,9 +12,9 @@ use rand_chacha::ChaCha8Rng;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::LOCK_KEY;
+use super::bucket::{Health, SimStore};
 use super::machine::Host;
 use super::recorder::Recorder;
-use super::store::{Health, SimStore};
 use crate::archive;
 use crate::check::Violation;
 use crate::history::backups::{AcknowledgedWrite, Span};

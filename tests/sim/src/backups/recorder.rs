@@ -18,6 +18,10 @@ pub(crate) struct Recorder {
 #[derive(Clone, Copy)]
 pub(super) struct Call(Option<usize>);
 
+impl Call {
+    pub(super) const UNRECORDED: Self = Self(None);
+}
+
 impl Recorder {
     pub(crate) fn new(world: &World) -> Self {
         Self { world: world.clone() }
@@ -142,7 +146,7 @@ impl Recorder {
             match (parameter("acquire"), parameter("release")) {
                 (Some(session), _) => EventKind::Acquires { session, acquired: false },
                 (None, Some(_)) => EventKind::Releases,
-                (None, None) => return Call(None),
+                (None, None) => return Call::UNRECORDED,
             }
         } else if let Some(session) = path.strip_prefix("/v1/session/renew/") {
             EventKind::Renews { session: session.to_owned(), gone: false }
@@ -152,7 +156,7 @@ impl Recorder {
         {
             EventKind::Passes
         } else {
-            return Call(None);
+            return Call::UNRECORDED;
         };
         self.begin_call(process, kind)
     }

@@ -10,11 +10,11 @@ use rand_chacha::ChaCha8Rng;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
+use super::bucket::SimStore;
 use super::faults::{EXTERNAL_FAULTS, ExternalClient, ExternalFault};
 use super::logs;
 use super::machine::Host;
 use super::recorder::Recorder;
-use super::store::SimStore;
 use super::supervisor::{AgentSettings, ProcessFaults, Supervisor};
 use crate::agents::Machine;
 use crate::check::{Violation, check_backups};

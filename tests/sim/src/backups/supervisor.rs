@@ -14,10 +14,10 @@ use tokio::time::{Instant, sleep, timeout};
 use uploader::{AgentError, Clock, Continuous, Destination, Environment, Settings, VerifyMode};
 
 use super::LOCK_KEY;
+use super::bucket::{EPOCH, SimStore};
 use super::machine::{Host, Loopback};
 use super::process::Process;
 use super::recorder::Recorder;
-use super::store::{EPOCH, SimStore};
 use crate::check::Violation;
 use crate::history::backups::EventKind;
 use crate::world::World;

@@ -357,12 +357,12 @@ impl Scenario {
         within(120, "an operator's choice ends a conflict", async || {
             let Err(reason) = self.restores_latest(store, index).await else { return Ok(()) };
             let metadata =
-                StoreMetadata::read(&*handle, Depth::All).await.map_err(|it| it.to_string())?;
+                StoreMetadata::read(&handle, Depth::All).await.map_err(|it| it.to_string())?;
             let timelines =
-                metadata.timelines(&Changes::all(&*handle).await.map_err(|it| it.to_string())?);
+                metadata.timelines(&Changes::all(&handle).await.map_err(|it| it.to_string())?);
             if timelines.get(self.timeline()).is_some() && timelines.choose(At::Latest).is_err() {
                 random += 1;
-                let chosen = metadata.choose(&*handle, Some(self.timeline()), random);
+                let chosen = metadata.choose(&handle, Some(self.timeline()), random);
                 chosen.await.map_err(|it| it.to_string())?;
                 self.run.count("chosen owners");
             }

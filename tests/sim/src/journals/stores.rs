@@ -1,24 +1,24 @@
 //! Checks a store of continuous backups: what it claims builds the observer's state, and merging loses nothing.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
-use backup::Note;
 use backup::history::{
     At, BuildError, Built, ChangeName, ChangeReader, Obstacle, Source, Timelines, build,
 };
 use backup::stores::Store;
+use backup::{Name, Note};
 use futures::TryStreamExt;
 use model::history::{Image, Kind, Record, RowChange};
 use model::{Check, Index, Text, Uuid};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
+use storage::sim::Objects;
 
 use super::copy;
 use super::rows::{difference, rows};
 use super::shown::{AGREEMENT, Between};
 use super::truth::{Run, StepId, Truth};
-use crate::backups::{BaseRemoval, Removal, SimStore};
+use crate::backups::{Key, Removal, Removed, SimStore};
 use crate::check::Violation;
 
 const BUILDS: &str = "each index that a store claims builds that state";
@@ -40,14 +40,14 @@ fn renames_service(change: &RowChange) -> bool {
 /// The contents of a store at one moment.
 pub(super) struct Contents {
     run: Run,
-    store: Arc<dyn Store>,
+    store: Store,
     pub(super) timelines: Timelines,
 }
 
 impl Contents {
     pub(super) async fn read(run: &Run, store: &SimStore) -> Result<Self, Violation> {
         let store = store.copy();
-        let timelines = Timelines::read(&*store).await.map_err(failed)?;
+        let timelines = Timelines::read(&store).await.map_err(failed)?;
         Ok(Self { run: run.clone(), store, timelines })
     }
 
@@ -83,7 +83,7 @@ impl Contents {
         index: Index,
     ) -> Result<Option<Built>, Violation> {
         let id = timeline.to_string();
-        let (store, timelines) = (&*self.store, &self.timelines);
+        let (store, timelines) = (&self.store, &self.timelines);
         let source = Source { store, timelines, timeline: Some(&id), identities: None };
         let built = Box::pin(build(source, At::Index(index), |_| ())).await;
         let covers = |it: &(Uuid, Index, Index)| it.0 == timeline && (it.1..=it.2).contains(&index);
@@ -109,7 +109,7 @@ impl Contents {
         timeline: Uuid,
         index: Index,
     ) -> Result<Result<(), String>, Violation> {
-        let recent = Timelines::read_recent(&*self.store).await.map_err(failed)?;
+        let recent = Timelines::read_recent(&self.store).await.map_err(failed)?;
         let last = match recent.choose(At::Latest) {
             Ok(chosen) if chosen.id != timeline => {
                 return Ok(Err(format!("it selects {}", chosen.id)));
@@ -208,66 +208,107 @@ impl Truth {
 
 /// Checks that no removal has made a point unrestorable. A run is shorter than the retention, whatever its clocks say.
 pub(super) fn check_removals(run: &Run, store: &SimStore) -> Result<(), Violation> {
-    store.take_base_removals().iter().try_for_each(|removal| check_base_removal(run, removal))?;
-    let mut notes = BTreeMap::new();
-    for Removal { name, left, notes: present } in store.take_removals() {
-        let is_inside = |it: &&ChangeName| {
-            it.timeline == name.timeline && name.after <= it.after && it.last <= name.last
+    let mut notes = DecodedNotes::new();
+    for Removal { removed, before } in store.take_removals() {
+        let before = Holdings::of(&before, &mut notes);
+        match removed {
+            Removed::Base(name) => before.check_base_removal(run, name)?,
+            Removed::Changes(name) => before.check_changes_removal(run, name)?,
+        }
+    }
+    Ok(())
+}
+
+/// The notes that were decoded so far, by their bytes.
+type DecodedNotes = BTreeMap<bytes::Bytes, Option<Note>>;
+
+/// A snapshot whose note promises that it can be restored.
+struct Base {
+    name: Name,
+    timeline: Uuid,
+    /// The index of its last record.
+    record: Index,
+    /// The index of its state. No record lies between the two.
+    state: Index,
+}
+
+/// The objects of a store from which points are restored.
+struct Holdings {
+    bases: Vec<Base>,
+    changes: Vec<ChangeName>,
+}
+
+impl Holdings {
+    fn of(objects: &Objects, notes: &mut DecodedNotes) -> Self {
+        let mut holdings = Self { bases: Vec::new(), changes: Vec::new() };
+        for (key, object) in objects.iter() {
+            match Key::parse(key) {
+                Key::Changes(name) => holdings.changes.push(name),
+                Key::Note(name) if objects.get(&name.to_string()).is_some() => {
+                    let decode = || Note::decode(&object.content).ok();
+                    if let Some(note) = notes.entry(object.content.clone()).or_insert_with(decode)
+                        && note.failure.is_none()
+                        && let (Some(place), Some(summary)) = (note.history, &note.summary)
+                    {
+                        let (timeline, record) = (place.timeline, place.record.index);
+                        holdings.bases.push(Base { name, timeline, record, state: summary.index });
+                    }
+                }
+                Key::Note(_) | Key::Snapshot(_) | Key::Other => {}
+            }
+        }
+        holdings
+    }
+
+    /// Checks that the other objects lead to each point that a change object has led to.
+    fn check_changes_removal(&self, run: &Run, name: ChangeName) -> Result<(), Violation> {
+        let left = Vec::from_iter(self.changes.iter().copied().filter(|other| *other != name));
+        let is_inside = |other: &&ChangeName| {
+            other.timeline == name.timeline && name.after <= other.after && other.last <= name.last
         };
         // A merged object that can't be read back is withdrawn. Its last changes may be yet to be uploaded otherwise.
         if left.iter().filter(is_inside).count() > 1 {
-            continue;
+            return Ok(());
         }
-        for note in &present {
-            notes.entry(note.clone()).or_insert_with(|| Note::decode(note).ok());
-        }
-        let bases = present.iter().filter_map(|note| {
-            let note = notes[note].as_ref().filter(|note| note.failure.is_none())?;
-            (note.history?.timeline == name.timeline).then_some(note.summary.as_ref()?.index)
-        });
-        let (bases, before) = (bases.collect::<Vec<_>>(), [&left[..], &[name]].concat());
+        let bases = self.bases.iter().filter(|base| base.timeline == name.timeline);
+        let bases = Vec::from_iter(bases.map(|base| base.state));
         let ranges = |objects: &[ChangeName]| {
-            bases
-                .iter()
-                .map(|base| *base..=reach(*base, name.timeline, objects))
-                .collect::<Vec<_>>()
+            Vec::from_iter(bases.iter().map(|base| *base..=reach(*base, name.timeline, objects)))
         };
-        let (before, after) = (ranges(&before), ranges(&left));
+        let (before, after) = (ranges(&self.changes), ranges(&left));
         let is_lost = |index: &Index| {
-            before.iter().any(|it| it.contains(index)) && !after.iter().any(|it| it.contains(index))
+            before.iter().any(|range| range.contains(index))
+                && !after.iter().any(|range| range.contains(index))
         };
         if let Some(index) = (name.after + 1..=name.last).find(is_lost) {
             let what = format!("without {name}, no base of {bases:?} leads to index {index}");
             return Err(Violation::new(RETAINS, what));
         }
         run.count("merged objects");
+        Ok(())
     }
-    Ok(())
-}
 
-/// Checks that another base leads to the point of a removed one. Later points follow from there.
-fn check_base_removal(
-    run: &Run,
-    BaseRemoval { name, before }: &BaseRemoval,
-) -> Result<(), Violation> {
-    let place =
-        |note: &[u8]| Note::decode(note).ok().filter(|note| note.failure.is_none())?.history;
-    let removed = before.notes.get(name).and_then(|note| place(note));
-    let Some(removed) = removed.filter(|place| place.timeline != copy::TIMELINE) else {
-        return Ok(());
-    };
-    let (timeline, index) = (removed.timeline, removed.record.index);
-    let objects = Vec::from_iter(before.changes.keys().copied());
-    let others = before.notes.iter().filter(|(other, _)| *other != name);
-    let others = others.filter_map(|(_, note)| place(note)).filter(|it| it.timeline == timeline);
-    let bases = Vec::from_iter(others.map(|base| base.record.index));
-    if !bases.iter().any(|base| (*base..=reach(*base, timeline, &objects)).contains(&index)) {
-        let what =
-            format!("without {name}, no base of {bases:?} leads to index {index} of {timeline}");
-        return Err(Violation::new(RETAINS, what));
+    /// Checks that another base leads to the point of a removed one. Later points follow from there.
+    fn check_base_removal(&self, run: &Run, name: Name) -> Result<(), Violation> {
+        let removed = self.bases.iter().find(|base| base.name == name);
+        let Some(removed) = removed.filter(|base| base.timeline != copy::TIMELINE) else {
+            return Ok(());
+        };
+        let (timeline, index) = (removed.timeline, removed.record);
+        let others =
+            self.bases.iter().filter(|base| base.name != name && base.timeline == timeline);
+        let bases = Vec::from_iter(others.map(|base| base.record));
+        let leads_there =
+            |base: &Index| (*base..=reach(*base, timeline, &self.changes)).contains(&index);
+        if !bases.iter().any(leads_there) {
+            let what = format!(
+                "without {name}, no base of {bases:?} leads to index {index} of {timeline}"
+            );
+            return Err(Violation::new(RETAINS, what));
+        }
+        run.count("rotated bases");
+        Ok(())
     }
-    run.count("rotated bases");
-    Ok(())
 }
 
 /// Returns the index up to which these objects continue a base.

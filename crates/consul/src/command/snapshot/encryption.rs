@@ -4,6 +4,7 @@
 //! so does a directory at or below a backup. Any other file stays plain, as in Consul 0.7.1.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
@@ -68,7 +69,7 @@ impl Origin<'_> {
             }
             Self::Backup(argument, storage) => {
                 for store in sources(argument, storage, console)? {
-                    let found = Encryption::of(&*stores::open(&store, console)?).await?;
+                    let found = Encryption::of(&stores::open(&store, console)?).await?;
                     if let Encryption::To(keys) = found {
                         return Ok(keys);
                     }
@@ -175,10 +176,11 @@ async fn find(
 
 /// Returns the encryption of the backup in a folder, or of one above it.
 async fn examine(folder: &StoreSettings, console: &Console<'_>) -> Result<Encryption> {
-    let own = Encryption::of(&*stores::open(folder, console)?).await?;
+    let own = Encryption::of(&stores::open(folder, console)?).await?;
     if matches!(own, Encryption::To(_)) {
         return Ok(own);
     }
-    let above = enclosing(folder).into_iter().map(|it| stores::open(&it, console));
+    let above =
+        enclosing(folder).into_iter().map(|above| stores::open(&above, console).map(Arc::new));
     Ok(Encryption::of_enclosing(&above.collect::<Result<Vec<_>>>()?).await?.unwrap_or(own))
 }

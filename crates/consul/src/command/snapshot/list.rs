@@ -199,7 +199,7 @@ fn rows(mut listing: Listing, flags: RulesFlags, console: &Console<'_>) -> Resul
         Some(rules) if !keeps_all && rules.continuous_retain.is_some() => {
             let store = stores::open(&listing.settings, console)?;
             // Credentials may permit reading only the snapshots.
-            let changes = http::block_on(async { Ok(Changes::all(&*store).await.ok()) })?;
+            let changes = http::block_on(async { Ok(Changes::all(&store).await.ok()) })?;
             changes.map(|it| backup::reasons(metadata, &it, rules))
         }
         rules => rules.map(|it| backup::reasons(metadata, &Changes::default(), it)),

@@ -188,7 +188,7 @@ pub(in crate::command) fn read_whole<T>(
     let stores = stores::list_timelines(Some(store), access, console)?;
 
     read(&stores, access, console, async |Reader { stores, contents, identities }, report| {
-        let source = Source { store: &*stores[0], timelines: contents[0], timeline, identities };
+        let source = Source { store: &stores[0], timelines: contents[0], timeline, identities };
         work(source, report).await.map_err(|error| Failure { store: 0, error })
     })
 }

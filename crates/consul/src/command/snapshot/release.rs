@@ -87,7 +87,7 @@ fn choose(
     // An empty directory may be a share that isn't mounted.
     for listing in listings.into_iter().filter(|it| !it.metadata.snapshots.is_empty()) {
         let store = stores::open(&listing.settings, console)?;
-        let written = listing.metadata.choose(&*store, timeline, rand::random());
+        let written = listing.metadata.choose(&store, timeline, rand::random());
         http::block_on(async { written.await.map_err(|why| labeled!("{why}")) })?;
         let place = store.describe();
         let text = match timeline.map(ShownTimeline) {

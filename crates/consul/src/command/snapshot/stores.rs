@@ -76,7 +76,7 @@ pub(super) fn list_timelines(
     let mut listings = list(Depth::All, argument, access, console)?;
     for listing in &mut listings {
         let store = open(&listing.settings, console)?;
-        let changes = http::block_on(async { Changes::all(&*store).await.map_err(failed) })?;
+        let changes = http::block_on(async { Changes::all(&store).await.map_err(failed) })?;
         listing.timelines = listing.metadata.timelines(&changes);
     }
     Ok(listings)
@@ -110,7 +110,7 @@ impl Listing {
     /// Lists what a build needs at first: the changes from each timeline's newest base on, and the notes up to a base.
     pub(super) fn list_ends(&mut self, console: &Console<'_>) -> Result<()> {
         let store = open(&self.settings, console)?;
-        let listed = async { self.metadata.recent_changes(&*store).await.map_err(failed) };
+        let listed = async { self.metadata.recent_changes(&store).await.map_err(failed) };
         self.timelines = self.metadata.timelines(&http::block_on(listed)?);
         if self.metadata.is_partial
             && self.timelines.all.last().is_none_or(|it| it.bases.is_empty())
@@ -148,8 +148,8 @@ impl Listing {
 }
 
 /// Opens a store, for use within one runtime.
-pub(super) fn open(settings: &StoreSettings, console: &Console<'_>) -> Result<Box<dyn Store>> {
-    let store = stores::open_with(settings, &console.env_lookup(), Timeouts::default());
+pub(super) fn open(settings: &StoreSettings, console: &Console<'_>) -> Result<Store> {
+    let store = stores::Store::open(settings, &console.env_lookup(), Timeouts::default());
     store.map_err(|reason| labeled!("{reason}"))
 }
 
@@ -167,7 +167,7 @@ pub(super) fn read(
         })?;
     }
     let metadata =
-        http::block_on(async { StoreMetadata::read(&*store, depth).await.map_err(failed) })?;
+        http::block_on(async { StoreMetadata::read(&store, depth).await.map_err(failed) })?;
     let timelines = metadata.timelines(&Changes::default());
     Ok(Listing { settings, has_static_name: store.has_static_name(), metadata, timelines })
 }

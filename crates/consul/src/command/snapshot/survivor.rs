@@ -51,10 +51,10 @@ impl Comparison {
 
 async fn read(store: &str, console: &Console<'_>) -> Result<Timelines> {
     let settings = parse_store(store, &console.env_lookup())?;
-    let store = stores::open_with(&settings, &console.env_lookup(), Timeouts::lasting())?;
+    let store = stores::Store::open(&settings, &console.env_lookup(), Timeouts::lasting())?;
     // An empty directory is a share that isn't mounted here.
     store.expect_backup(true);
-    let read = tokio::time::timeout(TIMEOUT, Timelines::read_recent(&*store)).await;
+    let read = tokio::time::timeout(TIMEOUT, Timelines::read_recent(&store)).await;
     let timelines = read.map_err(|_| anyhow!("no response within {TIMEOUT:?}"))??;
     timelines.unread.clone().map_or(Ok(timelines), |it| Err(it.into()))
 }

@@ -39,7 +39,7 @@ pub(super) fn list(
         let read = http::block_on(async {
             let mut read = LastTimes::new();
             for timeline in &timelines.all {
-                match timeline.read_last_record(&*opened, identities.as_ref()).await {
+                match timeline.read_last_record(&opened, identities.as_ref()).await {
                     Ok(last) => read.extend(last.map(|last| (timeline.id, last))),
                     Err(error) => failure = Some(error),
                 }

@@ -83,7 +83,7 @@ fn check(
         if identities.is_none() && snapshots.iter().any(|it| it.name.encrypted) {
             bail!(labeled!("the store is encrypted; specify the key with -identity FILE"));
         }
-        let check = verify_all(&*store, identities, |percent| progress.reach(PHASE, percent)).await;
+        let check = verify_all(&store, identities, |percent| progress.reach(PHASE, percent)).await;
         check.map_err(|why| labeled!("{why}"))
     })
 }

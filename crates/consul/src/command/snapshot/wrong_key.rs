@@ -16,8 +16,8 @@ pub(super) fn of_store(
     environment: Environment<'_>,
 ) -> String {
     let recorded =
-        stores::open_with(store, environment, Timeouts::default()).ok().and_then(|store| {
-            http::block_on(async { Ok(Encryption::of(&*store).await?.into_recipients()) }).ok()
+        stores::Store::open(store, environment, Timeouts::default()).ok().and_then(|store| {
+            http::block_on(async { Ok(Encryption::of(&store).await?.into_recipients()) }).ok()
         });
     let list = |keys: &[Recipient]| Vec::from_iter(keys.iter().map(ToString::to_string)).join(", ");
     let given = given.map(Identities::recipients).unwrap_or_default();

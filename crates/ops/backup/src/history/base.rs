@@ -28,7 +28,7 @@ pub(super) enum BaseError {
 
 /// Returns the state and the metadata of a base. `progress` gets the share of the work that is done, in percent.
 pub(super) async fn load(
-    store: &dyn Store,
+    store: &Store,
     base: &Base,
     identities: Option<&Identities>,
     mut progress: impl FnMut(u64),

@@ -52,7 +52,7 @@ pub enum Event {
 #[derive(Debug, Clone, Copy)]
 pub struct Source<'a> {
     /// The store.
-    pub store: &'a dyn Store,
+    pub store: &'a Store,
     /// Its contents.
     pub timelines: &'a Timelines,
     /// A prefix of the id of the timeline, if the user has chosen one.

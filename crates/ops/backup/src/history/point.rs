@@ -68,7 +68,7 @@ impl StoredTimeline {
     /// If the store or this machine fails.
     pub async fn read_last_record(
         &self,
-        store: &dyn Store,
+        store: &Store,
         identities: Option<&Identities>,
     ) -> Result<Option<RecordId>, ReadError> {
         let names = self.objects.iter().map(|it| it.name);

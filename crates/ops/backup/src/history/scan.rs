@@ -6,7 +6,7 @@ use model::Index;
 use uuid::Uuid;
 
 use super::ChangeName;
-use crate::stores::{Store, StoreError, StoredChanges, check_changes_count};
+use crate::stores::{Store, StoreError, StoredChanges};
 
 /// The number of names that S3 and Google Cloud Storage return for a request
 /// (<https://docs.aws.amazon.com/AmazonS3/latest/API/API_ListObjectsV2.html>).
@@ -29,13 +29,13 @@ impl Changes {
     ///
     /// # Errors
     /// If the store can't be listed.
-    pub async fn all(store: &dyn Store) -> Result<Self, StoreError> {
+    pub async fn all(store: &Store) -> Result<Self, StoreError> {
         Ok(Self { objects: store.list_changes().await?, partial: BTreeSet::new() })
     }
 
     /// Lists the first `head` objects, and those of each timeline from its index in `needed` on.
     pub async fn since(
-        store: &dyn Store,
+        store: &Store,
         needed: &BTreeMap<Uuid, Index>,
         head: usize,
     ) -> Result<Self, StoreError> {
@@ -44,7 +44,7 @@ impl Changes {
         let (mut page, mut limit) = (store.list_changes_after(None, head).await?, head);
         loop {
             objects.extend(page.iter().map(|object| (object.name, *object)));
-            check_changes_count(store, objects.len())?;
+            store.check_changes_count(objects.len())?;
             let Some(last) = page.last().filter(|_| page.len() >= limit).map(|it| it.name) else {
                 return Ok(Self { objects: objects.into_values().collect(), partial });
             };
@@ -82,7 +82,7 @@ fn position(timeline: Uuid, after: Index) -> ChangeName {
 ///
 /// It steps back ever further while it finds too few objects, and bisects once it has found too many.
 pub(super) async fn seek(
-    store: &dyn Store,
+    store: &Store,
     timeline: Uuid,
     mut low: Index,
     index: Index,

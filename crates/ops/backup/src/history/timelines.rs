@@ -324,7 +324,7 @@ impl Timelines {
     ///
     /// # Errors
     /// If it can't be listed.
-    pub async fn read(store: &dyn Store) -> Result<Self, StoreError> {
+    pub async fn read(store: &Store) -> Result<Self, StoreError> {
         let metadata = StoreMetadata::read(store, Depth::All).await?;
         Ok(metadata.timelines(&Changes::all(store).await?))
     }
@@ -333,7 +333,7 @@ impl Timelines {
     ///
     /// # Errors
     /// If the store can't be listed.
-    pub async fn read_recent(store: &dyn Store) -> Result<Self, StoreError> {
+    pub async fn read_recent(store: &Store) -> Result<Self, StoreError> {
         let metadata = StoreMetadata::read(store, Depth::Recent).await?;
         Ok(metadata.timelines(&metadata.recent_changes(store).await?))
     }

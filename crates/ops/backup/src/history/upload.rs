@@ -43,7 +43,7 @@ impl ChangeUpload {
     /// # Errors
     /// If the store fails.
     pub async fn begin(
-        store: &dyn Store,
+        store: &Store,
         name: ChangeName,
         recipients: &[Recipient],
     ) -> Result<Self, StoreError> {
@@ -58,7 +58,7 @@ impl ChangeUpload {
     /// # Errors
     /// If the store fails.
     pub async fn put(
-        store: &dyn Store,
+        store: &Store,
         name: ChangeName,
         records: &[u8],
         recipients: &[Recipient],
@@ -116,7 +116,7 @@ impl Written {
     ///
     /// # Errors
     /// If it can't be read, or differs.
-    pub async fn read_back(&self, store: &dyn Store) -> Result<(), StoreError> {
+    pub async fn read_back(&self, store: &Store) -> Result<(), StoreError> {
         let content = store.get_changes(self.name).await?;
         if Checksum::of(&self.name.to_string(), content).await? == self.checksum {
             return Ok(());

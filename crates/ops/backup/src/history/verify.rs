@@ -83,7 +83,7 @@ type Checked = BTreeMap<Kept, Result<(), Flaw>>;
 /// # Errors
 /// If the store or this machine fails, which says nothing about the objects.
 pub async fn verify_all(
-    store: &dyn Store,
+    store: &Store,
     identities: Option<&Identities>,
     mut progress: impl FnMut(u64),
 ) -> Result<StoreCheck, ReadError> {

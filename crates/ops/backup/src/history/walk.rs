@@ -68,7 +68,7 @@ pub(super) fn batch_length<'a>(objects: impl Iterator<Item = &'a StoredChanges>)
 
 /// A position in a timeline.
 pub(super) struct Walk<'a> {
-    store: &'a dyn Store,
+    store: &'a Store,
     timeline: &'a StoredTimeline,
     identities: Option<&'a Identities>,
     /// The objects that have not failed, by name.
@@ -93,7 +93,7 @@ pub(super) struct Walk<'a> {
 impl<'a> Walk<'a> {
     /// Starts above the index `complete`. `last` is the newest record up to it, if that is known.
     pub(super) fn new(
-        store: &'a dyn Store,
+        store: &'a Store,
         timeline: &'a StoredTimeline,
         identities: Option<&'a Identities>,
         (last, complete): (Option<RecordId>, Index),
@@ -336,7 +336,7 @@ impl<'a> Walk<'a> {
 
 /// Downloads objects, up to the first error. That counts only if the walk gets to it.
 async fn fetch(
-    store: &dyn Store,
+    store: &Store,
     batch: &[StoredChanges],
 ) -> Vec<Result<Option<SpooledTempFile>, ReadError>> {
     let names = Vec::from_iter(batch.iter().map(|object| object.name));

@@ -35,7 +35,7 @@ pub struct Newest {
 #[derive(Debug, Clone, Copy)]
 pub struct Reader<'a> {
     /// The stores, in the order of the plan.
-    pub stores: &'a [Box<dyn Store>],
+    pub stores: &'a [Store],
     /// The contents of each.
     pub contents: &'a [&'a Timelines],
     /// The keys for what is encrypted.
@@ -158,7 +158,7 @@ impl Reader<'_> {
 
     async fn take(&self, step: &Step, report: &mut dyn FnMut(Event)) -> Result<Built, BuildError> {
         let (Wish { at, timeline }, timelines) = (&step.wish, self.contents[step.store]);
-        let (store, timeline) = (&*self.stores[step.store], timeline.as_deref());
+        let (store, timeline) = (&self.stores[step.store], timeline.as_deref());
         let source = Source { store, timelines, timeline, identities: self.identities };
         Box::pin(history::build(source, *at, report)).await
     }

@@ -1,6 +1,7 @@
 //! Remembers the notes of a bucket for as long as its listing shows them unchanged.
 //!
 //! Every rotation and audit needs the notes, and reading them again would be most of an idle cluster's requests.
+//! A directory's listing has no versions, so its notes are never cached.
 
 use std::collections::BTreeMap;
 
@@ -10,41 +11,52 @@ use storage::Entry;
 /// The most bytes that are kept.
 const BYTES_MAX: usize = 16 << 20;
 
-/// The documents of the last listing by their keys, with their content once it was read.
+/// A note that the last listing has shown.
+#[derive(Debug, Clone)]
+pub(super) struct CachedNote {
+    /// Its entry in that listing, with its version.
+    pub(super) entry: Entry,
+    /// Its content, once that was read.
+    pub(super) content: Option<Bytes>,
+}
+
+/// The notes of the last listing, by their keys.
 #[derive(Debug, Default)]
-pub(super) struct Cache {
-    documents: BTreeMap<String, (Entry, Option<Bytes>)>,
+pub(super) struct NoteCache {
+    notes: BTreeMap<String, CachedNote>,
     bytes: usize,
 }
 
-impl Cache {
-    /// Forgets what a new listing doesn't have in the same version.
-    pub(super) fn update(&mut self, listed: impl Iterator<Item = Entry>) {
-        let mut known = std::mem::take(self).documents;
-        for version in listed.filter(|it| it.version.is_some()) {
-            let key = version.key.clone();
-            let content = known.remove(&key).filter(|it| it.0 == version).and_then(|it| it.1);
+impl NoteCache {
+    /// Takes a new listing. A note keeps its content only if its entry is unchanged.
+    pub(super) fn update(&mut self, listing: impl Iterator<Item = Entry>) {
+        let mut earlier = std::mem::take(self).notes;
+        for entry in listing.filter(|entry| entry.version.is_some()) {
+            let content = match earlier.remove(&entry.key) {
+                Some(note) if note.entry == entry => note.content,
+                Some(_) | None => None,
+            };
             self.bytes += content.as_ref().map_or(0, Bytes::len);
-            self.documents.insert(key, (version, content));
+            self.notes.insert(entry.key.clone(), CachedNote { entry, content });
         }
     }
 
-    pub(super) fn get(&self, key: &str) -> Option<(Entry, Option<Bytes>)> {
-        self.documents.get(key).cloned()
+    pub(super) fn get(&self, key: &str) -> Option<CachedNote> {
+        self.notes.get(key).cloned()
     }
 
-    /// Keeps what was read, unless another version was listed or written in the meantime.
-    pub(super) fn insert(&mut self, key: &str, version: &Entry, content: &[u8]) {
-        if let Some((listed, kept @ None)) = self.documents.get_mut(key)
-            && listed == version
-            && self.bytes + content.len() <= BYTES_MAX
-        {
+    /// Keeps the content that was read for an entry, unless another version was listed or written during the read.
+    pub(super) fn insert(&mut self, entry: &Entry, content: &[u8]) {
+        let Some(note) = self.notes.get_mut(&entry.key) else { return };
+        let has_room = self.bytes + content.len() <= BYTES_MAX;
+        if note.entry == *entry && note.content.is_none() && has_room {
             self.bytes += content.len();
-            *kept = Some(Bytes::copy_from_slice(content));
+            note.content = Some(Bytes::copy_from_slice(content));
         }
     }
 
+    /// Drops a note that this process has replaced or removed.
     pub(super) fn forget(&mut self, key: &str) {
-        self.documents.remove(key);
+        self.notes.remove(key);
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use backup::location::parse_store;
-use backup::stores::{Azure, StoreSettings, open_with};
+use backup::stores::{Azure, Store, StoreSettings};
 use futures::StreamExt as _;
 use http::StatusCode;
 
@@ -24,7 +24,7 @@ async fn list(
     let mut settings = parse_store(url, &environment).map_err(|error| error.to_string())?;
     let StoreSettings::Azure(azure) = &mut settings else { panic!("{settings:?}") };
     change(azure);
-    let store = open_with(&settings, &environment, timeouts()).map_err(|it| it.to_string())?;
+    let store = Store::open(&settings, &environment, timeouts()).map_err(|it| it.to_string())?;
     store.list().await.map(|it| it.len()).map_err(|error| error.to_string())
 }
 

@@ -5,7 +5,7 @@ use std::fs;
 use std::sync::Arc;
 
 use backup::location::parse_store;
-use backup::stores::{Layout, Store, StoreError};
+use backup::stores::{Store, StoreError};
 use http::StatusCode;
 
 use crate::emulations::{ACCOUNT, Container, KEY_TEXT, azure_server_with};
@@ -15,7 +15,7 @@ use crate::server::{
 use crate::suite::{PART, changes, content, ids, named, read, write};
 
 /// Opens a URL with the keys of the servers, unless the variables have others.
-fn open(url: &str, variables: &[(&str, &str)]) -> Layout {
+fn open(url: &str, variables: &[(&str, &str)]) -> Store {
     let usual = [
         ("AWS_ACCESS_KEY_ID", ID),
         ("AWS_SECRET_ACCESS_KEY", SECRET),
@@ -26,7 +26,7 @@ fn open(url: &str, variables: &[(&str, &str)]) -> Layout {
     let environment = |name: &str| {
         variables.iter().chain(&usual).find(|it| it.0 == name).map(|it| it.1.to_owned())
     };
-    Layout::open(&parse_store(url, &environment).unwrap(), &environment, timeouts()).unwrap()
+    Store::open(&parse_store(url, &environment).unwrap(), &environment, timeouts()).unwrap()
 }
 
 /// The server of a cloud.
@@ -55,7 +55,7 @@ impl Cloud {
         format!("{}://{BUCKET}/{prefix}?endpoint={}&{parameters}", self.scheme, self.server.url)
     }
 
-    fn open(&self, prefix: &str, parameters: &str) -> Layout {
+    fn open(&self, prefix: &str, parameters: &str) -> Store {
         open(&self.url(prefix, parameters), &[("AWS_REGION", REGION)])
     }
 }

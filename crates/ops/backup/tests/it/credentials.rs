@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use backup::stores::{S3, Store, StoreSettings, open_with};
+use backup::stores::{S3, Store, StoreSettings};
 use futures::StreamExt;
 use http::{Extensions, HeaderMap, Method, StatusCode, Uri};
 use locks::Mutex;
@@ -61,7 +61,7 @@ async fn with_sts() -> (S3Server, Sts) {
 }
 
 /// Uses the store and checks that all requests are signed with the temporary credentials.
-async fn uses_temporary_keys(store: &dyn Store, server: &S3Server) {
+async fn uses_temporary_keys(store: &Store, server: &S3Server) {
     write(store, named(1), b"x").await.unwrap();
     write(store, named(2), b"y").await.unwrap();
     assert_eq!(ids(store).await, [1, 2]);
@@ -82,8 +82,8 @@ async fn assumes_a_role_with_keys() {
         sts_endpoint: server.server.url.clone(),
         ..server.settings()
     };
-    let store = open_with(&StoreSettings::S3(settings.clone()), &|_| None, timeouts()).unwrap();
-    uses_temporary_keys(&*store, &server).await;
+    let store = Store::open(&StoreSettings::S3(settings.clone()), &|_| None, timeouts()).unwrap();
+    uses_temporary_keys(&store, &server).await;
     // The credentials were requested once.
     assert_eq!(
         *sts.asked.lock(),
@@ -94,7 +94,7 @@ async fn assumes_a_role_with_keys() {
     );
 
     let wrong = S3 { secret_access_key: "wrong".into(), ..settings };
-    let store = open_with(&StoreSettings::S3(wrong), &|_| None, timeouts()).unwrap();
+    let store = Store::open(&StoreSettings::S3(wrong), &|_| None, timeouts()).unwrap();
     let reason = store.list().await.unwrap_err().to_string();
     assert!(
         reason.contains("the secret access key doesn't match the access key id; check both"),
@@ -118,7 +118,7 @@ async fn assumes_a_role_with_a_web_identity_token() {
             _ => return None,
         })
     };
-    let store = open_with(&StoreSettings::S3(settings), &environment, timeouts()).unwrap();
+    let store = Store::open(&StoreSettings::S3(settings), &environment, timeouts()).unwrap();
     let reason = store.list().await.unwrap_err().to_string();
     assert!(reason.contains("cannot read the token in "), "{reason}");
     std::fs::write(&file, "wrong").unwrap();
@@ -130,7 +130,7 @@ async fn assumes_a_role_with_a_web_identity_token() {
     );
     // The token file is read each time, so a corrected token is used.
     std::fs::write(&file, "to/ken\n").unwrap();
-    uses_temporary_keys(&*store, &server).await;
+    uses_temporary_keys(&store, &server).await;
     let asked = sts.asked.lock();
     assert_eq!(asked.len(), 2);
     assert!(asked[1].starts_with(" Action=AssumeRoleWithWebIdentity&"), "{asked:?}");
@@ -184,10 +184,10 @@ async fn uses_container_credentials() {
         }
     };
     let destination = StoreSettings::S3(without_keys(&server));
-    let store = open_with(&destination, &environment("let me in"), timeouts()).unwrap();
-    uses_temporary_keys(&*store, &server).await;
+    let store = Store::open(&destination, &environment("let me in"), timeouts()).unwrap();
+    uses_temporary_keys(&store, &server).await;
     assert_eq!(metadata.seen().len(), 1);
-    let store = open_with(&destination, &environment("please"), timeouts()).unwrap();
+    let store = Store::open(&destination, &environment("please"), timeouts()).unwrap();
     let reason = store.list().await.unwrap_err().to_string();
     assert!(reason.contains("the container's credentials service returned status 403"), "{reason}");
 }
@@ -197,8 +197,8 @@ async fn uses_instance_credentials() {
     let server = S3Server::start().await;
     let metadata = metadata().await;
     let settings = S3 { iam_endpoint: metadata.url.clone(), ..without_keys(&server) };
-    let store = open_with(&StoreSettings::S3(settings), &|_| None, timeouts()).unwrap();
-    uses_temporary_keys(&*store, &server).await;
+    let store = Store::open(&StoreSettings::S3(settings), &|_| None, timeouts()).unwrap();
+    uses_temporary_keys(&store, &server).await;
     assert_eq!(metadata.seen().len(), 3);
 }
 
@@ -212,8 +212,8 @@ async fn assumes_a_role_with_instance_credentials() {
         iam_endpoint: metadata.url.clone(),
         ..without_keys(&server)
     };
-    let store = open_with(&StoreSettings::S3(settings), &|_| None, timeouts()).unwrap();
-    uses_temporary_keys(&*store, &server).await;
+    let store = Store::open(&StoreSettings::S3(settings), &|_| None, timeouts()).unwrap();
+    uses_temporary_keys(&store, &server).await;
     assert_eq!(sts.asked.lock().len(), 1);
     assert!(sts.asked.lock()[0].starts_with(TEMPORARY_KEYS.0));
 }
@@ -226,7 +226,7 @@ async fn missing_credentials_error_lists_the_sources() {
     }))
     .await;
     let settings = S3 { iam_endpoint: no_credentials.url.clone(), ..without_keys(&server) };
-    let store = open_with(&StoreSettings::S3(settings), &|_| None, timeouts()).unwrap();
+    let store = Store::open(&StoreSettings::S3(settings), &|_| None, timeouts()).unwrap();
     let reason = store.list().await.unwrap_err().to_string();
     assert!(
         reason.contains("no credentials are configured, and this machine provides none"),

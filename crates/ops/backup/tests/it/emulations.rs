@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use backup::stores::{Azure, Gcs, StoreError, StoreSettings, open_with};
+use backup::stores::{Azure, Gcs, Store, StoreError, StoreSettings};
 use bytes::Bytes;
 use futures::StreamExt;
 use http::{Response, StatusCode};
@@ -287,8 +287,8 @@ async fn azure_errors_are_explained() {
     ] {
         let store = open(&StoreSettings::Azure(settings)).unwrap();
         let errors = [
-            write(&*store, named(1), b"x").await.unwrap_err(),
-            write(&*store, named(1), &content(9 << 20)).await.unwrap_err(),
+            write(&store, named(1), b"x").await.unwrap_err(),
+            write(&store, named(1), &content(9 << 20)).await.unwrap_err(),
             store.list().await.unwrap_err(),
         ];
         for reason in errors {
@@ -310,7 +310,7 @@ async fn foreign_blobs_are_not_listed() {
     ];
     let blobs = names.map(|it| (format!("dc1/consul/{it}"), Bytes::new())).into();
     let server = azure_server_with(Container { blobs, ..Container::default() }).await;
-    assert_eq!(ids(&*open(&StoreSettings::Azure(azure_at(&server))).unwrap()).await, [1, 2]);
+    assert_eq!(ids(&open(&StoreSettings::Azure(azure_at(&server))).unwrap()).await, [1, 2]);
 }
 
 #[tokio::test]
@@ -374,7 +374,7 @@ async fn a_service_principal_uses_the_authority_of_its_cloud() {
             tenant_id: "tenant".into(),
             ..azure_at(&server)
         };
-        let store = open_with(&StoreSettings::Azure(settings), &environment, timeouts()).unwrap();
+        let store = Store::open(&StoreSettings::Azure(settings), &environment, timeouts()).unwrap();
         let listed = store.list().await;
         assert_eq!(listed.is_ok(), is_right, "{listed:?}");
     }
@@ -409,9 +409,9 @@ async fn the_machine_identity_is_the_default() {
         service_principal_id: "mine".into(),
         ..azure_at(&server)
     };
-    let store = open_with(&StoreSettings::Azure(settings), &environment, timeouts()).unwrap();
-    assert_eq!(ids(&*store).await, [0; 0]);
-    assert_eq!(ids(&*store).await, [0; 0]);
+    let store = Store::open(&StoreSettings::Azure(settings), &environment, timeouts()).unwrap();
+    assert_eq!(ids(&store).await, [0; 0]);
+    assert_eq!(ids(&store).await, [0; 0]);
     assert_eq!(server.count("GET", "resource=https%3A%2F%2Fstorage.azure.com"), 2);
 }
 
@@ -422,10 +422,10 @@ async fn a_sas_token_reads_a_large_snapshot() {
         (name == "AZURE_STORAGE_SAS_TOKEN").then(|| "sv=2022-11-02&sig=valid".to_owned())
     };
     let settings = Azure { account_key: String::new(), ..azure_at(&server) };
-    let store = open_with(&StoreSettings::Azure(settings), &environment, timeouts()).unwrap();
-    write(&*store, named(1), &content(9 << 20)).await.unwrap();
-    assert!(read(&*store, named(1)).await.unwrap() == content(9 << 20));
-    assert_eq!(ids(&*store).await, [1]);
+    let store = Store::open(&StoreSettings::Azure(settings), &environment, timeouts()).unwrap();
+    write(&store, named(1), &content(9 << 20)).await.unwrap();
+    assert!(read(&store, named(1)).await.unwrap() == content(9 << 20));
+    assert_eq!(ids(&store).await, [1]);
 }
 
 #[tokio::test]
@@ -443,7 +443,7 @@ async fn an_expired_azure_token_is_not_reported_as_a_wrong_key() {
         (name == "AZURE_STORAGE_SAS_TOKEN").then(|| "sv=2022-11-02&se=2001-01-01&sig=x".to_owned())
     };
     let settings = Azure { account_key: String::new(), ..azure_at(&server) };
-    let store = open_with(&StoreSettings::Azure(settings), &environment, timeouts()).unwrap();
+    let store = Store::open(&StoreSettings::Azure(settings), &environment, timeouts()).unwrap();
     let reason = store.list().await.unwrap_err().to_string();
     assert!(
         reason.contains("the SAS token has expired or isn't valid yet; create a new one"),
@@ -485,8 +485,8 @@ async fn google_takes_the_identity_of_another_provider() {
     });
     let environment =
         |name: &str| (name == "GOOGLE_APPLICATION_CREDENTIALS").then(|| file.display().to_string());
-    let store = open_with(&settings, &environment, timeouts()).unwrap();
-    assert_eq!(ids(&*store).await, [0; 0]);
+    let store = Store::open(&settings, &environment, timeouts()).unwrap();
+    assert_eq!(ids(&store).await, [0; 0]);
     assert_eq!(server.count("POST", ""), 1);
 }
 
@@ -510,8 +510,8 @@ async fn google_requests_are_authenticated() {
     });
     let environment =
         |name: &str| (name == "GOOGLE_APPLICATION_CREDENTIALS").then(|| file.display().to_string());
-    let store = open_with(&settings, &environment, timeouts()).unwrap();
-    assert_eq!(ids(&*store).await, [0; 0]);
+    let store = Store::open(&settings, &environment, timeouts()).unwrap();
+    assert_eq!(ids(&store).await, [0; 0]);
     let seen = server.seen().remove(0);
     let token = seen.header("authorization").unwrap();
     let claims = token.strip_prefix("Bearer ").unwrap().split('.').nth(1).unwrap();
@@ -521,10 +521,10 @@ async fn google_requests_are_authenticated() {
 
     let text = format!("\u{feff}{}", include_str!("emulations/account.json"));
     std::fs::write(&file, Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes))).unwrap();
-    assert_eq!(ids(&*open_with(&settings, &environment, timeouts()).unwrap()).await, [0; 0]);
+    assert_eq!(ids(&Store::open(&settings, &environment, timeouts()).unwrap()).await, [0; 0]);
 
     std::fs::write(&file, "{}").unwrap();
-    let opened = open_with(&settings, &environment, timeouts()).map(|_| ());
+    let opened = Store::open(&settings, &environment, timeouts()).map(|_| ());
     assert!(opened.is_err(), "{opened:?}");
 }
 
@@ -637,7 +637,7 @@ async fn azurite_passes_the_suite() {
             endpoint: azurite.url.clone(),
             ..Azure::default()
         };
-        test_case(&*open(&StoreSettings::Azure(settings)).unwrap()).await;
+        test_case(&open(&StoreSettings::Azure(settings)).unwrap()).await;
     }
 }
 
@@ -648,13 +648,13 @@ async fn only_server_errors_inside_an_azure_batch_are_retried() {
             azure_server_with(Container { delete_fault: Some(status), ..Container::default() })
                 .await;
         let store = open(&StoreSettings::Azure(azure_at(&server))).unwrap();
-        write(&*store, named(1), b"x").await.unwrap();
+        write(&store, named(1), b"x").await.unwrap();
         let removed = store.remove(named(1)).await;
         assert_eq!(
             matches!(removed, Err(StoreError::AccessDenied { .. })),
             !is_removed,
             "{removed:?}"
         );
-        assert_eq!(ids(&*store).await.is_empty(), is_removed, "{status}");
+        assert_eq!(ids(&store).await.is_empty(), is_removed, "{status}");
     }
 }

@@ -4,15 +4,15 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use backup::stores::{Store, StoreSettings, Timeouts, open_with};
+use backup::stores::{Store, StoreSettings, Timeouts};
 use futures::TryStreamExt;
 use http::StatusCode;
 
 use crate::server::{Fault, S3Server, SeenRequest, impatient, refusal, short_timeouts, timeouts};
 use crate::suite::{PART, content, ids, named, read, write};
 
-fn open(server: &S3Server, timeouts: Timeouts) -> Box<dyn Store> {
-    open_with(&StoreSettings::S3(server.settings()), &|_| None, timeouts).unwrap()
+fn open(server: &S3Server, timeouts: Timeouts) -> Store {
+    Store::open(&StoreSettings::S3(server.settings()), &|_| None, timeouts).unwrap()
 }
 
 /// Injects a fault into the first matching requests.
@@ -43,7 +43,7 @@ async fn part_2_of_3_fails_and_nothing_is_left() {
     let server = S3Server::start().await;
     let store = open(&server, impatient());
     server.server.fault(first(usize::MAX, refusal(500, "InternalError", "Ask later."), part(2)));
-    let reason = write(&*store, named(1), &content(2 * PART + 5)).await.unwrap_err();
+    let reason = write(&store, named(1), &content(2 * PART + 5)).await.unwrap_err();
     let text = reason.to_string();
     assert!(
         text.starts_with("cannot write dc1/consul/consul-1500000000000000001.snap ("),
@@ -55,7 +55,7 @@ async fn part_2_of_3_fails_and_nothing_is_left() {
     assert_eq!(server.server.count("DELETE", "uploadId"), 1);
     assert_eq!(server.server.count("POST", "uploadId"), 0);
     assert_eq!(server.files(), (Vec::new(), Vec::new()));
-    assert_eq!(ids(&*store).await, [0; 0]);
+    assert_eq!(ids(&store).await, [0; 0]);
 }
 
 #[tokio::test]
@@ -64,25 +64,25 @@ async fn part_2_of_3_fails_twice_and_all_is_there() {
     let store = open(&server, timeouts());
     server.server.fault(first(2, refusal(503, "SlowDown", "Less."), part(2)));
     let whole = content(2 * PART + 5);
-    write(&*store, named(1), &whole).await.unwrap();
+    write(&store, named(1), &whole).await.unwrap();
     assert_eq!(server.server.count("PUT", "partNumber=2"), 3);
-    assert!(read(&*store, named(1)).await.unwrap() == whole);
+    assert!(read(&store, named(1)).await.unwrap() == whole);
 }
 
 #[tokio::test]
 async fn a_hanging_store_times_out() {
     let server = S3Server::start().await;
-    write(&*open(&server, timeouts()), named(1), b"there").await.unwrap();
+    write(&open(&server, timeouts()), named(1), b"there").await.unwrap();
     let store = open(&server, short_timeouts());
     let hang = |matches: fn(&SeenRequest) -> bool| {
         server.server.fault(first(usize::MAX, Fault::Hang, matches))
     };
     hang(|seen| seen.is("PUT", "partNumber=2"));
-    let mut errors = vec![write(&*store, named(2), &content(PART + 1)).await.unwrap_err()];
+    let mut errors = vec![write(&store, named(2), &content(PART + 1)).await.unwrap_err()];
     hang(|seen| seen.method == "PUT" && seen.query.is_empty());
-    errors.push(write(&*store, named(2), b"x").await.unwrap_err());
+    errors.push(write(&store, named(2), b"x").await.unwrap_err());
     hang(|seen| seen.is("POST", "uploads"));
-    errors.push(write(&*store, named(2), &content(2 * PART)).await.unwrap_err());
+    errors.push(write(&store, named(2), &content(2 * PART)).await.unwrap_err());
     hang(|seen| seen.is("GET", "list-type"));
     errors.push(store.list().await.unwrap_err());
     hang(|seen| seen.is("GET", ""));
@@ -99,7 +99,7 @@ async fn a_hanging_store_times_out() {
     let reason = content.try_collect::<Vec<_>>().await.unwrap_err();
     assert!(reason.to_string().contains("sent no data"), "{reason}");
     server.server.fault(|_| None);
-    assert_eq!(ids(&*store).await, [1]);
+    assert_eq!(ids(&store).await, [1]);
 }
 
 #[tokio::test]
@@ -109,17 +109,17 @@ async fn a_lost_response_does_not_lose_the_snapshot() {
     // The upload is completed, but the response is lost.
     server.server.fault(first(1, Fault::Lose, |seen| seen.is("POST", "uploadId")));
     let whole = content(PART);
-    write(&*store, named(1), &whole).await.unwrap();
-    assert!(read(&*store, named(1)).await.unwrap() == whole);
+    write(&store, named(1), &whole).await.unwrap();
+    assert!(read(&store, named(1)).await.unwrap() == whole);
     server.server.fault(first(1, Fault::Lose, |seen| seen.is("PUT", "")));
-    write(&*store, named(2), b"short").await.unwrap();
-    assert_eq!(ids(&*store).await, [1, 2]);
+    write(&store, named(2), b"short").await.unwrap();
+    assert_eq!(ids(&store).await, [1, 2]);
     // If the request itself fails, no snapshot becomes visible.
     server.server.fault(first(usize::MAX, refusal(500, "InternalError", "No."), |seen| {
         seen.is("POST", "uploadId")
     }));
-    write(&*open(&server, impatient()), named(3), &whole).await.unwrap_err();
-    assert_eq!(ids(&*store).await, [1, 2]);
+    write(&open(&server, impatient()), named(3), &whole).await.unwrap_err();
+    assert_eq!(ids(&store).await, [1, 2]);
 }
 
 #[tokio::test]
@@ -127,9 +127,9 @@ async fn an_interrupted_download_is_resumed() {
     let server = S3Server::start().await;
     let store = open(&server, timeouts());
     let whole = content(3 << 20);
-    write(&*store, named(1), &whole).await.unwrap();
+    write(&store, named(1), &whole).await.unwrap();
     server.server.fault(first(2, Fault::Cut(1 << 20), |seen| seen.is("GET", "")));
-    assert!(read(&*store, named(1)).await.unwrap() == whole);
+    assert!(read(&store, named(1)).await.unwrap() == whole);
     let ranges: Vec<Option<String>> = (server.server.seen().iter())
         .filter(|seen| seen.method == "GET")
         .map(|seen| seen.header("range").map(str::to_owned))
@@ -138,25 +138,25 @@ async fn an_interrupted_download_is_resumed() {
     assert!(ranges[0].is_none() && ranges[1..].iter().all(Option::is_some), "{ranges:?}");
     // The time for retries is limited, and a truncated snapshot is an error.
     server.server.fault(first(usize::MAX, Fault::Cut(10), |seen| seen.is("GET", "")));
-    assert!(read(&*open(&server, impatient()), named(1)).await.is_err());
+    assert!(read(&open(&server, impatient()), named(1)).await.is_err());
 }
 
 #[tokio::test]
 async fn a_download_is_resumed_without_ranges_but_never_from_another_object() {
     let server = S3Server::start().await;
     let (store, whole) = (open(&server, timeouts()), content(3 << 20));
-    write(&*store, named(1), &whole).await.unwrap();
+    write(&store, named(1), &whole).await.unwrap();
     let cut = || first(1, Fault::Cut(1 << 20), |seen| seen.is("GET", ""));
     let has_range = |seen: &SeenRequest| seen.header("range").is_some();
     let (mut once, ignored) = (cut(), Fault::Answer(StatusCode::OK, "all of it".to_owned()));
     let mut rest = first(1, ignored, has_range);
     server.server.fault(move |seen| once(seen).or_else(|| rest(seen)));
-    assert!(read(&*store, named(1)).await.unwrap() == whole);
+    assert!(read(&store, named(1)).await.unwrap() == whole);
     assert_eq!(server.server.count("GET", ""), 3);
     let (mut once, mut rest) =
         (cut(), first(1, Fault::WrongHeader("etag", "other".into()), has_range));
     server.server.fault(move |seen| once(seen).or_else(|| rest(seen)));
-    let error = read(&*store, named(1)).await.unwrap_err().to_string();
+    let error = read(&store, named(1)).await.unwrap_err().to_string();
     assert!(error.contains("it was replaced during the download"), "{error}");
 }
 
@@ -183,10 +183,10 @@ async fn each_kind_of_request_is_repeated_after_silence_and_after_refusals() {
         };
         let mut rules = kinds.map(rule);
         server.server.fault(move |seen| rules.iter_mut().find_map(|rule| rule(seen)));
-        write(&*store, named(1), &whole).await.unwrap();
+        write(&store, named(1), &whole).await.unwrap();
         store.write_note(named(1), "{}".into()).await.unwrap();
-        assert_eq!(ids(&*store).await, [1]);
-        assert!(read(&*store, named(1)).await.unwrap() == whole);
+        assert_eq!(ids(&store).await, [1]);
+        assert!(read(&store, named(1)).await.unwrap() == whole);
         store.remove(named(1)).await.unwrap();
         assert_eq!(server.keys(), [""; 0]);
     }
@@ -197,7 +197,7 @@ async fn declared_lengths_are_not_trusted() {
     let server = S3Server::start().await;
     let store =
         open(&server, Timeouts { idle: std::time::Duration::from_secs(5), ..short_timeouts() });
-    write(&*store, named(1), b"0123456789").await.unwrap();
+    write(&store, named(1), b"0123456789").await.unwrap();
     // The announced length is greater than the actual one, and then smaller.
     for length in ["99999999999999", "3"] {
         server.server.fault(first(
@@ -205,7 +205,7 @@ async fn declared_lengths_are_not_trusted() {
             Fault::WrongHeader("content-length", length.into()),
             |seen| seen.is("GET", ""),
         ));
-        let got = read(&*store, named(1)).await;
+        let got = read(&store, named(1)).await;
         assert!(got.as_ref().map_or(true, |got| got.len() == 3), "{length}: {got:?}");
         assert_eq!(got.is_err(), length != "3");
     }
@@ -214,18 +214,18 @@ async fn declared_lengths_are_not_trusted() {
         server.server.fault(first(1, Fault::WrongHeader("content-length", "7".into()), |seen| {
             seen.is("HEAD", "")
         }));
-        let reason = write(&*store, named(2), &content(size)).await.unwrap_err().to_string();
+        let reason = write(&store, named(2), &content(size)).await.unwrap_err().to_string();
         assert!(
             reason.ends_with(&format!("{size} bytes were sent, but the store has 7")),
             "{reason}"
         );
-        assert_eq!(ids(&*store).await, [1]);
+        assert_eq!(ids(&store).await, [1]);
     }
     // The credentials may permit writing but not reading.
     server
         .server
         .fault(first(usize::MAX, refusal(403, "AccessDenied", "No."), |seen| seen.is("HEAD", "")));
-    write(&*store, named(2), b"x").await.unwrap();
+    write(&store, named(2), b"x").await.unwrap();
     // A response that is too large is not read to its end.
     let endless = Fault::Answer(StatusCode::OK, "x".repeat(9 << 20));
     server.server.fault(first(usize::MAX, endless, |seen| seen.is("GET", "list-type")));
@@ -271,14 +271,14 @@ async fn a_note_is_read_again_only_after_it_has_changed() {
 async fn a_listing_resumes_at_the_failed_page() {
     let server = S3Server::start().await;
     let store = open(&server, timeouts());
-    write(&*store, named(1), b"x").await.unwrap();
+    write(&store, named(1), b"x").await.unwrap();
     let all: Vec<u64> = (10_000..11_100).collect();
     store.remove(named(1)).await.unwrap();
     for id in &all {
         let file = server.objects().join(named(*id).to_string());
         std::fs::write(file, b"x").unwrap();
     }
-    assert_eq!(ids(&*store).await, all);
+    assert_eq!(ids(&store).await, all);
     assert_eq!(server.server.count("GET", "list-type"), 4);
 
     // The last page is rejected and then cut off.
@@ -291,7 +291,7 @@ async fn a_listing_resumes_at_the_failed_page() {
         counted.fetch_add(1, Ordering::Relaxed);
         refused(seen).or_else(|| cut(seen))
     });
-    assert_eq!(ids(&*store).await, all);
+    assert_eq!(ids(&store).await, all);
     assert_eq!(pages.load(Ordering::Relaxed), 4 + 5);
 
     // A page that always fails ends the listing.
@@ -337,12 +337,12 @@ async fn store_errors_include_a_remedy() {
     ] {
         server.server.fault(first(usize::MAX, fault, |seen| seen.method != "DELETE"));
         for size in [1, PART] {
-            let reason = write(&*store, named(1), &content(size)).await.unwrap_err();
+            let reason = write(&store, named(1), &content(size)).await.unwrap_err();
             assert!(reason.to_string().ends_with(expected), "{reason}");
         }
     }
     server.server.fault(|_| None);
-    assert_eq!(ids(&*store).await, [0; 0]);
+    assert_eq!(ids(&store).await, [0; 0]);
 
     // Status 404 for a listing doesn't say that any object is missing.
     server.server.fault(first(usize::MAX, refusal(404, "", ""), |_| true));
@@ -354,7 +354,7 @@ async fn store_errors_include_a_remedy() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     settings.endpoint = format!("http://{}", listener.local_addr().unwrap());
     drop(listener);
-    let store = open_with(&StoreSettings::S3(settings), &|_| None, short_timeouts()).unwrap();
+    let store = Store::open(&StoreSettings::S3(settings), &|_| None, short_timeouts()).unwrap();
     let reason = store.list().await.unwrap_err().to_string();
     assert!(reason.contains("onnection refused"), "{reason}");
 }
@@ -369,9 +369,9 @@ async fn an_upload_after_one_that_was_interrupted_goes_well() {
     drop(upload);
     drop(store);
     let store = open(&server, timeouts());
-    assert_eq!(ids(&*store).await, [0; 0]);
+    assert_eq!(ids(&store).await, [0; 0]);
     let whole = content(PART + 1);
-    write(&*store, named(2), &whole).await.unwrap();
-    assert!(read(&*store, named(2)).await.unwrap() == whole);
-    assert_eq!(ids(&*store).await, [2]);
+    write(&store, named(2), &whole).await.unwrap();
+    assert!(read(&store, named(2)).await.unwrap() == whole);
+    assert_eq!(ids(&store).await, [2]);
 }

@@ -1,6 +1,6 @@
 //! The test suite for a local directory and S3, and tests that are specific to S3.
 
-use backup::stores::{Layout, S3, StoreError, StoreSettings};
+use backup::stores::{S3, Store, StoreError, StoreSettings};
 
 use crate::server::{S3Server, open};
 use crate::suite::{Fixture, content, ids, named, read, write};
@@ -8,7 +8,7 @@ use crate::suite::{Fixture, content, ids, named, read, write};
 store_suite!(folder, async {
     let folder = tempfile::tempdir().unwrap();
     Fixture {
-        store: Box::new(Layout::local(&folder.path().join("made/when/needed"))),
+        store: Store::local(&folder.path().join("made/when/needed")),
         resources: Box::new(folder),
     }
 });
@@ -22,7 +22,7 @@ store_suite!(amazon, async {
 async fn foreign_objects_are_not_listed() {
     let server = S3Server::start().await;
     let store = server.open();
-    write(&*store, named(5), b"x").await.unwrap();
+    write(&store, named(5), b"x").await.unwrap();
     let folder = server.objects();
     std::fs::create_dir_all(folder.join("deeper")).unwrap();
     for stray in [
@@ -38,7 +38,7 @@ async fn foreign_objects_are_not_listed() {
     ] {
         std::fs::write(folder.join(stray), b"x").unwrap();
     }
-    assert_eq!(ids(&*store).await, [5]);
+    assert_eq!(ids(&store).await, [5]);
 }
 
 #[tokio::test]
@@ -49,10 +49,10 @@ async fn a_static_name_is_reused() {
         ..server.settings()
     }))
     .unwrap();
-    write(&*store, named(1), b"first").await.unwrap();
-    write(&*store, named(2), &content(9 << 20)).await.unwrap();
+    write(&store, named(1), b"first").await.unwrap();
+    write(&store, named(2), &content(9 << 20)).await.unwrap();
     store.write_note(named(2), "{}".into()).await.unwrap();
-    assert_eq!(read(&*store, named(7)).await.unwrap(), content(9 << 20));
+    assert_eq!(read(&store, named(7)).await.unwrap(), content(9 << 20));
     assert_eq!(store.list().await.unwrap(), []);
     let (objects, _) = server.files();
     assert_eq!(objects, ["latest.snap", "latest.snap.json"]);
@@ -71,8 +71,8 @@ async fn server_side_encryption_follows_the_settings() {
             ..server.settings()
         }))
         .unwrap();
-        write(&*store, named(1), b"short").await.unwrap();
-        write(&*store, named(2), &content(if key.is_empty() { 1 } else { 8 << 20 })).await.unwrap();
+        write(&store, named(1), b"short").await.unwrap();
+        write(&store, named(2), &content(if key.is_empty() { 1 } else { 8 << 20 })).await.unwrap();
         let asked: Vec<(String, Option<String>)> = (server.server.seen().iter())
             .filter(|seen| seen.begins_object())
             .map(|seen| {
@@ -106,8 +106,8 @@ async fn wrong_credentials_or_bucket_locations_are_rejected() {
         ),
     ] {
         let store = open(&StoreSettings::S3(settings)).unwrap();
-        let short = write(&*store, named(1), b"x").await.unwrap_err();
-        let long = write(&*store, named(1), &content(9 << 20)).await.unwrap_err();
+        let short = write(&store, named(1), b"x").await.unwrap_err();
+        let long = write(&store, named(1), &content(9 << 20)).await.unwrap_err();
         let listed = store.list().await.unwrap_err();
         let noted = store.write_note(named(1), "{}".into()).await.unwrap_err();
         for why in [short, long, listed, noted] {

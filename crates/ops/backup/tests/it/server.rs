@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use backup::stores::{S3, Store, StoreError, StoreSettings, Timeouts, open_with};
+use backup::stores::{S3, Store, StoreError, StoreSettings, Timeouts};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt};
@@ -333,7 +333,7 @@ impl S3Server {
         }
     }
 
-    pub(crate) fn open(&self) -> Box<dyn Store> {
+    pub(crate) fn open(&self) -> Store {
         open(&StoreSettings::S3(self.settings())).unwrap()
     }
 
@@ -380,6 +380,6 @@ pub(crate) fn short_timeouts() -> Timeouts {
     Timeouts { idle: Duration::from_millis(500), retry_period: Duration::ZERO, ..timeouts() }
 }
 
-pub(crate) fn open(destination: &StoreSettings) -> Result<Box<dyn Store>, StoreError> {
-    open_with(destination, &|_| None, timeouts())
+pub(crate) fn open(destination: &StoreSettings) -> Result<Store, StoreError> {
+    Store::open(destination, &|_| None, timeouts())
 }

@@ -25,16 +25,16 @@ async fn botocore_signs_each_kind_of_request_alike() {
     };
     let store = open(&StoreSettings::S3(settings.clone())).unwrap();
     for (id, size) in [(1, 0), (2, 100_000), (3, 9 << 20)] {
-        write(&*store, named(id), &content(size)).await.unwrap();
+        write(&store, named(id), &content(size)).await.unwrap();
     }
     let mut aborted = store.begin_upload(named(4)).await.unwrap();
     aborted.write(content(8 << 20)).await.unwrap();
     aborted.abort().await;
     let mut cut = Some(Fault::Cut(1 << 20));
     server.server.fault(move |_| cut.take());
-    read(&*store, named(3)).await.unwrap();
+    read(&store, named(3)).await.unwrap();
     store.remove(named(1)).await.unwrap();
-    assert_eq!(ids(&*store).await, [2, 3]);
+    assert_eq!(ids(&store).await, [2, 3]);
 
     let seen = server.server.seen();
     let kind = |it: &SeenRequest| {

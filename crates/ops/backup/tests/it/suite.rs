@@ -9,7 +9,7 @@ use futures::stream::{self, StreamExt, TryStreamExt};
 
 /// A store to test, and the resources that must outlive it.
 pub(crate) struct Fixture {
-    pub(crate) store: Box<dyn Store>,
+    pub(crate) store: Store,
     pub(crate) resources: Box<dyn std::any::Any>,
 }
 
@@ -53,7 +53,7 @@ macro_rules! store_tests {
             #[tokio::test]
             async fn $test_case() {
                 let fixture: crate::suite::Fixture = $new.await;
-                crate::suite::$test_case(&*fixture.store).await;
+                crate::suite::$test_case(&fixture.store).await;
                 drop(fixture.resources);
             }
         )*
@@ -61,7 +61,7 @@ macro_rules! store_tests {
 }
 
 /// A test of the suite; it requires an empty store.
-pub(crate) type TestCase = for<'a> fn(&'a dyn Store) -> BoxFuture<'a, ()>;
+pub(crate) type TestCase = for<'a> fn(&'a Store) -> BoxFuture<'a, ()>;
 
 macro_rules! listed {
     (; $($test_case:ident)*) => {
@@ -86,7 +86,7 @@ pub(crate) fn content(size: usize) -> Bytes {
     Bytes::from(pattern.repeat(size / pattern.len() + 1)).slice(..size)
 }
 
-pub(crate) async fn write(store: &dyn Store, name: Name, content: &[u8]) -> Result<(), StoreError> {
+pub(crate) async fn write(store: &Store, name: Name, content: &[u8]) -> Result<(), StoreError> {
     let mut upload = store.begin_upload(name).await?;
     for piece in content.chunks(1_000_003) {
         if let Err(error) = upload.write(Bytes::copy_from_slice(piece)).await {
@@ -97,18 +97,18 @@ pub(crate) async fn write(store: &dyn Store, name: Name, content: &[u8]) -> Resu
     upload.publish().await
 }
 
-pub(crate) async fn read(store: &dyn Store, name: Name) -> std::io::Result<Bytes> {
+pub(crate) async fn read(store: &Store, name: Name) -> std::io::Result<Bytes> {
     let content = store.get(name).await.map_err(std::io::Error::other)?;
     let pieces: Vec<Bytes> = content.try_collect().await?;
     Ok(pieces.concat().into())
 }
 
-pub(crate) async fn ids(store: &dyn Store) -> Vec<u64> {
+pub(crate) async fn ids(store: &Store) -> Vec<u64> {
     let listed = store.list().await.unwrap();
     listed.iter().map(|stored| stored.name.id - FIRST_ID).collect()
 }
 
-pub(crate) async fn a_new_store_is_empty(store: &dyn Store) {
+pub(crate) async fn a_new_store_is_empty(store: &Store) {
     assert_eq!(store.list().await.unwrap(), []);
     let got = store.get(named(1)).await.map(|_| ());
     std::assert_matches!(got, Err(StoreError::NotFound(_)));
@@ -117,7 +117,7 @@ pub(crate) async fn a_new_store_is_empty(store: &dyn Store) {
     assert_ne!(store.describe().name(), "");
 }
 
-pub(crate) async fn snapshots_round_trip(store: &dyn Store) {
+pub(crate) async fn snapshots_round_trip(store: &Store) {
     // No bytes, less than a part, a whole part, and more parts than are sent at once.
     for (id, size) in [(4, 0), (3, 10), (1, PART), (2, 2 * PART + 1)] {
         write(store, named(id), &content(size)).await.unwrap();
@@ -134,7 +134,7 @@ pub(crate) async fn snapshots_round_trip(store: &dyn Store) {
     assert_eq!(ids(store).await, [1, 2, 3, 3, 4]);
 }
 
-pub(crate) async fn nothing_is_shown_before_it_is_published(store: &dyn Store) {
+pub(crate) async fn nothing_is_shown_before_it_is_published(store: &Store) {
     for size in [10, 2 * PART + 10] {
         let mut upload = store.begin_upload(named(1)).await.unwrap();
         upload.write(content(size)).await.unwrap();
@@ -149,7 +149,7 @@ pub(crate) async fn nothing_is_shown_before_it_is_published(store: &dyn Store) {
     }
 }
 
-pub(crate) async fn an_aborted_upload_leaves_nothing(store: &dyn Store) {
+pub(crate) async fn an_aborted_upload_leaves_nothing(store: &Store) {
     for size in [10, 2 * PART + 10] {
         let mut upload = store.begin_upload(named(1)).await.unwrap();
         upload.write(content(size)).await.unwrap();
@@ -165,7 +165,7 @@ pub(crate) async fn an_aborted_upload_leaves_nothing(store: &dyn Store) {
     assert_eq!(read(store, named(1)).await.unwrap(), &b"now"[..]);
 }
 
-pub(crate) async fn concurrent_uploads_are_independent(store: &dyn Store) {
+pub(crate) async fn concurrent_uploads_are_independent(store: &Store) {
     let written = (1..=2).map(|id| async move {
         let size = PART + usize::try_from(id).unwrap();
         write(store, named(id), &content(size)).await.unwrap();
@@ -177,7 +177,7 @@ pub(crate) async fn concurrent_uploads_are_independent(store: &dyn Store) {
     }
 }
 
-pub(crate) async fn notes_are_stored_next_to_snapshots(store: &dyn Store) {
+pub(crate) async fn notes_are_stored_next_to_snapshots(store: &Store) {
     for id in 1..=3 {
         write(store, named(id), b"x").await.unwrap();
     }
@@ -199,7 +199,7 @@ pub(crate) async fn notes_are_stored_next_to_snapshots(store: &dyn Store) {
     assert_eq!(ids(store).await, [1, 3]);
 }
 
-pub(crate) async fn a_removed_snapshot_is_gone(store: &dyn Store) {
+pub(crate) async fn a_removed_snapshot_is_gone(store: &Store) {
     for id in 1..=3 {
         write(store, named(id), b"x").await.unwrap();
     }
@@ -210,7 +210,7 @@ pub(crate) async fn a_removed_snapshot_is_gone(store: &dyn Store) {
     std::assert_matches!(got, Err(StoreError::NotFound(_)));
 }
 
-pub(crate) async fn a_thousand_and_more_are_listed_and_rotated(store: &dyn Store) {
+pub(crate) async fn a_thousand_and_more_are_listed_and_rotated(store: &Store) {
     let all: Vec<u64> = (1_479_503_772_000_000_000..).take(1_050).collect();
     stream::iter(&all)
         .for_each_concurrent(16, |id| async move {
@@ -231,11 +231,11 @@ pub(crate) fn changes(timeline: u128, after: u64) -> ChangeName {
     ChangeName::new(timeline, after, after + 1)
 }
 
-async fn change_names(store: &dyn Store) -> Vec<ChangeName> {
+async fn change_names(store: &Store) -> Vec<ChangeName> {
     store.list_changes().await.unwrap().iter().map(|stored| stored.name).collect()
 }
 
-pub(crate) async fn changes_are_kept_apart_from_snapshots(store: &dyn Store) {
+pub(crate) async fn changes_are_kept_apart_from_snapshots(store: &Store) {
     let (small, large) = (changes(1, 9), changes(u128::MAX, 0));
     assert_eq!(change_names(store).await, []);
     write(store, named(1), b"x").await.unwrap();
@@ -261,7 +261,7 @@ pub(crate) async fn changes_are_kept_apart_from_snapshots(store: &dyn Store) {
     assert_eq!((ids(store).await, change_names(store).await), (vec![1], vec![large]));
 }
 
-pub(crate) async fn changes_are_listed_across_pages(store: &dyn Store) {
+pub(crate) async fn changes_are_listed_across_pages(store: &Store) {
     let all: Vec<_> = (0..1_050).map(|after| changes(u128::from(after / 700), after)).collect();
     stream::iter(&all)
         .for_each_concurrent(16, |name| async move {
@@ -276,7 +276,7 @@ pub(crate) async fn changes_are_listed_across_pages(store: &dyn Store) {
     }
 }
 
-pub(crate) async fn the_newest_owner_record_is_found(store: &dyn Store) {
+pub(crate) async fn the_newest_owner_record_is_found(store: &Store) {
     assert_eq!(store.inventory().await.unwrap().record, None);
     let [old, new] = [(9, u64::MAX), (10, 0)].map(|(number, random)| RecordName { number, random });
     store.append_record(new, "new".into()).await.unwrap();

@@ -34,8 +34,8 @@ async fn retries_the_same_errors_as_aws_tools() {
             let whole = content(size);
             let refused = refusal(status, code, "Once.");
             server.server.fault(once(refused, is_upload));
-            write(&*store, named(id), &whole).await.unwrap();
-            assert!(read(&*store, named(id)).await.unwrap() == whole, "{code}");
+            write(&store, named(id), &whole).await.unwrap();
+            assert!(read(&store, named(id)).await.unwrap() == whole, "{code}");
         }
     }
 }
@@ -50,12 +50,12 @@ async fn multipart_completion_may_fail_despite_status_200() {
     };
     let joins = |seen: &SeenRequest| seen.is("POST", "uploadId");
     server.server.fault(once(failed("InternalError"), joins));
-    write(&*store, named(1), &content(PART + 1)).await.unwrap();
+    write(&store, named(1), &content(PART + 1)).await.unwrap();
     server.server.fault(once(failed("InvalidPart"), joins));
-    let reason = write(&*store, named(2), &content(PART + 1)).await;
+    let reason = write(&store, named(2), &content(PART + 1)).await;
     let reason = reason.unwrap_err().to_string();
     assert!(reason.ends_with("InvalidPart: We tried."), "{reason}");
-    assert_eq!(ids(&*store).await, [1]);
+    assert_eq!(ids(&store).await, [1]);
 }
 
 #[tokio::test]
@@ -75,10 +75,10 @@ async fn multipart_completion_may_take_ten_minutes() {
         release.notify_one();
     });
     let whole = content(PART + 1);
-    write(&*store, named(1), &whole).await.unwrap();
+    write(&store, named(1), &whole).await.unwrap();
     assert_eq!(server.server.count("POST", "uploadId"), 1);
     assert_eq!(server.server.count("DELETE", "uploadId"), 0);
-    assert!(read(&*store, named(1)).await.unwrap() == whole);
+    assert!(read(&store, named(1)).await.unwrap() == whole);
 }
 
 #[tokio::test]
@@ -101,7 +101,7 @@ async fn a_long_list_of_parts_has_a_length() {
             _ => None,
         }
     });
-    write(&*store, named(1), &content(PART + 1)).await.unwrap();
+    write(&store, named(1), &content(PART + 1)).await.unwrap();
     let seen = server.server.seen();
     let list = seen.iter().find(|seen| seen.is("POST", "uploadId")).unwrap();
     let length: usize = list.header("content-length").unwrap().parse().unwrap();
@@ -116,25 +116,25 @@ async fn an_object_that_is_overwritten_is_known_when_the_answer_is_lost() {
         ..server.settings()
     }))
     .unwrap();
-    write(&*store, named(1), &content(PART + 7)).await.unwrap();
+    write(&store, named(1), &content(PART + 7)).await.unwrap();
     let mut other = content(PART + 7).to_vec();
     other[0] ^= 1;
     server.server.fault(once(Fault::Lose, |seen| seen.is("POST", "uploadId")));
-    write(&*store, named(2), &other).await.unwrap();
-    assert!(read(&*store, named(2)).await.unwrap() == other);
+    write(&store, named(2), &other).await.unwrap();
+    assert!(read(&store, named(2)).await.unwrap() == other);
     // The previous object with the same size doesn't count as a successful upload.
     server.server.fault(|seen| {
         let refused = refusal(400, "InvalidRequest", "No.");
         seen.is("POST", "uploadId").then_some(refused)
     });
-    write(&*store, named(3), &content(PART + 7)).await.unwrap_err();
+    write(&store, named(3), &content(PART + 7)).await.unwrap_err();
 }
 
 #[tokio::test]
 async fn an_undeletable_snapshot_keeps_its_note() {
     let server = S3Server::start().await;
     let store = server.open();
-    write(&*store, named(1), b"held").await.unwrap();
+    write(&store, named(1), b"held").await.unwrap();
     store.write_note(named(1), "{}".into()).await.unwrap();
     server.server.fault(|seen| {
         let is_snapshot = seen.method == "DELETE" && seen.path.ends_with(".snap");

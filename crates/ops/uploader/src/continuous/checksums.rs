@@ -7,7 +7,7 @@ use super::Backup;
 use crate::take::{STORE_TIMEOUT, within};
 use backup::Checksum;
 use backup::history::ChangeName;
-use backup::stores::{ChecksumList, Layout, StoreError};
+use backup::stores::{ChecksumList, Store, StoreError};
 
 /// The most checksums that wait for their list: those of five hours, at one upload in 2 s.
 const WAITING_MAX: usize = 9_000;
@@ -30,11 +30,13 @@ pub(super) fn remember(backup: &Backup<'_>, position: usize, name: ChangeName, c
 pub(super) async fn flush(backup: &Backup<'_>, position: usize) {
     let store = &backup.settings.destinations[position].store;
     let waiting = backup.progress.get(|state| state.destinations[position].checksums.clone());
-    let Some(layout) = store.layout().filter(|_| !waiting.is_empty()) else { return };
+    if waiting.is_empty() {
+        return;
+    }
     let kept = outermost(waiting.keys().copied());
     let entries = Vec::from_iter(kept.into_iter().map(|name| (name, waiting[&name].clone())));
     let list = ChecksumList(backup.rng.instance_id());
-    match within(STORE_TIMEOUT, layout.write_checksums(list, &entries)).await {
+    match within(STORE_TIMEOUT, store.write_checksums(list, &entries)).await {
         Ok(()) => backup.progress.update(|state| {
             state.destinations[position]
                 .checksums
@@ -60,13 +62,13 @@ pub(super) fn outermost(names: impl Iterator<Item = ChangeName>) -> BTreeSet<Cha
 
 /// Reads the checksums of the wanted objects. Also returns the lists that have none of them.
 pub(super) async fn read(
-    layout: &Layout,
+    store: &Store,
     lists: impl IntoIterator<Item = ChecksumList>,
     wanted: &BTreeSet<ChangeName>,
 ) -> Result<(Recorded, Vec<ChecksumList>), StoreError> {
     let (mut recorded, mut unused) = (Recorded::new(), Vec::new());
     for list in lists {
-        let mut entries = match within(STORE_TIMEOUT, layout.read_checksums(list)).await {
+        let mut entries = match within(STORE_TIMEOUT, store.read_checksums(list)).await {
             Ok(entries) => entries,
             Err(error @ (StoreError::Unavailable { .. } | StoreError::Vanished { .. })) => {
                 return Err(error);

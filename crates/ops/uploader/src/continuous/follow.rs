@@ -40,7 +40,7 @@ pub(super) struct Follower<'a, 's> {
     pub(super) backup: &'a Backup<'a>,
     /// The position of the destination in the settings.
     pub(super) position: usize,
-    pub(super) store: &'a dyn Store,
+    pub(super) store: &'a Store,
     stop: StopSignal<'s>,
     /// The newest record that the destination was seen or reported to have.
     pub(super) stored: Option<Cursor>,
@@ -364,11 +364,7 @@ impl<'a, 's> Follower<'a, 's> {
 
 impl Backup<'_> {
     /// Starts a timeline, since a store has records of the current one that the cluster lacks. `at` is the last of them.
-    pub(super) async fn leave_timeline(
-        &self,
-        store: &dyn Store,
-        at: Cursor,
-    ) -> Result<(), ReadError> {
+    pub(super) async fn leave_timeline(&self, store: &Store, at: Cursor) -> Result<(), ReadError> {
         let _only = self.diverging.lock().await;
         match self.source.status(Consistency::Consistent).await {
             Ok((current, _)) if current.id == at.timeline => {}

@@ -172,7 +172,7 @@ impl SharedProgress {
     }
 
     /// Replaces the alarms of a destination, and logs the new ones.
-    pub(crate) fn set_alarms(&self, position: usize, store: &dyn Store, alarms: Vec<String>) {
+    pub(crate) fn set_alarms(&self, position: usize, store: &Store, alarms: Vec<String>) {
         let before = self.update(|state| {
             std::mem::replace(&mut state.destinations[position].alarms, alarms.clone())
         });

@@ -16,7 +16,7 @@ use super::progress::State;
 use super::{Backup, checksums};
 use crate::take::{LONG_STORE_TIMEOUT, STORE_TIMEOUT, within};
 use crate::{Clock, Destination};
-use backup::stores::{ChecksumList, Kept, Layout, Store as _, StoreError};
+use backup::stores::{ChecksumList, Kept, Store, StoreError};
 use backup::{Checksum, Listed, Name, NoteState};
 
 /// The number of days in which every object is read: those of the shortest month.
@@ -93,8 +93,8 @@ fn share_of(object: Kept) -> usize {
 /// Runs until the future is dropped.
 pub(super) async fn run(backup: &Backup<'_>, position: usize, clock: &Clock) -> ! {
     let place = &backup.settings.destinations[position];
-    let Some(layout) = place.store.layout() else { std::future::pending::<!>().await };
-    let mut reader = Rereader { backup, position, place, layout, unused: BTreeSet::new() };
+    let store = &*place.store;
+    let mut reader = Rereader { backup, position, place, store, unused: BTreeSet::new() };
     let (mut done, mut retry_at, mut base) = (None, Instant::now(), None);
     sleep(START_DELAY).await;
     loop {
@@ -134,7 +134,7 @@ struct Rereader<'a> {
     backup: &'a Backup<'a>,
     position: usize,
     place: &'a Destination,
-    layout: &'a Layout,
+    store: &'a Store,
     /// The lists that are of no use, and that the store doesn't remove.
     unused: BTreeSet<ChecksumList>,
 }
@@ -142,14 +142,14 @@ struct Rereader<'a> {
 impl Rereader<'_> {
     /// Reads the shares of the days since the last one that is done.
     async fn catch_up(&mut self, now: u64) -> Result<(), StoreError> {
-        let (layout, today) = (self.layout, now / DAY_NS);
-        let (lists, mut days) = within(LONG_STORE_TIMEOUT, layout.list_checksums()).await?;
+        let (store, today) = (self.store, now / DAY_NS);
+        let (lists, mut days) = within(LONG_STORE_TIMEOUT, store.list_checksums()).await?;
         // Later ones are from a clock that was ahead.
         days.retain(|day| *day <= today);
         let (last, mut progress) = match days.last() {
             Some(&day) => (day, self.progress_of(day).await?),
             None => {
-                let stored = within(LONG_STORE_TIMEOUT, layout.list()).await?;
+                let stored = within(LONG_STORE_TIMEOUT, store.list()).await?;
                 (stored.first().map_or(today, |it| it.name.id / DAY_NS), Progress::default())
             }
         };
@@ -158,9 +158,9 @@ impl Rereader<'_> {
             self.read_shares(lists, &due, &mut progress).await?;
             progress.time_millis = now / 1_000_000;
             let text = serde_json::to_vec(&progress).expect("numbers are always JSON");
-            within(STORE_TIMEOUT, layout.write_progress(today, text.into())).await?;
+            within(STORE_TIMEOUT, store.write_progress(today, text.into())).await?;
             for day in days.into_iter().rev() {
-                if within(STORE_TIMEOUT, layout.remove_progress(day)).await.is_err() {
+                if within(STORE_TIMEOUT, store.remove_progress(day)).await.is_err() {
                     break;
                 }
             }
@@ -171,7 +171,7 @@ impl Rereader<'_> {
 
     /// Only the counts are lost with a record that can't be read.
     async fn progress_of(&self, day: u64) -> Result<Progress, StoreError> {
-        match within(STORE_TIMEOUT, self.layout.read_progress(day)).await {
+        match within(STORE_TIMEOUT, self.store.read_progress(day)).await {
             Err(error @ StoreError::Unavailable { .. }) => Err(error),
             text => {
                 Ok(text.ok().and_then(|it| serde_json::from_slice(&it).ok()).unwrap_or_default())
@@ -206,19 +206,19 @@ impl Rereader<'_> {
 
     /// Lists the objects with their checksums, and removes the lists whose objects are gone.
     async fn items(&mut self, mut lists: Vec<ChecksumList>) -> Result<Vec<Item>, StoreError> {
-        let layout = self.layout;
+        let store = self.store;
         let listed = async {
-            Ok((Listed::read_all(layout, layout.list().await?).await, layout.list_changes().await?))
+            Ok((Listed::read_all(store, store.list().await?).await, store.list_changes().await?))
         };
         let (snapshots, mut changes) = within(LONG_STORE_TIMEOUT, listed).await?;
         let kept = checksums::outermost(changes.iter().map(|it| it.name));
         changes.retain(|it| kept.contains(&it.name));
         self.unused = lists.extract_if(.., |it| self.unused.contains(it)).collect();
-        let (mut recorded, unused) = checksums::read(layout, lists, &kept).await?;
+        let (mut recorded, unused) = checksums::read(store, lists, &kept).await?;
         let mut may_remove = true;
         for list in unused {
             may_remove =
-                may_remove && within(STORE_TIMEOUT, layout.remove_checksums(list)).await.is_ok();
+                may_remove && within(STORE_TIMEOUT, store.remove_checksums(list)).await.is_ok();
             self.unused.extend((!may_remove).then_some(list));
         }
         let snapshots = snapshots.into_iter().map(|Listed { stored, note, .. }| {
@@ -273,7 +273,7 @@ impl Rereader<'_> {
 
     async fn compare(&self, item: &Item) -> Result<Finding, StoreError> {
         let read = async {
-            Checksum::of(&item.object.to_string(), self.layout.open_kept(item.object).await?).await
+            Checksum::of(&item.object.to_string(), self.store.open_kept(item.object).await?).await
         };
         match within(transfer_timeout(item), read).await {
             Ok(found) if item.uploads.iter().any(|it| it.sha256 == found.sha256) => {
@@ -302,8 +302,10 @@ impl Rereader<'_> {
         for (position, other) in settings.destinations.iter().enumerate() {
             let is_alike = position != self.position
                 && other.recipients(settings) == self.place.recipients(settings);
-            let Some(source) = other.store.layout().filter(|_| is_alike) else { continue };
-            match within(transfer_timeout(item), self.copy(item, source)).await {
+            if !is_alike {
+                continue;
+            }
+            match within(transfer_timeout(item), self.copy(item, &other.store)).await {
                 Ok(true) => return Some(other),
                 Ok(false) | Err(StoreError::NotFound(_)) => {}
                 Err(error) => tracing::warn!(
@@ -317,7 +319,7 @@ impl Rereader<'_> {
     }
 
     /// All stores get the same bytes of a snapshot, but each has its own encryption of the changes.
-    async fn copy(&self, item: &Item, source: &Layout) -> Result<bool, StoreError> {
+    async fn copy(&self, item: &Item, source: &Store) -> Result<bool, StoreError> {
         let mut hashes = Vec::from_iter(item.uploads.iter().map(|it| it.sha256.clone()));
         if let Kept::Changes(name) = item.object {
             let (recorded, _) =
@@ -325,7 +327,7 @@ impl Rereader<'_> {
             hashes.extend(recorded.into_values().flatten().map(|it| it.sha256));
         }
         let copied =
-            self.layout.repair(item.object, source.open_kept(item.object).await?, &hashes).await?;
+            self.store.repair(item.object, source.open_kept(item.object).await?, &hashes).await?;
         let Some(checksum) = copied else { return Ok(false) };
         if let Kept::Changes(name) = item.object {
             checksums::remember(self.backup, self.position, name, checksum);
@@ -336,10 +338,10 @@ impl Rereader<'_> {
 
     /// Says in the note of a snapshot whether it is damaged. Lists, restores and rotation then don't count on it.
     async fn mark(&self, name: Name, is_damaged: bool) -> Result<(), StoreError> {
-        match NoteState::read(self.layout, name).await {
+        match NoteState::read(self.store, name).await {
             NoteState::Present(mut note) => {
                 note.failure = is_damaged.then(|| DAMAGED.to_owned());
-                self.layout.write_note(name, note.encode().into()).await
+                self.store.write_note(name, note.encode().into()).await
             }
             NoteState::Unreadable(error) => Err(error),
             NoteState::Missing | NoteState::Invalid(_) => Ok(()),

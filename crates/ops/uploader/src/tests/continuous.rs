@@ -76,7 +76,7 @@ impl MemoryStore {
     /// Returns the number of changes in each object.
     fn counts(&self) -> Vec<usize> {
         let count = |name| {
-            let content = self.changes_content(name);
+            let content = self.content(name);
             let mut reader = ChangeReader::new(name, &content[..], None).unwrap();
             let blocks = std::iter::from_fn(|| reader.next_block().unwrap());
             blocks.map(|block| state::history::decode(&block).count()).sum()

@@ -164,10 +164,7 @@ async fn nothing_is_removed_behind_a_note_that_cannot_be_read() {
     store.fail(Fault::NoteRead);
     save(&fixture, &settings(&[&store]), 5).await;
     assert_eq!(store.removed(), []);
-    assert_eq!(
-        fixture.log.count("WARN Cannot remove old snapshots: shelf: cannot read the note"),
-        4
-    );
+    assert_eq!(fixture.log.count("WARN Cannot remove old snapshots: shelf: cannot read"), 4);
     store.heal();
     save(&fixture, &settings(&[&store]), 1).await;
     assert_eq!(store.names().len(), 3);

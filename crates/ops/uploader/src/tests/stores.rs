@@ -5,11 +5,9 @@ use std::collections::BTreeMap;
 use model::history::Origin;
 use uuid::Uuid;
 
-use super::counted::Counted;
 use super::journal::Journal;
 use super::*;
 use backup::history::{At, BuildError, ChangeName, Changes, PAGE, Timelines};
-use backup::stores::{Layout, Timeouts};
 use backup::{Branch, Conflict, Depth, Encryption, StoreMetadata};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -290,7 +288,7 @@ async fn the_keys_of_the_cluster_outrank_those_of_the_store_and_of_the_folder_ab
     let [old, new] = [(); 2].map(|()| Identities::generate().recipients());
     fixture.once(Settings { recipients: old.clone(), ..keyless(&above) }).await.unwrap();
     let mut nested = keyless(&below);
-    nested.destinations[0].enclosing.push(Arc::new(above));
+    nested.destinations[0].enclosing.push(above.open());
     assert!(fixture.once(nested).await.unwrap().name.encrypted);
     assert_eq!(Encryption::of(&below).await.unwrap(), Encryption::To(old));
 
@@ -346,33 +344,29 @@ async fn a_single_run_changes_the_rules_of_other_single_runs_but_not_those_of_a_
 
 #[tokio::test(start_paused = true)]
 async fn an_idle_cluster_makes_few_requests_but_notices_an_archived_owner_record() {
-    let (fixture, cluster, bucket) = (Fixture::new(), cluster(1), Arc::new(Counted::default()));
+    let (fixture, cluster, store) = (Fixture::new(), cluster(1), MemoryStore::new("shelf"));
     cluster.set_history(Some(Journal::finished(1)));
-    let store =
-        storage::Bucket::new(bucket.clone(), "prefix", "bucket".into(), Timeouts::default());
-    let store = Layout::new(Arc::new(store.unwrap()));
-    let mut settings = Settings { interval: HOUR, ..rules(&MemoryStore::new("unused"), 3, 120) };
-    settings.destinations[0].store = Arc::new(store);
+    let settings = Settings { interval: HOUR, ..rules(&store, 3, 120) };
     let _agent = fixture.start(cluster.client("a"), 1, settings);
     // The only change is the status after each snapshot. Rotation has begun when the counting does.
     for hour in 0..8 {
         if hour == 5 {
-            bucket.take();
+            store.take_requests();
         }
         sleep(TAKES).await;
         cluster.journal(|journal| journal.write(&["status"]));
         sleep(HOUR - TAKES).await;
     }
     // Of 1,800 a day, the servers need 450 to test that they reach the store.
-    let a_day = bucket.take() * 8;
+    let a_day = store.take_requests() * 8;
     assert!(a_day <= 1_350, "{a_day}");
     assert_eq!(alarm(&cluster).0, "passing");
 
     // No cache may hide that from the verdict.
-    bucket.has_archived_records.store(true, Ordering::Relaxed);
+    store.fail(Fault::RecordRead);
     sleep(11 * MINUTE).await;
     let (status, text) = alarm(&cluster);
-    assert!(status == "critical" && text.contains("it is archived"), "{text}");
+    assert!(status == "critical" && text.contains("injected failure"), "{text}");
 }
 
 #[tokio::test]

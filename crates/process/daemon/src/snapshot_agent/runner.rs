@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow};
-use backup::stores::{Layout, StoreSettings, Timeouts, process_env};
+use backup::stores::{Store, StoreSettings, Timeouts, process_env};
 use client::{Client, Tls};
 use config::reload::Reload;
 use telemetry::logging::{self, Log, Syslog};
@@ -54,14 +54,14 @@ impl PreparedAgent {
             if let StoreSettings::Local(dir) = &storage.destination {
                 ensure_writable("local_storage.path", dir)?;
             }
-            let once = Layout::open(&storage.destination, &process_env, Timeouts::default());
+            let once = Store::open(&storage.destination, &process_env, Timeouts::default());
             let once = once.map_err(|error| anyhow!("{error}"))?;
-            let store = settings.interval.map_or(once, |_| Layout::lasting(&storage.destination));
+            let store = settings.interval.map_or(once, |_| Store::lasting(&storage.destination));
             let arguments = store_arguments(&storage.destination);
             let mut destination =
                 Destination::new(Arc::new(store), storage.retention, storage.defaulted, arguments);
             for folder in backup::enclosing(&storage.destination) {
-                destination.enclosing.push(Arc::new(Layout::lasting(&folder)));
+                destination.enclosing.push(Arc::new(Store::lasting(&folder)));
             }
             destinations.push(destination);
         }

@@ -55,7 +55,7 @@ pub(super) fn print(
             store.expect_backup(!change.add.contains(url));
             previews.push((
                 url,
-                preview(&*store, rules, defaulted, point::now_ms().saturating_mul(1_000_000))
+                preview(&store, rules, defaulted, point::now_ms().saturating_mul(1_000_000))
                     .await
                     .map_err(|it| failed(&it))?,
             ));

@@ -233,7 +233,7 @@ impl Execution<'_, '_> {
             // The store records them, which needs no key.
             let store = stores::open(&self.listings[store].settings, self.console)?;
             let keys =
-                http::block_on(async { Ok(Encryption::of(&*store).await?.into_recipients()) })?;
+                http::block_on(async { Ok(Encryption::of(&store).await?.into_recipients()) })?;
             settings.recipients = keys.iter().map(ToString::to_string).collect();
         } else {
             let followed = [newest.timeline_ends().unwrap_or_default(), vec![end]].concat();

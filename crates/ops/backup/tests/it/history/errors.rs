@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use backup::history::{self, At, BuildError, Query, ReadError, Source, Timelines};
-use backup::stores::{Content, Directory, Layout, StoreError, Timeouts, Upload};
+use backup::stores::{Content, Directory, Store, StoreError, Timeouts, Upload};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, stream};
@@ -21,9 +21,9 @@ struct Failing {
     is_midway: bool,
 }
 
-fn failing(backup: &Backup, key: &str, is_midway: bool) -> Layout {
+fn failing(backup: &Backup, key: &str, is_midway: bool) -> Store {
     let directory = Directory::new(&backup.path(""), Timeouts::default());
-    Layout::new(Arc::new(Failing { directory, key: key.to_owned(), is_midway }))
+    Store::new(Arc::new(Failing { directory, key: key.to_owned(), is_midway }))
 }
 
 impl Storage for Failing {
@@ -70,7 +70,7 @@ impl Storage for Failing {
 
 /// Builds a point, and checks its state. Returns its index.
 async fn build(
-    store: &Layout,
+    store: &Store,
     history: &History,
     timeline: Option<&str>,
     at: At,

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::path::PathBuf;
 
 use backup::history::{self, At, BuildError, Built, ChangeName, Event, Source, Timelines};
-use backup::stores::Layout;
+use backup::stores::Store;
 use backup::{HistoryPlace, Name};
 use model::history::{Origin, Record, RecordId};
 use model::{Index, KvEntry};
@@ -117,8 +117,8 @@ impl Backup {
         .unwrap()
     }
 
-    pub(super) fn store(&self) -> Layout {
-        Layout::local(self.folder.path())
+    pub(super) fn store(&self) -> Store {
+        Store::local(self.folder.path())
     }
 
     pub(super) async fn timelines(&self) -> Timelines {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use agent::Agent;
 use anyhow::Result;
-use backup::stores::Layout;
+use backup::stores::Store;
 use backup::{Defaulted, Retention};
 use client::Client;
 use futures::FutureExt as _;
@@ -84,7 +84,7 @@ async fn run(host: &Host, assignment: BackupAssignment, stopping: oneshot::Recei
 fn destination(places: &Places, store: &str, rules: Rules) -> Result<Destination, PlaceError> {
     let settings = places.parse(store)?;
     let (rules, defaulted) = backup_rules(rules);
-    let store = Arc::new(Layout::lasting(&settings));
+    let store = Arc::new(Store::lasting(&settings));
     Ok(Destination::new(store, rules.retention, defaulted, store_arguments(&settings)))
 }
 

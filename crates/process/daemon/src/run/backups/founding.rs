@@ -8,7 +8,7 @@ use std::{fs, io};
 use anyhow::{Context as _, Result, anyhow, ensure};
 use authority::directory::Directory;
 use backup::location::split_parameters;
-use backup::stores::{Layout, Store as _, StoreSettings, as_owner};
+use backup::stores::{Store, StoreSettings, as_owner};
 use config::Settings;
 use platform::file::{Readers, create_parents, replace};
 use server::{BackupFounding, CheckSetting as _};
@@ -175,7 +175,7 @@ pub async fn check_stores(settings: &Settings, wanted: StoreUse) -> Result<()> {
     Ok(())
 }
 
-async fn check_store(store: &Layout, name: &str, wanted: StoreUse) -> Result<()> {
+async fn check_store(store: &Store, name: &str, wanted: StoreUse) -> Result<()> {
     let is_empty = async || {
         let found = store.inventory().await.with_context(|| format!("{name} can't be read"))?;
         anyhow::Ok(found.snapshots.is_empty())

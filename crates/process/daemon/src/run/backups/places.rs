@@ -7,7 +7,7 @@ use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
 use backup::location::{InvalidLocation, parse_store, real_path, split_parameters};
-use backup::stores::{Layout, StoreError, StoreSettings, Timeouts, process_env as env};
+use backup::stores::{Store, StoreError, StoreSettings, Timeouts, process_env as env};
 use config::Settings;
 use futures::future::BoxFuture;
 use server::{CheckSetting, InvalidSetting};
@@ -166,8 +166,8 @@ impl Places {
     }
 
     /// Opens a store with this server's credentials. It sends no request.
-    pub(super) fn open(&self, store: &str) -> Result<Layout, PlaceError> {
-        Ok(Layout::open(&self.parse(store)?, &env, Timeouts::lasting())?)
+    pub(super) fn open(&self, store: &str) -> Result<Store, PlaceError> {
+        Ok(Store::open(&self.parse(store)?, &env, Timeouts::lasting())?)
     }
 }
 

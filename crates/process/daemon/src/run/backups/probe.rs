@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backup::Name;
-use backup::stores::{Layout, Store, StoreError};
+use backup::stores::{Store, StoreError};
 use futures::future::join_all;
 use model::backup::Settings;
 use server::Backups;
@@ -144,11 +144,7 @@ pub(super) async fn is_empty(places: Arc<Places>, store: String) -> Result<bool,
 }
 
 /// Looks for the leader's newest snapshot, and stores a small object.
-async fn test(
-    store: &Layout,
-    newest: Option<Name>,
-    data_dir: Option<&Path>,
-) -> Result<(), Failure> {
+async fn test(store: &Store, newest: Option<Name>, data_dir: Option<&Path>) -> Result<(), Failure> {
     if let Some((directory, data_dir)) = store.directory().zip(data_dir)
         && directory.is_within(data_dir).await?
     {
@@ -162,7 +158,7 @@ async fn test(
     }
 }
 
-async fn has_snapshot(store: &dyn Store, name: Name) -> Result<bool, StoreError> {
+async fn has_snapshot(store: &Store, name: Name) -> Result<bool, StoreError> {
     let mut denial = None;
     for encrypted in [name.encrypted, !name.encrypted] {
         match store.read_note(Name { encrypted, ..name }).await {
@@ -189,13 +185,13 @@ mod tests {
         let (shared, own) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let newest = Some(Name { id: 1_479_503_772_206_993_731, encrypted: false });
         std::fs::write(shared.path().join("consul-1479503772206993731.snap"), "").unwrap();
-        test(&Layout::local(shared.path()), newest, Some(own.path())).await.unwrap();
+        test(&Store::local(shared.path()), newest, Some(own.path())).await.unwrap();
         assert_eq!(std::fs::read_dir(shared.path()).unwrap().count(), 1);
-        let other = test(&Layout::local(own.path()), newest, None).await;
+        let other = test(&Store::local(own.path()), newest, None).await;
         std::assert_matches!(other, Err(Failure::OtherDirectory));
         std::os::unix::fs::symlink(shared.path(), own.path().join("link")).unwrap();
         let inside =
-            test(&Layout::local(&own.path().join("link")), newest, Some(shared.path())).await;
+            test(&Store::local(&own.path().join("link")), newest, Some(shared.path())).await;
         std::assert_matches!(inside, Err(Failure::InsideData));
     }
 }

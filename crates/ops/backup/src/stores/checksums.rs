@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures::TryStreamExt as _;
 use storage::{KeyKind, Query};
 
-use super::Layout;
+use super::Store;
 use crate::history::ChangeName;
 use crate::stores::{Content, StoreError};
 use crate::{Checksum, Checksummer, Name};
@@ -63,7 +63,7 @@ fn parse_line(line: &str) -> Option<(ChangeName, Checksum)> {
     ))
 }
 
-impl Layout {
+impl Store {
     /// Returns the lists of checksums, and the days for which the progress of rereading is recorded, oldest first.
     ///
     /// # Errors
@@ -77,7 +77,7 @@ impl Layout {
             limit: usize::MAX,
             select,
         };
-        let found = self.find(query).await?;
+        let found = self.list_objects(query).await?;
         let numbers = |prefix: &'static str, suffix: &'static str| {
             found.iter().filter_map(move |it| {
                 it.key.strip_prefix(prefix)?.strip_suffix(suffix)?.parse::<u64>().ok()
@@ -102,7 +102,7 @@ impl Layout {
         for (name, Checksum { sha256, salt }) in entries {
             let _ = writeln!(text, "{name} {sha256} {salt}");
         }
-        self.prepare().await?;
+        self.prepare_write().await?;
         self.storage.put(list.key(), text.into()).await
     }
 
@@ -131,7 +131,7 @@ impl Layout {
     /// # Errors
     /// If the store fails.
     pub async fn write_progress(&self, day: u64, progress: Bytes) -> Result<(), StoreError> {
-        self.prepare().await?;
+        self.prepare_write().await?;
         self.storage.put(progress_key(day), progress).await
     }
 
@@ -169,7 +169,7 @@ impl Layout {
         mut copy: Content,
         hashes: &[String],
     ) -> Result<Option<Checksum>, StoreError> {
-        self.prepare().await?;
+        self.prepare_write().await?;
         let mut upload = self.storage.begin(object.to_string(), KeyKind::Reused).await?;
         let fill = async {
             let mut sum = Checksummer::default();
