@@ -3,17 +3,17 @@
 
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
-use backup::history::{ChangeName, Timelines};
+use backup::history::{ChangeName, Changes, Timelines};
 use backup::stores::{StoredChanges, StoredSnapshot};
 use backup::{
-    HistoryPlace, Listed, Name, Note, NoteState, OwnObjects, RemovalScope, Retention, Rules,
-    Summary,
+    HistoryPlace, Listed, Name, Note, NoteState, OwnerRecord, Policy, Retention, Rotation, Rotator, Rules,
+    StoreMetadata, Summary, Survey,
 };
 use model::history::{Origin, RecordId};
 
 const HOURS: u64 = 720;
 
-fn main() -> Result<(), std::num::ParseIntError> {
+fn main() -> Result<(), Box<dyn std::error::Error>> {
     let count: u64 = std::env::args().nth(1).map_or(Ok(1_000_000), |it| it.parse())?;
     let (timeline, interval) = (uuid::Uuid::from_u128(1), Duration::from_secs(3600));
     let objects = Vec::from_iter((0..count).map(|at| {
@@ -40,9 +40,12 @@ fn main() -> Result<(), std::num::ParseIntError> {
     println!("plan: {:.2?}, {ranges:?}", began.elapsed());
     let (began, retention) = (Instant::now(), Retention { newest: 30, ..Retention::default() });
     let rules = Rules { retention, interval, continuous_retain: Some(interval * 168) };
-    let own_objects =
-        OwnObjects { listed: &listed, damaged: &[], objects: &objects, uploads: true };
-    let expired = backup::retain(own_objects, rules, &RemovalScope::all());
-    println!("retain: {:.2?}, {} objects expire", began.elapsed(), expired.changes.len());
+    let policy = Policy { rules, rotator: Rotator::Servers, gets_changes: true };
+    let saved = listed[listed.len() - 1].stored.name;
+    let metadata = StoreMetadata::of(listed, OwnerRecord::default());
+    let changes = Changes { objects, ..Changes::default() };
+    let survey = Survey { metadata: &metadata, changes: &changes, damaged: &[] };
+    let expired = Rotation::plan(survey, policy, saved)?.expired_changes;
+    println!("rotation: {:.2?}, {} objects expire", began.elapsed(), expired.len());
     Ok(())
 }

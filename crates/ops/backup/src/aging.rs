@@ -58,7 +58,7 @@ pub(crate) fn ages(listed: &[Listed]) -> Vec<Duration> {
 }
 
 /// Returns the lowest id of a snapshot that is at most this old.
-pub fn cutoff(listed: &[Listed], age_max: Duration) -> u64 {
+pub(crate) fn cutoff(listed: &[Listed], age_max: Duration) -> u64 {
     let first = listed.iter().zip(ages(listed)).find(|(_, age)| *age <= age_max);
     first.map_or(0, |(snapshot, _)| snapshot.stored.name.id)
 }

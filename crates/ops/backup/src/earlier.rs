@@ -3,14 +3,31 @@
 //! Before 0.6.0, notes name no ends, so the graph gets those edges here. Those releases would also skip a name with marks, and
 //! build an older state. So a store with marks is written in a way that they refuse.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use model::Index;
 use model::history::{Origin, TimelineEnd};
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use uuid::Uuid;
 
 use crate::history::StoredTimeline;
+use crate::note::{read_id, write_id};
 use crate::{Branch, OwnerRecord};
+
+/// An operator's last choice of an owner, as releases up to 0.7.0 record it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct Choice {
+    /// The id of the store's newest snapshot.
+    #[serde(serialize_with = "write_id", deserialize_with = "read_id")]
+    pub(crate) snapshot: u64,
+    /// The owner's timeline.
+    pub(crate) timeline: Option<Uuid>,
+    /// The last index of each timeline that has writes which the owner lacks.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) gives_up: BTreeMap<Uuid, Index>,
+}
 
 /// Adds the edges that the notes of an old store lack.
 pub(crate) fn link(all: &mut [StoredTimeline], record: &OwnerRecord) {

@@ -12,9 +12,9 @@ use uuid::Uuid;
 
 pub use self::record::{Branch, OwnerRecord, ParseBranchError, RecordName};
 pub(crate) use self::record::{End, Entry, Settled};
-pub use self::removal_scope::RemovalScope;
-use crate::history::Timelines;
-use crate::{Listed, Name, Rules, StoreMetadata};
+pub(crate) use self::removal_scope::RemovalScope;
+use crate::history::{StoredTimeline, Timelines};
+use crate::{Listed, Name, Policy, Rotator, Rules, StoreMetadata};
 
 /// The most entries in a record, whose size is limited. Those of replaced clusters go first.
 const BRANCHES_MAX: usize = 16;
@@ -47,85 +47,105 @@ pub struct Ownership {
 impl Ownership {
     /// Brings the record of a store up to date with its timelines.
     pub fn new(metadata: &StoreMetadata, timelines: &Timelines, writer: Option<Writer>) -> Self {
-        let mut this = Self {
+        let branches =
+            timelines.all.iter().filter_map(|timeline| Some((timeline.id, timeline.branch?)));
+        let mut ownership = Self {
             record: metadata.record().cloned().unwrap_or_default(),
-            timelines: timelines.all.iter().filter_map(|it| Some((it.id, it.branch?))).collect(),
+            timelines: branches.collect(),
             writer: None,
             owner: None,
         };
-        let find = |name| metadata.snapshots.iter().rfind(|it| it.stored.name == name);
-        let branch = |it: &Listed| this.branch_of(it).unwrap_or(Branch::Unnamed);
-        let writer = writer.and_then(|writer| match writer {
-            Writer::Following(id) => Some((*this.timelines.get(&id)?, Some(id))),
-            Writer::Saved(name) => find(name).map(|it| (branch(it), it.timeline())),
-        });
-        let latest = timelines.latest_timeline();
-        let owner = match (latest, writer) {
-            _ if timelines.conflict.is_some() => None,
-            (Some(latest), _) => latest.branch,
-            // Without history nothing tells a successor from a copy, so each writer has its turn.
-            (None, Some((own, None))) => Some(own),
-            (None, _) => timelines.latest_snapshot.and_then(find).map(branch),
-        };
-        (this.writer, this.owner) = (writer, owner);
-        if let Some(latest) = latest.filter(|it| writer.is_some_and(|own| own.1 == Some(it.id))) {
-            this.record.settle(latest.id, timelines);
+        ownership.writer = writer.and_then(|writer| ownership.identify(writer, metadata));
+        ownership.owner = ownership.find_owner(metadata, timelines);
+
+        let writers_timeline = ownership.writer.and_then(|(_, timeline)| timeline);
+        if let Some(latest) = timelines.latest_timeline()
+            && writers_timeline == Some(latest.id)
+        {
+            ownership.record.settle(latest.id, timelines);
         }
-        this.update_entries(metadata, timelines);
-        this
+        ownership.record.set_heads(&timelines.heads);
+        ownership.record.highest_index = timelines.highest_index;
+        ownership.update_entries(metadata, timelines);
+        ownership
     }
 
-    /// Gives each cluster an entry. Release 0.6.0 takes those without an end for the owner and its rivals.
+    /// Returns the branch and the timeline of a writer; `None` if the store has nothing of it.
+    fn identify(&self, writer: Writer, metadata: &StoreMetadata) -> Option<(Branch, Option<Uuid>)> {
+        match writer {
+            Writer::Following(timeline) => Some((*self.timelines.get(&timeline)?, Some(timeline))),
+            Writer::Saved(name) => {
+                let snapshot = metadata.get(name)?;
+                Some((self.branch_of(snapshot).unwrap_or(Branch::Unnamed), snapshot.timeline()))
+            }
+        }
+    }
+
+    fn find_owner(&self, metadata: &StoreMetadata, timelines: &Timelines) -> Option<Branch> {
+        if timelines.conflict.is_some() {
+            return None;
+        }
+        if let Some(latest) = timelines.latest_timeline() {
+            return latest.branch;
+        }
+        // Without history nothing tells a successor from a copy, so each writer has its turn.
+        if let Some((writer, None)) = self.writer {
+            return Some(writer);
+        }
+        let latest = metadata.get(timelines.latest_snapshot?)?;
+        Some(self.branch_of(latest).unwrap_or(Branch::Unnamed))
+    }
+
+    /// Gives each cluster an entry for its settings, and ends all but the owner's. A conflict ends none.
     fn update_entries(&mut self, metadata: &StoreMetadata, timelines: &Timelines) {
-        let newest_id = metadata.snapshots.last().map_or(0, |it| it.stored.name.id);
-        let heads = timelines.heads.iter().filter_map(|id| self.timelines.get(id).copied());
-        let running = self.owner.map_or_else(|| Vec::from_iter(heads), |owner| vec![owner]);
         let inherited = self.inherited_entry(metadata);
-        let known = timelines.all.iter().filter_map(|it| it.branch);
+        let known = timelines.all.iter().filter_map(|timeline| timeline.branch);
         for generation in known.chain(self.owner).chain(self.writer()) {
             if self.record.entry(generation).is_none() {
                 self.record.branches.push(Entry { generation, ..inherited.clone() });
             }
         }
-        let position = |branch| timelines.all.iter().rposition(|it| it.branch == Some(branch));
+
+        let newest_id = metadata.snapshots.last().map_or(0, |newest| newest.stored.name.id);
         for entry in &mut self.record.branches {
-            let last = position(entry.generation).map(|at| &timelines.all[at]);
-            let mut notes = metadata.snapshots.iter().rev().filter_map(|it| it.note.present());
-            let note = notes.find(|it| it.generation == Some(entry.generation));
-            entry.lineage =
-                note.and_then(|it| Some(it.cluster.as_ref()?.id.clone())).or(entry.lineage.take());
-            entry.timeline = last.map(|it| it.id).or(entry.timeline);
-            let end = End { snapshot: newest_id, index: last.map_or(0, |it| it.last_index()) };
-            let is_current = |it: &End| {
-                it.index >= end.index && last.and_then(|it| it.newest_id()) <= Some(it.snapshot)
-            };
-            entry.end = (!running.contains(&entry.generation))
-                .then(|| entry.end.filter(is_current).unwrap_or(end));
+            let branch = Some(entry.generation);
+            let last_timeline = timelines.all.iter().rfind(|timeline| timeline.branch == branch);
+            if let Some(timeline) = last_timeline {
+                entry.timeline = Some(timeline.id);
+            }
+            if self.owner == branch {
+                entry.end = None;
+            } else if self.owner.is_some() && entry.end.is_none() {
+                let index = last_timeline.map_or(0, StoredTimeline::last_index);
+                entry.end = Some(End { snapshot: newest_id, index });
+            }
         }
-        let branches = &mut self.record.branches;
-        branches.sort_by_key(|it| (it.end.is_none(), it.end.and(position(it.generation))));
-        let ended = branches.iter().filter(|it| it.end.is_some()).count();
-        branches.drain(..branches.len().saturating_sub(BRANCHES_MAX).min(ended));
-        branches.truncate(BRANCHES_MAX);
-        self.record.set_heads(&timelines.heads);
-        self.record.highest_index = timelines.highest_index;
+
+        let entries = &mut self.record.branches;
+        entries.sort_by_key(|entry| entry.end.is_none());
+        let ended = entries.iter().filter(|entry| entry.end.is_some()).count();
+        let excess = entries.len().saturating_sub(BRANCHES_MAX);
+        entries.drain(..excess.min(ended));
+        entries.truncate(BRANCHES_MAX);
     }
 
     /// Returns an entry with the recorded owner's rules. A store without a record has them in its notes.
     fn inherited_entry(&self, metadata: &StoreMetadata) -> Entry {
         let owner = self.record.owner();
-        let noted = || {
-            let rules = metadata.snapshots.iter().filter_map(|it| it.note.present()?.rules);
-            // A single snapshot of an earlier release has its own defaults.
-            rules.max_by_key(|rules| !rules.interval.is_zero())
-        };
+        let mut rules = owner.and_then(|entry| entry.rules);
+        if rules.is_none() {
+            let notes = metadata.snapshots.iter().filter_map(|snapshot| snapshot.note.present());
+            // A single run may have noted its own defaults, so the newest rules of a daemon come first.
+            rules =
+                notes.filter_map(|note| note.rules).max_by_key(|rules| !rules.interval.is_zero());
+        }
         Entry {
             generation: Branch::Unnamed,
-            lineage: None,
             timeline: None,
-            rules: owner.and_then(|it| it.rules).or_else(noted),
-            single_run_rules: owner.and_then(|it| it.single_run_rules),
+            rules,
+            single_run_rules: owner.and_then(|entry| entry.single_run_rules),
             rotated_by_servers: owner.is_some_and(|entry| entry.rotated_by_servers),
+            has_stopped_changes: owner.is_some_and(|entry| entry.has_stopped_changes),
             recipients: Vec::new(),
             end: None,
         }
@@ -146,8 +166,8 @@ impl Ownership {
 
     /// Returns the entry with the recorded rules of the writer, or else of the owner.
     fn entry_with_rules(&self) -> Option<&Entry> {
-        let own = self.writer().and_then(|it| self.record.entry(it));
-        own.into_iter().chain(self.record.owner()).find(|it| it.rules.is_some())
+        let writers = self.writer().and_then(|writer| self.record.entry(writer));
+        writers.into_iter().chain(self.record.owner()).find(|entry| entry.rules.is_some())
     }
 
     /// Returns the recorded rules of the writer, or else of the owner.
@@ -156,44 +176,50 @@ impl Ownership {
     }
 
     /// Like [`Self::rules`], for a run that saves one snapshot. A job of a scheduler may have taken the daemon's place.
-    pub fn rules_of_single_runs(&self) -> Option<Rules> {
+    pub(crate) fn rules_of_single_runs(&self) -> Option<Rules> {
         let entry = self.entry_with_rules()?;
-        entry.rules.map(|rules| entry.single_run_rules.map_or(rules, |it| rules.at_least(it)))
+        let rules = entry.rules?;
+        match entry.single_run_rules {
+            Some(longer) => Some(rules.at_least(longer)),
+            None => Some(rules),
+        }
     }
 
     /// Returns the rules of the servers, for as long as the store has one of their snapshots.
-    pub fn rules_of_servers(&self, metadata: &StoreMetadata) -> Option<Rules> {
+    pub(crate) fn rules_of_servers(&self, metadata: &StoreMetadata) -> Option<Rules> {
         let noted = metadata.snapshots.iter().rev().find_map(Listed::rules_of_servers);
         if noted.is_none() && !metadata.is_partial {
             return None;
         }
-        match self.entry_with_rules() {
-            Some(entry) if entry.rotated_by_servers => entry.rules,
-            // Release 0.7.0 doesn't record whose rules it writes.
-            _ => noted,
-        }
+        // Release 0.7.0 doesn't record whose rules it writes.
+        if self.is_rotated_by_servers() { self.rules() } else { noted }
     }
 
-    /// Records whether the servers rotate the store by the writer's rules.
-    pub fn set_rotated_by_servers(&mut self, rotated_by_servers: bool) {
-        let writer = self.writer();
-        let mut entries = self.record.branches.iter_mut();
-        if let Some(entry) = entries.find(|entry| Some(entry.generation) == writer) {
-            entry.rotated_by_servers = rotated_by_servers;
-        }
+    /// Returns whether the recorded rules are those of the servers.
+    pub(crate) fn is_rotated_by_servers(&self) -> bool {
+        self.entry_with_rules().is_some_and(|entry| entry.rotated_by_servers)
     }
 
-    /// Records the writer's settings. A single run leaves the rules of a daemon as they are.
-    pub fn set_settings(&mut self, rules: Rules, recipients: Vec<String>, is_single_run: bool) {
-        let writer = self.writer();
-        let mut entries = self.record.branches.iter_mut();
-        let Some(entry) = entries.find(|it| Some(it.generation) == writer) else { return };
+    /// Returns whether the daemon with the recorded rules uploads no changes.
+    pub(crate) fn has_stopped_changes(&self) -> bool {
+        self.entry_with_rules().is_some_and(|entry| entry.has_stopped_changes)
+    }
+
+    /// Records the writer's policy and keys. A single run leaves the policy of a daemon as it is.
+    pub fn set_settings(&mut self, policy: Policy, recipients: Vec<String>, is_single_run: bool) {
+        let Some(writer) = self.writer() else { return };
+        let Some(entry) = self.record.entry_mut(writer) else { return };
         entry.recipients = recipients;
-        match entry.rules.filter(|it| is_single_run && !it.interval.is_zero()) {
-            Some(daemon) => {
-                entry.single_run_rules = Some(daemon.at_least(rules)).filter(|it| *it != daemon);
-            }
-            None => entry.rules = Some(rules),
+        if !is_single_run {
+            entry.rules = Some(policy.rules);
+            entry.rotated_by_servers = policy.rotator == Rotator::Servers;
+            entry.has_stopped_changes =
+                policy.rules.continuous_retain.is_some() && !policy.gets_changes;
+        } else if let Some(daemons) = entry.rules.filter(|rules| !rules.interval.is_zero()) {
+            let longer = daemons.at_least(policy.rules);
+            entry.single_run_rules = if longer == daemons { None } else { Some(longer) };
+        } else {
+            entry.rules = Some(policy.rules);
         }
     }
 
@@ -203,11 +229,16 @@ impl Ownership {
         before: Option<&OwnerRecord>,
         metadata: &StoreMetadata,
     ) -> Option<OwnerRecord> {
-        let snapshot = metadata.snapshots.last().map_or(0, |it| it.stored.name.id);
-        let is_current = before.is_some_and(|before| {
-            *before == OwnerRecord { highest_index: before.highest_index, ..self.record.clone() }
-                && snapshot.saturating_sub(before.snapshot) < RENEWAL_NS
-        });
-        (!is_current).then(|| OwnerRecord { snapshot, ..self.record.clone() })
+        let newest_id = metadata.snapshots.last().map_or(0, |newest| newest.stored.name.id);
+        if let Some(before) = before {
+            // The highest index grows all the time, and is no reason for another record.
+            let comparable =
+                OwnerRecord { highest_index: before.highest_index, ..self.record.clone() };
+            let is_recent = newest_id.saturating_sub(before.snapshot) < RENEWAL_NS;
+            if *before == comparable && is_recent {
+                return None;
+            }
+        }
+        Some(OwnerRecord { snapshot: newest_id, ..self.record.clone() })
     }
 }

@@ -1,239 +1,279 @@
-//! Removes old snapshots after a new one was saved, except for those that are [held](backup::find_holds).
+//! Carries out the [`Rotation`] of a destination after a snapshot.
+//!
+//! The order is that of the invariants: holds are recorded, then snapshots are removed, and last the changes that only those
+//! needed. The changes are handed to the upkeep of the continuous backup, so that their removal never delays a snapshot.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Read;
 use std::time::Duration;
 
+use backup::history::{Changes, Timelines};
+use backup::stores::StoreError;
+use backup::{Depth, HoldReason, Listed, Name, Note, NoteState, Policy, Reason, Rotation};
+use backup::{StoreMetadata, Survey, Writer};
 use bytes::Bytes;
-use futures::{FutureExt, TryFutureExt};
+use futures::FutureExt as _;
 use tokio::time::Instant;
 
+use super::continuous::{ChangesPlan, NewBase, UpkeepOrder};
 use super::leader_lock::LeaderLock;
 use super::removal::remove_all;
 use super::save::Saver;
-use super::standing::{Reach, StoreStanding};
 use super::take::{LONG_STORE_TIMEOUT, STORE_TIMEOUT, within};
-use super::verify::read_stored;
-use super::{Destination, identity, write_only};
-use backup::Writer;
-use backup::stores::{StoreError, StoredSnapshot};
-use backup::{
-    Depth, Hold, HoldReason, Listed, Name, Note, NoteState, StoreMetadata, Summary, find_holds,
-};
-use backup::{OwnObjects, holds_to_record, retain};
-use snapshots::SnapshotError;
-use snapshots::seal::{DecryptionError, SnapshotReader};
-use snapshots::verify_with;
+use super::{Destination, retired, standing, write_only};
 
 /// The time after which a step of a rotation leaves the rest to the next one.
-const ROTATION_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+pub(super) const ROTATION_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
 /// The result of a rotation.
 #[derive(Debug, Default)]
-pub(super) struct Rotated {
-    /// The held snapshots; `None` if not all snapshots could be examined.
-    pub(super) holds: Option<BTreeMap<Name, HoldReason>>,
+struct Rotated {
+    /// The held snapshots; `None` if not all snapshots could be judged.
+    holds: Option<BTreeMap<Name, HoldReason>>,
     /// Why snapshots remain that may have expired.
-    pub(super) failures: Vec<StoreError>,
+    failures: Vec<StoreError>,
+    /// What is left to do with the changes.
+    changes: Option<ChangesPlan>,
 }
 
-/// The snapshots that were examined, newest first.
-#[derive(Default)]
-struct Examined {
-    listed: Vec<Listed>,
-    /// The files without a note that are no valid archives, so that nothing can be restored from them.
-    damaged: Vec<Name>,
+impl Rotated {
+    fn failed(error: StoreError) -> Self {
+        Self { failures: vec![error], ..Self::default() }
+    }
 }
 
-/// What a file without a note turns out to be.
-enum Content {
-    Snapshot(Box<Note>),
-    Damaged,
-    /// It is encrypted, or has records that this release can't restore.
-    Unknown,
+/// One look at a store, and how this instance rotates it.
+struct Listing {
+    metadata: StoreMetadata,
+    changes: Changes,
+    policy: Policy,
 }
 
-/// The rotation at one destination.
+impl Listing {
+    fn plan(&self, saved: Name, damaged: &[Name]) -> Result<Rotation, backup::Conflict> {
+        let survey = Survey { metadata: &self.metadata, changes: &self.changes, damaged };
+        Rotation::plan(survey, self.policy, saved)
+    }
+}
+
 impl Saver<'_> {
-    /// Removes the snapshots that are neither held nor kept by the retention rules, as long as the lock is held.
+    /// Removes what has expired before the snapshot `saved`, for as long as the lock is held. Returns why something stays.
     ///
-    /// `saved` and all newer snapshots are kept in any case, and so are those of another cluster.
-    pub(super) async fn remove_expired(&self, saved: Listed, lock: &LeaderLock<'_>) -> Rotated {
-        let (settings, store, name) = (self.taker.settings, &self.place.store, saved.stored.name);
-        let is_plain_agent = settings.uses_keys() && self.taker.backup.is_none();
-        if is_plain_agent
+    /// `base` is that snapshot as a base for changes, if it is one.
+    pub(super) async fn rotate(
+        &mut self,
+        saved: Listed,
+        base: Option<NewBase>,
+        lock: &LeaderLock<'_>,
+    ) -> Option<String> {
+        let Rotated { holds, failures, changes } = Box::pin(self.run_rotation(saved, lock)).await;
+        if let Some(holds) = holds {
+            self.set_holds(&holds);
+        }
+        if let Some(backup) = self.taker.backup
+            && let Some(base) = base
+        {
+            backup.progress.start_upkeep(self.position, UpkeepOrder { base, plan: changes });
+        }
+
+        let store = self.place.store.describe();
+        match &failures[..] {
+            [] => None,
+            [error] => Some(format!("{store}: {error}")),
+            [error, others @ ..] => Some(format!(
+                "{store}: {error}; {} more old snapshots could not be removed",
+                others.len()
+            )),
+        }
+    }
+
+    async fn run_rotation(&self, saved: Listed, lock: &LeaderLock<'_>) -> Rotated {
+        let name = saved.stored.name;
+        let keeps_all = self.place.retention.keeps_all();
+        let uploads_changes = self.taker.backup.is_some();
+        if keeps_all && !uploads_changes {
+            return Rotated::default();
+        }
+        if self.taker.settings.uses_keys()
+            && !uploads_changes
             && self.is_note_refused
-            && let Some(rotated) = Box::pin(self.run_by_names(name, lock)).await
+            && let Some(rotated) = Box::pin(self.rotate_by_names(name, lock)).await
         {
             return rotated;
         }
-        let read = async {
-            let mut metadata = StoreMetadata::read(store, Depth::All).await?;
-            metadata.insert(saved);
-            let (writer, reach) = (Writer::Saved(name), Reach::Retention(u64::MAX));
-            StoreStanding::read(settings, self.place, metadata, writer, reach).await
+
+        let mut listing = match within(LONG_STORE_TIMEOUT, self.list(saved)).await {
+            Ok(listing) => listing,
+            // Credentials for a store that keeps everything may permit only uploads.
+            Err(StoreError::AccessDenied { .. }) if keeps_all => return Rotated::default(),
+            Err(error) => return Rotated::failed(error),
         };
-        let standing = match within(LONG_STORE_TIMEOUT, read).await {
-            Ok(read) => read,
-            Err(error) => return Rotated { failures: vec![error], ..Rotated::default() },
-        };
-        // Another instance may have saved a newer snapshot; the next id must be greater.
-        self.taker.update_newest(standing.metadata.snapshots.last().map(|it| it.stored.name.id));
-        if let Some(conflict) = standing.metadata.unreadable_record() {
-            let failures = vec![StoreError::failed("nothing is removed", conflict)];
-            return Rotated { holds: None, failures };
+        if let Some(conflict) = listing.metadata.unreadable_record() {
+            return Rotated::failed(StoreError::failed("nothing is removed", conflict));
         }
-        let (scope, retention) = (standing.removal_scope(), standing.rules.retention);
-        let (mut all, mut own) = (standing.timelines, standing.metadata.snapshots);
-        own.retain(|it| it.stored.name <= name && !scope.foreign.contains(&it.stored.name));
-        own.retain(|it| it.stored.name == name || it.is_rotated_by(standing.rotator));
-        let Some(saved) = own.pop().filter(|_| !retention.keeps_all()) else {
-            return Rotated { holds: Some(BTreeMap::new()), failures: Vec::new() };
-        };
-        let mut examined = Examined::default();
-        let failure = self.examine(own, &mut examined).await.err();
-        let Examined { mut listed, damaged } = examined;
-        listed.reverse();
-        listed.push(saved);
-        let holds = find_holds(&listed);
-        let (objects, uploads) = (&standing.changes.objects, standing.gets_changes);
-        let own_objects = OwnObjects { listed: &listed, damaged: &damaged, objects, uploads };
-        let expired = retain(own_objects, standing.rules, &scope).snapshots;
-        all.other_snapshots.retain(|it| !expired.contains(it));
-        all.all.iter_mut().for_each(|it| it.bases.retain(|it| !expired.contains(&it.name)));
-        self.place.listed(&all);
-        let is_complete = failure.is_none();
-        let mut failures = Vec::from_iter(failure);
-        // Until the holds are recorded, the snapshots that show the loss must stay too.
-        match self.record(&listed, lock).await {
-            Ok(()) => failures.extend(self.remove(expired, lock).await),
-            Err(error) => failures.push(error),
+        let mut planned = listing.plan(name, &[]);
+        if let Ok(rotation) = &planned
+            && !rotation.unexamined.is_empty()
+        {
+            let damaged = self.examine(&mut listing.metadata, &rotation.unexamined).await;
+            planned = listing.plan(name, &damaged);
         }
-        Rotated { holds: is_complete.then_some(holds), failures }
+        let Ok(rotation) = planned else {
+            // The conflict has its own alarm, which says that nothing is removed.
+            return Rotated { holds: Some(BTreeMap::new()), ..Rotated::default() };
+        };
+        self.execute(rotation, listing, name, lock).await
+    }
+
+    /// Lists the store. The note of `saved` is taken from memory, since the store may have refused it.
+    async fn list(&self, saved: Listed) -> Result<Listing, StoreError> {
+        let settings = self.taker.settings;
+        let store = &self.place.store;
+        let name = saved.stored.name;
+        let depth = if self.place.retention.keeps_all() { Depth::Recent } else { Depth::All };
+        let mut metadata = StoreMetadata::read(store, depth).await?;
+        metadata.insert(saved);
+        retired::learn(settings, &metadata);
+        // Another instance may have saved a newer snapshot, and the next id must be greater.
+        self.taker.update_newest(metadata.snapshots.last().map(|newest| newest.stored.name.id));
+
+        let policy = standing::policy(settings, self.place, &metadata, Writer::Saved(name));
+        let changes = policy.list_changes(store, &metadata, name).await?;
+        Ok(Listing { metadata, changes, policy })
+    }
+
+    async fn execute(
+        &self,
+        mut rotation: Rotation,
+        listing: Listing,
+        saved: Name,
+        lock: &LeaderLock<'_>,
+    ) -> Rotated {
+        // Only the instance that uploads changes removes them.
+        if self.taker.backup.is_none() {
+            rotation.expired_changes.clear();
+        }
+        let mut rotated = Rotated::default();
+        match self.record_holds(&rotation, &listing.metadata, lock).await {
+            Ok(()) => {
+                let remaining = remaining_timelines(&listing, &rotation);
+                self.place.listed(&remaining);
+                rotated.changes = self.changes_plan(&rotation, &listing, &remaining, saved);
+                rotated.failures = self.remove(&rotation.expired_snapshots, lock).await;
+            }
+            Err(error) => rotated.failures.push(error),
+        }
+        match into_unreadable_note(listing.metadata, &rotation) {
+            Some(error) => rotated.failures.insert(0, error),
+            None => rotated.holds = Some(rotation.holds()),
+        }
+        rotated
     }
 
     /// Rotates a bucket that [permits no read](write_only); `None` for any other store.
-    async fn run_by_names(&self, saved: Name, lock: &LeaderLock<'_>) -> Option<Rotated> {
-        let store = &self.place.store;
-        let expired = write_only::expired(store, self.place.retention, saved);
-        let expired = within(LONG_STORE_TIMEOUT, expired).await.ok()??;
-        Some(Rotated { failures: self.remove(expired, lock).await, ..Rotated::default() })
+    async fn rotate_by_names(&self, saved: Name, lock: &LeaderLock<'_>) -> Option<Rotated> {
+        let listed = write_only::expired(&self.place.store, self.place.retention, saved);
+        let Ok(Some(expired)) = within(LONG_STORE_TIMEOUT, listed).await else { return None };
+        Some(Rotated { failures: self.remove(&expired, lock).await, ..Rotated::default() })
     }
 
-    /// Reads the snapshots that have no note, from the newest on.
-    ///
-    /// After an error the older ones are left out. They stay, since any snapshot can be the reason to hold older ones.
-    async fn examine(
+    /// Writes holds into notes. The oldest come first, since a recorded loss says that the snapshots before it were measured.
+    async fn record_holds(
         &self,
-        listed: Vec<Listed>,
-        examined: &mut Examined,
+        rotation: &Rotation,
+        metadata: &StoreMetadata,
+        lock: &LeaderLock<'_>,
     ) -> Result<(), StoreError> {
-        let begun = Instant::now();
-        for Listed { stored, mut note } in listed.into_iter().rev() {
-            match note {
-                NoteState::Present(_) => {}
-                NoteState::Unreadable(error) => return Err(error),
-                NoteState::Missing | NoteState::Invalid(_)
-                    if begun.elapsed() > ROTATION_TIMEOUT =>
-                {
-                    return Err(StoreError::failed("cannot examine all snapshots", "timeout"));
-                }
-                NoteState::Missing | NoteState::Invalid(_) => match self.read(stored).await? {
-                    Content::Snapshot(found) => {
-                        // Without the note, the next rotation reads the snapshot again.
-                        if let Err(error) = self.write_note(stored.name, &found).await {
-                            tracing::debug!("cannot write the note of {}: {error}", stored.name);
-                        }
-                        note = NoteState::Present(found);
-                    }
-                    Content::Damaged => {
-                        examined.damaged.push(stored.name);
-                        continue;
-                    }
-                    Content::Unknown => {}
-                },
-            }
-            examined.listed.push(Listed { stored, note });
-        }
-        Ok(())
-    }
-
-    /// Downloads and loads a snapshot.
-    async fn read(&self, stored: StoredSnapshot) -> Result<Content, StoreError> {
-        if stored.name.encrypted {
-            return Ok(Content::Unknown);
-        }
-        let (key, blank) =
-            (identity::key(self.taker.settings), Note::unverified(&stored, self.taker.now()));
-        let load = move |input: Box<dyn Read + Send>| {
-            let input = match SnapshotReader::new(input, None) {
-                Ok(input) => input,
-                Err(DecryptionError::Truncated) => return Content::Damaged,
-                Err(_) => return Content::Unknown,
-            };
-            let mut cluster = None;
-            match verify_with(input, identity::finder(&key, &mut cluster)) {
-                Ok(verification) => {
-                    let summary = Some(Summary::from_digest(&verification.loaded));
-                    Content::Snapshot(Box::new(Note { summary, cluster, failure: None, ..blank }))
-                }
-                Err(SnapshotError::Archive(_)) => Content::Damaged,
-                Err(SnapshotError::State(_) | SnapshotError::RestoreRejected(_)) => {
-                    Content::Unknown
-                }
-            }
-        };
-        let checking = self.taker.environment.verify_mode;
-        let (content, size) = read_stored(&self.place.store, stored.name, checking, load).await?;
-        if size != stored.size {
-            let why = format!("it has {} bytes, but {size} were received", stored.size);
-            return Err(StoreError::failed(format_args!("cannot download {}", stored.name), why));
-        }
-        Ok(content)
-    }
-
-    /// Records the holds that later snapshots wouldn't show any more, once the cluster has grown.
-    ///
-    /// The notes of a cluster with another identity stay as they are: its own agent may be rotating them.
-    /// The oldest come first, since a recorded loss says that the snapshots before it were measured.
-    async fn record(&self, listed: &[Listed], lock: &LeaderLock<'_>) -> Result<(), StoreError> {
-        let holds = holds_to_record(listed);
-        for snapshot in listed {
-            let Some(&hold) = holds.get(&snapshot.stored.name) else { continue };
-            let is_evident = snapshot.note.present().is_some_and(|note| {
-                note.hold == Some(hold)
-                    || matches!(note.hold, Some(Hold::Held(_)))
-                    || (hold == Hold::Held(HoldReason::OtherCluster) && note.cluster.is_some())
-            });
-            if !is_evident
-                && lock.is_held()
+        for (&name, &hold) in &rotation.holds_to_record {
+            if lock.is_held()
+                && let Some(snapshot) = metadata.get(name)
                 && let Some(note) = snapshot.note_with(hold, self.taker.now())
             {
-                self.write_note(snapshot.stored.name, &note).await?;
+                self.write_note(name, &note).await?;
             }
         }
         Ok(())
     }
 
-    async fn write_note(&self, name: Name, note: &Note) -> Result<(), StoreError> {
+    pub(super) async fn write_note(&self, name: Name, note: &Note) -> Result<(), StoreError> {
         within(STORE_TIMEOUT, self.place.store.write_note(name, Bytes::from(note.encode()))).await
     }
 
     /// Removes snapshots, and returns the errors.
-    async fn remove(&self, names: Vec<Name>, lock: &LeaderLock<'_>) -> Vec<StoreError> {
+    async fn remove(&self, names: &[Name], lock: &LeaderLock<'_>) -> Vec<StoreError> {
         let store = &self.place.store;
-        let begun = Instant::now();
+        let began = Instant::now();
         // After the lock is lost, the new leader decides what to remove.
-        let may_go_on = || lock.is_held() && begun.elapsed() <= ROTATION_TIMEOUT;
-        let remove = |at: usize| {
-            let name = names[at];
-            let log = move |(): &()| {
+        let may_go_on = || lock.is_held() && began.elapsed() <= ROTATION_TIMEOUT;
+        let remove_one = |position: usize| {
+            let name = names[position];
+            let removal = async move {
+                store.remove(name).await?;
                 tracing::info!("{}: removed the expired snapshot {name}", store.describe());
+                Ok(())
             };
-            store.remove(name).inspect_ok(log).boxed()
+            removal.boxed()
         };
-        remove_all(names.len(), 1, &may_go_on, &remove).await
+        remove_all(names.len(), 1, &may_go_on, &remove_one).await
     }
+
+    /// Returns what the upkeep needs of a rotation; `None` unless `saved` is a base for changes.
+    fn changes_plan(
+        &self,
+        rotation: &Rotation,
+        listing: &Listing,
+        remaining: &Timelines,
+        saved: Name,
+    ) -> Option<ChangesPlan> {
+        let Listing { metadata, changes, policy } = listing;
+        let id = metadata.get(saved)?.timeline()?;
+        let timeline = remaining.get(id)?.clone();
+        // Under rules that keep everything, the listing begins at the previous base.
+        let skips_points = policy.rules.retention.keeps_all() && changes.partial.contains(&id);
+
+        let keys = standing::texts(&self.place.recipients(self.taker.settings));
+        let mut older = metadata.snapshots.iter().filter(|snapshot| snapshot.stored.name < saved);
+        let previous = older.rfind(|snapshot| snapshot.timeline() == Some(id));
+        Some(ChangesPlan {
+            expired: rotation.expired_changes.clone(),
+            timeline,
+            has_oldest_point: !metadata.is_partial && !skips_points,
+            has_same_keys: previous.is_none_or(|previous| has_only_keys(previous, &keys)),
+        })
+    }
+}
+
+/// Returns whether each key that opens a snapshot is one of these.
+fn has_only_keys(snapshot: &Listed, keys: &[String]) -> bool {
+    let is_encrypted_now = !keys.is_empty();
+    let recipients = snapshot.note.present().map_or(&[][..], |note| &note.recipients);
+    snapshot.stored.name.encrypted == is_encrypted_now
+        && recipients.iter().all(|recipient| keys.contains(recipient))
+}
+
+/// Returns the timelines as they are once a rotation is carried out.
+fn remaining_timelines(listing: &Listing, rotation: &Rotation) -> Timelines {
+    let stays = |name: &Name| rotation.expired_snapshots.binary_search(name).is_err();
+    let mut timelines = listing.metadata.timelines(&listing.changes);
+    timelines.other_snapshots.retain(stays);
+    for timeline in &mut timelines.all {
+        timeline.bases.retain(|base| stays(&base.name));
+        timeline.failed_bases.retain(|base| stays(&base.name));
+        let expired = &rotation.expired_changes;
+        timeline.objects.retain(|object| expired.binary_search(&object.name).is_err());
+    }
+    timelines
+}
+
+/// Returns the error of the note that has kept a rotation from judging the older snapshots.
+fn into_unreadable_note(metadata: StoreMetadata, rotation: &Rotation) -> Option<StoreError> {
+    for Listed { stored, note } in metadata.snapshots.into_iter().rev() {
+        if let NoteState::Unreadable(error) = note
+            && rotation.kept.get(&stored.name) == Some(&Reason::Unreadable)
+        {
+            return Some(error);
+        }
+    }
+    None
 }
 
 /// Describes the held snapshots of a destination and how to release them; `None` if there are none.

@@ -1,13 +1,12 @@
 //! `consul snapshot list` and `show`: the snapshots in a store, their verification, and why they are kept.
 
-use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use anyhow::Result;
-use backup::history::Changes;
-use backup::stores::StoredSnapshot;
+use backup::stores::{StoreError, StoredSnapshot};
 use backup::{
-    Depth, HoldReason, Listed, NoteState, Reason, Retention, Rules, find_holds, location,
+    Depth, HoldReason, Listed, NoteState, Policy, Reason, Retention, Rotation, Rules,
+    StoreMetadata, find_holds, location,
 };
 use daemon::snapshot_agent::{store_arguments, store_label};
 use jiff::{SignedDuration, Timestamp};
@@ -57,7 +56,7 @@ macro_rules! describe_with_store {
             $about,
             "\n\nSTORE is a directory or the URL of a prefix in cloud storage: s3://bucket/prefix, gs://bucket/prefix, \
              az://container/prefix or az://account.blob.core.windows.net/container/prefix. Credentials come from the \
-             environment, as for 'consul snapshot save'."
+             environment, as for 'consul snapshot save', or else from /etc/consul.d/consul.env."
         )
     };
 }
@@ -70,14 +69,24 @@ pub(in crate::command) const LIST: Syntax = Syntax {
         "List the snapshots that the snapshot agent keeps in a store, newest first, with age, size, time of verification \
          and the reason to keep it. Verification and retention rules are read from the notes that the agent writes next to \
          each snapshot. Files with other names than the agent's are ignored.\n\n\
-         With the snapshot agent's configuration files or storage flags, STORE may be omitted. A bucket without a \
-         prefix, and without snapshots at its top, stands for the agent's prefix."
+         Without STORE, it reads the stores of the snapshot agent's configuration files or storage flags, or else those \
+         of the cluster. A bucket without a prefix, and without snapshots at its top, stands for the agent's prefix."
     ),
-    example: "consul snapshot list /var/backups/consul\n\
+    example: "consul snapshot list\n\
+              consul snapshot list /var/backups/consul\n\
               consul snapshot list -retain=30 -retain-monthly=12 -interval=1h s3://backups/consul-snapshot\n\
               consul snapshot list -timelines s3://backups/consul-snapshot\n\
               consul snapshot list -format=json gs://backups/consul-snapshot",
-    flags: &[FORMAT, ListFlags::TABLE, RulesFlags::TABLE, super::IDENTITY, FILES, STORAGE_FLAGS],
+    flags: &[
+        FORMAT,
+        ListFlags::TABLE,
+        RulesFlags::TABLE,
+        super::IDENTITY,
+        http::AGENT,
+        http::DATACENTER,
+        FILES,
+        STORAGE_FLAGS,
+    ],
 };
 
 pub(in crate::command) const SHOW: Syntax = Syntax {
@@ -107,18 +116,29 @@ pub(in crate::command) fn list(
     let listings = stores::list(Depth::All, store, &access, console)?;
     let (now, has_several) = (Timestamp::now(), listings.len() > 1);
     let (mut texts, mut values) = (Vec::new(), Vec::new());
-    for listing in listings {
+    for mut listing in listings {
         let (store, label) = (store_arguments(&listing.settings), store_label(&listing.settings));
-        let rows = rows(listing, RulesFlags::read(parsed), console)?;
+        if !as_json && matches!(listing.timelines.conflict, Some(backup::Conflict::Heads(_))) {
+            // The notes lack the last writes.
+            listing.list_ends(console)?;
+        }
+        let conflict = timelines::conflict_text(&listing.timelines, &store);
+        let Rows { rows, unexamined } = rows(listing, RulesFlags::read(parsed), console)?;
         let title = if has_several { format!("{store}:\n") } else { String::new() };
         let mut text = format!("{title}{}", list_text(&rows, now));
+        if unexamined > 0 {
+            let _ = write!(
+                text,
+                "\n\n{unexamined} snapshot(s) have no note. The rotation reads them first, and keeps more if it finds damage or a loss."
+            );
+        }
         if rows.iter().any(|row| row.held.is_some()) {
             let _ = write!(
                 text,
                 "\n\nTo let held snapshots expire, run: consul snapshot release {store}"
             );
         }
-        texts.push(text);
+        texts.push(text + &conflict);
         for row in &rows {
             let mut value = row_json(row, now, false);
             value["Store"] = json!(label);
@@ -145,13 +165,12 @@ pub(in crate::command) fn show(
         &Access::read(parsed),
         console,
     )?;
-    let rows = listings
-        .into_iter()
-        .next()
-        .map(|it| rows(it, RulesFlags::read(parsed), console))
-        .transpose()?;
-    let (row, now) =
-        (rows.into_iter().flatten().find(|it| it.stored.name == name), Timestamp::now());
+    let mut row = None;
+    if let Some(listing) = listings.into_iter().next() {
+        let Rows { rows, .. } = rows(listing, RulesFlags::read(parsed), console)?;
+        row = rows.into_iter().find(|row| row.stored.name == name);
+    }
+    let now = Timestamp::now();
     let row = row.ok_or_else(|| labeled!("snapshot {name} not found"))?;
     console.println(if as_json {
         pretty_json(&row_json(&row, now, true), b"   ")
@@ -171,9 +190,15 @@ struct Row {
     held: Option<HoldReason>,
 }
 
-/// Asks the rotation about each snapshot; returns the newest first.
-fn rows(mut listing: Listing, flags: RulesFlags, console: &Console<'_>) -> Result<Vec<Row>> {
-    let metadata = &mut listing.metadata;
+/// The snapshots of a store, newest first.
+struct Rows {
+    rows: Vec<Row>,
+    /// How many the rotation reads before it removes any.
+    unexamined: usize,
+}
+
+/// Returns the rules of the flags, or else those of the store; `None` if neither has any.
+fn rules(metadata: &StoreMetadata, flags: RulesFlags) -> Option<Rules> {
     let counts = [
         flags.retain,
         flags.retain_hourly,
@@ -181,37 +206,63 @@ fn rows(mut listing: Listing, flags: RulesFlags, console: &Console<'_>) -> Resul
         flags.retain_weekly,
         flags.retain_monthly,
     ];
-    let [newest, hourly, daily, weekly, monthly] =
-        counts.map(|count| usize::try_from(count.unwrap_or(0)).unwrap_or(usize::MAX));
-    let given = Retention { newest, hourly, daily, weekly, monthly };
-    let given = counts.iter().any(Option::is_some).then_some(given);
-    let interval = flags.interval.and_then(|interval| interval.to_std());
-    // The newest note has the current rules. The newest snapshot may not have a note yet.
-    let noted = metadata.snapshots.iter().rev().find_map(|it| it.note.present()?.rules);
-    let rules = given.or(noted.map(|it| it.retention)).map(|retention| Rules {
-        retention,
-        interval: interval.or(noted.map(|it| it.interval)).unwrap_or_default(),
-        continuous_retain: noted.and_then(|it| it.continuous_retain),
-    });
-    let keeps_all = rules.is_some_and(|it| it.retention.keeps_all());
-    let holds = if keeps_all { BTreeMap::new() } else { find_holds(&metadata.snapshots) };
-    let reasons = match rules {
-        Some(rules) if !keeps_all && rules.continuous_retain.is_some() => {
-            let store = stores::open(&listing.settings, console)?;
-            // Credentials may permit reading only the snapshots.
-            let changes = http::block_on(async { Ok(Changes::all(&store).await.ok()) })?;
-            changes.map(|it| backup::reasons(metadata, &it, rules))
-        }
-        rules => rules.map(|it| backup::reasons(metadata, &Changes::default(), it)),
+    let noted = Policy::noted_rules(metadata);
+    let retention = if counts.iter().any(Option::is_some) {
+        let [newest, hourly, daily, weekly, monthly] =
+            counts.map(|count| usize::try_from(count.unwrap_or(0)).unwrap_or(usize::MAX));
+        Retention { newest, hourly, daily, weekly, monthly }
+    } else {
+        noted?.retention
     };
-    let rows = listing.metadata.snapshots.into_iter().rev().map(|Listed { stored, note }| {
+    let given_interval = flags.interval.and_then(|interval| interval.to_std());
+    Some(Rules {
+        retention,
+        interval: given_interval.or(noted.map(|rules| rules.interval)).unwrap_or_default(),
+        continuous_retain: noted.and_then(|rules| rules.continuous_retain),
+    })
+}
+
+/// Plans the rotation of a store; `None` if the rules or the changes are unknown.
+fn rotation(
+    listing: &Listing,
+    flags: RulesFlags,
+    console: &Console<'_>,
+) -> Result<Option<Rotation>> {
+    let Some(rules) = rules(&listing.metadata, flags) else { return Ok(None) };
+    let store = stores::open(&listing.settings, console)?;
+    http::block_on(async {
+        match Rotation::by_the_owner(&store, &listing.metadata, rules).await {
+            Ok(rotation) => Ok(Some(rotation)),
+            // Credentials may permit reading only the snapshots.
+            Err(StoreError::AccessDenied { .. }) => Ok(None),
+            Err(error) => Err(labeled!("{error}")),
+        }
+    })
+}
+
+/// Gives each snapshot what the plan of the rotation says of it.
+fn rows(listing: Listing, flags: RulesFlags, console: &Console<'_>) -> Result<Rows> {
+    let rotation = rotation(&listing, flags, console)?;
+    let holds = match &rotation {
+        Some(rotation) if listing.timelines.conflict.is_none() => rotation.holds(),
+        // The notes alone show what waits for an operator.
+        Some(_) | None => find_holds(&listing.metadata.snapshots),
+    };
+    let mut rows = Vec::new();
+    for Listed { stored, note } in listing.metadata.snapshots.into_iter().rev() {
         let held = holds.get(&stored.name).copied();
-        let reason = reasons.as_ref().map(|it| it.get(&stored.name).copied());
-        let reason = held.map(|it| Some(Reason::Held(it))).or(reason);
-        let kept = reason.map(|it| it.map_or("expired".to_owned(), |it| it.to_string()));
-        Row { stored, note, kept, held }
-    });
-    Ok(rows.collect())
+        let kept = match (held, &rotation) {
+            (Some(reason), _) => Some(Reason::Held(reason).to_string()),
+            (None, Some(rotation)) => {
+                let reason = rotation.kept.get(&stored.name);
+                Some(reason.map_or_else(|| "expired".to_owned(), Reason::to_string))
+            }
+            (None, None) => None,
+        };
+        rows.push(Row { stored, note, kept, held });
+    }
+    let removing = rotation.filter(|rotation| !rotation.expired_snapshots.is_empty());
+    Ok(Rows { rows, unexamined: removing.map_or(0, |rotation| rotation.unexamined.len()) })
 }
 
 fn start_time(stored: &StoredSnapshot) -> Timestamp {

@@ -16,7 +16,7 @@ use uuid::Uuid;
 use super::{At, ChangeName, Changes, Conflict, Latest, Timelines, heads};
 use crate::stores::{StoredChanges, StoredSnapshot};
 use crate::{Branch, HistoryPlace, Listed, Name, Note, NoteState, OwnerRecord, Ownership};
-use crate::{OwnObjects, Retention, Rules, StoreMetadata, Summary, Writer, retain};
+use crate::{Policy, Retention, Rotation, Rotator, Rules, StoreMetadata, Summary, Survey, Writer};
 
 const YEAR_NS: u64 = 365 * 24 * 3600 * 1_000_000_000;
 
@@ -104,15 +104,12 @@ impl Shelf {
             let retention = Retention { newest: 1, ..Retention::default() };
             let period = Some(Duration::ZERO);
             let rules = Rules { retention, interval: Duration::ZERO, continuous_retain: period };
-            let scope = ownership.removal_scope(&metadata.snapshots, rules);
-            assert_eq!(scope.foreign.len(), self.snapshots.len(), "a conflict removes snapshots");
-            let (listed, objects) = (&metadata.snapshots[..], &self.changes[..]);
-            let own_objects = OwnObjects { listed, damaged: &[], objects, uploads: true };
-            assert_eq!(
-                retain(own_objects, rules, &scope).changes,
-                [],
-                "a conflict removes changes"
-            );
+            let policy = Policy { rules, rotator: Rotator::Servers, gets_changes: true };
+            let changes = Changes { objects: self.changes.clone(), ..Changes::default() };
+            let survey = Survey { metadata: &metadata, changes: &changes, damaged: &[] };
+            for (stored, _) in &self.snapshots {
+                assert!(Rotation::plan(survey, policy, stored.name).is_err(), "a conflict removes");
+            }
         }
     }
 
@@ -290,7 +287,7 @@ fn play(seed: u64, has_wrong_clocks: bool) -> Vec<(Option<Uuid>, String)> {
                     extend(&mut store.given_up, [(id, index)]);
                 }
                 let timelines = store.timelines();
-                store.record.choose(running.timeline, &timelines, 0);
+                store.record.settle(running.timeline, &timelines);
                 assert_eq!(store.latest(), Some(running.timeline), "a choice fails: {case}");
             }
             let latest = store.latest();

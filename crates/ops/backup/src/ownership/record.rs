@@ -109,10 +109,11 @@ pub struct OwnerRecord {
     pub(crate) snapshot: u64,
     /// The highest index that the store had seen by then.
     pub(crate) highest_index: Index,
-    /// The first one that has not ended is the owner, and later ones that have not are its rivals.
+    /// The settings of each cluster that has saved here. The first one that has not ended has the store's rules and keys.
     pub(crate) branches: Vec<Entry>,
+    /// It is only carried over, until `settled` has its edges.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) choice: Option<Choice>,
+    pub(crate) choice: Option<earlier::Choice>,
     /// The heads at that time, whose notes every reader needs; `None` in the record of an earlier release.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) heads: Option<Vec<Uuid>>,
@@ -142,8 +143,6 @@ impl Settled {
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct Entry {
     pub(crate) generation: Branch,
-    /// The [id](crate::ClusterId) that it shares with the clusters from which it was restored.
-    pub(crate) lineage: Option<String>,
     /// The timeline of its newest snapshot.
     pub(crate) timeline: Option<Uuid>,
     pub(crate) rules: Option<Rules>,
@@ -153,11 +152,14 @@ pub(crate) struct Entry {
     /// Whether the servers rotate the store by `rules`, so that no snapshot agent shortens them.
     #[serde(default, skip_serializing_if = "model::is_default")]
     pub(crate) rotated_by_servers: bool,
+    /// Whether it uploads no changes, although `rules` still say for how long earlier ones are kept.
+    #[serde(default, skip_serializing_if = "model::is_default")]
+    pub(crate) has_stopped_changes: bool,
     pub(crate) recipients: Vec<String>,
     pub(crate) end: Option<End>,
 }
 
-/// How far a cluster had come when another took its place. Anything beyond shows that it still runs.
+/// How far a cluster had come when another took its place.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct End {
@@ -166,20 +168,6 @@ pub(crate) struct End {
     pub(crate) snapshot: u64,
     /// The last index of its timeline.
     pub(crate) index: Index,
-}
-
-/// An operator's last choice of an owner, in the form that release 0.6.0 reads and keeps.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub(crate) struct Choice {
-    /// The id of the store's newest snapshot.
-    #[serde(serialize_with = "write_id", deserialize_with = "read_id")]
-    pub(crate) snapshot: u64,
-    /// The owner's timeline.
-    pub(crate) timeline: Option<Uuid>,
-    /// The last index of each timeline that has writes which the owner lacks.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub(crate) gives_up: BTreeMap<Uuid, Index>,
 }
 
 impl Default for OwnerRecord {
@@ -214,6 +202,10 @@ impl OwnerRecord {
         self.branches.iter().find(|entry| entry.generation == branch)
     }
 
+    pub(crate) fn entry_mut(&mut self, branch: Branch) -> Option<&mut Entry> {
+        self.branches.iter_mut().find(|entry| entry.generation == branch)
+    }
+
     pub(crate) fn owner(&self) -> Option<&Entry> {
         self.branches.iter().find(|entry| entry.end.is_none())
     }
@@ -228,25 +220,24 @@ impl OwnerRecord {
         self.heads = Some(heads.iter().copied().take(TIMELINES_MAX).collect());
     }
 
-    /// Lets a timeline follow all others. Of too many it keeps the oldest, since notes name the newest.
+    /// Lets a timeline follow all others, because it is the only head or an operator has chosen it.
+    ///
+    /// Of too many others it keeps the heads and the oldest, since notes name the newest.
     pub(crate) fn settle(&mut self, timeline: Uuid, timelines: &Timelines) {
-        let unseen = self
-            .settled
-            .take()
-            .filter(|_| timelines.is_partial || !timelines.unreadable.is_empty());
-        let ends = unseen.iter().flat_map(Settled::ends).chain(timelines.ends());
-        let others = ends.filter(|it| it.timeline != timeline).map(|it| (it.timeline, it.index));
-        let mut follows = Vec::from_iter(BTreeMap::from_iter(others));
-        follows.sort_by_key(|(id, index)| (!timelines.heads.contains(id), *index));
-        let follows = follows.into_iter().take(TIMELINES_MAX).collect();
-        self.settled = Some(Settled { timeline, follows });
-    }
+        let mut last_indexes = BTreeMap::new();
+        // The listing may lack timelines that the previous edges name.
+        let is_incomplete = timelines.is_partial || !timelines.unreadable.is_empty();
+        if is_incomplete && let Some(previous) = &self.settled {
+            last_indexes.clone_from(&previous.follows);
+        }
+        last_indexes.extend(timelines.ends().map(|end| (end.timeline, end.index)));
+        last_indexes.remove(&timeline);
 
-    /// Records that an operator has chosen a timeline over all others.
-    pub(crate) fn choose(&mut self, timeline: Uuid, timelines: &Timelines, snapshot: u64) {
-        self.settle(timeline, timelines);
-        let gives_up = self.settled.iter().flat_map(|it| it.follows.clone()).collect();
-        self.choice = Some(Choice { snapshot, timeline: Some(timeline), gives_up });
+        let mut follows = Vec::from_iter(last_indexes);
+        follows.sort_by_key(|(id, index)| (!timelines.heads.contains(id), *index));
+        follows.truncate(TIMELINES_MAX);
+        self.settled = Some(Settled { timeline, follows: follows.into_iter().collect() });
+        self.choice = None;
     }
 
     /// Returns the keys to which the owner encrypts.

@@ -11,11 +11,11 @@ use crate::{Hold, Listed, Name, Rules};
 
 /// The objects that the rules of retention may remove.
 #[derive(Debug, Default)]
-pub struct RemovalScope {
+pub(crate) struct RemovalScope {
     /// The snapshots of rivals. They neither expire nor count, and their notes are left alone.
-    pub foreign: BTreeSet<Name>,
+    pub(crate) foreign: BTreeSet<Name>,
     /// The snapshots of predecessors, which stay for the retention.
-    pub spared: BTreeSet<Name>,
+    pub(crate) spared: BTreeSet<Name>,
     /// Whether the changes of each known timeline may expire.
     timelines: BTreeMap<Uuid, bool>,
     /// Whether the writer is the owner and has no rival, so that what names no cluster is its own.
@@ -24,12 +24,13 @@ pub struct RemovalScope {
 
 impl RemovalScope {
     /// Returns the scope of a store's only cluster.
-    pub fn all() -> Self {
+    #[cfg(test)]
+    pub(crate) fn all() -> Self {
         Self { is_alone: true, ..Self::default() }
     }
 
     /// Returns whether the changes of a timeline may expire.
-    pub fn covers(&self, timeline: Uuid) -> bool {
+    pub(crate) fn covers(&self, timeline: Uuid) -> bool {
         self.timelines.get(&timeline).copied().unwrap_or(self.is_alone)
     }
 }
@@ -45,7 +46,7 @@ fn period(rules: Rules) -> Option<Duration> {
 
 impl Ownership {
     /// Returns what the writer may remove by its `rules`.
-    pub fn removal_scope(&self, snapshots: &[Listed], rules: Rules) -> RemovalScope {
+    pub(crate) fn removal_scope(&self, snapshots: &[Listed], rules: Rules) -> RemovalScope {
         if self.owner.is_none() || self.writer() != self.owner {
             return self.scope_of_own(snapshots);
         }

@@ -1,8 +1,8 @@
 //! `consul snapshot configure -dry-run`: what the rules would remove from each store.
 
 use anyhow::{Context as _, Result, anyhow};
+use backup::Rotation;
 use backup::location::parse_store;
-use backup::{Expired, preview};
 use client::{BackupChange, BackupRules, BackupSettings};
 use daemon::run::{backup_rules, normalize_store};
 use gocompat::GoDuration;
@@ -53,25 +53,24 @@ pub(super) fn print(
             let store = stores::open(&settings, console)?;
             // A directory that this machine hasn't mounted must not look as if nothing would be removed.
             store.expect_backup(!change.add.contains(url));
-            previews.push((
-                url,
-                preview(&store, rules, defaulted, point::now_ms().saturating_mul(1_000_000))
-                    .await
-                    .map_err(|it| failed(&it))?,
-            ));
+            let now_ns = point::now_ms().saturating_mul(1_000_000);
+            let planned = Rotation::after_next_snapshot(&store, rules, defaulted, now_ns).await;
+            previews.push((url, planned.map_err(|why| failed(&why))?));
         }
         for url in change.add.iter().filter(|it| !status.settings.stores.contains(it)) {
             console.eprintln(format_args!(
                 "The servers have not tested the new store {url}; they do that without -dry-run"
             ));
         }
-        let entry = |(url, it): &(&String, Expired)| {
-            let names = Vec::from_iter(it.snapshots.iter().map(ToString::to_string));
-            json!({"Store": url, "Snapshots": names, "Changes": it.changes.len()})
+        let entry = |(url, rotation): &(&String, Rotation)| {
+            let names = Vec::from_iter(rotation.expired_snapshots.iter().map(ToString::to_string));
+            json!({"Store": url, "Snapshots": names, "Changes": rotation.expired_changes.len()})
         };
         let json = json!({"Removes": Vec::from_iter(previews.iter().map(entry))});
         output::print(parsed, console, &json, |console| {
-            for (url, Expired { snapshots, changes, .. }) in &previews {
+            for (url, Rotation { expired_snapshots: snapshots, expired_changes: changes, .. }) in
+                &previews
+            {
                 let (count, objects) = (snapshots.len(), changes.len());
                 console.println(format_args!(
                     "{url} would lose {count} snapshot(s) and {objects} object(s) of changes at the next snapshot"
