@@ -5,7 +5,8 @@ use std::time::Duration;
 use gocompat::GoDuration;
 use jiff::Timestamp;
 use model::backup::{
-    Change, DestinationReport, Newest, Receipt, Report, Reread, Role, Span, State, StoreLocation,
+    Change, Choice, DestinationReport, Explanation, Newest, Problem, Receipt, Report, Reread, Role,
+    Span, State, earlier,
 };
 use reqwest::Method;
 use serde::de::DeserializeOwned;
@@ -42,6 +43,39 @@ pub struct BackupStatus {
     /// Whether the backup lacks the certificates and the gossip key, as in a cluster that was taken over or set up by hand.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub data_only: bool,
+    /// The parts of each of the `problems`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    explanations: Vec<ExplanationBody>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct ExplanationBody {
+    summary: String,
+    store: String,
+    table: Vec<[String; 4]>,
+    choices: Vec<ChoiceBody>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct ChoiceBody {
+    text: String,
+    command: String,
+}
+
+/// Returns the explanations of some problems. An agent of release 0.7.0 sends only their sentences.
+fn explain(sentences: &[String], bodies: &[ExplanationBody]) -> Vec<Explanation> {
+    if bodies.is_empty() {
+        return sentences.iter().map(|text| Problem::Sentence(text.clone()).explain()).collect();
+    }
+    let choice = |ChoiceBody { text, command }| Choice { text, command };
+    let explanation = |ExplanationBody { summary, table, choices, .. }| Explanation {
+        summary,
+        table,
+        choices: choices.into_iter().map(choice).collect(),
+    };
+    bodies.iter().cloned().map(explanation).collect()
 }
 
 /// Whether a server can write to a store.
@@ -67,6 +101,11 @@ impl BackupStatus {
     pub fn is_ok(&self) -> bool {
         self.state == State::Ok.name()
     }
+
+    /// Returns the problems of single servers, each in its parts.
+    pub fn explanations(&self) -> Vec<Explanation> {
+        explain(&self.problems, &self.explanations)
+    }
 }
 
 /// The verdict on one destination.
@@ -77,8 +116,10 @@ pub struct BackupDestination {
     /// A short id, by which it can be removed.
     #[serde(rename = "ID")]
     pub id: String,
-    /// Its description.
+    /// Its name, as in the banner of a snapshot agent.
     pub name: String,
+    /// Its path or URL, as its uploader has opened it.
+    location: String,
     /// `servers` or `agent`.
     pub saved_by: String,
     /// Its entry of [`BackupSettings::stores`]; empty for that of a snapshot agent.
@@ -109,6 +150,9 @@ pub struct BackupDestination {
     /// What its uploader has found when it read the objects again.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reread: Option<BackupReread>,
+    /// The parts of each of the `problems`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    explanations: Vec<ExplanationBody>,
 }
 
 /// The state of a store's objects, each as of its last reading.
@@ -129,11 +173,12 @@ pub struct BackupReread {
 impl BackupDestination {
     /// Returns its path or URL.
     pub fn location(&self) -> String {
-        if self.store.is_empty() {
-            StoreLocation::from(&*self.name).to_string()
-        } else {
-            self.store.clone()
-        }
+        if self.store.is_empty() { self.location.clone() } else { self.store.clone() }
+    }
+
+    /// Returns its problems, each in its parts.
+    pub fn explanations(&self) -> Vec<Explanation> {
+        explain(&self.problems, &self.explanations)
     }
 }
 
@@ -220,8 +265,10 @@ impl Rehearsal {
 #[serde(rename_all = "PascalCase", default)]
 #[non_exhaustive]
 pub struct LastRehearsal {
-    /// The store's description.
+    /// The store's [name](BackupDestination::name).
     pub store: String,
+    /// Its path or URL; empty from an agent of release 0.7.0.
+    pub location: String,
     /// The index of the point that was rebuilt.
     pub point_index: u64,
     /// The time of that point.
@@ -271,7 +318,8 @@ fn destination(part: &DestinationReport) -> Value {
         "Store": store,
         "Snapshot": snapshot,
         "SnapshotAge": age,
-        "Alarms": alarms,
+        "Alarms": earlier::sentences(alarms),
+        "AlarmValues": alarms,
         "NeedsBase": needs_base,
         "AuditedSync": audit.sync,
         "SavedSync": audit.snapshot,
@@ -442,7 +490,7 @@ impl Client {
         Ok(Receipt {
             restore_index,
             holders,
-            damaged: damaged.map(Into::into),
+            damaged: damaged.as_deref().map(earlier::location),
             takes_coverage,
             takes_reread,
         })

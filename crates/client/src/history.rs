@@ -362,5 +362,5 @@ fn position_text(position: Position) -> String {
 fn stored_text(position: &ArchivePosition) -> String {
     let ArchivePosition { destination, timeline, first, last } = position;
     let record = |id: &RecordId| format!("{},{}", id.index, id.time_ms);
-    format!("{timeline},{},{},{}", record(first), record(last), destination.to_str_lossy())
+    format!("{timeline},{},{},{}", record(first), record(last), destination.name())
 }

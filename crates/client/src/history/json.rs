@@ -236,7 +236,7 @@ impl StatusBody {
 impl ArchiveBody {
     fn to_archive(&self) -> Archive {
         let position = ArchivePosition {
-            destination: self.destination.as_str().into(),
+            destination: model::backup::earlier::location(&self.destination),
             timeline: self.timeline,
             first: RecordId { index: self.first_index, time_ms: self.first_time },
             last: RecordId { index: self.index, time_ms: self.time },

@@ -96,8 +96,9 @@ async fn record(backups: &BackupTracker) -> Result<(), Error> {
     let _only = backups.recording.lock().await;
     let rows = {
         let view = backups.local.state.view();
-        let new_rows = |it: &Destinations| it.new_rows(view.backup_rows().map(|it| &**it));
-        backups.read(new_rows)
+        let recorded = view.backup_rows().map(|rows| &**rows);
+        let takes_values = view.has(protocol::Feature::ProblemValues);
+        backups.read(|table| table.new_rows(recorded, takes_values))
     };
     let Some(rows) = rows else { return Ok(()) };
     backups.proposer.propose(model::Command::BackupRows(Box::new(rows))).await.map(drop)
@@ -119,7 +120,7 @@ fn record_report(backups: &BackupTracker, report: &Report) -> Result<Receipt, Er
     backups.note_coverage(report);
     let damaged = backups.read(|table| {
         let (key, entry) = table.live().find(|(key, it)| table.damage(key, it).is_some())?;
-        Some(entry.location(key))
+        Some(entry.location(key).clone())
     });
     let (restore_index, holders) = (view.restore_index(), backups.hear(report));
     let takes_reread = view.has(protocol::Feature::RereadReports);
@@ -164,7 +165,7 @@ pub(crate) fn status(backups: &BackupTracker) -> Status {
     let mut status = told.map_or_else(|| judge(settings, Vec::new()), |it| it.1);
     if !is_told(backups) && status.state != State::None {
         status.state = State::Failing;
-        status.problems.push(Problem::NoLeader(local.config.node_name.clone()));
+        status.problems.push(Problem::NoLeader { server: local.config.node_name.clone() });
     }
     status
 }
@@ -194,7 +195,7 @@ pub(crate) fn lacking(backups: &BackupTracker, index: model::Index, time_ms: u64
             is_scheduled && (!has_it || table.damage(key, it).is_some())
         });
         let unknown = stores.iter().filter(|store| table.of_store(store).is_none());
-        behind.map(|(key, it)| it.location(key).name()).chain(unknown.cloned()).collect()
+        behind.map(|(key, it)| it.location(key).to_string()).chain(unknown.cloned()).collect()
     })
 }
 

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use consensus::{Disk, SideFile};
-use model::backup::{Destination, Rehearsal, Rows, Settings};
+use model::backup::{Destination, Rehearsal, Rows, Settings, StoreLocation};
 use model::{Command, KvGet, KvOp, KvVerb, Text};
 use serde::Deserialize;
 use state::{Read as _, View, WatchSet};
@@ -26,7 +26,7 @@ struct Sealed {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct BackupsFile {
-    destinations: BTreeMap<String, Destination>,
+    destinations: BTreeMap<StoreLocation, Destination>,
     rehearsal: Option<Rehearsal>,
     rehearsal_version: u64,
 }

@@ -72,6 +72,9 @@ fn print(report: &Report, console: &mut Console<'_>) {
         *count += 1;
         if *count <= SHOWN_MAX {
             console.println(telemetry::escape::line(&problem.to_string()));
+            for line in &problem.details {
+                console.println(format_args!("    {}", telemetry::escape::line(line)));
+            }
         } else {
             omitted += 1;
         }

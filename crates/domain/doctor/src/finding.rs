@@ -28,6 +28,9 @@ pub struct Finding {
     pub message: String,
     /// What to do; only an [`Info`](Severity::Info) may leave it empty.
     pub remedy: String,
+    /// The lines that are shown below it, such as a table.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub details: Vec<String>,
 }
 
 impl Severity {
@@ -38,6 +41,7 @@ impl Severity {
             check: check.to_owned(),
             message: message.into(),
             remedy: String::new(),
+            details: Vec::new(),
         }
     }
 }

@@ -1,6 +1,8 @@
 //! Backups: the settings with which the servers back themselves up, what they are told about each destination, and their verdict.
 
 mod coverage;
+pub mod earlier;
+mod explanation;
 mod location;
 mod problem;
 mod rehearsal;
@@ -12,8 +14,9 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 pub use self::coverage::{Coverage, Reread, Span};
-pub use self::location::{Cloud, StoreLocation};
-pub use self::problem::Problem;
+pub use self::explanation::{Choice, ConflictEnd, Explanation};
+pub use self::location::{BucketLocation, Cloud, StoreLocation};
+pub use self::problem::{Delay, Problem};
 pub use self::rehearsal::RehearsalDue;
 pub use self::rows::{Contents, Destination, Failure, Rows};
 use crate::Index;
@@ -159,6 +162,7 @@ pub struct Report {
 
 /// The part of a [`Report`] about one destination.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct DestinationReport {
     /// The destination's location.
     pub name: StoreLocation,
@@ -166,8 +170,9 @@ pub struct DestinationReport {
     pub store: String,
     /// Its newest snapshot.
     pub newest: Newest,
-    /// What is wrong with it, in sentences.
-    pub alarms: Vec<String>,
+    /// Empty, except [while it is encoded](earlier).
+    #[serde(rename = "alarms")]
+    pub sentences: Vec<String>,
     /// Whether its latest point can't be restored until it has a new snapshot.
     pub needs_base: bool,
     /// The last look at it that a sync has caused.
@@ -178,6 +183,10 @@ pub struct DestinationReport {
     /// What it can restore; `None` from a standby.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub coverage: Option<Coverage>,
+    /// What is wrong with it.
+    #[serde(rename = "problem_values", deserialize_with = "earlier::known_problems")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub alarms: Vec<Problem>,
 }
 
 /// A look at a destination, which shows whether it still has what was uploaded.
@@ -292,11 +301,13 @@ impl State {
 
 /// The verdict on all backups of a datacenter.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct Status {
     /// The verdict.
     pub state: State,
-    /// The problems of single servers. The destinations have their own.
-    pub problems: Vec<Problem>,
+    /// Empty, except [while it is encoded](earlier).
+    #[serde(rename = "problems")]
+    pub sentences: Vec<String>,
     /// The destinations.
     pub destinations: Vec<DestinationStatus>,
     /// The replicated settings.
@@ -315,6 +326,10 @@ pub struct Status {
     /// Whether the state lacks the authority or the gossip key, without which no rebuild works. That doesn't fail the verdict.
     #[serde(default, skip_serializing_if = "crate::is_default")]
     pub is_data_only: bool,
+    /// The problems of single servers. The destinations have their own.
+    #[serde(rename = "problem_values", deserialize_with = "earlier::known_problems")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub problems: Vec<Problem>,
 }
 
 /// Whether a server can write to a store.
@@ -343,6 +358,7 @@ impl Status {
 
 /// The verdict on one destination.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct DestinationStatus {
     /// A short id, by which it can be removed.
     pub id: String,
@@ -354,8 +370,9 @@ pub struct DestinationStatus {
     pub is_continuous: bool,
     /// The verdict.
     pub state: State,
-    /// Its problems.
-    pub problems: Vec<Problem>,
+    /// Empty, except [while it is encoded](earlier).
+    #[serde(rename = "problems")]
+    pub sentences: Vec<String>,
     /// The id of its newest snapshot; 0 if none is known.
     pub snapshot: u64,
     /// When that was started, in milliseconds since 1970.
@@ -375,9 +392,18 @@ pub struct DestinationStatus {
     /// What it can restore; `None` if this server has no recent report of that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub coverage: Option<Coverage>,
+    /// Its problems.
+    #[serde(rename = "problem_values", deserialize_with = "earlier::known_problems")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub problems: Vec<Problem>,
 }
 
 impl DestinationStatus {
+    /// Returns its key in the [`Rows`].
+    pub fn key(&self) -> StoreLocation {
+        self.store.as_deref().map_or_else(|| self.name.clone(), StoreLocation::from)
+    }
+
     /// Returns its problems, each with its location.
     pub fn named_problems(&self) -> impl Iterator<Item = String> {
         self.problems.iter().map(|problem| format!("{}: {problem}", self.name))

@@ -8,6 +8,7 @@ mod read;
 mod record;
 mod restores;
 mod shown;
+mod shown_point;
 mod undo;
 
 use std::sync::Arc;
@@ -32,6 +33,7 @@ pub use restores::{
     UndoRestore,
 };
 pub use shown::ShownImage;
+pub use shown_point::{ShownPoint, ShownTime, ShownTimeline};
 pub use undo::{Left, LeftReason, RestoreChoices, UndoRequest, UndoScope};
 
 /// The number of purges that the state remembers for servers that were absent.
@@ -102,13 +104,30 @@ pub struct TimelineEnd {
 }
 
 impl TimelineEnd {
-    /// The most ends that a cluster remembers.
+    /// The most ends that a cluster of release 0.7.0 remembers.
     pub const KEPT: usize = 16;
+
+    /// The most ends that a cluster remembers. Each takes up to 64 of the 65,536 bytes of a snapshot's note.
+    pub const KEPT_MAX: usize = 256;
 
     /// Parses its text.
     pub fn parse(text: &str) -> Option<Self> {
         let (timeline, index) = text.split_once(':')?;
         Some(Self { timeline: timeline.parse().ok()?, index: index.parse().ok()? })
+    }
+
+    /// Returns the id for the timeline of a recovery whose log ends here. Its first half is that of `random`.
+    ///
+    /// A recovered log may have other records than a backup under the same indexes, so the backup must compare them. The id
+    /// records where that is needed. Unlike the journal, it stays in the ends that every later state names.
+    pub fn recovery_id(self, random: Uuid) -> Uuid {
+        let (high, low) = self.timeline.as_u64_pair();
+        Uuid::from_u64_pair(random.as_u64_pair().0, !(high ^ low ^ self.index))
+    }
+
+    /// Returns whether a timeline began with the recovery of a log that ends here; see [`Self::recovery_id`].
+    pub fn is_recovered_by(self, timeline: Uuid) -> bool {
+        self.recovery_id(timeline) == timeline
     }
 }
 

@@ -44,6 +44,10 @@ pub enum Feature {
     KeptLosses,
     /// Servers say how full the cluster is, and who fills it.
     Capacity,
+    /// The state keeps the ends of hundreds of timelines, for a store that is set back to an old copy.
+    ManyTimelineEnds,
+    /// The log has the problems of the backup as values, and not as sentences.
+    ProblemValues,
 }
 
 impl Feature {
@@ -65,6 +69,8 @@ impl Feature {
             | Self::IgnoredStores
             | Self::KeptLosses
             | Self::Capacity
+            | Self::ManyTimelineEnds
+            | Self::ProblemValues
             | Self::PreviewedUndo => FeatureLevel::Nine,
         }
     }
@@ -96,6 +102,7 @@ impl Leveled for Command {
                 Feature::DefaultCleanup.level()
             }
             Self::BackupRows(rows) if rows.ignores_configured => Feature::IgnoredStores.level(),
+            Self::BackupRows(rows) if !rows.has_only_sentences() => Feature::ProblemValues.level(),
             Self::History(op) => match &**op {
                 HistoryOp::UndoRestore(undo) if undo.terms.locks.is_some() => {
                     Feature::LivingSessions.level()

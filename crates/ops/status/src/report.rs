@@ -231,13 +231,22 @@ impl Report {
 
     fn add_backup(&mut self, backup: BackupStatus) {
         if backup.state == model::backup::State::Failing.name() {
-            let of_stores = backup.destinations.iter().flat_map(|store| {
-                store.problems.iter().map(move |problem| format!("{}: {problem}", store.location()))
-            });
-            let problems = Vec::from_iter(of_stores.chain(backup.problems));
-            let problems = Vec::from_iter(problems.iter().filter_map(|it| it.lines().next()));
-            let finding = Critical.finding("backup", format!("failing: {}", few(&problems)));
-            self.problems.push(finding.remedy("See `consul snapshot status`"));
+            let mut summaries = Vec::new();
+            let mut details = Vec::new();
+            for store in &backup.destinations {
+                for explanation in store.explanations() {
+                    summaries.push(format!("{}: {}", store.location(), explanation.summary));
+                    // The stores of a cluster have the same conflict, and one choice ends it in all.
+                    if details.is_empty() {
+                        details = explanation.details();
+                    }
+                }
+            }
+            summaries.extend(backup.explanations().into_iter().map(|problem| problem.summary));
+            let summaries = Vec::from_iter(summaries.iter().map(String::as_str));
+            let finding = Critical.finding("backup", format!("failing: {}", few(&summaries)));
+            let finding = finding.remedy("See `consul snapshot status`");
+            self.problems.push(Finding { details, ..finding });
         }
         let losses = backup.destinations.iter().filter(|it| !it.loss.is_empty());
         self.notes.extend(losses.map(|it| format!("in {}, {}", it.location(), it.loss)));

@@ -1,5 +1,6 @@
 //! A store in a directory, which may be a share that hangs, squashes root, or lacks hard links.
 
+mod clock;
 mod files;
 mod owner;
 mod threads;
@@ -8,7 +9,7 @@ use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicU64;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -108,7 +109,7 @@ fn read_piece(file: File) -> io::Result<(Bytes, Option<Remote<File>>)> {
 
 impl Storage for Directory {
     fn describe(&self) -> StoreLocation {
-        StoreLocation::Directory(self.folder.clone())
+        StoreLocation::Directory(self.folder.clone().into())
     }
 
     fn list(&self, query: Query) -> BoxFuture<'_, Result<Vec<Entry>, StoreError>> {
@@ -166,6 +167,13 @@ impl Storage for Directory {
         Box::pin(async move {
             let removed = self.run(move |folder, _| files::remove(folder, &key)).await;
             removed.map_err(|error| self.failed("remove a file from", &error))
+        })
+    }
+
+    fn now(&self) -> BoxFuture<'_, Result<Option<SystemTime>, StoreError>> {
+        Box::pin(async move {
+            let now = self.run(|folder, _| clock::now(folder)).await;
+            now.map_err(|error| self.failed("read the time of", &error))
         })
     }
 

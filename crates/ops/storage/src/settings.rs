@@ -45,7 +45,7 @@ impl StoreSettings {
     /// Returns the location by which the servers know the store.
     pub fn describe(&self, environment: EnvLookup<'_>) -> StoreLocation {
         match self {
-            Self::Local(folder) => StoreLocation::Directory(folder.clone()),
+            Self::Local(folder) => StoreLocation::Directory(folder.into()),
             Self::S3(it) => it.describe(environment),
             Self::Gcs(it) => it.describe(),
             Self::Azure(it) => it.describe(),

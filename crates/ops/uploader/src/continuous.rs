@@ -8,17 +8,23 @@
 //! `resume` finds the position in a store. After a snapshot, `upkeep` merges objects and removes those that have expired, and
 //! `proof` compares the snapshot with the one before it. The loops and the leader's schedule share the `progress`, from which
 //! `alarm` makes the health check. `checksums` records the hashes of the uploads, and `reread` compares a share of them each day.
+//! The leader's `heartbeat` shows in each store that the cluster is running.
+//! `losses` finds the objects that a store should have and lacks, and `refill` copies them from another.
 
 mod alarm;
 mod audit;
 mod batch;
 mod checksums;
 mod follow;
+mod heartbeat;
 mod links;
+mod losses;
+mod merge;
 mod object;
 mod progress;
 mod proof;
 mod purges;
+mod refill;
 mod reread;
 mod resume;
 mod source;
@@ -30,13 +36,15 @@ use std::time::Duration;
 use client::{Client, Consistency};
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, join_all};
+use model::backup::Problem;
 use tokio::time::sleep;
 
 use self::follow::Follower;
-pub(super) use self::links::{Links, Questions};
+pub(super) use self::links::Links;
 pub(super) use self::progress::{NewBase, SharedProgress};
 use self::source::ReadError;
 pub(super) use self::source::Source;
+pub(super) use self::upkeep::{ChangesPlan, UpkeepOrder};
 use super::leader_lock::LeaderLock;
 use super::rng::{SeededRng, backoff};
 use super::service::CheckReports;
@@ -134,10 +142,23 @@ impl<'a> Backup<'a> {
                 .clone()
                 .map(|at| self.guard(at, move || reread::run(self, at, clock).boxed())),
         );
+        let losses = join_all(
+            positions.clone().map(|at| self.guard(at, move || losses::run(self, at).boxed())),
+        );
         let audits = join_all(
             positions.map(|at| self.guard(at, move || audit::serve_syncs(self, at).boxed())),
         );
-        tokio::join!(biased; proof::run(self), upkeep, audits, rereads).0
+        let heartbeats = heartbeat::run(self, clock).boxed();
+        tokio::join!(biased; proof::run(self), upkeep, audits, losses, rereads, heartbeats).0
+    }
+
+    /// Returns the positions of the other destinations with the same recipients, whose objects can replace those of this one.
+    fn alike_destinations(&self, position: usize) -> Vec<usize> {
+        let destinations = &self.settings.destinations;
+        let recipients = |at: usize| destinations[at].recipients(self.settings);
+        let is_alike =
+            |&other: &usize| other != position && recipients(other) == recipients(position);
+        (0..destinations.len()).filter(is_alike).collect()
     }
 
     /// Runs a loop of one destination, and again after a panic.
@@ -147,7 +168,8 @@ impl<'a> Backup<'a> {
                 return done;
             }
             let store = &*self.settings.destinations[position].store;
-            self.progress.set_alarms(position, store, vec![super::panicked().to_string()]);
+            let alarm = Problem::Error { why: super::panicked().to_string() };
+            self.progress.set_alarms(position, store, vec![alarm]);
             sleep(audit::INTERVAL).await;
         }
     }

@@ -1,12 +1,11 @@
-//! What this instance knows about each destination, for its reports to the servers and for its heartbeat.
+//! What this instance knows about each destination, for its reports to the servers and for a monitor.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use model::backup::{Audit, Contents, Newest, Role};
+use model::backup::{Audit, Contents, Newest, Problem, Role};
 use tokio::sync::Notify;
 
-use super::status::truncate;
 use super::watched::Watched;
 
 /// The newest snapshot at a destination, as a new leader has found it or this instance has saved it.
@@ -16,7 +15,7 @@ pub(super) struct SnapshotHealth {
     #[expect(clippy::option_option, reason = "unknown is not absent")]
     pub(super) id: Option<Option<u64>>,
     /// Why it can't be relied on, or the last attempt has failed.
-    pub(super) alarm: Option<String>,
+    pub(super) alarm: Option<Problem>,
     pub(super) contents: Option<Contents>,
 }
 
@@ -28,7 +27,7 @@ pub(super) fn contents(note: &backup::Note) -> Option<Contents> {
 /// The state of continuous backup at a destination.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct ChangesHealth {
-    pub(super) alarms: Vec<String>,
+    pub(super) alarms: Vec<Problem>,
     /// Whether it has not begun to get changes.
     pub(super) is_catching_up: bool,
     pub(super) needs_base: bool,
@@ -51,7 +50,7 @@ pub(super) struct Health {
 impl Health {
     /// Returns the newest snapshot of a destination. `now` is in nanoseconds since 1970.
     pub(super) fn newest(&self, position: usize, now: u64) -> Newest {
-        match self.snapshots.get(&position).and_then(|it| it.id) {
+        match self.snapshots.get(&position).and_then(|snapshot| snapshot.id) {
             None => Newest::Unknown,
             Some(None) => Newest::Absent,
             Some(Some(id)) => {
@@ -64,21 +63,22 @@ impl Health {
         self.snapshots.get(&position)?.contents.clone()
     }
 
-    pub(super) fn alarms(&self, position: usize) -> Vec<String> {
-        let of_snapshot = self.snapshots.get(&position).and_then(|it| it.alarm.as_ref());
-        let of_changes = self.changes.get(position).into_iter().flat_map(|it| &it.alarms);
-        of_snapshot.into_iter().chain(of_changes).map(|it| truncate(it)).collect()
+    pub(super) fn alarms(&self, position: usize) -> Vec<Problem> {
+        let of_snapshot =
+            self.snapshots.get(&position).and_then(|snapshot| snapshot.alarm.as_ref());
+        let of_changes = self.changes.get(position).into_iter().flat_map(|changes| &changes.alarms);
+        of_snapshot.into_iter().chain(of_changes).cloned().map(Problem::bounded).collect()
     }
 
     /// Returns whether this instance is in charge, and every destination is up to date.
     pub(super) fn is_healthy(&self) -> bool {
-        let is_sound = |it: &SnapshotHealth| it.alarm.is_none() && it.id.flatten().is_some();
+        let is_sound =
+            |snapshot: &SnapshotHealth| snapshot.alarm.is_none() && snapshot.id.flatten().is_some();
         self.role == Role::Saving
             && self.snapshots.values().all(is_sound)
-            && self
-                .changes
-                .iter()
-                .all(|it| it.alarms.is_empty() && !it.is_catching_up && !it.needs_base)
+            && self.changes.iter().all(|changes| {
+                changes.alarms.is_empty() && !changes.is_catching_up && !changes.needs_base
+            })
     }
 }
 
@@ -94,25 +94,26 @@ impl SharedHealth {
     /// Returns what is known, and a future that completes once that has changed.
     pub(super) fn watch(&self) -> (Health, impl Future<Output = ()>) {
         let known = self.known.get(Health::clone);
-        (known.clone(), self.known.until(move |it| (*it != known).then_some(())))
+        (known.clone(), self.known.until(move |now| (*now != known).then_some(())))
     }
 
     /// Begins a role, in which nothing is known about the snapshots of these destinations yet.
     pub(super) fn begin(&self, role: Role, destinations: usize) {
-        self.known.update(|it| {
-            (it.role, it.snapshots, it.destinations) = (role, BTreeMap::new(), destinations)
+        self.known.update(|known| {
+            (known.role, known.snapshots, known.destinations) =
+                (role, BTreeMap::new(), destinations)
         });
     }
 
     /// Records what was found or saved at a destination.
     pub(super) fn found(&self, position: usize, mut snapshot_health: SnapshotHealth) {
-        // Errors name objects, and each new text is a write to the cluster.
-        let words = |text: &String| text.replace(|it: char| it.is_ascii_hexdigit(), "");
         self.known.update(|known| {
-            let before = known.snapshots.remove(&position).and_then(|it| it.alarm);
-            snapshot_health.alarm = before
-                .filter(|it| Some(words(it)) == snapshot_health.alarm.as_ref().map(words))
-                .or(snapshot_health.alarm);
+            let before = known.snapshots.remove(&position).and_then(|health| health.alarm);
+            if let (Some(before), Some(alarm)) = (before, &mut snapshot_health.alarm)
+                && is_repeated(&before, alarm)
+            {
+                *alarm = before;
+            }
             known.snapshots.insert(position, snapshot_health);
             if known.snapshots.len() == known.destinations {
                 known.role = Role::Saving;
@@ -131,10 +132,9 @@ impl SharedHealth {
     }
 }
 
-pub(super) fn unverified(why: &str) -> String {
-    format!("its newest snapshot is not verified: {why}")
-}
-
-pub(super) fn failed(why: &str) -> String {
-    format!("the last snapshot has failed: {why}")
+/// Returns whether two alarms differ only in numbers. Errors name objects, and each new alarm is a write to the cluster.
+fn is_repeated(before: &Problem, alarm: &Problem) -> bool {
+    let without_numbers =
+        |alarm: &Problem| alarm.to_string().replace(|letter: char| letter.is_ascii_hexdigit(), "");
+    without_numbers(before) == without_numbers(alarm)
 }

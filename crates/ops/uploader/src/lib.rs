@@ -45,20 +45,21 @@
 //! # Modules
 //!
 //! `leader` runs a `snapshot_loop` for each destination during a `term`. That loop has the schedule, which `observe` and `takeover`
-//! start. `take` downloads snapshots, `save` uploads one, `verify` verifies it there, and `rotate` removes those that `retain` names.
+//! start. `take` downloads snapshots, `save` uploads one, `verify` verifies it there, and `rotate` carries out the plan of the rotation.
 //! `identity` and `generation` tell clusters apart, `standing` finds this one's place in a store, `keys` its recipients, and
 //! `retired` those that it must not use. `service` registers the agent with its health checks. `continuous` uploads the changes
-//! between snapshots. `report` sends the `health` of the destinations to the servers, and `heartbeat` tells a monitor elsewhere.
+//! between snapshots. `report` sends the `health` of the destinations to the servers, and `monitor` calls a URL elsewhere.
 
 mod continuous;
+mod examine;
 mod generation;
 mod health;
-mod heartbeat;
 mod identity;
 mod keys;
 mod leader;
 mod leader_lock;
 mod metrics;
+mod monitor;
 mod observe;
 mod removal;
 mod report;
@@ -98,7 +99,7 @@ use service::{CheckReports, ServiceRegistration};
 use take::Taker;
 use term::LeadershipEnd;
 
-pub use heartbeat::{Heartbeat, InvalidHeartbeat};
+pub use monitor::{InvalidMonitorUrl, MonitorUrl};
 pub use retired::Predecessors;
 pub use settings::{Clock, Continuous, Destination, Environment, Host, Settings};
 
@@ -160,7 +161,7 @@ pub struct DestinationOutcome {
     /// The outcome.
     pub outcome: Outcome,
     /// The alarm if another cluster writes there too, so that a restore of the latest snapshot is refused.
-    pub conflict: Option<String>,
+    pub conflict: Option<model::backup::Problem>,
 }
 
 /// The outcome of a snapshot. The messages name the destination.

@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 use super::continuous::Backup;
 use super::health::{Health, SharedHealth};
 use super::take::ask;
-use super::{Clock, Destination, Settings, heartbeat};
+use super::{Clock, Destination, Settings, monitor};
 
 /// The time between two reports while nothing changes. The servers' patience is several times as long.
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -51,8 +51,8 @@ impl Reporter<'_> {
             }
         };
         let beats = async {
-            let Some(url) = &self.settings.heartbeat else { return std::future::pending().await };
-            heartbeat::run(self.health, backup.is_some(), || url.call()).await
+            let Some(url) = &self.settings.monitor else { return std::future::pending().await };
+            monitor::run(self.health, backup.is_some(), || url.call()).await
         };
         tokio::select! {
             biased;
@@ -62,7 +62,7 @@ impl Reporter<'_> {
         }
     }
 
-    /// Reports a single snapshot, and calls the heartbeat if it was verified.
+    /// Reports a single snapshot, and calls the monitor if it was verified.
     pub(super) async fn finish_single(&self) {
         let (known, _) = self.health.watch();
         let report = Report {
@@ -73,7 +73,7 @@ impl Reporter<'_> {
         if let Err(error) = self.send(&report).await {
             tracing::debug!("cannot report to the servers: {error}");
         }
-        if let Some(url) = self.settings.heartbeat.as_ref().filter(|_| known.is_healthy()) {
+        if let Some(url) = self.settings.monitor.as_ref().filter(|_| known.is_healthy()) {
             url.call().await;
         }
     }
@@ -87,6 +87,7 @@ impl Reporter<'_> {
             contents: host.and(known.contents(position)),
             coverage: place.coverage.lock().clone().filter(|_| with_coverage),
             alarms: known.alarms(position),
+            sentences: Vec::new(),
             needs_base: known.changes.get(position).is_some_and(|it| it.needs_base),
             audit: known.changes.get(position).map(|it| it.audit).unwrap_or_default(),
         };

@@ -6,12 +6,13 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use jiff::Timestamp;
+use model::backup::Problem;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::continuous::{Links, NewBase, Questions, Source};
+use super::continuous::{Links, NewBase, Source};
 use super::leader_lock::{LeaderLock, NotConfirmed};
-use super::rotate::{Rotated, describe_holds};
-use super::standing::{self, Reach, StoreStanding};
+use super::rotate::describe_holds;
+use super::standing::{self, StoreStanding};
 use super::take::{
     LONG_STORE_TIMEOUT, PATIENCE, STORE_TIMEOUT, Share, Taken, Taker, Ticket, within,
 };
@@ -20,7 +21,6 @@ use super::verify::verify;
 use super::{Destination, Outcome, VerifyMode, metrics, status};
 use backup::Writer;
 use backup::elapsed_after;
-use backup::history::Timelines;
 use backup::stores::{StoreError, StoredSnapshot, Upload};
 use backup::{Checksummer, Note};
 use backup::{Depth, HoldReason, Listed, Name, NoteState, Rules, StoreMetadata};
@@ -64,10 +64,12 @@ pub(super) struct Fresh {
     /// The result of the last verification.
     pub(super) outcome: Option<Outcome>,
     /// The alarm if another cluster writes there too.
-    pub(super) conflict: Option<String>,
+    pub(super) conflict: Option<Problem>,
     /// What its note adds for this store.
     links: Links,
-    /// Whether the store has a note with that result.
+    /// The note with that result.
+    note: Option<Note>,
+    /// Whether the store has that note.
     pub(super) is_noted: bool,
 }
 
@@ -88,7 +90,7 @@ pub(super) struct Saver<'a> {
     /// Whether the last note could not be written.
     pub(super) is_note_refused: bool,
     /// What was logged last.
-    alarms: Vec<String>,
+    alarms: Vec<Problem>,
     rules: Option<Rules>,
 }
 
@@ -152,6 +154,7 @@ impl<'a> Saver<'a> {
             previous,
             outcome: None,
             conflict: None,
+            note: None,
             is_noted: false,
         };
         match published {
@@ -232,12 +235,13 @@ impl<'a> Saver<'a> {
             _ => {}
         }
         fresh.outcome = Some(outcome);
+        fresh.note = Some(note);
     }
 
     /// Enters a snapshot into this cluster's branch of a store: completes its note, and brings the owner record up to date.
     ///
     /// Returns the alarm if another cluster writes there too.
-    async fn enter(&mut self, fresh: &mut Fresh, note: &mut Note) -> Option<String> {
+    async fn enter(&mut self, fresh: &mut Fresh, note: &mut Note) -> Option<Problem> {
         let (taker, place, name, own) = (self.taker, self.place, fresh.name, fresh.previous);
         let (settings, saved) = (taker.settings, self.listed(fresh, note.clone()));
         note.elapsed = Some(own.map_or(Duration::ZERO, |(_, elapsed)| elapsed));
@@ -255,16 +259,15 @@ impl<'a> Saver<'a> {
             let unreadable = metadata.unreadable();
             metadata.insert(saved);
             let writer = Writer::Saved(name);
-            let mut standing =
-                StoreStanding::read(settings, place, metadata, writer, Reach::Latest).await?;
-            let links = self.links(&standing.timelines, note).await.after(&fresh.links);
-            if links != fresh.links {
-                links.add_to(note);
-                fresh.links = links;
+            let mut standing = StoreStanding::read(settings, place, metadata, writer).await?;
+            let source = Source::new(taker.client, settings);
+            fresh.links.learn(source, &standing.timelines, &fresh.taken.note).await;
+            let unlinked = note.clone();
+            fresh.links.add_to(note, &fresh.taken.note);
+            if *note != unlinked {
                 let mut metadata = standing.metadata;
                 metadata.insert(self.listed(fresh, note.clone()));
-                standing =
-                    StoreStanding::read(settings, place, metadata, writer, Reach::Latest).await?;
+                standing = StoreStanding::read(settings, place, metadata, writer).await?;
             }
             Ok((standing, unreadable))
         };
@@ -272,7 +275,9 @@ impl<'a> Saver<'a> {
         let read = within(SURVEY_TIMEOUT, read).await;
         match read {
             Err(error) => alarms.push(standing::unlisted_alarm(&error)),
-            Ok((_, Some(unreadable))) => alarms.push(standing::unreadable_alarm(&unreadable)),
+            Ok((_, Some(unreadable))) => {
+                alarms.push(standing::conflict_alarm(settings, place, unreadable, None))
+            }
             Ok((standing, None)) => {
                 note.rules = Some(standing.rules);
                 let retention = standing.rules.retention;
@@ -308,18 +313,6 @@ impl<'a> Saver<'a> {
         conflict
     }
 
-    /// Returns what a note adds for this store. If the servers don't answer, the audit asks again.
-    async fn links(&self, timelines: &Timelines, note: &Note) -> Links {
-        let Some(own) = note.history.and_then(|it| timelines.get(it.timeline)) else {
-            return Links::default();
-        };
-        let source = Source::new(self.taker.client, self.taker.settings);
-        let mut links = Questions::of(timelines, own.id).ask(source).await.unwrap_or_default();
-        let purged = self.taker.backup.map(|it| it.progress.purged(self.position, own));
-        links.purged = purged.unwrap_or_default();
-        links
-    }
-
     /// Returns a new snapshot as a listing would have it.
     fn listed(&self, fresh: &Fresh, note: Note) -> Listed {
         let size = fresh.taken.size;
@@ -335,46 +328,24 @@ impl<'a> Saver<'a> {
             checked_at: self.taker.now(),
             recipients: standing::texts(&fresh.recipients),
             sha256: Some(fresh.sha256.clone()),
+            sha256_copy: Some(fresh.sha256.clone()),
             ..fresh.taken.note.clone()
         };
-        fresh.links.add_to(&mut note);
+        fresh.links.add_to(&mut note, &fresh.taken.note);
         note
     }
 
     /// Removes old snapshots, unless the new one is invalid: then they may be the only valid ones.
     pub(super) async fn rotate_after(&mut self, fresh: &Fresh, lock: &LeaderLock<'_>) {
-        if matches!(fresh.outcome, Some(Outcome::Verified | Outcome::Unverified(_))) {
-            let note =
-                Note { elapsed: self.noted.map(|(_, elapsed, _)| elapsed), ..self.note(fresh) };
-            let is_verified = fresh.outcome == Some(Outcome::Verified);
-            let base =
-                base(&note).filter(|_| fresh.is_noted).map(|it| NewBase { is_verified, ..it });
-            if let Some(error) = self.rotate(self.listed(fresh, note), base, lock).await {
-                tracing::warn!("Cannot remove old snapshots: {error}");
-            }
+        let Some(note) = &fresh.note else { return };
+        if !matches!(fresh.outcome, Some(Outcome::Verified | Outcome::Unverified(_))) {
+            return;
         }
-    }
-
-    /// Removes what has expired before a snapshot, and returns why something stays.
-    pub(super) async fn rotate(
-        &mut self,
-        saved: Listed,
-        base: Option<NewBase>,
-        lock: &LeaderLock<'_>,
-    ) -> Option<String> {
-        let (taker, place, mut rotated) = (self.taker, self.place, Rotated::default());
-        if !place.retention.keeps_all() {
-            rotated = Box::pin(self.remove_expired(saved, lock)).await;
+        // Without its note in the store, no restore finds it as a base.
+        let base = if fresh.is_noted { base(note) } else { None };
+        if let Some(error) = self.rotate(self.listed(fresh, note.clone()), base, lock).await {
+            tracing::warn!("Cannot remove old snapshots: {error}");
         }
-        rotated.holds.iter().for_each(|holds| self.set_holds(holds));
-        if let Some((backup, base)) = taker.backup.zip(base) {
-            backup.progress.start_upkeep(self.position, base);
-        }
-        let store = place.store.describe();
-        rotated.failures.split_first().map(|(error, others)| match others.len() {
-            0 => format!("{store}: {error}"),
-            count => format!("{store}: {error}; {count} more old snapshots could not be removed"),
-        })
     }
 
     pub(super) fn set_holds(&mut self, holds: &BTreeMap<Name, HoldReason>) {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use client::CheckStatus;
 use futures::FutureExt as _;
 use futures::future::OptionFuture;
+use model::backup::Problem;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::health::{self, SnapshotHealth};
@@ -157,7 +158,7 @@ impl<'a, 't, 's> SnapshotLoop<'a, 't, 's> {
             let text = format!("this instance is now the leader, and waits for {store} to respond");
             term.set_check(position, CheckKind::Saving, Some((CheckStatus::Warning, text)));
             sleep(SILENT_TAKEOVER - SLOW_TAKEOVER).await;
-            let alarm = Some(format!("it has not responded within {SILENT_TAKEOVER:?}"));
+            let alarm = Some(Problem::Silent { time: SILENT_TAKEOVER });
             term.reports.health.found(position, SnapshotHealth { id: None, alarm, contents: None });
             std::future::pending().await
         };
@@ -263,9 +264,11 @@ impl<'a, 't, 's> SnapshotLoop<'a, 't, 's> {
                     ticket = self.saver.taker.announce();
                     continue;
                 }
-                Err(SaveError::Servers(reason)) => {
-                    self.fail(Instant::now(), &reason, health::failed(&reason))
-                }
+                Err(SaveError::Servers(reason)) => self.fail(
+                    Instant::now(),
+                    &reason,
+                    Problem::SnapshotFailed { why: reason.clone() },
+                ),
                 Err(SaveError::Store(error)) => self.fail_at_store(began, &error),
                 Err(SaveError::MaybePublished(error, fresh)) => {
                     self.fail_at_store(began, &error);
@@ -301,7 +304,7 @@ impl<'a, 't, 's> SnapshotLoop<'a, 't, 's> {
         self.unsettled = Some(fresh);
     }
 
-    fn outcome(&self, outcome: Outcome, conflict: Option<String>) -> Option<DestinationOutcome> {
+    fn outcome(&self, outcome: Outcome, conflict: Option<Problem>) -> Option<DestinationOutcome> {
         Some(DestinationOutcome {
             destination: self.saver.place.store.describe(),
             outcome,
@@ -346,7 +349,8 @@ impl<'a, 't, 's> SnapshotLoop<'a, 't, 's> {
 
     fn report(&mut self, fresh: &Fresh, outcome: &Outcome, is_new: bool) {
         let id = fresh.name.id;
-        match outcome.reason().or(fresh.conflict.as_deref()) {
+        let conflict = fresh.conflict.as_ref().map(Problem::to_string);
+        match outcome.reason().or(conflict.as_deref()) {
             None => self.set_check(
                 CheckKind::Verified,
                 CheckStatus::Passing,
@@ -360,8 +364,12 @@ impl<'a, 't, 's> SnapshotLoop<'a, 't, 's> {
                 Some(Some(id)),
                 fresh.conflict.clone().filter(|_| self.saver.taker.backup.is_none()),
             ),
-            Outcome::Unverified(why) => (Some(Some(id)), Some(health::unverified(why))),
-            Outcome::Invalid(why) | Outcome::Failed(why) => (None, Some(health::failed(why))),
+            Outcome::Unverified(why) => {
+                (Some(Some(id)), Some(Problem::Unverified { why: why.clone() }))
+            }
+            Outcome::Invalid(why) | Outcome::Failed(why) => {
+                (None, Some(Problem::SnapshotFailed { why: why.clone() }))
+            }
         };
         let contents = health::contents(&fresh.taken.note);
         self.term.reports.health.found(self.saver.position, SnapshotHealth { id, alarm, contents });
@@ -383,18 +391,15 @@ impl<'a, 't, 's> SnapshotLoop<'a, 't, 's> {
 
     fn fail_at_store(&mut self, began: Instant, error: &StoreError) {
         let (position, store) = (self.saver.position, self.saver.place.store.describe());
-        let mut alarm = health::failed(&error.to_string());
+        let mut alarm = Problem::SnapshotFailed { why: error.to_string() };
         let mut reason = format!("{store}: {error}");
         if matches!(error, StoreError::Vanished { .. }) {
             let host = self.saver.taker.settings.server.as_ref();
-            let own = host.and_then(|it| it.stores.get(position)).map(|it| wire::shell::quote(it));
-            let arguments = own.map_or_else(
-                || wire::shell::quote(&store.to_string()).into_owned(),
-                |it| format!("{it} {it}"),
-            );
-            alarm = format!(
-                "{error}. Mount its share, or start a new backup there: consul snapshot configure -remove={arguments}"
-            );
+            alarm = Problem::Vanished {
+                why: error.to_string(),
+                location: store.clone(),
+                store: host.and_then(|host| host.stores.get(position)).cloned(),
+            };
             reason = format!("{store}: {alarm}");
         }
         if self.saver.taker.settings.destinations.len() > 1 {
@@ -404,7 +409,7 @@ impl<'a, 't, 's> SnapshotLoop<'a, 't, 's> {
     }
 
     /// Reports an attempt that has left no snapshot, and plans the next.
-    fn fail(&mut self, began: Instant, reason: &str, alarm: String) {
+    fn fail(&mut self, began: Instant, reason: &str, alarm: Problem) {
         let delay = schedule::retry_delay(self.saver.sent, self.saver.taker.settings.interval);
         (self.must_look, self.retry_at) =
             (true, Some((began + delay).max(Instant::now() + schedule::PAUSE_MIN)));

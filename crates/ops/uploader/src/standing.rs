@@ -1,42 +1,24 @@
 //! This cluster's standing at a destination: whether it owns the store, which rules apply, and what is wrong.
 
-use std::time::Duration;
-
+use model::backup::{ConflictEnd, Problem};
 use uuid::Uuid;
 
 use super::take::{STORE_TIMEOUT, within};
 use super::{Destination, Settings};
-use backup::cutoff;
-use backup::history::{Changes, Head, PAGE, ShownTimeline, Timelines};
+use backup::history::{Head, Timelines};
 use backup::stores::{Store, StoreError};
-use backup::{Conflict, Rotator, Rules, StoreMetadata};
-use backup::{Ownership, RemovalScope, Writer};
+use backup::{Conflict, Policy, Rules, StoreMetadata};
+use backup::{Ownership, Writer};
 use snapshots::seal::Recipient;
-
-/// How many of the oldest change objects are listed for their expiry. Merging leaves one for each snapshot.
-const EXPIRING_MAX: usize = 10 * PAGE;
-
-/// Which change objects are listed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Reach {
-    /// Those that the latest point needs.
-    Latest,
-    /// Those within the retention, and those since the base before the snapshot with this id.
-    Retention(u64),
-}
 
 /// What a writer concludes from a [`StoreMetadata`].
 pub(super) struct StoreStanding {
     pub(super) metadata: StoreMetadata,
-    pub(super) changes: Changes,
+    /// The timelines, with the changes that their latest points need.
     pub(super) timelines: Timelines,
     pub(super) ownership: Ownership,
-    /// The explicit settings, and the store's recorded rules in place of defaults. They keep at least what the owner's keep.
+    /// The rules of its [`Policy`].
     pub(super) rules: Rules,
-    /// Whose files the rotation may remove. Beside the servers, a snapshot agent spares what they spare.
-    pub(super) rotator: Rotator,
-    /// Whether the writer, or the owner beside which it writes, uploads changes.
-    pub(super) gets_changes: bool,
 }
 
 /// Returns the rules of the settings for a destination.
@@ -45,13 +27,24 @@ pub(super) fn configured_rules(settings: &Settings, place: &Destination) -> Rule
     Rules { retention: place.retention, interval: settings.interval, continuous_retain }
 }
 
+/// Returns how this instance rotates a destination.
+pub(super) fn policy(
+    settings: &Settings,
+    place: &Destination,
+    metadata: &StoreMetadata,
+    writer: Writer,
+) -> Policy {
+    let configured = configured_rules(settings, place);
+    Policy::of_writer(metadata, writer, configured, place.defaulted, settings.rotator())
+}
+
 /// Returns recipients as notes and records have them.
 pub(super) fn texts(recipients: &[Recipient]) -> Vec<String> {
     recipients.iter().map(ToString::to_string).collect()
 }
 
 /// Logs the alarms of a store that it hasn't had before.
-pub(super) fn log_new(store: &Store, before: &[String], alarms: &[String]) {
+pub(super) fn log_new(store: &Store, before: &[Problem], alarms: &[Problem]) {
     for alarm in alarms.iter().filter(|it| !before.contains(it)) {
         tracing::warn!("{}: {alarm}", store.describe());
     }
@@ -64,34 +57,11 @@ impl StoreStanding {
         place: &Destination,
         metadata: StoreMetadata,
         writer: Writer,
-        reach: Reach,
     ) -> Result<Self, StoreError> {
         super::retired::learn(settings, &metadata);
-        let before =
-            Ownership::new(&metadata, &metadata.timelines(&Changes::default()), Some(writer));
+        let policy = policy(settings, place, &metadata, writer);
         let is_single = settings.interval.is_zero();
-        let recorded = if is_single { before.rules_of_single_runs() } else { before.rules() };
-        let mut rules = configured_rules(settings, place).over(recorded, place.defaulted);
-        let mut rotator = settings.rotator();
-        let mut gets_changes = settings.continuous.is_some();
-        let of_servers = before.rules_of_servers(&metadata).filter(|_| rotator != Rotator::Servers);
-        if of_servers.is_some() {
-            rotator = Rotator::Servers;
-        }
-        let of_daemon = before.rules().filter(|rules| is_single && !rules.interval.is_zero());
-        for owners in of_servers.into_iter().chain(of_daemon) {
-            rules = rules.at_least(owners);
-            gets_changes |= owners.continuous_retain.is_some();
-        }
-        let (since, head) = match reach {
-            Reach::Latest => (u64::MAX, PAGE),
-            Reach::Retention(id) if rules.retention.keeps_all() => (id, PAGE),
-            Reach::Retention(id) => {
-                let retain = rules.continuous_retain.unwrap_or(Duration::MAX);
-                (cutoff(&metadata.snapshots, retain).min(id), EXPIRING_MAX)
-            }
-        };
-        let changes = metadata.changes_since(&place.store, since, head).await?;
+        let changes = metadata.recent_changes(&place.store).await?;
         let timelines = metadata.timelines(&changes);
         let mut ownership = Ownership::new(&metadata, &timelines, Some(writer));
         let keys = texts(&place.recipients(settings));
@@ -102,33 +72,48 @@ impl StoreStanding {
             }
             _ => keys,
         };
-        ownership.set_settings(rules, recipients, is_single);
-        if !is_single {
-            ownership.set_rotated_by_servers(rotator == Rotator::Servers);
-        }
-        Ok(Self { metadata, changes, timelines, ownership, rules, rotator, gets_changes })
-    }
-
-    pub(super) fn removal_scope(&self) -> RemovalScope {
-        self.ownership.removal_scope(&self.metadata.snapshots, self.rules)
+        ownership.set_settings(policy, recipients, is_single);
+        Ok(Self { metadata, timelines, ownership, rules: policy.rules })
     }
 
     /// Appends an owner record if the store's is outdated. Returns the alarm if that fails.
-    pub(super) async fn record(&self, place: &Destination, random: u64) -> Option<String> {
+    pub(super) async fn record(&self, place: &Destination, random: u64) -> Option<Problem> {
         let append = self.metadata.append(&place.store, &self.ownership, random);
         let error = within(STORE_TIMEOUT, append).await.err()?;
-        Some(format!("its owner and rules can't be recorded: {error}"))
+        Some(Problem::OwnerUnrecorded { why: error.to_string() })
     }
 }
 
 /// Returns the alarm for a destination that can't be listed.
-pub(super) fn unlisted_alarm(error: &StoreError) -> String {
-    format!("it can't be listed, so what it can restore is unknown and nothing is removed: {error}")
+pub(super) fn unlisted_alarm(error: &StoreError) -> Problem {
+    Problem::Unlisted { why: error.to_string() }
 }
 
-/// Returns the alarm for a destination whose owner record or newest note can't be read.
-pub(super) fn unreadable_alarm(conflict: &Conflict) -> String {
-    format!("{conflict}; nothing is removed")
+/// Returns the alarm for a destination whose latest point is in doubt. `own` is this cluster's timeline.
+pub(super) fn conflict_alarm(
+    settings: &Settings,
+    place: &Destination,
+    conflict: Conflict,
+    own: Option<Uuid>,
+) -> Problem {
+    let heads = match conflict {
+        Conflict::Heads(heads) => heads,
+        Conflict::Unreadable { name, reason, .. } => {
+            return Problem::OwnerUnknown { object: name, why: reason };
+        }
+    };
+    let end = |head: &Head| {
+        if Some(head.timeline) == own {
+            // This cluster writes on, so the store's last record and its keys are outdated at once.
+            return ConflictEnd { last_write: None, keys: None, ..head.end() };
+        }
+        head.end()
+    };
+    Problem::Conflict {
+        ends: heads.iter().map(end).collect(),
+        store: place.arguments.clone(),
+        stores: settings.destinations.iter().map(|place| place.arguments.clone()).collect(),
+    }
 }
 
 /// Returns the alarm if the latest point of a destination is refused, or is another cluster's. `own` is this one's timeline.
@@ -137,54 +122,22 @@ pub(super) fn latest_alarm(
     place: &Destination,
     timelines: &Timelines,
     own: Option<Uuid>,
-) -> Option<String> {
+) -> Option<Problem> {
     // Until this cluster has a base, which is due then, nothing links it to the others.
     let based = own.and_then(|it| timelines.get(it)).filter(|it| it.newest_base().is_some());
     let conflict = match &timelines.conflict {
-        Some(unreadable @ Conflict::Unreadable { .. }) => {
-            return Some(unreadable_alarm(unreadable));
-        }
+        Some(unreadable @ Conflict::Unreadable { .. }) => unreadable.clone(),
         Some(_) if own.is_some() && based.is_none() => return None,
         Some(heads @ Conflict::Heads(_)) => heads.clone(),
         None => {
             let own = based?;
             let Some(latest) = timelines.latest_timeline() else {
-                let name = timelines.latest_snapshot?;
-                return Some(format!(
-                    "its latest point is {name}, which was saved without history; give any other cluster a store of its own"
-                ));
+                let snapshot = timelines.latest_snapshot?.to_string();
+                return Some(Problem::LatestWithoutHistory { snapshot });
             };
             let heads = [latest, own].map(|it| Head::of(it, 0));
             (latest.branch != own.branch).then(|| Conflict::Heads(heads.to_vec()))?
         }
     };
-    Some(conflict.explain(|head| {
-        let id = ShownTimeline(head.timeline);
-        if Some(head.timeline) == own {
-            // Its last write would change the text, and each new text is a write.
-            let (contents, command) = (head.contents(), release_command(settings, head));
-            return format!(
-                "timeline {id}: this cluster, up to now; {contents}\n  To keep it, stop any other writer and run: {command}"
-            );
-        }
-        let base = timelines.get(head.timeline).and_then(|it| it.newest_base());
-        let identity =
-            if base.is_some_and(|it| it.name.encrypted) { " -identity=recovery.key" } else { "" };
-        format!(
-            "{head}\n  To restore it here, run: consul snapshot restore -at=latest -timeline={id}{identity} {}",
-            place.arguments
-        )
-    }))
-}
-
-/// Returns the command that chooses a head in all destinations.
-fn release_command(settings: &Settings, head: &Head) -> String {
-    let owner = head.branch.map(|it| format!("-owner={it} ")).unwrap_or_default();
-    let command =
-        format!("consul snapshot release {owner}-timeline={} ", ShownTimeline(head.timeline));
-    let stores = Vec::from_iter(settings.destinations.iter().map(|it| it.arguments.as_str()));
-    // A flag, such as a region, would apply to all stores of a command.
-    let has_flags = stores.iter().any(|it| it.starts_with('-'));
-    let separator = if has_flags { format!(" && {command}") } else { " ".to_owned() };
-    format!("{command}{}", stores.join(&separator))
+    Some(conflict_alarm(settings, place, conflict, own))
 }

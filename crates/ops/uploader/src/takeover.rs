@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use client::CheckStatus;
+use model::backup::Problem;
 
 use super::health::{self, SnapshotHealth};
 use super::save::timestamp;
@@ -47,8 +48,8 @@ pub(super) fn plan(
             delay = initial_delay(Some(*id), now, interval);
             let unnoted = Some("it has no record of a verification");
             let failure = note.as_ref().map_or(unnoted, |it| it.failure.as_deref());
-            (snapshot_health.id, snapshot_health.alarm) =
-                (Some(Some(*id)), failure.map(health::unverified));
+            snapshot_health.id = Some(Some(*id));
+            snapshot_health.alarm = failure.map(|why| Problem::Unverified { why: why.to_owned() });
             snapshot_health.contents = note.as_deref().and_then(health::contents);
             verified = Some(match note.as_ref().map(|note| (&note.failure, note.checked_at)) {
                 Some((None, at)) => {
@@ -78,7 +79,7 @@ pub(super) fn plan(
             (CheckStatus::Warning, format!("{place}: there is no snapshot of this cluster yet"))
         }
         Observation::Unknown { error, is_fault } => {
-            snapshot_health.alarm = is_fault.then(|| error.clone());
+            snapshot_health.alarm = is_fault.then(|| Problem::Error { why: error.clone() });
             let status = if *is_fault { CheckStatus::Critical } else { CheckStatus::Warning };
             (status, format!("{place}: {error}"))
         }

@@ -10,7 +10,6 @@ use model::Error;
 use model::backup::{Change, Problem, Settings};
 use protocol::Feature;
 use tokio::time::Instant;
-use wire::shell::quote;
 
 use super::spellings::Spellings;
 use super::{BackupTracker, settings};
@@ -114,22 +113,14 @@ pub(super) async fn resolve(backups: &BackupTracker) {
 
 /// Returns a problem for each unused store.
 pub(super) fn problems(backups: &BackupTracker, settings: &Settings) -> Vec<Problem> {
-    let own_keys = &backups.local.config.backup.recipients;
-    let mut command = "consul snapshot configure".to_owned();
-    if settings.stores.is_empty() && settings.recipients.is_empty() {
-        if own_keys.is_empty() {
-            command = format!(
-                "consul keygen -snapshot -save-secret=recovery.key && {command} \
-                 -encrypt-to=\"$(sed -n 's/^# public key: //p' recovery.key)\""
-            );
-        }
-        for key in own_keys {
-            command = format!("{command} -encrypt-to={key}");
-        }
-    }
-    let problem = |Configured { server, store }| {
-        let command = format!("{command} {}", quote(&store));
-        Problem::Unused(server, store, command)
+    let is_first = settings.stores.is_empty() && settings.recipients.is_empty();
+    let recipients = if is_first { &backups.local.config.backup.recipients[..] } else { &[] };
+    let needs_key = is_first && recipients.is_empty();
+    let problem = |Configured { server, store }| Problem::Unused {
+        server,
+        store,
+        recipients: recipients.to_vec(),
+        needs_key,
     };
     unused(backups, settings).into_iter().map(problem).collect()
 }

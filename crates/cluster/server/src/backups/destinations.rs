@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use model::backup::{
-    Audit, Destination, DestinationReport, Failure, Newest, Rehearsal, Report, Role, Rows,
-    StoreLocation,
+    Audit, Destination, DestinationReport, Failure, Newest, Problem, Rehearsal, Report, Role, Rows,
+    StoreLocation, earlier,
 };
 use model::history::ArchivePosition;
 use model::{Error, Index, Uuid};
@@ -15,8 +15,6 @@ pub(super) const DESTINATIONS_MAX: usize = 32;
 /// The longest name of a destination, and the longest sentence, in bytes.
 pub(super) const NAME_MAX: usize = 400;
 const SENTENCE_MAX: usize = 400;
-/// The size of an alarm with several lines, such as the choices in a conflict.
-const LINES_MAX: usize = 4_000;
 
 /// The bytes that a destination keeps of the failure of a rehearsal.
 const DAMAGE_MAX: usize = 200;
@@ -33,9 +31,10 @@ pub(super) fn name(text: &str) -> String {
     text[..text.floor_char_boundary(NAME_MAX)].to_owned()
 }
 
-/// Shortens a location.
+/// Bounds a location. One that is too long becomes what the log would make of its shortened name.
 pub(super) fn location(location: &StoreLocation) -> StoreLocation {
-    name(&location.name()).into()
+    let whole = location.name();
+    if whole.len() <= NAME_MAX { location.clone() } else { earlier::location(&name(&whole)) }
 }
 
 /// Shortens a sentence.
@@ -43,16 +42,9 @@ pub(super) fn sentence(text: &str) -> String {
     text[..text.floor_char_boundary(SENTENCE_MAX)].to_owned()
 }
 
-/// Bounds an alarm. It cuts no further line, which may be a command.
-fn alarm(text: &str) -> String {
-    let ends = text.match_indices('\n').map(|(at, _)| at).chain([text.len()]);
-    let end = ends.take_while(|it| *it <= LINES_MAX).last().filter(|_| text.contains('\n'));
-    end.map_or_else(|| sentence(text), |end| text[..end].to_owned())
-}
-
 /// Returns the short id of the destination with this key.
-pub(super) fn id(key: &str) -> String {
-    let hash = authority::hash(key.as_bytes());
+pub(super) fn id(key: &StoreLocation) -> String {
+    let hash = authority::hash(key.name().as_bytes());
     format!("{:08x}", hash.first_chunk().map_or(0, |bytes| u32::from_be_bytes(*bytes)))
 }
 
@@ -60,9 +52,12 @@ pub(super) fn next_version(version: u64, now_ms: u64) -> u64 {
     version.saturating_add(1).max(now_ms)
 }
 
-/// Returns whether a key is a store of the settings, and not the name that a snapshot agent gives.
-fn is_store(key: &str) -> bool {
-    matches!(StoreLocation::from(key), StoreLocation::Other(_))
+/// Returns the entry of the settings that a key is; `None` for the location that a snapshot agent reports.
+fn store_of(key: &StoreLocation) -> Option<&String> {
+    match key {
+        StoreLocation::Other(store) => Some(store),
+        StoreLocation::Directory(_) | StoreLocation::Bucket(_) => None,
+    }
 }
 
 fn millis(time: Duration) -> u64 {
@@ -80,14 +75,14 @@ fn take_report(entry: &mut Destination, report: &Report, part: &DestinationRepor
     (entry.heard_ms, entry.needs_base, entry.audit) = (now_ms, part.needs_base, part.audit);
     entry.since_ms = entry.since_ms.min(now_ms);
     if report.role == Role::Saving || !part.alarms.is_empty() {
-        entry.alarms = part.alarms.iter().take(ALARMS_MAX).map(|it| alarm(it)).collect();
+        entry.alarms = part.alarms.iter().take(ALARMS_MAX).cloned().map(Problem::bounded).collect();
     }
     if entry.own_name.is_some() {
-        let lasting = entry.last_failure.as_mut().filter(|it| it.until_ms == 0);
+        let lasting = entry.last_failure.as_mut().filter(|failure| failure.until_ms == 0);
         match (lasting, entry.alarms.first().cloned()) {
             (Some(failure), None) => failure.until_ms = now_ms,
-            (None, Some(text)) => {
-                entry.last_failure = Some(Failure { since_ms: now_ms, until_ms: 0, text })
+            (None, Some(problem)) => {
+                entry.last_failure = Some(Failure { since_ms: now_ms, until_ms: 0, problem })
             }
             _ => {}
         }
@@ -113,9 +108,9 @@ fn take_report(entry: &mut Destination, report: &Report, part: &DestinationRepor
 /// Returns rows without what changes with each report and upload.
 fn outline(rows: &Rows) -> Rows {
     let mut outline = rows.clone();
-    for it in outline.destinations.values_mut() {
-        (it.version, it.heard_ms) = (0, 0);
-        it.position = it.position.map(|(timeline, _)| (timeline, 0));
+    for entry in outline.destinations.values_mut() {
+        (entry.version, entry.heard_ms) = (0, 0);
+        entry.position = entry.position.map(|(timeline, _)| (timeline, 0));
     }
     outline
 }
@@ -126,49 +121,58 @@ impl Destinations {
     }
 
     /// Returns the destinations that were not removed, with their keys.
-    pub(super) fn live(&self) -> impl Iterator<Item = (&String, &Destination)> {
-        self.0.destinations.iter().filter(|(_, it)| !it.is_removed)
+    pub(super) fn live(&self) -> impl Iterator<Item = (&StoreLocation, &Destination)> {
+        self.0.destinations.iter().filter(|(_, entry)| !entry.is_removed)
     }
 
     /// Returns the entry of one of the servers' stores.
     pub(super) fn of_store(&self, store: &str) -> Option<&Destination> {
-        self.0.destinations.get(store).filter(|it| !it.is_removed && it.own_name.is_some())
+        let entry = self.0.destinations.get(&store.into());
+        entry.filter(|entry| !entry.is_removed && entry.own_name.is_some())
     }
 
     /// Returns the stores that an operator has removed from the servers' settings.
     pub(super) fn removed_stores(&self) -> impl Iterator<Item = &String> {
         let removed = self.0.destinations.iter().filter(|(_, entry)| entry.is_removed);
-        removed.map(|(key, _)| key).filter(|key| is_store(key))
+        removed.filter_map(|(key, _)| store_of(key))
     }
 
-    /// Returns the key of the servers' store with this name.
-    fn store_named(&self, name: &str) -> Option<String> {
-        let is_named = |key: &str, it: &Destination| {
-            it.own_name.as_ref().is_some_and(|it| it.name() == name || key == name)
-        };
-        self.live().find(|(key, it)| is_named(key, it)).map(|(key, _)| key.clone())
+    /// Returns the key of the servers' store at this location.
+    fn store_at(&self, location: &StoreLocation) -> Option<StoreLocation> {
+        let mut stores = self.live().filter(|(_, entry)| entry.own_name.is_some());
+        let (key, _) =
+            stores.find(|(key, entry)| entry.location(key) == location || *key == location)?;
+        Some(key.clone())
     }
 
     /// Returns the rows for the log, unless they differ from those that it has only in what changes with each report.
-    pub(super) fn new_rows(&self, recorded: Option<&Rows>) -> Option<Rows> {
+    ///
+    /// Their problems are sentences unless every server `takes_values`.
+    pub(super) fn new_rows(&self, recorded: Option<&Rows>, takes_values: bool) -> Option<Rows> {
         let mut rows = self.0.clone();
-        for it in rows.destinations.values_mut() {
-            (it.needs_base, it.audit) = (false, Audit::default());
+        for entry in rows.destinations.values_mut() {
+            (entry.needs_base, entry.audit) = (false, Audit::default());
+        }
+        if !takes_values {
+            rows.make_sentences();
         }
         (outline(&rows) != recorded.map(outline).unwrap_or_default()).then_some(rows)
     }
 
     /// Returns the other destinations of single snapshots whose names differ from this key only in numbers, such as a date.
-    pub(super) fn series<'a>(&'a self, key: &'a str) -> impl Iterator<Item = &'a Destination> {
-        let undated = |key: &'a str| key.chars().filter(|it| !it.is_ascii_digit());
-        let others = self.live().filter(move |(other, it)| {
-            *other != key && it.is_single() && it.snapshot > 0 && undated(other).eq(undated(key))
+    pub(super) fn series(&self, key: &StoreLocation) -> impl Iterator<Item = &Destination> {
+        let undated = |key: &StoreLocation| key.to_string().replace(char::is_numeric, "");
+        let others = self.live().filter(move |(other, entry)| {
+            *other != key
+                && entry.is_single()
+                && entry.snapshot > 0
+                && undated(other) == undated(key)
         });
-        others.map(|(_, it)| it)
+        others.map(|(_, entry)| entry)
     }
 
     /// Returns whether the backup has gone on elsewhere since the last use of a destination of single snapshots.
-    pub(super) fn is_superseded(&self, key: &str, entry: &Destination) -> bool {
+    pub(super) fn is_superseded(&self, key: &StoreLocation, entry: &Destination) -> bool {
         // A job that has never succeeded is replaced only by another job.
         let follows = |other: &Destination| {
             other.snapshot_ms > entry.heard_ms && (entry.snapshot > 0 || other.is_single())
@@ -181,31 +185,31 @@ impl Destinations {
     }
 
     /// Replaces an entry. The oldest that was removed or superseded makes room for another; returns false if none does.
-    fn write(&mut self, key: &str, entry: Destination, now_ms: u64) -> bool {
-        let known = self.0.destinations.get(key).map(|it| it.version);
+    fn write(&mut self, key: &StoreLocation, entry: Destination, now_ms: u64) -> bool {
+        let known = self.0.destinations.get(key).map(|known| known.version);
         if known.is_none() && self.0.destinations.len() >= DESTINATIONS_MAX {
             let all = self.0.destinations.iter();
-            let all = all.filter(|(key, it)| it.is_removed || self.is_superseded(key, it));
+            let all = all.filter(|(key, entry)| entry.is_removed || self.is_superseded(key, entry));
             // A removed store goes last, since a server's configuration would bring it back.
-            let oldest = all.min_by_key(|(key, entry)| (is_store(key), entry.version));
+            let oldest = all.min_by_key(|(key, entry)| (store_of(key).is_some(), entry.version));
             let Some((oldest, _)) = oldest else { return false };
             let oldest = oldest.clone();
             self.0.destinations.remove(&oldest);
         }
         let version = next_version(known.unwrap_or(0), now_ms);
-        self.0.destinations.insert(key.to_owned(), Destination { version, ..entry });
+        self.0.destinations.insert(key.clone(), Destination { version, ..entry });
         true
     }
 
     /// Returns a copy of an entry to change; a new one in the place of a removed one.
-    fn draft(&self, key: &str, now_ms: u64) -> Destination {
-        let known = self.0.destinations.get(key).filter(|it| !it.is_removed).cloned();
+    fn draft(&self, key: &StoreLocation, now_ms: u64) -> Destination {
+        let known = self.0.destinations.get(key).filter(|known| !known.is_removed).cloned();
         known.unwrap_or_else(|| Destination { since_ms: now_ms, ..Destination::default() })
     }
 
     /// Forgets a destination. Its position stays, because servers repeat that of a stopped agent for some minutes.
-    pub(super) fn remove(&mut self, key: &str, now_ms: u64) {
-        if let Some(known) = self.0.destinations.get(key).filter(|it| !it.is_removed) {
+    pub(super) fn remove(&mut self, key: &StoreLocation, now_ms: u64) {
+        if let Some(known) = self.0.destinations.get(key).filter(|known| !known.is_removed) {
             let position = known.position;
             let removed = Destination { is_removed: true, position, ..Destination::default() };
             self.write(key, removed, now_ms);
@@ -214,13 +218,14 @@ impl Destinations {
 
     /// Makes the entries of the servers' stores those of the settings.
     pub(super) fn follow(&mut self, stores: &[String], now_ms: u64) {
-        let former = self.live().filter(|(key, it)| it.own_name.is_some() && !stores.contains(key));
+        let is_set = |key| store_of(key).is_some_and(|store| stores.contains(store));
+        let former = self.live().filter(|(key, entry)| entry.own_name.is_some() && !is_set(key));
         for key in Vec::from_iter(former.map(|(key, _)| key.clone())) {
             self.remove(&key, now_ms);
         }
         for store in stores {
             if self.of_store(store).is_none() {
-                self.write(store, Destination::configured(store, now_ms), now_ms);
+                self.write(&store.as_str().into(), Destination::configured(store, now_ms), now_ms);
             }
         }
     }
@@ -229,7 +234,7 @@ impl Destinations {
     pub(super) fn inherit(&mut self, store: &str, now_ms: u64) {
         let entry = self.of_store(store).cloned();
         let entry = entry.unwrap_or_else(|| Destination::configured(store, now_ms));
-        self.write(store, Destination { is_used: true, ..entry }, now_ms);
+        self.write(&store.into(), Destination { is_used: true, ..entry }, now_ms);
     }
 
     /// Takes the report of a snapshot agent, or of this server's own engine.
@@ -243,26 +248,27 @@ impl Destinations {
             return Ok(());
         }
         for part in report.destinations.iter().take(DESTINATIONS_MAX) {
-            let name = name(&part.name.name());
+            let location = location(&part.name);
             let is_relevant = if is_own {
                 self.of_store(&part.store).is_some()
             } else {
-                !name.is_empty() && self.store_named(&name).is_none()
+                location != StoreLocation::default() && self.store_at(&location).is_none()
             };
             if !is_relevant {
                 continue;
             }
-            let key = if is_own { &part.store } else { &name };
-            let mut entry = self.draft(key, now_ms);
+            let key = if is_own { part.store.as_str().into() } else { location.clone() };
+            let mut entry = self.draft(&key, now_ms);
             take_report(&mut entry, report, part, now_ms);
             if is_own {
-                entry.own_name = Some(name.as_str().into());
                 // The servers have taken the place of a snapshot agent.
-                if self.of_store(&name).is_none() {
-                    self.remove(&name, now_ms);
+                if self.0.destinations.get(&location).is_some_and(|agent| agent.own_name.is_none())
+                {
+                    self.remove(&location, now_ms);
                 }
+                entry.own_name = Some(location);
             }
-            if !self.write(key, entry, now_ms) {
+            if !self.write(&key, entry, now_ms) {
                 return Err(too_many());
             }
         }
@@ -277,11 +283,11 @@ impl Destinations {
         is_own: bool,
         now_ms: u64,
     ) {
-        let name = name(&position.destination.to_str_lossy());
-        let Some(key) = self.store_named(&name).or((!is_own).then_some(name)) else { return };
+        let location = location(&position.destination);
+        let Some(key) = self.store_at(&location).or((!is_own).then_some(location)) else { return };
         let new = (position.timeline, position.last.index);
         let rank = |(id, index): (Uuid, Index)| (id == timeline, index);
-        let known = self.0.destinations.get(&key).and_then(|it| it.position);
+        let known = self.0.destinations.get(&key).and_then(|known| known.position);
         let mut entry = self.draft(&key, now_ms);
         let has_only_snapshots = entry.interval_ms > 0 && entry.flush_ms == 0;
         if !has_only_snapshots && known.is_none_or(|known| rank(known) < rank(new)) {
@@ -291,11 +297,15 @@ impl Destinations {
     }
 
     /// Returns why the last rehearsal has failed, if that was of this destination, and no snapshot has repaired it since.
-    pub(super) fn damage<'a>(&'a self, key: &str, entry: &'a Destination) -> Option<&'a str> {
+    pub(super) fn damage<'a>(
+        &'a self,
+        key: &StoreLocation,
+        entry: &'a Destination,
+    ) -> Option<&'a str> {
         // An earlier release may have kept only the last rehearsal of all.
-        let last = self.rehearsal().filter(|it| it.store == entry.location(key));
+        let last = self.rehearsal().filter(|last| last.store.is_same_place(entry.location(key)));
         let (time_ms, why) = match last {
-            Some(it) if !it.has_wrong_key => (it.time_ms, it.failure.as_deref()?),
+            Some(last) if !last.has_wrong_key => (last.time_ms, last.failure.as_deref()?),
             _ => entry.damage.as_ref().map(|(time_ms, why)| (*time_ms, &**why))?,
         };
         (entry.snapshot_ms < time_ms).then_some(why)
@@ -304,9 +314,9 @@ impl Destinations {
     /// Records the rehearsal of a destination. That of another cluster's store proves nothing.
     pub(super) fn rehearse(&mut self, rehearsal: Rehearsal) -> Result<(), Error> {
         let Rehearsal { store, time_ms, failure, has_wrong_key, .. } = &rehearsal;
-        let found = self.live().find(|(key, it)| it.location(key) == *store);
+        let found = self.live().find(|(key, entry)| entry.location(key).is_same_place(store));
         let (key, mut entry) = found
-            .map(|(key, it)| (key.clone(), it.clone()))
+            .map(|(key, entry)| (key.clone(), entry.clone()))
             .ok_or_else(|| Error::Invalid(format!("this cluster has no backup in {store}")))?;
         entry.has_wrong_key = *has_wrong_key || (entry.has_wrong_key && failure.is_some());
         if !has_wrong_key {
@@ -314,7 +324,7 @@ impl Destinations {
             entry.damage = failure.as_ref().map(|why| (*time_ms, short(why)));
         }
         self.write(&key, entry, *time_ms);
-        let version = self.0.rehearsal.as_ref().map_or(0, |it| it.1);
+        let version = self.0.rehearsal.as_ref().map_or(0, |(_, version)| *version);
         let version = next_version(version, rehearsal.time_ms);
         self.0.rehearsal = Some((rehearsal, version));
         Ok(())
@@ -328,7 +338,7 @@ impl Destinations {
     }
 
     pub(super) fn rehearsal(&self) -> Option<&Rehearsal> {
-        self.0.rehearsal.as_ref().map(|it| &it.0)
+        self.0.rehearsal.as_ref().map(|(rehearsal, _)| rehearsal)
     }
 }
 
@@ -346,7 +356,7 @@ mod tests {
     fn report(name: &str, alarms: &[&str]) -> Report {
         let part = DestinationReport {
             name: name.into(),
-            alarms: alarms.iter().map(|it| (*it).to_owned()).collect(),
+            alarms: alarms.iter().map(|why| Problem::Error { why: (*why).to_owned() }).collect(),
             ..DestinationReport::default()
         };
         let (interval, flush_interval) = (Duration::from_secs(3600), Duration::from_secs(2));
@@ -359,7 +369,7 @@ mod tests {
         let mut position = ArchivePosition { destination: "a".into(), ..Default::default() };
         let mut table = Destinations::default();
         table.advance(&position, Uuid::nil(), false, 1);
-        table.remove("a", 2);
+        table.remove(&"a".into(), 2);
         table.advance(&position, Uuid::nil(), false, 3);
         assert_eq!(table.live().count(), 0);
         position.last.index += 1;
@@ -370,26 +380,43 @@ mod tests {
     #[test]
     fn only_news_is_written_to_the_log() {
         let mut table = Destinations::default();
-        assert_eq!(table.new_rows(None), None);
+        assert_eq!(table.new_rows(None, true), None);
         table.follow(&["/a".to_owned()], 1);
         let (mut rows, mut written) = (None, Vec::new());
         for (now_ms, alarms) in (2..).zip([&[][..], &[], &["full"], &["full"], &[], &[]]) {
             let mut report = report("a", alarms);
             report.destinations[0].store = "/a".to_owned();
             table.report(&report, true, now_ms).unwrap();
-            rows = table.new_rows(rows.as_ref()).inspect(|_| written.push(now_ms)).or(rows);
+            rows = table.new_rows(rows.as_ref(), true).inspect(|_| written.push(now_ms)).or(rows);
         }
-        let failure = Failure { since_ms: 4, until_ms: 6, text: "full".to_owned() };
+        let problem = Problem::Error { why: "full".to_owned() };
+        let failure = Failure { since_ms: 4, until_ms: 6, problem };
         assert_eq!(written, [2, 4, 6]);
-        assert_eq!(rows.unwrap().destinations["/a"].last_failure, Some(failure));
+        assert_eq!(rows.unwrap().destinations[&"/a".into()].last_failure, Some(failure));
+    }
+
+    #[test]
+    fn the_log_gets_sentences_until_the_upgrade_is_finished() {
+        use protocol::{FeatureLevel, Leveled as _};
+        let level = |rows: &Rows| model::Command::BackupRows(Box::new(rows.clone())).level();
+        let mut table = Destinations::default();
+        table.report(&report("a", &["full"]), false, 1).unwrap();
+        let before = table.new_rows(None, false).unwrap();
+        assert_eq!(table.new_rows(Some(&before), false), None);
+        let after = table.new_rows(Some(&before), true).unwrap();
+        assert_eq!([&before, &after].map(level), [FeatureLevel::Eight, FeatureLevel::Nine]);
     }
 
     #[test]
     fn a_full_table_is_a_small_entry_of_the_log() {
         let (long, mut table) = ("ü".repeat(5000), Destinations::default());
-        table.follow(&Vec::from_iter((0..8).map(|it| name(&format!("s{it}{long}")))), u64::MAX);
-        let mut add = |it| table.report(&report(&format!("{it}{long}"), &[&*long; 9]), false, 1);
-        assert_eq!((0..40).filter(|it| add(*it).is_ok()).count(), DESTINATIONS_MAX - 8);
+        table.follow(
+            &Vec::from_iter((0..8).map(|number| name(&format!("s{number}{long}")))),
+            u64::MAX,
+        );
+        let mut add =
+            |number| table.report(&report(&format!("{number}{long}"), &[&*long; 9]), false, 1);
+        assert_eq!((0..40).filter(|number| add(*number).is_ok()).count(), DESTINATIONS_MAX - 8);
         let mut bytes = Vec::new();
         wire::compact::write_tagged(&mut bytes, &table.0).unwrap();
         assert!(bytes.len() < 48 << 10, "{}", bytes.len());

@@ -47,7 +47,7 @@ pub(super) async fn configure(
             ))
         })?;
         found.store.iter().for_each(|store| settings.remove(store));
-        forgotten.push(found.store.clone().unwrap_or_else(|| found.name.name()));
+        forgotten.push(found.key());
     }
     let (mut added, mut used) = (Vec::new(), Vec::new());
     for store in change.add.iter().take(STORES_MAX + 1) {

@@ -140,14 +140,15 @@ pub(super) fn results(
     let (mut tests, mut problems) = (Vec::new(), Vec::new());
     for (server, answer) in servers.iter().filter(|_| !stores.is_empty()) {
         let key = answer.flatten().and_then(|it| it.recovery_key.clone());
-        problems.extend(key.map(|path| Problem::KeyOnServer(server.clone(), path)));
+        problems.extend(key.map(|path| Problem::KeyOnServer { server: server.clone(), path }));
     }
     for store in stores {
         for (server, answer) in &servers {
             let (number, failure) =
                 answer.flatten().and_then(|it| it.stores.get(store)).cloned().unzip();
             let (server, store, failure) = (server.clone(), store.clone(), failure.flatten());
-            let unusable = |why| Problem::Unusable(server.clone(), store.clone(), why);
+            let unusable =
+                |why| Problem::Unusable { server: server.clone(), store: store.clone(), why };
             problems.extend(failure.clone().map(unusable));
             let (is_done, is_unknown) =
                 (number == Some(known.number), matches!(answer, Some(None)));

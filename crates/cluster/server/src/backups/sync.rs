@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use model::Error;
-use model::backup::{DestinationStatus, Problem, Request, Synced, Wanted};
+use model::backup::{DestinationStatus, Problem, Request, Status, StoreLocation, Synced, Wanted};
 use rpc::Consistency;
 use tokio::time::timeout;
 
@@ -61,16 +61,8 @@ pub(super) async fn sync(
     let continuous = || status.destinations.iter().filter(|it| it.is_continuous);
     let Ok(waited) = waited else {
         let lacking = lacking(backups, own);
-        let key = |it: &DestinationStatus| it.store.clone().unwrap_or_else(|| it.name.name());
-        let late = continuous().filter(|it| lacking.contains(&key(it))).map(|it| {
-            let of_server = status.problems.iter().find(
-                |problem| matches!(problem, Problem::Unusable(_, store, _) if *store == key(it)),
-            );
-            let problem = it.problems.first().or(of_server);
-            problem
-                .map_or_else(|| it.name.to_string(), |problem| format!("{} ({problem})", it.name))
-        });
-        let late = Vec::from_iter(late).join(", ");
+        let late = continuous().filter(|destination| lacking.contains(&destination.key()));
+        let late = Vec::from_iter(late.map(|late| with_cause(late, &status))).join(", ");
         let what = if saves { "the snapshot or the writes" } else { "the writes" };
         return Err(Error::Unavailable(format!(
             "after {time:?}, {what} up to index {index} are still missing in {late}"
@@ -84,7 +76,8 @@ pub(super) async fn sync(
     }
     let contested = backups.read(|table| {
         let (key, entry) = table.live().find(|(_, it)| it.audit.is_contested)?;
-        Some(format!("{}: {}", entry.location(key), entry.alarms.join("\n")))
+        let alarms = Vec::from_iter(entry.alarms.iter().map(Problem::to_string));
+        Some(format!("{}: {}", entry.location(key), alarms.join("\n")))
     });
     if let Some(why) = contested {
         return Err(Error::Invalid(format!("a rebuild would not find the writes in {why}")));
@@ -103,8 +96,21 @@ pub(super) async fn sync(
     Ok(Synced { index, warnings, has_saved: saves })
 }
 
+/// Names a destination that is late, with its first problem, or that of a server with it.
+fn with_cause(late: &DestinationStatus, status: &Status) -> String {
+    let is_about_it =
+        |problem: &&Problem| late.store.is_some() && problem.store() == late.store.as_deref();
+    match late.problems.first().or(status.problems.iter().find(is_about_it)) {
+        Some(problem) => format!("{} ({})", late.name, problem.explain().summary),
+        None => late.name.to_string(),
+    }
+}
+
 /// Returns the keys of the continuous destinations that aren't known to restore the index of this sync.
-fn lacking(backups: &BackupTracker, Wanted { number, index, snapshot }: Wanted) -> Vec<String> {
+fn lacking(
+    backups: &BackupTracker,
+    Wanted { number, index, snapshot }: Wanted,
+) -> Vec<StoreLocation> {
     // A higher number is of an earlier leader.
     let numbers = number..=backups.wanted.lock().number;
     let view = backups.local.state.view();
@@ -121,7 +127,8 @@ fn lacking(backups: &BackupTracker, Wanted { number, index, snapshot }: Wanted) 
                 && (is_damaged || is_unaudited || is_unsaved || !it.position.is_some_and(has_it))
         });
         let unknown = stores.iter().filter(|store| table.of_store(store).is_none());
-        behind.map(|(key, _)| key).chain(unknown).cloned().collect()
+        let unknown = unknown.map(|store| StoreLocation::from(store.as_str()));
+        behind.map(|(key, _)| key.clone()).chain(unknown).collect()
     })
 }
 

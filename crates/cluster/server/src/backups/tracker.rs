@@ -48,8 +48,8 @@ pub(crate) struct BackupTracker {
     samples: Mutex<VecDeque<RecordId>>,
     /// When each instance has last reported to be in charge.
     holders: Mutex<BTreeMap<String, Instant>>,
-    /// What each destination can restore, by its name, and when that was reported.
-    coverages: Mutex<BTreeMap<String, (Instant, Coverage)>>,
+    /// What each destination can restore, and when that was reported.
+    coverages: Mutex<BTreeMap<StoreLocation, (Instant, Coverage)>>,
     /// The agents that this leader [waits for](crate::restore::absentees).
     pub(crate) absent_agents: Mutex<Vec<String>>,
     pub(super) wanted: Mutex<Wanted>,
@@ -167,10 +167,10 @@ impl BackupTracker {
         let mut all = self.coverages.lock();
         all.retain(|_, (heard, _)| heard.elapsed() < HOLDER_TTL);
         for part in &report.destinations {
-            let name = destinations::name(&part.name.name());
-            let has_room = all.len() < DESTINATIONS_MAX || all.contains_key(&name);
+            let location = destinations::location(&part.name);
+            let has_room = all.len() < DESTINATIONS_MAX || all.contains_key(&location);
             if let Some(coverage) = part.coverage.as_ref().filter(|_| has_room) {
-                all.insert(name, (Instant::now(), coverage.clone().bounded()));
+                all.insert(location, (Instant::now(), coverage.clone().bounded()));
             }
         }
     }
@@ -178,9 +178,7 @@ impl BackupTracker {
     /// Returns what a destination can restore, while its writer still reports that.
     pub(super) fn coverage(&self, location: &StoreLocation) -> Option<Coverage> {
         let all = self.coverages.lock();
-        all.get(&location.name())
-            .filter(|(heard, _)| heard.elapsed() < HOLDER_TTL)
-            .map(|it| it.1.clone())
+        all.get(location).filter(|(heard, _)| heard.elapsed() < HOLDER_TTL).map(|it| it.1.clone())
     }
 
     /// Notes the end of history.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use model::backup::{
-    Destination, DestinationStatus, Problem, RehearsalDue, Settings, State, Status,
+    Destination, DestinationStatus, Problem, RehearsalDue, Settings, State, Status, StoreLocation,
 };
 use model::history::{HistoryState, RecordId};
 
@@ -40,12 +40,16 @@ pub(super) struct Facts<'a> {
 impl Facts<'_> {
     /// `problems` are those of single servers.
     pub(super) fn judge(&self, settings: Settings, problems: Vec<Problem>) -> Status {
-        let own = settings.stores.iter().map(|store| match self.table.of_store(store) {
-            Some(entry) => self.destination(store, entry),
-            None => self.destination(store, &Destination::configured(store, self.now_ms)),
+        let keys = Vec::from_iter(settings.stores.iter().map(|store| store.as_str().into()));
+        let own = settings.stores.iter().zip(&keys).map(|(store, key)| {
+            let status = match self.table.of_store(store) {
+                Some(entry) => self.destination(key, entry),
+                None => self.destination(key, &Destination::configured(store, self.now_ms)),
+            };
+            DestinationStatus { store: Some(store.clone()), ..status }
         });
-        let agents = self.table.live().filter(|(_, it)| it.own_name.is_none());
-        let agents = agents.filter(|(key, _)| !settings.stores.contains(key));
+        let agents = self.table.live().filter(|(_, entry)| entry.own_name.is_none());
+        let agents = agents.filter(|(key, _)| !keys.contains(*key));
         let agents = agents.filter_map(|(key, entry)| {
             let status = self.destination(key, entry);
             let is_one_off = entry.is_single() && entry.snapshot > 0 && status.due_ms == 0;
@@ -54,7 +58,7 @@ impl Facts<'_> {
             (!has_ended).then_some(status)
         });
         let destinations = Vec::from_iter(own.chain(agents));
-        let has = |state| destinations.iter().any(|it| it.state == state);
+        let has = |state| destinations.iter().any(|destination| destination.state == state);
         let state = if has(State::Failing) || !problems.is_empty() {
             State::Failing
         } else if destinations.is_empty() {
@@ -82,9 +86,11 @@ impl Facts<'_> {
         self.now_ms.saturating_sub(time_ms)
     }
 
-    fn destination(&self, key: &str, entry: &Destination) -> DestinationStatus {
-        let mut problems = Vec::from_iter(entry.alarms.iter().cloned().map(Problem::Reported));
-        problems.extend(self.table.damage(key, entry).map(|why| Problem::Damaged(why.into())));
+    fn destination(&self, key: &StoreLocation, entry: &Destination) -> DestinationStatus {
+        let mut problems = entry.alarms.clone();
+        if let Some(why) = self.table.damage(key, entry) {
+            problems.push(Problem::RehearsalFailed { why: why.to_owned() });
+        }
         problems.extend(entry.has_wrong_key.then_some(Problem::WrongKey));
         let mut fail = |problem| problems.push(problem);
         let is_new_leader = self.now_ms.abs_diff(self.elected_ms) < GRACE_MS;
@@ -130,8 +136,7 @@ impl Facts<'_> {
         }
         DestinationStatus {
             id: destinations::id(key),
-            name: entry.location(key),
-            store: is_own.then(|| key.to_owned()),
+            name: entry.location(key).clone(),
             is_continuous: entry.is_continuous(),
             state: match (problems.is_empty(), is_starting) {
                 (false, _) => State::Failing,
@@ -146,7 +151,7 @@ impl Facts<'_> {
             lag: Duration::from_millis(lag_ms),
             contents: entry.contents.clone(),
             last_failure: entry.last_failure.clone(),
-            coverage: None,
+            ..DestinationStatus::default()
         }
     }
 
@@ -158,7 +163,8 @@ impl Facts<'_> {
         if timeline != history.timeline.id {
             index = index.min(history.timeline.first_index.saturating_sub(1));
         }
-        let lacking = self.samples.iter().chain([&history.last]).find(|it| it.index > index);
+        let lacking =
+            self.samples.iter().chain([&history.last]).find(|record| record.index > index);
         lacking.map_or(0, |record| self.age(record.time_ms))
     }
 
@@ -166,14 +172,15 @@ impl Facts<'_> {
     ///
     /// An agent that saves one snapshot and ends has its schedule elsewhere. From its second run on, it is expected daily, or as
     /// rarely as it has last run.
-    fn due_ms(&self, key: &str, entry: &Destination) -> u64 {
+    fn due_ms(&self, key: &StoreLocation, entry: &Destination) -> u64 {
         let interval_ms = match entry.interval_ms {
             _ if entry.snapshot == 0 => return 0,
             0 if entry.is_continuous() => return 0,
             0 if entry.gap_ms > 0 => entry.gap_ms.clamp(DAY, 31 * DAY),
             0 => {
                 let series = self.table.series(key);
-                let gaps = series.filter_map(|it| entry.snapshot_ms.checked_sub(it.snapshot_ms));
+                let gaps =
+                    series.filter_map(|other| entry.snapshot_ms.checked_sub(other.snapshot_ms));
                 let Some(gap_ms) = gaps.min() else { return 0 };
                 gap_ms.clamp(DAY, 31 * DAY)
             }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use journal::{Item, Order, Place};
 use locks::{Mutex, MutexGuard};
+use model::backup::StoreLocation;
 use model::history::{Archive, ArchivePosition, ChangeFilter};
 use model::{Operation, Text};
 use rpc::{OperateOptions, Request};
@@ -36,7 +37,7 @@ const PREFERRED_FOR: Duration = Duration::from_secs(60);
 /// The last report about each destination.
 #[derive(Default)]
 pub(crate) struct Archives {
-    reports: Mutex<BTreeMap<Text, Report>>,
+    reports: Mutex<BTreeMap<StoreLocation, Report>>,
     changed: Notify,
 }
 
@@ -48,14 +49,14 @@ struct Report {
 }
 
 impl Archives {
-    fn reports(&self) -> MutexGuard<'_, BTreeMap<Text, Report>> {
+    fn reports(&self) -> MutexGuard<'_, BTreeMap<StoreLocation, Report>> {
         self.reports.lock()
     }
 
     /// Takes the positions that an agent with this token, or else another server, has reported.
     pub(crate) fn report(&self, positions: &[ArchivePosition], token: Option<&Text>) {
         let (mut reports, received) = (self.reports(), Instant::now());
-        let positions = positions.iter().filter(|it| it.destination.len() <= NAME_MAX);
+        let positions = positions.iter().filter(|it| it.destination.name().len() <= NAME_MAX);
         for position in positions.take(DESTINATIONS_MAX) {
             let known = reports.get(&position.destination);
             let is_outdated = known.is_some_and(|known| {

@@ -296,7 +296,7 @@ async fn a_follower_has_the_verdict_of_its_leader_and_fails_without_one() {
     sleep(10 * SECOND).await;
     let alone = stale_status(&survivor).await;
     assert_eq!(alone.state, State::Failing);
-    std::assert_matches!(alone.problems[..], [Problem::NoLeader(_)], "{alone:?}");
+    std::assert_matches!(alone.problems[..], [Problem::NoLeader { .. }], "{alone:?}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -17,6 +17,9 @@ impl State {
     /// Adds ends that the state follows. Of two in one timeline, the further one counts.
     pub(crate) fn follow(&mut self, ends: &[TimelineEnd]) {
         let keeps_stored_ends = self.has(Feature::StoredTimelineEnds);
+        // A store may be set back to a copy that ends in any of them, and a rebuilt cluster has no journal to ask instead.
+        let keeps_many = self.has(Feature::ManyTimelineEnds);
+        let kept_max = if keeps_many { TimelineEnd::KEPT_MAX } else { TimelineEnd::KEPT };
         let all = Arc::make_mut(&mut self.follows);
         for end in ends {
             let known = all.extract_if(.., |it| it.timeline == end.timeline);
@@ -27,7 +30,7 @@ impl State {
         let rows = self.backup_rows.iter().filter(|_| keeps_stored_ends);
         let stores = rows.flat_map(|it| it.destinations.values()).filter(|it| !it.is_removed);
         let stored = Vec::from_iter(stores.filter_map(|it| Some(it.position?.0)));
-        while all.len() > TimelineEnd::KEPT {
+        while all.len() > kept_max {
             let mut earlier = all.iter().take(all.len() - 1);
             let oldest = earlier.position(|it| !stored.contains(&it.timeline));
             all.remove(oldest.unwrap_or(0));
@@ -87,12 +90,17 @@ mod tests {
     fn the_end_at_which_a_store_stands_is_kept_after_an_upgrade() {
         let end = |id| TimelineEnd { timeline: Uuid::from_u128(id), index: 1 };
         let store = Destination { position: Some((end(2).timeline, 1)), ..Destination::default() };
-        let rows = Rows { destinations: [("/a".to_owned(), store)].into(), ..Rows::default() };
-        for (level, oldest) in [(FeatureLevel::Seven, 25), (FeatureLevel::Eight, 2)] {
+        let rows = Rows { destinations: [("/a".into(), store)].into(), ..Rows::default() };
+        let levels = [
+            (FeatureLevel::Seven, 285, 286),
+            (FeatureLevel::Eight, 2, 286),
+            (FeatureLevel::Nine, 2, 46),
+        ];
+        for (level, oldest, next) in levels {
             let backup_rows = Some(Arc::new(rows.clone()));
             let mut state = State { finished: Some(level), backup_rows, ..State::default() };
-            (1..=40).for_each(|id| state.follow(&[end(id)]));
-            let kept = [oldest].into_iter().chain(26..=40).map(end);
+            (1..=300).for_each(|id| state.follow(&[end(id)]));
+            let kept = [oldest].into_iter().chain(next..=300).map(end);
             assert_eq!(*state.follows, Vec::from_iter(kept));
         }
     }

@@ -109,7 +109,7 @@ fn print_status(
     for Archive { position, lag_ms } in &status.archives {
         let other = if position.timeline == *id { "" } else { " (another timeline)" };
         let lag = format!("{}s{other}", lag_ms / 1000);
-        let destination = position.destination.to_str_lossy();
+        let destination = position.destination.to_string();
         table.row([&destination, &record(position.first), &record(position.last), &lag]);
     }
     table.print(console);

@@ -78,7 +78,7 @@ fn has_begun(status: &BackupStatus) -> bool {
 fn problems(status: &BackupStatus) -> Vec<String> {
     let mut problems = Vec::new();
     for it in status.destinations.iter().filter(|it| it.state != State::Ok.name()) {
-        let store = if it.store.is_empty() { &it.name } else { &it.store };
+        let store = it.location();
         problems.push(match it.problems.is_empty() {
             true => format!("the backup to {store} has not begun"),
             false => format!("the backup to {store} fails: {}", it.problems.join("; ")),

@@ -1,16 +1,16 @@
-//! `consul snapshot release`: lets rotation remove the snapshots that it holds, or ends a conflict.
+//! `consul snapshot release`: lets rotation remove the snapshots that it holds and gives up what is lost, or ends a conflict.
 
 use std::collections::BTreeSet;
 
 use anyhow::{Result, anyhow, bail, ensure};
-use backup::history::{ShownTimeline, StoredTimeline, Timelines, heads};
+use backup::history::{MissingFinder, ShownTimeline, StoredTimeline, Timelines, heads};
 use backup::{Branch, Conflict, Depth, Hold, find_holds};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use wording::labeled;
 
 use super::Access;
-use super::agent::{FILES, STORAGE_FLAGS};
+use super::agent::{FILES, STORAGE_FLAGS, has_storage_settings};
 use super::stores::{self, Listing};
 use crate::command::outcome::{Failure, OK, Status};
 use crate::command::{http, output};
@@ -35,11 +35,12 @@ pub(in crate::command) const RELEASE: Syntax = Syntax {
     about: "Release the snapshots that the snapshot agent holds because they are from another cluster, or from before the \
             cluster lost most of its state. After its next snapshot, the agent removes those that its retention rules \
             don't keep. Restore or copy what you need first.\n\n\
+            It also gives up the points and snapshots that the store has lost, so that they no longer fail the verdict.\n\n\
             STORE is given as for 'consul snapshot list', which shows what is held.",
     example: "consul snapshot release /var/backups/consul\n\
               consul snapshot release -timeline=0b9e52c4 /var/backups/consul s3://backups/dc1\n\
               consul snapshot release -config-dir=/etc/consul-snapshot.d",
-    flags: &[OwnerFlag::TABLE, FILES, STORAGE_FLAGS, output::FORMAT],
+    flags: &[OwnerFlag::TABLE, http::AGENT, http::DATACENTER, FILES, STORAGE_FLAGS, output::FORMAT],
 };
 
 pub(in crate::command) fn release(
@@ -47,6 +48,10 @@ pub(in crate::command) fn release(
     console: &mut Console<'_>,
 ) -> Result<Status, Failure> {
     let names = match &parsed.arguments[..] {
+        // A release lets snapshots go, so the command line must say where. A choice concerns all of the cluster's stores.
+        [] if !has_storage_settings(parsed) && !parsed.has_any(OwnerFlag::TABLE) => {
+            return Err(Failure::usage("Missing STORE argument"));
+        }
         [] | [_] => vec![stores::argument(parsed).map_err(Failure::usage)?],
         several => several.iter().map(|it| Some(it.as_str())).collect(),
     };
@@ -64,13 +69,19 @@ pub(in crate::command) fn release(
         return Ok(OK);
     }
     let mut released = Vec::new();
+    let mut given_up = Vec::new();
     for listing in &listings {
         released.extend(release_in(listing, parsed, console)?);
+        given_up.extend(give_up_missing(listing, parsed, console)?);
     }
     if released.is_empty() {
         output::say(parsed, console, "No snapshots are held");
     }
-    output::conclude(parsed, console, &json!({"Released": released}));
+    let mut result = json!({"Released": released});
+    if !given_up.is_empty() {
+        result["GivenUp"] = given_up.into();
+    }
+    output::conclude(parsed, console, &result);
     Ok(OK)
 }
 
@@ -91,12 +102,7 @@ fn choose(
         http::block_on(async { written.await.map_err(|why| labeled!("{why}")) })?;
         let place = store.describe();
         let text = match timeline.map(ShownTimeline) {
-            Some(id) => {
-                let owner = owner.unwrap_or(Branch::Unnamed);
-                format!(
-                    "Generation {owner} now owns {place}, and latest is the end of timeline {id}"
-                )
-            }
+            Some(id) => format!("Timeline {id} now owns {place}, and latest is its end"),
             None => format!("{place} has no history, so latest is its newest snapshot"),
         };
         output::say(parsed, console, text);
@@ -160,4 +166,31 @@ fn release_in(listing: &Listing, parsed: &Parsed, console: &mut Console<'_>) -> 
         }
         Ok(released)
     })
+}
+
+/// Records that what a store has lost is given up, and returns that as JSON.
+fn give_up_missing(
+    listing: &Listing,
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<Vec<Value>> {
+    let store = stores::open(&listing.settings, console)?;
+    let missing = http::block_on(async {
+        let missing = MissingFinder::default().find(&store).await;
+        let missing = missing.map_err(|why| labeled!("{why}"))?;
+        missing.release(&store).await.map_err(|why| labeled!("{why}"))?;
+        Ok(missing)
+    })?;
+    let place = store.describe();
+    let mut given_up = Vec::new();
+    for range in missing.points {
+        output::say(parsed, console, format_args!("Gave up {range}, which {place} has lost"));
+        let timeline = range.timeline.to_string();
+        given_up.push(json!({"Store": place.name(), "Timeline": timeline, "From": range.from, "To": range.to}));
+    }
+    for name in missing.snapshots {
+        output::say(parsed, console, format_args!("Gave up {name}, which {place} has lost"));
+        given_up.push(json!({"Store": place.name(), "Name": name.to_string()}));
+    }
+    Ok(given_up)
 }

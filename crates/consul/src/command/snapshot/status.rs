@@ -5,7 +5,7 @@ use client::{
     BackupDestination, BackupReread, BackupSettings, BackupStatus, BackupTest, Client, Consistency,
     QueryOptions,
 };
-use model::backup::{DATA_ONLY, DATA_ONLY_REMEDY, StoreLocation};
+use model::backup::{DATA_ONLY, DATA_ONLY_REMEDY};
 
 use super::survivor::{self, Comparison, Survivor};
 use crate::command::outcome::{Failure, OK, Status};
@@ -185,7 +185,8 @@ fn print(status: &BackupStatus, console: &mut Console<'_>) {
     }
     let rehearsal = status.rehearsal.as_ref().map(|it| {
         let (at, point) = (time(&it.time), time(&it.point_time));
-        let (index, store) = (it.point_index, StoreLocation::from(&*it.store));
+        let index = it.point_index;
+        let store = if it.location.is_empty() { &it.store } else { &it.location };
         match &it.failure {
             None => format!(
                 "{at}, index {index} of {point} from {store}; a rebuild would need {}",

@@ -167,7 +167,7 @@ mod tests {
                 store: 0,
                 branch: None,
                 keys: None,
-                has_later_writes: false,
+                is_encrypted: false,
                 host: None,
             };
             assert_eq!(survivor.has(&head), expected, "{head:?}");

@@ -826,13 +826,35 @@ fn reads_and_writes_cloud_storage() {
     for (words, problem) in [
         (&["inspect", "http://x/y"][..], "Error: unsupported URL scheme http://"),
         (&["list", "-"], "STORE must be a directory or a URL"),
-        (&["list"], "Missing STORE argument"),
+        (&["release"], "Missing STORE argument"),
         (&["show", "s3://backups/a/b.snap"], "Error: \"b.snap\" is not a snapshot name"),
         (&["show", "s3://backups/a/consul-1.snap"], "Error: snapshot consul-1.snap not found"),
     ] {
         let printed = with(None, words);
         assert_eq!(printed.status, 1, "{words:?}");
         assert!(printed.error().starts_with(problem), "{}", printed.error());
+    }
+}
+
+#[test]
+fn without_a_store_the_cluster_names_it() {
+    let folder = tempfile::tempdir().unwrap();
+    let name = "consul-1704078000000000000.snap";
+    fs::copy(fixture("full-0.7.1.snap"), folder.path().join(name)).unwrap();
+    let with_stores = json!({"Settings": {"Stores": [folder.path()]}}).to_string();
+    for (code, body, status, expected) in [
+        (200, &*with_stores, 0, name),
+        (
+            200,
+            "{}",
+            1,
+            "Missing STORE argument, and the cluster has named none: its servers have no",
+        ),
+        (403, "Permission denied", 1, "the cluster has named none: Unexpected response code: 403"),
+    ] {
+        let agent = saving_with(MockResponse::status(404, ""), MockResponse::status(code, body));
+        let (found, text) = agent.run("snapshot list", "");
+        assert!(found == status && text.contains(expected), "{found}: {text}");
     }
 }
 
@@ -963,11 +985,17 @@ fn the_latest_point_of_two_clusters_is_refused_until_an_operator_chooses() {
     let [near, far] = dirs.each_ref().map(|it| it.path().to_str().unwrap());
     let verify = |store| consul(&["snapshot", "verify", store, "latest"], b"", &[]);
     let release = |flag| consul(&["snapshot", "release", flag, near, far], b"", &[]);
-    let heads = "timeline 0000000b: last write at index 4 (1970-01-01T00:00:04Z); last snapshot with 4 keys, saved by \"s4\"\n  \
-        To use it, add -timeline=0000000b\ntimeline 0000000a: last write at index 3 ";
+    let heads = "timeline 0000000b:  index 4 (1970-01-01T00:00:04Z)  4     s4\n\
+        timeline 0000000a:  index 3 (1970-01-01T00:00:03Z)  3     s3\n\
+        To use 0000000b, add -timeline=0000000b\n";
     assert!(verify(near).error().contains(heads), "{:?}", verify(near));
     let listed = consul(&["snapshot", "list", "-timelines", near], b"", &[]).stdout;
     assert!(listed.ends_with(&format!("snapshot release -timeline=0000000a {near}\n")), "{listed}");
+    assert!(
+        consul(&["snapshot", "list", near], b"", &[])
+            .stdout
+            .contains("\ntimeline 0000000a:  index 3 ")
+    );
     assert!(release("-owner=a").error().contains("eight hexadecimal digits"));
     assert!(release("-owner=0000000c").error().contains("which has: 0000000a, 0000000b"));
     for (flag, name) in

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use anyhow::Result;
 use backup::Conflict;
-use backup::history::{ShownPoint, ShownTime, ShownTimeline, StoredTimeline, Timelines};
+use backup::history::{Head, ShownPoint, ShownTime, ShownTimeline, StoredTimeline, Timelines};
 use daemon::snapshot_agent::{store_arguments, store_label};
+use model::backup::Choice;
 use model::history::{Gap, Origin, RecordId};
 use serde_json::{Value as Json, json};
 use wording::printable;
@@ -61,13 +62,11 @@ pub(super) fn list(
 }
 
 /// Returns the heads of a conflict, each with the command that chooses it.
-fn conflict_text(timelines: &Timelines, store: &str) -> String {
-    let Some(conflict @ Conflict::Heads(_)) = &timelines.conflict else { return String::new() };
-    let text = conflict.explain(|head| {
-        let id = ShownTimeline(head.timeline);
-        format!(
-            "{head}\n  To make it the latest, run: consul snapshot release -timeline={id} {store}"
-        )
+pub(super) fn conflict_text(timelines: &Timelines, store: &str) -> String {
+    let Some(Conflict::Heads(heads)) = &timelines.conflict else { return String::new() };
+    let text = Head::compare(heads, |id| Choice {
+        text: format!("To make {id} the latest, run:"),
+        command: format!("consul snapshot release -timeline={id} {store}"),
     });
     format!("\n\nConflict: {text}")
 }

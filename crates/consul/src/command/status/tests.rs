@@ -75,7 +75,7 @@ No problem was found.
 #[test]
 fn what_is_broken_or_unknown_is_named() {
     let old = json!({"Name": "s2", "Status": 1, "Tags": {"role": "consul", "build": "1.7.3:ab"}});
-    let store = json!({"Name": "s3://b", "Problems": ["denied"]});
+    let store = json!({"Location": "s3://b", "Problems": ["denied"]});
     let finding = json!({"Severity": "critical", "Check": "disk", "Message": "full", "Remedy": ""});
     let unchecked = |check: &str| json!([{"Severity": "unchecked", "Check": check, "Message": "disks", "Remedy": "Ask"}]);
     for (path, body, status, expected) in [

@@ -36,8 +36,7 @@ pub(super) fn waiting(status: &Value) -> String {
             more => parts.push(format!("{} and {more} more in {datacenter}", named.join(", "))),
         }
         for store in texts(&lacking["Backups"]) {
-            let place = model::backup::StoreLocation::from(store);
-            parts.push(format!("the backup of {datacenter} in {place}"));
+            parts.push(format!("the backup of {datacenter} in {}", wording::printable(store)));
         }
         if lacking["Unconfirmed"] == true {
             parts.push(format!("the leader of datacenter {datacenter}"));

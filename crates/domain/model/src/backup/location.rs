@@ -1,24 +1,32 @@
-//! Where a store is.
+//! Where a store is. Tables and messages have that as a value, so nothing has to be read out of a text.
 
+use std::ffi::OsString;
 use std::fmt::{self, Write as _};
-use std::path::PathBuf;
+use std::path::Path;
 
-use serde::{Deserialize, Serialize};
-
-/// The location of a store, without credentials. It is shown as users type it, and encoded as its [name](Self::name).
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "String", into = "String")]
+/// The location of a store, without credentials. It is shown as users type it.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum StoreLocation {
-    /// A directory.
-    Directory(PathBuf),
-    /// A prefix in a bucket: the cloud, the bucket, the prefix, and the endpoint if the URL names one.
-    Bucket(Box<(Cloud, String, String, Option<String>)>),
-    /// A name of no known form, which a snapshot agent has reported.
+    /// A directory, as its uploader spells it. A `PathBuf` would make one key of `/a` and `/a/`, which the log may both have.
+    Directory(OsString),
+    /// A prefix in a bucket.
+    Bucket(Box<BucketLocation>),
+    /// A text that nothing has resolved: an entry of the settings, or a snapshot agent's name of an unknown form.
     Other(String),
 }
 
+/// A prefix in a bucket.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct BucketLocation {
+    cloud: Cloud,
+    bucket: String,
+    prefix: String,
+    /// The endpoint, if the URL names one.
+    endpoint: Option<String>,
+}
+
 /// The service that has a bucket.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Cloud {
     /// Amazon S3 or a compatible one, in this region.
     S3(String),
@@ -31,81 +39,80 @@ pub enum Cloud {
 impl StoreLocation {
     /// Returns the location of a prefix in a bucket.
     pub fn bucket(cloud: Cloud, bucket: &str, prefix: &str, endpoint: Option<&str>) -> Self {
-        Self::Bucket(Box::new((cloud, bucket.into(), prefix.into(), endpoint.map(Into::into))))
+        Self::Bucket(Box::new(BucketLocation {
+            cloud,
+            bucket: bucket.to_owned(),
+            prefix: prefix.to_owned(),
+            endpoint: endpoint.map(str::to_owned),
+        }))
+    }
+
+    /// Returns the service, if it is a bucket.
+    pub fn cloud(&self) -> Option<&Cloud> {
+        match self {
+            Self::Bucket(bucket) => Some(&bucket.cloud),
+            Self::Directory(_) | Self::Other(_) => None,
+        }
     }
 
     /// Returns its name in the API and in the snapshot agent's banner, such as `Local -> Path: "/a"`.
     pub fn name(&self) -> String {
-        let (cloud, bucket, prefix, endpoint) = match self {
-            Self::Directory(path) => return format!("Local -> Path: {path:?}"),
-            Self::Other(name) => return name.clone(),
-            Self::Bucket(parts) => &**parts,
-        };
-        let start = match cloud {
-            Cloud::S3(it) => format!("Amazon S3 -> Region: {it:?} Bucket: {bucket:?} Key"),
-            Cloud::Gcs => format!("Google Cloud Storage -> Bucket: {bucket:?}"),
-            Cloud::Azure(it) => format!("Azure Blob -> Account: {it:?} Container: {bucket:?}"),
-        };
-        let end = endpoint.as_ref().map(|it| format!(" Endpoint: {it:?}")).unwrap_or_default();
-        format!("{start} Prefix: {prefix:?}{end}")
+        match self {
+            Self::Directory(path) => format!("Local -> Path: {:?}", Path::new(path)),
+            Self::Bucket(bucket) => bucket.name(),
+            Self::Other(text) => text.clone(),
+        }
     }
 
-    fn decode(name: &str) -> Option<Self> {
-        let ((kind, _), mut values) = (name.split_once(" -> ")?, quoted_values(name)?.into_iter());
-        let cloud = match kind {
-            "Local" => return Some(Self::Directory(values.next()?.into())),
-            "Amazon S3" => Cloud::S3(values.next()?),
-            "Azure Blob" => Cloud::Azure(values.next()?),
-            _ => Cloud::Gcs,
-        };
-        Some(Self::Bucket(Box::new((cloud, values.next()?, values.next()?, values.next()))))
+    /// Returns whether both are equal, apart from needless slashes and dots in a path.
+    pub fn is_same_place(&self, other: &Self) -> bool {
+        if let (Self::Directory(path), Self::Directory(other)) = (self, other) {
+            return Path::new(path) == Path::new(other);
+        }
+        self == other
     }
 }
 
-/// Returns the strings that `Debug` has written into a text.
-fn quoted_values(text: &str) -> Option<Vec<String>> {
-    let (mut chars, mut values) = (text.chars(), Vec::new());
-    while chars.any(|it| it == '"') {
-        let mut value = String::new();
-        loop {
-            value.push(match chars.next()? {
-                '"' => break,
-                '\\' => match chars.next()? {
-                    'n' => '\n',
-                    'r' => '\r',
-                    't' => '\t',
-                    'u' => {
-                        let digits = chars.by_ref().skip(1).take_while(|it| *it != '}');
-                        char::from_u32(u32::from_str_radix(&String::from_iter(digits), 16).ok()?)?
-                    }
-                    other => other,
-                },
-                other => other,
-            });
+impl BucketLocation {
+    fn name(&self) -> String {
+        let Self { cloud, bucket, prefix, endpoint } = self;
+        let start = match cloud {
+            Cloud::S3(region) => format!("Amazon S3 -> Region: {region:?} Bucket: {bucket:?} Key"),
+            Cloud::Gcs => format!("Google Cloud Storage -> Bucket: {bucket:?}"),
+            Cloud::Azure(account) => {
+                format!("Azure Blob -> Account: {account:?} Container: {bucket:?}")
+            }
+        };
+        match endpoint {
+            Some(endpoint) => format!("{start} Prefix: {prefix:?} Endpoint: {endpoint:?}"),
+            None => format!("{start} Prefix: {prefix:?}"),
         }
-        values.push(value);
     }
-    Some(values)
+
+    fn url(&self) -> String {
+        let Self { cloud, bucket, prefix, endpoint } = self;
+        let mut parameters = Vec::new();
+        let scheme = match cloud {
+            Cloud::S3(_) => "s3",
+            Cloud::Gcs => "gs",
+            Cloud::Azure(account) => {
+                parameters.push(format!("account={account}"));
+                "az"
+            }
+        };
+        if let Some(endpoint) = endpoint {
+            parameters.push(format!("endpoint={endpoint}"));
+        }
+        // The last question mark of a URL begins its parameters.
+        let mark = if parameters.is_empty() && !prefix.contains('?') { "" } else { "?" };
+        format!("{scheme}://{bucket}/{prefix}{mark}{}", parameters.join("&"))
+    }
 }
 
 impl From<&str> for StoreLocation {
-    /// Decodes a name. Encoding the result gives the same bytes, so servers of all releases have the same rows.
-    fn from(name: &str) -> Self {
-        Self::decode(name)
-            .filter(|it| it.name() == name)
-            .unwrap_or_else(|| Self::Other(name.into()))
-    }
-}
-
-impl From<String> for StoreLocation {
-    fn from(name: String) -> Self {
-        name.as_str().into()
-    }
-}
-
-impl From<StoreLocation> for String {
-    fn from(location: StoreLocation) -> Self {
-        location.name()
+    /// Takes a text as it is.
+    fn from(text: &str) -> Self {
+        Self::Other(text.to_owned())
     }
 }
 
@@ -120,24 +127,17 @@ impl fmt::Display for StoreLocation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text = match self {
             Self::Directory(path) => path.display().to_string(),
-            Self::Other(name) => name.clone(),
-            Self::Bucket(parts) => {
-                let (cloud, bucket, prefix, endpoint) = &**parts;
-                let (scheme, account) = match cloud {
-                    Cloud::S3(_) => ("s3", None),
-                    Cloud::Gcs => ("gs", None),
-                    Cloud::Azure(account) => ("az", Some(format!("account={account}"))),
-                };
-                let endpoint = endpoint.iter().map(|it| format!("endpoint={it}"));
-                let query = Vec::from_iter(account.into_iter().chain(endpoint)).join("&");
-                let mark = if query.is_empty() && !prefix.contains('?') { "" } else { "?" };
-                format!("{scheme}://{bucket}/{prefix}{mark}{query}")
-            }
+            Self::Bucket(bucket) => bucket.url(),
+            Self::Other(text) => text.clone(),
         };
-        text.chars().try_for_each(|it| match it.is_control() {
-            true => write!(f, "{}", it.escape_debug()),
-            false => f.write_char(it),
-        })
+        for character in text.chars() {
+            if character.is_control() {
+                write!(f, "{}", character.escape_debug())?;
+            } else {
+                f.write_char(character)?;
+            }
+        }
+        Ok(())
     }
 }
 
@@ -146,20 +146,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_is_shown_as_its_location_and_encoded_as_it_came() {
-        for (name, shown) in [
-            (r#"Local -> Path: "/a \"b\"\\\n\u{7f}'""#, r#"/a "b"\\n\u{7f}'"#),
-            (r#"Amazon S3 -> Region: "eu" Bucket: "b" Key Prefix: "p/q""#, "s3://b/p/q"),
-            (r#"Google Cloud Storage -> Bucket: "b" Prefix: "p?""#, "gs://b/p??"),
-            (
-                r#"Azure Blob -> Account: "a" Container: "c" Prefix: "p" Endpoint: "x://h""#,
-                "az://c/p?account=a&endpoint=x://h",
-            ),
-            (r#"Local -> Path: "/cut"#, r#"Local -> Path: "/cut"#),
-            (r#"Tape -> Shelf: "b" Slot: "1""#, r#"Tape -> Shelf: "b" Slot: "1""#),
-        ] {
-            let location = StoreLocation::from(name);
-            assert_eq!((&*location.to_string(), &*location.name()), (shown, name));
-        }
+    fn two_spellings_of_a_directory_are_two_keys_and_one_place() {
+        let [plain, slashed, other] =
+            ["/a", "/a/", "/b"].map(|path| StoreLocation::Directory(path.into()));
+        assert_ne!(plain, slashed);
+        assert!(plain.is_same_place(&slashed) && !plain.is_same_place(&other));
     }
 }

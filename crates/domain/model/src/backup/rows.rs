@@ -4,14 +4,15 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Audit, Rehearsal, StoreLocation};
+use super::{Audit, Problem, Rehearsal, StoreLocation};
 use crate::{Index, Uuid};
 
 /// The rows of the log. Positions and the times of reports are as they were at the last other change.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rows {
-    /// By the store in the settings, or else by the name that a snapshot agent gives.
-    pub destinations: BTreeMap<String, Destination>,
+    /// By the entry of the settings, or else by the location that a snapshot agent reports.
+    #[serde(serialize_with = "super::earlier::in_order_of_names")]
+    pub destinations: BTreeMap<StoreLocation, Destination>,
     /// The last rehearsal of any of them, with its version.
     pub rehearsal: Option<(Rehearsal, u64)>,
     /// The recipients in the settings that the lost cluster has retired. The store that has shown it may go away again.
@@ -40,8 +41,9 @@ pub struct Failure {
     pub since_ms: u64,
     /// When it ended; 0 while it lasts.
     pub until_ms: u64,
-    /// Its first sentence.
-    pub text: String,
+    /// What was wrong when it began.
+    #[serde(rename = "text")]
+    pub problem: Problem,
 }
 
 /// What the servers know of a destination. Times are those of the leader's wall clock, in milliseconds since 1970.
@@ -71,7 +73,7 @@ pub struct Destination {
     /// The timeline and the index of the newest change that it has.
     pub position: Option<(Uuid, Index)>,
     /// What its engine says is wrong with it.
-    pub alarms: Vec<String>,
+    pub alarms: Vec<Problem>,
     /// Whether its engine is about to save a snapshot, without which its latest point can't be restored.
     pub needs_base: bool,
     /// The last look at it that a sync has caused.
@@ -96,8 +98,8 @@ impl Destination {
     }
 
     /// Returns the location of the destination with this key.
-    pub fn location(&self, key: &str) -> StoreLocation {
-        self.own_name.clone().unwrap_or_else(|| key.into())
+    pub fn location<'a>(&'a self, key: &'a StoreLocation) -> &'a StoreLocation {
+        self.own_name.as_ref().unwrap_or(key)
     }
 
     /// Returns whether it gets the changes between snapshots.

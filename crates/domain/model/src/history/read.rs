@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::{Action, Image, Kind, Record, RecordId, ShownImage, Timeline};
+use crate::backup::StoreLocation;
 use crate::{Filter, Index, KvEntry, Permissions, Text};
 
 /// A moment of the past. A time means the last record that is not after it.
@@ -334,7 +335,8 @@ pub struct HistoryStatus;
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ArchivePosition {
     /// The destination, without credentials.
-    pub destination: Text,
+    #[serde(serialize_with = "crate::backup::earlier::name_as_bytes")]
+    pub destination: StoreLocation,
     /// The timeline that it follows.
     pub timeline: Uuid,
     /// The oldest point from which all later ones can be restored.

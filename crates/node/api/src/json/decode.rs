@@ -324,6 +324,13 @@ impl<'a> Reader<'a> {
         Ok(is_present.then_some(pairs))
     }
 
+    /// Skips a value, and returns its JSON.
+    pub(crate) fn raw(&mut self) -> Result<&'a [u8], DecodeError> {
+        let start = self.at;
+        self.skip()?;
+        Ok(&self.input[start..self.at])
+    }
+
     /// Skips a value and validates its syntax.
     pub(crate) fn skip(&mut self) -> Result<(), DecodeError> {
         // The pending closing brackets. Without recursion, deep nesting can't overflow the stack.

@@ -854,7 +854,8 @@ fn backup(kind: &str) -> OperationResponse {
         store: Some("s3://b".to_owned()),
         is_continuous: true,
         state: State::Failing,
-        problems: vec!["it lacks changes".to_owned().into()],
+        problems: vec![model::backup::Problem::Sentence("it lacks changes".to_owned())],
+        sentences: Vec::new(),
         snapshot: u64::MAX,
         snapshot_ms: 1000,
         due_ms: 0,
@@ -868,7 +869,7 @@ fn backup(kind: &str) -> OperationResponse {
         last_failure: Some(model::backup::Failure {
             since_ms: 1000,
             until_ms: 0,
-            text: "full".to_owned(),
+            problem: model::backup::Problem::Error { why: "full".to_owned() },
         }),
         coverage: Some(model::backup::Coverage {
             snapshots: vec!["consul-9.snap".to_owned()],

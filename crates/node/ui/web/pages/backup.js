@@ -1,7 +1,7 @@
 /**
  * Backup: the servers' verdict, what each store can restore, and snapshots in files.
  *
- * @import { Archive, Destination, Verdict } from "../lib/backup.js"
+ * @import { Archive, Destination, Explanation, Verdict } from "../lib/backup.js"
  * @import { KeptRestore } from "./backup/restore.js"
  * @import { Page } from "../lib/page.js"
  * @typedef {{ Timeline: string, Archives: Archive[], Restores?: KeptRestore[] }} HistoryStatus
@@ -15,7 +15,7 @@
 
 import { button, checkbox, command, field, fileButton, heading, loading, notice } from "../components/controls.js";
 import { badge } from "../components/status.js";
-import { describeState } from "../lib/backup.js";
+import { describeState, problemsOf } from "../lib/backup.js";
 import { h } from "../lib/dom.js";
 import { ago, clock, duration, number, plural, shellQuote } from "../lib/format.js";
 import { localTime, parsePoint } from "../lib/history.js";
@@ -84,15 +84,42 @@ export function open(page) {
 const line = (...content) => h("div", "line", content);
 
 /** @param {string} text */
-const problemLine = (text) =>
-  line(text.replace(/^(its?|the|a|several) /, (word) => word[0].toUpperCase() + word.slice(1)));
+const sentence = (text) =>
+  h(
+    "div",
+    "line sentence",
+    text.replace(/^(its?|the|a|several) /, (word) => word[0].toUpperCase() + word.slice(1)),
+  );
 
-/** Returns whether a problem of the servers is that one can't use a store. @param {string} text @param {Destination} store */
-const concerns = (text, store) => text.includes(` cannot use ${store.Store}: `);
+/** Shows a problem: for a conflict also its ends, and the command of each choice. @param {Explanation} problem */
+function problemLines({ Summary, Table: [headings, ...rows], Choices }) {
+  return [
+    sentence(Summary),
+    headings && line(conflictTable(headings, rows)),
+    Choices.map(({ Text, Command }) => line(Text, Command && command(Command))),
+  ];
+}
+
+/** @param {string[]} headings @param {string[][]} rows */
+function conflictTable(headings, rows) {
+  const head = headings.map((text) => (text ? h("th", { scope: "col" }, text) : h("td", null)));
+  const body = rows.map(([end, ...cells]) =>
+    h(
+      "tr",
+      null,
+      h("th", { scope: "row" }, end),
+      cells.map((text) => h("td", null, text)),
+    ),
+  );
+  return h("table", "conflict", h("thead", null, h("tr", null, head)), h("tbody", null, body));
+}
+
+/** Returns whether a problem of a server is about a store. @param {Explanation} problem @param {Destination} store */
+const concerns = (problem, store) => problem.Store !== "" && problem.Store === store.Store;
 
 /** @param {Page} page @param {Verdict} verdict */
 function verdictCard(page, verdict) {
-  const { State, Problems, Destinations, Rehearsal, DataOnly } = verdict;
+  const { State, Destinations, Rehearsal, DataOnly } = verdict;
   const [status, label] = describeState(State);
   const result = Rehearsal?.Failure ? h("b", null, "and failed") : `in ${Rehearsal?.Duration}`;
   const rehearsal = Rehearsal ? [`Rehearsed ${ago(Rehearsal.Time)}, `, result] : "Never rehearsed";
@@ -106,7 +133,9 @@ function verdictCard(page, verdict) {
       h("h2", null, page.failure ? "The present state is unknown" : (TITLES[State] ?? "Don't count on the backup")),
       State !== "none" && h("span", "trailing quiet", rehearsal),
     ),
-    Problems.filter((text) => !Destinations.some((store) => concerns(text, store))).map(problemLine),
+    problemsOf(verdict)
+      .filter((problem) => !Destinations.some((store) => concerns(problem, store)))
+      .map(problemLines),
     Rehearsal?.Failure && line(`The last rehearsal failed: ${Rehearsal.Failure}`),
     rehearsalDue(verdict),
     DataOnly &&
@@ -141,11 +170,11 @@ const timeOf = (name) => Number(name.match(/^consul-(\d+)\.snap/)?.[1]) / 1e6;
 /** @param {Omit<Card, "status">} facts */
 function storeCard(facts) {
   const { page, verdict, store } = facts;
-  const failedTests = verdict.Problems.filter((text) => concerns(text, store));
-  const problems = [...store.Problems, ...failedTests.map((text) => text.replace(`use ${store.Store}:`, "use it:"))];
+  const problems = [...problemsOf(store), ...problemsOf(verdict).filter((problem) => concerns(problem, store))];
+  const hasFailed = problems.length > 0 || verdict.Tests?.some((test) => test.Failure && test.Store === store.Store);
   const due = Date.parse(store.DueTime) - Date.now();
   /** @type {ReturnType<typeof describeState>} */
-  let state = describeState(problems.length ? "failing" : store.State);
+  let state = describeState(hasFailed ? "failing" : store.State);
   if (state[0] === "passing" && due < 0) state = ["warning", "Snapshot due"];
   // Only the leader uploads, so the others know of no upload.
   if (state[0] === "warning" && !page.hasLeader) state = ["warning", "Unknown"];
@@ -166,10 +195,10 @@ function storeCard(facts) {
         due < 0 && `, snapshot due ${ago(store.DueTime)}`,
       ),
     ),
-    problems.flatMap((text) => text.split("\n")).map(problemLine),
+    problems.map(problemLines),
     proofs(verdict, store),
     restorePoints({ ...facts, status }),
-    problems.length > 0 &&
+    hasFailed &&
       h(
         "details",
         null,
@@ -190,7 +219,7 @@ function proofs({ Tests }, { Store, Continuous, Reread, Loss }) {
         )
       : Continuous && line(h("span", "quiet", "No reread of the stored objects is known yet.")),
     untested.length > 0 && line(`Whether ${untested.join(", ")} can write to it is unknown until the upgrade.`),
-    Loss && problemLine(Loss),
+    Loss && sentence(Loss),
   ];
 }
 

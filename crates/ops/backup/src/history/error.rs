@@ -6,7 +6,7 @@ use model::history::RecordId;
 use state::history::ReplayError;
 use uuid::Uuid;
 
-use super::{Break, ReadError, ShownTime};
+use super::{Break, ReadError, ShownPoint, ShownTimeline};
 use crate::{Conflict, Name};
 use snapshots::seal::DecryptionError;
 
@@ -78,6 +78,8 @@ pub enum Obstacle {
     Mismatch(ReplayError),
     /// A purge has removed the version that an object had at the point.
     Purged(ReplayError),
+    /// A bucket as of an earlier time may have lost the versions of its last objects.
+    Expired,
 }
 
 impl fmt::Display for Unrestorable {
@@ -93,6 +95,11 @@ impl fmt::Display for Unrestorable {
                     "this point is beyond the end of what the store has of timeline {timeline}"
                 )
             }
+            Obstacle::Expired => write!(
+                f,
+                "the bucket may lack the last writes that timeline {timeline} had at the time of as_of, as when their versions \
+                 have expired or versioning was off; use a later as_of or none, and choose the point with -at"
+            ),
             Obstacle::Gap(found) => write!(f, "timeline {timeline} has {found}"),
             Obstacle::Mismatch(reason) => write!(f, "timeline {timeline} has a gap: {reason}"),
             Obstacle::Purged(reason) => {
@@ -120,25 +127,5 @@ impl fmt::Display for Break {
             Some((name, fault)) => write!(f, "cannot use {name}: {fault}"),
             None => f.write_str("no object has these changes"),
         }
-    }
-}
-
-/// Shows an index with its time: `5120 (2027-01-12T11:02:57.120Z)`. `-at` takes the whole, and either part.
-#[derive(Debug, Clone, Copy)]
-pub struct ShownPoint(pub RecordId);
-
-impl fmt::Display for ShownPoint {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} ({})", self.0.index, ShownTime(self.0.time_ms))
-    }
-}
-
-/// Shows the first eight digits of a timeline's id.
-#[derive(Debug, Clone, Copy)]
-pub struct ShownTimeline(pub Uuid);
-
-impl fmt::Display for ShownTimeline {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:08x}", self.0.as_fields().0)
     }
 }

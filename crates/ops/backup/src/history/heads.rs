@@ -4,13 +4,13 @@
 //! that one's last record. The *heads* are those that no other covers. No clock, id or file time takes part.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use model::Index;
+use model::backup::{Choice, ConflictEnd, Explanation};
 use model::history::{RecordId, TimelineEnd};
 use uuid::Uuid;
 
-use super::{ShownPoint, ShownTimeline, StoredTimeline, Timelines};
+use super::{ShownTimeline, StoredTimeline, Timelines};
 use crate::{Branch, Name};
 
 /// What `latest` stands for.
@@ -40,55 +40,58 @@ pub struct Head {
     pub branch: Option<Branch>,
     /// Its last record.
     pub last: RecordId,
-    /// The number of keys in its newest snapshot.
+    /// The number of keys at that record, if a snapshot ends there. Nothing else has a count.
     pub keys: Option<u64>,
-    /// Whether it has writes after that snapshot.
-    pub has_later_writes: bool,
-    /// The node that has saved that snapshot.
+    /// The node that has saved its newest snapshot.
     pub host: Option<String>,
+    /// Whether that snapshot is encrypted.
+    pub is_encrypted: bool,
 }
 
 impl Head {
     /// Describes a timeline of the store at this position.
     pub fn of(timeline: &StoredTimeline, store: usize) -> Self {
-        let keys = timeline.newest_base().map(|it| it.summary.counts.get("keys").copied());
+        let last = timeline.last_mark();
+        let final_base = timeline.all_bases().find(|base| base.record == last);
         Self {
             timeline: timeline.id,
             store,
             branch: timeline.branch,
-            last: timeline.last_mark(),
-            keys: keys.map(Option::unwrap_or_default),
-            has_later_writes: (timeline.newest_base())
-                .is_some_and(|it| it.record.index < timeline.last_mark().index),
+            last,
+            keys: final_base.map(|base| base.summary.counts.get("keys").copied().unwrap_or(0)),
             host: timeline.host.clone(),
+            is_encrypted: timeline.newest_base().is_some_and(|base| base.name.encrypted),
         }
     }
 
-    /// Describes its newest snapshot.
-    pub fn contents(&self) -> String {
-        let host = self.host.as_ref().map_or("an unknown host".to_owned(), |it| format!("{it:?}"));
-        match self.keys {
-            Some(keys) if self.has_later_writes => format!(
-                "last snapshot with {keys} keys, saved by {host}, and later writes that this count lacks"
-            ),
-            Some(keys) => format!("last snapshot with {keys} keys, saved by {host}"),
-            None => "no snapshot".to_owned(),
+    /// Returns its row in the table of a conflict.
+    pub fn end(&self) -> ConflictEnd {
+        ConflictEnd {
+            timeline: self.timeline,
+            last_write: Some(self.last),
+            keys: self.keys,
+            host: self.host.clone(),
+            is_encrypted: self.is_encrypted,
         }
+    }
+
+    /// Explains the conflict of some heads. `choice` says how the reader chooses a timeline.
+    pub fn compare(heads: &[Self], choice: impl Fn(ShownTimeline) -> Choice) -> Explanation {
+        let ends = Vec::from_iter(heads.iter().map(Self::end));
+        Explanation::of_conflict(&ends, |end| choice(ShownTimeline(end.timeline)))
     }
 }
 
-impl fmt::Display for Head {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (timeline, last) = (ShownTimeline(self.timeline), ShownPoint(self.last));
-        write!(f, "timeline {timeline}: last write at index {last}; {}", self.contents())
-    }
+/// Returns how a command that was refused is told a timeline.
+fn choice_by_flag(id: ShownTimeline) -> Choice {
+    Choice { text: format!("To use {id}, add"), command: format!("-timeline={id}") }
 }
 
 /// Why the latest point is in doubt.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Conflict {
     /// Several timelines compete; the one with the last write comes first.
-    #[error("{}", self.explain(|it| format!("{it}\n  To use it, add -timeline={}", ShownTimeline(it.timeline))))]
+    #[error("{}", Head::compare(.0, choice_by_flag))]
     Heads(Vec<Head>),
     /// The owner record or the note of the newest snapshot can't be read.
     #[error(
@@ -102,18 +105,6 @@ pub enum Conflict {
         /// Whether the store has failed to give it. Otherwise it is invalid.
         has_failed: bool,
     },
-}
-
-impl Conflict {
-    /// Returns the conflict in words. `choice` describes a head, and says on further lines how to choose it.
-    pub fn explain(&self, choice: impl Fn(&Head) -> String) -> String {
-        let Self::Heads(heads) = self else { return self.to_string() };
-        let choices = Vec::from_iter(heads.iter().map(choice)).join("\n");
-        format!(
-            "the store has later writes in {} timelines, and none follows the others, so choose a timeline\n{choices}",
-            heads.len()
-        )
-    }
 }
 
 /// Returns the latest point of these stores together.

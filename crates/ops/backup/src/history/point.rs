@@ -1,10 +1,8 @@
 //! Decides in which timeline a point lies, and at which bases the way to it can start.
 
 use std::cmp::Reverse;
-use std::fmt;
 use std::ops::ControlFlow;
 
-use jiff::Timestamp;
 use model::Index;
 use model::history::RecordId;
 
@@ -22,18 +20,6 @@ pub enum At {
     Index(Index),
     /// The last record that is not after this time, in milliseconds since 1970.
     Time(u64),
-}
-
-/// Shows milliseconds since 1970 in UTC. The fraction stays, since the whole second would select an earlier point.
-#[derive(Debug, Clone, Copy)]
-pub struct ShownTime(pub u64);
-
-impl fmt::Display for ShownTime {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let time = i64::try_from(self.0).ok().and_then(|it| Timestamp::from_millisecond(it).ok());
-        let digits = if self.0.is_multiple_of(1000) { 0 } else { 3 };
-        write!(f, "{:.digits$}", time.unwrap_or(Timestamp::MAX))
-    }
 }
 
 impl Base {

@@ -3,6 +3,8 @@
 mod errors;
 mod files;
 mod verify;
+mod versioned_bucket;
+mod versions;
 mod world;
 
 use std::fs;
@@ -32,6 +34,24 @@ fn flip(path: std::path::PathBuf, share: f64) {
         bytes[at] ^= 0x10;
     }
     fs::write(path, bytes).unwrap();
+}
+
+/// A deposed leader has uploaded many small objects, while its successor has stored those records and later ones in one.
+#[tokio::test]
+async fn a_long_object_is_listed_however_many_begin_after_it() {
+    let (history, backup) = (History::new(1, 1, 1_200), Backup::new());
+    backup.base(&history, 0);
+    backup.base(&history, 1_190);
+    for record in 1..1_180 {
+        let records = &history.records[record - 1..=record];
+        let name = ChangeName::new(records[0].timeline, records[0].index, records[1].index);
+        let path = backup.path(name);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, "").unwrap();
+    }
+    backup.object(&history, 1_100..1_200);
+    let timelines = history::Timelines::read_recent(&backup.store()).await.unwrap();
+    assert_eq!(timelines.all[0].last_index(), 12_000);
 }
 
 #[test]
@@ -257,6 +277,24 @@ async fn the_user_chooses_where_timelines_compete() {
         backup.build(&new, At::Latest).await,
         &["add -timeline=a1000000", "add -timeline=a2000000"],
     );
+}
+
+#[tokio::test]
+async fn a_head_has_a_count_of_keys_only_if_a_snapshot_ends_at_its_last_write() {
+    let (history, backup) = (History::new(1, 6, 6), Backup::new());
+    let keys = async || history::Head::of(&backup.timelines().await.all[0], 0).keys;
+    let count = |at: usize| {
+        let name = backup.base(&history, at);
+        backup.edit_note(name, |note| {
+            note.summary.as_mut().unwrap().counts.insert("keys".to_owned(), 50 + at as u64);
+        });
+    };
+    count(1);
+    assert_eq!(keys().await, Some(51));
+    backup.object(&history, 2..5);
+    assert_eq!(keys().await, None);
+    count(4);
+    assert_eq!(keys().await, Some(54));
 }
 
 #[tokio::test]

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use client::CheckStatus;
+use model::backup::{Audit, Delay, Problem, StoreLocation};
 use tokio::time::{Instant, timeout};
 
 use super::Backup;
@@ -20,96 +21,98 @@ const GAP_ALARM: Duration = Duration::from_secs(10 * 60);
 /// The interval at which the check is computed.
 const TICK: Duration = Duration::from_millis(500);
 
-/// Keeps the check up to date while this instance is the leader.
+/// Keeps the check and the health up to date while this instance is the leader.
 pub(super) async fn run(backup: &Backup<'_>, reports: &CheckReports) -> ! {
     let places = backup.settings.destinations.iter();
-    let places: Vec<String> = places.map(|place| place.store.describe().to_string()).collect();
+    let places = Vec::from_iter(places.map(|place| place.store.describe()));
     let mut reported = None;
     loop {
         let now = Instant::now();
-        let (lag, report) = backup.progress.get(|state| {
-            let lag = state.destinations.iter().map(|destination| lag(destination, now)).max();
-            (lag.unwrap_or_default(), state.is_leading.then(|| judge(state, &places, now)))
-        });
-        let changes = backup.progress.get(|state| {
-            Vec::from_iter(state.destinations.iter().map(|destination| {
-                let own = alarms(destination, now).map(|alarm| format!("it {alarm}"));
-                ChangesHealth {
-                    alarms: destination
-                        .alarms
-                        .iter()
-                        .cloned()
-                        .chain(own)
-                        .chain(disproof(state))
-                        .collect(),
-                    is_catching_up: destination.first.is_none(),
-                    needs_base: destination.wants_base,
-                    audit: destination.audit,
-                }
-            }))
-        });
-        let news = |state: &State| {
-            Vec::from_iter(state.destinations.iter().map(|it| (it.audit, it.alarms.clone())))
-        };
-        let known = backup.progress.get(news);
-        reports.health.set_changes(changes);
-        metrics::LAG.set(lag.as_secs_f64());
-        if report != reported {
-            match &report {
+        let known = backup.progress.get(findings);
+        reports.health.set_changes(backup.progress.get(|state| health(state, now)));
+        metrics::LAG.set(backup.progress.get(|state| longest_lag(state, now)).as_secs_f64());
+        let check =
+            backup.progress.get(|state| state.is_leading.then(|| judge(state, &places, now)));
+        if check != reported {
+            match &check {
                 Some((status, text)) => reports.set(CheckKind::Continuous, *status, text),
                 None => reports.remove(&[CheckKind::Continuous]),
             }
-            reported = report;
+            reported = check;
         }
         // A sync waits for the report of its audit, and that of a snapshot must not overtake the alarms of its store.
-        let has_news = |state: &mut State| (news(state) != known).then_some(());
+        let has_news = |state: &mut State| (findings(state) != known).then_some(());
         let _ = timeout(TICK, backup.progress.until(has_news)).await;
     }
+}
+
+/// Returns what the last look at each store has found.
+fn findings(state: &State) -> Vec<(Audit, Vec<Problem>)> {
+    let found = |destination: &DestinationProgress| (destination.audit, destination.alarms.clone());
+    state.destinations.iter().map(found).collect()
+}
+
+fn health(state: &State, now: Instant) -> Vec<ChangesHealth> {
+    let mut all = Vec::new();
+    for destination in &state.destinations {
+        let mut alarms = alarms(destination, now);
+        alarms.extend(disproof(state));
+        all.push(ChangesHealth {
+            alarms,
+            is_catching_up: destination.first.is_none(),
+            needs_base: destination.wants_base,
+            audit: destination.audit,
+        });
+    }
+    all
 }
 
 fn lag(destination: &DestinationProgress, now: Instant) -> Duration {
     destination.due.map_or(Duration::ZERO, |due| now.saturating_duration_since(due))
 }
 
-fn disproof(state: &State) -> Option<String> {
+fn longest_lag(state: &State, now: Instant) -> Duration {
+    state.destinations.iter().map(|destination| lag(destination, now)).max().unwrap_or_default()
+}
+
+fn disproof(state: &State) -> Option<Problem> {
     let (from, to) = state.disproved?;
-    Some(format!(
-        "the changes after index {} don't lead to the snapshot of index {}",
-        from.index, to.index
-    ))
+    Some(Problem::Disproved { from: from.index, to: to.index })
 }
 
-/// Returns what keeps changes from a destination, each as a sentence without its subject.
-fn alarms(destination: &DestinationProgress, now: Instant) -> impl Iterator<Item = String> {
-    let cause = match &destination.failure {
-        Some(failure) => failure,
-        None if destination.wants_base => "it has no snapshot to continue from",
-        None => "the upload is slow",
-    };
-    let behind = (lag(destination, now) > LAG_MAX)
-        .then(|| format!("is more than {LAG_MAX:?} behind: {cause}"));
-    let gap = destination.gap.as_ref().filter(|(found, _)| now < *found + GAP_ALARM);
-    let damage = destination.damage.as_ref().filter(|(found, _)| now < *found + GAP_ALARM);
-    let gap = gap.map(|(_, gap)| format!("has a gap: {gap}"));
-    behind
-        .into_iter()
-        .chain(gap)
-        .chain(damage.map(|(_, what)| format!("has damaged stored bytes: {what}")))
+/// Returns what is wrong with a store, and what keeps changes from it.
+fn alarms(destination: &DestinationProgress, now: Instant) -> Vec<Problem> {
+    let mut alarms = destination.alarms.clone();
+    alarms.extend(destination.loss.clone());
+    if lag(destination, now) > LAG_MAX {
+        let cause = match &destination.failure {
+            Some(why) => Delay::Failure(why.clone()),
+            None if destination.wants_base => Delay::NoBase,
+            None => Delay::SlowUpload,
+        };
+        alarms.push(Problem::Behind { time: LAG_MAX, cause });
+    }
+    for (found, problem) in destination.gap.iter().chain(&destination.damage) {
+        if now < *found + GAP_ALARM {
+            alarms.push(problem.clone());
+        }
+    }
+    alarms
 }
 
-/// The text has no position or age, since each new output would be a write to the cluster.
-fn judge(state: &State, places: &[String], now: Instant) -> (CheckStatus, String) {
-    let of_destinations = state.destinations.iter().zip(places).flat_map(|(destination, place)| {
-        let own = alarms(destination, now).map(move |alarm| format!("{place} {alarm}"));
-        own.chain(destination.alarms.iter().map(move |alarm| format!("{place}: {alarm}")))
-    });
-    let alarms = Vec::from_iter(disproof(state).into_iter().chain(of_destinations));
-    if !alarms.is_empty() {
-        return (CheckStatus::Critical, crate::status::join(&alarms));
+/// Returns the status and the output of the check.
+fn judge(state: &State, places: &[StoreLocation], now: Instant) -> (CheckStatus, String) {
+    let mut texts = Vec::from_iter(disproof(state).map(|problem| problem.to_string()));
+    for (destination, place) in state.destinations.iter().zip(places) {
+        texts.extend(alarms(destination, now).iter().map(|alarm| format!("{place}: {alarm}")));
     }
-    match state.destinations.iter().zip(places).find(|(destination, _)| destination.first.is_none())
-    {
-        Some((_, place)) => (CheckStatus::Warning, format!("uploads to {place} have not begun")),
-        None => (CheckStatus::Passing, "every destination has the changes".to_owned()),
+    if !texts.is_empty() {
+        return (CheckStatus::Critical, crate::status::join(&texts));
     }
+    for (destination, place) in state.destinations.iter().zip(places) {
+        if destination.first.is_none() {
+            return (CheckStatus::Warning, format!("uploads to {place} have not begun"));
+        }
+    }
+    (CheckStatus::Passing, "every destination has the changes".to_owned())
 }

@@ -3,17 +3,18 @@
 use std::time::Duration;
 
 use client::Consistency;
-use model::backup::Audit;
+use model::backup::{Audit, Problem};
 use model::history::{Cursor, MissingReason, RecordId};
 use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 
 use super::Backup;
 use super::links::{Links, Questions};
+use super::losses::Extent;
 use super::progress::{DestinationProgress, NewBase, State};
 use super::source::{After, ReadError, Request};
 use crate::rng::backoff;
-use crate::standing::{Reach, StoreStanding, latest_alarm, unlisted_alarm};
+use crate::standing::{StoreStanding, latest_alarm, unlisted_alarm};
 use crate::take::{LONG_STORE_TIMEOUT, within};
 use crate::{Destination, metrics};
 use backup::Writer;
@@ -27,17 +28,17 @@ pub(super) const INTERVAL: Duration = Duration::from_secs(30);
 /// The time between audits of an idle cluster, whose requests would otherwise be nearly all audits.
 const IDLE_INTERVAL: Duration = Duration::from_secs(5 * 60);
 
-/// How many loose ends of a timeline are compared with the journal. Each merge leaves one, and a copy of a server the newest.
-pub(super) const ENDS_MAX: usize = 32;
-
 impl Backup<'_> {
     /// Returns a record of the current timeline that a store has, and that the cluster has lost or never made.
+    ///
+    /// A mark that has left the journal counts as the cluster's own. A cluster that gives up records starts another timeline,
+    /// and `links` compares the store with that.
     pub(super) async fn foreign_end(
         &self,
         position: usize,
         timeline: &StoredTimeline,
     ) -> Result<Option<Cursor>, ReadError> {
-        let ends = timeline.loose_ends().into_iter().rev().take(ENDS_MAX);
+        let ends = timeline.loose_ends().into_iter().rev();
         let ends = Vec::from_iter(ends.map(|it| Cursor::after(timeline.id, it)));
         let known = self.progress.get(|state| state.destinations[position].own_ends.clone());
         for &end in ends.iter().filter(|it| !known.contains(it)) {
@@ -137,21 +138,22 @@ impl<'a> Auditor<'a> {
                 matches!(error, StoreError::AccessDenied { .. }).then_some(true),
             )
         });
-        self.last = alarms.is_empty().then_some((began, stored));
-        self.backup.progress.set_alarms(self.position, &*self.place.store, alarms);
+        // A store that could not be compared with the journal is not known to be sound.
+        self.last = (alarms.is_empty() && is_contested.is_some()).then_some((began, stored));
+        self.backup.progress.set_alarms(self.position, &self.place.store, alarms);
         is_contested
     }
 
     /// Returns the alarms, and whether the latest point is contested.
-    async fn audit(&self, stored: Cursor) -> Result<(Vec<String>, Option<bool>), StoreError> {
+    async fn audit(&self, stored: Cursor) -> Result<(Vec<Problem>, Option<bool>), StoreError> {
         let (Self { backup, place, .. }, timeline) = (self, stored.timeline);
         let own = self.progress(|destination| destination.base);
-        let metadata = StoreMetadata::read(&*place.store, Depth::Recent).await?;
+        let metadata = StoreMetadata::read(&place.store, Depth::Recent).await?;
         let writer = Writer::Following(timeline);
-        let standing =
-            StoreStanding::read(backup.settings, place, metadata, writer, Reach::Latest).await?;
+        let standing = StoreStanding::read(backup.settings, place, metadata, writer).await?;
         let StoreStanding { metadata, timelines, .. } = &standing;
         place.listed(timelines);
+        self.watch_for_losses(Extent::of(metadata, timelines));
         let mut alarms =
             Vec::from_iter(latest_alarm(backup.settings, place, timelines, Some(timeline)));
         if timelines.unread.is_some() {
@@ -160,27 +162,18 @@ impl<'a> Auditor<'a> {
         let based = timelines.get(timeline).filter(|it| it.newest_base().is_some());
         // No snapshot would make it the latest again, so the cluster shows with another timeline that it runs.
         let is_left = based.and(timelines.latest_timeline()).is_some_and(|it| it.id != timeline);
-        let mut foreign = Ok(None);
-        if let Some(found) = timelines.get(timeline) {
-            let index = found.end().index;
-            let is_beyond = (is_left || index > stored.record.index)
-                && self.last_index(timeline).await.is_some_and(|own| is_left || own < index);
-            foreign = match is_beyond {
-                true => Ok(Some(Cursor::after(timeline, RecordId { index, time_ms: 0 }))),
-                false => backup.foreign_end(self.position, found).await,
-            };
-        }
+        let foreign = match timelines.get(timeline) {
+            Some(found) => self.foreign_record(found, stored, is_left).await,
+            None => Ok(None),
+        };
         if let Ok(Some(at)) = foreign {
             // The next audit repeats it. The note of the new timeline's base then shows the conflict to every reader.
-            let _ = backup.leave_timeline(&*place.store, at).await;
-            alarms.push(
-                "it has changes that this cluster has never made, as from a copy of a server"
-                    .to_owned(),
-            );
+            let _ = backup.leave_timeline(&place.store, at).await;
+            alarms.push(Problem::ForeignChanges);
         }
         let links = self.links(timelines, timeline).await;
         if links.as_ref().is_ok_and(|it| it.forks.is_some()) {
-            alarms.push("it has writes that the recovered log of this cluster lacks".to_owned());
+            alarms.push(Problem::LostWrites);
         }
         let is_contested = !alarms.is_empty();
         if based.is_some() && metadata.is_behind(&standing.ownership) && self.runs(timeline).await {
@@ -198,14 +191,42 @@ impl<'a> Auditor<'a> {
         Ok((alarms, foreign.and(links).ok().map(|_| is_contested)))
     }
 
+    /// Returns a record of the cluster's timeline that is not the cluster's. `is_left` says that the store has a later timeline.
+    async fn foreign_record(
+        &self,
+        found: &StoredTimeline,
+        stored: Cursor,
+        is_left: bool,
+    ) -> Result<Option<Cursor>, ReadError> {
+        let index = found.end().index;
+        if (is_left || index > stored.record.index)
+            && let Some(own) = self.last_index(found.id).await?
+            && (is_left || own < index)
+        {
+            return Ok(Some(Cursor::after(found.id, RecordId { index, time_ms: 0 })));
+        }
+        self.backup.foreign_end(self.position, found).await
+    }
+
+    /// Has the store compared with its records if it has shrunk since the last audit, or may have got back what it had lost.
+    fn watch_for_losses(&self, extent: Extent) {
+        self.backup.progress.update(|state| {
+            let destination = &mut state.destinations[self.position];
+            let earlier = destination.extent.take();
+            let has_shrunk = earlier.is_none_or(|earlier| extent.lacks_part_of(earlier));
+            destination.wants_comparison |= has_shrunk || destination.loss.is_some();
+            destination.extent = Some(extent);
+        });
+    }
+
     /// Asks the servers what the last note may have missed, and has another one written if there is something.
     async fn links(&self, timelines: &Timelines, own: Uuid) -> Result<Links, ReadError> {
-        let questions = Questions::of(timelines, own);
+        let questions = Questions::of(timelines, own, &[]);
         if self.progress(|destination| destination.answered == questions) {
             return Ok(Links::default());
         }
         let links = questions.ask(self.backup.source).await?;
-        if links == Links::default() {
+        if links.is_empty() {
             self.backup
                 .progress
                 .update(|state| state.destinations[self.position].answered = questions);
@@ -217,13 +238,13 @@ impl<'a> Auditor<'a> {
 
     /// Returns whether the cluster has a leader and this timeline. An agent can outlive its cluster.
     async fn runs(&self, timeline: Uuid) -> bool {
-        self.last_index(timeline).await.is_some()
+        matches!(self.last_index(timeline).await, Ok(Some(_)))
     }
 
-    /// Returns the index of the cluster's last record, if it [runs](Self::runs).
-    async fn last_index(&self, timeline: Uuid) -> Option<model::Index> {
-        let (current, status) = self.backup.source.status(Consistency::Consistent).await.ok()?;
-        (current.id == timeline).then_some(status.last.index)
+    /// Returns the index of the cluster's last record; `None` if the cluster has another timeline.
+    async fn last_index(&self, timeline: Uuid) -> Result<Option<model::Index>, ReadError> {
+        let (current, status) = self.backup.source.status(Consistency::Consistent).await?;
+        Ok((current.id == timeline).then_some(status.last.index))
     }
 
     fn want_base(&self) {
@@ -252,17 +273,14 @@ impl<'a> Auditor<'a> {
     }
 
     fn report_gap(&self) {
-        let gap = "a snapshot or changes that were uploaded are missing from it. A new snapshot repairs the latest point, \
-            and this alarm ends after ten minutes; find out what has removed them".to_owned();
-        tracing::error!(
-            "The continuous backup in {} has a gap: {gap}",
-            self.place.store.describe()
-        );
+        let gap = Problem::UploadsRemoved;
+        tracing::error!("{}: {gap}", self.place.store.describe());
         metrics::GAPS.increment(1);
         self.backup.progress.update(|state| {
             let destination = &mut state.destinations[self.position];
             (destination.gap, destination.wants_base, destination.is_broken) =
                 (Some((Instant::now(), gap)), true, true);
+            destination.wants_comparison = true;
         });
     }
 }

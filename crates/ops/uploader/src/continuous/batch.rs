@@ -20,7 +20,7 @@ const STANDBY_INTERVALS: u32 = 3;
 pub(super) struct Pace {
     pub(super) interval: Duration,
     pub(super) is_leading: bool,
-    /// Whether a sync waits for records that the destination lacks.
+    /// Whether the destination lacks records that a sync waits for, or that are older than this run.
     pub(super) is_awaited: bool,
     /// When the previous upload began.
     pub(super) uploaded_at: Option<Instant>,

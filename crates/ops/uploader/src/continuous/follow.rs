@@ -8,6 +8,7 @@ use client::Consistency;
 use client::history::Status;
 use futures::FutureExt;
 use model::Index;
+use model::backup::Problem;
 use model::history::{ArchivePosition, Cursor, MissingReason, RecordId};
 use tokio::time::{Instant, sleep_until};
 use uuid::Uuid;
@@ -46,6 +47,11 @@ pub(super) struct Follower<'a, 's> {
     pub(super) stored: Option<Cursor>,
     /// For each timeline, the index at which the servers have last refused to continue.
     pub(super) refused: BTreeMap<Uuid, Index>,
+    /// The index of the servers' last record when this instance looked for its position.
+    ///
+    /// Nothing tells how long the records up to it have waited, as through an outage. The servers count their lag from the time
+    /// of the write, so another minute for sessions and checks would make a healthy store overdue.
+    pub(super) backlog_end: Index,
     uploaded_at: Option<Instant>,
     /// Whether this instance has made the last upload.
     is_uploader: bool,
@@ -72,6 +78,7 @@ impl<'a, 's> Follower<'a, 's> {
             stop,
             stored: None,
             refused: BTreeMap::new(),
+            backlog_end: 0,
             uploaded_at: None,
             is_uploader: false,
             failures: 0,
@@ -183,7 +190,7 @@ impl<'a, 's> Follower<'a, 's> {
     fn report(&self, run: &Run) -> Option<ArchivePosition> {
         let Cursor { timeline, record: last, .. } = run.batch.start();
         let first = self.progress(|it| it.first).filter(|first| first.timeline == timeline)?;
-        let destination = self.store.describe().name().into();
+        let destination = self.store.describe();
         let position = ArchivePosition { destination, timeline, first: first.record, last };
         (self.is_leading() || self.is_uploader).then_some(position)
     }
@@ -205,10 +212,9 @@ impl<'a, 's> Follower<'a, 's> {
 
     /// Returns the first and the last record that were reported for this destination in a timeline.
     pub(super) fn reported(&self, status: &Status, timeline: Uuid) -> Option<(RecordId, RecordId)> {
-        let destination = self.store.describe().name();
+        let destination = self.store.describe();
         let positions = status.archives.iter().map(|archive| &archive.position);
-        let own = positions
-            .filter(|it| it.timeline == timeline && *it.destination == *destination.as_bytes());
+        let own = positions.filter(|it| it.timeline == timeline && it.destination == destination);
         own.map(|it| (it.first, it.last)).max_by_key(|(_, last)| last.index)
     }
 
@@ -255,9 +261,8 @@ impl<'a, 's> Follower<'a, 's> {
             ReadError::Missing(missing) if missing.reason != MissingReason::Diverged => {
                 tracing::error!("The continuous backup in {place} has a gap: {refusal}");
                 metrics::GAPS.increment(1);
-                self.update_progress(|destination| {
-                    destination.gap = Some((Instant::now(), refusal.to_string()))
-                });
+                let gap = Problem::Gap { range: missing.range, reason: missing.reason };
+                self.update_progress(|destination| destination.gap = Some((Instant::now(), gap)));
             }
             ReadError::Missing(_) | ReadError::Diverged => {
                 while let Err(error) = self.backup.leave_timeline(self.store, at).await {
@@ -273,7 +278,7 @@ impl<'a, 's> Follower<'a, 's> {
         let (interval, uploaded_at) = (self.interval(), self.uploaded_at);
         let (is_leading, wanted) =
             self.backup.progress.get(|state| (state.is_leading, state.wanted));
-        let is_awaited = wanted.index > run.batch.start().record.index;
+        let is_awaited = wanted.index.max(self.backlog_end) > run.batch.start().record.index;
         run.batch.due(Pace { interval, is_leading, is_awaited, uploaded_at })
     }
 

@@ -4,16 +4,17 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use model::Index;
-use model::backup::{Audit, Wanted};
-use model::history::{Cursor, Gap, RecordId};
+use model::backup::{Audit, Problem, Wanted};
+use model::history::{Cursor, RecordId};
 use state::history::RecordedDigest;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::links::Questions;
-use super::purges::Purges;
+use super::losses::Extent;
+use super::upkeep::UpkeepOrder;
 use crate::standing::log_new;
 use crate::watched::Watched;
-use backup::history::{ChangeName, StoredTimeline};
+use backup::history::ChangeName;
 use backup::stores::Store;
 use backup::{Checksum, HistoryPlace};
 
@@ -46,8 +47,8 @@ pub(super) struct DestinationProgress {
     pub(super) is_restored: bool,
     /// Whether objects without marks follow that base, so that nothing proves which records they have.
     pub(super) is_unproved: bool,
-    /// The base after which objects are yet to be merged and removed.
-    pub(super) upkeep: Option<NewBase>,
+    /// What the last rotation has left to do with the changes.
+    pub(super) upkeep: Option<UpkeepOrder>,
     /// Whether that has begun.
     pub(super) is_in_upkeep: bool,
     /// The oldest point from which all later ones can be restored; `None` while there is no position.
@@ -58,14 +59,14 @@ pub(super) struct DestinationProgress {
     pub(super) due: Option<Instant>,
     /// Why the last attempt has failed.
     pub(super) failure: Option<String>,
-    /// When the last gap was found, and its description.
-    pub(super) gap: Option<(Instant, String)>,
+    /// When the last gap was found, and which it is.
+    pub(super) gap: Option<(Instant, Problem)>,
     /// When a damaged object was last found, and what became of it.
-    pub(super) damage: Option<(Instant, String)>,
+    pub(super) damage: Option<(Instant, Problem)>,
     /// The checksums of the uploads that no list in the store has yet.
     pub(super) checksums: BTreeMap<ChangeName, Checksum>,
-    /// What is wrong with the store, as sentences.
-    pub(super) alarms: Vec<String>,
+    /// What is wrong with the store.
+    pub(super) alarms: Vec<Problem>,
     /// Whether an audit has found a gap that the next upkeep has to take into account.
     pub(super) is_broken: bool,
     pub(super) audit: Audit,
@@ -73,7 +74,12 @@ pub(super) struct DestinationProgress {
     pub(super) own_ends: Vec<Cursor>,
     /// The last questions whose answers have changed nothing.
     pub(super) answered: Questions,
-    pub(super) purges: Purges,
+    /// What the last audit has seen.
+    pub(super) extent: Option<Extent>,
+    /// Whether the store is to be compared with its own records.
+    pub(super) wants_comparison: bool,
+    /// What the last such comparison has found missing.
+    pub(super) loss: Option<Problem>,
     /// The size of each object since the newest base, when it was uploaded or first listed.
     pub(super) sizes: BTreeMap<ChangeName, u64>,
     /// When the last snapshot ahead of the schedule began, and how many in a row have left it without a base.
@@ -122,6 +128,8 @@ impl SharedProgress {
             state.is_leading = is_leading;
             for destination in &mut state.destinations {
                 (destination.wants_base, destination.upkeep, destination.due) = (false, None, None);
+                // Only the leader compares, and another one may repair the store meanwhile.
+                destination.loss = None;
             }
         });
     }
@@ -165,14 +173,8 @@ impl SharedProgress {
         });
     }
 
-    /// Returns the indexes of a timeline at which a destination lacks a purged version.
-    pub(crate) fn purged(&self, position: usize, timeline: &StoredTimeline) -> Vec<Gap> {
-        let noted = timeline.purged.iter().copied().filter(|it| it.to >= timeline.first_index());
-        self.get(|state| state.destinations[position].purges.with(timeline.id, noted))
-    }
-
     /// Replaces the alarms of a destination, and logs the new ones.
-    pub(crate) fn set_alarms(&self, position: usize, store: &Store, alarms: Vec<String>) {
+    pub(crate) fn set_alarms(&self, position: usize, store: &Store, alarms: Vec<Problem>) {
         let before = self.update(|state| {
             std::mem::replace(&mut state.destinations[position].alarms, alarms.clone())
         });
@@ -180,8 +182,8 @@ impl SharedProgress {
     }
 
     /// Starts the work that follows the rotation after a snapshot.
-    pub(crate) fn start_upkeep(&self, position: usize, base: NewBase) {
-        self.update(|state| state.destinations[position].upkeep = Some(base));
+    pub(crate) fn start_upkeep(&self, position: usize, order: UpkeepOrder) {
+        self.update(|state| state.destinations[position].upkeep = Some(order));
     }
 
     /// Starts the proof of a snapshot.

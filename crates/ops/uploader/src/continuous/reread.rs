@@ -7,17 +7,19 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use model::backup::Reread;
+use model::backup::{Problem, Reread};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::object::step_timeout;
+use super::object::transfer_timeout;
 use super::progress::State;
+use super::refill::read_note;
 use super::{Backup, checksums};
 use crate::take::{LONG_STORE_TIMEOUT, STORE_TIMEOUT, within};
 use crate::{Clock, Destination};
+use backup::history::MissingFinder;
 use backup::stores::{ChecksumList, Kept, Store, StoreError};
-use backup::{Checksum, Listed, Name, NoteState};
+use backup::{Checksum, Integrity, Listed, Name, Note};
 
 /// The number of days in which every object is read: those of the shortest month.
 const SHARES: usize = 28;
@@ -69,14 +71,6 @@ struct Item {
     uploads: Vec<Checksum>,
     /// Whether its note says that it is damaged.
     is_marked: bool,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Finding {
-    /// It has its checksum, or rotation has removed it.
-    Sound,
-    Unverified,
-    Damaged,
 }
 
 fn share_of_day(day: u64) -> usize {
@@ -195,9 +189,9 @@ impl Rereader<'_> {
             let share = share_of(item.object);
             if due.contains(&share) {
                 match self.audit(&item).await? {
-                    Finding::Sound => {}
-                    Finding::Unverified => progress.unverified[share] += 1,
-                    Finding::Damaged => progress.damaged[share] += 1,
+                    Integrity::Sound => {}
+                    Integrity::Unverified => progress.unverified[share] += 1,
+                    Integrity::Damaged => progress.damaged[share] += 1,
                 }
             }
         }
@@ -215,17 +209,12 @@ impl Rereader<'_> {
         changes.retain(|it| kept.contains(&it.name));
         self.unused = lists.extract_if(.., |it| self.unused.contains(it)).collect();
         let (mut recorded, unused) = checksums::read(store, lists, &kept).await?;
-        let mut may_remove = true;
-        for list in unused {
-            may_remove =
-                may_remove && within(STORE_TIMEOUT, store.remove_checksums(list)).await.is_ok();
-            self.unused.extend((!may_remove).then_some(list));
-        }
+        self.remove_lists(unused).await;
         let snapshots = snapshots.into_iter().map(|Listed { stored, note, .. }| {
-            let sha256 = note.present().and_then(|it| it.sha256.clone());
-            let uploads =
-                Vec::from_iter(sha256.map(|sha256| Checksum { sha256, salt: String::new() }));
-            let is_marked = note.present().is_some_and(|it| it.failure.as_deref() == Some(DAMAGED));
+            let hashes = note.present().map(Note::hashes).unwrap_or_default();
+            let uploads = hashes.into_iter().map(Checksum::of_hash).collect();
+            let is_marked =
+                note.present().is_some_and(|note| note.failure.as_deref() == Some(DAMAGED));
             Item { object: Kept::Snapshot(stored.name), size: stored.size, uploads, is_marked }
         });
         let changes = changes.into_iter().map(|it| {
@@ -235,100 +224,137 @@ impl Rereader<'_> {
         Ok(snapshots.chain(changes).collect())
     }
 
-    /// Compares an object with its checksum, and acts on damage.
-    async fn audit(&self, item: &Item) -> Result<Finding, StoreError> {
-        let mut finding = self.compare(item).await?;
-        // The first download may have been damaged on its way.
-        if finding == Finding::Damaged {
-            finding = self.compare(item).await?;
+    /// Removes lists whose objects are gone, unless they may be the only record of a loss.
+    async fn remove_lists(&mut self, lists: Vec<ChecksumList>) {
+        if lists.is_empty() {
+            return;
         }
-        if finding == Finding::Damaged {
-            let remedy = match self.repair(item).await {
-                Some(source) => {
-                    finding = Finding::Sound;
-                    format!("it was repaired from {}", source.store.describe())
-                }
-                None if item.is_marked => return Ok(finding),
-                None => {
-                    self.backup.progress.want_base(self.position);
-                    "a new snapshot protects the latest point, and 'consul snapshot verify -all' names the lost ones".to_owned()
-                }
-            };
-            let text = format!(
-                "{} differs from its upload; {remedy}. This alarm ends after ten minutes",
-                item.object
-            );
-            tracing::error!("{}: {text}", self.place.store.describe());
-            self.backup.progress.update(|state| {
-                state.destinations[self.position].damage = Some((Instant::now(), text))
-            });
+        let missing = within(LONG_STORE_TIMEOUT, MissingFinder::default().find(self.store)).await;
+        if !missing.is_ok_and(|missing| missing.is_empty()) {
+            return;
         }
-        if let Kept::Snapshot(name) = item.object
-            && finding == if item.is_marked { Finding::Sound } else { Finding::Damaged }
-        {
-            within(STORE_TIMEOUT, self.mark(name, !item.is_marked)).await?;
+        for (position, &list) in lists.iter().enumerate() {
+            if within(STORE_TIMEOUT, self.store.remove_checksums(list)).await.is_err() {
+                self.unused.extend(&lists[position..]);
+                return;
+            }
         }
-        Ok(finding)
     }
 
-    async fn compare(&self, item: &Item) -> Result<Finding, StoreError> {
-        let read = async {
-            Checksum::of(&item.object.to_string(), self.store.open_kept(item.object).await?).await
+    /// Compares an object with its checksum, and acts on damage.
+    async fn audit(&self, item: &Item) -> Result<Integrity, StoreError> {
+        let mut integrity = self.compare(item).await?;
+        // The first download may have been damaged on its way.
+        if integrity == Integrity::Damaged {
+            integrity = self.compare(item).await?;
+        }
+        if integrity == Integrity::Damaged {
+            let repaired_from = self.repair(item).await.map(|source| source.store.describe());
+            match repaired_from {
+                Some(_) => integrity = Integrity::Sound,
+                None if item.is_marked => return Ok(integrity),
+                None => self.backup.progress.want_base(self.position),
+            }
+            let damage = Problem::DamagedObject { object: item.object.to_string(), repaired_from };
+            tracing::error!("{}: {damage}", self.place.store.describe());
+            self.backup.progress.update(|state| {
+                state.destinations[self.position].damage = Some((Instant::now(), damage));
+            });
+        }
+        // Lists, restores and rotation don't count on a snapshot whose note says that it is damaged.
+        let failure = match (integrity, item.is_marked) {
+            (Integrity::Damaged, false) => Some(DAMAGED.to_owned()),
+            (Integrity::Sound, true) => None,
+            _ => return Ok(integrity),
         };
-        match within(transfer_timeout(item), read).await {
-            Ok(found) if item.uploads.iter().any(|it| it.sha256 == found.sha256) => {
-                Ok(Finding::Sound)
-            }
-            Ok(found) if item.uploads.iter().all(|it| it.is_of_another_upload(&found)) => {
-                Ok(Finding::Unverified)
-            }
-            Ok(_) => Ok(Finding::Damaged),
-            Err(StoreError::NotFound(_)) => Ok(Finding::Sound),
-            Err(error @ StoreError::Unavailable { .. }) => Err(error),
+        if let Kept::Snapshot(name) = item.object {
+            self.change_note(name, |note| note.failure = failure).await?;
+        }
+        Ok(integrity)
+    }
+
+    /// Reads an object, and compares it with its checksums. One that rotation has removed meanwhile counts as sound.
+    async fn compare(&self, item: &Item) -> Result<Integrity, StoreError> {
+        let read = async {
+            let content = self.store.open_kept(item.object).await?;
+            Checksum::of(&item.object.to_string(), content).await
+        };
+        let found = match within(transfer_timeout(item.size), read).await {
+            Ok(found) => found,
+            Err(StoreError::NotFound(_)) => return Ok(Integrity::Sound),
+            Err(error @ StoreError::Unavailable { .. }) => return Err(error),
             Err(error) => {
-                tracing::warn!(
-                    "{}: {} stays unverified: {error}",
-                    self.place.store.describe(),
-                    item.object
-                );
-                Ok(Finding::Unverified)
+                let store = self.store.describe();
+                tracing::warn!("{store}: {} stays unverified: {error}", item.object);
+                return Ok(Integrity::Unverified);
             }
+        };
+        let integrity = found.compare(&item.uploads);
+        let Kept::Snapshot(name) = item.object else { return Ok(integrity) };
+        if integrity != Integrity::Sound && !self.is_noted_elsewhere(name, &found).await {
+            return Ok(integrity);
+        }
+        if item.uploads.iter().any(|noted| noted.sha256 != found.sha256) {
+            self.correct_note(name, found.sha256).await;
+        }
+        Ok(Integrity::Sound)
+    }
+
+    /// Returns whether the note of a snapshot in another store has this checksum.
+    async fn is_noted_elsewhere(&self, name: Name, found: &Checksum) -> bool {
+        for position in self.backup.alike_destinations(self.position) {
+            let other = &self.backup.settings.destinations[position].store;
+            if let Ok(Some(note)) = read_note(other, name).await
+                && note.hashes().contains(&found.sha256)
+            {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Puts the hash of an intact snapshot into its note, since release 0.7.0 would call the snapshot damaged.
+    async fn correct_note(&self, name: Name, sha256: String) {
+        let store = self.store.describe();
+        tracing::warn!("{store}: {name} is intact, but its note has a wrong checksum");
+        let correct = |note: &mut Note| {
+            note.sha256 = Some(sha256.clone());
+            note.sha256_copy = Some(sha256);
+        };
+        if let Err(error) = self.change_note(name, correct).await {
+            tracing::warn!("Cannot correct the note of {name}: {store}: {error}");
         }
     }
 
     /// Copies an object from another destination that has it whole, and returns that.
     async fn repair(&self, item: &Item) -> Option<&Destination> {
-        let settings = self.backup.settings;
-        for (position, other) in settings.destinations.iter().enumerate() {
-            let is_alike = position != self.position
-                && other.recipients(settings) == self.place.recipients(settings);
-            if !is_alike {
-                continue;
-            }
-            match within(transfer_timeout(item), self.copy(item, &other.store)).await {
+        for position in self.backup.alike_destinations(self.position) {
+            let other = &self.backup.settings.destinations[position];
+            match within(transfer_timeout(item.size), self.copy(item, position)).await {
                 Ok(true) => return Some(other),
                 Ok(false) | Err(StoreError::NotFound(_)) => {}
-                Err(error) => tracing::warn!(
-                    "Cannot repair {} from {}: {error}",
-                    item.object,
-                    other.store.describe()
-                ),
+                Err(error) => {
+                    let source = other.store.describe();
+                    tracing::warn!("Cannot repair {} from {source}: {error}", item.object);
+                }
             }
         }
         None
     }
 
     /// All stores get the same bytes of a snapshot, but each has its own encryption of the changes.
-    async fn copy(&self, item: &Item, source: &Store) -> Result<bool, StoreError> {
-        let mut hashes = Vec::from_iter(item.uploads.iter().map(|it| it.sha256.clone()));
+    async fn copy(&self, item: &Item, source: usize) -> Result<bool, StoreError> {
+        let mut uploads = item.uploads.clone();
         if let Kept::Changes(name) = item.object {
-            let (recorded, _) =
-                checksums::read(source, source.list_checksums().await?.0, &[name].into()).await?;
-            hashes.extend(recorded.into_values().flatten().map(|it| it.sha256));
+            let recorded = checksums::of_objects(self.backup, source, &[name].into()).await?;
+            uploads.extend(recorded.into_values().flatten());
         }
-        let copied =
-            self.store.repair(item.object, source.open_kept(item.object).await?, &hashes).await?;
-        let Some(checksum) = copied else { return Ok(false) };
+        let hashes: Vec<String> = uploads.into_iter().map(|upload| upload.sha256).collect();
+        let content =
+            self.backup.settings.destinations[source].store.open_kept(item.object).await?;
+        let Some(checksum) = self.store.repair(item.object, content, &hashes).await? else {
+            return Ok(false);
+        };
         if let Kept::Changes(name) = item.object {
             checksums::remember(self.backup, self.position, name, checksum);
             checksums::flush(self.backup, self.position).await;
@@ -336,19 +362,14 @@ impl Rereader<'_> {
         Ok(true)
     }
 
-    /// Says in the note of a snapshot whether it is damaged. Lists, restores and rotation then don't count on it.
-    async fn mark(&self, name: Name, is_damaged: bool) -> Result<(), StoreError> {
-        match NoteState::read(self.store, name).await {
-            NoteState::Present(mut note) => {
-                note.failure = is_damaged.then(|| DAMAGED.to_owned());
-                self.store.write_note(name, note.encode().into()).await
-            }
-            NoteState::Unreadable(error) => Err(error),
-            NoteState::Missing | NoteState::Invalid(_) => Ok(()),
-        }
+    /// Changes the note of a snapshot, if it still has a valid one.
+    async fn change_note(
+        &self,
+        name: Name,
+        change: impl FnOnce(&mut Note),
+    ) -> Result<(), StoreError> {
+        let Some(mut note) = read_note(self.store, name).await? else { return Ok(()) };
+        change(&mut note);
+        within(STORE_TIMEOUT, self.store.write_note(name, note.encode().into())).await
     }
-}
-
-fn transfer_timeout(item: &Item) -> Duration {
-    STORE_TIMEOUT + step_timeout(usize::try_from(item.size).unwrap_or(usize::MAX))
 }

@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
 
 use super::follow::Follower;
+use super::links::Comparison;
 use super::object::CopyError;
 use super::progress::{NewBase, State};
 use super::source::{ReadError, within};
@@ -133,6 +134,7 @@ impl Follower<'_, '_> {
                 Err(error) if !error.is_final() => source.status(Consistency::Stale).await?,
                 status => status?,
             };
+        self.backlog_end = status.last.index;
         let (timeline, reported) = (current.id, self.reported(&status, current.id));
         let nothing = Found::Nothing(timeline, reported.map(|(first, _)| first));
         let listed = self.list(timeline).await?;
@@ -208,7 +210,8 @@ impl Follower<'_, '_> {
             return Ok(None);
         };
         let start = Start::at(Cursor::after(id, end.last), end.base.summary.index);
-        Ok((self.backup.source.has(start.cursor).await? == Some(true)).then_some(start))
+        let comparison = self.backup.source.compare(start.cursor).await?;
+        Ok((comparison == Comparison::Same).then_some(start))
     }
 
     /// Returns the position at the end of a store, unless the store has records that the cluster has lost.

@@ -1,7 +1,7 @@
 //! Continuous backup.
 
 use model::Index;
-use model::history::{Cursor, Origin};
+use model::history::{Cursor, Gap, Origin};
 
 use super::journal::Journal;
 use super::*;
@@ -129,6 +129,33 @@ async fn changes_are_uploaded_at_once_and_then_per_interval() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_session_from_before_an_outage_does_not_wait_for_another_minute() {
+    let store = MemoryStore::new("shelf");
+    let (fixture, agent) = Fixture::with_backup(continuous(&[&store])).await;
+    agent.stop().await;
+    let waiting = fixture.cluster.journal(Journal::write_session);
+    sleep(MINUTE).await;
+    // A snapshot agent uploads all that it has when it gets the lock, but a server's uploader needs none.
+    let host = crate::Host {
+        node: "a".to_owned(),
+        generation: (1, 1),
+        timelines: vec![fixture.end().timeline],
+        stores: vec!["shelf".to_owned()],
+        has_saved: std::sync::Arc::new(|_| true),
+    };
+    let (environment, _) = fixture.environment(2);
+    let stop = Box::pin(std::future::pending());
+    let client = fixture.cluster.client("a");
+    tokio::spawn(crate::run_in_server(client, continuous(&[&store]), environment, host, stop));
+    sleep(10 * SECOND).await;
+    assert_eq!(store.last(), waiting);
+
+    fixture.cluster.journal(Journal::write_session);
+    sleep(MINUTE - 5 * SECOND).await;
+    assert_eq!(store.last(), waiting);
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_object_has_whole_records() {
     let store = MemoryStore::new("shelf");
     let (fixture, _agent) = Fixture::with_backup(continuous(&[&store])).await;
@@ -150,7 +177,10 @@ async fn a_dead_destination_delays_no_other_and_catches_up() {
         assert_eq!((good.last(), bad.last(), &*fixture.alarm().0), (last, 0, "passing"));
         sleep(10 * SECOND).await;
         let (status, text) = fixture.alarm();
-        assert!(status == "critical" && text.starts_with("bad is more than 30s behind"), "{text}");
+        assert!(
+            status == "critical" && text.starts_with("bad: it is more than 30s behind"),
+            "{text}"
+        );
         bad.heal();
         sleep(30 * SECOND).await;
         assert_eq!((bad.ranges(), &*fixture.alarm().0), (vec![(2, last)], "passing"));
@@ -238,7 +268,10 @@ async fn a_recovered_log_follows_the_store_only_if_it_has_its_records() {
             fixture.cluster.journal(Journal::lose_record);
         }
         let tail = (0..5).map(|_| fixture.write()).max().unwrap();
-        fixture.cluster.journal(|journal| journal.start_timeline_after(Origin::Diverged, tail));
+        fixture.cluster.journal(|journal| {
+            journal.marks_recoveries = false;
+            journal.start_timeline_after(Origin::Diverged, tail);
+        });
         for _ in 0..missed {
             fixture.cluster.journal(|journal| journal.start_timeline(Origin::Restore));
         }
@@ -252,6 +285,64 @@ async fn a_recovered_log_follows_the_store_only_if_it_has_its_records() {
             assert!(!has_lost || timelines.get(lost).unwrap().last_index() == stored);
             fixture.cluster.journal(|journal| journal.start_timeline(Origin::Restore));
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_store_that_cannot_be_compared_with_a_recovered_log_has_a_conflict() {
+    use Origin::{Diverged, Restore};
+    // The timelines that the store misses, whether it sees the first before the journal expires, and the conflict.
+    let cases: [(&[Origin], bool, bool); 7] = [
+        (&[], false, false),
+        (&[Restore, Restore], false, false),
+        (&[Diverged], false, true),
+        (&[Diverged, Restore, Restore], false, true),
+        (&[Diverged, Diverged], false, true),
+        (&[Diverged], true, false),
+        (&[Diverged, Restore], true, false),
+    ];
+    for (origins, is_compared, has_conflict) in cases {
+        let store = MemoryStore::new("shelf");
+        let (fixture, agent) = Fixture::with_backup(continuous(&[&store])).await;
+        fixture.write_slowly(3).await;
+        agent.stop().await;
+        for (number, &origin) in origins.iter().enumerate() {
+            let tail = fixture.write();
+            fixture.cluster.journal(|journal| journal.start_timeline_after(origin, tail));
+            if is_compared && number == 0 {
+                let agent = fixture.start(fixture.cluster.client("a"), 2, continuous(&[&store]));
+                sleep(MINUTE).await;
+                agent.stop().await;
+            }
+        }
+        fixture.cluster.journal(|journal| journal.expired = journal.write(&["key"]));
+        let _agent = fixture.start(fixture.cluster.client("a"), 3, frequent(&store));
+        sleep(3 * INTERVAL).await;
+        let conflict = Timelines::read(&store).await.unwrap().conflict;
+        assert_eq!(conflict.is_some(), has_conflict, "{origins:?} {is_compared}");
+        assert_eq!(fixture.alarm().0, if has_conflict { "critical" } else { "passing" });
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_note_follows_a_recovered_log_only_after_a_comparison() {
+    for has_lost in [false, true] {
+        let store = MemoryStore::new("shelf");
+        let (fixture, agent) = Fixture::with_backup(continuous(&[&store])).await;
+        fixture.write_slowly(3).await;
+        agent.stop().await;
+        if has_lost {
+            fixture.cluster.journal(Journal::lose_record);
+        }
+        let tail = (0..5).map(|_| fixture.write()).max().unwrap();
+        fixture.cluster.journal(|journal| journal.start_timeline_after(Origin::Diverged, tail));
+        store.fail(Fault::ListDenied);
+        let _agent = fixture.start(fixture.cluster.client("a"), 2, continuous(&[&store]));
+        sleep(MINUTE).await;
+        store.heal();
+        assert!(Timelines::read(&store).await.unwrap().conflict.is_some(), "{has_lost}");
+        sleep(3 * MINUTE).await;
+        assert_eq!(Timelines::read(&store).await.unwrap().conflict.is_some(), has_lost);
     }
 }
 
@@ -276,17 +367,32 @@ async fn more_restores_than_a_state_names_neither_begin_nor_end_a_conflict() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_point_whose_version_was_purged_before_its_upload_is_not_listed() {
+async fn a_purged_range_is_stored_before_the_first_of_its_objects() {
     let store = MemoryStore::new("shelf");
     let (fixture, agent) = Fixture::with_backup(continuous(&[&store])).await;
     agent.stop().await;
-    let [written, replaced] = [(); 2].map(|()| fixture.write());
-    fixture.cluster.journal(Journal::purge_previous_version);
-    let _agent = fixture.start(fixture.cluster.client("a"), 2, continuous(&[&store]));
+    let written = fixture.cluster.journal(|journal| journal.write(&["password"]));
+    (0..12).for_each(|_| _ = fixture.write());
+    let replaced = fixture.cluster.journal(|journal| journal.write(&["password"]));
+    fixture.cluster.journal(|journal| journal.purge_version(written, replaced));
+
+    // Each object has one page, and the agent dies while the first is published.
+    let small = Continuous { batch_bytes: 1, ..Continuous::default() };
+    let settings = Settings { continuous: Some(small), ..continuous(&[&store]) };
+    store.fail(Fault::SlowPublish);
+    let agent = fixture.start(fixture.cluster.client("a"), 2, settings.clone());
+    sleep(SECOND).await;
+    agent.kill().await;
+    store.heal();
+    let purged = Timelines::read(&store).await.unwrap().all.remove(0).purged;
+    assert_eq!((store.last(), purged), (0, vec![Gap { from: written, to: replaced - 1 }]));
+
+    let _agent = fixture.start(fixture.cluster.client("a"), 3, settings);
     sleep(MINUTE).await;
     let ranges = Timelines::read(&store).await.unwrap().all[0].unpurged();
-    let ranges = Vec::from_iter(ranges.iter().map(|it| (it.first.index, it.last)));
-    assert_eq!(ranges, [(2, written - 1), (replaced, replaced + 1)]);
+    let ranges = Vec::from_iter(ranges.iter().map(|range| (range.first.index, range.last)));
+    assert_eq!(ranges, [(2, written - 1), (replaced, replaced)]);
+    assert!(store.changes().len() > 2);
 }
 
 #[tokio::test(start_paused = true)]
@@ -308,7 +414,7 @@ async fn writes_of_a_disk_that_went_back_are_a_conflict_however_far_the_cluster_
         let (status, text) = fixture.alarm();
         assert!(status == "critical" && text.contains("has later writes"), "{saves_first}: {text}");
         for choice in
-            ["consul snapshot release -owner=", "consul snapshot restore -at=latest -timeline="]
+            ["consul snapshot release -timeline=", "consul snapshot restore -at=latest -timeline="]
         {
             assert!(text.contains(choice), "{text}");
         }
@@ -366,7 +472,7 @@ async fn a_gap_is_an_alarm_and_causes_a_base() {
     let (fixture, _agent) = Fixture::with_backup(continuous(&[&store])).await;
     fixture.cluster.journal(|journal| journal.expired = journal.write(&["lost"]));
     sleep(TAKES).await;
-    let text = "shelf has a gap: the servers lack the changes 3 to 4 (expired)";
+    let text = "shelf: it has a gap: the servers lack the changes 3 to 4 (expired)";
     assert_eq!(fixture.alarm(), ("critical".to_owned(), text.to_owned()));
     fixture.write_slowly(1).await;
     assert_eq!((store.ranges(), store.names().len()), (vec![(4, 6)], 2));
@@ -406,7 +512,10 @@ async fn what_others_remove_is_an_alarm_and_causes_a_base() {
         let timelines = Timelines::read(&store).await.unwrap();
         assert_eq!(timelines.all[0].restorable().pop().unwrap().last, last);
         sleep(11 * MINUTE).await;
-        assert_eq!((&*fixture.alarm().0, store.names().len()), ("passing", 2));
+        // The merge has brought the changes back, but nothing leads to the points before the new base.
+        let (status, text) = fixture.alarm();
+        assert_eq!((status != "passing", text.contains("has lost")), (removes_base, removes_base));
+        assert_eq!(store.names().len(), 2);
     }
 }
 

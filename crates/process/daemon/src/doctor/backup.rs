@@ -21,18 +21,20 @@ async fn ask(cluster: &Cluster, token: Text) -> Result<(Backup, Vec<String>), Er
     let Response::Status(status) = *response else {
         return Err(Error::Internal("the leader has sent no verdict".to_owned()));
     };
-    let destinations = status.destinations.iter();
-    // `consul snapshot status` has the further lines.
-    let first_line = |text: String| text.lines().next().unwrap_or_default().to_owned();
-    let problems = destinations
-        .flat_map(|it| it.named_problems().map(move |text| (it.id.clone(), first_line(text))));
+    let mut destinations = Vec::new();
+    for destination in &status.destinations {
+        for problem in &destination.problems {
+            let text = format!("{}: {}", destination.name, problem.explain().summary);
+            destinations.push((destination.id.clone(), text));
+        }
+    }
     let backup = match status.state {
         State::None => Backup::None,
         State::Starting => Backup::Starting,
         State::Ok => Backup::Ok,
         State::Failing => {
-            let servers = status.problems.iter().map(ToString::to_string).collect();
-            Backup::Failing { destinations: problems.collect(), servers }
+            let servers = status.problems.iter().map(|problem| problem.explain().summary).collect();
+            Backup::Failing { destinations, servers }
         }
     };
     Ok((backup, status.absent_agents))

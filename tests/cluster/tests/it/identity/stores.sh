@@ -18,7 +18,7 @@ rm -r far
 mv stale far
 mv s1 old
 
-init s1 1 -config-file=stores.hcl -restore="$PWD/far" -identity=recovery.key
+init s1 1 -config-file=stores.hcl -assume-lost -restore="$PWD/far" -identity=recovery.key
 grep -q 'near has later writes, so it is used instead' s1.log
 eventually prints "${key//+/.}" consul keyring -list
 eventually prints 2 at 4 consul kv get order
@@ -32,10 +32,10 @@ cp -a old s1
 start s1 1 -server -config-file=stores.hcl
 eventually consul operator keep-generation "$old"
 eventually at 4 consul kv put order 3
-eventually fails 'release -owner' consul snapshot status
+eventually fails 'release -timeline' consul snapshot status
 eventually fails 'choose a timeline' consul snapshot verify -identity=recovery.key -at=latest near
 # One printed command covers both stores.
-eval "$({ consul snapshot status || true; } | grep -om1 "consul snapshot release -owner=$old .*")"
+eval "$({ consul snapshot status || true; } | grep -om1 "consul snapshot release -timeline=.*")"
 eventually consul snapshot sync
 
 crash s1
@@ -65,6 +65,6 @@ init clone 2 -restore="$PWD/copy" -clone -identity=recovery.key
 grep -q 'may have a later state' clone.log
 crash clone
 rm -r s1 far/consul-*
-init s1 1 -restore="$PWD/near" -identity=recovery.key
+init s1 1 -assume-lost -restore="$PWD/near" -identity=recovery.key
 grep -q 'far, which may have later writes: it has changes, but no snapshot' s1.log
 eventually grep -q 'far, which gets no backup' s1.log

@@ -209,5 +209,6 @@ fn stored(value: &[u8]) -> Option<ArchivePosition> {
     let first = RecordId { index: number()?, time_ms: number()? };
     let last = RecordId { index: number()?, time_ms: number()? };
     let destination = fields.next().filter(|it| (1..=DESTINATION_BYTES_MAX).contains(&it.len()))?;
-    Some(ArchivePosition { destination: destination.into(), timeline, first, last })
+    let destination = model::backup::earlier::location(&String::from_utf8_lossy(destination));
+    Some(ArchivePosition { destination, timeline, first, last })
 }

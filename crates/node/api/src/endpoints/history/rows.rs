@@ -232,7 +232,7 @@ impl Encode for Archive {
     fn encode(&self, out: &mut Vec<u8>) {
         let Self { position, lag_ms } = self;
         object(out, |o| {
-            o.field("Destination", &position.destination)
+            o.field("Destination", &position.destination.name())
                 .field("Timeline", &position.timeline)
                 .field("Index", &position.last.index)
                 .field("Time", &known_time(position.last.time_ms))

@@ -143,6 +143,9 @@ impl Encode for Status {
             if self.is_data_only {
                 o.field("DataOnly", &true);
             }
+            if !self.problems.is_empty() {
+                o.field("Explanations", &Vec::from_iter(self.problems.iter().map(Explained)));
+            }
         });
     }
 }
@@ -150,6 +153,29 @@ impl Encode for Status {
 impl Encode for backup::Problem {
     fn encode(&self, out: &mut Vec<u8>) {
         self.to_string().encode(out);
+    }
+}
+
+/// A problem in the parts that the command line and the console show.
+struct Explained<'a>(&'a backup::Problem);
+
+impl Encode for Explained<'_> {
+    fn encode(&self, out: &mut Vec<u8>) {
+        let backup::Explanation { summary, table, choices } = self.0.explain();
+        object(out, |o| {
+            o.field("Summary", &summary)
+                .field("Store", self.0.store().unwrap_or_default())
+                .field("Table", &table)
+                .field("Choices", &choices);
+        });
+    }
+}
+
+impl Encode for backup::Choice {
+    fn encode(&self, out: &mut Vec<u8>) {
+        object(out, |o| {
+            o.field("Text", &self.text).field("Command", &self.command);
+        });
     }
 }
 
@@ -193,6 +219,9 @@ impl Encode for DestinationStatus {
             }
             if let Some(reread) = self.coverage.as_ref().and_then(|it| it.reread) {
                 o.field("Reread", &reread);
+            }
+            if !self.problems.is_empty() {
+                o.field("Explanations", &Vec::from_iter(self.problems.iter().map(Explained)));
             }
         });
     }
@@ -245,7 +274,7 @@ impl Encode for backup::Failure {
         object(out, |o| {
             o.field("Since", &known_time(self.since_ms))
                 .field("Until", &known_time(self.until_ms))
-                .field("Text", &self.text);
+                .field("Text", &self.problem.explain().summary);
         });
     }
 }
@@ -271,6 +300,7 @@ impl Encode for Rehearsal {
     fn encode(&self, out: &mut Vec<u8>) {
         object(out, |o| {
             o.field("Store", &self.store.name())
+                .field("Location", &self.store.to_string())
                 .field("PointIndex", &self.point_index)
                 .field("PointTime", &known_time(self.point_time_ms))
                 .field("Duration", &duration(self.duration))

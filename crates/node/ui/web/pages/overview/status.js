@@ -3,7 +3,7 @@
  * unlike the catalog, which misses the failure that ends a quorum.
  *
  * @import { Page } from "../../lib/page.js"
- * @typedef {{ Severity: string, Check: string, Message: string, Remedy: string }} Finding
+ * @typedef {{ Severity: string, Check: string, Message: string, Remedy: string, Details?: string[] }} Finding
  * @typedef {{ Summary: [string, string][], Problems: Finding[], Notes: string[] }} Report
  */
 
@@ -109,12 +109,19 @@ export class StatusReport {
   }
 
   /** @param {Finding} finding */
-  #finding({ Severity, Check, Message, Remedy }) {
+  #finding({ Severity, Check, Message, Remedy, Details }) {
     return h(
       "div",
       "line",
       badge(Severity === "critical" ? "critical" : "warning", Severity),
-      h("div", null, h("b", null, `${Check}: ${Message}`), h("p", null, Remedy), this.#lossActions(Remedy)),
+      h(
+        "div",
+        null,
+        h("b", null, `${Check}: ${Message}`),
+        Details && h("pre", { tabindex: "0" }, Details.join("\n")),
+        h("p", null, Remedy),
+        this.#lossActions(Remedy),
+      ),
     );
   }
 

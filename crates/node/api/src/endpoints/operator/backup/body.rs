@@ -5,7 +5,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use model::backup::{
     Change, Contents, Coverage, DestinationReport, Newest, Rehearsal, Report, Request, Reread,
-    Role, Span,
+    Role, Span, earlier,
 };
 
 use crate::json::{DecodeError, Reader};
@@ -95,9 +95,10 @@ pub(super) fn report(reader: &mut Reader<'_>) -> Result<Request, DecodeError> {
 
 fn destination(reader: &mut Reader<'_>) -> Result<DestinationReport, DecodeError> {
     let (mut part, mut snapshot, mut age) = (DestinationReport::default(), None, None);
+    let (mut sentences, mut values) = (Vec::new(), Vec::new());
     reader.object(|reader, name| {
         match name {
-            b"name" => part.name = string(reader)?.into(),
+            b"name" => part.name = earlier::location(&string(reader)?),
             b"store" => part.store = string(reader)?,
             b"snapshot" => snapshot = reader.string()?,
             b"snapshotage" => age = duration(reader)?,
@@ -107,11 +108,14 @@ fn destination(reader: &mut Reader<'_>) -> Result<DestinationReport, DecodeError
             b"contested" => part.audit.is_contested = reader.bool()?.unwrap_or_default(),
             b"contents" => part.contents = Some(contents(reader)?),
             b"coverage" => part.coverage = Some(coverage(reader)?),
-            b"alarms" => part.alarms = list(reader, string)?.unwrap_or_default(),
+            b"alarms" => sentences = list(reader, string)?.unwrap_or_default(),
+            // Those of a later release are shown by their sentences.
+            b"alarmvalues" => values = serde_json::from_slice(reader.raw()?).unwrap_or_default(),
             _ => reader.skip()?,
         }
         Ok(())
     })?;
+    part.alarms = earlier::problems(values, sentences);
     part.newest = match snapshot.as_deref() {
         None => Newest::Unknown,
         Some("") => Newest::Absent,
@@ -203,7 +207,7 @@ pub(super) fn rehearsal(reader: &mut Reader<'_>) -> Result<Request, DecodeError>
     let mut rehearsal = Rehearsal::default();
     reader.object(|reader, name| {
         match name {
-            b"store" => rehearsal.store = string(reader)?.into(),
+            b"store" => rehearsal.store = earlier::location(&string(reader)?),
             b"pointindex" => rehearsal.point_index = reader.u64()?.unwrap_or_default(),
             b"pointtime" => rehearsal.point_time_ms = time_ms(reader)?,
             b"failure" => rehearsal.failure = reader.string()?.map(String::from),
@@ -213,7 +217,7 @@ pub(super) fn rehearsal(reader: &mut Reader<'_>) -> Result<Request, DecodeError>
         }
         Ok(())
     })?;
-    if rehearsal.store.name().is_empty() {
+    if rehearsal.store == model::backup::StoreLocation::default() {
         return Err(invalid("a Store"));
     }
     Ok(Request::Rehearsal(rehearsal))
