@@ -6,6 +6,7 @@
 //! `writers.rs` and `admin.rs` are the workload, `disasters.rs` has the faults that only this scenario has, one of them in `copy.rs`, and
 //! `scenario.rs` drives a run. The checkers are `stores.rs` and `past.rs` for earlier states, `audit.rs` for what each
 //! server has, `feed.rs` for consumers, and `shown.rs` for single changes. `caller.rs` checks the author of each write.
+//! `removals.rs`, `rereading.rs`, `losses.rs` and `rebuild.rs` check what rotation leaves, what damage leads to, and the rebuild at the end.
 
 mod admin;
 mod audit;
@@ -13,7 +14,11 @@ mod caller;
 mod copy;
 mod disasters;
 mod feed;
+mod losses;
 mod past;
+mod rebuild;
+mod removals;
+mod rereading;
 pub(crate) mod rows;
 mod scenario;
 mod shown;

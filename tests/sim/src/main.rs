@@ -106,6 +106,11 @@ fn parse_arguments() -> Option<Arguments> {
     Some(arguments)
 }
 
+fn print_cases(cases: &BTreeMap<String, u64>) {
+    let cases = cases.iter().map(|(case, count)| format!("{count} × {case}"));
+    println!("cases: {}", cases.collect::<Vec<_>>().join(", "));
+}
+
 fn main() -> ExitCode {
     let Some(arguments) = parse_arguments() else {
         eprintln!("{USAGE}");
@@ -183,10 +188,10 @@ fn print_summary(kind: Kind, total: &Total) {
                 backups.restores,
                 total.delay.as_secs_f64()
             );
+            print_cases(&total.cases);
         }
         Kind::History | Kind::Restores | Kind::Capacity | Kind::Subscriptions | Kind::Year => {
-            let cases = total.cases.iter().map(|(case, count)| format!("{count} × {case}"));
-            println!("cases: {}", cases.collect::<Vec<_>>().join(", "));
+            print_cases(&total.cases);
         }
         Kind::Liveness => println!(
             "liveness: a core that was not slow had writes, DNS and watchers after at most {:.1} s",
@@ -316,6 +321,7 @@ fn simulate(kind: Kind, plan: Plan) -> Result<RunResult, Box<Failure>> {
                     removed: report.removed,
                     restores: report.restores,
                 },
+                cases: report.cases.clone(),
                 ..result(format!("{report:?}"), report.summary.simulated, report.summary.hash)
             }
         }

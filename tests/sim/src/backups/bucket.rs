@@ -1,70 +1,54 @@
-//! The bucket of a simulated store: it draws the fault of each request, and records the requests for the checkers.
+//! The bucket of a simulated store. The snapshot agents run the real [`Store`] above it.
 //!
-//! The snapshot agents run the real [`Store`] above it.
+//! `connection.rs` carries the requests of a process, and `health.rs` draws their faults. `effects.rs` checks what each
+//! request changes. `damage.rs` changes objects without a request.
 
-use std::collections::BTreeMap;
-use std::fmt;
+mod connection;
+mod damage;
+mod effects;
+mod health;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use backup::Name;
-use backup::history::ChangeName;
 use backup::stores::{Store, StoreError};
 use bytes::Bytes;
-use futures::future::BoxFuture;
 use locks::{Mutex, MutexGuard};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
-use storage::KeyKind;
-use storage::sim::{Connection, Fault, MemoryBucket, Objects, Operation, Request, Response};
+use storage::sim::{Fault, MemoryBucket, Operation, Request, Response};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
-use super::keys::{Key, note_key};
+use self::connection::ProcessConnection;
+use self::effects::Removal;
+pub(crate) use self::effects::Removed;
+use self::health::Delivery;
+pub(crate) use self::health::{Access, Health};
+use super::keys::{FOREIGN_KEYS, Key, note_key};
 use super::process::Process;
 use super::recorder::{Call, Recorder};
-use crate::history::Moment;
-use crate::history::backups::EventKind;
-
-/// The fault mode of a store.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Health {
-    /// No fault.
-    Good,
-    /// Requests take up to this many milliseconds.
-    Slow(u64),
-    /// All requests fail.
-    Refuses,
-    /// Requests block until the store recovers.
-    Hangs,
-    /// Some requests fail, some of them after taking effect.
-    Flaky,
-    /// Uploads fail beyond this many bytes.
-    Full(usize),
-    /// Snapshots and change objects are truncated when they are read.
-    Truncates,
-    /// The credentials lack one permission.
-    Denies(Access),
-}
-
-/// A permission that credentials may lack while uploads go on.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Access {
-    List,
-    Read,
-    Remove,
-}
+use crate::check::Violation;
 
 /// The Unix time at which a run starts, on an accurate clock.
 pub(super) const EPOCH: Duration = Duration::from_secs(1_700_000_000);
 
-/// The longest time that a healthy store takes for a request, in milliseconds.
-const LATENCY_MAX_MS: u64 = 20;
+/// The probability that a request is lost in the middle of a snapshot's removal, until the faults are over.
+///
+/// That moment lasts for milliseconds, so other faults rarely meet it.
+const INTERRUPTIONS: f64 = 0.3;
+
+/// The bytes of each object, by its key.
+pub(crate) type ObjectBytes = BTreeMap<String, Bytes>;
 
 /// A simulated store.
 pub(crate) struct SimStore {
     number: usize,
     bucket: Arc<MemoryBucket>,
+    /// A client without faults that lasts as long as the run, and with it its cache of notes.
+    lasting_reader: Store,
     state: Mutex<State>,
     recovered: Notify,
     recorder: Recorder,
@@ -76,20 +60,12 @@ struct State {
     /// Snapshots published since the last `take_fresh`.
     fresh: Vec<(Name, Bytes)>,
     removals: Vec<Removal>,
-}
-
-/// A removal after which a base or a change object can no longer be used.
-pub(crate) struct Removal {
-    pub(crate) removed: Removed,
-    /// What the store had before.
-    pub(crate) before: Objects,
-}
-
-/// What a removal takes away.
-pub(crate) enum Removed {
-    /// A snapshot, or its note.
-    Base(Name),
-    Changes(ChangeName),
+    /// The snapshots whose removal has taken the note, and has neither ended nor been undone.
+    half_removed: BTreeSet<Name>,
+    /// The objects that were lost or rewritten while an uploader may have counted on them, in that order.
+    losses: Vec<(String, Bytes)>,
+    /// Whether a fault has removed or changed an object.
+    has_suffered: bool,
 }
 
 fn new_bucket(number: usize, recorder: &Recorder) -> Arc<MemoryBucket> {
@@ -99,11 +75,25 @@ fn new_bucket(number: usize, recorder: &Recorder) -> Arc<MemoryBucket> {
 }
 
 impl SimStore {
+    /// Creates a store that has only the objects of other programs.
     pub(crate) fn new(number: usize, rng: ChaCha8Rng, recorder: Recorder) -> Self {
-        let state = State { rng, health: Health::Good, fresh: Vec::new(), removals: Vec::new() };
+        let bucket = new_bucket(number, &recorder);
+        for key in FOREIGN_KEYS {
+            bucket.insert(key, Bytes::from_static(b"of another program"));
+        }
+        let state = State {
+            rng,
+            health: Health::Good,
+            fresh: Vec::new(),
+            removals: Vec::new(),
+            half_removed: BTreeSet::new(),
+            losses: Vec::new(),
+            has_suffered: false,
+        };
         Self {
             number,
-            bucket: new_bucket(number, &recorder),
+            lasting_reader: Store::new(bucket.open()),
+            bucket,
             state: Mutex::new(state),
             recovered: Notify::new(),
             recorder,
@@ -117,6 +107,17 @@ impl SimStore {
     pub(crate) fn set_health(&self, health: Health) {
         self.state().health = health;
         self.recovered.notify_waiters();
+    }
+
+    /// Returns all objects.
+    pub(crate) fn objects(&self) -> ObjectBytes {
+        let objects = self.bucket.objects();
+        objects.iter().map(|(key, object)| (key.to_owned(), object.content.clone())).collect()
+    }
+
+    /// Returns the bytes of an object.
+    pub(crate) fn content(&self, key: &str) -> Option<Bytes> {
+        self.bucket.objects().get(key).map(|object| object.content.clone())
     }
 
     /// Returns the snapshots with their bytes.
@@ -167,19 +168,33 @@ impl SimStore {
         Store::new(copy.open())
     }
 
+    /// Opens it for a client whose requests have no fault, take no time, and aren't recorded.
+    pub(crate) fn open_directly(&self) -> Store {
+        Store::new(self.bucket.open())
+    }
+
     /// Opens it for a process.
     pub(super) fn open(self: &Arc<Self>, process: &Process) -> Arc<Store> {
-        let connection = ProcessConnection {
-            store: Arc::clone(self),
-            process: process.clone(),
-            uploaded: Mutex::default(),
-            removals: Mutex::default(),
-        };
+        let connection = ProcessConnection::new(Arc::clone(self), process.clone());
         Arc::new(Store::new(self.bucket.connect(Arc::new(connection))))
     }
 
+    /// Checks that a client which has read the notes before gets what they say now.
+    pub(crate) async fn check_notes(&self) -> Result<(), Violation> {
+        let stale = |what: String| Violation::new("after a listing, no note is outdated", what);
+        let reader = &self.lasting_reader;
+        for snapshot in reader.list().await.map_err(|error| stale(error.to_string()))? {
+            let key = note_key(snapshot.name);
+            let read = reader.read_note(snapshot.name).await;
+            if read.map_err(|error| stale(error.to_string()))? != self.content(&key) {
+                return Err(stale(format!("{key} in store {} was rewritten", self.number)));
+            }
+        }
+        Ok(())
+    }
+
     /// Lets a request travel to the bucket, and returns its response.
-    async fn serve(&self, request: &Request, call: Call) -> Result<Response, StoreError> {
+    async fn serve(self: Arc<Self>, request: Request, call: Call) -> Result<Response, StoreError> {
         loop {
             let recovered = self.recovered.notified();
             if self.state().health != Health::Hangs {
@@ -187,158 +202,41 @@ impl SimStore {
             }
             recovered.await;
         }
-        let (latency, fault) = self.state().draw(request);
+        let Delivery { latency, fault, repetition } = self.draw_delivery(&request);
         sleep(latency).await;
-        if !matches!(fault, Some(Fault::Refused | Fault::Denied | Fault::RequestLost)) {
-            self.observe(request, call);
+        if matches!(fault, Some(Fault::Refused | Fault::Denied | Fault::RequestLost)) {
+            self.observe_failure(&request);
+            return request.execute(fault);
         }
-        request.execute(fault)
+        self.observe_effect(&request, call);
+        let response = request.execute(fault);
+        if let (Some(Fault::FlippedBit | Fault::Truncated), Ok(response)) = (fault, &response) {
+            let garbled: Vec<u8> = response.body.iter().flatten().flatten().copied().collect();
+            self.recorder.record_damage(&request.key, garbled.into());
+        }
+        if let Some(delay) = repetition {
+            tokio::spawn(async move {
+                sleep(delay).await;
+                self.repeat(&request);
+            });
+        }
+        response
     }
 
-    /// Records what a request is about to change.
-    fn observe(&self, request: &Request, call: Call) {
-        let now = self.recorder.now();
-        let key = Key::parse(&request.key);
-        match (&request.operation, key) {
-            (Operation::Publish { kind: KeyKind::New, content }, Key::Snapshot(name)) => {
-                self.state().fresh.push((name, content.clone()));
-                self.recorder.update_call(call, |kind| {
-                    if let EventKind::Publishes { visible, .. } = kind {
-                        *visible = Some(now);
-                    }
-                });
+    fn draw_delivery(&self, request: &Request) -> Delivery {
+        let has_faults = self.recorder.has_faults();
+        let mut state = self.state();
+        let State { rng, health, half_removed, .. } = &mut *state;
+        let mut delivery = health.draw(request, rng);
+        let is_within_removal = match (&request.operation, Key::parse(&request.key)) {
+            (Operation::Delete, Key::Snapshot(name)) | (Operation::Put(_), Key::Note(name)) => {
+                half_removed.contains(&name)
             }
-            (Operation::Delete, Key::Snapshot(_)) => {
-                self.recorder.update_call(call, |kind| {
-                    if let EventKind::Removes { gone, .. } = kind {
-                        *gone = Some(now);
-                    }
-                });
-                self.observe_removal(key);
-            }
-            (Operation::Delete, _) => self.observe_removal(key),
-            _ => {}
-        }
-    }
-
-    fn observe_removal(&self, key: Key) {
-        let before = self.bucket.objects().clone();
-        let has = |key: String| before.get(&key).is_some();
-        let removed = match key {
-            Key::Snapshot(name) | Key::Note(name)
-                if has(name.to_string()) && has(note_key(name)) =>
-            {
-                Removed::Base(name)
-            }
-            Key::Changes(name) if has(name.to_string()) => Removed::Changes(name),
-            _ => return,
+            _ => false,
         };
-        self.state().removals.push(Removal { removed, before });
-    }
-}
-
-impl State {
-    /// Draws the latency and the fault of a request.
-    fn draw(&mut self, request: &Request) -> (Duration, Option<Fault>) {
-        let is_data = matches!(Key::parse(&request.key), Key::Snapshot(_) | Key::Changes(_));
-        let fault = match (self.health, &request.operation) {
-            (Health::Refuses, _) => Some(Fault::Refused),
-            (Health::Flaky, _) => match self.rng.random_range(0..6) {
-                0 => Some(Fault::RequestLost),
-                1 => Some(Fault::ResponseLost),
-                _ => None,
-            },
-            (Health::Full(room), Operation::Write { end, .. }) if *end > room => {
-                Some(Fault::Refused)
-            }
-            (Health::Truncates, Operation::Get) if is_data => Some(Fault::Truncated),
-            (Health::Denies(Access::List), Operation::List(_))
-            | (Health::Denies(Access::Read), Operation::Get)
-            | (Health::Denies(Access::Remove), Operation::Delete) => Some(Fault::Denied),
-            _ => None,
-        };
-        let longest =
-            if let Health::Slow(longest) = self.health { longest } else { LATENCY_MAX_MS };
-        (Duration::from_millis(self.rng.random_range(1..=longest)), fault)
-    }
-}
-
-/// One process's connection to a store.
-struct ProcessConnection {
-    store: Arc<SimStore>,
-    process: Process,
-    /// When the store accepted the latest part of each snapshot.
-    uploaded: Mutex<BTreeMap<Name, Moment>>,
-    /// The removals of snapshots that have begun with the note.
-    removals: Mutex<BTreeMap<Name, Call>>,
-}
-
-impl fmt::Debug for ProcessConnection {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "store {}", self.store.number)
-    }
-}
-
-impl ProcessConnection {
-    /// Records the start of a request, if the checker needs it.
-    fn begin_call(&self, request: &Request) -> Call {
-        let store = self.store.number;
-        let begin = |kind| self.store.recorder.begin_call(&self.process, kind);
-        match (&request.operation, Key::parse(&request.key)) {
-            (Operation::List(query), _) if query.folder.is_empty() => {
-                begin(EventKind::Lists { store, names: Vec::new() })
-            }
-            (Operation::Begin(KeyKind::New), Key::Snapshot(name)) => begin(EventKind::Begins(name)),
-            (Operation::Publish { kind: KeyKind::New, .. }, Key::Snapshot(name)) => {
-                let uploaded = self.uploaded.lock().remove(&name).unwrap_or_default();
-                begin(EventKind::Publishes { store, name, uploaded, visible: None })
-            }
-            (Operation::Delete, Key::Note(name)) => {
-                let call = begin(EventKind::Removes { store, name, gone: None });
-                self.removals.lock().insert(name, call);
-                Call::UNRECORDED
-            }
-            (Operation::Delete, Key::Snapshot(name)) => {
-                let begun = self.removals.lock().remove(&name);
-                begun.unwrap_or_else(|| begin(EventKind::Removes { store, name, gone: None }))
-            }
-            _ => Call::UNRECORDED,
+        if has_faults && is_within_removal && rng.random_bool(INTERRUPTIONS) {
+            delivery.fault = Some(Fault::RequestLost);
         }
-    }
-
-    /// Records the response to a request that has succeeded.
-    fn end_call(&self, request: &Request, call: Call, response: &Response) {
-        let recorder = &self.store.recorder;
-        recorder.update_call(call, |kind| {
-            if let EventKind::Lists { names, .. } = kind {
-                *names =
-                    response.entries.iter().filter_map(|entry| entry.key.parse().ok()).collect();
-            }
-        });
-        recorder.end_call(&self.process, call);
-    }
-}
-
-impl Connection for ProcessConnection {
-    fn send(&self, request: Request) -> BoxFuture<'_, Result<Response, StoreError>> {
-        Box::pin(async move {
-            self.process.wait_until_resumed().await;
-            let call = self.begin_call(&request);
-            let store = Arc::clone(&self.store);
-            let sent = request.clone();
-            // A request takes effect even if its caller stops waiting.
-            let served = tokio::spawn(async move { store.serve(&sent, call).await });
-            let response = served.await.expect("no upload reuses the name of a snapshot");
-            self.process.wait_until_resumed().await;
-            let response = response?;
-            if let (Operation::Write { .. }, Key::Snapshot(name)) =
-                (&request.operation, Key::parse(&request.key))
-            {
-                let now = self.store.recorder.now();
-                self.uploaded.lock().insert(name, now);
-            }
-            self.end_call(&request, call, &response);
-            Ok(response)
-        })
+        delivery
     }
 }

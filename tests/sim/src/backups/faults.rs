@@ -152,7 +152,7 @@ impl ExternalClient {
                     1 => Health::Hangs,
                     2 | 3 => Health::Flaky,
                     4 => Health::Full(self.rng.random_range(0..4_000)),
-                    5 => Health::Truncates,
+                    5 => Health::Garbles,
                     _ => Health::Slow(self.rng.random_range(100..15_000)),
                 };
                 let slot = self.rng.random_range(0..self.stores.len());
@@ -163,9 +163,9 @@ impl ExternalClient {
                 store.set_health(health);
                 self.idle(Duration::from_millis(length)).await;
                 store.set_health(Health::Good);
-                if health == Health::Truncates {
+                if health == Health::Garbles {
                     let to = self.recorder.now();
-                    self.recorder.with(|history| history.truncations.push(Span { from, to }));
+                    self.recorder.with(|history| history.garbled.push(Span { from, to }));
                 }
             }
             ExternalFault::CutOff => {
@@ -226,11 +226,14 @@ impl ExternalClient {
         }
     }
 
-    /// Inspects every published snapshot until the run ends.
+    /// Inspects every published snapshot and its note until the run ends.
     pub(super) async fn inspect(self) {
         loop {
             let is_stopping = self.world.is_stopping();
             for (number, store) in self.stores.iter().enumerate() {
+                if let Err(violation) = store.check_notes().await {
+                    self.world.report_violation(violation);
+                }
                 for (name, content) in store.take_fresh() {
                     let contents = super::content::inspect(number, name, &content);
                     self.recorder.with(|history| history.contents.push(contents));

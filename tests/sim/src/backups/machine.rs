@@ -90,9 +90,13 @@ impl Host {
 
     /// Returns a client of the Consul agent, whose calls are not recorded.
     pub(crate) fn client(self: &Arc<Self>) -> Result<Client, client::Error> {
+        Client::with_transport(self.transport(), Config::default())
+    }
+
+    /// Returns the transport to the Consul agent, whose calls are not recorded.
+    pub(crate) fn transport(self: &Arc<Self>) -> impl Transport + use<> {
         let process = Process::new(0, self.machine.slot);
-        let loopback = Loopback { host: Arc::clone(self), process, recorder: None };
-        Client::with_transport(loopback, Config::default())
+        Loopback { host: Arc::clone(self), process, recorder: None }
     }
 
     /// Kills the Consul agent.

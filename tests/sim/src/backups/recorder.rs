@@ -1,9 +1,11 @@
 //! Records the snapshot agents' calls to Consul and to the stores.
 
+use bytes::Bytes;
 use http::{Method, StatusCode};
 
 use super::LOCK_KEY;
 use super::process::Process;
+use crate::check::Violation;
 use crate::history::Moment;
 use crate::history::backups::{BackupHistory, Event, EventKind, Span};
 use crate::world::World;
@@ -33,6 +35,41 @@ impl Recorder {
 
     pub(super) fn with<T>(&self, access: impl FnOnce(&mut BackupHistory) -> T) -> T {
         self.world.with(|state| access(&mut state.backups))
+    }
+
+    /// Returns whether faults may still begin.
+    pub(super) fn has_faults(&self) -> bool {
+        self.world.with(|state| !state.faults_are_over)
+    }
+
+    pub(super) fn report(&self, violation: Violation) {
+        self.world.report_violation(violation);
+    }
+
+    /// Counts a fault of a store, or an uploader's answer to one.
+    pub(super) fn count(&self, case: &str) {
+        self.with(|history| *history.cases.entry(case.to_owned()).or_default() += 1);
+    }
+
+    /// Records the bytes of a snapshot or a change object that a store has received.
+    pub(super) fn record_upload(&self, key: &str, content: &Bytes) {
+        let upload = (key.to_owned(), content.clone());
+        self.with(|history| {
+            // An object without a checksum may be copied from another store, with its damage.
+            if !history.damaged.contains(&upload) {
+                history.uploads.insert(upload);
+            }
+        });
+    }
+
+    /// Records what a fault has made of an object or of its download.
+    pub(super) fn record_damage(&self, key: &str, content: Bytes) {
+        self.with(|history| history.damaged.insert((key.to_owned(), content)));
+    }
+
+    /// Returns whether any store has received these bytes under this key.
+    pub(super) fn was_uploaded(&self, key: &str, content: &Bytes) -> bool {
+        self.with(|history| history.uploads.contains(&(key.to_owned(), content.clone())))
     }
 
     /// Creates a process with a new number.

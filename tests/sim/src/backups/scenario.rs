@@ -1,7 +1,7 @@
 //! The backup scenario, whose clients are snapshot agents.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::AtomicI64;
 use std::time::Duration;
 
 use backup::Retention;
@@ -35,7 +35,7 @@ const QUIET_INTERVALS: u32 = 4;
 const RECOVERY: Duration = Duration::from_secs(180);
 
 /// The statistics of a backup run.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BackupsReport {
     /// The statistics common to all scenarios.
     pub summary: RunSummary,
@@ -51,6 +51,8 @@ pub struct BackupsReport {
     pub restores: usize,
     /// Time from the last fault until every store had a new snapshot.
     pub recovered: Duration,
+    /// How often each fault of a store and each answer to one has occurred.
+    pub cases: BTreeMap<String, u64>,
 }
 
 /// Runs and checks the backup scenario. Its seeds are independent of those of the other scenarios.
@@ -162,7 +164,7 @@ async fn run_scenario(mut sim: Simulation) -> Result<BackupsReport, Violation> {
             world: world.clone(),
             recorder: recorder.clone(),
             rng: split(&mut sim.rng),
-            offset_ms: Arc::new(AtomicI64::new(0)),
+            controls: Arc::default(),
         };
         tasks.spawn(supervisor.run());
     }
@@ -175,7 +177,7 @@ async fn run_scenario(mut sim: Simulation) -> Result<BackupsReport, Violation> {
     if is_rebuilt {
         let halfway = sim.started_at + sim.plan.length / 2;
         Nemesis::default().run(&mut sim.cluster, &kinds, halfway).await;
-        rebuild(&mut sim, &recorder).await?;
+        replace_servers(&mut sim, &recorder).await?;
     }
     sim.inject_faults(&kinds, faults_end).await?;
     if !kinds.is_empty() {
@@ -192,6 +194,9 @@ async fn run_scenario(mut sim: Simulation) -> Result<BackupsReport, Violation> {
     recorder.with(|history| history.quiet = Some(Span { from: quiet, to }));
     sim.join(tasks).await?;
     sim.cluster.compare_states().await?;
+    let rebuilt = super::rebuild::load_latest(&stores).await?;
+    recorder.with(|history| history.rebuilt = Some(rebuilt));
+    recorder.count("rebuilds from all stores");
     let summary = sim.end().await?;
     for host in &hosts {
         host.kill();
@@ -202,7 +207,7 @@ async fn run_scenario(mut sim: Simulation) -> Result<BackupsReport, Violation> {
 }
 
 /// Replaces all servers by empty ones, while the snapshot agents and their machines keep running.
-async fn rebuild(sim: &mut Simulation, recorder: &Recorder) -> Result<(), Violation> {
+async fn replace_servers(sim: &mut Simulation, recorder: &Recorder) -> Result<(), Violation> {
     let from = recorder.now();
     sim.world.record("fault", || "all servers are lost".to_owned());
     sim.cluster.heal().await;
@@ -236,5 +241,6 @@ fn report(summary: RunSummary, history: &BackupHistory, recovered: Duration) -> 
         removed: count(|kind| matches!(kind, EventKind::Removes { gone: Some(_), .. })),
         restores: history.restores.len(),
         recovered,
+        cases: history.cases.clone(),
     }
 }

@@ -1,7 +1,7 @@
 //! Runs and restarts one snapshot agent, and injects seeded process faults.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
 use backup::{Defaulted, Retention};
@@ -65,8 +65,16 @@ pub(crate) struct Supervisor {
     pub(crate) world: World,
     pub(crate) recorder: Recorder,
     pub(crate) rng: ChaCha8Rng,
+    pub(crate) controls: Arc<AgentControls>,
+}
+
+/// What a scenario may do to a snapshot agent.
+#[derive(Debug, Default)]
+pub(crate) struct AgentControls {
     /// Offset of the machine's clock, in milliseconds.
-    pub(crate) offset_ms: Arc<AtomicI64>,
+    pub(crate) offset_ms: AtomicI64,
+    /// Whether the process is to be shut down and started again.
+    pub(crate) wants_restart: AtomicBool,
 }
 
 /// A running snapshot agent.
@@ -124,12 +132,12 @@ impl Supervisor {
                 .collect(),
             ..Settings::default()
         };
-        let (started_at, offset_ms) = (Instant::now(), Arc::clone(&self.offset_ms));
+        let (started_at, controls) = (Instant::now(), Arc::clone(&self.controls));
         let since = Duration::from_nanos(self.recorder.now());
         let clock = Clock::new(move || {
             let now = EPOCH + since + started_at.elapsed();
             let now = u64::try_from(now.as_nanos()).unwrap_or(u64::MAX);
-            now.saturating_add_signed(offset_ms.load(Ordering::Relaxed) * 1_000_000)
+            now.saturating_add_signed(controls.offset_ms.load(Ordering::Relaxed) * 1_000_000)
         });
         let environment =
             Environment { clock, seed: self.rng.random(), verify_mode: VerifyMode::Inline };
@@ -152,6 +160,10 @@ impl Supervisor {
             let quiet = self.rng.random_range(1_000..self.quiet_max_ms);
             let end = Instant::now() + Duration::from_millis(quiet);
             while Instant::now() < end && !self.world.is_stopping() {
+                if self.controls.wants_restart.swap(false, Ordering::Relaxed) {
+                    self.end(&process, task, stop).await?;
+                    return Ok(Some(Duration::ZERO));
+                }
                 tokio::select! {
                     biased;
                     ended = &mut task => return self.exited(&process, ended).map(Some),
@@ -202,7 +214,7 @@ impl Supervisor {
                 }
                 6 | 7 if self.process_faults.clocks => {
                     let offset = self.rng.random_range(-self.offset_max_ms..self.offset_max_ms);
-                    self.offset_ms.store(offset, Ordering::Relaxed);
+                    self.controls.offset_ms.store(offset, Ordering::Relaxed);
                 }
                 _ => {}
             }

@@ -61,6 +61,7 @@ pub fn check_backups(history: &BackupHistory) -> Result<Duration, Violation> {
     one_per_interval(history, &snapshots)?;
     none_missed(history, &snapshots)?;
     gives_up_only_after_failures(history)?;
+    rebuild_takes_the_last(history, &snapshots)?;
     snapshots_resume(history, &snapshots)
 }
 
@@ -554,10 +555,9 @@ fn gives_up_only_after_failures(history: &BackupHistory) -> Result<(), Violation
                 let Some(returned) = event.returned else {
                     continue;
                 };
-                // The agent reads the snapshot back soon, and a truncated read counts as a failure.
+                // The agent reads the snapshot back soon, and a garbled download counts as a failure.
                 let reading = returned + ns(Duration::from_secs(60));
-                let mut truncations = history.truncations.iter();
-                if !truncations.any(|span| span.overlaps(returned, reading)) {
+                if !history.garbled.iter().any(|span| span.overlaps(returned, reading)) {
                     *published += 1;
                 }
                 if *published == history.retentions.len() {
@@ -579,6 +579,22 @@ fn gives_up_only_after_failures(history: &BackupHistory) -> Result<(), Violation
         }
     }
     Ok(())
+}
+
+/// Checks that a rebuild loads the snapshot that was begun last, whichever store has it and whatever the clocks have said.
+fn rebuild_takes_the_last(
+    history: &BackupHistory,
+    snapshots: &[Snapshot],
+) -> Result<(), Violation> {
+    let Some(rebuilt) = &history.rebuilt else { return Ok(()) };
+    let last = snapshots.last().map(|snapshot| snapshot.name);
+    if last == Some(rebuilt.name) && rebuilt.fault.is_none() {
+        return Ok(());
+    }
+    Err(Violation::new(
+        "a rebuild loads the last snapshot",
+        format!("it takes {} instead of {last:?}; fault: {:?}", rebuilt.name, rebuilt.fault),
+    ))
 }
 
 /// Checks that after the last fault every store gets a new snapshot, and then one per interval.

@@ -1,9 +1,10 @@
 //! The history of a backup run: the snapshot agents' calls and the contents of the stores.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use backup::{Name, Retention};
+use bytes::Bytes;
 
 use super::Moment;
 
@@ -144,8 +145,8 @@ pub struct BackupHistory {
     pub stale: bool,
     /// Consecutive failures after which an agent gives up the lock; 0 means never.
     pub max_failures: u32,
-    /// Periods in which a store truncated reads.
-    pub truncations: Vec<Span>,
+    /// Periods in which a store garbled downloads.
+    pub garbled: Vec<Span>,
     /// Whether the machines' clocks may be far apart.
     pub has_clock_skew: bool,
     /// The retention rule of each store.
@@ -170,4 +171,12 @@ pub struct BackupHistory {
     pub suspensions: Vec<(Process, Span)>,
     /// The fault-free period at the end of the run.
     pub quiet: Option<Span>,
+    /// The keys and bytes of the snapshots and change objects that were uploaded to any store, without damaged copies.
+    pub uploads: BTreeSet<(String, Bytes)>,
+    /// The keys and bytes of the objects and downloads that a fault has damaged.
+    pub damaged: BTreeSet<(String, Bytes)>,
+    /// The snapshot that a rebuild from all stores loads at the end of the run.
+    pub rebuilt: Option<SnapshotContent>,
+    /// How often each fault of a store and each answer to one has occurred.
+    pub cases: BTreeMap<String, u64>,
 }

@@ -9,13 +9,16 @@ use consensus::sim::DiskFault;
 use futures::future::join_all;
 use model::history::RecordId;
 use rand::RngExt;
+use rand::seq::IndexedRandom;
+use storage::sim::Objects;
 use tokio::time::{sleep, timeout};
 
 use super::caller::Caller;
 use super::copy;
+use super::rereading::skip_a_month;
 use super::stores::Contents;
 use super::truth::Run;
-use crate::backups::{Access, Health, SimStore};
+use crate::backups::{Access, AgentControls, Health, Key, SimStore};
 use crate::check::Violation;
 use crate::cluster::Cluster;
 use crate::world::within;
@@ -35,6 +38,12 @@ pub(super) enum Disaster {
     SharedStore,
     /// A store is slow, silent, full or unreliable, or denies an operation.
     UnreliableStore,
+    /// A bit of a stored object flips, sometimes in each store, and a month passes.
+    RottenObject,
+    /// An object of any kind vanishes from a store.
+    VanishedObject,
+    /// A store loses all that it has got since an earlier round.
+    StoreSetBack,
     /// One server, which may be behind, continues alone with `peers.json`.
     PeersFile,
     /// All servers are lost, and the cluster is restored from a store.
@@ -42,13 +51,16 @@ pub(super) enum Disaster {
 }
 
 /// The disasters with the probability that a run has them.
-pub(super) const DISASTERS: [(Disaster, f64); 8] = [
+pub(super) const DISASTERS: [(Disaster, f64); 11] = [
     (Disaster::PowerFailure, 0.5),
     (Disaster::JournalDisk, 0.4),
     (Disaster::DamagedJournal, 0.4),
     (Disaster::LeaderClock, 0.3),
     (Disaster::SharedStore, 0.35),
     (Disaster::UnreliableStore, 0.7),
+    (Disaster::RottenObject, 0.3),
+    (Disaster::VanishedObject, 0.2),
+    (Disaster::StoreSetBack, 0.15),
     (Disaster::PeersFile, 0.25),
     (Disaster::Rebuild, 0.15),
 ];
@@ -58,7 +70,10 @@ pub(super) struct Saboteur<'a> {
     pub(super) cluster: &'a mut Cluster,
     pub(super) run: &'a Run,
     pub(super) stores: &'a [Arc<SimStore>],
+    pub(super) agents: &'a [Arc<AgentControls>],
     pub(super) operator: &'a mut Caller,
+    /// What each store had after each round, with its position.
+    pub(super) earlier: Vec<(usize, Objects)>,
 }
 
 impl Saboteur<'_> {
@@ -76,6 +91,9 @@ impl Saboteur<'_> {
             }
             Disaster::SharedStore => self.share_store().await?,
             Disaster::UnreliableStore => self.break_store(),
+            Disaster::RottenObject => self.rot_object(),
+            Disaster::VanishedObject => self.lose_object(),
+            Disaster::StoreSetBack => self.set_store_back(),
             Disaster::PeersFile => self.recover_alone(slot).await?,
             Disaster::Rebuild => self.rebuild().await?,
         }
@@ -85,7 +103,10 @@ impl Saboteur<'_> {
 
     /// Ends the faults of journals' disks and of stores.
     pub(super) fn relieve(&mut self) {
-        self.stores.iter().for_each(|store| store.set_health(Health::Good));
+        for (position, store) in self.stores.iter().enumerate() {
+            store.set_health(Health::Good);
+            self.earlier.push((position, store.remember()));
+        }
         for host in &self.cluster.slots {
             host.journal.set_capacity(None);
             host.journal.set_fault(DiskFault::None);
@@ -162,10 +183,43 @@ impl Saboteur<'_> {
             0 => Health::Refuses,
             1 => Health::Hangs,
             2 => Health::Full(rng.random_range(0..4_000)),
-            3 => Health::Truncates,
+            3 => Health::Garbles,
             4 => Health::Slow(rng.random_range(100..3_000)),
             _ => Health::Flaky,
         });
+    }
+
+    /// Returns a random store, and the key of a random object of a wanted kind.
+    fn pick_object(&mut self, is_wanted: fn(Key) -> bool) -> Option<(usize, String)> {
+        let position = self.cluster.rng.random_range(0..self.stores.len());
+        let keys = self.stores[position].objects().into_keys();
+        let keys = Vec::from_iter(keys.filter(|key| is_wanted(Key::parse(key))));
+        let key = keys.choose(&mut self.cluster.rng)?;
+        self.run.world.record("damage", || format!("{key} in store {position}"));
+        Some((position, key.clone()))
+    }
+
+    fn rot_object(&mut self) {
+        let is_data = |key| matches!(key, Key::Snapshot(_) | Key::Changes(_));
+        let Some((position, key)) = self.pick_object(is_data) else { return };
+        if self.cluster.rng.random_bool(0.3) {
+            self.stores.iter().for_each(|store| store.flip_bit(&key));
+        } else {
+            self.stores[position].flip_bit(&key);
+        }
+        skip_a_month(self.agents);
+    }
+
+    fn lose_object(&mut self) {
+        if let Some((position, key)) = self.pick_object(|key| key != Key::Foreign) {
+            self.stores[position].lose(&key);
+        }
+    }
+
+    fn set_store_back(&mut self) {
+        if let Some((position, objects)) = self.earlier.choose(&mut self.cluster.rng) {
+            self.stores[*position].set_back(objects.clone());
+        }
     }
 
     /// Waits until all servers vote and have applied the same entries.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use backup::history::{At, Changes};
@@ -21,11 +21,17 @@ use super::admin::TASKS;
 use super::audit::audit;
 use super::caller::{Caller, Identity};
 use super::disasters::{DISASTERS, Disaster, Saboteur};
-use super::stores::{Contents, check_removals};
+use super::losses::{check_loss, check_nothing_missing};
+use super::rebuild::{KeyReplacement, check_latest, check_rebuild};
+use super::removals::check_removals;
+use super::rereading::check_rereading;
+use super::stores::Contents;
 use super::truth::{Cases, Run};
 use super::writers::values_in;
 use crate::agents::Machine;
-use crate::backups::{AgentSettings, Host, ProcessFaults, Recorder, SimStore, Supervisor, listen};
+use crate::backups::{
+    AgentControls, AgentSettings, Host, ProcessFaults, Recorder, SimStore, Supervisor, listen,
+};
 use crate::check::Violation;
 use crate::clients::kv;
 use crate::faults::{Fault, Nemesis};
@@ -38,7 +44,7 @@ const AGENT_SLOTS: [usize; 2] = [10, 11];
 /// A `history.max_bytes` that no run reaches.
 const AMPLE_BYTES: u64 = 2 << 20;
 
-const DAY_MS: i64 = 86_400_000;
+pub(super) const DAY_MS: i64 = 86_400_000;
 
 /// The statistics of a run with history.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -66,6 +72,7 @@ struct Scenario {
     /// The client with the master token.
     operator: Caller,
     stores: Vec<Arc<SimStore>>,
+    agents: Vec<Arc<AgentControls>>,
 }
 
 async fn run_scenario(mut sim: Simulation) -> Result<HistoryReport, Violation> {
@@ -80,21 +87,42 @@ async fn run_scenario(mut sim: Simulation) -> Result<HistoryReport, Violation> {
             recorder.clone(),
         ))
     });
-    let mut scenario = Scenario { stores: stores.collect(), sim, run, operator };
+    let mut scenario =
+        Scenario { stores: stores.collect(), agents: Vec::new(), sim, run, operator };
     let mut tasks = JoinSet::new();
     let outcome = async {
         let clients = Box::pin(scenario.start_clients()).await?;
         let hosts = Box::pin(scenario.start_snapshot_agents(&mut tasks, &recorder)).await?;
         Box::pin(scenario.inject_faults()).await?;
-        Box::pin(scenario.check_end(clients, &hosts)).await.map(|()| hosts)
+        let written = Box::pin(scenario.check_end(clients, &hosts)).await?;
+        Box::pin(scenario.check_damage(&hosts, written)).await?;
+        scenario.sim.join(std::mem::take(&mut tasks)).await?;
+        Box::pin(scenario.check_rebuilds(&hosts[0], written)).await.map(|()| hosts)
     };
     let outcome = outcome.await;
     let Scenario { sim, run, .. } = scenario;
     let hosts = sim.world.verdict().and(outcome)?;
-    sim.join(tasks).await?;
+    let mut cases = sim.world.with(|state| std::mem::take(&mut state.backups.cases));
     let summary = sim.end().await?;
     hosts.iter().for_each(|host| host.kill());
-    Ok(HistoryReport { summary, cases: run.truth(|truth| std::mem::take(&mut truth.cases)) })
+    run.truth(|truth| cases.append(&mut truth.cases));
+    Ok(HistoryReport { summary, cases })
+}
+
+/// Returns whether the check of continuous backup is critical on any machine.
+pub(super) async fn has_alarm(hosts: &[Arc<Host>]) -> bool {
+    verdicts(hosts).await.iter().any(|status| status == "critical")
+}
+
+/// Returns the status of the check of continuous backup on each machine that has it.
+async fn verdicts(hosts: &[Arc<Host>]) -> Vec<String> {
+    let mut statuses = Vec::new();
+    for client in hosts.iter().filter_map(|host| host.client().ok()) {
+        let checks = client.agent_checks().await.unwrap_or_default().into_values();
+        let checks = checks.filter(|check| check.name.ends_with("Continuous Backup"));
+        statuses.extend(checks.map(|check| check.status));
+    }
+    statuses
 }
 
 /// Starts a cluster with ACLs and history, and returns the client with its master token.
@@ -124,13 +152,13 @@ async fn found(sim: &mut Simulation, run: &Run) -> Result<Caller, Violation> {
 async fn leap_clocks(
     run: Run,
     stores: Vec<Arc<SimStore>>,
-    offsets: Vec<Arc<AtomicI64>>,
+    agents: Vec<Arc<AgentControls>>,
     ahead_ms: i64,
 ) {
     while !run.world.with(|state| state.faults_are_over) {
         if stores.iter().any(|store| store.snapshot_count() >= 2) {
-            for offset_ms in offsets {
-                offset_ms.fetch_add(ahead_ms, Ordering::Relaxed);
+            for agent in agents {
+                agent.offset_ms.fetch_add(ahead_ms, Ordering::Relaxed);
             }
             run.world
                 .record("fault", || format!("the snapshot agents' clocks leap by {ahead_ms} ms"));
@@ -216,7 +244,7 @@ impl Scenario {
         world.record("plan", || format!("{settings:?}, {process_faults:?}, {:?}", cluster.history));
         // Ten minutes, or far more than the retention.
         let offset_max_ms = if rng.random_bool(0.3) { 600_000 } else { 400 * DAY_MS };
-        let (mut hosts, mut offsets) = (Vec::new(), Vec::new());
+        let mut hosts = Vec::new();
         for slot in AGENT_SLOTS {
             let host = Arc::new(Host::new(Machine {
                 slot,
@@ -237,29 +265,37 @@ impl Scenario {
                 world: world.clone(),
                 recorder: recorder.clone(),
                 rng: ChaCha8Rng::seed_from_u64(rng.random()),
-                offset_ms: Arc::default(),
+                controls: Arc::default(),
             };
-            offsets.push(Arc::clone(&supervisor.offset_ms));
+            self.agents.push(Arc::clone(&supervisor.controls));
             tasks.spawn(supervisor.run());
             hosts.push(host);
         }
         if !retention.keeps_all() && rng.random_bool(0.7) {
             let ahead_ms = rng.random_range(8 * DAY_MS..400 * DAY_MS);
-            tasks.spawn(leap_clocks(self.run.clone(), self.stores.clone(), offsets, ahead_ms));
+            let (stores, agents) = (self.stores.clone(), self.agents.clone());
+            tasks.spawn(leap_clocks(self.run.clone(), stores, agents, ahead_ms));
         }
         Ok(hosts)
     }
 
     /// Alternates disasters with the faults of all scenarios, and checks the stores in between.
     async fn inject_faults(&mut self) -> Result<(), Violation> {
-        let Self { sim, run, operator, stores } = self;
+        let Self { sim, run, operator, stores, agents } = self;
         let (mut kinds, disasters) = (sim.draw_faults(0.25), draw(&mut sim.rng, &DISASTERS));
         kinds.push(
             [Fault::PowerLoss, Fault::LostDisk, Fault::Isolation][sim.rng.random_range(0..3)],
         );
         sim.world.record("plan", || format!("{kinds:?}, {disasters:?}"));
         let (end, mut nemesis) = (Instant::now() + sim.plan.length, Nemesis::default());
-        let mut saboteur = Saboteur { cluster: &mut sim.cluster, run, stores, operator };
+        let mut saboteur = Saboteur {
+            cluster: &mut sim.cluster,
+            run,
+            stores,
+            agents,
+            operator,
+            earlier: Vec::new(),
+        };
         // The first round has no disaster, and lets the snapshot agents store a base.
         let mut next: Vec<Disaster> = Vec::new();
         while Instant::now() < end {
@@ -272,6 +308,7 @@ impl Scenario {
             sleep(Duration::from_millis(sim.rng.random_range(0..3_000))).await;
             let store = &stores[sim.rng.random_range(0..stores.len())];
             Contents::read(run, store).await?.check_builds(1, &mut sim.rng).await?;
+            store.check_notes().await?;
             sim.world.verdict()?;
             next = disasters.iter().copied().filter(|_| sim.rng.random_bool(0.4)).collect();
         }
@@ -281,12 +318,12 @@ impl Scenario {
         Ok(())
     }
 
-    /// Checks what must hold some time after the last fault.
+    /// Checks what must hold some time after the last fault. Returns the index of the last write.
     async fn check_end(
         &mut self,
         mut clients: JoinSet<()>,
         hosts: &[Arc<Host>],
-    ) -> Result<(), Violation> {
+    ) -> Result<Index, Violation> {
         let ended = async {
             while let Some(ended) = clients.join_next().await {
                 ended.map_err(|error| Violation::new("clients do not panic", error.to_string()))?;
@@ -307,9 +344,42 @@ impl Scenario {
         }
         let index = self.run.truth(|truth| truth.steps[written.unwrap_or_default()].index);
         Box::pin(self.check_verdict(hosts, index)).await?;
-        for store in self.stores.clone() {
-            Box::pin(self.check_choice(&store, index)).await?;
-            check_removals(&self.run, &store)?;
+        Box::pin(check_latest(&self.run, &self.stores)).await?;
+        for store in &self.stores {
+            Box::pin(self.check_choice(store, index)).await?;
+            check_removals(&self.run, store)?;
+            store.check_notes().await?;
+        }
+        Ok(index)
+    }
+
+    /// Damages a store in some runs, and checks that it is mended and restores the index `written` again.
+    async fn check_damage(&mut self, hosts: &[Arc<Host>], written: Index) -> Result<(), Violation> {
+        let Self { sim, run, stores, agents, .. } = self;
+        match sim.rng.random_range(0..5) {
+            0 | 1 => Box::pin(check_rereading(run, stores, agents, hosts, &mut sim.rng)).await?,
+            2 => Box::pin(check_loss(run, stores, hosts, &mut sim.rng)).await?,
+            _ => return Ok(()),
+        }
+        for store in &self.stores {
+            let restores = async || self.restores_latest(store, written).await;
+            Box::pin(within(60, "a new base follows damage", restores)).await?;
+            check_removals(&self.run, store)?;
+            store.check_notes().await?;
+        }
+        Ok(())
+    }
+
+    /// Rebuilds the cluster from what the stopped snapshot agents have left, and in some runs again after a new key.
+    async fn check_rebuilds(&mut self, host: &Arc<Host>, written: Index) -> Result<(), Violation> {
+        let end = (self.timeline(), written);
+        let Self { sim, run, stores, operator, .. } = self;
+        for store in stores.iter() {
+            check_nothing_missing(run, store).await?;
+        }
+        Box::pin(check_rebuild(run, stores, end, None)).await?;
+        if sim.rng.random_bool(0.4) {
+            Box::pin(KeyReplacement { run, operator, host, stores }.check()).await?;
         }
         Ok(())
     }
@@ -331,14 +401,7 @@ impl Scenario {
         let property = "whenever the verdict is good, the latest point restores";
         // An agent notices another cluster with its next snapshot or audit.
         within(35, property, async || {
-            let mut statuses = Vec::new();
-            for client in hosts.iter().filter_map(|host| host.client().ok()) {
-                let checks = client.agent_checks().await.unwrap_or_default().into_values();
-                statuses.extend(
-                    checks.filter(|it| it.name.ends_with("Continuous Backup")).map(|it| it.status),
-                );
-            }
-            if !statuses.iter().any(|status| status == "passing") {
+            if !verdicts(hosts).await.iter().any(|status| status == "passing") {
                 self.run.count("bad verdicts");
                 return Ok(());
             }

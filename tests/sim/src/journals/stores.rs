@@ -1,28 +1,27 @@
-//! Checks a store of continuous backups: what it claims builds the observer's state, and merging loses nothing.
+//! Checks a store of continuous backups: what it claims builds the observer's state.
+//!
+//! A store with flipped bits may refuse a point, but never builds another state.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use backup::history::{
     At, BuildError, Built, ChangeName, ChangeReader, Obstacle, Source, Timelines, build,
 };
 use backup::stores::Store;
-use backup::{Name, Note};
 use futures::TryStreamExt;
 use model::history::{Image, Kind, Record, RowChange};
 use model::{Check, Index, Text, Uuid};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
-use storage::sim::Objects;
 
 use super::copy;
 use super::rows::{difference, rows};
 use super::shown::{AGREEMENT, Between};
 use super::truth::{Run, StepId, Truth};
-use crate::backups::{Key, Removal, Removed, SimStore};
+use crate::backups::SimStore;
 use crate::check::Violation;
 
 const BUILDS: &str = "each index that a store claims builds that state";
-const RETAINS: &str = "no point within the retention is lost";
 
 fn failed(error: impl ToString) -> Violation {
     Violation::new(BUILDS, error.to_string())
@@ -42,13 +41,16 @@ pub(super) struct Contents {
     run: Run,
     store: Store,
     pub(super) timelines: Timelines,
+    /// The keys of the objects with flipped bits.
+    damaged: BTreeSet<String>,
 }
 
 impl Contents {
     pub(super) async fn read(run: &Run, store: &SimStore) -> Result<Self, Violation> {
+        let damaged = store.damaged();
         let store = store.copy();
         let timelines = Timelines::read(&store).await.map_err(failed)?;
-        Ok(Self { run: run.clone(), store, timelines })
+        Ok(Self { run: run.clone(), store, timelines, damaged })
     }
 
     /// Returns the ranges that it claims to restore of the cluster, each with its timeline.
@@ -76,7 +78,7 @@ impl Contents {
         Ok(())
     }
 
-    /// Builds a claimed index, and compares it with the real state. Returns `None` if a purge prevents that.
+    /// Builds a claimed index, and compares it with the real state. Returns `None` if a purge or damage prevents that.
     pub(super) async fn build(
         &self,
         timeline: Uuid,
@@ -99,8 +101,24 @@ impl Contents {
                 truth.count("builds refused after a purge");
                 Ok(None)
             }
+            Err(_) if self.has_damage(timeline, index) => {
+                truth.count("builds refused after damage");
+                Ok(None)
+            }
             Err(error) => Err(failed(format!("{point}: {error}"))),
         })
+    }
+
+    /// Returns whether the newest base up to an index is damaged, or a change object between the two.
+    fn has_damage(&self, timeline: Uuid, index: Index) -> bool {
+        let Some(timeline) = self.timelines.get(timeline) else { return false };
+        let Some(base) = timeline.bases.iter().rfind(|base| base.record.index <= index) else {
+            return false;
+        };
+        let changes = timeline.objects.iter().map(|object| object.name);
+        let needed = changes.filter(|name| name.last > base.record.index && name.after < index);
+        let mut keys = needed.map(|name| name.to_string()).chain([base.name.to_string()]);
+        keys.any(|key| self.damaged.contains(&key))
     }
 
     /// Checks that `latest` selects this timeline and builds it at least up to this index. The inner error says why not.
@@ -120,12 +138,18 @@ impl Contents {
         if last < index || !self.claims().iter().any(|it| (it.0, it.2) == (timeline, last)) {
             return Ok(Err(format!("{:?} don't reach {last} and {index}", self.claims())));
         }
-        self.build(timeline, last).await.map(|_| Ok(()))
+        if self.build(timeline, last).await?.is_none() && self.has_damage(timeline, last) {
+            return Ok(Err(format!("index {last} needs one of {:?}", self.damaged)));
+        }
+        Ok(Ok(()))
     }
 
     /// Checks that each change object has exactly the records that its name promises.
     pub(super) async fn check_objects(&self) -> Result<(), Violation> {
         for object in self.timelines.all.iter().flat_map(|timeline| &timeline.objects) {
+            if self.damaged.contains(&object.name.to_string()) {
+                continue;
+            }
             let content = self.store.get_changes(object.name).await.map_err(failed)?;
             let bytes = content.try_collect::<Vec<_>>().await.map_err(failed)?.concat();
             let mut reader = ChangeReader::new(object.name, &bytes[..], None).map_err(failed)?;
@@ -142,7 +166,7 @@ impl Contents {
 }
 
 impl Truth {
-    fn check_built(&mut self, built: &Built, index: Index) -> Result<(), Violation> {
+    pub(super) fn check_built(&mut self, built: &Built, index: Index) -> Result<(), Violation> {
         let found = rows(&built.view);
         let differences = self.at(built.timeline, index).map(|id| {
             let mut differing = difference(&self.steps[id].rows, &found);
@@ -204,118 +228,4 @@ impl Truth {
         self.count("change objects");
         Ok(())
     }
-}
-
-/// Checks that no removal has made a point unrestorable. A run is shorter than the retention, whatever its clocks say.
-pub(super) fn check_removals(run: &Run, store: &SimStore) -> Result<(), Violation> {
-    let mut notes = DecodedNotes::new();
-    for Removal { removed, before } in store.take_removals() {
-        let before = Holdings::of(&before, &mut notes);
-        match removed {
-            Removed::Base(name) => before.check_base_removal(run, name)?,
-            Removed::Changes(name) => before.check_changes_removal(run, name)?,
-        }
-    }
-    Ok(())
-}
-
-/// The notes that were decoded so far, by their bytes.
-type DecodedNotes = BTreeMap<bytes::Bytes, Option<Note>>;
-
-/// A snapshot whose note promises that it can be restored.
-struct Base {
-    name: Name,
-    timeline: Uuid,
-    /// The index of its last record.
-    record: Index,
-    /// The index of its state. No record lies between the two.
-    state: Index,
-}
-
-/// The objects of a store from which points are restored.
-struct Holdings {
-    bases: Vec<Base>,
-    changes: Vec<ChangeName>,
-}
-
-impl Holdings {
-    fn of(objects: &Objects, notes: &mut DecodedNotes) -> Self {
-        let mut holdings = Self { bases: Vec::new(), changes: Vec::new() };
-        for (key, object) in objects.iter() {
-            match Key::parse(key) {
-                Key::Changes(name) => holdings.changes.push(name),
-                Key::Note(name) if objects.get(&name.to_string()).is_some() => {
-                    let decode = || Note::decode(&object.content).ok();
-                    if let Some(note) = notes.entry(object.content.clone()).or_insert_with(decode)
-                        && note.failure.is_none()
-                        && let (Some(place), Some(summary)) = (note.history, &note.summary)
-                    {
-                        let (timeline, record) = (place.timeline, place.record.index);
-                        holdings.bases.push(Base { name, timeline, record, state: summary.index });
-                    }
-                }
-                Key::Note(_) | Key::Snapshot(_) | Key::Other => {}
-            }
-        }
-        holdings
-    }
-
-    /// Checks that the other objects lead to each point that a change object has led to.
-    fn check_changes_removal(&self, run: &Run, name: ChangeName) -> Result<(), Violation> {
-        let left = Vec::from_iter(self.changes.iter().copied().filter(|other| *other != name));
-        let is_inside = |other: &&ChangeName| {
-            other.timeline == name.timeline && name.after <= other.after && other.last <= name.last
-        };
-        // A merged object that can't be read back is withdrawn. Its last changes may be yet to be uploaded otherwise.
-        if left.iter().filter(is_inside).count() > 1 {
-            return Ok(());
-        }
-        let bases = self.bases.iter().filter(|base| base.timeline == name.timeline);
-        let bases = Vec::from_iter(bases.map(|base| base.state));
-        let ranges = |objects: &[ChangeName]| {
-            Vec::from_iter(bases.iter().map(|base| *base..=reach(*base, name.timeline, objects)))
-        };
-        let (before, after) = (ranges(&self.changes), ranges(&left));
-        let is_lost = |index: &Index| {
-            before.iter().any(|range| range.contains(index))
-                && !after.iter().any(|range| range.contains(index))
-        };
-        if let Some(index) = (name.after + 1..=name.last).find(is_lost) {
-            let what = format!("without {name}, no base of {bases:?} leads to index {index}");
-            return Err(Violation::new(RETAINS, what));
-        }
-        run.count("merged objects");
-        Ok(())
-    }
-
-    /// Checks that another base leads to the point of a removed one. Later points follow from there.
-    fn check_base_removal(&self, run: &Run, name: Name) -> Result<(), Violation> {
-        let removed = self.bases.iter().find(|base| base.name == name);
-        let Some(removed) = removed.filter(|base| base.timeline != copy::TIMELINE) else {
-            return Ok(());
-        };
-        let (timeline, index) = (removed.timeline, removed.record);
-        let others =
-            self.bases.iter().filter(|base| base.name != name && base.timeline == timeline);
-        let bases = Vec::from_iter(others.map(|base| base.record));
-        let leads_there =
-            |base: &Index| (*base..=reach(*base, timeline, &self.changes)).contains(&index);
-        if !bases.iter().any(leads_there) {
-            let what = format!(
-                "without {name}, no base of {bases:?} leads to index {index} of {timeline}"
-            );
-            return Err(Violation::new(RETAINS, what));
-        }
-        run.count("rotated bases");
-        Ok(())
-    }
-}
-
-/// Returns the index up to which these objects continue a base.
-fn reach(base: Index, timeline: Uuid, objects: &[ChangeName]) -> Index {
-    let next = |index: &Index| {
-        let objects = objects.iter().filter(|it| it.timeline == timeline && it.after <= *index);
-        objects.map(|it| it.last).max().filter(|last| last > index)
-    };
-    std::iter::successors(Some(base), next).last().unwrap_or(base)
 }
