@@ -7,6 +7,8 @@ use std::io::{self, Read, Write};
 
 use telemetry::escape;
 
+use crate::service_env;
+
 /// Standard streams and environment variables of a command.
 pub struct Console<'a> {
     /// Standard input.
@@ -28,9 +30,14 @@ pub struct Console<'a> {
 }
 
 impl Console<'_> {
-    /// Returns a function that looks up environment variables, for crates that don't know [`Console`].
+    /// Returns the variables with which stores are opened: the user's, and the credentials of this machine's service.
+    pub(crate) fn store_env(&self) -> BTreeMap<String, String> {
+        service_env::with_credentials(&self.env, service_env::CONFIG_DIR.as_ref())
+    }
+
+    /// Returns a function that looks up those variables, for crates that don't know [`Console`].
     pub fn env_lookup(&self) -> impl Fn(&str) -> Option<String> + use<> {
-        let environment = self.env.clone();
+        let environment = self.store_env();
         move |name| environment.get(name).filter(|value| !value.is_empty()).cloned()
     }
 

@@ -8,3 +8,4 @@
 pub mod command;
 pub mod console;
 pub mod flags;
+mod service_env;

@@ -1,7 +1,7 @@
 //! The directories, the user and the service of the machine that is set up.
 
 use std::fs::{self, DirBuilder};
-use std::io::{ErrorKind, Read as _, Write as _};
+use std::io::{ErrorKind, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -22,6 +22,7 @@ use crate::command::http::block_on;
 use crate::command::outcome::{OK, Status};
 use crate::console::Console;
 use crate::flags::{Parsed, flags};
+use crate::service_env::{self, CONFIG_DIR};
 
 flags! {
     /// Flags of all commands of `setup`.
@@ -42,7 +43,6 @@ flags! {
 }
 
 /// The directories and the user of the packages' service.
-const CONFIG_DIR: &str = "/etc/consul.d";
 const DATA_DIR: &str = "/var/lib/consul";
 const USER: &str = "consul";
 
@@ -265,27 +265,33 @@ impl Machine {
         self.hand_over(&self.data_dir)
     }
 
+    /// Fails if a directory among the stores is in the wrong place, or can't be created.
+    pub(super) fn check_places(&self, stores: &[String]) -> Result<()> {
+        for store in stores.iter().map(Path::new).filter(|store| store.is_absolute()) {
+            let shown = store.display();
+            ensure!(
+                !store.starts_with(&self.data_dir),
+                labeled!("{shown} is inside the data directory, and would be lost with it")
+            );
+            ensure!(
+                store.exists() || store.parent().is_some_and(Path::is_dir),
+                labeled!("the directory above {shown} is missing; is it mounted?")
+            );
+        }
+        Ok(())
+    }
+
     pub(super) fn prepare_stores(
         &self,
         stores: &[String],
         console: &mut Console<'_>,
     ) -> Result<()> {
-        for store in stores.iter().map(Path::new).filter(|it| it.is_absolute()) {
-            ensure!(
-                !store.starts_with(&self.data_dir),
-                labeled!(
-                    "{} is inside the data directory, and would be lost with it",
-                    store.display()
-                )
-            );
+        self.check_places(stores)?;
+        for store in stores.iter().map(Path::new).filter(|store| store.is_absolute()) {
             if !store.exists() {
-                let shown = store.display();
-                ensure!(
-                    store.parent().is_some_and(Path::is_dir),
-                    labeled!("the directory above {shown} is missing; is it mounted?")
-                );
                 console.eprintln(format_args!(
-                    "Warning: creating {shown}; all servers must share it, and it must outlive them"
+                    "Warning: creating {}; all servers must share it, and it must outlive them",
+                    store.display()
                 ));
             }
             // A share may refuse root. The test of a write tells whether that matters.
@@ -298,7 +304,7 @@ impl Machine {
     pub(super) fn about_stores(&self) -> String {
         format!(
             "The user {USER} must be able to write to a directory, as after 'chown -R {USER}: DIRECTORY'. A bucket needs its credentials in {}, since the service has no other variables",
-            self.config_dir.join("consul.env").display()
+            self.config_dir.join(service_env::FILE_NAME).display()
         )
     }
 
@@ -317,21 +323,7 @@ impl Machine {
         if account.is_some() {
             command.current_dir("/").env("HOME", &self.data_dir);
         }
-        let variables = fs::File::open(self.config_dir.join("consul.env"))
-            .and_then(|it| wire::text::read(it.take(1 << 20)))
-            .unwrap_or_default();
-        // The plain lines of systemd.exec(5), "EnvironmentFile".
-        for (name, value) in variables
-            .lines()
-            .map(str::trim)
-            .filter(|it| !it.starts_with(['#', ';']))
-            .filter_map(|it| it.split_once('='))
-        {
-            let unquoted = ['"', '\'']
-                .into_iter()
-                .find_map(|it| value.trim().strip_prefix(it)?.strip_suffix(it));
-            command.env(name.trim(), unquoted.unwrap_or(value.trim()));
-        }
+        command.envs(service_env::read(&self.config_dir).unwrap_or_default());
         command.args(arguments).env_remove("CONSUL_JOIN_TOKEN").env_remove("NOTIFY_SOCKET");
         Child { command: command.into(), account, input: String::new(), limit: None }
     }

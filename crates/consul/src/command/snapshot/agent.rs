@@ -94,6 +94,7 @@ impl StorageFlags {
     pub(super) fn load(&self, console: &Console<'_>) -> Result<StorageSettings> {
         let flags = self.flags.iter().map(|(name, text)| (*name, text.as_str())).collect();
         let sources = self.files.iter().flat_map(FileFlags::sources).collect();
-        StorageSettings::read(&Arguments { flags, sources, env: &console.env }).map_err(label::add)
+        let env = console.store_env();
+        StorageSettings::read(&Arguments { flags, sources, env: &env }).map_err(label::add)
     }
 }

@@ -40,7 +40,7 @@ flags! {
 
 pub(in crate::command) const VERIFY: Syntax = Syntax {
     name: "snapshot verify",
-    arguments: "FILE | STORE latest | -at=POINT STORE | -all STORE",
+    arguments: "FILE | STORE latest | -at=POINT [STORE] | -all [STORE]",
     summary: "Verify that a snapshot can be restored",
     about: describe_with_file!(
         "Load a snapshot into a temporary store, as a restore does, and print the number of entries. No agent is \
@@ -57,6 +57,8 @@ pub(in crate::command) const VERIFY: Syntax = Syntax {
     flags: &[
         FORMAT,
         verify_all::ALL,
+        http::AGENT,
+        http::DATACENTER,
         point::AT,
         point::TIMELINE,
         source::IDENTITY,
@@ -78,7 +80,7 @@ flags! {
 
 pub(in crate::command) const DIFF: Syntax = Syntax {
     name: "snapshot diff",
-    arguments: "FILE [FILE] | -at=POINT -at=POINT STORE",
+    arguments: "FILE [FILE] | -at=POINT -at=POINT [STORE]",
     summary: "Show the differences between two snapshots",
     about: describe_with_file!(
         "Print what is added, changed and removed from the first snapshot to the second. With -live, the second is the \

@@ -212,7 +212,7 @@ flags! {
 
 pub(in crate::command) const RESTORE: Syntax = Syntax {
     name: "snapshot restore",
-    arguments: "FILE | STORE latest | STORE NAME | -at=POINT STORE",
+    arguments: "FILE | STORE latest | STORE NAME | -at=POINT [STORE]",
     summary: "Restore the state of a cluster from a snapshot",
     about: describe_with_file!(
         "Replace the state of the cluster with that of a snapshot: catalog, keys, sessions, ACL tokens and prepared \

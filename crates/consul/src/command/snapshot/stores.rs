@@ -1,10 +1,13 @@
-//! Finds stores and their snapshots from the command line: a STORE argument, or the snapshot agent's files and storage flags.
+//! Finds stores and their snapshots from the command line: a STORE argument, the snapshot agent's files and storage flags, or
+//! the cluster's settings.
 
 use std::fs::File;
 use std::path::Path;
 
 use anyhow::{Result, anyhow, bail};
-use backup::history::{At, Changes, Latest, Timelines, heads};
+use backup::history::{
+    At, Changes, Head, Latest, Timelines, heads, may_lack_changes, may_lack_snapshot,
+};
 use backup::rebuild::Wish;
 use backup::stores::{self, Store, StoreError, StoreSettings, Timeouts};
 use backup::{Conflict, Depth, Location, Name, StoreMetadata, find_holds, location};
@@ -35,8 +38,8 @@ pub(super) fn list(
     access: &Access,
     console: &mut Console<'_>,
 ) -> Result<Vec<Listing>> {
-    let storage = access.storage.load(console)?;
     if let Some(text) = argument {
+        let storage = access.storage.load(console)?;
         let url = location::parse_store(text, &storage.env_lookup());
         let url =
             url.or_else(|why| earlier::literal(text, &why, depth, &storage, console).ok_or(why));
@@ -52,7 +55,7 @@ pub(super) fn list(
         return fallback.unwrap_or(listing).map(|it| vec![it]);
     }
     let (mut listings, mut errors) = (Vec::new(), Vec::new());
-    for settings in storage.destinations().map_err(label::add)? {
+    for settings in access.default_stores(console)? {
         match read(settings, depth, console) {
             Ok(listing) => listings.push(listing),
             Err(error) => errors.push(error),
@@ -80,6 +83,11 @@ pub(super) fn list_timelines(
         listing.timelines = listing.metadata.timelines(&changes);
     }
     Ok(listings)
+}
+
+/// Returns whether it is a bucket as of an earlier time, which shows nothing about the present backup.
+pub(super) fn is_of_the_past(store: &StoreSettings) -> bool {
+    matches!(store, StoreSettings::S3(bucket) if bucket.as_of().is_some())
 }
 
 /// Returns the timelines of each store.
@@ -128,6 +136,32 @@ impl Listing {
             .map_err(|why| label::add(point::Unread { store: self.settings.clone(), why }))
     }
 
+    /// Fails if it is a bucket as of a time at which it had a newer snapshot, whose version has expired.
+    fn check_no_newer_snapshot_expired(&self, newest: Name, console: &Console<'_>) -> Result<()> {
+        if !is_of_the_past(&self.settings) {
+            return Ok(());
+        }
+        let store = open(&self.settings, console)?;
+        let check = async { may_lack_snapshot(&store, newest).await.map_err(label::add) };
+        if http::block_on(check)? {
+            bail!(labeled!(
+                "the versions of the snapshot that was the latest at the time of as_of have expired; \
+                 for an older state, write {newest} in place of latest"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Returns whether it is a bucket as of a time at which a timeline may have been longer. Only a build has the keys to tell.
+    fn may_lack_changes(&self, head: &Head, console: &Console<'_>) -> Result<bool> {
+        if !is_of_the_past(&self.settings) {
+            return Ok(false);
+        }
+        let store = open(&self.settings, console)?;
+        let end = model::history::TimelineEnd { timeline: head.timeline, index: head.last.index };
+        http::block_on(async { may_lack_changes(&store, end, None).await.map_err(label::add) })
+    }
+
     /// Lists what decides its latest point.
     fn list_latest(&mut self, console: &Console<'_>) -> Result<()> {
         let note = self.metadata.snapshots.iter().rev().find_map(|it| it.note.present());
@@ -172,13 +206,13 @@ pub(super) fn read(
     Ok(Listing { settings, has_static_name: store.has_static_name(), metadata, timelines })
 }
 
-/// Returns the STORE argument; `None` if flags or files select the stores.
+/// Returns the STORE argument; `None` if flags, files or the cluster select the stores.
 pub(super) fn argument(parsed: &Parsed) -> Result<Option<&str>> {
     match &parsed.arguments[..] {
         [text] if text == "-" => {
             Err(anyhow!("STORE must be a directory or a URL, not standard input"))
         }
-        [] if has_storage_settings(parsed) => Ok(None),
+        [] => Ok(None),
         _ => super::only_argument(parsed, "STORE").map(Some),
     }
 }
@@ -361,7 +395,10 @@ fn latest(mut listings: Vec<Listing>, console: &mut Console<'_>) -> Result<Resol
                 Name { id: 0, encrypted: false },
             )));
         }
-        Ok(Latest::Snapshot { store, name }) => (&listings[store], name, true),
+        Ok(Latest::Snapshot { store, name }) => {
+            listings[store].check_no_newer_snapshot_expired(name, console)?;
+            (&listings[store], name, true)
+        }
         Ok(Latest::Timeline(head)) => {
             let store = &listings[head.store].timelines;
             let Some(base) = store.get(head.timeline).and_then(|it| it.bases.last()) else {
@@ -369,7 +406,8 @@ fn latest(mut listings: Vec<Listing>, console: &mut Console<'_>) -> Result<Resol
             };
             // A build warns of a newer snapshot that it can't place.
             let is_whole = base.summary.index >= head.last.index
-                && store.other_snapshots.last() < Some(&base.name);
+                && store.other_snapshots.last() < Some(&base.name)
+                && !listings[head.store].may_lack_changes(&head, console)?;
             (&listings[head.store], base.name, is_whole)
         }
         Err(why @ Conflict::Heads(_)) => bail!(labeled!("{why}")),
