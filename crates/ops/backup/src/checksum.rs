@@ -21,7 +21,42 @@ pub struct Checksum {
     pub salt: String,
 }
 
+/// What the recorded checksums of an object say about its bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Integrity {
+    /// They are those of an upload.
+    Sound,
+    /// No checksum of their upload was recorded.
+    Unverified,
+    /// They differ from their upload.
+    Damaged,
+}
+
 impl Checksum {
+    /// Returns the checksum of a snapshot, of which only the hash is recorded.
+    pub fn of_hash(sha256: String) -> Self {
+        Self { sha256, salt: String::new() }
+    }
+
+    /// Compares the checksum of stored bytes with those that were recorded of the object's uploads.
+    pub fn compare(&self, recorded: &[Self]) -> Integrity {
+        if recorded.iter().any(|upload| upload.has_hash_of(self)) {
+            Integrity::Sound
+        } else if recorded.iter().all(|upload| upload.is_of_another_upload(self)) {
+            Integrity::Unverified
+        } else {
+            Integrity::Damaged
+        }
+    }
+
+    /// Returns whether half of the digits agree. Other bytes give another hash altogether, whose digits agree like that less
+    /// than once in 10^20 times. So a hash that is nearly the same was itself damaged where it is recorded.
+    fn has_hash_of(&self, found: &Self) -> bool {
+        let digits = self.sha256.bytes().zip(found.sha256.bytes());
+        let equal = digits.filter(|(one, other)| one.eq_ignore_ascii_case(other)).count();
+        equal >= found.sha256.len() / 2
+    }
+
     /// Reads an object to its end. `key` names it in an error.
     ///
     /// # Errors
@@ -38,7 +73,7 @@ impl Checksum {
 
     /// Returns whether the two are of different uploads. Two uploaders may store the same changes under one name, and each
     /// encrypts them with another key. Damage doesn't turn most of one key into another.
-    pub fn is_of_another_upload(&self, other: &Self) -> bool {
+    fn is_of_another_upload(&self, other: &Self) -> bool {
         let pairs = self.salt.bytes().zip(other.salt.bytes());
         pairs.filter(|(one, other)| one != other).count() > SALT_LENGTH / 2
     }
@@ -91,13 +126,15 @@ mod tests {
         let keys = Identities::generate().recipients();
         let [one, other] =
             [(); 2].map(|()| ChangeWriter::new(name, &keys).unwrap().finish().unwrap());
-        assert!(sum(&one).is_of_another_upload(&sum(&other)));
+        assert_eq!(sum(&one).compare(&[sum(&other)]), Integrity::Unverified);
         for at in 0..one.len() {
             let (mut flipped, mut zeroed) = (one.to_vec(), one.to_vec());
             flipped[at] ^= 1;
             zeroed[at..].fill(0);
             for damaged in [&flipped[..], &zeroed, &one[..at.min(40)]].map(sum) {
-                assert!(!damaged.is_of_another_upload(&sum(&one)), "{at}");
+                let is_intact = damaged == sum(&one);
+                let expected = if is_intact { Integrity::Sound } else { Integrity::Damaged };
+                assert_eq!(damaged.compare(&[sum(&one)]), expected, "{at}");
             }
         }
     }

@@ -35,7 +35,7 @@ impl Encryption {
             let keys = noted_keys(store, Name { id: 0, encrypted: false }).await?;
             return Ok(keys.map_or(Self::NoBackup, Self::with));
         }
-        let Inventory { snapshots, record } = store.inventory().await?;
+        let Inventory { snapshots, record, .. } = store.inventory().await?;
         let unknown = |why: &dyn Display| {
             StoreError::failed("it has encrypted snapshots, whose keys are unknown", why)
         };

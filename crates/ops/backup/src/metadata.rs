@@ -8,8 +8,8 @@ use uuid::Uuid;
 
 use crate::history::{Changes, PAGE, Timelines};
 use crate::ownership::{OwnerRecord, Ownership};
-use crate::stores::{Inventory, Store, StoreError};
-use crate::{Conflict, Listed, NoteState, RecordName};
+use crate::stores::{Inventory, Marker, Store, StoreError};
+use crate::{Conflict, Listed, Name, NoteState, RecordName};
 
 /// The number of snapshots that [`Depth::Recent`] reads at first.
 const RECENT: usize = 100;
@@ -24,12 +24,17 @@ pub enum Depth {
 }
 
 /// The snapshots and the owner record of a store.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct StoreMetadata {
     /// The snapshots, oldest first.
     pub snapshots: Vec<Listed>,
     /// Whether older snapshots were left out.
     pub is_partial: bool,
+    /// The snapshots of which only the note is left.
+    pub(crate) orphaned_notes: Vec<Name>,
+    pub(crate) markers: Vec<Marker>,
+    /// The owner records before the newest, oldest first.
+    pub(crate) earlier_records: Vec<RecordName>,
     record: Option<(RecordName, Result<OwnerRecord, RecordError>)>,
 }
 
@@ -47,7 +52,8 @@ impl StoreMetadata {
     /// # Errors
     /// If it can't be listed.
     pub async fn read(store: &Store, depth: Depth) -> Result<Self, StoreError> {
-        let Inventory { mut snapshots, record } = store.inventory().await?;
+        let Inventory { mut snapshots, record, earlier_records, orphaned_notes, markers } =
+            store.inventory().await?;
         let omitted = match depth {
             Depth::All => 0,
             Depth::Recent => snapshots.len().saturating_sub(RECENT),
@@ -58,7 +64,14 @@ impl StoreMetadata {
             Some(name) => Some((name, read(name).await)),
             None => None,
         };
-        let mut metadata = Self { snapshots: recent, is_partial: omitted > 0, record };
+        let mut metadata = Self {
+            snapshots: recent,
+            is_partial: omitted > 0,
+            orphaned_notes,
+            markers,
+            earlier_records,
+            record,
+        };
         if metadata.is_partial && metadata.may_lack_heads() {
             metadata.snapshots.splice(..0, Listed::read_all(store, snapshots).await);
             metadata.is_partial = false;
@@ -89,7 +102,7 @@ impl StoreMetadata {
     }
 
     /// Lists the first `head` changes, and those that follow the last base of each timeline before the snapshot id `cutoff`.
-    pub async fn changes_since(
+    pub(crate) async fn changes_since(
         &self,
         store: &Store,
         cutoff: u64,
@@ -108,6 +121,23 @@ impl StoreMetadata {
         let ended = self.record().into_iter().flat_map(OwnerRecord::ends);
         for (timeline, index) in ended.chain(followed.map(|it| (it.timeline, it.index))) {
             needed.entry(timeline).or_insert(index);
+        }
+        let changes = Changes::since(store, &needed, head).await?;
+
+        // A long object may begin before those that were listed, and be the only one that reaches across a base.
+        let mut is_whole = true;
+        for (&timeline, index) in &mut needed {
+            let Some(stop) = changes.stop_before(timeline, *index) else { continue };
+            let places = self.snapshots.iter().filter_map(Listed::place);
+            let bases = places.filter(|place| place.timeline == timeline);
+            let earlier = bases.map(|place| place.record.index).filter(|base| *base <= stop).max();
+            if let Some(earlier) = earlier {
+                *index = earlier;
+                is_whole = false;
+            }
+        }
+        if is_whole {
+            return Ok(changes);
         }
         Changes::since(store, &needed, head).await
     }
@@ -137,8 +167,7 @@ impl StoreMetadata {
         let changes = self.recent_changes(store).await?;
         let mut record = self.record().cloned().unwrap_or_default();
         if let Some(timeline) = timeline {
-            let newest = self.snapshots.last().map_or(0, |it| it.stored.name.id);
-            record.choose(timeline, &self.timelines(&changes), newest);
+            record.settle(timeline, &self.timelines(&changes));
         }
         let name = self.record.take().map_or(RecordName { number: 0, random }, |(name, _)| name);
         self.record = Some((name, Ok(record)));
@@ -147,10 +176,10 @@ impl StoreMetadata {
     }
 
     /// Returns what a store with these contents would give.
-    #[cfg(test)]
+    #[doc(hidden)]
     pub fn of(snapshots: Vec<Listed>, record: OwnerRecord) -> Self {
         let name = RecordName { number: 1, random: 0 };
-        Self { snapshots, is_partial: false, record: Some((name, Ok(record))) }
+        Self { snapshots, record: Some((name, Ok(record))), ..Self::default() }
     }
 
     /// Replaces the entry of a snapshot whose note may not be written yet.
@@ -159,6 +188,12 @@ impl StoreMetadata {
             Ok(at) => self.snapshots[at].note = saved.note,
             Err(at) => self.snapshots.insert(at, saved),
         }
+    }
+
+    /// Returns the snapshot with this name.
+    pub fn get(&self, name: Name) -> Option<&Listed> {
+        let found = self.snapshots.binary_search_by_key(&name, |snapshot| snapshot.stored.name);
+        Some(&self.snapshots[found.ok()?])
     }
 
     /// Returns the newest owner record, if it was read.

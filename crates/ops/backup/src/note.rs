@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::time::Duration;
 
+use data_encoding::{BASE64, Encoding, HEXLOWER};
 use gocompat::GoDuration;
 use jiff::Timestamp;
 use model::history::{Cursor, Gap, Origin, RecordId, TimelineEnd};
@@ -57,6 +58,8 @@ pub struct Note {
     pub host: Option<String>,
     /// The SHA-256 of the stored file, in hexadecimal digits, if its uploader has recorded that.
     pub sha256: Option<String>,
+    /// A second record of that hash. Without the key, only it tells a wrong hash from a damaged file.
+    pub sha256_copy: Option<String>,
 }
 
 /// The place of a snapshot in the history of its cluster.
@@ -189,6 +192,14 @@ struct NoteJson {
     host: Option<String>,
     #[serde(default, rename = "SHA256", skip_serializing_if = "Option::is_none")]
     sha256: Option<String>,
+    /// In Base64, so that it has no text in common with the first.
+    #[serde(default, rename = "SHA256Copy", skip_serializing_if = "Option::is_none")]
+    sha256_copy: Option<String>,
+}
+
+/// Writes the bytes of a text in another encoding; `None` if it is invalid.
+fn transcode(text: Option<&str>, from: &Encoding, to: &Encoding) -> Option<String> {
+    Some(to.encode(&from.decode(text?.as_bytes()).ok()?))
 }
 
 /// The rules, named like the agent's settings.
@@ -272,6 +283,24 @@ impl Note {
         }
     }
 
+    /// Returns the hashes that it has of the stored file.
+    pub fn hashes(&self) -> Vec<String> {
+        self.sha256.iter().chain(&self.sha256_copy).cloned().collect()
+    }
+
+    /// Returns the ends in `follows` at which a recovered log ends. Its indexes don't say which records such a log has.
+    pub fn recovered_ends(&self) -> Vec<TimelineEnd> {
+        let (Some(place), Some(follows)) = (self.history, &self.follows) else { return Vec::new() };
+        let is_recovered = |end: &TimelineEnd| {
+            // The id of a timeline that release 0.7.0 has recovered says nothing, so only its own notes do.
+            let is_previous = place.origin == Origin::Diverged && follows.last() == Some(end);
+            let mut ids = follows.iter().map(|other| other.timeline).chain([place.timeline]);
+            // An end that is unknown covers nothing.
+            end.index > 0 && (is_previous || ids.any(|id| end.is_recovered_by(id)))
+        };
+        follows.iter().copied().filter(is_recovered).collect()
+    }
+
     /// Encodes the note as JSON.
     pub fn encode(&self) -> Vec<u8> {
         let mut summary = self.summary.clone().unwrap_or_default();
@@ -310,6 +339,7 @@ impl Note {
             purged: self.purged.iter().map(|it| (it.from, it.to)).collect(),
             host: self.host.clone(),
             sha256: self.sha256.clone(),
+            sha256_copy: transcode(self.sha256_copy.as_deref(), &HEXLOWER, &BASE64),
         };
         let mut text = serde_json::to_vec_pretty(&written)
             .expect("numbers, texts, and a map whose keys are texts are always JSON");
@@ -354,6 +384,7 @@ impl Note {
             purged: read.purged.into_iter().map(|(from, to)| Gap { from, to }).collect(),
             host: read.host,
             sha256: read.sha256,
+            sha256_copy: transcode(read.sha256_copy.as_deref(), &BASE64, &HEXLOWER),
         })
     }
 }
@@ -391,6 +422,7 @@ mod tests {
             purged: vec![Gap { from: 3, to: 4 }],
             host: Some("s1".to_owned()),
             sha256: Some("ab".repeat(32)),
+            sha256_copy: Some("cd".repeat(32)),
             exclude_prefixes: vec!["vault/".to_owned()],
             history: Some(HistoryPlace {
                 timeline: Uuid::from_u128(7),

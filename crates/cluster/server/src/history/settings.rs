@@ -1,7 +1,7 @@
 //! Prepares the commands that configure and purge history, and starts the timelines of new and recovered clusters.
 
 use model::history::{
-    Configure, EXCLUDED_PREFIXES_MAX, HistoryOp, HistoryState, Kind, Loss, Purge,
+    Configure, EXCLUDED_PREFIXES_MAX, HistoryOp, HistoryState, Kind, Loss, Purge, TimelineEnd,
 };
 use model::{Command, CommandResponse, Error, Text};
 
@@ -138,9 +138,12 @@ fn changes_state(settings: &Configure, state: Option<&HistoryState>) -> Result<b
 pub(crate) async fn start_timeline(local: &LocalServer, proposer: &Proposer) -> Result<(), Error> {
     let Some(settings) = owed_timeline(local) else { return Ok(()) };
     let timeline = local.ids.generate();
-    let op = match settings.new_timeline {
-        true => HistoryOp::Recover(timeline),
-        false => HistoryOp::Configure(Configure { timeline, ..settings }),
+    let op = match local.state.view().history() {
+        Some(history) if settings.new_timeline => {
+            let end = TimelineEnd { timeline: history.timeline.id, index: history.last.index };
+            HistoryOp::Recover(end.recovery_id(timeline))
+        }
+        Some(_) | None => HistoryOp::Configure(Configure { timeline, ..settings }),
     };
     proposer.propose(Command::History(Box::new(op))).await.map(drop)
 }

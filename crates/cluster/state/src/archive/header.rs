@@ -116,7 +116,7 @@ impl Header {
                 }
                 2 => {
                     let text = String::from_utf8_lossy(value.raw()?);
-                    let ends = text.split(' ').take(TimelineEnd::KEPT + 1);
+                    let ends = text.split(' ').take(TimelineEnd::KEPT_MAX + 1);
                     header.follows = Some(ends.filter_map(TimelineEnd::parse).collect());
                 }
                 3 => header.datacenter = Some(value.raw()?.into()),

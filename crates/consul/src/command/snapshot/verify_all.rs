@@ -2,7 +2,7 @@
 
 use anyhow::{Result, bail};
 use backup::Depth;
-use backup::history::{Lost, ShownTimeline, StoreCheck, verify_all};
+use backup::history::{PointRange, StoreCheck, verify_all};
 use backup::stores::StoreSettings;
 use daemon::snapshot_agent::store_arguments;
 use serde_json::{Value as Json, json};
@@ -45,7 +45,7 @@ pub(super) fn verify(parsed: &Parsed, console: &mut Console<'_>) -> Result<Statu
             .map(|it| it.settings)
             .collect(),
         // Unlike a restore, it passes over no store that fails.
-        None => access.storage.load(console)?.destinations().map_err(|why| labeled!("{why}"))?,
+        None => access.default_stores(console)?,
     };
     let (mut is_sound, mut values) = (true, Vec::new());
     for settings in all {
@@ -91,11 +91,8 @@ fn check(
 fn print(store: &str, check: &StoreCheck, console: &mut Console<'_>) {
     let StoreCheck { snapshots, changes, bytes, flaws, lost, purged, unreadable, missing_changes } =
         check;
-    for Lost { timeline, from, to } in purged {
-        let timeline = ShownTimeline(*timeline);
-        console.println(format_args!(
-            "A purge has taken the indexes {from} to {to} of timeline {timeline}."
-        ));
+    for range in purged {
+        console.println(format_args!("A purge has taken {range}."));
     }
     let contents = format!(
         "{snapshots} snapshot(s) and {changes} object(s) of changes, {}",
@@ -113,11 +110,8 @@ fn print(store: &str, check: &StoreCheck, console: &mut Console<'_>) {
     for (object, flaw) in flaws {
         console.println(format_args!("  - {object}: {}", printable(&flaw.to_string())));
     }
-    for Lost { timeline, from, to } in lost {
-        let timeline = ShownTimeline(*timeline);
-        console.println(format_args!(
-            "  - the indexes {from} to {to} of timeline {timeline} can't be restored"
-        ));
+    for range in lost {
+        console.println(format_args!("  - {range} can't be restored"));
     }
     console.println("Give every key that the store has used, and copy damaged or missing objects from another store.");
 }
@@ -127,8 +121,7 @@ fn as_value(store: &str, check: &StoreCheck) -> Json {
         .flaws
         .iter()
         .map(|(object, flaw)| json!({"Name": object.to_string(), "Failure": flaw.to_string()}));
-    let range =
-        |it: &Lost| json!({"Timeline": it.timeline.to_string(), "From": it.from, "To": it.to});
+    let range = |range: &PointRange| json!({"Timeline": range.timeline.to_string(), "From": range.from, "To": range.to});
     json!({
         "Store": store,
         "Snapshots": check.snapshots,

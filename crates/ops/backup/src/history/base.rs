@@ -8,6 +8,7 @@ use wire::archive::Meta;
 use super::download::download;
 use super::{Base, ReadError};
 use crate::stores::Store;
+use crate::{Checksum, Name, NoteState};
 use snapshots::SnapshotError;
 use snapshots::seal::{DecryptionError, Identities, SnapshotReader};
 
@@ -46,10 +47,24 @@ pub(super) async fn load(
         return Err(ReadError::Local(error).into());
     }
     let (view, meta, digest) = loaded??;
-    if meta.index != base.summary.index || digest.to_string() != base.summary.digest {
+    if meta.index != base.summary.index {
+        return Err(BaseError::Another);
+    }
+    if digest.to_string() != base.summary.digest && !has_noted_hash(store, base.name).await? {
         return Err(BaseError::Another);
     }
     Ok((view, meta))
+}
+
+/// Returns whether a snapshot has the hash in its note. It is then the file that was uploaded, whatever the note's digest says.
+async fn has_noted_hash(store: &Store, name: Name) -> Result<bool, ReadError> {
+    let hashes = match NoteState::read(store, name).await {
+        NoteState::Present(note) => note.hashes(),
+        NoteState::Unreadable(error) => return Err(error.into()),
+        NoteState::Missing | NoteState::Invalid(_) => return Ok(false),
+    };
+    let found = Checksum::of(&name.to_string(), store.get(name).await?).await?;
+    Ok(hashes.contains(&found.sha256))
 }
 
 /// A reader that reports the size of each read.

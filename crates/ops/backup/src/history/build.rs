@@ -11,6 +11,7 @@ use uuid::Uuid;
 use wire::archive::{Compression, Meta, Writer};
 
 use super::base::{self, BaseError};
+use super::expiry::may_lack_changes;
 use super::walk::Walk;
 use super::{
     At, Base, BuildError, ChangeName, Obstacle, ReadError, ShownPoint, ShownTimeline,
@@ -87,6 +88,10 @@ impl Built {
         let (heads, others): (Vec<_>, Vec<_>) =
             timelines.ends().partition(|it| timelines.heads.contains(&it.timeline));
         self.ends.splice(..0, others);
+        // Rotation may have removed the timelines that those follow, and a store may return to a copy that ends in one of them.
+        let followed = timelines.all.iter().flat_map(|timeline| &timeline.follows);
+        self.ends
+            .splice(..0, followed.filter(|end| timelines.get(end.timeline).is_none()).copied());
         self.ends.extend(heads);
         self.highest_index = self.highest_index.max(timelines.highest_index);
     }
@@ -160,6 +165,11 @@ pub async fn build(
     }
     if matches!(outcome, Err(BuildError::Unrestorable(_))) {
         builder.check_absence().await?;
+    }
+    if let (Ok(built), At::Latest) = (&outcome, at)
+        && may_lack_changes(source.store, timeline.end(), source.identities).await?
+    {
+        return Err(builder.refuse(Obstacle::Expired, Some(built.point), None));
     }
     outcome
 }

@@ -8,9 +8,9 @@ use model::history::{Gap, Origin, RecordId, TimelineEnd};
 use uuid::Uuid;
 
 use super::heads::Graph;
-use super::{Changes, Latest, ReadError, heads};
+use super::{Changes, Latest, PointRange, ReadError, heads};
 use crate::ownership::Settled;
-use crate::stores::{Store, StoreError, StoredChanges};
+use crate::stores::{Marker, Store, StoreError, StoredChanges};
 use crate::{
     Branch, Conflict, Depth, Listed, Name, Note, NoteState, StoreMetadata, Summary, earlier,
 };
@@ -60,8 +60,8 @@ pub struct StoredTimeline {
     pub follows: Vec<TimelineEnd>,
     /// Whether its notes record such ends.
     pub names_ends: bool,
-    /// If a recovery has started it, the end of the log that has survived.
-    pub recovered_from: Option<TimelineEnd>,
+    /// Those of `follows` at which a recovered log ends.
+    pub recovered_ends: Vec<TimelineEnd>,
     /// If a recovered log has other records under its indexes, the index above that log. Only that edge covers it.
     pub forked_end: Index,
     /// The indexes at which its objects lack a version, since that was purged before their upload.
@@ -166,12 +166,33 @@ impl StoredTimeline {
         self.host = note.host.clone().or(self.host.take());
         self.names_ends |= note.follows.is_some();
         let follows = note.follows.as_deref().unwrap_or_default();
-        self.recovered_from = follows.last().copied().filter(|_| origin == Origin::Diverged);
+        extend_distinct(&mut self.recovered_ends, &note.recovered_ends());
         extend_distinct(&mut self.follows, follows);
         extend_distinct(&mut self.purged, &note.purged);
         if self.exclude_prefixes.is_empty() {
             self.exclude_prefixes.clone_from(&note.exclude_prefixes);
         }
+    }
+
+    /// Adds the purged ranges of markers to those of the notes, and drops those that rotation has removed.
+    fn learn_purges(&mut self, markers: &[Marker]) {
+        let timeline = self.id;
+        let mut ranges: Vec<PointRange> = self.purged_points().collect();
+        for marker in markers {
+            if let Marker::Purged(range) = *marker
+                && range.timeline == timeline
+            {
+                ranges.push(range);
+            }
+        }
+        ranges.retain(|range| range.to >= self.first_index());
+        let merged = PointRange::merge(ranges).into_iter();
+        self.purged = merged.map(|range| Gap { from: range.from, to: range.to }).collect();
+    }
+
+    /// Returns the points that a purge has taken.
+    pub fn purged_points(&self) -> impl Iterator<Item = PointRange> {
+        self.purged.iter().map(|gap| PointRange { timeline: self.id, from: gap.from, to: gap.to })
     }
 
     /// Returns an index with its time, and whether that is exact. Otherwise it is the time of the upload.
@@ -300,6 +321,7 @@ impl Timelines {
         found.highest_index = found.highest_index.max(record.highest_index);
         for timeline in &mut found.all {
             timeline.is_partial = changes.partial.contains(&timeline.id);
+            timeline.learn_purges(&metadata.markers);
             let entry = record.branches.iter().find(|it| it.timeline == Some(timeline.id));
             timeline.branch = timeline.branch.or(entry.map(|it| it.generation));
         }
@@ -386,6 +408,11 @@ impl Timelines {
     /// Returns the edges that cover all timelines, those to the heads last.
     pub fn ends(&self) -> impl DoubleEndedIterator<Item = TimelineEnd> {
         self.all.iter().map(StoredTimeline::edge)
+    }
+
+    /// Returns whether no other timeline covers this one.
+    pub fn is_head(&self, id: Uuid) -> bool {
+        self.heads.contains(&id)
     }
 
     /// Returns the timeline with this id.

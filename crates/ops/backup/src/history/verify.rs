@@ -1,7 +1,7 @@
 //! Opens every object of a store with the key, and tells which points are lost.
 //!
 //! An object is decrypted and inflated, and its own checksums are compared. Its records are not decoded: the uploader has done
-//! that with the same bytes.
+//! that with the same bytes. What the listing lacks is found by the store's [own records](super::missing).
 
 use std::collections::BTreeMap;
 use std::io::{BufReader, Read};
@@ -10,12 +10,14 @@ use futures::{StreamExt as _, stream};
 use model::Index;
 use snapshots::seal::{DecryptionError, Identities, SnapshotReader};
 use tempfile::SpooledTempFile;
-use uuid::Uuid;
 use wire::archive::ArchiveError;
 
 use super::download::{download, is_local};
 use super::walk::batch_length;
-use super::{ChangeName, ChangeReader, ObjectError, ReadError, StoredTimeline, Timelines};
+use super::{
+    ChangeName, ChangeReader, MissingFinder, ObjectError, PointRange, ReadError, StoredTimeline,
+    Timelines,
+};
 use crate::stores::{Kept, Store, StoreError, StoredChanges};
 use crate::{Listed, NoteState};
 
@@ -34,17 +36,9 @@ pub enum Flaw {
     /// The store doesn't give it, as with an object in an archive class. It may be sound.
     #[error("it was not verified: {0}")]
     Unread(String),
-}
-
-/// A range of indexes, with both ends, that a store should restore and doesn't.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Lost {
-    /// Its timeline.
-    pub timeline: Uuid,
-    /// Its first index.
-    pub from: Index,
-    /// Its last index.
-    pub to: Index,
+    /// Only its note is left.
+    #[error("it is missing, and rotation has not removed it")]
+    Missing,
 }
 
 /// The result of [`verify_all`].
@@ -59,10 +53,10 @@ pub struct StoreCheck {
     /// The objects that have not passed.
     pub flaws: Vec<(Kept, Flaw)>,
     /// The points of continuous backups that can't be restored.
-    pub lost: Vec<Lost>,
+    pub lost: Vec<PointRange>,
     /// The points that a purge has taken on purpose.
-    pub purged: Vec<Lost>,
-    /// Why the latest point is unknown, if the owner record or the newest note can't be read.
+    pub purged: Vec<PointRange>,
+    /// Why the latest point, or what the store should have, is unknown.
     pub unreadable: Option<String>,
     /// The warning for a store that looks like a copy without its changes.
     pub missing_changes: Option<String>,
@@ -123,17 +117,39 @@ pub async fn verify_all(
             rest = later;
         }
         if is_whole {
-            let recent = Timelines::read_recent(store).await?;
-            return Ok(StoreCheck {
-                bytes,
-                unreadable: recent.unread.as_ref().map(ToString::to_string),
-                missing_changes: crate::rebuild::missing_changes(&recent),
-                ..conclude(&listed, &objects, &checked)
-            });
+            let check = StoreCheck { bytes, ..conclude(&listed, &objects, &checked) };
+            return Ok(Box::pin(add_what_is_not_listed(store, check)).await?);
         }
     }
     let why = "its objects keep vanishing while they are read; try again";
     Err(StoreError::failed(format_args!("cannot verify {}", store.describe()), why).into())
+}
+
+/// Completes a check by the store's records: its markers, and the objects that it should have.
+async fn add_what_is_not_listed(
+    store: &Store,
+    mut check: StoreCheck,
+) -> Result<StoreCheck, StoreError> {
+    let timelines = Timelines::read(store).await?;
+    check.purged = timelines.all.iter().flat_map(StoredTimeline::purged_points).collect();
+    check.unreadable = timelines.unread.as_ref().map(ToString::to_string);
+    check.missing_changes = crate::rebuild::missing_changes(&timelines);
+    match MissingFinder::default().find(store).await {
+        Ok(missing) => {
+            // An object that is damaged stays a flaw, whatever has become of its points.
+            if check.flaws.is_empty() {
+                check.lost = PointRange::subtract(check.lost, &missing.excused);
+            }
+            check.lost = PointRange::merge([check.lost, missing.points].concat());
+            let snapshots = missing.snapshots.into_iter();
+            check.flaws.extend(snapshots.map(|name| (Kept::Snapshot(name), Flaw::Missing)));
+        }
+        Err(error @ StoreError::Failed { .. }) => {
+            check.unreadable.get_or_insert_with(|| error.to_string());
+        }
+        Err(error) => return Err(error),
+    }
+    Ok(check)
 }
 
 /// Opens a download; `None` if the object is gone.
@@ -202,51 +218,29 @@ fn conclude(listed: &[Listed], objects: &[StoredChanges], checked: &Checked) -> 
     let all = snapshots.chain(objects.iter().map(|it| Kept::Changes(it.name)));
     let flaws = all.filter_map(|it| Some((it, checked.get(&it)?.clone().err()?))).collect();
     let is_usable = |object| !matches!(checked.get(&object), Some(Err(Flaw::Unusable(_))));
-    let (mut lost, mut purged) = (Vec::new(), Vec::new());
-    for it in Timelines::new(listed, objects).all {
-        purged.extend(it.purged.iter().map(|gap| Lost {
-            timeline: it.id,
-            from: gap.from,
-            to: gap.to,
-        }));
-        lost.extend(unreached(it, is_usable));
-    }
+    let timelines = Timelines::new(listed, objects).all.into_iter();
+    let lost = timelines.flat_map(|timeline| unreached(timeline, is_usable)).collect();
     let (snapshots, changes) = (listed.len(), objects.len());
-    StoreCheck { snapshots, changes, flaws, lost, purged, ..StoreCheck::default() }
+    StoreCheck { snapshots, changes, flaws, lost, ..StoreCheck::default() }
 }
 
 /// Returns what a timeline's objects promise, and its usable ones don't reach.
-fn unreached(mut timeline: StoredTimeline, is_usable: impl Fn(Kept) -> bool) -> Vec<Lost> {
+fn unreached(mut timeline: StoredTimeline, is_usable: impl Fn(Kept) -> bool) -> Vec<PointRange> {
     // A base that its uploader couldn't read back was opened now.
     timeline.bases.append(&mut timeline.failed_bases);
     timeline.bases.sort_by_key(|base| (base.summary.index, base.name));
-    let mut promised =
-        Vec::from_iter(timeline.restorable().iter().map(|it| (it.first.index, it.last)));
-    // Retention removes the oldest changes and their bases, but none from the middle.
-    let after = timeline.objects.first().map_or(Index::MAX, |it| it.name.after);
-    let base = timeline.bases.iter().find(|it| it.summary.index >= after).or(timeline.bases.last());
-    let last = timeline.objects.iter().map(|it| it.name.last).max();
-    promised.extend(base.map(|it| it.record.index).zip(last));
-    promised.sort_unstable();
+    let mut promised = timeline.reached();
 
-    timeline.bases.retain(|it| is_usable(Kept::Snapshot(it.name)));
-    timeline.objects.retain(|it| is_usable(Kept::Changes(it.name)));
-    let (reached, mut lost, mut next) = (timeline.restorable(), Vec::<Lost>::new(), 0);
-    let mut lose = |from: Index, to: Index| match lost.last_mut() {
-        _ if from > to => {}
-        Some(last) if last.to.saturating_add(1) == from => last.to = to,
-        _ => lost.push(Lost { timeline: timeline.id, from, to }),
-    };
-    for (first, last) in promised {
-        next = next.max(first);
-        for range in reached.iter().filter(|it| it.first.index <= last && it.last >= first) {
-            if let Some(before) = range.first.index.checked_sub(1) {
-                lose(next, before);
-            }
-            next = next.max(range.last.saturating_add(1));
-        }
-        lose(next, last);
-        next = next.max(last.saturating_add(1));
+    // Rotation removes the oldest changes and their bases, but none from the middle.
+    let first_after = timeline.objects.first().map_or(Index::MAX, |object| object.name.after);
+    let first_base = timeline.bases.iter().find(|base| base.summary.index >= first_after);
+    if let Some(base) = first_base.or(timeline.bases.last())
+        && let Some(last) = timeline.objects.iter().map(|object| object.name.last).max()
+    {
+        promised.push(PointRange { timeline: timeline.id, from: base.record.index, to: last });
     }
-    lost
+
+    timeline.bases.retain(|base| is_usable(Kept::Snapshot(base.name)));
+    timeline.objects.retain(|object| is_usable(Kept::Changes(object.name)));
+    PointRange::subtract(promised, &timeline.reached())
 }

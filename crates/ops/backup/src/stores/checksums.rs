@@ -12,7 +12,7 @@ use storage::{KeyKind, Query};
 use super::Store;
 use crate::history::ChangeName;
 use crate::stores::{Content, StoreError};
-use crate::{Checksum, Checksummer, Name};
+use crate::{Checksum, Checksummer, Integrity, Name};
 
 const FOLDER: &str = "checksums/";
 const LIST: &str = "checksums/changes-";
@@ -166,20 +166,52 @@ impl Store {
     pub async fn repair(
         &self,
         object: Kept,
-        mut copy: Content,
+        copy: Content,
         hashes: &[String],
     ) -> Result<Option<Checksum>, StoreError> {
+        let is_sound = |found: &Checksum| hashes.contains(&found.sha256);
+        self.store_copy(object, KeyKind::Reused, copy, &is_sound).await
+    }
+
+    /// Stores the copy of an object that is missing, unless it contradicts the checksums that were recorded of it. Returns its
+    /// checksum if it did.
+    ///
+    /// It replaces nothing, so a copy of which no checksum was recorded is better than none.
+    ///
+    /// # Errors
+    /// If the copy can't be read or stored.
+    pub async fn refill(
+        &self,
+        object: Kept,
+        copy: Content,
+        recorded: &[Checksum],
+    ) -> Result<Option<Checksum>, StoreError> {
+        let kind = match object {
+            Kept::Snapshot(_) => KeyKind::New,
+            Kept::Changes(_) => KeyKind::Repeatable,
+        };
+        let is_sound = |found: &Checksum| found.compare(recorded) != Integrity::Damaged;
+        self.store_copy(object, kind, copy, &is_sound).await
+    }
+
+    /// Uploads a copy, and publishes it only if its checksum passes.
+    async fn store_copy(
+        &self,
+        object: Kept,
+        kind: KeyKind,
+        mut copy: Content,
+        is_sound: &(dyn Fn(&Checksum) -> bool + Sync),
+    ) -> Result<Option<Checksum>, StoreError> {
         self.prepare_write().await?;
-        let mut upload = self.storage.begin(object.to_string(), KeyKind::Reused).await?;
+        let mut upload = self.storage.begin(object.to_string(), kind).await?;
         let fill = async {
             let mut sum = Checksummer::default();
-            while let Some(piece) =
-                copy.try_next().await.map_err(|it| StoreError::of_content(object, it))?
-            {
+            let unreadable = |error| StoreError::of_content(object, error);
+            while let Some(piece) = copy.try_next().await.map_err(unreadable)? {
                 sum.update(&piece);
                 upload.write(piece).await?;
             }
-            Ok(Some(sum.finish()).filter(|it| hashes.contains(&it.sha256)))
+            Ok(Some(sum.finish()).filter(is_sound))
         };
         let filled = fill.await;
         match &filled {

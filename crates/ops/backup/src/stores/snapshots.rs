@@ -9,7 +9,7 @@ use std::time::SystemTime;
 use bytes::Bytes;
 use storage::{Content, Entry, KeyKind, Query, StoreError, Upload};
 
-use super::Store;
+use super::{Marker, Store};
 use crate::name::NOTE_SUFFIX;
 use crate::{Name, RecordName};
 
@@ -36,14 +36,23 @@ pub struct Inventory {
     pub snapshots: Vec<StoredSnapshot>,
     /// The newest owner record.
     pub record: Option<RecordName>,
+    /// The other owner records, oldest first.
+    pub earlier_records: Vec<RecordName>,
+    /// The snapshots of which only the note is left, oldest first.
+    pub orphaned_notes: Vec<Name>,
+    /// The markers.
+    pub markers: Vec<Marker>,
 }
 
 fn is_note(key: &str) -> bool {
     Name::from_note_name(key).is_some()
 }
 
-fn is_top_level_key(key: &str) -> bool {
-    key.parse::<Name>().is_ok() || is_note(key) || RecordName::parse(key).is_some()
+pub(super) fn is_top_level_key(key: &str) -> bool {
+    key.parse::<Name>().is_ok()
+        || is_note(key)
+        || RecordName::parse(key).is_some()
+        || Marker::parse(key).is_some()
 }
 
 fn is_denied(error: &StoreError) -> bool {
@@ -72,10 +81,17 @@ impl Store {
             }
         }
         snapshots.sort_by_key(|snapshot| snapshot.name);
-        let record = entries.iter().filter_map(|entry| RecordName::parse(&entry.key)).max();
+        let is_stored =
+            |name: &Name| snapshots.binary_search_by_key(name, |snapshot| snapshot.name).is_ok();
+        let orphaned_notes = noted.into_iter().filter(|name| !is_stored(name)).collect();
+        let mut earlier_records: Vec<RecordName> =
+            entries.iter().filter_map(|entry| RecordName::parse(&entry.key)).collect();
+        earlier_records.sort_unstable();
+        let record = earlier_records.pop();
+        let markers = entries.iter().filter_map(|entry| Marker::parse(&entry.key)).collect();
 
         self.notes.lock().update(entries.into_iter().filter(|entry| is_note(&entry.key)));
-        Ok(Inventory { snapshots, record })
+        Ok(Inventory { snapshots, record, earlier_records, orphaned_notes, markers })
     }
 
     /// Lists all snapshots, oldest first.

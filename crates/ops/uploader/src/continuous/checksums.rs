@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Backup;
-use crate::take::{STORE_TIMEOUT, within};
+use crate::take::{LONG_STORE_TIMEOUT, STORE_TIMEOUT, within};
 use backup::Checksum;
 use backup::history::ChangeName;
 use backup::stores::{ChecksumList, Store, StoreError};
@@ -58,6 +58,22 @@ pub(super) fn outermost(names: impl Iterator<Item = ChangeName>) -> BTreeSet<Cha
             && (it.after, it.last) != (outer.after, outer.last)
     });
     names.into_iter().collect()
+}
+
+/// Returns the checksums of some objects of a destination, with those that wait for their list.
+pub(super) async fn of_objects(
+    backup: &Backup<'_>,
+    position: usize,
+    wanted: &BTreeSet<ChangeName>,
+) -> Result<Recorded, StoreError> {
+    let store = &backup.settings.destinations[position].store;
+    let waiting = backup.progress.get(|state| state.destinations[position].checksums.clone());
+    let (lists, _) = within(LONG_STORE_TIMEOUT, store.list_checksums()).await?;
+    let (mut recorded, _) = read(store, lists, wanted).await?;
+    for (name, checksum) in waiting.into_iter().filter(|(name, _)| wanted.contains(name)) {
+        recorded.entry(name).or_default().push(checksum);
+    }
+    Ok(recorded)
 }
 
 /// Reads the checksums of the wanted objects. Also returns the lists that have none of them.

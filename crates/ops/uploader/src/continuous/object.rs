@@ -5,9 +5,10 @@ use std::time::Duration;
 use model::history::Cursor;
 
 use super::Backup;
+use super::purges::Purges;
 use super::source::{After, Page, ReadError};
 use crate::metrics;
-use crate::take::within;
+use crate::take::{STORE_TIMEOUT, within};
 use backup::history::{ChangeName, ChangeUpload, Written};
 use backup::stores::StoreError;
 
@@ -48,7 +49,7 @@ pub(super) async fn copy(
     let place = &backup.settings.destinations[position];
     crate::retired::check(backup.settings)?;
     let recipients = place.recipients(backup.settings);
-    let begin = ChangeUpload::begin(&*place.store, contents.name, &recipients);
+    let begin = ChangeUpload::begin(&place.store, contents.name, &recipients);
     let mut upload = within(STEP_TIMEOUT, begin).await?;
     match fill(backup, position, &mut upload, &contents).await {
         Ok(bytes) => {
@@ -64,7 +65,7 @@ pub(super) async fn copy(
     }
 }
 
-/// Writes all records, and returns their size.
+/// Writes all records, and returns their size. The store then has the markers of their purged ranges.
 async fn fill(
     backup: &Backup<'_>,
     position: usize,
@@ -73,6 +74,7 @@ async fn fill(
 ) -> Result<usize, CopyError> {
     let (mut after, mut bytes) = (After::Index(contents.name.timeline, contents.name.after), 0);
     let mut pages = contents.pages.iter();
+    let mut purges = Purges::default();
     while after != After::Cursor(contents.end) {
         let read;
         let page = if let Some(page) = pages.next() {
@@ -84,13 +86,7 @@ async fn fill(
         if !page.purged.is_empty() && contents.is_replacement {
             return Err(CopyError::Purged);
         }
-        for change in &page.purged {
-            // The note of the next base tells readers which points are missing.
-            backup.progress.update(|state| {
-                let destination = &mut state.destinations[position];
-                destination.wants_base |= destination.purges.add(contents.name.timeline, change);
-            });
-        }
+        page.purged.iter().for_each(|change| purges.add(change));
         if page.end.record.index == contents.name.last && page.end.record != contents.end.record {
             return Err(ReadError::Diverged.into());
         }
@@ -98,10 +94,17 @@ async fn fill(
         within(step_timeout(bytes), upload.write(&page.records)).await?;
         after = After::Cursor(page.end);
     }
+    let store = &backup.settings.destinations[position].store;
+    Box::pin(purges.record(backup.source, store, contents.end)).await?;
     Ok(bytes)
 }
 
 /// Returns the timeout of a step after this many bytes, all of which a store may still have to send.
 pub(super) fn step_timeout(bytes: usize) -> Duration {
     STEP_TIMEOUT + Duration::from_secs((bytes / BYTES_PER_SECOND) as u64)
+}
+
+/// Returns the timeout for reading or copying a whole object of this size.
+pub(super) fn transfer_timeout(size: u64) -> Duration {
+    STORE_TIMEOUT + step_timeout(usize::try_from(size).unwrap_or(usize::MAX))
 }

@@ -137,6 +137,7 @@ async fn a_session_from_before_an_outage_does_not_wait_for_another_minute() {
     sleep(MINUTE).await;
     // A snapshot agent uploads all that it has when it gets the lock, but a server's uploader needs none.
     let host = crate::Host {
+        datacenter: "dc1".to_owned(),
         node: "a".to_owned(),
         generation: (1, 1),
         timelines: vec![fixture.end().timeline],

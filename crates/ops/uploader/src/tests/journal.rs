@@ -8,6 +8,7 @@ use model::history::{
 };
 use model::{Index, KvEntry, KvParts};
 use serde_json::{Value, json};
+use tokio::time::Instant;
 use uuid::Uuid;
 
 use snapshots::fixtures::archive_following;
@@ -26,10 +27,13 @@ pub(super) struct Journal {
     keys: BTreeMap<String, KvEntry>,
     /// The number of records and timelines that were ever made, which makes their times and ids unique.
     made: u64,
+    began: Instant,
     /// The records up to this index have expired.
     pub(super) expired: Index,
     /// The ends of the earlier timelines, once the upgrade is finished.
     pub(super) follows: Option<Vec<TimelineEnd>>,
+    /// Whether the id of a recovery's timeline shows that, which it doesn't in release 0.7.0.
+    pub(super) marks_recoveries: bool,
     archives: BTreeMap<String, Value>,
 }
 
@@ -42,8 +46,10 @@ impl Journal {
             records: Vec::new(),
             keys: BTreeMap::new(),
             made: 0,
+            began: Instant::now(),
             expired: 0,
             follows: None,
+            marks_recoveries: true,
             archives: BTreeMap::new(),
         };
         journal.start_timeline(origin);
@@ -67,12 +73,14 @@ impl Journal {
     fn append(&mut self, changes: Vec<RowChange>) -> Index {
         self.made += 1;
         let index = self.next_index();
+        let elapsed_ms = u64::try_from(self.began.elapsed().as_millis()).unwrap();
+        let time_ms = super::BEGIN / 1_000_000 + elapsed_ms + self.made;
         self.records.push(Record {
             index,
             timeline: self.timeline.id,
             previous: self.end().record,
             at_ms: 0,
-            stamp: Stamp { time_ms: 1_000_000 + self.made, ..Stamp::default() },
+            stamp: Stamp { time_ms, ..Stamp::default() },
             operation: "test".into(),
             offset: 0,
             total: u32::try_from(changes.len()).unwrap(),
@@ -92,8 +100,11 @@ impl Journal {
             follows.push(TimelineEnd { timeline: self.timeline.id, index });
             follows.drain(..follows.len().saturating_sub(TimelineEnd::KEPT));
         }
-        let (id, first_index) =
-            (Uuid::from_u128(self.timeline.id.as_u128() + 1), self.next_index());
+        let mut id = Uuid::from_u128(self.timeline.id.as_u128() + 1);
+        if origin == Origin::Diverged && index > 0 && self.marks_recoveries {
+            id = TimelineEnd { timeline: self.timeline.id, index }.recovery_id(id);
+        }
+        let first_index = self.next_index();
         self.timeline = Arc::new(Timeline { id, origin, first_index, exclude_prefixes: vec![] });
         self.origin = origin;
         let after = Slot::Present(Image::Timeline(Arc::clone(&self.timeline)));
@@ -132,11 +143,15 @@ impl Journal {
         self.records.last_mut().unwrap().changes[0].before = Slot::Purged;
     }
 
-    /// Replaces a key's last two records by what a purge leaves of them.
-    pub(super) fn purge_previous_version(&mut self) {
-        self.purge_last_record();
-        let previous = self.records.len() - 2;
-        self.records[previous].changes[0].after = Slot::Purged;
+    /// Removes a version from the records that write and replace it, as a purge does.
+    pub(super) fn purge_version(&mut self, written: Index, replaced: Index) {
+        for record in &mut self.records {
+            if record.index == written {
+                record.changes[0].after = Slot::Purged;
+            } else if record.index == replaced {
+                record.changes[0].before = Slot::Purged;
+            }
+        }
     }
 
     pub(super) fn archive(&self) -> Vec<u8> {
@@ -173,7 +188,7 @@ impl Journal {
             "Timeline": journal.map(|it| it.timeline.id.to_string()).unwrap_or_default(),
             "Origin": journal.map_or("", |it| it.origin.name()),
             "TimelineIndex": journal.map_or(0, |it| it.timeline.first_index),
-            "ExcludePrefixes": [], "FirstIndex": 0, "FirstTime": "", "Bytes": 0, "Gaps": [],
+            "ExcludePrefixes": [], "FirstIndex": journal.map_or(0, |it| it.expired), "FirstTime": "", "Bytes": 0, "Gaps": [],
             "LastIndex": end.index, "LastTime": time(end.time_ms),
             "Archives": Vec::from_iter(journal.iter().flat_map(|it| it.archives.values())),
         });
@@ -194,11 +209,12 @@ impl Journal {
             (410, end, false, body.to_string().into_bytes())
         };
         let is_anchor = |it: &Record| (it.timeline, it.id()) == (from.timeline, from.record);
-        if from.record.time_ms > 0 && !self.records.iter().any(is_anchor) {
-            return refuse("diverged");
-        }
+        let is_current = from.timeline == self.timeline.id;
         if from.record.index < self.expired {
-            return refuse("expired");
+            return refuse(if is_current { "expired" } else { "timeline" });
+        }
+        if from.record.time_ms > 0 && !self.records.iter().any(is_anchor) {
+            return refuse(if is_current { "diverged" } else { "timeline" });
         }
         let records =
             self.records.iter().filter(|it| it.timeline == from.timeline && it.index <= upto);

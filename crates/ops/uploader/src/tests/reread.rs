@@ -105,8 +105,33 @@ async fn an_object_without_a_checksum_or_of_another_uploader_is_unverified() {
     let [shelf, other] = ["shelf", "other"].map(MemoryStore::new);
     let (fixture, settings) = backed_up(&[&shelf, &other]).await;
     let [snapshot, changes] = shelf.keys();
-    let note = Note { sha256: None, ..shelf.notes().remove(0) };
+    let note = Note { sha256: None, sha256_copy: None, ..shelf.notes().remove(0) };
     shelf.write_note(snapshot.parse().unwrap(), note.encode().into()).await.unwrap();
     shelf.bucket.insert(&changes, other.content(&changes).into());
     assert_eq!(on_day(28, &fixture, &settings).await, (String::new(), [2, 0]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wrong_checksum_in_a_note_condemns_only_a_damaged_snapshot() {
+    // The wrong digits, whether the note has the copy that release 0.7.0 doesn't write, and the number of stores.
+    for (digits, has_copy, stores) in [(64, true, 1), (2, false, 1), (64, false, 2)] {
+        for is_damaged in [false, true] {
+            let shelves = ["shelf", "other"].map(MemoryStore::new);
+            let (fixture, settings) = backed_up(&shelves.each_ref()[..stores]).await;
+            let shelf = &shelves[0];
+            let (name, sound) = (shelf.names()[0], shelf.notes().remove(0));
+            let mut sha256 = sound.sha256.clone().unwrap();
+            sha256.replace_range(..digits, &"x".repeat(digits));
+            let sha256_copy = sound.sha256_copy.clone().filter(|_| has_copy);
+            let wrong = Note { sha256: Some(sha256), sha256_copy, ..sound.clone() };
+            shelf.write_note(name, wrong.encode().into()).await.unwrap();
+            if is_damaged {
+                shelf.flip(name);
+            }
+            let (alarm, _) = on_day(28, &fixture, &settings).await;
+            let case = format!("{digits} {has_copy} {stores} {is_damaged}: {alarm}");
+            assert_eq!(alarm.contains("damaged stored bytes"), is_damaged, "{case}");
+            assert_eq!(shelf.note(name) == Some(sound), !is_damaged, "{case}");
+        }
+    }
 }

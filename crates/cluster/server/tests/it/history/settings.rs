@@ -1,7 +1,7 @@
 //! Enabling history, and the stamps that follow from it.
 
 use futures::future::{join, join_all};
-use model::history::{Origin, Revert, RevertCause};
+use model::history::{Origin, Revert, RevertCause, TimelineEnd};
 use model::{KeySummaries, Lane, RestorePart, TokenId, TokenSelf, Uuid};
 use rpc::{RestoreOptions, SaveOptions, Source};
 
@@ -201,4 +201,29 @@ async fn the_settings_of_the_backup_and_exports_have_authors_once_the_upgrade_is
     assert_eq!(keys, ["first", "second"]);
     assert_eq!(rehearse(changes[0].time_ms - 1).await, Some(RehearsalDue::KeysChanged));
     assert_eq!(rehearse(changes[2].time_ms).await, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_timeline_of_a_recovery_names_the_end_of_the_recovered_log() {
+    let mut env = start_three(Acl::default()).await;
+    env.write(1, set("k", "v")).await.unwrap();
+    let leader = env.leader().await;
+    let before = env.cluster(leader).save(SaveOptions::default()).await.unwrap().history.unwrap();
+    for id in 1..=3 {
+        env.kill(id).await;
+    }
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("peers.json");
+    std::fs::write(&path, format!(r#"["{}"]"#, crate::servers::address(leader))).unwrap();
+    let disk = Arc::new(env.disks[&leader].attach());
+    server::recover(&path, &crate::servers::log_config(leader), disk).await.unwrap();
+    env.run(leader).await;
+    env.voters(1).await;
+    env.write(leader, set("k", "w")).await.unwrap();
+
+    let after = env.cluster(leader).save(SaveOptions::default()).await.unwrap().history.unwrap();
+    let end = TimelineEnd { timeline: before.cursor.timeline, index: before.cursor.record.index };
+    assert_eq!(after.origin, Origin::Diverged);
+    assert!(end.is_recovered_by(after.cursor.timeline), "{end} {after:?}");
+    assert!(!TimelineEnd { index: end.index + 1, ..end }.is_recovered_by(after.cursor.timeline));
 }

@@ -57,3 +57,24 @@ async fn the_lost_points_are_those_that_no_build_reaches() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_wrong_checksum_in_a_note_does_not_condemn_its_snapshot() {
+    let history = History::new(1, 1, 3);
+    for (has_digest, has_hash) in [(true, false), (false, true), (false, false)] {
+        let backup = Backup::new();
+        let name = backup.base(&history, 0);
+        backup.object(&history, 1..3);
+        let content = backup.store().get(name).await.unwrap();
+        let hash = backup::Checksum::of("", content).await.unwrap().sha256;
+        backup.edit_note(name, |note| {
+            note.sha256 = Some(if has_hash { hash } else { "0".repeat(64) });
+            if !has_digest {
+                note.summary.as_mut().unwrap().digest = "0".repeat(32);
+            }
+        });
+        // With neither, it may be the snapshot of another cluster.
+        assert_eq!(backup.build(&history, At::Latest).await.is_ok(), has_digest || has_hash);
+        assert!(verify_all(&backup.store(), None, drop).await.unwrap().is_sound());
+    }
+}
