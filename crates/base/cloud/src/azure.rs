@@ -19,7 +19,7 @@ use crate::{EnvLookup, Error, Expiring, Secret, library};
 
 pub use credential::{Credential, Proof};
 
-const SERVICE: &str = "the Azure managed identity service";
+const SERVICE: &str = crate::error::AZURE_METADATA;
 
 /// The managed identity of this machine, and the endpoint that issues its tokens.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,6 +41,11 @@ impl ManagedIdentity {
             secret: environment("IDENTITY_HEADER").map(Secret::new),
             client_id,
         }
+    }
+
+    /// Returns the id that selects one of the machine's identities.
+    pub fn client_id(&self) -> Option<&str> {
+        self.client_id.as_deref()
     }
 
     /// Requests a token for `resource`, such as `https://storage.azure.com`.

@@ -1,11 +1,24 @@
 //! Errors of cloud services and credentials.
 
+/// The names of the services that only the machines of their cloud have.
+pub(crate) const EC2_METADATA: &str = "the EC2 metadata service";
+pub(crate) const GCE_METADATA: &str = "the GCE metadata service";
+pub(crate) const AZURE_METADATA: &str = "the Azure managed identity service";
+
 /// Why a request to a cloud service failed, or no credentials are available.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// No response arrived in time.
+    /// No connection was made.
     #[error("request to {service} failed: {reason}")]
     Unreachable {
+        /// The service.
+        service: &'static str,
+        /// The cause.
+        reason: String,
+    },
+    /// The connection broke, or no complete response arrived in time.
+    #[error("request to {service} failed: {reason}")]
+    Interrupted {
         /// The service.
         service: &'static str,
         /// The cause.
@@ -52,6 +65,19 @@ pub enum Error {
     },
 }
 
+/// What an error says to a caller that could go on asking for a minute.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Outlook {
+    /// The service exists, and is overloaded, silent or out of order.
+    Passing,
+    /// No connection was made. The service is down, or its address is wrong.
+    Unreachable,
+    /// No connection was made to a metadata service. Unless it has answered before, this is no machine of that cloud.
+    Absent,
+    /// Another attempt would end the same way.
+    Lasting,
+}
+
 impl Error {
     /// Adds the step that failed.
     #[must_use]
@@ -65,6 +91,7 @@ impl Error {
             Self::Status { code, .. } => code,
             Self::Context { cause: reason, .. } => reason.code(),
             Self::Unreachable { .. }
+            | Self::Interrupted { .. }
             | Self::Malformed { .. }
             | Self::TooLarge { .. }
             | Self::Credentials(_) => "",
@@ -77,24 +104,45 @@ impl Error {
             Self::Status { status, .. } => Some(*status),
             Self::Context { cause: reason, .. } => reason.status(),
             Self::Unreachable { .. }
+            | Self::Interrupted { .. }
             | Self::Malformed { .. }
             | Self::TooLarge { .. }
             | Self::Credentials(_) => None,
         }
     }
 
-    /// Returns whether a retry may succeed.
+    /// Returns whether a few retries may succeed.
     ///
     /// The statuses and codes are those that AWS tools retry (botocore, `data/_retry.json`, `retries/standard.py` and
-    /// `retries/special.py`), and Google's codes for rate limits (Compute Engine, "Handling API errors").
+    /// `retries/special.py`), Google's codes for rate limits (Compute Engine, "Handling API errors"), and those of OAuth for a
+    /// service that is out of order (RFC 6749, section 4.1.2.1).
     pub fn is_transient(&self) -> bool {
         match self {
-            Self::Unreachable { .. } => true,
+            Self::Unreachable { .. } | Self::Interrupted { .. } => true,
             Self::Status { status, code, .. } => {
-                matches!(status, 429 | 500 | 502 | 503 | 504 | 509) || is_transient_code(code)
+                matches!(status, 408 | 429 | 500 | 502 | 503 | 504 | 509) || is_transient_code(code)
             }
             Self::Context { cause: reason, .. } => reason.is_transient(),
             Self::Malformed { .. } | Self::TooLarge { .. } | Self::Credentials(_) => false,
+        }
+    }
+
+    /// Returns whether it is worth asking again after those few retries.
+    pub fn outlook(&self) -> Outlook {
+        match self {
+            Self::Context { cause, .. } => cause.outlook(),
+            Self::Unreachable { service: EC2_METADATA | GCE_METADATA | AZURE_METADATA, .. } => {
+                Outlook::Absent
+            }
+            Self::Unreachable { .. } => Outlook::Unreachable,
+            Self::Interrupted { .. } => Outlook::Passing,
+            // STS learns a new key within the few retries, so by now the token is wrong.
+            Self::Status { code, .. } if code == "InvalidIdentityToken" => Outlook::Lasting,
+            Self::Status { .. } if self.is_transient() => Outlook::Passing,
+            Self::Status { .. }
+            | Self::Malformed { .. }
+            | Self::TooLarge { .. }
+            | Self::Credentials(_) => Outlook::Lasting,
         }
     }
 }
@@ -121,5 +169,9 @@ fn is_transient_code(code: &str) -> bool {
             // Google
             | "rateLimitExceeded"
             | "userRateLimitExceeded"
+            // OAuth. Google's token service also has `internal_failure` (google-auth-library-python, `oauth2/_client.py`).
+            | "temporarily_unavailable"
+            | "server_error"
+            | "internal_failure"
     )
 }

@@ -18,7 +18,7 @@ use serde::Deserialize;
 use crate::http::{HttpClient, RESPONSE_SIZE_MAX, no_error_details, send_with_retries};
 use crate::{EnvLookup, Error, Expiring, Secret, Variables, library, read_file};
 
-const METADATA_SERVICE: &str = "the GCE metadata service";
+const METADATA_SERVICE: &str = crate::error::GCE_METADATA;
 const METADATA_ROOT: &str = "/computeMetadata/v1/";
 
 /// Google's token endpoint for users and service accounts.
@@ -89,7 +89,11 @@ impl Environment {
             )
             .await
             {
-                Err(cause @ Error::Unreachable { .. }) => last = cause,
+                // An address that has accepted the connection says more than one that hasn't.
+                Err(Error::Unreachable { .. }) if matches!(last, Error::Interrupted { .. }) => {}
+                Err(cause @ (Error::Unreachable { .. } | Error::Interrupted { .. })) => {
+                    last = cause
+                }
                 answer => return answer,
             }
         }

@@ -139,14 +139,16 @@ pub async fn send(
     .await
     {
         Ok(answer) => answer,
-        Err(_) => Err(Error::Unreachable {
+        Err(_) => Err(Error::Interrupted {
             service,
             reason: format!("no response within {} seconds", REQUEST_TIMEOUT.as_secs()),
         }),
     }
 }
 
-/// Like [`send`], and retries transient errors until `retry_period` after the first attempt.
+/// Like [`send`], and retries transient errors a few times, within `retry_period` after the first attempt.
+///
+/// A caller that must outlast an outage asks again by [`Error::outlook`], with a new signature.
 ///
 /// # Errors
 /// The error of the last attempt.
@@ -185,14 +187,19 @@ async fn read_response(
     size_max: usize,
     parse_error: fn(&[u8]) -> ErrorDetails,
 ) -> Result<Vec<u8>, Error> {
-    let unreachable =
-        |cause: reqwest::Error| Error::Unreachable { service, reason: root_cause(&cause) };
-    let mut response = request.send().await.map_err(unreachable)?;
+    let unanswered = |cause: reqwest::Error| {
+        let reason = root_cause(&cause);
+        if cause.is_connect() || cause.is_builder() {
+            return Error::Unreachable { service, reason };
+        }
+        Error::Interrupted { service, reason }
+    };
+    let mut response = request.send().await.map_err(unanswered)?;
     let status = response.status();
     // The details are in the first bytes of an error response.
     let size_max = if status.is_success() { size_max } else { RESPONSE_SIZE_MAX };
     let mut body = Vec::new();
-    while let Some(part) = response.chunk().await.map_err(unreachable)? {
+    while let Some(part) = response.chunk().await.map_err(unanswered)? {
         if body.len() + part.len() > size_max {
             return Err(Error::TooLarge { service, max: size_max });
         }
@@ -406,6 +413,41 @@ mod tests {
         let child = child.output().await.unwrap();
         assert!(child.status.success(), "{child:?}");
         assert_eq!((service.requests().len(), proxy.requests().len()), (2, 0));
+    }
+
+    #[tokio::test]
+    async fn the_outlook_tells_an_outage_from_a_refusal() {
+        use crate::Outlook::{Absent, Lasting, Passing, Unreachable};
+        let http = HttpClient::default();
+        let outlook = async |service, url: &str| {
+            let request = http.request(service, Method::GET, url).unwrap();
+            let sent = send(service, request, RESPONSE_SIZE_MAX, crate::xml::error_details).await;
+            sent.unwrap_err().context("cannot get a token").outlook()
+        };
+        for (status, code, expected) in [
+            (400, "Throttling", Passing),
+            (400, "IDPCommunicationError", Passing),
+            (400, "temporarily_unavailable", Passing),
+            (429, "", Passing),
+            (503, "", Passing),
+            (400, "InvalidIdentityToken", Lasting),
+            (400, "invalid_grant", Lasting),
+            (403, "AccessDenied", Lasting),
+        ] {
+            let body = format!("<E><Code>{code}</Code></E>");
+            let service = MockServer::start(move |_| Response::status(status, body.clone()));
+            assert_eq!(outlook("STS", &service.url()).await, expected, "{status} {code}");
+        }
+        let broken = MockServer::start(|_| Response::status(200, "half of it").cut_off(6));
+        let url = broken.url();
+        assert_eq!(outlook(crate::error::EC2_METADATA, &url).await, Passing);
+
+        // A socket that is bound and doesn't listen refuses connections.
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let url = format!("http://{}", socket.local_addr().unwrap());
+        assert_eq!(outlook("STS", &url).await, Unreachable);
+        assert_eq!(outlook(crate::error::EC2_METADATA, &url).await, Absent);
     }
 
     #[tokio::test]

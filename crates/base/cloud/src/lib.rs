@@ -24,7 +24,7 @@ use std::fmt;
 use std::path::Path;
 
 pub use credential_cache::{CredentialCache, Expiring};
-pub use error::Error;
+pub use error::{Error, Outlook};
 pub use variables::{EnvLookup, Variables};
 
 /// A secret string that `Debug` output hides.

@@ -133,6 +133,44 @@ const ACCOUNT_SECRETS: [(&str, AzureConfigKey); 4] = [
 
 const CLIENT_SECRET: &str = "AZURE_CLIENT_SECRET";
 
+/// The account's key or a SAS token.
+struct AccountSecret {
+    kind: AzureConfigKey,
+    secret: Secret,
+    /// The variable that has it, or the settings.
+    source: &'static str,
+}
+
+impl AccountSecret {
+    /// Names it for errors, without the secret.
+    fn name(&self) -> String {
+        let kind = if self.kind == AzureConfigKey::SasKey { "SAS token" } else { "account key" };
+        format!("the {kind} in {}", self.source)
+    }
+}
+
+/// Names an identity for errors, without its secret.
+fn identity_name(identity: &Credential, environment: EnvLookup<'_>) -> String {
+    let (client_id, proof) = match identity {
+        Credential::Application { client_id, proof, .. } => (client_id, proof),
+        Credential::Managed(managed) => {
+            return match managed.client_id() {
+                Some(client_id) => format!("the managed identity {client_id}"),
+                None => "the managed identity of this machine".to_owned(),
+            };
+        }
+    };
+    match proof {
+        Proof::FederatedToken(_) => {
+            format!("the workload identity {client_id} with AZURE_FEDERATED_TOKEN_FILE")
+        }
+        Proof::Secret(secret) if environment(CLIENT_SECRET).as_deref() == Some(secret.reveal()) => {
+            format!("the service principal {client_id} with {CLIENT_SECRET}")
+        }
+        Proof::Secret(_) => format!("the service principal {client_id} of the settings"),
+    }
+}
+
 /// Names the encryption scope in Put Blob, Put Block and Put Block List. A signature with the account's key must cover it.
 ///
 /// <https://learn.microsoft.com/rest/api/storageservices/put-blob>
@@ -184,7 +222,10 @@ impl Azure {
         }
         let secret = match it.account_secret(environment) {
             None if !it.has_own_principal(environment) => {
-                string.map_err(StoreError::settings)?.map(|string| string.secret)
+                string.map_err(StoreError::settings)?.map(|string| {
+                    let (kind, secret) = string.secret;
+                    AccountSecret { kind, secret, source: connection_string::VARIABLE }
+                })
             }
             found => found,
         };
@@ -192,15 +233,21 @@ impl Azure {
     }
 
     /// Returns the key or the SAS token of the settings or of a variable. The settings' credentials take precedence.
-    fn account_secret(&self, environment: EnvLookup<'_>) -> Option<(AzureConfigKey, Secret)> {
+    fn account_secret(&self, environment: EnvLookup<'_>) -> Option<AccountSecret> {
+        let mut of_variables = ACCOUNT_SECRETS.into_iter().filter_map(|(source, kind)| {
+            Some(AccountSecret { kind, secret: Secret::new(environment(source)?), source })
+        });
         if !self.account_key.is_empty() {
-            return Some((AzureConfigKey::AccessKey, Secret::new(&self.account_key)));
+            let secret = Secret::new(&self.account_key);
+            // The snapshot agent copies a variable into its setting.
+            let copied = of_variables.find(|found| found.secret == secret);
+            let source = copied.map_or("the settings", |found| found.source);
+            return Some(AccountSecret { kind: AzureConfigKey::AccessKey, secret, source });
         }
         if self.has_own_principal(environment) {
             return None;
         }
-        let mut variables = ACCOUNT_SECRETS.into_iter();
-        variables.find_map(|(name, key)| Some((key, Secret::new(environment(name)?))))
+        of_variables.next()
     }
 
     /// Returns whether the settings have a client secret other than their default, which is that of the environment.
@@ -211,7 +258,7 @@ impl Azure {
 
     fn connect(
         &self,
-        account_secret: Option<(AzureConfigKey, Secret)>,
+        account_secret: Option<AccountSecret>,
         environment: EnvLookup<'_>,
         timeouts: Timeouts,
     ) -> Result<Bucket, StoreError> {
@@ -238,13 +285,18 @@ impl Azure {
             .with_account(&self.account_name)
             .with_container_name(&self.container_name)
             .with_endpoint(endpoint);
-        builder = match account_secret {
-            Some((key, secret)) => builder.with_config(key, secret.reveal()),
-            None => builder.with_credentials(Arc::new(Tokens {
-                identity: self.identity(environment),
-                authority,
-                token: CredentialCache::default(),
-            })),
+        let credentials = match account_secret {
+            Some(found) => {
+                builder = builder.with_config(found.kind, found.secret.reveal());
+                found.name()
+            }
+            None => {
+                let identity = self.identity(environment);
+                let name = identity_name(&identity, environment);
+                let tokens = Tokens { identity, authority, token: CredentialCache::default() };
+                builder = builder.with_credentials(Arc::new(tokens));
+                name
+            }
         };
         let key = builder.get_config_value(&AzureConfigKey::AccessKey);
         let scope = self.parameters.get("encryption_scope");
@@ -252,11 +304,12 @@ impl Azure {
         let connector = http::Connector { timeouts, ca_bundle: None, adapter };
         let store = builder.with_http_connector(connector).build().map_err(|error| {
             StoreError::Settings(format!(
-                "invalid settings for Azure: {}",
+                "invalid settings for Azure: {} (using {credentials})",
                 super::errors::error_chain(&error)
             ))
         })?;
-        Bucket::new(Arc::new(store), &self.prefix, self.describe(), timeouts)
+        let bucket = Bucket::new(Arc::new(store), &self.prefix, self.describe(), timeouts)?;
+        Ok(bucket.naming_credentials(credentials))
     }
 
     /// Returns the application of the settings or of the environment, or else the machine's managed identity.

@@ -7,6 +7,7 @@ use std::error::Error;
 use std::path::Path;
 use std::time::Duration;
 
+use cloud::Outlook;
 use object_store::client::{HttpError, HttpErrorKind};
 
 use crate::StoreError;
@@ -18,6 +19,9 @@ const TEXT_MAX: usize = 300;
 pub(super) fn store_error(what: String, why: object_store::Error) -> StoreError {
     if let Some(UserMessage(why)) = find(&why) {
         return StoreError::Failed { what, why: why.clone() };
+    }
+    if let Some(NoCredentials { message, .. }) = find(&why) {
+        return StoreError::Failed { what, why: message.clone() };
     }
     let text = without_retries(error_chain(&why));
     let (description, is_advice) = explain(&text);
@@ -49,17 +53,34 @@ fn find<T: Error + 'static>(error: &object_store::Error) -> Option<&T> {
 #[error("{0}")]
 pub(super) struct UserMessage(pub(super) String);
 
-/// Wraps a credentials error for the library; [`store_error`] extracts its message again.
-pub(super) fn credentials_error(store: &'static str, reason: &cloud::Error) -> object_store::Error {
-    object_store::Error::Generic { store, source: credentials_message(reason).into() }
+/// A request was not sent, since its source of credentials has failed.
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+pub(super) struct NoCredentials {
+    message: String,
+    cause: Cause,
 }
 
-pub(super) fn credentials_message(reason: &cloud::Error) -> UserMessage {
-    let text = reason.to_string();
-    UserMessage(match hint(reason.code(), &text) {
-        Some(advice) => format!("{text}; {advice}"),
-        None => text,
-    })
+impl NoCredentials {
+    pub(super) fn new(error: &cloud::Error) -> Self {
+        let text = error.to_string();
+        let message = match hint(error.code(), &text) {
+            Some(advice) => format!("{text}; {advice}"),
+            None => text,
+        };
+        let cause = match error.outlook() {
+            Outlook::Passing => Cause::Busy,
+            Outlook::Unreachable => Cause::Unreachable,
+            Outlook::Absent => Cause::NoMetadataService,
+            Outlook::Lasting => Cause::Lasting,
+        };
+        Self { message, cause }
+    }
+}
+
+/// Wraps a credentials error for the library; [`store_error`] and [`cause`] extract it again.
+pub(super) fn credentials_error(store: &'static str, reason: &cloud::Error) -> object_store::Error {
+    object_store::Error::Generic { store, source: NoCredentials::new(reason).into() }
 }
 
 /// An attempt has exceeded its time limit.
@@ -97,12 +118,14 @@ fn transport_error(kind: HttpErrorKind, reason: &dyn Error) -> object_store::Err
 /// Why a request has failed, as far as that decides whether it is repeated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Cause {
-    /// The store is overloaded or has an internal error, or the connection has broken.
+    /// The store or its token service is overloaded or has an internal error, or the connection has broken.
     Busy,
     /// A timeout has passed.
     Silent,
     /// No connection was made.
     Unreachable,
+    /// No connection was made to the metadata service that has the credentials. Only machines in its cloud have one.
+    NoMetadataService,
     /// The store has rejected the credentials, which may have expired since the request was signed.
     Unauthenticated,
     /// Another attempt would end the same way.
@@ -112,6 +135,9 @@ pub(super) enum Cause {
 /// Classifies an error. The transient statuses are those that the library would retry, without the three that say that
 /// the store lacks a feature or room.
 pub(super) fn cause(error: &object_store::Error) -> Cause {
+    if let Some(missing) = find::<NoCredentials>(error) {
+        return missing.cause;
+    }
     if let Some(transport) = find::<HttpError>(error) {
         return match transport.kind() {
             HttpErrorKind::Timeout => Cause::Silent,
@@ -194,7 +220,7 @@ fn hint(code: &str, text: &str) -> Option<&'static str> {
             "the SAS token is corrupt or was signed with another key; create a new one"
         }
         "AuthenticationFailed" | "InvalidAuthenticationInfo" => {
-            "wrong account key or service principal; check the credentials"
+            "Azure rejects the credentials; check them"
         }
         "PermanentRedirect" | "AuthorizationHeaderMalformed" | "IllegalLocationConstraint" => {
             REGION_HINT
@@ -350,7 +376,7 @@ mod tests {
             ),
             (
                 "<Error><Code>AuthenticationFailed</Code><Message>No.</Message></Error>",
-                "cannot x: wrong account key or service principal; check the credentials (the store returned: No.)",
+                "cannot x: Azure rejects the credentials; check them (the store returned: No.)",
             ),
             (
                 "Request has expired",

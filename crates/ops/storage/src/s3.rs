@@ -236,8 +236,9 @@ impl S3 {
             let setting = Some(setting.to_owned()).filter(|setting| !setting.is_empty());
             setting.or_else(|| names.iter().find_map(|name| environment(name)))
         };
-        let found = match given(&self.endpoint, &["AWS_S3_ENDPOINT"]) {
-            Some(url) => Endpoint::Named(url),
+        let own_setting = given(&self.endpoint, &["AWS_S3_ENDPOINT"]);
+        let found = match &own_setting {
+            Some(url) => Endpoint::Named(url.clone()),
             None => aws::endpoint(Service::S3, environment).map_err(StoreError::settings)?,
         };
         let region = given(&self.region, &["AWS_REGION", "AWS_DEFAULT_REGION"]);
@@ -262,6 +263,8 @@ impl S3 {
         let in_path = self.force_path_style
             || match environment("AWS_S3_FORCE_PATH_STYLE") {
                 Some(value) => value == "true" || value == "1",
+                // HashiCorp's snapshot agent has this setting, and puts the bucket into the host name.
+                None if own_setting.is_some() => false,
                 None => found.has_bucket_in_path(environment),
             };
         let is_host = !in_path && supports_virtual_host(&endpoint, &self.bucket);

@@ -72,17 +72,29 @@ impl Endpoint {
         }
     }
 
-    /// Returns whether the profile puts the bucket of S3 into the path. By default it does so at an endpoint of its own
-    /// (botocore, `args.py`, `compute_endpoint_resolver_builtin_defaults`).
+    /// Returns whether the bucket of S3 goes into the path, and not into the host name.
+    ///
+    /// The profile's `addressing_style` decides. The default is the path, except at Amazon's own hosts and at those of
+    /// Transfer Acceleration (botocore, `args.py`, `compute_endpoint_resolver_builtin_defaults`).
     pub fn has_bucket_in_path(&self, environment: EnvLookup<'_>) -> bool {
-        let (profiles, name) = (Profiles::read(environment), selected_name(environment));
-        let profile = profiles.as_ref().ok().and_then(|it| it.get(&name));
-        match (self, profile.and_then(|it| of_s3(it, "addressing_style"))) {
-            (Self::Named(_), _) => false,
-            (Self::OfProfile(_), style) => style != Some("virtual"),
-            (Self::Amazon(_), style) => style == Some("path"),
+        let profiles = Profiles::read(environment);
+        let name = selected_name(environment);
+        let profile = profiles.as_ref().ok().and_then(|profiles| profiles.get(&name));
+        let style = profile.and_then(|profile| of_s3(profile, "addressing_style"));
+        match self {
+            Self::Named(url) | Self::OfProfile(url) if !is_accelerated(url) => {
+                style != Some("virtual")
+            }
+            Self::Named(_) | Self::OfProfile(_) | Self::Amazon(_) => style == Some("path"),
         }
     }
+}
+
+/// Returns whether a URL is one of Transfer Acceleration, which has no buckets in paths (botocore, `utils.py`,
+/// `is_s3_accelerate_url`).
+fn is_accelerated(url: &str) -> bool {
+    let host = url.split_once("://").map_or(url, |(_, rest)| rest).trim_end_matches('/');
+    matches!(host, "s3-accelerate.amazonaws.com" | "s3-accelerate.dualstack.amazonaws.com")
 }
 
 /// Amazon's hosts of a service, one in each region.

@@ -16,7 +16,7 @@ use crate::http::{
 };
 use crate::{EnvLookup, Error, Expiring, Secret, is_visible_ascii, library};
 
-const SERVICE: &str = "the EC2 metadata service";
+const SERVICE: &str = crate::error::EC2_METADATA;
 
 /// The timeout for a session token (`metadata_service_timeout` of the AWS tools).
 ///
@@ -125,13 +125,14 @@ impl Session<'_> {
     /// # Errors
     /// If the request fails.
     pub async fn get(&self, path: &str) -> Result<String, Error> {
-        let token = self.token.get_or_try_init(|| self.token(TOKEN_TIMEOUT)).await?;
+        let token = self.token.get_or_try_init(|| self.optional_token()).await?;
         match self.get_with_token(path, token.as_ref()).await {
-            // The service requires a token after all, and only responded slowly.
+            // The service requires a token after all, and was slow or busy.
             Err(reason) if reason.status() == Some(401) && token.is_none() => {
-                match self.token(REQUEST_TIMEOUT).await? {
-                    Some(token) => self.get_with_token(path, Some(&token)).await,
-                    None => Err(reason.context(
+                match self.token(REQUEST_TIMEOUT).await {
+                    Ok(token) => self.get_with_token(path, Some(&token)).await,
+                    Err(busy @ Error::Status { .. }) if busy.is_transient() => Err(busy),
+                    Err(_) => Err(reason.context(
                         "a session token is required, but the response with it doesn't arrive; for containers set the instance's \
                          HttpPutResponseHopLimit to 2",
                     )),
@@ -158,35 +159,34 @@ impl Session<'_> {
         into_text(SERVICE, answer.await?)
     }
 
-    /// Requests a session token; `None` if the service has none and version 1 is allowed.
-    async fn token(&self, timeout: Duration) -> Result<Option<Secret>, Error> {
+    /// Requests a session token; `None` if the service gives none and version 1 is allowed.
+    async fn optional_token(&self) -> Result<Option<Secret>, Error> {
+        match self.token(TOKEN_TIMEOUT).await {
+            Ok(token) => Ok(Some(token)),
+            // The request was malformed, so it must not fall back to version 1.
+            Err(cause) if cause.status() == Some(400) => Err(cause),
+            Err(_) if self.metadata.allows_v1 => Ok(None),
+            Err(cause) => Err(cause
+                .context("AWS_EC2_METADATA_V1_DISABLED disables requests without a session token")),
+        }
+    }
+
+    /// Requests a session token.
+    async fn token(&self, timeout: Duration) -> Result<Secret, Error> {
         let url = format!("{}/latest/api/token", self.metadata.endpoint);
         let request = self
             .http
             .local_request(SERVICE, Method::PUT, &url)?
             .header("x-aws-ec2-metadata-token-ttl-seconds", "60");
         let sent = send(SERVICE, request, RESPONSE_SIZE_MAX, no_error_details);
-        let cause = match tokio::time::timeout(timeout, sent).await {
-            Ok(Ok(answer)) => {
-                let token = into_text(SERVICE, answer)?;
-                if is_visible_ascii(&token) {
-                    return Ok(Some(Secret::new(token)));
-                }
-                Error::Malformed { service: SERVICE, reason: "no token".to_owned() }
-            }
-            // The request was malformed, so it must not fall back to version 1.
-            Ok(Err(cause)) if cause.status() == Some(400) => return Err(cause),
-            Ok(Err(cause)) => cause,
-            Err(_) => Error::Unreachable {
-                service: SERVICE,
-                reason: format!("no token within {} s", timeout.as_secs()),
-            },
+        let Ok(answer) = tokio::time::timeout(timeout, sent).await else {
+            let reason = format!("no token within {} s", timeout.as_secs());
+            return Err(Error::Unreachable { service: SERVICE, reason });
         };
-        if self.metadata.allows_v1 {
-            Ok(None)
-        } else {
-            Err(cause
-                .context("AWS_EC2_METADATA_V1_DISABLED disables requests without a session token"))
+        let token = into_text(SERVICE, answer?)?;
+        if !is_visible_ascii(&token) {
+            return Err(Error::Malformed { service: SERVICE, reason: "no token".to_owned() });
         }
+        Ok(Secret::new(token))
     }
 }

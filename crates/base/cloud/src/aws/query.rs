@@ -20,9 +20,10 @@ pub async fn query_request(
     fields: &[(&str, &str)],
     signer: Option<Signer<'_>>,
 ) -> Result<reqwest::RequestBuilder, Error> {
-    let invalid_endpoint = || Error::Unreachable {
-        service: name,
-        reason: format!("invalid endpoint {endpoint:?}: expected https://host or http://host:port"),
+    let invalid_endpoint = || {
+        Error::Credentials(format!(
+            "request to {name} failed: invalid endpoint {endpoint:?}: expected https://host or http://host:port"
+        ))
     };
     let scheme = if endpoint.contains("://") { "" } else { "https://" };
     let url = reqwest::Url::parse(&format!("{scheme}{endpoint}")).ok();

@@ -73,6 +73,42 @@ async fn a_sas_token_outranks_the_client_secret_of_the_environment() {
 }
 
 #[tokio::test]
+async fn a_refusal_names_the_credential_and_not_its_secret() {
+    let server = Server::start(Arc::new(|seen, _| {
+        let response = if seen.path.starts_with(&format!("/{BUCKET}")) {
+            let error =
+                "<Error><Code>AuthorizationPermissionMismatch</Code><Message>No.</Message></Error>";
+            answer(StatusCode::FORBIDDEN, error.to_owned())
+        } else {
+            let token =
+                r#"{"access_token": "HIDDEN", "expires_in": 3600, "expires_on": "32503680000"}"#;
+            answer(StatusCode::OK, token.to_owned())
+        };
+        Box::pin(async { response })
+    }))
+    .await;
+    let url = format!("az://{BUCKET}/p?account={ACCOUNT}&endpoint={}", server.url);
+    let string = format!("AccountName={ACCOUNT};SharedAccessSignature=sig=HIDDEN");
+    let application =
+        [("AZURE_TENANT_ID", "t"), ("AZURE_CLIENT_ID", "app"), ("AZURE_CLIENT_SECRET", "HIDDEN")];
+    for (variables, expected) in [
+        (&[("AZURE_STORAGE_KEY", KEY_TEXT)][..], "the account key in AZURE_STORAGE_KEY"),
+        (&[("AZURE_STORAGE_SAS_TOKEN", "sig=HIDDEN")], "the SAS token in AZURE_STORAGE_SAS_TOKEN"),
+        (
+            &[("AZURE_STORAGE_CONNECTION_STRING", &string)],
+            "the SAS token in AZURE_STORAGE_CONNECTION_STRING",
+        ),
+        (&application, "the service principal app with AZURE_CLIENT_SECRET"),
+        (&application[1..2], "the managed identity app"),
+        (&[], "the managed identity of this machine"),
+    ] {
+        let error = list(&server, &url, variables, |_| {}).await.unwrap_err();
+        assert!(error.contains(&format!("No. (using {expected})")), "{error}");
+        assert!(!error.contains("HIDDEN") && !error.contains(KEY_TEXT), "{error}");
+    }
+}
+
+#[tokio::test]
 async fn a_federated_token_is_read_as_text_and_its_refusal_has_the_reason() {
     let server = Server::start(Arc::new(|_, request| {
         Box::pin(async move {

@@ -9,7 +9,9 @@ use locks::Mutex;
 use s3s::route::S3Route;
 use s3s::{Body, S3Request, S3Response, S3Result, s3_error};
 
-use crate::server::{Options, S3Server, Server, TEMPORARY_KEYS, answer, timeouts};
+use crate::server::{
+    Options, S3Server, Server, TEMPORARY_KEYS, answer, impatient, refusal, timeouts,
+};
 use crate::suite::{ids, named, write};
 
 /// An STS endpoint on the S3 server, which checks its signatures as well.
@@ -200,6 +202,25 @@ async fn uses_instance_credentials() {
     let store = Store::open(&StoreSettings::S3(settings), &|_| None, timeouts()).unwrap();
     uses_temporary_keys(&store, &server).await;
     assert_eq!(metadata.seen().len(), 3);
+}
+
+#[tokio::test]
+async fn a_busy_metadata_service_is_asked_again() {
+    let server = S3Server::start().await;
+    let metadata = metadata().await;
+    // It refuses both requests for a token that the first attempt makes, and requires one.
+    let mut refusals = 2;
+    metadata.fault(move |seen| {
+        if seen.method == "PUT" && refusals > 0 {
+            refusals -= 1;
+            return Some(refusal(503, "", ""));
+        }
+        let lacks_token = seen.method == "GET" && seen.header("x-aws-ec2-metadata-token").is_none();
+        lacks_token.then(|| refusal(401, "", ""))
+    });
+    let settings = S3 { iam_endpoint: metadata.url.clone(), ..without_keys(&server) };
+    let store = Store::open(&StoreSettings::S3(settings), &|_| None, impatient()).unwrap();
+    uses_temporary_keys(&store, &server).await;
 }
 
 #[tokio::test]

@@ -278,7 +278,7 @@ async fn azure_errors_are_explained() {
     for (settings, expected) in [
         (
             Azure { account_key: "b3RoZXI=".into(), ..good.clone() },
-            "wrong account key or service principal; check the credentials (the store returned: Message from Azure.)",
+            "Azure rejects the credentials; check them (the store returned: Message from Azure.)",
         ),
         (
             Azure { container_name: "nobodys".into(), ..good },
@@ -292,7 +292,8 @@ async fn azure_errors_are_explained() {
             store.list().await.unwrap_err(),
         ];
         for reason in errors {
-            assert!(reason.to_string().ends_with(expected), "{reason}");
+            let expected = format!("{expected} (using the account key in the settings)");
+            assert!(reason.to_string().ends_with(&expected), "{reason}");
         }
     }
 }
@@ -329,7 +330,7 @@ async fn an_unexpected_response_does_not_panic() {
     let store = open(&StoreSettings::Azure(azure_at(&server))).unwrap();
     let reason = store.remove(named(1)).await.unwrap_err().to_string();
     assert!(
-        reason.ends_with("the response is about other objects than the requested one"),
+        reason.contains("the response is about other objects than the requested one"),
         "{reason}"
     );
 }

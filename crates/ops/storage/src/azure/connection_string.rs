@@ -9,7 +9,7 @@ use object_store::azure::AzureConfigKey;
 
 use crate::EnvLookup;
 
-const VARIABLE: &str = "AZURE_STORAGE_CONNECTION_STRING";
+pub(super) const VARIABLE: &str = "AZURE_STORAGE_CONNECTION_STRING";
 
 /// Why a connection string is unusable. It never quotes the string.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

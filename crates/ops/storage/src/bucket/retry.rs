@@ -1,5 +1,7 @@
 //! The one loop that repeats requests to a bucket. Time ends it, not a number of attempts.
 //!
+//! An attempt includes getting its credentials, so a token service that is busy is outlasted like the bucket itself.
+//!
 //! The library's own retries are off. They end after a number of pauses, keep a signature that may have expired, and miss
 //! responses that break off (`object_store` 0.14.2, `client::retry`).
 //!
@@ -33,6 +35,8 @@ pub(crate) fn no_retries() -> object_store::RetryConfig {
 #[derive(Debug)]
 pub(super) struct Retries {
     pub(super) timeouts: Timeouts,
+    /// Names the credentials in errors, where a user can't tell which of several were chosen.
+    pub(super) credentials: Option<String>,
     /// Whether a request has succeeded, which proves the address.
     is_reached: AtomicBool,
     /// When a request last used up the retry period. For one more period nothing is repeated, so that work of many
@@ -51,7 +55,8 @@ pub(super) struct Failures {
 
 impl Retries {
     pub(super) fn new(timeouts: Timeouts) -> Self {
-        Self { timeouts, is_reached: AtomicBool::new(false), exhausted_at: Mutex::new(None) }
+        let is_reached = AtomicBool::new(false);
+        Self { timeouts, credentials: None, is_reached, exhausted_at: Mutex::new(None) }
     }
 
     /// Sends a request until it succeeds, fails for good, or has failed for the retry period. `limit` bounds each attempt.
@@ -100,29 +105,48 @@ impl Retries {
         what: &str,
         error: object_store::Error,
     ) -> Result<(), StoreError> {
-        let (cause, error) = (cause(&error), store_error(what.to_owned(), error));
+        let cause = cause(&error);
+        let error = store_error(what.to_owned(), error);
         let Some(pause) = self.next_pause(failures, cause, Instant::now()) else {
-            return Err(match (cause, error) {
-                (
-                    Cause::Busy | Cause::Silent | Cause::Unreachable,
-                    StoreError::Failed { what, why },
-                ) => StoreError::Unavailable { what, why },
-                (_, error) => error,
-            });
+            return Err(self.final_error(cause, error));
         };
         tracing::debug!("{error}; trying again");
         sleep(pause.mul_f64(rand::random_range(0.5..=1.0))).await;
         Ok(())
     }
 
+    /// Completes the error of the last attempt: an outage gets its own kind, and a refusal names the credentials.
+    fn final_error(&self, cause: Cause, error: StoreError) -> StoreError {
+        let is_outage = match cause {
+            Cause::Busy | Cause::Silent | Cause::Unreachable => true,
+            Cause::NoMetadataService => self.is_reached.load(Ordering::Relaxed),
+            Cause::Unauthenticated | Cause::Lasting => false,
+        };
+        let with_credentials = |text: String| match &self.credentials {
+            Some(credentials) => format!("{text} (using {credentials})"),
+            None => text,
+        };
+        match error {
+            StoreError::Failed { what, why } if is_outage => StoreError::Unavailable { what, why },
+            StoreError::Failed { what, why } => {
+                StoreError::Failed { what, why: with_credentials(why) }
+            }
+            StoreError::AccessDenied { action, reason } => {
+                StoreError::AccessDenied { action, reason: with_credentials(reason) }
+            }
+            other => other,
+        }
+    }
+
     /// The period begins at the first failure, so an attempt is repeated however long it took.
     fn next_pause(&self, failures: &mut Failures, cause: Cause, now: Instant) -> Option<Duration> {
         let whole = self.timeouts.retry_period;
+        let is_reached = self.is_reached.load(Ordering::Relaxed);
         let period = match cause {
-            Cause::Lasting => return None,
             Cause::Busy | Cause::Silent => whole,
-            Cause::Unreachable if self.is_reached.load(Ordering::Relaxed) => whole,
+            Cause::Unreachable | Cause::NoMetadataService if is_reached => whole,
             Cause::Unreachable | Cause::Unauthenticated => whole.min(BRIEF_PERIOD),
+            Cause::Lasting | Cause::NoMetadataService => return None,
         };
         let mut exhausted_at = self.exhausted_at.lock();
         if exhausted_at.is_some_and(|at| now - at < whole) {
@@ -156,6 +180,21 @@ mod tests {
         object_store::Error::Generic { store: "S3", source }
     }
 
+    fn token_refused(status: u16, code: &str) -> object_store::Error {
+        let code = code.to_owned();
+        let error = cloud::Error::Status { service: "STS", status, code, reason: String::new() };
+        crate::errors::credentials_error("S3", &error.context("cannot assume a role"))
+    }
+
+    fn token_unreachable(service: &'static str) -> object_store::Error {
+        let error = cloud::Error::Unreachable { service, reason: "refused".to_owned() };
+        crate::errors::credentials_error("S3", &error)
+    }
+
+    fn no_metadata_service() -> object_store::Error {
+        token_unreachable("the EC2 metadata service")
+    }
+
     /// Sends a request to a store that fails for some seconds. Returns the outcome, and the seconds that it took.
     async fn outage(
         retries: &Retries,
@@ -173,7 +212,13 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_cause_decides_how_long_a_request_is_repeated() {
-        let cases: [(fn() -> _, _, _); 12] = [
+        let cases: [(fn() -> _, _, _); 18] = [
+            (|| token_refused(400, "Throttling"), 60, true),
+            (|| token_refused(503, ""), 60, true),
+            (|| token_unreachable("STS"), 3, true),
+            (no_metadata_service, 0, false),
+            (|| token_refused(403, "AccessDenied"), 0, false),
+            (|| token_refused(400, "InvalidIdentityToken"), 0, false),
             (|| status(503), 60, true),
             (|| status(500), 60, true),
             (|| status(429), 60, true),
@@ -199,6 +244,7 @@ mod tests {
         let retries = Retries::new(Timeouts::default());
         outage(&retries, 55, || status(503)).await.0.unwrap();
         outage(&retries, 55, || transport(HttpErrorKind::Connect)).await.0.unwrap();
+        outage(&retries, 55, no_metadata_service).await.0.unwrap();
         for expected in [60, 0, 0] {
             assert_eq!(outage(&retries, 999, || status(503)).await.1, expected);
         }

@@ -18,7 +18,7 @@ use md5::{Digest, Md5};
 use object_store::client::{HttpError, HttpErrorKind, HttpRequest};
 
 use super::Address;
-use crate::errors::credentials_message;
+use crate::errors::NoCredentials;
 use crate::http::{pieces, unsent};
 
 /// The credentials and the region of a bucket.
@@ -62,7 +62,7 @@ impl Signer {
     pub(super) async fn sign(&self, request: &mut HttpRequest) -> Result<String, HttpError> {
         let credentials = self.credentials.credentials().await;
         let credentials = credentials
-            .map_err(|why| HttpError::new(HttpErrorKind::Unknown, credentials_message(&why)))?;
+            .map_err(|why| HttpError::new(HttpErrorKind::Unknown, NoCredentials::new(&why)))?;
         let mut url: reqwest::Url = request.uri().to_string().parse().map_err(unsent)?;
         let region = self.region.lock().clone();
         self.relocate(&mut url, &region)?;

@@ -126,6 +126,34 @@ fn a_profile_names_the_service_its_region_and_its_style() {
     }
 }
 
+/// The addresses are those that botocore 1.45 uses.
+#[test]
+fn the_endpoint_of_a_variable_has_the_bucket_in_its_path() {
+    const STORE: &str = "https://store.test";
+    const ACCELERATED: &str = "https://s3-accelerate.amazonaws.com";
+    for (variable, url, style, expected) in [
+        ("AWS_ENDPOINT_URL", STORE, "", STORE),
+        ("AWS_ENDPOINT_URL", STORE, "auto", STORE),
+        ("AWS_ENDPOINT_URL_S3", STORE, "path", STORE),
+        ("AWS_ENDPOINT_URL_S3", STORE, "virtual", "https://b.store.test"),
+        ("AWS_ENDPOINT_URL", ACCELERATED, "", "https://b.s3-accelerate.amazonaws.com"),
+        // The AWS CLI doesn't know this one.
+        ("AWS_S3_ENDPOINT", STORE, "", "https://b.store.test"),
+    ] {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        if !style.is_empty() {
+            let config = format!("[default]\ns3 =\n  addressing_style = {style}\n");
+            std::fs::write(&file, config).unwrap();
+        }
+        let environment = |name: &str| match name {
+            "AWS_CONFIG_FILE" => Some(file.path().display().to_string()),
+            _ => (name == variable).then(|| url.to_owned()),
+        };
+        let found = amazon().endpoints(&environment).unwrap().address.endpoint;
+        assert_eq!(found, expected, "{variable} {style}");
+    }
+}
+
 #[test]
 fn invalid_settings_are_rejected() {
     let open = |s3: S3| open_with(&StoreSettings::S3(s3), &nothing, Timeouts::default());
