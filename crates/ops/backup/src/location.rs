@@ -184,6 +184,15 @@ impl Object {
     /// # Errors
     /// If the object doesn't exist or access is denied.
     pub async fn read(&self, environment: EnvLookup<'_>) -> Result<Content, StoreError> {
+        let file_name = self.key.rsplit_once('/').map_or(&*self.key, |(_, file_name)| file_name);
+        // As of a time, only the store knows which version of a snapshot belongs to the backup.
+        if matches!(&self.destination, StoreSettings::S3(s3) if s3.as_of().is_some())
+            && let Ok(name) = file_name.parse()
+        {
+            let store =
+                crate::stores::Store::open(&self.folder(), environment, Timeouts::default())?;
+            return store.get(name).await;
+        }
         let bucket = self.bucket(environment)?;
         bucket.get(self.key.clone()).await
     }

@@ -5,8 +5,10 @@
 //! | `consul-ID.snap`, or `….snap.age` | a snapshot | `snapshots` |
 //! | the key of a snapshot with `.json` | its note, which says what it has and where it stands in history | `snapshots` |
 //! | `owner-….json` | an owner record, which says which cluster saves here; the newest counts | `snapshots` |
+//! | `purged_…`, `released_…` | a marker, which says why some points can't be restored | `markers` |
 //! | `changes/TIMELINE/…` | the records between two marks | `changes` |
 //! | `checksums/…` | the hashes of change objects, and the progress of rereading | `checksums` |
+//! | `heartbeats/…` | the sign that a cluster is still running | `heartbeats` |
 //!
 //! Objects with other keys belong to somebody else, so nothing here lists or removes them.
 //! There is one [`Store`]. The crate `storage` moves its bytes, and tests replace only that layer.
@@ -14,7 +16,11 @@
 mod cache;
 mod changes;
 mod checksums;
+mod heartbeats;
+mod markers;
+mod past;
 mod snapshots;
+pub(crate) mod survey;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -22,16 +28,20 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::{Bytes, BytesMut};
 use futures::TryStreamExt as _;
+use jiff::Timestamp;
 use locks::Mutex;
 pub use storage::{
     Azure, AzureCloud, Content, Directory, Gcs, S3, StoreError, StoreLocation, StoreSettings,
     Timeouts, Upload, as_owner, check_upload_size, process_env,
 };
-use storage::{Entry, Query, Storage};
+use storage::{Entry, Query, Storage, Versioned};
 
 use self::cache::NoteCache;
 pub use self::changes::StoredChanges;
 pub use self::checksums::{ChecksumList, Kept};
+pub use self::heartbeats::StoredHeartbeat;
+pub use self::markers::Marker;
+pub(crate) use self::past::Past;
 pub use self::snapshots::{Inventory, NOTE_SIZE_MAX, StoredSnapshot};
 use crate::location::EnvLookup;
 
@@ -42,6 +52,8 @@ pub struct Store {
     /// The same place as `storage`, if that is a directory. Unlike a bucket, a directory is created by its first write, and
     /// can vanish with its mount.
     directory: Option<Directory>,
+    /// The same as `storage`, if that is a bucket as of an earlier time.
+    past: Option<Arc<Past>>,
     /// The one key of all snapshots, if each replaces the last. Such a store is never listed, and takes no changes.
     static_key: Option<String>,
     /// Whether the cluster has saved here before; see [`Self::expect_backup`].
@@ -55,6 +67,7 @@ impl Store {
         Self {
             storage,
             directory: None,
+            past: None,
             static_key: None,
             expects_backup: AtomicBool::new(false),
             notes: Mutex::default(),
@@ -70,8 +83,25 @@ impl Store {
         environment: EnvLookup<'_>,
         timeouts: Timeouts,
     ) -> Result<Self, StoreError> {
+        if let StoreSettings::S3(s3) = settings
+            && let Some(time) = s3.as_of()
+            && s3.static_snapshot_name.is_empty()
+        {
+            return Ok(Self::as_of(Arc::new(s3.open_versioned(environment, timeouts)?), time));
+        }
         let storage = storage::open(settings, environment, timeouts)?;
         Ok(Self::with_settings(storage, settings, timeouts))
+    }
+
+    /// Opens the backup in a versioned bucket as of an earlier time.
+    pub(crate) fn as_of(bucket: Arc<Versioned>, time: Timestamp) -> Self {
+        let past = Arc::new(Past::new(bucket, time));
+        Self { past: Some(Arc::clone(&past)), ..Self::new(past) }
+    }
+
+    /// Returns its versions, if it is a bucket as of an earlier time.
+    pub(crate) fn past(&self) -> Option<&Past> {
+        self.past.as_deref()
     }
 
     /// Opens a store for a process that keeps running, as [`storage::open_lasting`] does.

@@ -1,6 +1,7 @@
 //! A store in a bucket of any cloud.
 
 mod as_of;
+mod clock;
 mod download;
 mod earlier;
 mod listing;
@@ -11,6 +12,7 @@ mod versions;
 use std::collections::BTreeSet;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
@@ -21,14 +23,14 @@ use object_store::multipart::MultipartStore;
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt};
 
-pub(crate) use self::as_of::AsOf;
+pub use self::as_of::AsOf;
 use self::download::Download;
 use self::listing::Order;
 pub use self::parts::check_upload_size;
 use self::parts::{MultipartUploader, Target};
 use self::retry::Retries;
 pub(crate) use self::retry::no_retries;
-pub use self::versions::{Version, Versioned};
+pub use self::versions::{Version, Versioned, Versioning};
 use crate::errors::is_immutable;
 use crate::{Content, Entry, KeyKind, Query, Storage, StoreError, Timeouts, Upload};
 
@@ -70,6 +72,14 @@ impl Bucket {
         let (order, twins) = (Mutex::new(Order::Unknown), Mutex::new(None));
         let retries = Arc::new(Retries::new(timeouts));
         Ok(Self { store, root, description, retries, order, twins })
+    }
+
+    /// Lets each refusal name the credentials, such as `the SAS token in AZURE_STORAGE_SAS_TOKEN`.
+    pub(crate) fn naming_credentials(mut self, credentials: String) -> Self {
+        let mut retries = Retries::new(self.retries.timeouts);
+        retries.credentials = Some(credentials);
+        self.retries = Arc::new(retries);
+        self
     }
 
     fn path(&self, key: &str) -> Result<Path, StoreError> {
@@ -187,6 +197,10 @@ impl Storage for Bucket {
             }
             Ok(())
         })
+    }
+
+    fn now(&self) -> BoxFuture<'_, Result<Option<SystemTime>, StoreError>> {
+        Box::pin(self.read_clock())
     }
 
     fn test_write(&self) -> BoxFuture<'_, Result<(), StoreError>> {

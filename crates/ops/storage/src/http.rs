@@ -2,6 +2,7 @@
 
 mod pages;
 
+use std::cell::Cell;
 use std::error::Error as StdError;
 use std::fmt;
 use std::path::PathBuf;
@@ -9,13 +10,13 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use cloud::proxy::Proxies;
 use futures::future::{BoxFuture, poll_fn};
 use futures::stream::{self, BoxStream, Stream, StreamExt};
-use http::header::CONTENT_LENGTH;
+use http::header::{CONTENT_LENGTH, DATE};
 use http::{HeaderValue, Method};
 use hyper::body::{Body, Frame};
 use locks::Mutex;
@@ -38,6 +39,19 @@ const RESPONSE_SIZE_MAX: usize = 8 << 20;
 tokio::task_local! {
     /// Replaces [`Timeouts::response`] during one attempt. Not all calls of the library can pass a value to their request.
     static PATIENCE: Duration;
+
+    /// Receives the header `Date` of each response, which the library doesn't pass on.
+    static LAST_DATE: Cell<Option<SystemTime>>;
+}
+
+/// Runs a call of the library, and also returns the time at which the store has sent its last response.
+pub(super) async fn with_date<F: Future>(call: F) -> (F::Output, Option<SystemTime>) {
+    LAST_DATE.scope(Cell::new(None), async { (call.await, LAST_DATE.with(Cell::get)) }).await
+}
+
+fn parse_date(headers: &http::HeaderMap) -> Option<SystemTime> {
+    let text = headers.get(DATE)?.as_bytes();
+    jiff::fmt::rfc2822::DateTimeParser::new().parse_timestamp(text).ok()?.try_into().ok()
 }
 
 /// Runs a call of the library, during whose small requests the store may be silent for so long.
@@ -139,8 +153,8 @@ impl IdleTimeoutClient {
         self.proxies.select(&url).map_err(unsent)?;
         // With a SAS token, a request for an object has a query too.
         let is_listing = pages::is_listing(parts.uri.query().unwrap_or_default());
-        let is_of_versions =
-            parts.uri.query().is_some_and(|it| it.split('&').any(|it| it == "versions="));
+        let mut pairs = parts.uri.query().unwrap_or_default().split('&');
+        let is_of_versions = pairs.any(|pair| matches!(pair, "versions=" | "versioning="));
         let is_object = parts.method == Method::GET && !is_listing && !is_of_versions;
         let silence = silence_max(&parts.method, parts.uri.query().unwrap_or_default(), timeouts);
         let chunks_sent = Arc::new(AtomicU64::new(0));
@@ -165,6 +179,7 @@ impl IdleTimeoutClient {
             .await
             .map_err(|silent| HttpError::new(HttpErrorKind::Timeout, silent))?
             .map_err(|error| self.blame_ca_bundle(http_error(error)))?;
+        let _ = LAST_DATE.try_with(|date| date.set(parse_date(answer.headers())));
         let is_object = is_object && answer.status().is_success();
         let answer: http::Response<reqwest::Body> = answer.into();
         let (parts, body) = answer.into_parts();

@@ -27,8 +27,7 @@ use futures::stream::BoxStream;
 pub use model::backup::StoreLocation;
 
 pub use self::azure::{Azure, AzureCloud};
-use self::bucket::AsOf;
-pub use self::bucket::{Bucket, Service, Version, Versioned, check_upload_size};
+pub use self::bucket::{AsOf, Bucket, Service, Version, Versioned, Versioning, check_upload_size};
 pub use self::directory::{Directory, as_owner};
 pub use self::gcs::Gcs;
 pub use self::parameters::Parameters;
@@ -47,6 +46,8 @@ pub trait Storage: Send + Sync + fmt::Debug + 'static {
     fn describe(&self) -> StoreLocation;
 
     /// Lists objects in the order of their keys, whatever order the service has.
+    ///
+    /// It returns no folder, and fewer objects than the limit only if there are no more.
     fn list(&self, query: Query) -> BoxFuture<'_, Result<Vec<Entry>, StoreError>>;
 
     /// Reads an object.
@@ -67,6 +68,11 @@ pub trait Storage: Send + Sync + fmt::Debug + 'static {
 
     /// Stores an object that no listing shows, and removes it if the store permits that.
     fn test_write(&self) -> BoxFuture<'_, Result<(), StoreError>>;
+
+    /// Reads the clock that gives objects their [times](Entry::modified_at); `None` if the store doesn't tell its time.
+    fn now(&self) -> BoxFuture<'_, Result<Option<SystemTime>, StoreError>> {
+        Box::pin(std::future::ready(Ok(None)))
+    }
 }
 
 /// Selects the objects of a listing.
@@ -243,7 +249,8 @@ pub fn open(
         StoreSettings::Local(folder) => Arc::new(Directory::new(folder, timeouts)),
         StoreSettings::S3(settings) => match settings.as_of() {
             Some(time) => {
-                Arc::new(AsOf::new(settings.open_versioned(environment, timeouts)?, time))
+                let bucket = settings.open_versioned(environment, timeouts)?;
+                Arc::new(AsOf::new(Arc::new(bucket), time))
             }
             None => Arc::new(settings.open(environment, timeouts)?),
         },

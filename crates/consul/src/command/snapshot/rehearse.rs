@@ -127,7 +127,7 @@ fn record(
     access: &Access,
     console: &mut Console<'_>,
 ) {
-    if age::is_of_the_past(store) {
+    if super::stores::is_of_the_past(store) {
         return;
     }
     // The servers know a directory by the path that its uploader was given.

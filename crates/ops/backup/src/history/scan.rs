@@ -12,7 +12,8 @@ use crate::stores::{Store, StoreError, StoredChanges};
 /// (<https://docs.aws.amazon.com/AmazonS3/latest/API/API_ListObjectsV2.html>).
 pub const PAGE: usize = 1_000;
 
-/// How many objects before an index are listed too. Names sort by their first index, so one of these reaches across it.
+/// How many objects before an index are listed too. Names sort by their first index, so one of these usually reaches across it.
+/// [`Changes::stop_before`] tells if none does.
 const LOOK_BACK: usize = 16;
 
 /// The change objects of a store, possibly without older ones.
@@ -33,35 +34,44 @@ impl Changes {
         Ok(Self { objects: store.list_changes().await?, partial: BTreeSet::new() })
     }
 
-    /// Lists the first `head` objects, and those of each timeline from its index in `needed` on.
+    /// Lists the first `head` objects, at least one, and those of each timeline from its index in `needed` on.
+    ///
+    /// # Errors
+    /// If the store can't be listed.
     pub async fn since(
         store: &Store,
         needed: &BTreeMap<Uuid, Index>,
         head: usize,
     ) -> Result<Self, StoreError> {
-        let (mut objects, mut partial, mut met) =
-            (BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
-        let (mut page, mut limit) = (store.list_changes_after(None, head).await?, head);
+        let mut objects = BTreeMap::new();
+        let mut partial = BTreeSet::new();
+        // The timelines in which a page has ended.
+        let mut met = BTreeSet::new();
+        let mut limit = head.max(1);
+        let mut page = store.list_changes_after(None, limit).await?;
         loop {
             objects.extend(page.iter().map(|object| (object.name, *object)));
             store.check_changes_count(objects.len())?;
-            let Some(last) = page.last().filter(|_| page.len() >= limit).map(|it| it.name) else {
+            // A store returns fewer objects than the limit only if it has no more.
+            if page.len() < limit {
                 return Ok(Self { objects: objects.into_values().collect(), partial });
-            };
+            }
+            let last = page[page.len() - 1].name;
             let is_first = met.insert(last.timeline);
             limit = PAGE;
             page = match needed.get(&last.timeline) {
                 Some(&index) if is_first && last.after < index => {
                     let (from, page) = seek(store, last.timeline, last.after, index).await?;
-                    partial.extend((from > last.after).then_some(last.timeline));
+                    if from > last.after {
+                        partial.insert(last.timeline);
+                    }
                     page
                 }
                 // Nothing can be restored from a timeline without a base.
                 None if !is_first => {
                     partial.insert(last.timeline);
-                    store
-                        .list_changes_after(Some(position(last.timeline, Index::MAX)), PAGE)
-                        .await?
+                    let behind_timeline = position(last.timeline, Index::MAX);
+                    store.list_changes_after(Some(behind_timeline), PAGE).await?
                 }
                 Some(_) => {
                     limit = store.page_size();
@@ -70,6 +80,17 @@ impl Changes {
                 None => store.list_changes_after(Some(last), PAGE).await?,
             };
         }
+    }
+
+    /// Returns where the last object before an index begins, if none reaches the index and others were left out.
+    pub(crate) fn stop_before(&self, timeline: Uuid, index: Index) -> Option<Index> {
+        if !self.partial.contains(&timeline) {
+            return None;
+        }
+        let names = self.objects.iter().map(|object| object.name);
+        let before = names.filter(|name| name.timeline == timeline && name.after <= index);
+        let furthest = before.max_by_key(|name| name.last)?;
+        (furthest.last < index).then_some(furthest.after)
     }
 }
 
@@ -92,8 +113,9 @@ pub(super) async fn seek(
         let is_near = high.saturating_sub(low) <= LOOK_BACK as Index;
         let from = if is_near { low } else { high.saturating_sub(step).max(low.midpoint(high)) };
         let page = store.list_changes_after(Some(position(timeline, from)), PAGE).await?;
-        let before =
-            page.partition_point(|it| it.name.timeline == timeline && it.name.after <= index);
+        let before = page.partition_point(|object| {
+            object.name.timeline == timeline && object.name.after <= index
+        });
         if is_near || (LOOK_BACK..PAGE).contains(&before) {
             return Ok((from, page));
         } else if before < LOOK_BACK {

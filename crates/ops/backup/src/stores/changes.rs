@@ -66,9 +66,12 @@ impl Store {
                     ),
                 ));
             }
-            if let Ok(name) = key.parse() {
-                objects.push(StoredChanges { name, size, modified_at });
-            }
+            // The entry has counted towards the limit, so dropping it would make this page look like the last.
+            let name = key.parse().map_err(|error| {
+                let what = format_args!("cannot list the changes ({})", self.describe());
+                StoreError::failed(what, format_args!("{key} is {error}"))
+            })?;
+            objects.push(StoredChanges { name, size, modified_at });
         }
         Ok(objects)
     }

@@ -386,7 +386,7 @@ fn a_bucket_is_read_as_of_the_time_that_its_error_names() {
         let run = |words: &[&str], time: &str| {
             consul(&[&["snapshot"], words, &[&format!("{store}{time}")]].concat(), b"", &keys)
         };
-        let (refused, before) = (run(&["verify", "-at=latest"], ""), "&as_of=2024-01-01T11:59:59Z");
+        let (refused, before) = (run(&["verify", "-at=latest"], ""), "&as_of=2024-01-01T09:00:00Z");
         assert!(
             refused.status == 1 && refused.stderr.contains(&format!("'{store}{before}'")),
             "{refused:?}"

@@ -25,11 +25,6 @@ pub(super) const MAX_AGE: &[Flag] = AgeFlag::TABLE;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
-/// Returns whether it is a bucket as of an earlier time, which shows nothing about the present backup.
-pub(super) fn is_of_the_past(store: &StoreSettings) -> bool {
-    matches!(store, StoreSettings::S3(bucket) if bucket.as_of().is_some())
-}
-
 /// Returns the value of the flag.
 pub(super) fn given(parsed: &Parsed) -> Result<Option<Duration>, &'static str> {
     let age = AgeFlag::read(parsed).max_age;
@@ -43,7 +38,7 @@ pub(super) fn check(
     point_ms: u64,
     console: &Console<'_>,
 ) -> Result<()> {
-    let latest = store.filter(|it| !is_of_the_past(it));
+    let latest = store.filter(|it| !stores::is_of_the_past(it));
     let age_of = |time_ms| Duration::from_secs(point::now_ms().saturating_sub(time_ms) / 1000);
     let Some(mut limit) = given.or(latest.map(|_| DAY)).filter(|it| !it.is_zero()) else {
         return Ok(());
