@@ -1,6 +1,7 @@
 use std::time::SystemTime;
 
 use model::Index;
+use model::backup::Settings;
 use model::history::{Origin, RecordId, TimelineEnd};
 use uuid::Uuid;
 
@@ -120,4 +121,31 @@ fn a_key_is_retired_by_the_writes_that_a_state_lacks() {
     // An operator who knew of the change has chosen the keys since.
     assert_eq!(retired(&history, 30, None), [""; 0]);
     assert_eq!(retired(&history, 20, Some(Branch::Generation(LOST.as_fields().0))), [""; 0]);
+}
+
+#[test]
+fn a_rebuilt_cluster_inherits_no_recipient_that_a_store_knows_to_be_retired() {
+    let settings = |keys: &str| {
+        let recipients = keys.split_whitespace().map(str::to_owned).collect();
+        Some(Settings { recipients, ..Settings::default() })
+    };
+    let mut keys = KeyHistory::default();
+    keys.learn(&[base(LOST, 10, "leaked")]);
+    keys.learn(&[base(LOST, 30, "new")]);
+
+    assert_eq!(Inheritance::of_latest(settings("new"), &keys).retired, ["leaked"]);
+    assert_eq!(Inheritance::of_latest(settings(""), &keys).retired, [""; 0]);
+
+    // The recipients and the index of the newest state that can be built, and the recipients that are inherited.
+    for (newest, index, inherited) in [
+        (settings("new"), 30, "new"),
+        (settings("leaked spare"), 20, "spare"),
+        (None, 20, ""),
+        // The operator has gone back to that key since.
+        (settings("leaked"), 40, "leaked"),
+    ] {
+        let followed = [TimelineEnd { timeline: LOST, index }];
+        let found = Inheritance::of_earlier_point(settings("leaked"), newest, &followed, &keys);
+        assert_eq!(found.newest, settings(inherited), "at index {index}");
+    }
 }

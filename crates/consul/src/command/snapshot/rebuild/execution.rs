@@ -4,16 +4,15 @@ use std::collections::BTreeSet;
 
 use anyhow::{Result, bail};
 use backup::history::{At, Built, ShownTimeline, heads};
-use backup::rebuild::{KeyHistory, Newest, Plan, Revision, Step};
-use backup::{Encryption, Location, much_larger};
+use backup::rebuild::{Inheritance, KeyHistory, LaterState, Plan, Step, Succession, Terms};
+use backup::{Location, much_larger};
 use daemon::run::{Fetched, Later, State, recorded_backup};
 use daemon::snapshot_agent::store_arguments;
-use model::history::{RecordId, TimelineEnd};
-use snapshots::{TokenRule, View};
+use model::history::RecordId;
+use snapshots::TokenRule;
 use wording::{label, printable};
 
 use super::{Chosen, RebuildRequest, Successor, decrypt};
-use crate::command::http;
 use crate::command::snapshot::stores::Listing;
 use crate::command::snapshot::{point, stores};
 use crate::console::Console;
@@ -87,16 +86,20 @@ impl Execution<'_, '_> {
     }
 
     /// Completes a state with what all stores know.
-    fn conclude(mut self, store: usize, mut built: Built) -> Result<Chosen> {
-        self.listings.iter().for_each(|it| built.follow(&it.timelines));
+    fn conclude(mut self, store: usize, built: Built) -> Result<Chosen> {
         // The build has warned of such a snapshot.
         let timelines = &self.listings[store].timelines;
         let newer = timelines.get(built.timeline).and_then(|it| timelines.unplaced_after(it));
         self.has_doubts |= newer.is_some() && self.request.wish.at == At::Latest;
         self.warn_of_loss(store, &built);
-        match self.request.wish.is_latest() {
-            true => self.inherit_latest(&built),
-            false => self.inherit_at_point(&mut built)?,
+        let Succession { built, inheritance, later } = self.succeed(built)?;
+        match later {
+            None => self.leave_out(&inheritance.retired),
+            Some(later) => {
+                self.judge_later_state(&later)?;
+                self.settle(inheritance)?;
+                self.warn_of_revision(&later);
+            }
         }
         let (view, index) = built.for_restore(point::now_ms());
         let point = (built.point, point::describe(&built));
@@ -112,7 +115,16 @@ impl Execution<'_, '_> {
     ) -> Chosen {
         let rank = self.listings.iter().map(|it| it.timelines.highest_rank).max().unwrap_or(0);
         let store = store.map(|at| self.listings[at].settings.clone());
-        Chosen { fetched: Fetched { state, rank }, point, store, has_doubts: self.has_doubts }
+        let mut heartbeats = self.successor.and_then(|successor| successor.heartbeats);
+        if let Some(heartbeats) = &mut heartbeats {
+            heartbeats.skip(self.known);
+        }
+        Chosen {
+            fetched: Fetched { state, rank, heartbeats },
+            point,
+            store,
+            has_doubts: self.has_doubts,
+        }
     }
 
     /// Looks for further stores after an error that one of them may not have, and returns whether there are any.
@@ -165,93 +177,77 @@ impl Execution<'_, '_> {
         }
     }
 
-    /// Returns what the stores know of the recipients.
-    fn key_history(&self) -> KeyHistory {
-        let mut history = KeyHistory::default();
-        self.listings.iter().for_each(|it| history.learn(&it.metadata.snapshots));
-        history
+    /// Completes the state with what the stores know of the time after it.
+    fn succeed(&mut self, built: Built) -> Result<Succession> {
+        let mut keys = KeyHistory::default();
+        for listing in &self.listings {
+            keys.learn(&listing.metadata.snapshots);
+        }
+        // A clone and a rehearsal continue no backup.
+        let inherits = self.successor.is_some();
+        let terms = Terms {
+            wish: &self.request.wish,
+            keys: &keys,
+            token_rule: self.request.token_rule,
+            now_ms: point::now_ms(),
+            recorded_backup: &|state| recorded_backup(state).filter(|_| inherits),
+        };
+        point::read(&self.listings, &self.request.access, self.console, async |reader, report| {
+            reader.succeed(built, terms, report).await
+        })
     }
 
-    /// Keeps the recipients that the latest state has retired out of the new backup.
-    fn inherit_latest(&mut self, built: &Built) {
-        let current = recorded_backup(&built.view).unwrap_or_default().recipients;
-        let history = self.key_history();
-        let retired = history.used().filter(|it| !current.is_empty() && !current.contains(it));
+    /// Keeps retired recipients out of the new cluster's backup.
+    fn leave_out(&mut self, retired: &[String]) {
         if let Some(Successor { plan: Some(plan), .. }) = &mut self.successor {
-            plan.retire(&Vec::from_iter(retired.cloned()));
+            plan.retire(retired);
         }
     }
 
-    /// Gives the state at a point the newest authority, says what has changed since, and settles what the backup inherits.
-    fn inherit_at_point(&mut self, built: &mut Built) -> Result<()> {
-        let (point, stores) = (&*built, &self.listings);
-        let Newest { built: newest, unbuilt } =
-            point::read(stores, &self.request.access, self.console, async |reader, report| {
-                reader.newest(Some(point), report).await
-            })?;
-        let (newest, rule) = (newest.as_ref().unwrap_or(built), self.request.token_rule);
-        let end = TimelineEnd { timeline: newest.timeline, index: newest.point.index };
-        match &unbuilt {
-            Some((_, cause)) if rule == TokenRule::OmitAll => {
-                bail!("-keep-deleted-tokens needs the newest state of the store: {cause}")
+    /// Warns if the authority may not be the newest one. Fails if `-keep-deleted-tokens` relies on that.
+    fn judge_later_state(&mut self, later: &LaterState) -> Result<()> {
+        if let Some(cause) = &later.unbuilt {
+            if self.request.token_rule == TokenRule::OmitAll {
+                bail!("-keep-deleted-tokens needs the newest state of the store: {cause}");
             }
-            Some((_, cause)) => self.doubt(&format!(
+            self.doubt(&format!(
                 "the newest state can't be built, so tokens that were deleted after index {} are valid again, and so are \
                  nodes and authorities that were retired since: {cause}",
-                end.index
-            )),
-            None => {}
+                later.end.index
+            ));
         }
         if heads(&stores::contents(&self.listings)).is_err() {
             self.warn(&format!(
                 "the backup has a conflict, and the authority is that of timeline {}; repeat what was revoked in the others",
-                ShownTimeline(end.timeline)
+                ShownTimeline(later.end.timeline)
             ));
         }
-        self.settle(&built.view, (&newest.view, end), unbuilt.map(|it| it.0))?;
-        let Revision { view, tokens, members } =
-            Revision::new(&built.view, &newest.view, rule, point::now_ms());
-        built.view = view;
-        let is_successor = self.successor.is_some();
-        members.iter().filter(|_| is_successor).chain(&tokens).for_each(|it| self.warn(it));
         Ok(())
     }
 
-    /// Compares the settings at the point with the newest ones. `unbuilt` is a store with a later state than `newest`.
-    fn settle(
-        &mut self,
-        point: &View,
-        (newest, end): (&View, TimelineEnd),
-        unbuilt: Option<usize>,
-    ) -> Result<()> {
-        let at_point = recorded_backup(point);
-        let recorded = recorded_backup(newest).or(at_point.clone());
-        let Some(mut settings) = recorded.filter(|_| self.successor.is_some()) else {
-            return Ok(());
-        };
-        if let Some(store) = unbuilt {
-            // The store records them, which needs no key.
-            let store = stores::open(&self.listings[store].settings, self.console)?;
-            let keys =
-                http::block_on(async { Ok(Encryption::of(&store).await?.into_recipients()) })?;
-            settings.recipients = keys.iter().map(ToString::to_string).collect();
-        } else {
-            let followed = [newest.timeline_ends().unwrap_or_default(), vec![end]].concat();
-            let retired = self.key_history().retired_after(&followed, None);
-            settings.recipients.retain(|it| !retired.contains(it));
+    /// Says which members and tokens differ from those at the point.
+    fn warn_of_revision(&mut self, later: &LaterState) {
+        let members = if self.successor.is_some() { &later.members[..] } else { &[] };
+        for warning in members.iter().chain(&later.tokens) {
+            self.warn(warning);
         }
-        let keys = self.request.access.identities.load(self.console)?.map(|it| it.recipients());
-        let Some(Successor { settings: own, plan: Some(plan), keeps_added, .. }) =
-            &mut self.successor
+    }
+
+    /// Gives the new cluster's backup what it inherits after a rebuild at an earlier point.
+    fn settle(&mut self, inheritance: Inheritance) -> Result<()> {
+        let Some(Successor { settings, plan: Some(plan), keeps_added, .. }) = &mut self.successor
         else {
             return Ok(());
         };
+        let Some(newest) = inheritance.newest else { return Ok(()) };
+        let identities = self.request.access.identities.load(self.console)?;
+        let own_keys = identities.map(|keys| keys.recipients()).unwrap_or_default();
         let later = Later {
-            at_point: at_point.unwrap_or_default(),
-            newest: settings,
-            matched: keys.iter().flatten().map(ToString::to_string).collect(),
+            at_point: inheritance.at_point,
+            newest,
+            matched: own_keys.iter().map(ToString::to_string).collect(),
             keeps_added: *keeps_added,
         };
-        plan.settle(own, &later)
+        plan.settle(settings, &later)
     }
 }
