@@ -1,9 +1,30 @@
 //! The cluster's certificate authority.
 
+use serde::Deserialize;
+
 use crate::request::ApiRequest;
-use crate::{Client, Error, Method, WriteOptions};
+use crate::{Client, Error, Method, QueryOptions, WriteOptions};
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Authority {
+    first_root: Option<String>,
+}
 
 impl Client {
+    /// Returns the SHA-256 hash of the authority's first root, in hexadecimal. No rotation changes it.
+    ///
+    /// It is `None` if the cluster has no authority, or the agent is of a release before 0.8.0.
+    ///
+    /// # Errors
+    /// If the request fails, or the response is not the expected one.
+    pub async fn first_root(&self, options: &QueryOptions) -> Result<Option<String>, Error> {
+        match self.operator_read::<Authority>("/v1/operator/authority", options).await {
+            Err(Error::Unexpected { code: 400 | 404 | 501, .. }) => Ok(None),
+            authority => Ok(authority?.first_root),
+        }
+    }
+
     /// Bars a node that has joined with a token. That token ends too, unless it is kept.
     ///
     /// # Errors

@@ -6,13 +6,13 @@ use anyhow::{Result, anyhow, bail, ensure};
 use wording::{label, labeled};
 
 use super::outcome::{Failure, Status};
-use super::setup::Step;
+use super::setup::{Step, Stores};
 use super::snapshot::{self, RebuildFlags};
 use crate::console::Console;
 use crate::flags::fields::{self, Each};
 use crate::flags::{Flag, Ordered, Parsed, Syntax, flags};
 use config::{Arguments, Document, Host, Settings, keys};
-use daemon::run::{Preparation, Rebuild, State};
+use daemon::run::{Preparation, Rebuild};
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "agent",
@@ -305,25 +305,29 @@ fn start(
     if let Some(Step::Check(wanted)) = step {
         return super::http::block_on(daemon::run::check_stores(&settings, wanted)).map(|()| 0);
     }
-    if step == Some(Step::ReadBackup) {
-        let fetched = snapshot::fetch_for_agent(&restore, &flags, (&settings, None), console)?;
-        if let State::Archive(file) = fetched.state {
-            snapshots::verify_restore(std::io::BufReader::new(file))?;
-        }
-        return Ok(0);
+    let stores = match step {
+        Some(Step::DryRun(stores) | Step::Prepare(stores)) => stores,
+        Some(Step::Check(_)) | None => Stores::Usual,
+    };
+    let names_all_stores = stores == Stores::Named;
+    let is_declined = stores == Stores::Declined;
+    let rebuild = Rebuild { source: &restore, is_clone: flags.clone, names_all_stores };
+    let skipped_prefixes = Vec::from_iter(flags.skip_prefix.iter().map(|it| it.as_str().into()));
+    if let Some(Step::DryRun(_)) = step {
+        let mut backup = daemon::run::draft_backup(&settings, Some(rebuild), is_declined)?;
+        let fetched =
+            snapshot::fetch_for_agent(&restore, &flags, (&settings, backup.as_mut()), console)?;
+        let check = daemon::run::check_rebuild(&settings, fetched, flags.clone, &skipped_prefixes);
+        return super::http::block_on(check).map(|()| 0);
     }
     if restores {
         daemon::run::intend_rebuild(&settings)?;
     }
-    let names_all_stores = step == Some(Step::PrepareWithStores);
-    let rebuild = Rebuild { source: &restore, is_clone: flags.clone, names_all_stores };
-    let is_declined = step == Some(Step::PrepareWithoutBackup);
     let mut backup = daemon::run::plan_backup(&settings, restores.then_some(rebuild), is_declined)?;
     let preparation = Preparation::begin(&settings, restores.then_some(flags.clone))?;
     let fetch =
         || snapshot::fetch_for_agent(&restore, &flags, (&settings, backup.as_mut()), console);
     let fetched = preparation.is_rebuild().then(fetch).transpose()?;
-    let skipped_prefixes = Vec::from_iter(flags.skip_prefix.iter().map(|it| it.as_str().into()));
     if preparation.finish(fetched, skipped_prefixes, backup)? {
         settings = config::load(arguments.clone(), &Host::detect())?;
     }

@@ -29,7 +29,7 @@ use wording::labeled;
 
 use self::machine::{Machine, MachineFlags, Role};
 use self::service::Origin;
-pub(super) use self::step::Step;
+pub(super) use self::step::{Step, Stores};
 use super::outcome::{Failure, OK, Status};
 use super::snapshot::RebuildFlags;
 use crate::console::Console;
@@ -158,7 +158,7 @@ pub(super) fn init(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status,
             flags.extend(key.recipients().iter().map(|it| format!("-backup-encrypt-to={it}")));
         }
         machine.create_data_dir()?;
-        let step = if stores.is_empty() { Step::PrepareWithoutBackup } else { Step::Prepare };
+        let step = Step::Prepare(if stores.is_empty() { Stores::Declined } else { Stores::Usual });
         machine.agent(&role, step, &flags).run()?;
     }
     finish(&machine, &mut role, Origin::Founded, console)?;
@@ -204,7 +204,10 @@ pub(super) fn join(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status,
             return Ok(machine.show(&role, console));
         }
         machine.create_data_dir()?;
-        machine.agent(&role, Step::Prepare, &[]).with_token(&token.encode(), JOIN_TIMEOUT).run()?;
+        machine
+            .agent(&role, Step::Prepare(Stores::Usual), &[])
+            .with_token(&token.encode(), JOIN_TIMEOUT)
+            .run()?;
     }
     finish(&machine, &mut role, Origin::Joined, console)?;
     Ok(OK)
@@ -258,27 +261,28 @@ pub(super) fn restore(parsed: &Parsed, console: &mut Console<'_>) -> Result<Stat
         let named = stores.as_deref().unwrap_or_default();
         flags.extend(backup_flags(named));
         machine.check(&role, console)?;
-        if machine.is_dry_run {
-            machine.agent(&role, Step::ReadBackup, &flags).with_input(keys).run()?;
-            role.stores = named.to_vec();
-            return Ok(machine.show(&role, console));
-        }
         if rebuild.clone && !named.is_empty() {
             machine.agent(&role, Step::Check(StoreUse::Found), &backup_flags(named)).run()?;
+        }
+        let choice = match stores.as_deref() {
+            Some([]) => Stores::Declined,
+            Some(_) => Stores::Named,
+            None => Stores::Usual,
+        };
+        if machine.is_dry_run {
+            machine.check_places(named)?;
+            machine.agent(&role, Step::DryRun(choice), &flags).with_input(keys).run()?;
+            role.stores = named.to_vec();
+            return Ok(machine.show(&role, console));
         }
         if !named.is_empty() {
             open_stores(&machine, &role, named, console)?;
         }
         flags.push("-init".to_owned());
-        let step = match stores.as_deref() {
-            Some([]) => Step::PrepareWithoutBackup,
-            Some(_) => Step::PrepareWithStores,
-            None => Step::Prepare,
-        };
         machine.create_data_dir()?;
         as_owner(&machine.data_dir, || replace(&wish_file, wish.as_bytes(), Readers::Owner))
             .with_context(|| format!("Error writing {}", wish_file.display()))?;
-        machine.agent(&role, step, &flags).with_input(keys).run()?;
+        machine.agent(&role, Step::Prepare(choice), &flags).with_input(keys).run()?;
     }
     finish(&machine, &mut role, Origin::Rebuilt(&store), console)?;
     Ok(OK)

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use futures::FutureExt as _;
@@ -111,6 +111,10 @@ impl Storage for Reopening {
 
     fn delete(&self, key: String) -> BoxFuture<'_, Result<(), StoreError>> {
         self.call(|it| it.delete(key))
+    }
+
+    fn now(&self) -> BoxFuture<'_, Result<Option<SystemTime>, StoreError>> {
+        self.call(|storage| storage.now())
     }
 
     fn test_write(&self) -> BoxFuture<'_, Result<(), StoreError>> {

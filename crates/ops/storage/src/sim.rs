@@ -151,6 +151,10 @@ impl Storage for Client {
         Box::pin(async move { self.send(key, Operation::Delete).await.map(drop) })
     }
 
+    fn now(&self) -> BoxFuture<'_, Result<Option<SystemTime>, StoreError>> {
+        Box::pin(async move { Ok(Some((self.bucket.clock)())) })
+    }
+
     fn test_write(&self) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(async move {
             self.put(TEST_KEY.to_owned(), Bytes::from_static(b"test\n")).await?;

@@ -10,7 +10,7 @@ use client::{Consistency, QueryOptions, WriteOptions};
 use locks::Mutex;
 use model::backup::{Coverage, Reread};
 
-use super::Heartbeat;
+use super::MonitorUrl;
 use backup::stores::Store;
 use backup::{Defaulted, Retention, Rotator};
 use snapshots::VerifyMode;
@@ -48,7 +48,7 @@ pub struct Settings {
     /// Whether and how the changes between snapshots are uploaded. Default: not at all. [`once`](super::once) ignores it.
     pub continuous: Option<Continuous>,
     /// What is called after each success, for a dead man's switch. Default: nothing.
-    pub heartbeat: Option<Heartbeat>,
+    pub monitor: Option<MonitorUrl>,
 }
 
 /// The settings of continuous backup.
@@ -175,7 +175,7 @@ impl Default for Settings {
             predecessors: None,
             destinations: Vec::new(),
             continuous: None,
-            heartbeat: None,
+            monitor: None,
         }
     }
 }
@@ -185,6 +185,8 @@ impl Default for Settings {
 pub struct Host {
     /// The name of its node.
     pub node: String,
+    /// The name of its datacenter.
+    pub datacenter: String,
     /// The id and the rank of its generation.
     pub generation: (u32, u64),
     /// The cluster's recent timelines, when the engine started.

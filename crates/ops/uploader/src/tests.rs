@@ -4,9 +4,12 @@ mod bucket;
 mod cluster;
 mod continuous;
 mod destinations;
+mod heartbeats;
 mod holds;
 mod journal;
+mod losses;
 mod reread;
+mod rotation;
 mod stores;
 
 use std::sync::Arc;

@@ -37,13 +37,14 @@ mod watches;
 
 pub use backups::{
     BackupPlan, Later, OtherStore, Rebuild, StoreUse, backup_rules, check_stores, cluster_stores,
-    normalize_store, other_stores, plan_backup,
+    draft_backup, normalize_store, other_stores, plan_backup,
 };
 use components::Components;
 use data_dir::{datacenter_file, node_id};
 use hashicorp::in_place;
 pub use identity::{
-    Fetched, Preparation, Rehearsed, State, has_log, intend_rebuild, is_rebuilding, rehearse,
+    Fetched, Heartbeats, Preparation, Rehearsed, State, check_rebuild, has_log, intend_rebuild,
+    is_rebuilding, rehearse,
 };
 use listeners::Listeners;
 use main_loop::Running;

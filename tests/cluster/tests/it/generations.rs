@@ -24,6 +24,7 @@ fn rebuilt_cluster(command_prefix: Vec<String>) -> Cluster {
 
     cluster.agents[0].wipe();
     cluster.agents[0].spec.flags.push(format!("-restore={}", snapshot.display()));
+    cluster.agents[0].spec.flags.push("-assume-lost".to_owned());
     cluster.agents[0].spec.command_prefix = command_prefix;
     cluster.agents[0].start();
     cluster.agents[0].wait_until_answers("PUT", "/v1/kv/probe").unwrap();

@@ -16,6 +16,11 @@ fn documents(text: &str) -> Vec<Value> {
     text.split("\n---\n").map(|it| cloud::kubernetes::yaml::parse(it).unwrap()).collect()
 }
 
+/// Returns a manifest whose rebuild waits for no heartbeat, since the tests begin it right after the loss.
+fn assuming_loss(manifest: &str) -> String {
+    manifest.replace("-init -restore=", "-init -assume-lost -restore=")
+}
+
 fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_else(|| panic!("{value} is no text"))
 }

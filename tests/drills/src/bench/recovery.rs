@@ -59,7 +59,8 @@ pub(super) fn run(setup: &Setup) -> Result<Vec<Measure>> {
     all.push(Measure::info("rehearsal", "s", start.elapsed().as_secs_f64()));
 
     let start = Instant::now();
-    let first = Founder::start(setup, vec![format!("-restore={store}"), identity])?;
+    let flags = vec![format!("-restore={store}"), identity, "-assume-lost".to_owned()];
+    let first = Founder::start(setup, flags)?;
     first.agent.put("/v1/kv/probe", b"")?;
     all.extend(measures("rebuild", start.elapsed(), &[&first.agent])?);
     ensure!(

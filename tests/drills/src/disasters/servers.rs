@@ -62,7 +62,8 @@ impl<'site> Servers<'site> {
         let mut servers =
             Self { site: self.site, disasters, machines: vec![first], token, recovery_key };
         for step in steps::first_server() {
-            let code = &step.code.replace("/mnt/backups", &format!("'{store}'"));
+            // The drill takes no time to prepare machines, so the last heartbeat is still recent.
+            let code = &step.code.replace("/mnt/backups", &format!("-assume-lost '{store}'"));
             servers.follow(Step { code, ..step })?;
         }
         servers.first().wait_until_writable(&self.token)?;

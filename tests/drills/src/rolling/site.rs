@@ -289,6 +289,7 @@ impl Site {
         self.cluster.agents[..SERVERS].iter_mut().for_each(Agent::kill);
         let flags = vec![
             format!("-restore={}", self.store.path().display()),
+            "-assume-lost".to_owned(),
             format!("-identity={}", self.recovery_key().display()),
         ];
         let server = &mut self.cluster.agents[0];

@@ -143,6 +143,7 @@ impl Site {
         self.cluster.agents.iter_mut().chain(&mut self.visitor).for_each(Agent::kill);
         let mut spec = self.lasting_server().spec.clone();
         spec.settings.remove("backup");
+        spec.flags.push("-assume-lost".to_owned());
         spec.flags.push(format!("-restore={}", self.store().display()));
         spec.flags.push(format!("-identity={}", self.recovery_key().display()));
         let mut server = Agent::in_dir(&self.scratch.path().join("rebuilt"), spec);

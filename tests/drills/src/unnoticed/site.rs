@@ -258,6 +258,7 @@ impl Site {
             .map(|(flag, file)| format!("-{flag}={}", self.path(file).display()));
         let first = &mut self.cluster.agents[0];
         first.spec.flags = flags.to_vec();
+        first.spec.flags.push("-assume-lost".to_owned());
         first.try_start()?;
         first.wait_until_answers("PUT", "/v1/kv/ready")?;
         self.servers().skip(1).try_for_each(|server| self.boot(server))

@@ -8,26 +8,35 @@ use daemon::run::StoreUse;
 pub(in crate::command) enum Step {
     /// It tests the stores of `-backup`.
     Check(StoreUse),
-    /// It reads the backup of `-restore`, and changes nothing.
-    ReadBackup,
+    /// It reads the backup of `-restore`, makes the checks of a rebuild, and changes nothing.
+    DryRun(Stores),
     /// It gives the data directory its cluster.
-    Prepare,
-    /// Likewise, and a rebuilt cluster has only the stores of `-backup`.
-    PrepareWithStores,
-    /// Likewise, and the cluster has no store.
-    PrepareWithoutBackup,
+    Prepare(Stores),
+}
+
+/// Which stores a new cluster gets.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::command) enum Stores {
+    /// Those of `-backup`, and those that a rebuild inherits.
+    Usual,
+    /// Only those of `-backup`.
+    Named,
+    /// None.
+    Declined,
 }
 
 impl Step {
-    const NAMES: [(Self, &str); 8] = [
+    const NAMES: [(Self, &str); 10] = [
         (Self::Check(StoreUse::Found), "check-new"),
         (Self::Check(StoreUse::Write), "check-writes"),
         (Self::Check(StoreUse::Continue), "check-used"),
         (Self::Check(StoreUse::Inherit), "check-inherited"),
-        (Self::ReadBackup, "read-backup"),
-        (Self::Prepare, "prepare"),
-        (Self::PrepareWithStores, "prepare-with-stores"),
-        (Self::PrepareWithoutBackup, "prepare-without-backup"),
+        (Self::DryRun(Stores::Usual), "dry-run"),
+        (Self::DryRun(Stores::Named), "dry-run-with-stores"),
+        (Self::DryRun(Stores::Declined), "dry-run-without-backup"),
+        (Self::Prepare(Stores::Usual), "prepare"),
+        (Self::Prepare(Stores::Named), "prepare-with-stores"),
+        (Self::Prepare(Stores::Declined), "prepare-without-backup"),
     ];
 
     pub(super) fn name(self) -> &'static str {

@@ -14,7 +14,8 @@ use backup::Location;
 use backup::history::At;
 use backup::rebuild::Wish;
 use backup::stores::StoreSettings;
-use daemon::run::{BackupPlan, Fetched, State};
+use daemon::run::{BackupPlan, Fetched, Heartbeats, State};
+use futures::FutureExt as _;
 use model::history::RecordId;
 use snapshots::TokenRule;
 use wording::{cause, label, labeled};
@@ -24,6 +25,7 @@ pub(in crate::command) use self::flags::RebuildFlags;
 use super::source::{self, Source};
 use super::stores::{self, Selection};
 use super::{Access, point};
+use crate::command::http;
 use crate::console::Console;
 
 /// The state that the command line asks for.
@@ -55,6 +57,16 @@ pub(super) struct Successor<'a> {
     plan: Option<&'a mut BackupPlan>,
     /// Whether it has `-keep-later-settings`.
     keeps_added: bool,
+    /// The heartbeats of the cluster that it replaces; `None` with `-assume-lost`.
+    heartbeats: Option<Heartbeats>,
+}
+
+impl Successor<'_> {
+    /// Begins to watch the heartbeats in a store, so that the time of the build counts towards the wait for them.
+    fn watch(&mut self, store: &StoreSettings) -> Result<()> {
+        let Some(heartbeats) = &mut self.heartbeats else { return Ok(()) };
+        http::block_on(heartbeats.watch(store).map(Ok))
+    }
 }
 
 /// Fetches the backup of `-restore`, and completes the plan for the new cluster's backup.
@@ -74,13 +86,21 @@ pub(in crate::command) fn fetch_for_agent(
         token_rule: flags.token_rule(),
         access,
     };
-    let successor =
-        Successor { source: backup, settings, plan, keeps_added: flags.keep_later_settings };
+    let successor = Successor {
+        source: backup,
+        settings,
+        plan,
+        keeps_added: flags.keep_later_settings,
+        heartbeats: (!flags.assume_lost).then(|| Heartbeats::new(backup)),
+    };
     let Chosen { fetched, point, has_doubts, .. } =
         fetch(&request, (!flags.clone).then_some(successor), console)?;
     if let Some((_, description)) = point {
         let why = match request.wish.is_latest() {
             _ if has_doubts => "The backup may have a later state, as the warnings above say",
+            true if backup::location::split_parameters(backup).1.contains("as_of=") => {
+                "That is the newest state in the bucket's versions up to the time of as_of"
+            }
             true => "That is the newest state of the backup",
             false => "That is the chosen point; the authority is the newest one",
         };
@@ -93,7 +113,7 @@ pub(in crate::command) fn fetch_for_agent(
 /// Decrypts the snapshot that the request names, or builds the state of its store at the point.
 pub(super) fn fetch(
     request: &RebuildRequest<'_>,
-    successor: Option<Successor<'_>>,
+    mut successor: Option<Successor<'_>>,
     console: &mut Console<'_>,
 ) -> Result<Chosen> {
     let (backup, access) = (request.backup, &request.access);
@@ -114,6 +134,9 @@ pub(super) fn fetch(
     for listing in &mut listings {
         listing.list_ends(console)?;
         listing.check_latest()?;
+        if let Some(successor) = &mut successor {
+            successor.watch(&listing.settings)?;
+        }
     }
     let has_history = listings.iter().any(|it| !it.timelines.all.is_empty());
     let known = Default::default();

@@ -1,8 +1,10 @@
 //! A test suite for all kinds of stores.
 
+use std::time::{Duration, SystemTime};
+
 use backup::history::{ChangeName, ChangeUpload};
 use backup::stores::{NOTE_SIZE_MAX, Store, StoreError};
-use backup::{Name, RecordName, Retention};
+use backup::{Branch, Fingerprint, Heartbeat, Name, RecordName, Retention, Rotator, Series};
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 use futures::stream::{self, StreamExt, TryStreamExt};
@@ -31,6 +33,7 @@ macro_rules! promises {
             changes_are_kept_apart_from_snapshots
             changes_are_listed_across_pages
             the_newest_owner_record_is_found
+            heartbeats_are_kept_apart_and_a_bucket_tells_its_time
         );
     };
 }
@@ -284,4 +287,28 @@ pub(crate) async fn the_newest_owner_record_is_found(store: &Store) {
     let inventory = store.inventory().await.unwrap();
     assert_eq!((inventory.record, inventory.snapshots), (Some(new), vec![]));
     assert_eq!(store.read_record(new).await.unwrap(), "new");
+}
+
+pub(crate) async fn heartbeats_are_kept_apart_and_a_bucket_tells_its_time(store: &Store) {
+    // A directory takes a heartbeat only beside a backup.
+    let record = RecordName { number: 1, random: 1 };
+    store.append_record(record, Bytes::from_static(b"{}")).await.unwrap();
+    let before = store.inventory().await.unwrap();
+    let generation = Branch::Generation(1);
+    let cluster = Fingerprint::new("root", "dc1");
+    let series = Series { cluster, generation, writer: Rotator::Servers };
+    let beat = |counter| Heartbeat { counter, generation, node: "s1".to_owned(), oldest: 9 };
+    for counter in [9, 10] {
+        store.write_heartbeat(series, &beat(counter)).await.unwrap();
+    }
+    let [newest] = store.list_heartbeats().await.unwrap()[..] else { panic!("not one series") };
+    assert_eq!(Heartbeat::decode(&store.read_heartbeat(newest).await.unwrap()), Some(beat(10)));
+    assert_eq!(store.inventory().await.unwrap(), before);
+    assert_eq!(store.list_changes().await.unwrap(), []);
+
+    if store.directory().is_none() {
+        let now = store.now().await.unwrap();
+        let margin = Duration::from_secs(600);
+        assert!((now - margin..now + margin).contains(&SystemTime::now()), "{now:?}");
+    }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use backup::history::ChangeName;
-use backup::stores::{Store, StoreError};
+use backup::stores::{Store, StoreError, StoreLocation};
 use backup::{Name, Note};
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -57,6 +57,8 @@ pub(crate) enum Fault {
     ReadDenied,
     /// The credentials don't permit writing.
     WriteDenied,
+    /// The credentials permit nothing in the folder of the heartbeats.
+    HeartbeatDenied,
 }
 
 /// The connection of all clients to one bucket.
@@ -75,6 +77,8 @@ struct State {
     published: Vec<(Name, Instant)>,
     removed: Vec<Name>,
     requests: usize,
+    /// The requests for heartbeats, also those that were refused.
+    heartbeat_requests: usize,
     uploads_of_changes: usize,
     listings_of_changes: usize,
 }
@@ -89,6 +93,10 @@ fn names_in<T: std::str::FromStr + Ord>(bucket: &MemoryBucket) -> Vec<T> {
 
 fn is_note(key: &str) -> bool {
     key.strip_suffix(".json").is_some_and(|snapshot| snapshot.parse::<Name>().is_ok())
+}
+
+fn is_heartbeat(key: &str) -> bool {
+    key.starts_with("heartbeats/")
 }
 
 impl Switchboard {
@@ -123,6 +131,7 @@ impl Switchboard {
             (Fault::ListDenied, Operation::List(_))
             | (Fault::ReadDenied, Operation::Get)
             | (Fault::WriteDenied, Operation::Put(_) | Operation::Begin(_)) => sim::Fault::Denied,
+            (Fault::HeartbeatDenied, _) if is_heartbeat(&request.key) => sim::Fault::Denied,
             _ => return None,
         })
     }
@@ -165,6 +174,7 @@ impl Connection for Switchboard {
     fn send(&self, request: Request) -> BoxFuture<'_, Result<Response, StoreError>> {
         Box::pin(async move {
             self.delay(&request.operation).await;
+            self.state.lock().heartbeat_requests += usize::from(is_heartbeat(&request.key));
             let faults = self.state.lock().faults.clone();
             // The latest fault decides.
             let effect = faults.into_iter().rev().find_map(|fault| self.effect(fault, &request));
@@ -199,10 +209,14 @@ impl Deref for MemoryStore {
 impl MemoryStore {
     /// Creates an empty store, whose clock is right.
     pub(crate) fn new(name: &str) -> Self {
+        Self::at(name.into())
+    }
+
+    pub(crate) fn at(location: StoreLocation) -> Self {
         let began = Instant::now();
         let clock =
             move || SystemTime::UNIX_EPOCH + Duration::from_nanos(super::BEGIN) + began.elapsed();
-        let bucket = MemoryBucket::new(name.into(), clock);
+        let bucket = MemoryBucket::new(location, clock);
         let switchboard =
             Arc::new(Switchboard { bucket: Arc::clone(&bucket), state: Mutex::default() });
         let store = Arc::new(Store::new(bucket.connect(switchboard.clone())));
@@ -281,6 +295,10 @@ impl MemoryStore {
     /// Returns the number of requests since the last call.
     pub(crate) fn take_requests(&self) -> usize {
         std::mem::take(&mut self.switchboard.state.lock().requests)
+    }
+
+    pub(crate) fn take_heartbeat_requests(&self) -> usize {
+        std::mem::take(&mut self.switchboard.state.lock().heartbeat_requests)
     }
 
     pub(crate) fn uploads_of_changes(&self) -> usize {

@@ -72,6 +72,7 @@ struct State {
     history: Option<Journal>,
     /// The generation of the servers; without one they are HashiCorp's.
     generation: Option<u32>,
+    has_authority: bool,
     /// The last report of any instance.
     report: Value,
     restore_index: u64,
@@ -81,6 +82,9 @@ struct State {
     /// The keys of the servers' own backup; `None` while they fail to name them.
     recipients: Option<Vec<String>>,
 }
+
+/// The hash of the first root, if the cluster has an authority.
+pub(super) const FIRST_ROOT: &str = "4813494d";
 
 /// The simulated cluster.
 #[derive(Debug, Clone)]
@@ -108,6 +112,7 @@ impl Cluster {
             denied_keys: &[],
             history: None,
             generation: None,
+            has_authority: false,
             report: Value::Null,
             restore_index: 0,
             holders: Vec::new(),
@@ -138,6 +143,10 @@ impl Cluster {
 
     pub(super) fn set_recipients(&self, recipients: Option<Vec<String>>) {
         self.state().recipients = recipients;
+    }
+
+    pub(super) fn create_authority(&self) {
+        self.state().has_authority = true;
     }
 
     pub(super) fn set_generation(&self, generation: u32) {
@@ -299,6 +308,10 @@ impl Cluster {
         let route = path.strip_prefix("/v1/history/");
         if self.state().are_servers_away && !(route.is_some() && query.contains_key("stale")) {
             return no_leader();
+        }
+        if path == "/v1/operator/authority" {
+            let status = if self.state().has_authority { 200 } else { 400 };
+            return Ok((status, 0, Answered::Text(json!({"FirstRoot": FIRST_ROOT}).to_string())));
         }
         if path == "/v1/operator/backup" {
             let Some(recipients) = self.state().recipients.clone() else { return no_leader() };

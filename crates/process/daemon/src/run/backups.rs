@@ -18,11 +18,11 @@ use backup::stores::process_env;
 use config::Settings;
 use snapshots::seal::Recipient;
 use tokio::sync::oneshot;
-use uploader::Heartbeat;
+use uploader::MonitorUrl;
 
 pub use self::engine::backup_rules;
 pub use self::founding::{
-    BackupPlan, Rebuild, StoreUse, check_stores, cluster_stores, plan_backup,
+    BackupPlan, Rebuild, StoreUse, check_stores, cluster_stores, draft_backup, plan_backup,
 };
 pub use self::later::Later;
 use self::places::Places;
@@ -33,7 +33,7 @@ use super::threads::tasks::{spawn_until, until};
 
 /// Returns a server's own part of the settings of backups.
 pub(super) fn server_config(settings: &Settings) -> Result<server::BackupConfig> {
-    heartbeat(settings)?;
+    monitor(settings)?;
     let dir = settings.node.data_dir.as_deref();
     let founding = founding::read(settings)?;
     // What is no public key may be a secret one, and must not leave this server.
@@ -62,8 +62,8 @@ fn shown_store(store: &str) -> String {
     }
 }
 
-fn heartbeat(settings: &Settings) -> Result<Option<Heartbeat>> {
-    Heartbeat::parse(&settings.backup.heartbeat_url.0.to_string()).context("backup.heartbeat_url")
+fn monitor(settings: &Settings) -> Result<Option<MonitorUrl>> {
+    MonitorUrl::parse(&settings.backup.heartbeat_url.0.to_string()).context("backup.heartbeat_url")
 }
 
 /// Starts an agent's work on backups, which ends with its node.
@@ -78,9 +78,10 @@ pub(super) fn start(settings: &Settings, node: &Node, agent: &Agent) {
     node.add_task(|stop| spawn_until(stop, Arc::new(probe).run()));
     let host = engine::Host {
         node: settings.node.name.clone(),
+        datacenter: settings.node.datacenter.clone(),
         agent: agent.clone(),
         // The server has not started with an invalid one.
-        heartbeat: heartbeat(settings).unwrap_or_default(),
+        monitor: monitor(settings).unwrap_or_default(),
         backups,
         places,
     };

@@ -3,9 +3,11 @@
 pub(super) mod admin_file;
 mod apply;
 mod contacts;
+mod dry_run;
 mod first;
 mod gossip_keys;
 pub(super) mod keeper;
+mod living;
 mod rehearsal;
 mod rejoin;
 mod restore;
@@ -24,7 +26,9 @@ use authority::roots::Subject;
 use config::{Listener, Settings};
 use platform::file::{Readers, create_parents, replace};
 
+pub use self::dry_run::check_rebuild;
 pub use self::first::Preparation;
+pub use self::living::Heartbeats;
 pub use self::rehearsal::{Rehearsed, rehearse};
 pub use self::restore::{Fetched, State};
 pub use self::staging::{intend_rebuild, is_begun as is_rebuilding};

@@ -79,7 +79,7 @@ impl PreparedAgent {
             predecessors: None,
             destinations,
             continuous: settings.continuous,
-            heartbeat: settings.heartbeat.clone(),
+            monitor: settings.monitor.clone(),
         };
         Ok(Self { client, agent, is_one_shot: settings.interval.is_none() })
     }

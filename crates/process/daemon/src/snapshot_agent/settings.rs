@@ -22,7 +22,7 @@ use config::snapshot_agent::{self, DESTINATIONS, Files, KEYS, Source, StorageKin
 use gocompat::GoDuration;
 use snapshots::seal::{InvalidRecipient, Recipient};
 use telemetry::logging::{Facility, LogLevel};
-use uploader::{Continuous, Heartbeat};
+use uploader::{Continuous, MonitorUrl};
 
 use self::layers::Layers;
 use self::storage::merge_duplicates;
@@ -82,7 +82,7 @@ pub(super) struct Settings {
     pub(super) destinations: Vec<Storage>,
     /// `None` uploads no changes between snapshots.
     pub(super) continuous: Option<Continuous>,
-    pub(super) heartbeat: Option<Heartbeat>,
+    pub(super) monitor: Option<MonitorUrl>,
     /// Warnings to log at startup.
     pub(super) warnings: Vec<String>,
 }
@@ -192,7 +192,7 @@ impl RawSettings {
             retention,
             destinations,
             continuous,
-            heartbeat: Heartbeat::parse(values.snapshot_heartbeat_url.get())
+            monitor: MonitorUrl::parse(values.snapshot_heartbeat_url.get())
                 .map_err(|reason| anyhow!("snapshot.heartbeat_url: {reason}"))?,
             warnings,
             client: layers.client()?,

@@ -10,7 +10,7 @@ eventually has_address
 eventually consul snapshot sync
 crash a1 b1
 
-start b2 2 -server -init -restore=two -identity=a1/recovery.key
+start b2 2 -server -init -assume-lost -restore=two -identity=a1/recovery.key
 eventually resolves 2 consul.service.consul
-init a2 3 -restore=one -identity=a1/recovery.key
+init a2 3 -assume-lost -restore=one -identity=a1/recovery.key
 eventually prints 1 consul kv get -datacenter=dc2 a

@@ -53,7 +53,7 @@ crash s1 late
 rm -r s1
 
 refused 'no recipient is left' s1 -server -init -restore=store -identity=old.key -at="$point"
-init s1 1 -restore=store -identity=old.key -identity=new.key -at="$point"
+init s1 1 -assume-lost -restore=store -identity=old.key -identity=new.key -at="$point"
 grep -q 'joined after the point.*"late"' s1.log
 eventually prints good at 4 consul kv get app/ab
 refused 'join token is unknown' c2 -join-token="$later"

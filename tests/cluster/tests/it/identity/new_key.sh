@@ -6,7 +6,7 @@ eventually consul snapshot sync
 consul snapshot build -identity=s1/recovery.key -at=latest old plain.snap
 crash s1
 
-init s2 2 -restore=plain.snap -backup="$PWD/new"
+init s2 2 -assume-lost -restore=plain.snap -backup="$PWD/new"
 grep -q 'can only be read with .*s2/recovery.key' s2.log
 eventually consul snapshot sync
 consul snapshot verify -identity=s2/recovery.key -at=latest new

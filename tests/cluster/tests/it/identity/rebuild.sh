@@ -86,7 +86,7 @@ fails 'unfinished rebuild' "${service[@]}"
 fails 'unfinished rebuild' "${service[@]}"
 fails 'unfinished rebuild' "${service[@]}" -init -backup="$PWD/store"
 [ ! -e s1/recovery.key ]
-TMPDIR=/nonexistent init s1 1 -restore=store -at="$point"
+TMPDIR=/nonexistent init s1 1 -assume-lost -restore=store -at="$point"
 grep -q 'admin.env gets a new one' s1.log
 start s2 3 -server -join-token="$(consul join-token create -server)"
 eventually voters 2

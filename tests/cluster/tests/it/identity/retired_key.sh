@@ -15,7 +15,7 @@ mv stale far
 
 # The other store is in reach, and only the restored state names it.
 refused 'near has later writes' s1 -server -init -restore=far -identity=old.key
-init s1 1 -restore=far -identity=old.key -identity=new.key -backup="$PWD/third" -backup-encrypt-to="$(key old.key)"
+init s1 1 -assume-lost -restore=far -identity=old.key -identity=new.key -backup="$PWD/third" -backup-encrypt-to="$(key old.key)"
 grep -q 'which the lost cluster has retired' s1.log
 eventually consul snapshot sync
 fails 'no identity matches' consul snapshot verify -identity=old.key -at=latest third
@@ -25,7 +25,7 @@ rm -r s1
 # It returns after the rebuild.
 mv near away
 echo "backup { allow = [\"$PWD\"] }" > allow.hcl
-init s1 1 -config-file=allow.hcl -restore=far -identity=old.key
+init s1 1 -config-file=allow.hcl -assume-lost -restore=far -identity=old.key
 grep -q 'also saved to .*/near' s1.log
 crash s1
 mv away near

@@ -81,6 +81,7 @@ eventually consul snapshot sync
 mkdir staging
 cd staging || exit
 place copy 9
+fails 'is running.* add -clone' consul setup restore "${flags[@]}" -dry-run -identity=../recovery.key ../store
 fails 'needs -clone' consul setup restore "${flags[@]}" -skip-prefix=kept ../store
 consul setup restore "${flags[@]}" -clone -skip-prefix=kept -identity=../recovery.key ../store
 fails '' grep store copy.d/setup.hcl
@@ -92,7 +93,15 @@ rm -r s[123] s[123].d
 place s1 1
 fails 'has the backup of a cluster' consul setup init "${flags[@]}" -backup="$PWD/store" "${servers[@]}"
 fails 'encrypted' consul setup restore "${flags[@]}" store
-interrupted 's1/scratch s1/rebuilding/raft s1/rebuilt s1.d/setup.hcl' restore -identity=recovery.key store
+# No server answers, but a heartbeat changes, as if the cluster ran on another network.
+touch store/heartbeats/*
+consul setup restore "${flags[@]}" -identity=recovery.key store > waiting.log 2>&1 &
+waiting=$!
+eventually grep -q 'Waiting up to' waiting.log
+echo >> "$(echo store/heartbeats/*)"
+if wait "$waiting"; then false; fi
+grep -q 'has a new heartbeat from s[123]\. .* add -clone' waiting.log
+interrupted 's1/scratch s1/rebuilding/raft s1/rebuilt s1.d/setup.hcl' restore -assume-lost -identity=recovery.key store
 fails 'has not restored' consul setup restore "${flags[@]}" -identity=recovery.key -at=9 store
 boot s1
 eventually prints '^yes$' at 5 consul kv get kept
@@ -111,11 +120,14 @@ fails 'has run since' consul setup restore "${flags[@]}" -identity=recovery.key 
 crash s2 s3
 rm -r s[123] s[123].d
 mv store copy
+# The loss was so long ago that no rebuild waits.
+touch -d '2 minutes ago' copy/heartbeats/*
 untouched=$(find copy -printf '%p %T@\n')
 place s1 1
 fails 'exclude each other' consul setup restore "${flags[@]}" -no-backup -backup=new copy
 prints "also saved to $PWD/store.*missing" consul setup restore "${flags[@]}" -dry-run -identity=recovery.key copy
-consul setup restore "${flags[@]}" -no-backup -identity=recovery.key copy
+consul setup restore "${flags[@]}" -no-backup -identity=recovery.key copy > late.log 2>&1
+fails '' grep Waiting late.log
 fails '' grep allow s1.d/setup.hcl
 rm -r s1 s1.d/setup.hcl
 # The service doesn't have the variables of the caller.

@@ -10,6 +10,7 @@ rm -r s1
 mv near away
 mkdir near
 
-init s1 1 -restore=far -identity=recovery.key "${stores[@]}"
+init s1 1 -assume-lost -restore=far -identity=recovery.key "${stores[@]}"
 eventually fails 'near.*has nothing of this cluster' consul snapshot status
 [ -z "$(find near -name '*.age')" ]
+[ ! -e near/heartbeats ]

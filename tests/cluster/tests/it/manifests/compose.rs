@@ -7,7 +7,7 @@ use std::net::Ipv4Addr;
 use serde_json::Value;
 
 use super::site::{Site, Spec};
-use super::{check_cluster, documents, list, recovery_key, text};
+use super::{assuming_loss, check_cluster, documents, list, recovery_key, text};
 
 const MANIFEST: &str = include_str!("../../../../../packaging/compose/compose.yaml");
 const SERVERS: [&str; 3] = ["s1", "s2", "s3"];
@@ -57,7 +57,7 @@ impl Project {
 fn the_services_survive_restarts_new_addresses_and_the_loss_of_volumes() {
     Site::run(|site| {
         let (services, (key, recipient)) =
-            (documents(MANIFEST)[0]["services"].clone(), recovery_key());
+            (documents(&assuming_loss(MANIFEST))[0]["services"].clone(), recovery_key());
         let mut project = Project { site, services, recipient, addresses: BTreeMap::new() };
         let writes = &mut Vec::new();
         let names = Vec::from_iter(project.services.as_object().unwrap().keys().cloned());

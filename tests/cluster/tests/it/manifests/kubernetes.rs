@@ -6,7 +6,7 @@ use std::net::Ipv4Addr;
 use serde_json::Value;
 
 use super::site::{HOST, Site, Spec};
-use super::{bucket, check_cluster, documents, list, recovery_key, text};
+use super::{assuming_loss, bucket, check_cluster, documents, list, recovery_key, text};
 
 const MANIFEST: &str = include_str!("../../../../../packaging/kubernetes/consul.yaml");
 const PODS: [&str; 3] = ["consul-0", "consul-1", "consul-2"];
@@ -111,7 +111,8 @@ fn the_pods_survive_restarts_new_addresses_and_the_loss_of_volumes() {
         ]
         .map(|(name, value)| (name.to_owned(), value.to_owned()))
         .to_vec();
-        let found = documents(MANIFEST).into_iter().find(|it| it["kind"] == "StatefulSet");
+        let found =
+            documents(&assuming_loss(MANIFEST)).into_iter().find(|it| it["kind"] == "StatefulSet");
         let (spec, addresses) = (found.unwrap()["spec"].clone(), [Ipv4Addr::UNSPECIFIED; 3]);
         let (mut set, writes) = (StatefulSet { site, spec, backup, addresses }, &mut Vec::new());
         (0..3).for_each(|pod| set.create(pod));

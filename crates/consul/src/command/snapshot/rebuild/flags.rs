@@ -24,6 +24,8 @@ flags! {
         keep_deleted_tokens: bool,
         /// With -at, keep the stores and recipients that were added to the backup after the point.
         keep_later_settings: bool,
+        /// Don't wait for a heartbeat of the lost cluster in its stores, and rebuild even if one comes.
+        assume_lost: bool,
         /// Make a copy, which has its own authority, gossip key and secrets of tokens, none of the source's nodes, and no
         /// store.
         clone: bool,
@@ -69,7 +71,7 @@ impl RebuildFlags {
     pub(super) fn access(&self, backup: &str) -> Access {
         let identities =
             IdentityFiles { files: self.identity.clone(), is_input_taken: backup == "-" };
-        Access { storage: StorageFlags::default(), identities }
+        Access { storage: StorageFlags::default(), identities, cluster: None }
     }
 }
 

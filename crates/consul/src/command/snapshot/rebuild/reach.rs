@@ -71,6 +71,9 @@ impl Execution<'_, '_> {
         if timelines.all.is_empty() {
             return Ok(false);
         }
+        if let Some(successor) = &mut self.successor {
+            successor.watch(&listing.settings)?;
+        }
         self.listings.push(listing);
         Ok(true)
     }

@@ -202,6 +202,9 @@ impl Encode for TrustStatus {
             if let Some(replacement) = &self.gossip_key {
                 o.field("GossipKey", replacement);
             }
+            if let Some(first) = self.roots.all.first() {
+                o.field("FirstRoot", &hash_of(first));
+            }
         });
     }
 }
@@ -224,11 +227,14 @@ impl Encode for KeyLaggards {
     }
 }
 
+fn hash_of(root: &Root) -> String {
+    HEXLOWER.encode(&Sha256::digest(&root.certificate))
+}
+
 impl Encode for Root {
     fn encode(&self, out: &mut Vec<u8>) {
-        let hash = HEXLOWER.encode(&Sha256::digest(&self.certificate));
         object(out, |o| {
-            o.field("SHA256", &hash).field("Certificate", &Base64(&self.certificate));
+            o.field("SHA256", &hash_of(self)).field("Certificate", &Base64(&self.certificate));
         });
     }
 }

@@ -14,7 +14,7 @@ use model::backup::{Rules, Settings};
 use server::{BackupAssignment, Backups};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
-use uploader::{self as engine, Continuous, Destination, Environment, Heartbeat, VerifyMode};
+use uploader::{self as engine, Continuous, Destination, Environment, MonitorUrl, VerifyMode};
 
 use super::places::{PlaceError, Places};
 use crate::run::loopback::Loopback;
@@ -32,10 +32,11 @@ const RETRY: Duration = Duration::from_secs(15);
 /// What the engine needs of its server.
 pub(super) struct Host {
     pub(super) node: String,
+    pub(super) datacenter: String,
     pub(super) agent: Agent,
     pub(super) backups: Backups,
     pub(super) places: Arc<Places>,
-    pub(super) heartbeat: Option<Heartbeat>,
+    pub(super) monitor: Option<MonitorUrl>,
 }
 
 /// Starts and stops the engine until `stopped` completes, and then lets it upload the last changes.
@@ -137,7 +138,7 @@ async fn save(
         predecessors,
         destinations,
         continuous: Some(Continuous { retain, batch_bytes, ..continuous }),
-        heartbeat: host.heartbeat.clone().filter(|_| stores.len() == all.len()),
+        monitor: host.monitor.clone().filter(|_| stores.len() == all.len()),
         ..defaults
     };
     let environment =
@@ -147,6 +148,8 @@ async fn save(
     let has_saved = Arc::new(move |store: &str| backups.has_saved(store));
     let timelines = ends.iter().map(|it| it.timeline).collect();
     let generation = (generation.id.0, generation.rank);
-    let host = engine::Host { node: host.node.clone(), generation, timelines, stores, has_saved };
+    let node = host.node.clone();
+    let datacenter = host.datacenter.clone();
+    let host = engine::Host { node, datacenter, generation, timelines, stores, has_saved };
     Ok(engine::run_in_server(client, settings, environment, host, stop).await?)
 }

@@ -93,10 +93,36 @@ pub fn plan_backup(
     if identity::has_log(dir) {
         return Ok(None);
     }
-    let (given, path) = (&settings.backup, plan_file(dir));
+    let path = plan_file(dir);
+    // It is left from an attempt that has failed, and would permit that attempt's stores.
+    if path.exists() {
+        let _lock = data_dir::open(settings)?;
+        fs::remove_file(&path).with_context(|| format!("removing {}", path.display()))?;
+    }
+    let Some(plan) = draft_backup(settings, rebuild, is_declined)? else { return Ok(None) };
+    let places = Places::new(settings);
+    for store in &plan.0.stores {
+        if let StoreSettings::Local(dir) = places.parse(store)? {
+            let writable = fs::create_dir_all(&dir).and_then(|()| tempfile::tempfile_in(&dir));
+            writable.with_context(|| format!("-backup: cannot write to {store}"))?;
+        }
+    }
+    Ok(Some(plan))
+}
+
+/// Decides what [`plan_backup`] would, and changes nothing.
+///
+/// # Errors
+/// As [`plan_backup`], apart from a directory that can't be written.
+pub fn draft_backup(
+    settings: &Settings,
+    rebuild: Option<Rebuild<'_>>,
+    is_declined: bool,
+) -> Result<Option<BackupPlan>> {
+    let given = &settings.backup;
     let places = Places::new(settings);
     let stores = if is_declined { Vec::new() } else { distinct_stores(settings, &places) };
-    if let Some(clone) = rebuild.filter(|it| it.is_clone) {
+    if let Some(clone) = rebuild.filter(|rebuild| rebuild.is_clone) {
         let source = resolve_links(&normalize_store(clone.source));
         ensure!(
             !stores.iter().any(|store| places.is_same(&resolve_links(store), &source)),
@@ -104,34 +130,20 @@ pub fn plan_backup(
             clone.source
         );
     }
-    let rebuild = rebuild.filter(|it| !it.is_clone);
-    let has_no_plan = stores.is_empty() && rebuild.is_none() && !is_declined;
-    if has_no_plan && !path.exists() {
+    let rebuild = rebuild.filter(|rebuild| !rebuild.is_clone);
+    if stores.is_empty() && rebuild.is_none() && !is_declined {
         ensure!(given.recipients.is_empty(), "backup.encrypt_to needs -backup");
         return Ok(None);
     }
-    let _lock = data_dir::open(settings)?;
-    // It is left from an attempt that has failed.
-    if path.exists() {
-        fs::remove_file(&path).with_context(|| format!("removing {}", path.display()))?;
-    }
-    if has_no_plan {
-        return Ok(None);
-    }
-    // The plan of that attempt has permitted its stores.
-    let places = Places::new(settings);
     for store in &stores {
         places.open(store).context("-backup")?;
-        if let StoreSettings::Local(dir) = places.parse(store)? {
-            let writable = fs::create_dir_all(&dir).and_then(|()| tempfile::tempfile_in(&dir));
-            writable.with_context(|| format!("-backup: cannot write to {store}"))?;
-        }
     }
-    let recipients = given.recipients.iter().map(|it| it.0.to_string().parse::<Recipient>());
+    let recipients = given.recipients.iter().map(|key| key.0.to_string().parse::<Recipient>());
     let recipients: Result<Vec<_>, _> = recipients.collect();
     let recipients = recipients.map_err(|why| anyhow!("backup.encrypt_to: {why}"))?;
-    let names_all_stores = is_declined || rebuild.is_some_and(|it| it.names_all_stores);
-    let source = rebuild.map(|it| it.source).filter(|it| !names_all_stores && is_store(it));
+    let names_all_stores = is_declined || rebuild.is_some_and(|rebuild| rebuild.names_all_stores);
+    let source = rebuild.map(|rebuild| rebuild.source);
+    let source = source.filter(|source| !names_all_stores && is_store(source));
     Ok(Some(BackupPlan(BackupFounding {
         stores,
         recipients: texts(&recipients),

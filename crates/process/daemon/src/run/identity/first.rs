@@ -39,6 +39,10 @@ const ADDRESSES_MAX: usize = 16;
 /// How long a machine at a join address has to accept a connection. It covers two lost packets.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
 
+/// Why a state can't take the place of a lost cluster.
+pub(super) const NO_AUTHORITY: &str = "the snapshot has no authority: it is redacted, or from a cluster that was set up by hand; add -clone for a new authority, \
+    or empty the data directory, start a new cluster, and use 'consul snapshot restore'";
+
 /// The steps that make or join a cluster, if the settings ask for that and the data directory has no identity.
 ///
 /// A rebuild reads its backup between [`Self::begin`] and [`Self::finish`].
@@ -270,9 +274,7 @@ impl<'a> Enrolling<'a> {
             record_backup()?;
             warnings.extend(self.succeed(authority, cluster, &rebuilt)?);
         } else {
-            bail!(
-                "the snapshot has no authority: it is redacted, or from a cluster that was set up by hand; add -clone for a new authority, or empty the data directory, start a new cluster, and use 'consul snapshot restore'"
-            );
+            bail!(NO_AUTHORITY);
         }
         warnings.iter().for_each(|it| say(&format!("==> WARNING: {it}")));
         Ok(())
@@ -453,7 +455,7 @@ fn wan_names(servers: &[String], wan: &[String]) -> Vec<String> {
 }
 
 /// Fails if a server listens at one of the join addresses. Servers that wait for their join token don't listen yet.
-async fn refuse_running_peers(settings: &Settings) -> Result<()> {
+pub(super) async fn refuse_running_peers(settings: &Settings) -> Result<()> {
     let contacts = Contacts::new(Vec::new(), settings).await;
     let probes = contacts.servers().iter().map(async |at| {
         let connected = tokio::time::timeout(PROBE_TIMEOUT, tokio::net::TcpStream::connect(at));

@@ -6,21 +6,20 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail, ensure};
-use authority::certificates::role_name;
+use anyhow::{Context as _, Result};
 use authority::directory::Identity;
 use config::Settings;
 use consensus::{Disk as _, RealDisk};
 use model::{Index, Text};
-use rpc::enrollment::{Connection, Expected};
 use rpc::{DisconnectedClient, StreamError};
 use server::{
     BootstrapMode, Dependencies, NoPeers, RebuildOptions, RebuildSource, Rebuilt, Server,
-    SystemClock, TrustTable, View,
+    SystemClock, View,
 };
 use tokio::time::{Instant, sleep};
 
-use super::{now_ms, secured};
+use super::living::{self, Heartbeats};
+use super::secured;
 use crate::run::data_dir;
 use crate::run::node::{LOG_DIR, open_history, raft_config, server_config};
 
@@ -48,6 +47,8 @@ pub struct Fetched {
     pub state: State,
     /// The highest rank of a generation that the backup has recorded.
     pub rank: u64,
+    /// The heartbeats that must have stopped; `None` if the operator overrules them, or no cluster is replaced.
+    pub heartbeats: Option<Heartbeats>,
 }
 
 /// What a snapshot is restored for.
@@ -72,13 +73,14 @@ pub(super) struct Snapshot {
 pub(super) async fn restore(
     settings: &Settings,
     dir: &Path,
-    snapshot: Snapshot,
+    mut snapshot: Snapshot,
 ) -> Result<Rebuilt> {
     secured::record(dir, true)?;
     let purpose = snapshot.purpose;
+    let heartbeats = snapshot.fetched.heartbeats.take();
     let rebuilt = load(settings, dir, snapshot).await?;
     if purpose == Purpose::Rebuild {
-        refuse_running(&rebuilt.trust).await?;
+        living::refuse(settings, &rebuilt.trust, heartbeats).await?;
     }
     Ok(rebuilt)
 }
@@ -174,31 +176,6 @@ fn stream(mut file: File) -> rpc::ByteStream {
         }
     });
     archive
-}
-
-/// Fails if a server of the snapshot's cluster answers at one of the addresses that it has.
-async fn refuse_running(table: &TrustTable) -> Result<()> {
-    let Some((authority, cluster)) = table.authority().zip(table.cluster()) else { return Ok(()) };
-    ensure!(!authority.roots.all.is_empty(), "the snapshot's authority has no root");
-    let hashes =
-        &Vec::from_iter(authority.roots.all.iter().map(|root| authority::hash(&root.certificate)));
-    let name = &role_name("server", &cluster.datacenter, &cluster.domain);
-    let probes = cluster.servers.iter().map(async |address| {
-        Connection::open(
-            address,
-            Expected::Roots { hashes, name, now_ms: now_ms(), is_foreign: false },
-        )
-        .await
-        .ok()
-        .map(|_| address)
-    });
-    if let Some(address) = futures::future::join_all(probes).await.into_iter().flatten().next() {
-        bail!(
-            "the rebuild is refused: the server at {address} belongs to the snapshot's cluster, and is running. Stop all of \
-             its servers, or join it with a token and use 'consul snapshot restore'. For a copy of it, add -clone"
-        );
-    }
-    Ok(())
 }
 
 #[cfg(test)]

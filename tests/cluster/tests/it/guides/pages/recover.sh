@@ -1,8 +1,11 @@
 # shellcheck shell=bash
 # The disasters of "Recover from a disaster".
 
-# Replaces the page's age by a point of this run.
-sudo() { command sudo "${@/%=-2h/=${POINT-}}"; }
+# Replaces the page's age by a point of this run. The new machines are ready at once, when the last heartbeat is still recent.
+sudo() {
+  [ "${*:1:3}" != 'consul setup restore' ] || set -- "${@:1:3}" -assume-lost "${@:4}"
+  command sudo "${@/%=-2h/=${POINT-}}"
+}
 
 delete_by_mistake() {
   consul kv put app/db/host db1
