@@ -923,6 +923,7 @@ fn kept_snapshots() -> tempfile::TempDir {
             purged: Vec::new(),
             host: None,
             sha256: None,
+            sha256_copy: None,
             id,
             summary: Some(backup::Summary::from_digest(&proof)),
             cluster: None,

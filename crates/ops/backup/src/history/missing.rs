@@ -106,7 +106,7 @@ impl MissingFinder {
         let orphan_names: Vec<Name> = orphans.iter().map(|orphan| orphan.stored.name).collect();
         orphans.into_iter().for_each(|orphan| metadata.insert(orphan));
 
-        let Some(mut promise) = Promise::new(&metadata.snapshots) else {
+        let Some(mut promise) = Promise::new(&metadata.snapshots, recorded_rules(&metadata)) else {
             return Ok(Missing::default());
         };
         let records = self.read_records(store, &metadata, &mut promise).await?;
@@ -165,7 +165,7 @@ impl MissingFinder {
         Ok(())
     }
 
-    /// Adds the rules of the owner records to a promise, back to its horizon. Returns those records, newest first.
+    /// Adds the rules of earlier owner records to a promise, back to its horizon. Returns all those records, newest first.
     async fn read_records(
         &mut self,
         store: &Store,
@@ -174,10 +174,6 @@ impl MissingFinder {
     ) -> Result<Vec<RecordSummary>, StoreError> {
         let Some(newest) = metadata.record().map(RecordSummary::of) else { return Ok(Vec::new()) };
         let mut records = vec![newest];
-        let newest_id = metadata.snapshots.last().map_or(0, |snapshot| snapshot.stored.name.id);
-        if let Some(rules) = newest.rules {
-            promise.add(RulesInForce { rules, until: newest_id.max(newest.snapshot) });
-        }
         let mut until = newest.snapshot;
         for &name in metadata.earlier_records.iter().rev() {
             if !promise.has_period() || until <= promise.horizon() {
@@ -210,6 +206,13 @@ impl MissingFinder {
         self.records.insert(name, summary);
         Ok(summary)
     }
+}
+
+/// Returns the rules of the newest owner record.
+fn recorded_rules(metadata: &StoreMetadata) -> Option<RulesInForce> {
+    let record = RecordSummary::of(metadata.record()?);
+    let newest_id = metadata.snapshots.last().map_or(0, |snapshot| snapshot.stored.name.id);
+    Some(RulesInForce { rules: record.rules?, until: newest_id.max(record.snapshot) })
 }
 
 fn cannot_compare(store: &Store, why: impl std::fmt::Display) -> StoreError {

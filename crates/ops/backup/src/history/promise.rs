@@ -46,14 +46,14 @@ pub(super) struct Promise<'a> {
     snapshots: &'a [Listed],
     /// The rules of all notes, and of the owner records that were added.
     in_force: Vec<RulesInForce>,
-    /// The rules of the newest note.
+    /// The rules of the newest note, or else of the owner record.
     present: RulesInForce,
 }
 
 impl<'a> Promise<'a> {
-    /// Returns `None` if no note has rules.
-    pub(super) fn new(snapshots: &'a [Listed]) -> Option<Self> {
-        let mut in_force = Vec::new();
+    /// `recorded` are the rules of the newest owner record. Returns `None` if neither that nor a note has any.
+    pub(super) fn new(snapshots: &'a [Listed], recorded: Option<RulesInForce>) -> Option<Self> {
+        let mut in_force = Vec::from_iter(recorded);
         for snapshot in snapshots {
             let rules = snapshot.note.present().and_then(|note| note.rules);
             let until = snapshot.stored.name.id;
@@ -63,7 +63,7 @@ impl<'a> Promise<'a> {
         Some(Self { snapshots, in_force, present })
     }
 
-    /// Adds the rules of an owner record, whose notes rotation may have removed.
+    /// Adds the rules of an earlier owner record, whose notes rotation may have removed.
     pub(super) fn add(&mut self, rules: RulesInForce) {
         self.in_force.push(rules);
     }

@@ -16,7 +16,7 @@ use crate::service::{CheckKind, CheckReports};
 const LAG_MAX: Duration = Duration::from_secs(30);
 
 /// How long a gap keeps the check critical. The next snapshot follows within seconds, and monitors would miss the alarm.
-const GAP_ALARM: Duration = Duration::from_secs(10 * 60);
+pub(super) const GAP_ALARM: Duration = Duration::from_secs(10 * 60);
 
 /// The interval at which the check is computed.
 const TICK: Duration = Duration::from_millis(500);

@@ -9,6 +9,7 @@ use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 
 use super::Backup;
+use super::alarm::GAP_ALARM;
 use super::links::{Links, Questions};
 use super::losses::Extent;
 use super::progress::{DestinationProgress, NewBase, State};
@@ -214,7 +215,10 @@ impl<'a> Auditor<'a> {
             let destination = &mut state.destinations[self.position];
             let earlier = destination.extent.take();
             let has_shrunk = earlier.is_none_or(|earlier| extent.lacks_part_of(earlier));
-            destination.wants_comparison |= has_shrunk || destination.loss.is_some();
+            // What a gap has cost shows only in the base and the list of checksums that follow it.
+            let has_gap =
+                destination.gap.as_ref().is_some_and(|(found, _)| found.elapsed() < GAP_ALARM);
+            destination.wants_comparison |= has_shrunk || has_gap || destination.loss.is_some();
             destination.extent = Some(extent);
         });
     }
