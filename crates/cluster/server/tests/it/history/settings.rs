@@ -222,7 +222,9 @@ async fn the_timeline_of_a_recovery_names_the_end_of_the_recovered_log() {
     env.write(leader, set("k", "w")).await.unwrap();
 
     let after = env.cluster(leader).save(SaveOptions::default()).await.unwrap().history.unwrap();
-    let end = TimelineEnd { timeline: before.cursor.timeline, index: before.cursor.record.index };
+    // The last record says who has saved the first snapshot.
+    let index = before.cursor.record.index + 1;
+    let end = TimelineEnd { timeline: before.cursor.timeline, index };
     assert_eq!(after.origin, Origin::Diverged);
     assert!(end.is_recovered_by(after.cursor.timeline), "{end} {after:?}");
     assert!(!TimelineEnd { index: end.index + 1, ..end }.is_recovered_by(after.cursor.timeline));
