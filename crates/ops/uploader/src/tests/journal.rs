@@ -114,10 +114,13 @@ impl Journal {
 
     /// Writes keys in one record, and returns its index.
     pub(super) fn write(&mut self, keys: &[&str]) -> Index {
+        self.write_value(keys, &self.next_index().to_be_bytes())
+    }
+
+    pub(super) fn write_value(&mut self, keys: &[&str], value: &[u8]) -> Index {
         let modify_index = self.next_index();
-        let value = modify_index.to_be_bytes();
         let change = |key: &&str| {
-            let parts = KvParts { key: key.as_bytes(), value: &value, ..KvParts::default() };
+            let parts = KvParts { key: key.as_bytes(), value, ..KvParts::default() };
             let entry = KvEntry::new(&KvParts { create_index: 1, modify_index, ..parts });
             let before = self.keys.insert((*key).to_owned(), entry.clone()).map(Image::Kv).into();
             let after = Slot::Present(Image::Kv(entry));

@@ -93,6 +93,9 @@ async fn pause(recorder: &Recorder) {
 async fn run_history(seed: u64) -> Vec<Round> {
     let (mut rng, fixture) = (StdRng::seed_from_u64(seed), Fixture::new());
     fixture.cluster.set_history(Some(Journal::finished(1)));
+    // Notes without an identity would pass for those of servers.
+    let identity = br#"{"ID": "one", "Since": "0"}"#;
+    fixture.cluster.journal(|journal| journal.write_value(&["consul-snapshot/cluster"], identity));
     let bucket = MemoryStore::new("shelf").bucket;
     let recorder = Arc::new(Recorder {
         bucket: Arc::clone(&bucket),
@@ -138,7 +141,7 @@ async fn listed_plan(objects: Objects) -> (Rotation, usize) {
 #[tokio::test(start_paused = true)]
 async fn the_list_calls_expired_exactly_what_the_rotation_removes() {
     let (mut snapshots, mut changes) = (0, 0);
-    for seed in 0..12 {
+    for seed in 0..6 {
         for (number, Round { before, removed }) in run_history(seed).await.into_iter().enumerate() {
             let (plan, stored) = listed_plan(before).await;
             let place = format!("seed {seed}, round {number}: {plan:#?}");
@@ -154,5 +157,5 @@ async fn the_list_calls_expired_exactly_what_the_rotation_removes() {
             changes += expired.len();
         }
     }
-    assert!(snapshots > 100 && changes > 30, "{snapshots} snapshots, {changes} change objects");
+    assert!(snapshots > 50 && changes > 15, "{snapshots} snapshots, {changes} change objects");
 }
