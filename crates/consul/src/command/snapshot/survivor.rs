@@ -168,6 +168,7 @@ mod tests {
                 branch: None,
                 keys: None,
                 is_encrypted: false,
+                has_snapshot: true,
                 host: None,
             };
             assert_eq!(survivor.has(&head), expected, "{head:?}");

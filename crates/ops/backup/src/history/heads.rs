@@ -46,6 +46,8 @@ pub struct Head {
     pub host: Option<String>,
     /// Whether that snapshot is encrypted.
     pub is_encrypted: bool,
+    /// Whether it has a snapshot at all. Without one, nothing of it can be restored.
+    pub has_snapshot: bool,
 }
 
 impl Head {
@@ -61,6 +63,7 @@ impl Head {
             keys: final_base.map(|base| base.summary.counts.get("keys").copied().unwrap_or(0)),
             host: timeline.host.clone(),
             is_encrypted: timeline.newest_base().is_some_and(|base| base.name.encrypted),
+            has_snapshot: timeline.newest_base().is_some(),
         }
     }
 
@@ -78,7 +81,14 @@ impl Head {
     /// Explains the conflict of some heads. `choice` says how the reader chooses a timeline.
     pub fn compare(heads: &[Self], choice: impl Fn(ShownTimeline) -> Choice) -> Explanation {
         let ends = Vec::from_iter(heads.iter().map(Self::end));
-        Explanation::of_conflict(&ends, |end| choice(ShownTimeline(end.timeline)))
+        let mut explanation =
+            Explanation::of_conflict(&ends, |end| choice(ShownTimeline(end.timeline)));
+        for head in heads.iter().filter(|head| !head.has_snapshot) {
+            let id = ShownTimeline(head.timeline);
+            let text = format!("Timeline {id} has no snapshot, so it can't be restored.");
+            explanation.choices.push(Choice { text, command: String::new() });
+        }
+        explanation
     }
 }
 
