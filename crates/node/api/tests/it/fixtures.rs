@@ -848,13 +848,25 @@ fn comparison() -> OperationResponse {
 
 fn backup(kind: &str) -> OperationResponse {
     use model::backup::{DestinationStatus, Receipt, Rehearsal, Response, State, Status, Synced};
+    let end = model::backup::ConflictEnd {
+        timeline: model::Uuid::from_u128(0xab << 96),
+        last_write: Some(model::history::RecordId { index: 5, time_ms: 1000 }),
+        keys: Some(2),
+        host: Some("s1".to_owned()),
+        is_encrypted: false,
+    };
+    let conflict = model::backup::Problem::Conflict {
+        ends: vec![end],
+        store: "s3://b".to_owned(),
+        stores: vec!["s3://b".to_owned()],
+    };
     let destination = DestinationStatus {
         id: "0a1b2c3d".to_owned(),
         name: "S3".into(),
         store: Some("s3://b".to_owned()),
         is_continuous: true,
         state: State::Failing,
-        problems: vec![model::backup::Problem::Sentence("it lacks changes".to_owned())],
+        problems: vec![model::backup::Problem::Sentence("it lacks changes".to_owned()), conflict],
         sentences: Vec::new(),
         snapshot: u64::MAX,
         snapshot_ms: 1000,
