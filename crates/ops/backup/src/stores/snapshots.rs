@@ -1,7 +1,7 @@
-//! The top level of a store: snapshots, their notes, and owner records.
+//! The top level of a store: snapshots, their notes, owner records and markers. One listing shows them all.
 //!
-//! One listing shows all three. A snapshot is written before its note, and removed after it, so an interruption of either
-//! leaves a snapshot without a note. The next rotation sees that snapshot, and finishes the job.
+//! A snapshot is written before its note, and removed after it. So an interruption leaves a snapshot without a note, and a note
+//! without its snapshot shows a loss. The exception is a note that can't be read, which is removed last.
 
 use std::collections::BTreeSet;
 use std::time::SystemTime;
@@ -102,7 +102,7 @@ impl Store {
         Ok(self.inventory().await?.snapshots)
     }
 
-    /// Lists the first `limit` snapshots, notes and owner records.
+    /// Lists the first `limit` objects of the top level.
     pub(super) async fn list_top_level(&self, limit: usize) -> Result<Vec<Entry>, StoreError> {
         let query = Query {
             subject: "the snapshots",
@@ -182,6 +182,7 @@ impl Store {
     }
 
     /// Removes the note of a snapshot, and then the snapshot. It is no error if they don't exist.
+    /// If the note can't be read, the snapshot goes first.
     ///
     /// A legal hold or a retention policy may protect the snapshot alone. Its note is then written again.
     ///

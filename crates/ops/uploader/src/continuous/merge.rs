@@ -53,10 +53,11 @@ fn base_before(timeline: &StoredTimeline, base: NewBase) -> Option<RecordId> {
 }
 
 impl Upkeep<'_> {
-    /// Merges the objects between the previous base and a new one. `previous` is its mark, if this instance has saved it.
+    /// Merges the objects between the previous base and a new one. `previous` is its mark, if this process remembers it.
     ///
     /// # Errors
     /// If a replaced object can't be removed. A merged object that can't be stored only leaves the small ones in place.
+    /// They are complete, so that merge isn't tried again.
     pub(super) async fn merge(
         &self,
         timeline: &StoredTimeline,
@@ -85,12 +86,15 @@ impl Upkeep<'_> {
     /// Uploads the records between two marks as one object, and reads it back.
     async fn store_merged(&self, start: RecordId, end: Cursor) -> Result<(), CopyError> {
         let name = self.backup.name(self.position, start, end);
+        // No page was read yet, so `copy` exports all records. The object is invisible until it is complete.
         let contents = Contents { name, pages: &[], end, is_replacement: true };
         let written = Box::pin(copy(self.backup, self.position, contents)).await?;
         let timeout = step_timeout(usize::try_from(written.size).unwrap_or(usize::MAX));
         if let Err(error) = within(timeout, written.read_back(&self.place.store)).await {
             // Its name would promise changes that it may not have.
-            self.remove(&[name], "unreadable").await?;
+            if let Err(error) = self.remove(&[name], "unreadable").await {
+                tracing::warn!("Cannot remove the merged object {name} again: {error}");
+            }
             return Err(CopyError::Store(error));
         }
         Ok(())

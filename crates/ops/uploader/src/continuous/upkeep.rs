@@ -108,6 +108,7 @@ impl Upkeep<'_> {
             return Ok(());
         }
 
+        // A base that could not be read back shows that the merged object couldn't be either.
         let mut merged = Ok(());
         if base.is_verified && plan.has_same_keys {
             merged = self.merge(&plan.timeline, base, merge_from).await;
@@ -138,7 +139,8 @@ impl Upkeep<'_> {
         });
     }
 
-    /// Removes objects for as long as the lock is held, and returns the first error. A legal hold on one doesn't keep the others.
+    /// Removes objects, and returns the first error. A legal hold on one doesn't keep the others.
+    /// It stops without an error when the lock is lost, since the next leader then plans again.
     ///
     /// An hour may have 1,800 objects, so the log gets one line for all of them, and a line for each only at the level `DEBUG`.
     pub(super) async fn remove(&self, names: &[ChangeName], why: &str) -> Result<(), StoreError> {
