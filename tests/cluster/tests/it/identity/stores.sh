@@ -65,6 +65,18 @@ init clone 2 -restore="$PWD/copy" -clone -identity=recovery.key
 grep -q 'may have a later state' clone.log
 crash clone
 rm -r s1 far/consul-*
-init s1 1 -assume-lost -restore="$PWD/near" -identity=recovery.key
+echo "backup { allow = [\"$PWD/third\"] }" > allow.hcl
+init s1 1 -config-file=allow.hcl -assume-lost -restore="$PWD/near" -identity=recovery.key
 grep -q 'far, which may have later writes: it has changes, but no snapshot' s1.log
 eventually grep -q 'far, which gets no backup' s1.log
+
+# A store that the cluster has given up doesn't take the place of its only one.
+eventually consul snapshot configure -remove="$PWD/far" "$PWD/third"
+eventually consul snapshot sync
+consul snapshot configure -remove="$PWD/near"
+consul kv put order 31
+eventually consul snapshot sync
+crash s1
+rm -r s1
+init s1 1 -config-file=allow.hcl -assume-lost -restore="$PWD/near" -identity=recovery.key
+eventually prints "Stores: *$PWD/third" consul snapshot status

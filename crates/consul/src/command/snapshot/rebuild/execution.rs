@@ -86,12 +86,31 @@ impl Execution<'_, '_> {
     }
 
     /// Completes a state with what all stores know.
+    /// Keeps the backup in the lost cluster's only store, if the state came from there and the operator has named another.
+    ///
+    /// The named one would otherwise pass for the new place of that store, although the cluster may have given it up.
+    fn stay_in_only_store(&mut self, used: usize, built: &Built) {
+        let Some(Successor { plan: Some(plan), .. }) = &mut self.successor else { return };
+        let Some(lost) = recorded_backup(&built.view) else { return };
+        let [only] = &lost.stores[..] else { return };
+        let url = lost.url(only);
+        let environment = self.console.env_lookup();
+        let used_location = self.listings[used].settings.describe(&environment);
+        let is_used = backup::location::parse_store(&url, &environment)
+            .is_ok_and(|store| store.describe(&environment) == used_location);
+        let is_source = used == 0;
+        if is_used && !is_source {
+            plan.replace_source(&url);
+        }
+    }
+
     fn conclude(mut self, store: usize, built: Built) -> Result<Chosen> {
         // The build has warned of such a snapshot.
         let timelines = &self.listings[store].timelines;
         let newer = timelines.get(built.timeline).and_then(|it| timelines.unplaced_after(it));
         self.has_doubts |= newer.is_some() && self.request.wish.at == At::Latest;
         self.warn_of_loss(store, &built);
+        self.stay_in_only_store(store, &built);
         let Succession { built, inheritance, later } = self.succeed(built)?;
         match later {
             None => self.leave_out(&inheritance.retired),

@@ -241,6 +241,13 @@ impl BackupPlan {
         }
     }
 
+    /// Lets the backup go on in this store, instead of the one that the operator has named as the source.
+    pub fn replace_source(&mut self, store: &str) {
+        if let Some(source) = &mut self.0.restored_from {
+            *source = normalize_store(store);
+        }
+    }
+
     /// Leaves out the recipients of `backup.encrypt_to` that the lost cluster has retired, and says so.
     pub fn retire(&mut self, retired: &[String]) {
         for key in self.0.recipients.extract_if(.., |it| retired.contains(it)) {
