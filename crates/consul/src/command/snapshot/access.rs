@@ -42,7 +42,7 @@ impl Access {
             return self.storage.load(console)?.destinations().map_err(label::add);
         };
         let urls = self.stores_of(cluster, console).map_err(|why| {
-            labeled!("Missing STORE argument, and the cluster has named none: {why:#}")
+            labeled!("cannot take the store from the cluster: {why:#}. Name it as an argument")
         })?;
         console.eprintln(format_args!("Reading the cluster's backup in {}", urls.join(" and ")));
         let environment = console.env_lookup();

@@ -28,6 +28,9 @@ flags! {
     }
 }
 
+/// The cluster learns of a release only from the store, in its next audit.
+const STATUS_DELAY: &str = "The status shows this within a minute";
+
 pub(in crate::command) const RELEASE: Syntax = Syntax {
     name: "snapshot release",
     arguments: "[STORE...]",
@@ -74,7 +77,9 @@ pub(in crate::command) fn release(
         released.extend(release_in(listing, parsed, console)?);
         given_up.extend(give_up_missing(listing, parsed, console)?);
     }
-    if released.is_empty() {
+    if !given_up.is_empty() {
+        output::say(parsed, console, STATUS_DELAY);
+    } else if released.is_empty() {
         output::say(parsed, console, "No snapshots are held");
     }
     let mut result = json!({"Released": released});
@@ -107,6 +112,7 @@ fn choose(
         };
         output::say(parsed, console, text);
     }
+    output::say(parsed, console, STATUS_DELAY);
     let json =
         json!({"Owner": owner.map(String::from), "Timeline": timeline.map(|it| it.to_string())});
     output::conclude(parsed, console, &json);

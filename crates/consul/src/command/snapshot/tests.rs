@@ -844,13 +844,8 @@ fn without_a_store_the_cluster_names_it() {
     let with_stores = json!({"Settings": {"Stores": [folder.path()]}}).to_string();
     for (code, body, status, expected) in [
         (200, &*with_stores, 0, name),
-        (
-            200,
-            "{}",
-            1,
-            "Missing STORE argument, and the cluster has named none: its servers have no",
-        ),
-        (403, "Permission denied", 1, "the cluster has named none: Unexpected response code: 403"),
+        (200, "{}", 1, "from the cluster: its servers have no backup. Name it"),
+        (403, "Permission denied", 1, "from the cluster: Unexpected response code: 403"),
     ] {
         let agent = saving_with(MockResponse::status(404, ""), MockResponse::status(code, body));
         let (found, text) = agent.run("snapshot list", "");

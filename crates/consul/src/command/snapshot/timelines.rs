@@ -65,7 +65,7 @@ pub(super) fn list(
 pub(super) fn conflict_text(timelines: &Timelines, store: &str) -> String {
     let Some(Conflict::Heads(heads)) = &timelines.conflict else { return String::new() };
     let text = Head::compare(heads, |id| Choice {
-        text: format!("To make {id} the latest, run:"),
+        text: format!("To give up the others for {id}, stop their clusters and run:"),
         command: format!("consul snapshot release -timeline={id} {store}"),
     });
     format!("\n\nConflict: {text}")

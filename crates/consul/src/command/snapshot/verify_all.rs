@@ -114,6 +114,11 @@ fn print(store: &str, check: &StoreCheck, console: &mut Console<'_>) {
         console.println(format_args!("  - {range} can't be restored"));
     }
     console.println("Give every key that the store has used, and copy damaged or missing objects from another store.");
+    if !lost.is_empty() {
+        console.println(format_args!(
+            "To give up what no store has, run: consul snapshot release {store}"
+        ));
+    }
 }
 
 fn as_value(store: &str, check: &StoreCheck) -> Json {

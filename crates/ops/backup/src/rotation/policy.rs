@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::aging::cutoff;
 use crate::history::{Changes, PAGE};
 use crate::stores::{Store, StoreError};
-use crate::{Defaulted, Name, Ownership, Rotator, Rules, StoreMetadata, Writer};
+use crate::{Defaulted, Listed, Name, Ownership, Rotator, Rules, StoreMetadata, Writer};
 
 /// How many of the oldest change objects one rotation lists for their expiry. Merging leaves one for each snapshot.
 const EXPIRING_MAX: usize = 10 * PAGE;
@@ -61,12 +61,21 @@ impl Policy {
         policy
     }
 
-    /// Returns the rules of the last rotation. They are in the newest note that has any.
+    /// Returns the newest rules that the store has recorded. New ones reach the owner record before the next note.
     pub fn noted_rules(metadata: &StoreMetadata) -> Option<Rules> {
-        metadata.snapshots.iter().rev().find_map(|snapshot| snapshot.note.present()?.rules)
+        let in_note =
+            |snapshot: &Listed| Some((snapshot.stored.name.id, snapshot.note.present()?.rules?));
+        let noted = metadata.snapshots.iter().rev().find_map(in_note);
+        if let Some(record) = metadata.record()
+            && let Some(recorded) = record.owner().and_then(|owner| owner.rules)
+            && noted.is_none_or(|(id, _)| id <= record.snapshot)
+        {
+            return Some(recorded);
+        }
+        noted.map(|(_, rules)| rules)
     }
 
-    /// Returns the policy by which the writer of the snapshot `saved` rotates, given the `rules` in its note.
+    /// Returns the policy by which the writer of the snapshot `saved` rotates, given its `rules`.
     pub(super) fn recorded(metadata: &StoreMetadata, saved: Name, rules: Rules) -> Self {
         let ownership = ownership(metadata, Writer::Saved(saved));
         // Release 0.7.0 doesn't record who rotates, but only a snapshot agent gives the cluster an identity.
