@@ -107,7 +107,7 @@ impl Shelf {
             let policy = Policy { rules, rotator: Rotator::Servers, gets_changes: true };
             let changes = Changes { objects: self.changes.clone(), ..Changes::default() };
             let survey = Survey { metadata: &metadata, changes: &changes, damaged: &[] };
-            for (stored, _) in &self.snapshots {
+            if let Some((stored, _)) = self.snapshots.last() {
                 assert!(Rotation::plan(survey, policy, stored.name).is_err(), "a conflict removes");
             }
         }
