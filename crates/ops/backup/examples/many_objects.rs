@@ -6,8 +6,8 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 use backup::history::{ChangeName, Changes, Timelines};
 use backup::stores::{StoredChanges, StoredSnapshot};
 use backup::{
-    HistoryPlace, Listed, Name, Note, NoteState, OwnerRecord, Policy, Retention, Rotation, Rotator, Rules,
-    StoreMetadata, Summary, Survey,
+    HistoryPlace, Listed, Name, Note, NoteState, OwnerRecord, Policy, Retention, Rotation, Rotator,
+    Rules, StoreMetadata, Summary, Survey,
 };
 use model::history::{Origin, RecordId};
 

@@ -90,10 +90,7 @@ fn what_stays_for_two_days() {
     ] {
         let (listed, objects) = store(text);
         let show = |kept: BTreeSet<Name>| -> String {
-            listed
-                .iter()
-                .map(|it| if kept.contains(&it.stored.name) { 'k' } else { '.' })
-                .collect()
+            listed.iter().map(|it| if kept.contains(&it.stored.name) { 'k' } else { '.' }).collect()
         };
         let own_objects =
             OwnObjects { listed: &listed, damaged: &[], changes: &objects, gets_changes: true };
@@ -105,8 +102,7 @@ fn what_stays_for_two_days() {
             "{text}"
         );
         let expired = plan(own_objects, rules(count)).expired_changes;
-        let letter =
-            |at| if expired.iter().any(|it| it.after == 10 * at + 10) { 'x' } else { '.' };
+        let letter = |at| if expired.iter().any(|it| it.after == 10 * at + 10) { 'x' } else { '.' };
         assert_eq!((0..listed.len() as u64).map(letter).collect::<String>(), changes, "{text}");
     }
 }
@@ -150,9 +146,8 @@ fn every_point_of_the_period_stays_within_reach() {
             let (mut listed, mut objects) = store(&text);
             listed.retain(|it| !rotation.expired_snapshots.contains(&it.stored.name));
             objects.retain(|it| !rotation.expired_changes.contains(&it.name));
-            let verified = listed
-                .iter()
-                .filter(|it| it.note.present().is_some_and(|it| it.failure.is_none()));
+            let verified =
+                listed.iter().filter(|it| it.note.present().is_some_and(|it| it.failure.is_none()));
             let mut points = BTreeSet::new();
             for HistoryPlace { timeline, record, .. } in verified.filter_map(Listed::place) {
                 let next = |index: &Index| {
