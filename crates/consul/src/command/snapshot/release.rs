@@ -38,7 +38,7 @@ pub(in crate::command) const RELEASE: Syntax = Syntax {
     about: "Release the snapshots that the snapshot agent holds because they are from another cluster, or from before the \
             cluster lost most of its state. After its next snapshot, the agent removes those that its retention rules \
             don't keep. Restore or copy what you need first.\n\n\
-            It also gives up the points and snapshots that the store has lost, so that they no longer fail the verdict.\n\n\
+            If snapshots or changes are missing from the store, record that you accept their loss. The status then passes again.\n\n\
             STORE is given as for 'consul snapshot list', which shows what is held.",
     example: "consul snapshot release /var/backups/consul\n\
               consul snapshot release -timeline=0b9e52c4 /var/backups/consul s3://backups/dc1\n\
