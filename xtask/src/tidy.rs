@@ -10,6 +10,7 @@ mod earlier;
 mod edges;
 mod folders;
 mod fuzzing;
+mod imports;
 mod links;
 mod manual;
 mod sources;

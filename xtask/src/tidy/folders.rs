@@ -1,141 +1,137 @@
-//! Keeps the folders of the crate `server` from importing each other in circles.
+//! Keeps the folders of a large crate from importing each other in circles.
 //!
-//! The table in its `lib.rs` lists them from the highest to the lowest, and each imports only those below it. A folder is a
-//! module of the crate's root, so `trust.rs` belongs to `trust/`. Imports are the paths from `crate` or `super`.
+//! A table in its `lib.rs` lists them from the highest to the lowest, and each imports only those in the rows below its own.
+//! A folder is a module, so `trust.rs` belongs to `trust/`. It may order its own folders with such a table too.
 
-use super::{File, Finding, Tree};
+use super::{File, Finding, Tree, imports};
 
-const SOURCES: &str = "crates/cluster/server/src/";
-const TABLE: &str = "crates/cluster/server/src/lib.rs";
+/// The sources of the crates that must have the table.
+const CRATES: &[&str] = &["crates/cluster/server/src/"];
+
+/// The first line of a table.
+const HEADER: &str = "//! | folder | job |";
 
 pub(super) fn check(tree: &Tree) -> Vec<Finding> {
-    let Some(root) = tree.text(TABLE) else { return vec![Finding::new(TABLE, 0, "missing")] };
-    let rows = root.lines().filter_map(|line| line.strip_prefix("//! | `")?.split('`').next());
-    let order = Vec::from_iter(rows);
-    let mut findings = Vec::new();
-    for folder in order.iter().filter(|it| !tree.has(&format!("{SOURCES}{it}.rs"))) {
-        findings.push(Finding::new(TABLE, 0, format!("the folder {folder} does not exist")));
+    CRATES.iter().flat_map(|sources| check_crate(tree, sources)).collect()
+}
+
+fn check_crate(tree: &Tree, sources: &str) -> Vec<Finding> {
+    let root = format!("{sources}lib.rs");
+    if !tree.text(&root).is_some_and(|text| text.contains(HEADER)) {
+        return vec![Finding::new(&root, 0, "the table of folders is missing")];
     }
-    for file in tree.ending_in(".rs").filter(|file| file.path != TABLE) {
-        if let Some(module) = file.path.strip_prefix(SOURCES) {
-            let module = Vec::from_iter(module.trim_end_matches(".rs").split('/'));
-            findings.extend(check_file(file, &module, &order));
+    let modules =
+        Vec::from_iter(tree.ending_in(".rs").filter_map(|file| Module::of(file, sources)));
+    let mut findings = Vec::new();
+    for table in modules.iter().filter_map(Table::of) {
+        findings.extend(table.missing_folders(&modules));
+        for module in &modules {
+            findings.extend(table.check(module));
         }
     }
+    findings.dedup();
     findings
 }
 
-fn check_file(file: &File, module: &[&str], order: &[&str]) -> Vec<Finding> {
-    let position = |folder: &str| order.iter().position(|it| *it == folder);
-    let folder = module[0];
-    let Some(own) = position(folder) else {
-        return vec![Finding::new(&file.path, 0, format!("add {folder} to the table in {TABLE}"))];
-    };
-    let judge = |(line, name): (usize, &str)| {
-        let what = match position(name) {
-            Some(other) if other >= own => return None,
-            Some(_) => format!(
-                "{folder} may not import {name}, which is above it in the table of lib.rs; move the item down, or pass it as an argument"
-            ),
-            None => format!("`{name}` is taken from the crate's root; import it from its folder"),
+/// A file of a library.
+struct Module<'a> {
+    file: &'a File,
+    /// Its names from the crate's root on.
+    path: Vec<&'a str>,
+}
+
+impl<'a> Module<'a> {
+    fn of(file: &'a File, sources: &str) -> Option<Self> {
+        let path = match file.path.strip_prefix(sources)?.strip_suffix(".rs")? {
+            "main" => return None,
+            "lib" => Vec::new(),
+            name => name.split('/').collect(),
         };
-        Some(Finding::new(&file.path, line, what))
-    };
-    names_in_root(&words(&file.text), module.len()).into_iter().filter_map(judge).collect()
-}
-
-/// Returns the identifiers and the single marks of a source, each with its line. It skips comments and strings.
-fn words(source: &str) -> Vec<(usize, &str)> {
-    let (mut words, mut rest, mut line) = (Vec::new(), source, 1);
-    while !rest.is_empty() {
-        let (word, after) = rest.split_at(word_length(rest));
-        if !word.trim().is_empty() && !word.starts_with("//") && !word.contains('"') {
-            words.push((line, word));
-        }
-        line += word.matches('\n').count();
-        rest = after;
-    }
-    words
-}
-
-/// Returns the length of the comment, literal, identifier or mark with which a text begins.
-fn word_length(text: &str) -> usize {
-    let through = |from: usize, end: &str| {
-        text[from..].find(end).map_or(text.len(), |at| from + at + end.len())
-    };
-    let is_in_name = |it: char| it.is_alphanumeric() || it == '_';
-    match text.as_bytes() {
-        [b'/', b'/', ..] => through(2, "\n"),
-        [b'r', b'#', b'"', ..] => through(3, "\"#"),
-        [b'b', b'r', b'#', b'"', ..] => through(4, "\"#"),
-        [b'\'', b'\\', _, ..] => through(3, "'"),
-        [b'\'', _, b'\'', ..] => 3,
-        [b'"', ..] => {
-            let mut is_escaped = true;
-            let end = text.bytes().position(|byte| {
-                let ends = byte == b'"' && !is_escaped;
-                is_escaped = byte == b'\\' && !is_escaped;
-                ends
-            });
-            end.map_or(text.len(), |at| at + 1)
-        }
-        [b':', b':', ..] => 2,
-        _ if text.starts_with(is_in_name) => text.find(|it| !is_in_name(it)).unwrap_or(text.len()),
-        _ => text.ceil_char_boundary(1),
+        Some(Self { file, path })
     }
 }
 
-/// Returns the names that paths take from the crate's root. `depth` is the distance of the file's module from that.
-fn names_in_root<'a>(words: &[(usize, &'a str)], depth: usize) -> Vec<(usize, &'a str)> {
-    let word = |at: usize| words.get(at).map_or("", |it| it.1);
-    // For each open brace, whether it is that of a module.
-    let (mut names, mut braces) = (Vec::new(), Vec::new());
-    for at in 0..words.len() {
-        let steps = match word(at) {
-            "{" => {
-                braces.push(at >= 2 && word(at - 2) == "mod");
-                continue;
+/// The order of a module's folders.
+struct Table<'a> {
+    owner: &'a Module<'a>,
+    /// The folders in each row, the highest row first.
+    rows: Vec<Vec<&'a str>>,
+}
+
+impl<'a> Table<'a> {
+    fn of(owner: &'a Module<'a>) -> Option<Self> {
+        let (_, after_header) = owner.file.text.split_once(HEADER)?;
+        let mut rows = Vec::new();
+        for line in after_header.lines().skip(1) {
+            let Some(cells) = line.strip_prefix("//! |") else { break };
+            let first_cell = cells.split('|').next().unwrap_or_default();
+            let quoted_names = first_cell.split('`').skip(1).step_by(2);
+            rows.push(quoted_names.collect());
+        }
+        Some(Self { owner, rows })
+    }
+
+    fn row_of(&self, folder: &str) -> Option<usize> {
+        self.rows.iter().position(|row| row.contains(&folder))
+    }
+
+    /// Returns the folder to which a module belongs; `None` if it is not below the table's owner.
+    fn folder_of<'b>(&self, module: &Module<'b>) -> Option<&'b str> {
+        if !module.path.starts_with(&self.owner.path) {
+            return None;
+        }
+        module.path.get(self.owner.path.len()).copied()
+    }
+
+    fn missing_folders(&self, modules: &[Module<'_>]) -> Vec<Finding> {
+        let mut findings = Vec::new();
+        for &folder in self.rows.iter().flatten() {
+            if !modules.iter().any(|module| self.folder_of(module) == Some(folder)) {
+                let what = format!("the folder {folder} does not exist");
+                findings.push(Finding::new(&self.owner.file.path, 0, what));
             }
-            "}" => {
-                braces.pop();
-                continue;
-            }
-            "crate" => 1,
-            "super" => depth + braces.iter().filter(|is_module| **is_module).count(),
-            _ => continue,
+        }
+        findings
+    }
+
+    /// Returns the imports of a module that don't go down this table.
+    fn check(&self, module: &Module<'_>) -> Vec<Finding> {
+        let table_file = &self.owner.file.path;
+        // The tests of the owner may import all that it does.
+        let Some(folder) = self.folder_of(module).filter(|folder| *folder != "tests") else {
+            return Vec::new();
         };
-        let is_step =
-            |step: usize| word(at + 2 * step) == word(at) && word(at + 2 * step + 1) == "::";
-        if (0..steps).all(is_step) {
-            names.extend(first_names(&words[at + 2 * steps..]));
-        } else if word(at) == "crate" && word(at + 1) == "as" {
-            names.push(words[at]);
+        let Some(own_row) = self.row_of(folder) else {
+            let what = format!("add {folder} to the table in {table_file}");
+            return vec![Finding::new(&module.file.path, 0, what)];
+        };
+        let mut findings = Vec::new();
+        for import in imports::find(&module.file.text, &module.path) {
+            let Some(rest) = import.path.strip_prefix(&self.owner.path[..]) else { continue };
+            let name = rest.first().copied().unwrap_or("self");
+            let what = match self.row_of(name) {
+                Some(row) if row > own_row || name == folder => continue,
+                Some(row) => {
+                    let place = if row == own_row { "beside" } else { "above" };
+                    format!(
+                        "{folder} may not import {name}, which is {place} it in the table of {table_file}; move the item down, or pass it as an argument"
+                    )
+                }
+                None => format!(
+                    "`{name}` is taken from {table_file}, which imports all folders; import it from its folder"
+                ),
+            };
+            findings.push(Finding::new(&module.file.path, import.line, what));
         }
+        findings
     }
-    names
-}
-
-/// Returns the first name of a path, or of each path in a group such as `{a, b::{c, d}}`.
-fn first_names<'a>(words: &[(usize, &'a str)]) -> Vec<(usize, &'a str)> {
-    let (mut names, mut depth, mut is_first) = (Vec::new(), 0, true);
-    for &(line, word) in words {
-        match word {
-            "{" => depth += 1,
-            "}" => depth -= 1,
-            "," => is_first = depth == 1,
-            _ if std::mem::take(&mut is_first) => names.push((line, word)),
-            _ => {}
-        }
-        if depth == 0 {
-            break;
-        }
-    }
-    names
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const SOURCES: &str = "crates/some/src/";
 
     const ROOT: &str = "//! | folder | job |\n//! | `high` | |\n//! | `middle` | |\n//! | `low` | |\n\
                         pub use high::Handle;\n";
@@ -146,7 +142,8 @@ mod tests {
         let all = files.iter().chain(&folders);
         let all = Vec::from_iter(all.map(|(path, text)| (format!("{SOURCES}{path}"), *text)));
         let tree = Tree::of(&Vec::from_iter(all.iter().map(|(path, text)| (&**path, *text))));
-        check(&tree).iter().map(|it| it.to_string().replace(SOURCES, "")).collect()
+        let findings = check_crate(&tree, SOURCES);
+        findings.iter().map(|finding| finding.to_string().replace(SOURCES, "")).collect()
     }
 
     #[test]
@@ -155,6 +152,8 @@ mod tests {
             ("high.rs", "use crate::{low, middle::{self, high}};"),
             ("middle/part.rs", "use super::high; use crate::middle::Part; use super::super::low;"),
             ("low.rs", "pub(crate) fn f() {}\npub(super) struct S;\nmod tests { use super::*; }"),
+            ("low/part.rs", "pub(in crate::high) fn f() {}\npub(in super::super) struct S;"),
+            ("main.rs", "use crate::high;"),
             ("low.rs", "/// See [`crate::high`].\nconst A: &str = \"\\\" crate::high\";"),
             ("low.rs", "const A: &str = r#\"\" crate::high \"\"#;"),
         ] {
@@ -171,6 +170,8 @@ mod tests {
                 "low.rs",
                 "fn f<'a>(_: &'a str) { g('\"', '\\'', \"\\\\\", \"//\");\ncrate::high::run() }",
             ),
+            ("low.rs", "use crate::{low as own,\n    high::{a, b}};"),
+            ("low.rs", "fn f() {\nfor _ in crate::high::ALL {} }"),
             ("low.rs", "mod inner { fn f() {} }\nuse super::high;"),
             ("low.rs", "mod tests {\nuse super::super::high; }"),
             ("low/deep/part.rs", "\nuse super::super::super::high as other;"),
@@ -192,24 +193,55 @@ mod tests {
     }
 
     #[test]
-    fn the_root_hides_no_import() {
+    fn the_file_with_the_table_hides_no_import() {
         for (text, name) in [
             ("use crate::Handle;", "Handle"),
             ("use super::*;", "*"),
-            ("use crate as root;", "crate"),
+            ("use crate as root;", "self"),
         ] {
             let expected = format!(
-                "low.rs:1: `{name}` is taken from the crate's root; import it from its folder"
+                "low.rs:1: `{name}` is taken from lib.rs, which imports all folders; import it from its folder"
             );
             assert_eq!(findings(&[("low.rs", text)]), [expected]);
         }
     }
 
     #[test]
+    fn a_folder_with_a_table_orders_its_own_folders() {
+        let table = "//! | folder | job |\n//! | `kv`, `acl` | like `shared` |\n//! | `shared` | |";
+        for (path, text, expected) in [
+            ("high/kv/get.rs", "use crate::{high::shared, low}; use super::Key;", None),
+            ("high/tests.rs", "use super::{Command, kv};", None),
+            ("middle/a.rs", "use super::b;", None),
+            ("high/shared.rs", "use super::kv;", Some("shared may not import kv, which is above")),
+            ("high/kv.rs", "use crate::high::acl;", Some("kv may not import acl, which is beside")),
+            ("high/acl.rs", "use crate::{high::{kv::Key}};", Some("acl may not import kv,")),
+            ("high/kv.rs", "use super::Command;", Some("`Command` is taken from high.rs")),
+            ("high/kv.rs", "use crate::high;", Some("`self` is taken from high.rs")),
+            ("high/new.rs", "", Some("add new to the table in high.rs")),
+        ] {
+            let found = findings(&[
+                (path, text),
+                ("high.rs", table),
+                ("high/kv.rs", ""),
+                ("high/acl.rs", ""),
+                ("high/shared.rs", ""),
+            ]);
+            assert_eq!(found.len(), usize::from(expected.is_some()), "{text}: {found:?}");
+            assert!(expected.is_none_or(|part| found[0].contains(part)), "{text}: {found:?}");
+        }
+    }
+
+    #[test]
     fn the_table_has_exactly_the_folders() {
         assert_eq!(findings(&[("new.rs", "")]), ["new.rs: add new to the table in lib.rs"]);
-        let found = check(&Tree::of(&[(TABLE, "//! | `gone` | |")]));
-        assert_eq!(found, [Finding::new(TABLE, 0, "the folder gone does not exist")]);
-        assert_eq!(check(&Tree::default()), [Finding::new(TABLE, 0, "missing")]);
+        let root = format!("{SOURCES}lib.rs");
+        for (text, expected) in [
+            ("//! | folder | job |\n//! | `gone` | |", "the folder gone does not exist"),
+            ("", "the table of folders is missing"),
+        ] {
+            let found = check_crate(&Tree::of(&[(&root, text)]), SOURCES);
+            assert_eq!(found, [Finding::new(&root, 0, expected)]);
+        }
     }
 }
