@@ -22,21 +22,20 @@ mod datacenter;
 pub(crate) mod dns;
 mod event_loop;
 mod founder;
-mod kv;
+pub(crate) mod kv;
 mod large_kv;
-mod load;
+pub(crate) mod load;
 mod million;
 mod overload;
 mod page;
 mod probe;
-pub(crate) mod process;
+mod process;
 pub(crate) mod random;
 mod recovery;
 pub(crate) mod relay;
 mod release;
 mod services;
 pub(crate) mod table;
-pub(crate) mod takeover;
 mod watchers;
 
 use std::path::PathBuf;
@@ -60,7 +59,6 @@ struct Benchmark {
     measure: fn(&Setup) -> Result<Vec<Measure>>,
 }
 
-/// The benchmarks of this program alone; [`takeover::BENCHMARKS`] also need HashiCorp's.
 const BENCHMARKS: &[Benchmark] = &[
     Benchmark { name: "put", about: "durable writes over one connection", measure: kv::put_one },
     Benchmark { name: "put64", about: "durable writes over 64 connections", measure: kv::put_many },
@@ -85,7 +83,7 @@ const BENCHMARKS: &[Benchmark] = &[
     },
     Benchmark {
         name: "large-kv",
-        about: "a million keys: listing, restore, restart, bytes written, deletion, and the memory after each",
+        about: "a million keys: listing, restore, restart, deletion, and the memory after each",
         measure: large_kv::large_kv,
     },
     Benchmark {
@@ -106,8 +104,6 @@ struct Setup {
     /// The duration of a load.
     time: Duration,
     collector: Collector,
-    /// HashiCorp's program, for the benchmarks that run both.
-    hashicorp: Option<PathBuf>,
 }
 
 impl Setup {
@@ -121,14 +117,7 @@ impl Setup {
             .context("creating a scratch folder")?;
         let time = Duration::from_secs(if quick { 2 } else { 4 });
         let release = release::Release::of(&program)?;
-        Ok(Self {
-            program,
-            release,
-            scratch,
-            time,
-            collector: Collector::default(),
-            hashicorp: None,
-        })
+        Ok(Self { program, release, scratch, time, collector: Collector::default() })
     }
 
     fn agent(&self) -> Result<Agent> {
@@ -149,14 +138,9 @@ pub(crate) fn bench(mut arguments: Arguments) -> Result<()> {
     let named = arguments.operands()?;
     let mut benchmarks = Vec::from_iter(BENCHMARKS);
     let original = original.map(|program| Setup::new(program, quick)).transpose()?;
-    let hashicorp = original.as_ref().filter(|it| it.release == release::Release::HashiCorp1);
-    // They need HashiCorp's program, which they say if they are named.
-    if list || hashicorp.is_some() || !named.is_empty() {
-        benchmarks.extend(takeover::BENCHMARKS);
-    }
     if list {
         for benchmark in benchmarks {
-            println!("{:<19} {}", benchmark.name, benchmark.about);
+            println!("{:<9} {}", benchmark.name, benchmark.about);
         }
         return Ok(());
     }
@@ -169,8 +153,7 @@ pub(crate) fn bench(mut arguments: Arguments) -> Result<()> {
         None if as_built => root().join("target/dist/consul"),
         None => build_for_host()?,
     };
-    let hashicorp = hashicorp.map(|it| it.program.clone());
-    let setup = Setup { hashicorp, ..Setup::new(program, quick)? };
+    let setup = Setup::new(program, quick)?;
     raise_open_files()?;
     benchmarks
         .retain(|benchmark| named.is_empty() || named.iter().any(|name| name == benchmark.name));
@@ -195,8 +178,7 @@ fn report(
                 failed.push(benchmark.name);
             }
         }
-        let runs_both = takeover::BENCHMARKS.iter().any(|it| it.name == benchmark.name);
-        if let Some(original) = original.filter(|_| !runs_both) {
+        if let Some(original) = original {
             println!("== {}: the program of --original", benchmark.name);
             match measure(benchmark, original, runs) {
                 Ok(measured) => original_rows.extend(measured),

@@ -5,13 +5,13 @@
 //! denies a service. The pause of writes is the longest time between two acknowledged ones at a client, which rests 50
 //! ms between writes. A DNS lookup without a response counts for 2 s.
 
-pub(crate) mod agent;
-pub(crate) mod federation;
+mod agent;
+mod federation;
 mod in_place;
-pub(crate) mod load;
-pub(crate) mod operator;
+mod load;
+mod operator;
 pub(crate) mod pool;
-pub(crate) mod site;
+mod site;
 mod supervisor;
 
 use std::path::{Path, PathBuf};
@@ -20,15 +20,20 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use harness::namespace;
+use serde_json::json;
 use tempfile::TempDir;
 
+use self::agent::Agent;
 use self::federation::{Role, Tokens};
 use self::in_place::{Direction, Kill, Residents};
 use self::load::{Load, Tally};
 use self::operator::{BACK_STEPS, Fault, Operator, TAKEOVER_STEPS};
 use self::site::{Layout, Site, Way, leader};
+use crate::bench;
+use crate::bench::connection::request;
+use crate::bench::kv::load_keys;
+use crate::bench::load::Until;
 use crate::bench::random::Rng;
-use crate::bench::takeover::fill;
 use xtask::arguments::{Arguments, UsageError, unknown_name};
 use xtask::cargo::{cargo, root, run};
 
@@ -37,9 +42,9 @@ const TIMEOUT: Duration = Duration::from_secs(180);
 
 /// The two programs.
 #[derive(Debug)]
-pub(crate) struct Programs {
-    pub(crate) hashicorp: PathBuf,
-    pub(crate) ours: PathBuf,
+struct Programs {
+    hashicorp: PathBuf,
+    ours: PathBuf,
 }
 
 impl Programs {
@@ -117,6 +122,21 @@ struct Trial {
     has_kills: bool,
     /// Whether the state has 3,000 nodes and 100,000 keys.
     is_large: bool,
+}
+
+/// Adds 3,000 nodes with five services and checks each, and 100,000 keys of 256 bytes.
+fn fill(server: &Agent) -> Result<()> {
+    bench::load::run(server.http(), 32, Until::Count(15_000), |number, out| {
+        let (node, service) = (number / 5, format!("service-{}", number % 500));
+        let body = json!({
+            "Node": format!("node-{node}"),
+            "Address": format!("10.1.{}.{}", node / 250, node % 250 + 1),
+            "Service": {"Service": service, "Tags": ["primary", "v1"], "Port": 8080},
+            "Check": {"Name": service, "Status": "passing", "ServiceID": service},
+        });
+        request(out, "PUT", "/v1/catalog/register", body.to_string().as_bytes());
+    })?;
+    load_keys(server.http(), 100_032, 256, 1).map(drop)
 }
 
 /// Runs a takeover and a way back on a new site, and returns what the applications have seen in each.

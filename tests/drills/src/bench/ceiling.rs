@@ -1,6 +1,5 @@
 //! Upper limits of the machine, measured in the same run: append with fdatasync, and a minimal HTTP server.
 
-use std::fs::OpenOptions;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::os::unix::fs::FileExt;
@@ -16,45 +15,25 @@ use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
 use super::connection::request;
 use super::load::{Until, run};
 use super::process::cpu_of;
+use super::table::median;
 
-/// The median times of an append with its fdatasync, in microseconds.
-#[derive(Debug)]
-pub(crate) struct Sync {
-    /// Into preallocated, zeroed space, so that only data has to be written.
-    pub(crate) prepared: f64,
-    /// At the end of a growing file, so that its new length is written too.
-    pub(crate) growing: f64,
-}
-
-pub(crate) fn append_and_sync(folder: &Path, count: usize) -> Result<Sync> {
-    let path = folder.join("ceiling");
+/// Returns the median time of an append with its fdatasync, in microseconds.
+///
+/// The space is preallocated and zeroed, as that of the log is, so that only data has to be written.
+pub(crate) fn append_and_sync(folder: &Path, count: usize) -> Result<f64> {
     let record = [7; 512];
-    let mut medians = [0.0; 2];
-    for (median, prepared) in medians.iter_mut().zip([true, false]) {
-        let mut options = OpenOptions::new();
-        let file = options
-            .create(true)
-            .write(true)
-            .truncate(true)
-            .open(&path)
-            .context("creating a file")?;
-        if prepared {
-            file.write_all_at(&vec![0; count * record.len()], 0).context("preparing the file")?;
-            file.sync_all().context("preparing the file")?;
-        }
-        let mut times = Vec::with_capacity(count);
-        for at in 0..count {
-            let start = Instant::now();
-            file.write_all_at(&record, (at * record.len()) as u64).context("appending")?;
-            file.sync_data().context("syncing")?;
-            times.push(start.elapsed().as_secs_f64() * 1e6);
-        }
-        times.sort_by(f64::total_cmp);
-        *median = times[times.len() / 2];
+    let file = tempfile::NamedTempFile::new_in(folder).context("creating a file")?;
+    let file = file.as_file();
+    file.write_all_at(&vec![0; count * record.len()], 0).context("preparing the file")?;
+    file.sync_all().context("preparing the file")?;
+    let mut times = Vec::with_capacity(count);
+    for at in 0..count {
+        let start = Instant::now();
+        file.write_all_at(&record, (at * record.len()) as u64).context("appending")?;
+        file.sync_data().context("syncing")?;
+        times.push(start.elapsed().as_secs_f64() * 1e6);
     }
-    std::fs::remove_file(&path).context("removing a file")?;
-    let [prepared, growing] = medians;
-    Ok(Sync { prepared, growing })
+    Ok(median(times))
 }
 
 /// Measures the CPU time per request of a minimal HTTP server under the same load, in microseconds.
@@ -160,7 +139,6 @@ mod tests {
     #[test]
     fn a_sync_takes_time() {
         let folder = tempfile::tempdir().unwrap();
-        let sync = append_and_sync(folder.path(), 3).unwrap();
-        assert!(sync.prepared > 0.0 && sync.growing > 0.0);
+        assert!(append_and_sync(folder.path(), 3).unwrap() > 0.0);
     }
 }

@@ -285,20 +285,6 @@ impl Pool {
         Ok(())
     }
 
-    /// Polls until no byte has arrived for 50 ms, and returns the number of complete responses.
-    pub(crate) fn drain(
-        &mut self,
-        mut done: impl FnMut(&mut Self, usize) -> Result<()>,
-    ) -> Result<usize> {
-        let mut complete = 0;
-        loop {
-            complete += self.poll(Duration::from_millis(50), &mut done)?;
-            if self.events.is_empty() {
-                return Ok(complete);
-            }
-        }
-    }
-
     /// Calls `trigger` and returns the time until every connection is readable, accurate to a millisecond.
     ///
     /// Nothing is read, so that the time for parsing the responses doesn't count.

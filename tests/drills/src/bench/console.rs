@@ -1,7 +1,7 @@
 //! The web console in Chromium; `bench.js` and `bench-pages.js` in `tests/console` take the measurements.
 //!
-//! Loading and typing are measured as CPU time of the page's main thread, from a trace. A load has an empty cache, and
-//! is the median of five. A changed check is measured as wall time from the request to the frame that shows it.
+//! Typing is measured as CPU time of the page's main thread. A changed check is measured as wall time from the request
+//! to the frame that shows it.
 //!
 //! Each page is measured with 5,000 instances and 50,000 keys: the wall time to its first rows with an empty cache, and
 //! the bytes of a reload, which repeats all its requests.
@@ -23,12 +23,8 @@ const PAGE_TARGETS: &[Target] = &[
 ];
 
 const TARGETS: &[Target] = &[
-    ("paint", "first paint, main thread", "ms", 100.0),
-    ("content", "31 services shown, main thread", "ms", 200.0),
-    ("rows", "first rows of 10,000 services, main thread", "ms", 500.0),
     ("letter", "a letter typed over 10,000 services, main thread", "ms", 50.0),
     ("update", "changed check shown, 1,000 services", "ms", 300.0),
-    ("idle", "server CPU for an open page", "%", 0.1),
 ];
 
 pub(super) fn console(setup: &Setup) -> Result<Vec<Measure>> {

@@ -34,17 +34,13 @@ pub(super) fn few(setup: &Setup) -> Result<Vec<Measure>> {
         agent.put("/v1/catalog/register", body.as_bytes())?;
     }
     let question = question(&WEB, A);
-    let (ceiling, ceiling_per_second) = echo(&question, setup.time / 2)?;
+    let ceiling = echo(&question, setup.time / 2)?;
     load(names, &question, setup.time / 8)?;
     let before = agent.cpu()?;
     let per_second = load(names, &question, setup.time)?;
     let answered = per_second * setup.time.as_secs_f64();
     let cpu = (agent.cpu()? - before).as_secs_f64() * 1e6 / answered;
-    Ok(vec![
-        Measure::at_most("DNS A, 3 instances: CPU", "µs", cpu, 15.0).with_ceiling(ceiling),
-        Measure::info("DNS A, 3 instances: per second", "/s", per_second)
-            .with_ceiling(ceiling_per_second),
-    ])
+    Ok(vec![Measure::at_most("DNS A, 3 instances: CPU", "µs", cpu, 15.0).with_ceiling(ceiling)])
 }
 
 /// Encodes a query for one name and record type.
@@ -97,8 +93,8 @@ pub(super) fn load(address: SocketAddr, question: &[u8], time: Duration) -> Resu
     Ok(answered as f64 / start.elapsed().as_secs_f64())
 }
 
-/// Measures a thread that only echoes datagrams: CPU time per query in microseconds, and queries per second.
-fn echo(question: &[u8], time: Duration) -> Result<(f64, f64)> {
+/// Measures a thread that only echoes datagrams: CPU time per query in microseconds.
+fn echo(question: &[u8], time: Duration) -> Result<f64> {
     let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).context("binding the echo")?;
     let address = socket.local_addr()?;
     socket.set_read_timeout(Some(Duration::from_millis(50)))?;
@@ -117,9 +113,8 @@ fn echo(question: &[u8], time: Duration) -> Result<(f64, f64)> {
     let per_second = load(address, question, time);
     stop.store(true, Ordering::Relaxed);
     let cpu = thread.join().map_err(|_| anyhow::anyhow!("the echo panicked"))??;
-    let per_second = per_second?;
-    let answered = per_second * time.as_secs_f64();
-    Ok((cpu.as_secs_f64() * 1e6 / answered, per_second))
+    let answered = per_second? * time.as_secs_f64();
+    Ok(cpu.as_secs_f64() * 1e6 / answered)
 }
 
 #[cfg(test)]
@@ -128,7 +123,7 @@ mod tests {
 
     #[test]
     fn the_load_counts_responses() {
-        let (cpu, per_second) = echo(&question(&WEB, A), Duration::from_millis(100)).unwrap();
-        assert!(cpu >= 0.0 && per_second > 0.0);
+        let cpu = echo(&question(&WEB, A), Duration::from_millis(100)).unwrap();
+        assert!(cpu.is_finite(), "no response was counted");
     }
 }

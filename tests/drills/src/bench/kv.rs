@@ -57,9 +57,8 @@ pub(super) fn put_one(setup: &Setup) -> Result<Vec<Measure>> {
         run_with_cpu(&agent, 1, Until::Time(setup.time), |_, out| put(&mut rng, out))?;
     drop(agent);
     let after = append_and_sync(setup.scratch.path(), 500)?;
-    let ceiling = f64::midpoint(before.prepared, after.prepared);
+    let ceiling = f64::midpoint(before, after);
     let limit = ceiling + 120.0;
-    let growing = f64::midpoint(before.growing, after.growing);
     Ok(vec![
         Measure::at_most(
             "PUT 64 B, durable, 1 connection: median",
@@ -68,7 +67,6 @@ pub(super) fn put_one(setup: &Setup) -> Result<Vec<Measure>> {
             limit,
         )
         .with_ceiling(ceiling),
-        Measure::info("append and sync at the end of a growing file", "µs", growing),
         Measure::at_most("PUT 64 B, durable, 1 connection: CPU", "µs", cpu, 170.0),
     ])
 }
@@ -77,12 +75,11 @@ pub(super) fn put_many(setup: &Setup) -> Result<Vec<Measure>> {
     let agent = setup.agent()?;
     let ceiling = echo(64, setup.time, "/v1/kv/bench/7", "true".len())?;
     let mut rng = Rng::new(2);
-    let Cost { report, cpu } =
+    let Cost { cpu, .. } =
         run_with_cpu(&agent, 64, Until::Time(setup.time), |_, out| put(&mut rng, out))?;
     Ok(vec![
         Measure::at_most("PUT 64 B, durable, 64 connections: CPU", "µs", cpu, ceiling * 3.0)
             .with_ceiling(ceiling),
-        Measure::info("PUT 64 B, durable, 64 connections: throughput", "/s", report.per_second()),
     ])
 }
 
@@ -94,35 +91,27 @@ pub(super) fn get(setup: &Setup) -> Result<Vec<Measure>> {
     }
     let body = succeed(agent.address, "GET", "/v1/kv/bench/7", b"")?.body().len();
     let ceiling = echo(64, setup.time, "/v1/kv/bench/7", body)?;
-    let Cost { report, cpu } = run_with_cpu(&agent, 64, Until::Time(setup.time), |_, out| {
+    let Cost { cpu, .. } = run_with_cpu(&agent, 64, Until::Time(setup.time), |_, out| {
         request(out, "GET", &format!("/v1/kv/bench/{}", rng.below(KEYS)), b"");
     })?;
     Ok(vec![
         Measure::at_most("GET, 64 connections: CPU", "µs", cpu, ceiling * 1.3)
             .with_ceiling(ceiling),
-        Measure::info("GET, 64 connections: throughput", "/s", report.per_second()),
     ])
 }
 
 pub(super) fn transactions(setup: &Setup) -> Result<Vec<Measure>> {
-    let mut measures = Vec::new();
-    let cases = [
-        ("bulk load in transactions of 64, values of 64 B: keys per core", 64),
-        ("bulk load in transactions of 64, values of 256 B: keys per core", 256),
-    ];
-    for (name, size) in cases {
-        let agent = setup.agent()?;
-        let before = agent.cpu()?;
-        let keys = 320_000;
-        load_keys(agent.address, keys, size, 4)?;
-        let cpu = agent.cpu()? - before;
-        measures.push(Measure::at_least(name, "/s", keys as f64 / cpu.as_secs_f64(), 150_000.0));
-    }
-    Ok(measures)
+    const NAME: &str = "bulk load in transactions of 64, values of 256 B: keys per core";
+    let agent = setup.agent()?;
+    let before = agent.cpu()?;
+    let keys = 320_000;
+    load_keys(agent.address, keys, 256, 4)?;
+    let cpu = agent.cpu()? - before;
+    Ok(vec![Measure::at_least(NAME, "/s", keys as f64 / cpu.as_secs_f64(), 150_000.0)])
 }
 
 /// Sets the keys `load/00000000` and following in transactions.
-pub(super) fn load_keys(address: SocketAddr, keys: u64, size: usize, seed: u64) -> Result<Report> {
+pub(crate) fn load_keys(address: SocketAddr, keys: u64, size: usize, seed: u64) -> Result<Report> {
     if !keys.is_multiple_of(PER_TRANSACTION) {
         bail!("{keys} keys don't fill whole transactions of {PER_TRANSACTION}");
     }

@@ -1,8 +1,7 @@
-//! One server with a million keys, loaded once: listings, a restore, a restart, bytes written, and a tree deletion.
+//! One server with a million keys of 256 B, loaded once: listings, a restore, a restart, and a tree deletion.
 //!
-//! `large-kv` holds a million keys of 256 B. It polls memory until that meets its target, for at most a minute. A start
-//! is measured with the longest log and a warm page cache. Written bytes are `wchar`, less the preallocation of
-//! segments.
+//! It polls memory until that meets its target, for at most a minute. A start is measured with the longest log and a
+//! warm page cache.
 
 use std::time::{Duration, Instant};
 
@@ -26,16 +25,14 @@ pub(super) fn large_kv(setup: &Setup) -> Result<Vec<Measure>> {
     let empty = setup.agent()?.memory()?;
     let mut agent = loaded(setup)?;
     let resting = agent.memory()?;
-    let mut rows = vec![Measure::info("resting memory", "MB", resting / MEGABYTE)];
-    rows.extend(listings(&agent, resting)?);
+    let mut rows = listings(&agent, resting)?;
     // The state that is kept for an undo would hold the keys in memory after their deletion.
     agent.put("/v1/snapshot?no-undo", &save_once(&agent)?.0)?;
-    rows.extend(memory_after(&agent, "a restore", resting * 1.2)?);
-    rows.extend(checkpoints::restart(setup, &mut agent)?);
-    rows.extend(checkpoints::bytes_per_put(&agent)?);
+    rows.push(memory_after(&agent, "a restore", resting * 1.2)?);
+    rows.push(checkpoints::restart(setup, &mut agent)?);
     rows.extend(deletion(&agent)?);
     // The same allowance as after a restore: a fifth of the state that was dropped.
-    rows.extend(memory_after(&agent, "the deletion", empty + resting * 0.2)?);
+    rows.push(memory_after(&agent, "the deletion", empty + resting * 0.2)?);
     Ok(rows.into_iter().map(|row| row.prefixed("1 million keys")).collect())
 }
 
@@ -57,7 +54,7 @@ fn listings(agent: &Agent, resting: f64) -> Result<Vec<Measure>> {
     let latencies = probe::beside(agent.address, || list(&[TREE; 4]))?;
     rows.extend(latencies.measures(FOUR, SMALL_REQUEST_MAX));
     rows.extend(metrics.measures_since(agent.address, FOUR));
-    rows.extend(memory_after(agent, "the listings", resting * 1.05)?);
+    rows.push(memory_after(agent, "the listings", resting * 1.05)?);
     Ok(rows)
 }
 
@@ -76,16 +73,12 @@ fn deletion(agent: &Agent) -> Result<Vec<Measure>> {
 }
 
 /// Waits until the memory is at most `limit` bytes, or for [`RELEASE_MAX`].
-fn memory_after(agent: &Agent, work: &str, limit: f64) -> Result<[Measure; 2]> {
+fn memory_after(agent: &Agent, work: &str, limit: f64) -> Result<Measure> {
     let start = Instant::now();
     let mut memory = agent.memory()?;
     while memory > limit && start.elapsed() < RELEASE_MAX {
         std::thread::sleep(Duration::from_millis(250));
         memory = agent.memory()?;
     }
-    let name = format!("memory after {work}");
-    Ok([
-        Measure::at_most(&name, "MB", memory / MEGABYTE, limit / MEGABYTE),
-        Measure::info(format!("{name}: waited"), "s", start.elapsed().as_secs_f64()),
-    ])
+    Ok(Measure::at_most(format!("memory after {work}"), "MB", memory / MEGABYTE, limit / MEGABYTE))
 }

@@ -37,15 +37,15 @@ pub(super) fn save(setup: &Setup) -> Result<Vec<Measure>> {
     let resting = agent.memory()?;
     agent.reset_peak()?;
     let saved = AtomicBool::new(false);
-    let (busy, saving) = std::thread::scope(|scope| {
+    let busy = std::thread::scope(|scope| {
         let saver = scope.spawn(|| {
             let result = save_once(&agent);
             saved.store(true, Ordering::Relaxed);
             result
         });
         let report = overwrite(&agent, Until::Stopped(&saved));
-        let (_, took) = saver.join().map_err(|_| anyhow::anyhow!("the saver panicked"))??;
-        Ok::<_, anyhow::Error>((report?, took))
+        saver.join().map_err(|_| anyhow::anyhow!("the saver panicked"))??;
+        report
     })?;
     let above = agent.peak()? - resting;
     let limit = 32.0 * MEGABYTE + 600.0 * busy.requests as f64;
@@ -71,7 +71,6 @@ pub(super) fn save(setup: &Setup) -> Result<Vec<Measure>> {
             throughput,
             50.0,
         ),
-        Measure::info("save under writes", "s", saving.as_secs_f64()),
     ])
 }
 
@@ -107,7 +106,6 @@ pub(super) fn restore(setup: &Setup) -> Result<Vec<Measure>> {
     if succeed(agent.address, "GET", "/v1/kv/after-the-save", b"").is_ok() {
         anyhow::bail!("the restore changed nothing");
     }
-    agent.settle()?;
     Ok(vec![
         Measure::at_most("restore, 1 million keys of 256 B", "s", took.as_secs_f64(), 8.0),
         Measure::at_most(
@@ -116,6 +114,5 @@ pub(super) fn restore(setup: &Setup) -> Result<Vec<Measure>> {
             peak / MEGABYTE,
             2.0 * resting / MEGABYTE,
         ),
-        Measure::info("restore: memory afterwards", "MB", agent.memory()? / MEGABYTE),
     ])
 }

@@ -85,12 +85,6 @@ fn measure(address: SocketAddr, value: &[u8], time: Duration) -> Result<Vec<Meas
             .with_ceiling(idle.lock),
         Measure::at_most("sessions lost", "", lost as f64, 0.0),
         Measure::info("bulk writes", "/s", accepted / time.as_secs_f64()),
-        Measure::info(
-            "share of the source with 8 of 64 connections",
-            "%",
-            100.0 * modest.accepted / accepted,
-        ),
-        Measure::info("bulk writes refused with 429", "", greedy.refused + modest.refused),
         Measure::at_most("bulk writes that failed", "", greedy.failed + modest.failed, 0.0),
     ])
 }
@@ -106,11 +100,10 @@ fn session_ids(address: SocketAddr) -> Result<Vec<String>> {
     Ok(ids.map(str::to_owned).collect())
 }
 
-/// The numbers of responses to bulk writes.
+/// The numbers of responses to bulk writes. A refusal with 429 is neither.
 #[derive(Default)]
 struct Responses {
     accepted: f64,
-    refused: f64,
     failed: f64,
 }
 
@@ -126,7 +119,7 @@ fn write(mut pool: Pool, value: &[u8], time: Duration) -> Result<Responses> {
         pool.poll(left, |pool, at| {
             match pool.connections[at].response.status {
                 200 => responses.accepted += 1.0,
-                429 => responses.refused += 1.0,
+                429 => {}
                 _ => responses.failed += 1.0,
             }
             pool.send(at)

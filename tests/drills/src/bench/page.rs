@@ -187,7 +187,7 @@ fn requests(programs: &[Program], setup: &Setup, rounds: u32, samples: &mut Samp
     while done == 0 || (done < rounds && start.elapsed() / done * (done + 1) < ROUNDS_TIME) {
         at_once(&mut all, |contender| contender.attempt(Site::choose_path));
         for load in &LOADS {
-            let rows = ["", ".leader", ".rate"].map(|part| format!("{}{part}", load.name));
+            let rows = ["", ".rate"].map(|part| format!("{}{part}", load.name));
             for contender in all.iter_mut().filter(|it| (load.applies)(it.program)) {
                 let rows = rows.each_ref().map(String::as_str);
                 contender.measure(rows, |site| load.measure(site, setup.time));

@@ -143,14 +143,6 @@ impl Agent {
         Ok((result, cpu_since(self.id(), &before)?))
     }
 
-    /// Returns the bytes that the process has passed to `write` and its variants.
-    pub(super) fn written(&self) -> Result<u64> {
-        let path = format!("/proc/{}/io", self.id());
-        let text = std::fs::read_to_string(&path).with_context(|| format!("reading {path}"))?;
-        let bytes = text.lines().find_map(|line| line.strip_prefix("wchar: ")?.parse().ok());
-        bytes.with_context(|| format!("wchar in {path}"))
-    }
-
     /// Returns the resident memory in bytes.
     pub(crate) fn memory(&self) -> Result<f64> {
         self.status("VmRSS:")

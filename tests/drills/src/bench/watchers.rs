@@ -31,20 +31,14 @@ fn query_all(pool: &mut Pool) -> Result<()> {
 }
 
 /// Sends a blocking query with the index of the connection's last response.
-fn watch(pool: &mut Pool, at: usize, path: &str) -> Result<()> {
-    watch_from(pool, at, path, pool.connections[at].response.index)
-}
-
-/// Sends a blocking query with this index.
-pub(super) fn watch_from(pool: &mut Pool, at: usize, path: &str, index: u64) -> Result<()> {
+fn watch(pool: &mut Pool, at: usize) -> Result<()> {
     let connection = &mut pool.connections[at];
-    let separator = if path.contains('?') { '&' } else { '?' };
-    let path = format!("{path}{separator}wait=10m&index={index}");
+    let path = format!("{KEY}?wait=10m&index={}", connection.response.index);
     request(&mut connection.out, "GET", &path, b"");
     pool.send(at)
 }
 
-pub(super) fn expect_success(connection: &Connection) -> Result<()> {
+fn expect_success(connection: &Connection) -> Result<()> {
     if connection.response.status != 200 {
         bail!("unexpected response to a watcher: {}", connection.response.shown());
     }
@@ -59,7 +53,7 @@ pub(super) fn one_key(setup: &Setup) -> Result<Vec<Measure>> {
     let mut pool = Pool::open(agent.address, WATCHERS)?;
     query_all(&mut pool)?;
     for at in 0..WATCHERS {
-        watch(&mut pool, at, KEY)?;
+        watch(&mut pool, at)?;
     }
     agent.settle()?;
     let each = (agent.memory()? - memory) / WATCHERS as f64;
@@ -98,7 +92,7 @@ fn wake_all(agent: &Agent, pool: &Pool, value: usize) -> Result<Duration> {
 fn watch_again(agent: &Agent, pool: &mut Pool) -> Result<()> {
     pool.receive(WATCHERS, |pool, at| {
         expect_success(&pool.connections[at])?;
-        watch(pool, at, KEY)
+        watch(pool, at)
     })?;
     agent.settle_briefly()
 }

@@ -12,7 +12,7 @@ use crate::bench::connection::succeed;
 
 /// An agent whose process keeps its id until the next start, so that no other process gets the id that `-stop-leader` kills.
 #[derive(Debug)]
-pub(crate) struct Agent {
+pub(super) struct Agent {
     pub(super) inner: harness::Agent,
     pub(super) name: String,
     pub(super) ip: Ipv4Addr,
@@ -37,11 +37,11 @@ impl Agent {
         Ok(Self { inner: harness::Agent::new(folder, spec), name, ip, is_running: false })
     }
 
-    pub(crate) fn http(&self) -> SocketAddr {
+    pub(super) fn http(&self) -> SocketAddr {
         self.inner.spec.http()
     }
 
-    pub(crate) fn id(&self) -> u32 {
+    pub(super) fn id(&self) -> u32 {
         self.inner.process().id()
     }
 

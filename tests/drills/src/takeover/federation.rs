@@ -9,7 +9,7 @@ use super::site::{DATACENTER, OTHER_DATACENTER, Site};
 
 /// What the datacenter that is taken over is to the other one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Role {
+pub(super) enum Role {
     /// There is no other one.
     Alone,
     Primary,

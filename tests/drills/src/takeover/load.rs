@@ -33,11 +33,11 @@ const QUERY: &[u8] = b"\0\0\x01\0\0\x01\0\0\0\0\0\0\x03web\x07service\x06consul\
 
 /// What the applications have seen between two checks.
 #[derive(Debug, Default, Clone, Copy)]
-pub(crate) struct Tally {
+pub(super) struct Tally {
     /// The longest time between two acknowledged writes of one writer.
-    pub(crate) pause: Duration,
+    pub(super) pause: Duration,
     /// The longest time between two answers of one client agent in DNS.
-    pub(crate) dns_pause: Duration,
+    pub(super) dns_pause: Duration,
     writes: u64,
     locks: u64,
     lookups: u64,
@@ -76,7 +76,7 @@ fn lock(record: &Mutex<Record>) -> MutexGuard<'_, Record> {
 
 /// The running applications. They end when this is dropped.
 #[derive(Debug)]
-pub(crate) struct Load {
+pub(super) struct Load {
     record: Arc<Mutex<Record>>,
     /// Each client agent, and the session of its worker.
     clients: Vec<(SocketAddr, String)>,
@@ -84,7 +84,7 @@ pub(crate) struct Load {
 
 impl Load {
     /// Registers a service and a session at each client agent, and starts its applications.
-    pub(crate) fn start(site: &Site<'_>) -> Result<Self> {
+    pub(super) fn start(site: &Site<'_>) -> Result<Self> {
         let mut clients = Vec::new();
         for client in &site.clients {
             let address = client.http();
@@ -138,7 +138,7 @@ impl Load {
     }
 
     /// Waits until all applications work, checks all promises, and returns the tally since the last check.
-    pub(crate) fn check(&self) -> Result<Tally> {
+    pub(super) fn check(&self) -> Result<Tally> {
         std::thread::sleep(SETTLING);
         let (now, before) = (Instant::now(), lock(&self.record).tally);
         retry("writes, locks and lookups", || {

@@ -38,7 +38,7 @@ enum Victim {
 
 /// A SIGKILL during a command.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Fault {
+pub(super) struct Fault {
     victim: Victim,
     /// The delay counts from when the command prints this.
     after: &'static str,
@@ -89,7 +89,7 @@ impl Ending {
     }
 }
 
-pub(crate) struct Operator<'a, 'b> {
+pub(super) struct Operator<'a, 'b> {
     pub(super) site: &'a mut Site<'b>,
     pub(super) commands: usize,
     /// The faults, and what was done about them.
@@ -97,12 +97,12 @@ pub(crate) struct Operator<'a, 'b> {
 }
 
 impl<'a, 'b> Operator<'a, 'b> {
-    pub(crate) fn new(site: &'a mut Site<'b>) -> Self {
+    pub(super) fn new(site: &'a mut Site<'b>) -> Self {
         Self { site, commands: 0, events: Vec::new() }
     }
 
     /// Takes the datacenter over. Afterwards all of our servers run, and none of HashiCorp's.
-    pub(crate) fn take_over(&mut self, mut fault: Option<Fault>) -> Result<()> {
+    pub(super) fn take_over(&mut self, mut fault: Option<Fault>) -> Result<()> {
         let has_fault = fault.is_some();
         let mut prefers_undo = fault.is_some_and(|it| it.prefers_undo);
         let mut survivor = leader(&self.site.old)?;

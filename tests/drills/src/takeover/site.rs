@@ -39,10 +39,11 @@ const OTHER: u8 = 2;
 const OLD: u8 = 11;
 const NEW: u8 = 21;
 const CLIENTS: u8 = 31;
+const OUR_CLIENT: u8 = 131;
 
 /// Where our servers run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Way {
+pub(super) enum Way {
     /// On the hosts of the old servers, under a supervisor.
     InPlace,
     NewMachines,
@@ -50,36 +51,36 @@ pub(crate) enum Way {
 
 /// What varies between sites.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Layout {
+pub(super) struct Layout {
     /// The agents have addresses of 127.32.`subnet`.0/24.
-    pub(crate) subnet: u8,
-    pub(crate) clients: u8,
+    pub(super) subnet: u8,
+    pub(super) clients: u8,
     /// Whether calls between agents, and the operator's commands, need certificates.
-    pub(crate) has_tls: bool,
+    pub(super) has_tls: bool,
     /// Whether the clients get theirs from the servers.
-    pub(crate) has_auto_encrypt: bool,
+    pub(super) has_auto_encrypt: bool,
     /// Whether a further client, the first of all, runs our program.
-    pub(crate) has_our_client: bool,
-    pub(crate) role: Role,
-    pub(crate) way: Way,
+    pub(super) has_our_client: bool,
+    pub(super) role: Role,
+    pub(super) way: Way,
 }
 
 #[derive(Debug)]
-pub(crate) struct Site<'a> {
+pub(super) struct Site<'a> {
     pub(super) programs: &'a Programs,
     pub(super) folder: &'a Path,
     pub(super) layout: Layout,
     /// The hosts of the old servers, which run our program after a takeover in place.
-    pub(crate) old: Vec<Agent>,
-    pub(crate) new: Vec<Agent>,
-    pub(crate) clients: Vec<Agent>,
+    pub(super) old: Vec<Agent>,
+    pub(super) new: Vec<Agent>,
+    pub(super) clients: Vec<Agent>,
     /// The one server of the other datacenter.
     pub(super) other: Option<Agent>,
 }
 
 impl<'a> Site<'a> {
     /// Starts all agents, and waits until they work.
-    pub(crate) fn start(programs: &'a Programs, folder: &'a Path, layout: Layout) -> Result<Self> {
+    pub(super) fn start(programs: &'a Programs, folder: &'a Path, layout: Layout) -> Result<Self> {
         let mut site = Self {
             programs,
             folder,
@@ -112,9 +113,9 @@ impl<'a> Site<'a> {
         retry("a policy", || call(entry, "PUT", "/v1/acl/policy", &policy))?;
         let token = json!({"SecretID": APPLICATION_TOKEN, "Policies": [{"Name": "application"}]});
         retry("a token", || call(entry, "PUT", "/v1/acl/token", &token))?;
-        site.clients = site.start_ours(layout.has_our_client.into(), OLD)?;
-        let theirs =
-            site.start_clients(&programs.hashicorp, CLIENTS, layout.clients, OLD, json!({}))?;
+        site.clients =
+            site.start_clients(&programs.ours, OUR_CLIENT, layout.has_our_client.into())?;
+        let theirs = site.start_clients(&programs.hashicorp, CLIENTS, layout.clients)?;
         site.clients.extend(theirs);
         Ok(site)
     }
@@ -180,27 +181,8 @@ impl<'a> Site<'a> {
         leader(&self.new).map(drop)
     }
 
-    /// Starts client agents of ours, after the takeover.
-    pub(crate) fn start_our_clients(&self, count: u8) -> Result<Vec<Agent>> {
-        self.start_ours(count, NEW)
-    }
-
-    fn start_ours(&self, count: u8, server: u8) -> Result<Vec<Agent>> {
-        self.start_clients(&self.programs.ours, CLIENTS + 100, count, server, json!({}))
-    }
-
-    fn start_clients(
-        &self,
-        program: &Path,
-        first: u8,
-        count: u8,
-        server: u8,
-        mut settings: Value,
-    ) -> Result<Vec<Agent>> {
-        let shared = self.settings(APPLICATION_TOKEN, &[server]);
-        for (name, value) in shared.as_object().into_iter().flatten() {
-            settings[name] = value.clone();
-        }
+    fn start_clients(&self, program: &Path, first: u8, count: u8) -> Result<Vec<Agent>> {
+        let settings = self.settings(APPLICATION_TOKEN, &[OLD]);
         let launch = |number| self.launch(program, "client", number, settings.clone());
         let mut clients = (first..first + count).map(launch).collect::<Result<Vec<_>>>()?;
         for client in &mut clients {
@@ -283,7 +265,7 @@ fn acl(token: &str) -> Value {
 }
 
 /// Waits until all of these servers are voters and name the same leader, and returns its position.
-pub(crate) fn leader(servers: &[Agent]) -> Result<usize> {
+pub(super) fn leader(servers: &[Agent]) -> Result<usize> {
     retry("a leader of all servers", || {
         let raft = servers[0].get("/v1/operator/raft/configuration")?;
         let voters =

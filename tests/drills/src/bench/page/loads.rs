@@ -63,9 +63,8 @@ const fn load(
 }
 
 impl Load {
-    /// Returns the microseconds of CPU time for a piece of work, of all processes and of the leader, and the pieces a second.
-    pub(super) fn measure(&self, site: &Site, time: Duration) -> Result<[f64; 3]> {
-        let leader = site.leader()?;
+    /// Returns the microseconds of CPU time of all processes for a piece of work, and the pieces a second.
+    pub(super) fn measure(&self, site: &Site, time: Duration) -> Result<[f64; 2]> {
         let measured = site.cpu_during(|| {
             let start = Instant::now();
             let count = (self.run)(site, time)?;
@@ -76,10 +75,9 @@ impl Load {
         });
         (self.undo)(site)?;
         let ((count, took), cpu) = measured.context(self.name)?;
-        let [all, leader] =
-            [cpu.iter().sum(), cpu[leader]].map(|it: Duration| it.as_secs_f64() * 1e6 / count);
+        let all = cpu.iter().sum::<Duration>().as_secs_f64() * 1e6 / count;
         println!("   {}, {}: {all:.1} µs", self.name, site.program.name);
-        Ok([all, leader, count / took.as_secs_f64()])
+        Ok([all, count / took.as_secs_f64()])
     }
 }
 
