@@ -11,8 +11,8 @@
 //! | median of `snapshot sync`, beyond an upload with `curl` | 100 ms |
 
 mod gate;
+mod infrastructure;
 mod servers;
-mod site;
 mod steps;
 mod stores;
 mod way_back;
@@ -26,8 +26,8 @@ use harness::{Rng, namespace};
 use xtask::arguments::Arguments;
 use xtask::build_for_host;
 
+use self::infrastructure::{Infrastructure, Machine};
 use self::servers::Servers;
-use self::site::{Machine, Site};
 use self::writes::SettledWrites;
 use crate::bench::table::{self, Measure};
 use crate::writer::Writer;
@@ -66,12 +66,12 @@ struct Times {
     gaps: Vec<f64>,
 }
 
-struct Drill<'site> {
+struct Drill<'a> {
     rng: Rng,
     web: Machine,
-    servers: Servers<'site>,
+    servers: Servers<'a>,
     /// The lost servers that have yet to return.
-    lost: Vec<Servers<'site>>,
+    lost: Vec<Servers<'a>>,
     settled: SettledWrites,
     times: Times,
 }
@@ -89,18 +89,22 @@ pub(crate) fn drill(mut arguments: Arguments) -> Result<()> {
     if !namespace::enter()? {
         return Ok(());
     }
-    let site = Site::start(&program, if of_stores { stores::RCLONE } else { site::S3 })?;
+    let infrastructure = Infrastructure::start(
+        &program,
+        if of_stores { stores::RCLONE } else { infrastructure::S3 },
+    )?;
     let outcome = if of_stores {
-        stores::run(&site)
+        stores::run(&infrastructure)
     } else if of_way_back {
-        way_back::run(&site)
+        way_back::run(&infrastructure)
     } else {
-        Servers::set_up(&site).and_then(|(servers, web)| {
+        Servers::set_up(&infrastructure).and_then(|(servers, web)| {
             let (lost, settled, times) = Default::default();
             Drill { rng, web, servers, lost, settled, times }.run(disasters).map(Times::rows)
         })
     };
-    let rows = outcome.with_context(|| format!("the logs are in {}", site.keep().display()))?;
+    let rows =
+        outcome.with_context(|| format!("the logs are in {}", infrastructure.keep().display()))?;
     println!("\nNo write before a sync was lost:\n");
     print!("{}", table::render(&rows, &[]));
     let missed = rows.iter().filter(|row| !row.is_met()).count();
@@ -108,7 +112,7 @@ pub(crate) fn drill(mut arguments: Arguments) -> Result<()> {
         missed == 0,
         "{missed} of {} targets missed; the logs are in {}",
         rows.len(),
-        site.keep().display()
+        infrastructure.keep().display()
     );
     Ok(())
 }
@@ -152,7 +156,7 @@ impl Drill<'_> {
         }
 
         let start = Instant::now();
-        let successors = self.servers.rebuild_first(number, site::STORE)?;
+        let successors = self.servers.rebuild_first(number, infrastructure::STORE)?;
         let serving = Instant::now();
         self.lost.push(std::mem::replace(&mut self.servers, successors));
         let loss = self.settled.settle(&writes, &self.servers.keys()?, synced, struck)?;
@@ -189,9 +193,10 @@ impl Drill<'_> {
             self.change_leader(is_close)?;
             self.pause(500, 2000);
         }
-        self.times
-            .uploads
-            .push(site::put(&format!("http://{}/probe/object", site::S3), "changes")?);
+        self.times.uploads.push(infrastructure::put(
+            &format!("http://{}/probe/object", infrastructure::S3),
+            "changes",
+        )?);
         let called = Instant::now();
         let took = self.servers.time_sync()?;
         self.times.syncs.push(took);

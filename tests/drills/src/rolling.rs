@@ -4,8 +4,8 @@
 
 mod full_stop;
 mod points;
+mod production;
 mod requests;
-mod site;
 mod steps;
 
 use std::net::Ipv4Addr;

@@ -6,12 +6,12 @@
 //! ms between writes. A DNS lookup without a response counts for 2 s.
 
 mod agent;
+mod datacenter;
 mod federation;
 mod in_place;
 mod load;
 mod operator;
 pub(crate) mod pool;
-mod site;
 mod supervisor;
 
 use std::path::{Path, PathBuf};
@@ -24,11 +24,11 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use self::agent::Agent;
+use self::datacenter::{Datacenter, Layout, Way, leader};
 use self::federation::{Role, Tokens};
 use self::in_place::{Direction, Kill, Residents};
 use self::load::{Load, Tally};
 use self::operator::{BACK_STEPS, Fault, Operator, TAKEOVER_STEPS};
-use self::site::{Layout, Site, Way, leader};
 use crate::bench;
 use crate::bench::connection::request;
 use crate::bench::kv::load_keys;
@@ -139,7 +139,7 @@ fn fill(server: &Agent) -> Result<()> {
     load_keys(server.http(), 100_032, 256, 1).map(drop)
 }
 
-/// Runs a takeover and a way back on a new site, and returns what the applications have seen in each.
+/// Runs a takeover and a way back on a new datacenter, and returns what the applications have seen in each.
 fn round(
     programs: &Programs,
     folder: &Path,
@@ -147,14 +147,14 @@ fn round(
     seed: u64,
     trial: Trial,
 ) -> Result<[Tally; 2]> {
-    let mut site = Site::start(programs, folder, layout)?;
+    let mut datacenter = Datacenter::start(programs, folder, layout)?;
     if trial.is_large {
-        fill(&site.old[leader(&site.old)?])?;
+        fill(&datacenter.old[leader(&datacenter.old)?])?;
     }
     let mut tokens = Tokens::default();
-    tokens.check(&site).context("before the takeover")?;
-    let load = Load::start(&site)?;
-    let mut operator = Operator::new(&mut site);
+    tokens.check(&datacenter).context("before the takeover")?;
+    let load = Load::start(&datacenter)?;
+    let mut operator = Operator::new(&mut datacenter);
     let play = match layout.way {
         Way::InPlace => round_in_place,
         Way::NewMachines => round_with_new_machines,
@@ -173,14 +173,14 @@ fn round_in_place(
     seed_of_kills: Option<u64>,
 ) -> Result<[Tally; 2]> {
     let mut rng = seed_of_kills.map(harness::Rng::new);
-    let residents = Residents::start(operator.site)?;
+    let residents = Residents::start(operator.datacenter)?;
     operator.create_token()?;
     let mut go = |direction| -> Result<Tally> {
-        let kills = rng.as_mut().map(|rng| Kill::random(rng, operator.site.old.len()));
+        let kills = rng.as_mut().map(|rng| Kill::random(rng, operator.datacenter.old.len()));
         operator.replace_servers(direction, kills.unwrap_or_default())?;
         let tally = load.check()?;
-        residents.check(operator.site)?;
-        tokens.check(operator.site)?;
+        residents.check(operator.datacenter)?;
+        tokens.check(operator.datacenter)?;
         Ok(tally)
     };
     Ok([go(Direction::Takeover).context("takeover")?, go(Direction::Back).context("way back")?])
@@ -196,15 +196,15 @@ fn round_with_new_machines(
     let fault = rng.as_mut().map(|rng| Fault::random(rng, TAKEOVER_STEPS));
     operator.take_over(fault).context("takeover")?;
     let there = load.check().context("after the takeover")?;
-    if operator.site.layout.role == Role::Secondary {
-        operator.site.restart_as_secondary().context("restarts")?;
+    if operator.datacenter.layout.role == Role::Secondary {
+        operator.datacenter.restart_as_secondary().context("restarts")?;
         load.check().context("after the restarts")?;
     }
-    tokens.check(operator.site).context("after the takeover")?;
+    tokens.check(operator.datacenter).context("after the takeover")?;
     let fault = rng.as_mut().map(|rng| Fault::random(rng, BACK_STEPS));
     operator.go_back(fault).context("way back")?;
     let back = load.check().context("after the way back")?;
-    tokens.check(operator.site).context("after the way back")?;
+    tokens.check(operator.datacenter).context("after the way back")?;
     Ok([there, back])
 }
 

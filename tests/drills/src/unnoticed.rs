@@ -13,7 +13,7 @@
 mod events;
 pub(crate) mod lookup;
 mod outage;
-pub(crate) mod site;
+pub(crate) mod testbed;
 mod traffic;
 mod verdict;
 
@@ -28,8 +28,8 @@ use xtask::arguments::{Arguments, unknown_name};
 use xtask::build_for_host;
 
 pub(crate) use self::events::{EVENTS, Event};
-pub(crate) use self::site::Maker;
-use self::site::{Layout, Site};
+pub(crate) use self::testbed::Maker;
+use self::testbed::{Layout, Testbed};
 pub(crate) use self::verdict::Outcome;
 
 /// The number of clusters that run at once. They mostly wait.
@@ -75,20 +75,20 @@ pub(crate) fn unnoticed(mut arguments: Arguments) -> Result<()> {
 /// Runs events in one cluster of this program, up to the first that breaks an invariant.
 fn check(program: &Path, layout: Layout, events: &[Event]) -> Result<()> {
     let began = Instant::now();
-    let mut site = Site::start(program, Maker::Ours, layout)?;
+    let mut testbed = Testbed::start(program, Maker::Ours, layout)?;
     for event in events {
-        let checked = event.run(&mut site).and_then(|outcome| {
+        let checked = event.run(&mut testbed).and_then(|outcome| {
             println!("{:15} after {:2.0?}: {outcome}", event.name, began.elapsed());
             outcome.check(event.departure_max.filter(|_| layout.is_timed))
         });
-        checked.with_context(|| format!("{}\n{}", site.cluster.logs(), event.name))?;
+        checked.with_context(|| format!("{}\n{}", testbed.cluster.logs(), event.name))?;
     }
     Ok(())
 }
 
 /// Runs an event in a cluster of its own, with the default timing.
 pub(crate) fn measure(program: &Path, maker: Maker, event: &Event) -> Result<Outcome> {
-    event.run(&mut Site::start(program, maker, PRODUCTION)?).context(event.name)
+    event.run(&mut Testbed::start(program, maker, PRODUCTION)?).context(event.name)
 }
 
 /// Does the work for [`JOBS`] items at a time, in their order. The results are in any order.

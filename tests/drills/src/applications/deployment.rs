@@ -1,4 +1,4 @@
-//! The applications on the machines of a site, and their users.
+//! The applications on the machines of a testbed, and their users.
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -16,7 +16,7 @@ use super::unit::Unit;
 use super::users::{User, find_primary, get_price, lock};
 use super::verdict::{Limits, Verdict};
 use crate::bench::by_hand::put_acl;
-use crate::unnoticed::site::{AFFECTED, OTHER, SPARE, Site};
+use crate::unnoticed::testbed::{AFFECTED, OTHER, SPARE, Testbed};
 use crate::unnoticed::{Maker, PRODUCTION};
 
 /// The client agents beside the applications, and the one beside HAProxy.
@@ -76,25 +76,25 @@ pub(super) struct Deployment {
     known_overlaps: usize,
     programs: Programs,
     /// The last field, since its directory has the files of the others.
-    pub(super) site: Site,
+    pub(super) testbed: Testbed,
 }
 
 impl Deployment {
     pub(super) fn start(programs: &Programs) -> Result<Self> {
-        let mut site = Site::without_applications(&programs.consul, Maker::Ours, PRODUCTION)?;
-        site.boot(site.position(EDGE))?;
-        let machines = install(&site, programs)?;
-        let edge = &site.agent(EDGE).spec;
+        let mut testbed = Testbed::without_applications(&programs.consul, Maker::Ours, PRODUCTION)?;
+        testbed.boot(testbed.position(EDGE))?;
+        let machines = install(&testbed, programs)?;
+        let edge = &testbed.agent(EDGE).spec;
         let haproxy =
-            Unit::new(Programs::haproxy(edge), site.cluster.directory().join("haproxy.log"));
+            Unit::new(Programs::haproxy(edge), testbed.cluster.directory().join("haproxy.log"));
         let mut deployment = Self {
-            users: start_users(&site, programs, &machines),
+            users: start_users(&testbed, programs, &machines),
             machines,
             haproxy,
             verdict: Verdict::default(),
             known_overlaps: 0,
             programs: programs.clone(),
-            site,
+            testbed,
         };
         let launched = deployment.launch();
         launched
@@ -119,7 +119,7 @@ impl Deployment {
 
     /// The agent at which an operator works.
     pub(super) fn operator(&self) -> &Agent {
-        self.site.agent(EDGE)
+        self.testbed.agent(EDGE)
     }
 
     /// Runs a command as the administrator, and returns its output.
@@ -133,17 +133,17 @@ impl Deployment {
 
     /// The directory of all logs and data.
     pub(super) fn folder(&self) -> &Path {
-        self.site.cluster.directory()
+        self.testbed.cluster.directory()
     }
 
     /// Lets that directory outlast the drill, and returns it.
     pub(super) fn keep_files(&mut self) -> PathBuf {
-        self.site.cluster.keep_files(true);
+        self.testbed.cluster.keep_files(true);
         self.folder().to_owned()
     }
 
     fn machine_at(&self, address: Ipv4Addr) -> Result<usize> {
-        let found = self.site.machines().iter().position(|other| *other == address);
+        let found = self.testbed.machines().iter().position(|other| *other == address);
         found.with_context(|| format!("no machine has the address {address}"))
     }
 
@@ -180,8 +180,8 @@ impl Deployment {
     }
 
     pub(super) fn power_off(&mut self, machine: usize) -> Result<()> {
-        let position = self.site.position(machine);
-        self.site.power_off(position..position + 1)?;
+        let position = self.testbed.position(machine);
+        self.testbed.power_off(position..position + 1)?;
         let Machine { patroni, shop, job } = &mut self.machines[machine];
         patroni.kill();
         shop.kill();
@@ -190,8 +190,8 @@ impl Deployment {
     }
 
     pub(super) fn power_on(&mut self, machine: usize) -> Result<()> {
-        self.site.reconnect()?;
-        self.site.boot(self.site.position(machine))?;
+        self.testbed.reconnect()?;
+        self.testbed.boot(self.testbed.position(machine))?;
         self.start_programs(machine)
     }
 
@@ -210,7 +210,7 @@ impl Deployment {
         }
         ensure!(instances.len() == MACHINES.len(), "HAProxy routes only to {instances:?}");
         self.job_holder()?;
-        let primary = &self.site.agent(self.primary().context("no primary")?).spec;
+        let primary = &self.testbed.agent(self.primary().context("no primary")?).spec;
         let named = find_primary(edge.dns())?;
         ensure!(
             named == primary.address,
@@ -266,18 +266,18 @@ impl Users {
 }
 
 /// Creates the tokens, and the stopped units of each machine.
-fn install(site: &Site, programs: &Programs) -> Result<Vec<Machine>> {
+fn install(testbed: &Testbed, programs: &Programs) -> Result<Vec<Machine>> {
     let token = |name: &str, rules: &str| {
-        put_acl(site.agent(EDGE), "policy", &json!({"Name": name, "Rules": rules}))?;
-        let token = put_acl(site.agent(EDGE), "token", &json!({"Policies": [{"Name": name}]}))?;
+        put_acl(testbed.agent(EDGE), "policy", &json!({"Name": name, "Rules": rules}))?;
+        let token = put_acl(testbed.agent(EDGE), "token", &json!({"Policies": [{"Name": name}]}))?;
         token["SecretID"].as_str().map(str::to_owned).context("a new token")
     };
     let patroni_token = token("patroni", PATRONI_RULES)?;
     let shop_token = token("shop", SHOP_RULES)?;
     let job_token = token("job", JOB_RULES)?;
-    let folder = site.cluster.directory();
+    let folder = testbed.cluster.directory();
     let machines = MACHINES.map(|machine| {
-        let agent = &site.agent(machine).spec;
+        let agent = &testbed.agent(machine).spec;
         let log = |program: &str| folder.join(format!("{}.{program}.log", agent.name));
         let job = Unit::new(programs.job(agent, &job_token, folder), log("job"));
         Machine {
@@ -289,11 +289,11 @@ fn install(site: &Site, programs: &Programs) -> Result<Vec<Machine>> {
     Ok(machines.into())
 }
 
-fn start_users(site: &Site, programs: &Programs, machines: &[Machine]) -> Users {
-    let edge = site.agent(EDGE).spec.address;
-    let dns = site.agent(EDGE).spec.dns();
+fn start_users(testbed: &Testbed, programs: &Programs, machines: &[Machine]) -> Users {
+    let edge = testbed.agent(EDGE).spec.address;
+    let dns = testbed.agent(EDGE).spec.dns();
     let programs = programs.clone();
-    let folder = site.cluster.directory().to_owned();
+    let folder = testbed.cluster.directory().to_owned();
     let units = Vec::from_iter(machines.iter().map(|machine| Arc::clone(&machine.job)));
     Users {
         commits: User::start(move || {

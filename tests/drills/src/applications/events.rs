@@ -123,7 +123,7 @@ fn raise_price(deployment: &mut Deployment) -> Result<()> {
 fn expect_price(deployment: &mut Deployment, expected: &str) {
     let written = Instant::now();
     let arrived = retry(5 * SETTING_AGE_MAX, "both instances have the price", || {
-        for address in deployment.site.machines() {
+        for address in deployment.testbed.machines() {
             let served = get_price(SocketAddr::from((address, SHOP_PORT)))?.text();
             ensure!(served == expected, "{address} has {served}, not {expected}");
         }
@@ -205,12 +205,12 @@ fn have_failover(deployment: &mut Deployment) -> Result<()> {
 
 /// Restarts the servers with little memory.
 fn shrink_servers(deployment: &mut Deployment) -> Result<()> {
-    let site = &mut deployment.site;
-    for server in site.servers() {
-        site.cluster.agents[server].spec.command_prefix =
+    let testbed = &mut deployment.testbed;
+    for server in testbed.servers() {
+        testbed.cluster.agents[server].spec.command_prefix =
             vec!["prlimit".to_owned(), SMALL_MEMORY.to_owned()];
-        site.restart(server)?;
-        site.wait_until_whole()?;
+        testbed.restart(server)?;
+        testbed.wait_until_whole()?;
     }
     Ok(())
 }
@@ -218,7 +218,7 @@ fn shrink_servers(deployment: &mut Deployment) -> Result<()> {
 /// An application beside the replica runs into the capacity, and goes on trying while the primary's machine is lost.
 fn fail_over_in_flood(deployment: &mut Deployment) -> Result<()> {
     let token = flood::install(deployment.operator())?;
-    let beside_replica = deployment.site.agent(1 - deployment.primary()?).spec.clone();
+    let beside_replica = deployment.testbed.agent(1 - deployment.primary()?).spec.clone();
     let mut floods = Vec::new();
     for rows in Rows::ALL {
         let flood = Flood::start(rows, beside_replica.clone(), token.clone());
@@ -237,15 +237,15 @@ fn fail_over_in_flood(deployment: &mut Deployment) -> Result<()> {
 
     deployment.consul(&["kv", "delete", "-recurse", &format!("{}/", flood::NAME)])?;
     retry(TIMEOUT, "the backup", || deployment.consul(&["snapshot", "sync"]))?;
-    let store = deployment.site.path("store").display().to_string();
+    let store = deployment.testbed.path("store").display().to_string();
     let timelines =
         deployment.consul(&["snapshot", "list", "-timelines", "-format=json", &store])?;
     let timelines: Vec<Value> = serde_json::from_str(&timelines)?;
     let is_whole =
         !timelines.is_empty() && timelines.iter().all(|timeline| timeline["Gaps"] == json!([]));
     deployment.verdict.require(is_whole, format_args!("the backup has a gap: {timelines:?}"));
-    for server in deployment.site.servers() {
-        let has_ended = deployment.site.cluster.agents[server].has_exited();
+    for server in deployment.testbed.servers() {
+        let has_ended = deployment.testbed.cluster.agents[server].has_exited();
         deployment.verdict.require(!has_ended, "the flood has ended a server");
     }
     Ok(())
@@ -253,38 +253,38 @@ fn fail_over_in_flood(deployment: &mut Deployment) -> Result<()> {
 
 /// Restarts the servers, and then the client agents.
 fn restart_agents(deployment: &mut Deployment) -> Result<()> {
-    let site = &mut deployment.site;
-    for position in 0..=site.position(EDGE) {
-        site.restart(position)?;
-        site.cluster.agents[position].wait_until_answers("PUT", "/v1/kv/ready")?;
-        site.wait_until_whole()?;
+    let testbed = &mut deployment.testbed;
+    for position in 0..=testbed.position(EDGE) {
+        testbed.restart(position)?;
+        testbed.cluster.agents[position].wait_until_answers("PUT", "/v1/kv/ready")?;
+        testbed.wait_until_whole()?;
     }
     sleep(REACTION);
     Ok(())
 }
 
 fn interrupt_servers(deployment: &mut Deployment) -> Result<()> {
-    let site = &mut deployment.site;
-    site.power_off(site.servers())?;
+    let testbed = &mut deployment.testbed;
+    testbed.power_off(testbed.servers())?;
     sleep(OUTAGE);
-    site.reconnect()?;
-    site.servers().try_for_each(|server| site.boot(server))?;
+    testbed.reconnect()?;
+    testbed.servers().try_for_each(|server| testbed.boot(server))?;
     wait_for_servers(deployment)
 }
 
 fn rebuild(deployment: &mut Deployment) -> Result<()> {
-    let site = &mut deployment.site;
-    let backup = site.back_up()?;
-    site.power_off(site.servers())?;
+    let testbed = &mut deployment.testbed;
+    let backup = testbed.back_up()?;
+    testbed.power_off(testbed.servers())?;
     sleep(OUTAGE);
-    site.reconnect()?;
-    site.rebuild(&backup)?;
+    testbed.reconnect()?;
+    testbed.rebuild(&backup)?;
     wait_for_servers(deployment)
 }
 
 fn wait_for_servers(deployment: &mut Deployment) -> Result<()> {
-    deployment.site.wait_until_writable()?;
-    deployment.site.wait_until_whole()?;
+    deployment.testbed.wait_until_writable()?;
+    deployment.testbed.wait_until_whole()?;
     sleep(REACTION);
     Ok(())
 }

@@ -120,7 +120,7 @@ fn source(name: &str) -> PathBuf {
 
 /// Returns a command that runs in a machine's network.
 fn on(machine: &AgentSpec, program: impl AsRef<Path>) -> Command {
-    let network = machine.namespace.as_deref().expect("each machine of a site has a namespace");
+    let network = machine.namespace.as_deref().expect("each machine of a testbed has a namespace");
     let words = namespace::command_in(network);
     let mut entering = command(&words[0]);
     entering.args(&words[1..]).arg(program.as_ref());

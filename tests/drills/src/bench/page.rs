@@ -10,7 +10,7 @@ mod figures;
 mod loads;
 mod program;
 mod render;
-mod site;
+mod system;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
@@ -28,7 +28,7 @@ use xtask::cargo::root;
 use self::figures::{Figures, OURS, Samples};
 use self::loads::LOADS;
 use self::program::Program;
-use self::site::{CLIENT, Site};
+use self::system::{CLIENT, System};
 use super::datacenter::{Instance, instances};
 use super::load::{Until, run};
 use super::million::{self, MEGABYTE};
@@ -47,7 +47,7 @@ const FAILURES_TIME: Duration = Duration::from_secs(60);
 /// A program, and its running processes.
 struct Contender<'a> {
     program: &'a Program,
-    site: Option<Site>,
+    system: Option<System>,
     /// The time that its failures have taken.
     lost: Duration,
     samples: Samples,
@@ -55,29 +55,29 @@ struct Contender<'a> {
 
 impl<'a> Contender<'a> {
     fn start(program: &'a Program, setup: &Setup, network: Network) -> Self {
-        let start = || reported(program, || Site::start(program, setup.scratch.path(), network));
-        let site = start().or_else(start);
-        Self { program, site, lost: Duration::ZERO, samples: Samples::default() }
+        let start = || reported(program, || System::start(program, setup.scratch.path(), network));
+        let system = start().or_else(start);
+        Self { program, system, lost: Duration::ZERO, samples: Samples::default() }
     }
 
     /// Adds a sample to each of these rows. Work that fails is tried once more; a row without any sample says that it failed.
     fn measure<const N: usize>(
         &mut self,
         rows: [&str; N],
-        work: impl Fn(&mut Site) -> Result<[f64; N]>,
+        work: impl Fn(&mut System) -> Result<[f64; N]>,
     ) {
         let values = self.attempt(&work).or_else(|| self.attempt(&work));
         self.samples.add(&self.program.name, rows, values);
     }
 
-    fn attempt<T>(&mut self, work: impl Fn(&mut Site) -> Result<T>) -> Option<T> {
-        let (site, start) = (self.site.as_mut()?, Instant::now());
-        let outcome = reported(self.program, || work(site));
+    fn attempt<T>(&mut self, work: impl Fn(&mut System) -> Result<T>) -> Option<T> {
+        let (system, start) = (self.system.as_mut()?, Instant::now());
+        let outcome = reported(self.program, || work(system));
         if outcome.is_none() {
-            let is_whole = reported(self.program, || site.heal()).is_some();
+            let is_whole = reported(self.program, || system.heal()).is_some();
             self.lost += start.elapsed();
             if !is_whole || self.lost > FAILURES_TIME {
-                self.site = None;
+                self.system = None;
             }
         }
         outcome
@@ -185,12 +185,12 @@ fn requests(programs: &[Program], setup: &Setup, rounds: u32, samples: &mut Samp
     }
     let (start, mut done) = (Instant::now(), 0);
     while done == 0 || (done < rounds && start.elapsed() / done * (done + 1) < ROUNDS_TIME) {
-        at_once(&mut all, |contender| contender.attempt(Site::choose_path));
+        at_once(&mut all, |contender| contender.attempt(System::choose_path));
         for load in &LOADS {
             let rows = ["", ".rate"].map(|part| format!("{}{part}", load.name));
             for contender in all.iter_mut().filter(|it| (load.applies)(it.program)) {
                 let rows = rows.each_ref().map(String::as_str);
-                contender.measure(rows, |site| load.measure(site, setup.time));
+                contender.measure(rows, |system| load.measure(system, setup.time));
             }
         }
         done += 1;
@@ -201,7 +201,7 @@ fn requests(programs: &[Program], setup: &Setup, rounds: u32, samples: &mut Samp
             let rows = ["keys.memory", "keys.memory.private", "restore.cpu", "restore"];
             contender.measure(rows, |it| loads::restore(it));
         }
-        contender.site.iter().for_each(Site::print_event_loop);
+        contender.system.iter().for_each(System::print_event_loop);
         samples.merge(contender.samples);
     }
     done

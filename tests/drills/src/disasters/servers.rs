@@ -6,12 +6,12 @@ use std::time::Instant;
 use anyhow::{Context, Result, ensure};
 use harness::{Signal, TIMEOUT, retry};
 
-use super::site::{Machine, Site, request};
+use super::infrastructure::{Infrastructure, Machine, request};
 use super::steps::{self, Step};
 use crate::writer::PREFIX;
 
-pub(super) struct Servers<'site> {
-    site: &'site Site,
+pub(super) struct Servers<'a> {
+    infrastructure: &'a Infrastructure,
     /// The number of disasters before them.
     disasters: usize,
     /// In the order in which the manual has named them, so `s1` is the first.
@@ -22,13 +22,14 @@ pub(super) struct Servers<'site> {
     recovery_key: Vec<u8>,
 }
 
-impl<'site> Servers<'site> {
+impl<'a> Servers<'a> {
     /// Follows "Run in production". Also returns the machine of the client agent.
-    pub(super) fn set_up(site: &'site Site) -> Result<(Self, Machine)> {
-        let (machines, (token, recovery_key)) = (vec![site.machine("s1", 0)?], Default::default());
-        let mut servers = Self { site, disasters: 0, machines, token, recovery_key };
+    pub(super) fn set_up(infrastructure: &'a Infrastructure) -> Result<(Self, Machine)> {
+        let (machines, (token, recovery_key)) =
+            (vec![infrastructure.machine("s1", 0)?], Default::default());
+        let mut servers = Self { infrastructure, disasters: 0, machines, token, recovery_key };
         // Their names must resolve from the start.
-        ["s2", "s3"].iter().try_for_each(|name| site.machine(name, 0).map(drop))?;
+        ["s2", "s3"].iter().try_for_each(|name| infrastructure.machine(name, 0).map(drop))?;
         steps::production().try_for_each(|step| servers.follow(step))?;
         servers.token = servers.first().run(r#"printf %s "$CONSUL_HTTP_TOKEN""#)?;
         servers.recovery_key = std::fs::read(servers.first().home.join("recovery.key"))?;
@@ -48,7 +49,7 @@ impl<'site> Servers<'site> {
     /// Gives killed servers their names back, and boots them.
     pub(super) fn boot(&mut self) -> Result<()> {
         for machine in &mut self.machines {
-            self.site.point_name(&machine.spec.name, machine.spec.address)?;
+            self.infrastructure.point_name(&machine.spec.name, machine.spec.address)?;
             machine.boot()?;
         }
         self.wait_until_complete()
@@ -56,11 +57,16 @@ impl<'site> Servers<'site> {
 
     /// Brings the key to a new machine, rebuilds the first server there from a store, and waits until that serves.
     pub(super) fn rebuild_first(&self, disasters: usize, store: &str) -> Result<Self> {
-        let first = self.site.machine("s1", disasters)?;
+        let first = self.infrastructure.machine("s1", disasters)?;
         std::fs::write(first.home.join("recovery.key"), &self.recovery_key)?;
         let (token, recovery_key) = (self.token.clone(), self.recovery_key.clone());
-        let mut servers =
-            Self { site: self.site, disasters, machines: vec![first], token, recovery_key };
+        let mut servers = Self {
+            infrastructure: self.infrastructure,
+            disasters,
+            machines: vec![first],
+            token,
+            recovery_key,
+        };
         for step in steps::first_server() {
             // The drill takes no time to prepare machines, so the last heartbeat is still recent.
             let code = &step.code.replace("/mnt/backups", &format!("-assume-lost '{store}'"));
@@ -87,7 +93,7 @@ impl<'site> Servers<'site> {
         };
         self.first().run(step.code)?;
         if name != "s1" {
-            let machine = self.site.machine(name, self.disasters)?;
+            let machine = self.infrastructure.machine(name, self.disasters)?;
             machine.run(". ../ssh-command < ../ssh-input")?;
             self.machines.push(machine);
         }

@@ -10,8 +10,8 @@ use harness::{Process, Signal, TIMEOUT, retry};
 use serde_json::Value;
 
 use super::gate::{Fault, Gate};
+use super::infrastructure::{self, Infrastructure, KEYS, Machine, request};
 use super::servers::Servers;
-use super::site::{self, KEYS, Machine, Site, request};
 use super::writes::SettledWrites;
 use crate::bench::table::Measure;
 use crate::writer::Writer;
@@ -27,8 +27,8 @@ const INTERVAL: Duration = Duration::from_secs(45);
 /// How long a verdict may take.
 const PATIENCE: Duration = Duration::from_secs(150);
 
-struct Stores<'site> {
-    site: &'site Site,
+struct Stores<'a> {
+    infrastructure: &'a Infrastructure,
     /// The share, rclone's bucket and that of SeaweedFS.
     urls: [String; 3],
     /// The small file system behind the share, and the process that serves it.
@@ -49,9 +49,9 @@ struct Times {
     writes: [Vec<f64>; 2],
 }
 
-pub(super) fn run(site: &Site) -> Result<Vec<Measure>> {
-    let mut stores = Stores::start(site)?;
-    let (mut servers, web) = Servers::set_up(site)?;
+pub(super) fn run(infrastructure: &Infrastructure) -> Result<Vec<Measure>> {
+    let mut stores = Stores::start(infrastructure)?;
+    let (mut servers, web) = Servers::set_up(infrastructure)?;
     let [share, _, seaweed] = &stores.urls;
     let configure = format!("consul snapshot configure -interval={INTERVAL:?} {share} '{seaweed}'");
     // SeaweedFS takes its time for the first objects.
@@ -121,8 +121,8 @@ fn start_seaweed(folder: &Path) -> Result<Process> {
     let weed = Process::try_start(weed.current_dir(folder), folder.join("weed.log"))
         .context("SeaweedFS is required")?;
     retry(TIMEOUT, "a bucket of SeaweedFS", || {
-        let _exists = site::put(&format!("http://{SEAWEED}/south"), "");
-        site::put(&format!("http://{SEAWEED}/south/object"), "ready")
+        let _exists = infrastructure::put(&format!("http://{SEAWEED}/south"), "");
+        infrastructure::put(&format!("http://{SEAWEED}/south/object"), "ready")
     })?;
     Ok(weed)
 }
@@ -145,9 +145,9 @@ fn time_writes(web: &Machine, token: &str, times: &mut Vec<f64>) -> Result<()> {
     Ok(())
 }
 
-impl<'site> Stores<'site> {
-    fn start(site: &'site Site) -> Result<Self> {
-        let [disk, mount] = ["disk", "share"].map(|it| site.path().join(it));
+impl<'a> Stores<'a> {
+    fn start(infrastructure: &'a Infrastructure) -> Result<Self> {
+        let [disk, mount] = ["disk", "share"].map(|it| infrastructure.path().join(it));
         sh(&format!(
             "mkdir '{0}' '{1}'; mount -t tmpfs -o size=64m disk '{0}'",
             disk.display(),
@@ -157,24 +157,25 @@ impl<'site> Stores<'site> {
         let mut rclone = harness::command("rclone");
         let share = Process::try_start(
             rclone.arg("mount").arg(&disk).arg(&mount),
-            site.path().join("share.log"),
+            infrastructure.path().join("share.log"),
         )?;
         retry(TIMEOUT, "a mount of FUSE", || mount.join("prod").metadata())
             .with_context(|| share.log())?;
         let seaweed = format!(
             "s3://south/prod?endpoint=http://{SEAWEED_GATE}&profile=south&region=ap-south-1"
         );
-        let urls = [mount.join("prod").display().to_string(), site::STORE.to_owned(), seaweed];
+        let urls =
+            [mount.join("prod").display().to_string(), infrastructure::STORE.to_owned(), seaweed];
         std::fs::write(
-            site.path().join("servers.hcl"),
+            infrastructure.path().join("servers.hcl"),
             format!("backup {{\n  allow = {urls:?}\n}}\n"),
         )?;
-        let _seaweed = start_seaweed(&site.path().join("seaweed"))?;
+        let _seaweed = start_seaweed(&infrastructure.path().join("seaweed"))?;
         let gates = [
-            Gate::start(site::S3, RCLONE, "eu-west-1")?,
+            Gate::start(infrastructure::S3, RCLONE, "eu-west-1")?,
             Gate::start(SEAWEED_GATE, SEAWEED, "ap-south-1")?,
         ];
-        Ok(Self { site, urls, disk, share, gates, keys: [KEYS[0]; 2], _seaweed })
+        Ok(Self { infrastructure, urls, disk, share, gates, keys: [KEYS[0]; 2], _seaweed })
     }
 
     /// Starts or mends a fault. A bucket's old key stays refused, and the credentials file gets a new one.
@@ -183,7 +184,7 @@ impl<'site> Stores<'site> {
         match (at.checked_sub(1), fault, is_on) {
             (Some(bucket), Fault::Denied(_), false) => {
                 self.keys[bucket] = KEYS[1];
-                self.site.write_credentials(self.keys)
+                self.infrastructure.write_credentials(self.keys)
             }
             (Some(bucket), ..) => self.gates[bucket].set(is_on.then_some(fault)),
             (None, Fault::Hang, _) => {
@@ -266,6 +267,6 @@ impl<'site> Stores<'site> {
 
 impl Drop for Stores<'_> {
     fn drop(&mut self) {
-        let _ = sh(&format!("cd '{}'; umount -l share disk", self.site.path().display()));
+        let _ = sh(&format!("cd '{}'; umount -l share disk", self.infrastructure.path().display()));
     }
 }

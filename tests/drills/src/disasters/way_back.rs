@@ -7,8 +7,8 @@ use anyhow::{Context as _, Result, ensure};
 use harness::namespace::sh;
 use harness::retry;
 
+use super::infrastructure::{Infrastructure, Machine, STORE};
 use super::servers::Servers;
-use super::site::{Machine, STORE, Site};
 use super::writes::SettledWrites;
 use crate::bench::table::Measure;
 use crate::writer::Writer;
@@ -16,11 +16,11 @@ use crate::writer::Writer;
 /// How long datacenters may take to meet.
 const PATIENCE: Duration = Duration::from_secs(180);
 
-pub(super) fn run(site: &Site) -> Result<Vec<Measure>> {
-    let share = site.path().join("share").display().to_string();
+pub(super) fn run(infrastructure: &Infrastructure) -> Result<Vec<Measure>> {
+    let share = infrastructure.path().join("share").display().to_string();
     let allowed = format!("backup {{\n  allow = [{share:?}]\n}}\n");
-    std::fs::write(site.path().join("servers.hcl"), allowed)?;
-    let (mut old, web) = Servers::set_up(site)?;
+    std::fs::write(infrastructure.path().join("servers.hcl"), allowed)?;
+    let (mut old, web) = Servers::set_up(infrastructure)?;
     let remote = old.add_datacenter()?;
     old.first().run(&format!("consul snapshot configure '{share}'"))?;
     old.wait_until_backed_up()?;

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use harness::{Exit, Rng};
 
+use super::production::{OLD_CLIENT, Production};
 use super::requests::{Responses, compare, sweep};
-use super::site::{OLD_CLIENT, Site};
 use super::{Program, Programs, SERVERS, get, items, retry, step};
 
 const STATUS: [&str; 3] = ["operator", "upgrade", "status"];
@@ -18,21 +18,22 @@ const FINISH: [&str; 3] = ["operator", "upgrade", "finish"];
 const LAST: usize = SERVERS - 1;
 
 pub(super) fn run(programs: &Programs) -> Result<()> {
-    let mut drill = Drill { programs, site: Site::start(programs)?, known: Default::default() };
+    let mut drill =
+        Drill { programs, production: Production::start(programs)?, known: Default::default() };
     // The harness panics when one of its waits fails.
-    drill.site.cluster.keep_files(true);
+    drill.production.cluster.keep_files(true);
     let outcome = step("there and back", || drill.there_and_back())
         .and_then(|()| step("finish", || drill.finish()))
         .and_then(|()| step("points", || drill.points()))
         .and_then(|()| step("no way back", || drill.no_way_back()));
-    let cluster = &mut drill.site.cluster;
+    let cluster = &mut drill.production.cluster;
     cluster.keep_files(outcome.is_err());
     outcome.with_context(|| format!("the agents' files are in {}", cluster.directory().display()))
 }
 
 struct Drill<'a> {
     programs: &'a Programs,
-    site: Site,
+    production: Production,
     /// For each agent, its responses while all servers run the previous release, and while all run the new one.
     known: [Vec<Responses>; OLD_CLIENT + 1],
 }
@@ -40,49 +41,50 @@ struct Drill<'a> {
 impl Drill<'_> {
     fn there_and_back(&mut self) -> Result<String> {
         let Programs { new, previous, .. } = self.programs;
-        self.site.start_writers();
-        self.site.join_and_revoke(previous)?;
-        self.site.check()?;
+        self.production.start_writers();
+        self.production.join_and_revoke(previous)?;
+        self.production.check()?;
         self.record_responses()?;
 
-        (0..LAST).try_for_each(|at| self.site.restart(at, new))?;
+        (0..LAST).try_for_each(|at| self.production.restart(at, new))?;
         for leader in [LAST, 0] {
-            self.site.elect(leader)?;
+            self.production.elect(leader)?;
             self.expect_refusal("is older")?;
-            self.site.check()?;
+            self.production.check()?;
         }
-        self.site.cluster.agents[LAST].stop()?;
-        self.site.cluster.wait_for_state(LAST, "failed");
+        self.production.cluster.agents[LAST].stop()?;
+        self.production.cluster.wait_for_state(LAST, "failed");
         self.expect_refusal("has not reported its release")?;
-        (LAST..OLD_CLIENT).try_for_each(|at| self.site.restart(at, new))?;
+        (LAST..OLD_CLIENT).try_for_each(|at| self.production.restart(at, new))?;
         self.record_responses()?;
 
-        self.site.restart(LAST, previous)?;
+        self.production.restart(LAST, previous)?;
         for leader in [LAST, 0] {
-            self.site.elect(leader)?;
+            self.production.elect(leader)?;
             self.compare_responses()?;
         }
         // The previous release must understand what the new leader has written for a login and a revocation.
-        self.site.join_and_revoke(new)?;
-        self.site.check()?;
-        [SERVERS, 1, 0].into_iter().try_for_each(|at| self.site.restart(at, previous))?;
-        self.site.check()?;
-        self.site.stop_writers()?;
+        self.production.join_and_revoke(new)?;
+        self.production.check()?;
+        [SERVERS, 1, 0].into_iter().try_for_each(|at| self.production.restart(at, previous))?;
+        self.production.check()?;
+        self.production.stop_writers()?;
         Ok(format!(
             "{} to {} and back; finish was refused while a server was old; {} writes, none lost",
             previous.release,
             new.release,
-            self.site.acknowledged.len()
+            self.production.acknowledged.len()
         ))
     }
 
     fn finish(&mut self) -> Result<String> {
         let Programs { new, previous, .. } = self.programs;
-        self.site.start_writers();
-        (0..OLD_CLIENT).try_for_each(|at| self.site.restart(at, new))?;
+        self.production.start_writers();
+        (0..OLD_CLIENT).try_for_each(|at| self.production.restart(at, new))?;
         self.expect_finished(false)?;
-        let (leader, follower) = (self.site.cluster.leader(), self.site.cluster.follower());
-        let agents = &mut self.site.cluster.agents;
+        let (leader, follower) =
+            (self.production.cluster.leader(), self.production.cluster.follower());
+        let agents = &mut self.production.cluster.agents;
         // The kill comes at a random moment within the time that a similar command takes.
         let start = Instant::now();
         agents[follower].run_ok(&STATUS)?;
@@ -96,23 +98,23 @@ impl Drill<'_> {
             });
             asked.run(&FINISH)
         })?;
-        self.site.restart(leader, new)?;
-        retry("finish succeeds", || self.site.cluster.agents[follower].run_ok(&FINISH))?;
+        self.production.restart(leader, new)?;
+        retry("finish succeeds", || self.production.cluster.agents[follower].run_ok(&FINISH))?;
         self.expect_finished(true)?;
 
         self.compare_responses()?;
-        self.site.join_and_revoke(previous)?;
-        self.site.check()?;
-        self.site.stop_writers()?;
+        self.production.join_and_revoke(previous)?;
+        self.production.check()?;
+        self.production.stop_writers()?;
         Ok(format!(
             "the leader was killed {delay:.0?} into the first command, which exited with {}; all servers have finished; {} writes, none lost",
             first.code,
-            self.site.acknowledged.len()
+            self.production.acknowledged.len()
         ))
     }
 
     fn points(&self) -> Result<String> {
-        let count = self.site.restore_points()?;
+        let count = self.production.restore_points()?;
         Ok(format!(
             "the backup restores all {count} states from before, during and after the upgrade"
         ))
@@ -120,7 +122,7 @@ impl Drill<'_> {
 
     fn no_way_back(&mut self) -> Result<String> {
         let Programs { new, previous, .. } = self.programs;
-        let server = &mut self.site.cluster.agents[LAST];
+        let server = &mut self.production.cluster.agents[LAST];
         server.stop()?;
         // The previous release starts gossip and renews its identity before it opens the log.
         let raft = server.data_dir().join("raft");
@@ -135,12 +137,12 @@ impl Drill<'_> {
         let changed =
             before.keys().chain(after.keys()).find(|it| before.get(*it) != after.get(*it));
         ensure!(changed.is_none(), "{} has changed {changed:?}", previous.release);
-        self.site.restart(LAST, new)?;
+        self.production.restart(LAST, new)?;
         self.expect_finished(true)?;
 
-        self.site.rebuild()?;
+        self.production.rebuild()?;
         self.expect_finished(true)?;
-        self.site.check()?;
+        self.production.check()?;
         Ok(format!(
             "{} has refused a data directory and left the {} files of its log as they were; a rebuild from the backup is finished too",
             previous.release,
@@ -150,7 +152,7 @@ impl Drill<'_> {
 
     /// Checks that `finish` is refused with the name of the last server.
     fn expect_refusal(&self, why: &str) -> Result<()> {
-        let agents = &self.site.cluster.agents;
+        let agents = &self.production.cluster.agents;
         let (release, name) = (&self.programs.new.release, &agents[LAST].spec.name);
         let expected = format!("this needs all servers on release {release}; {name} {why}");
         // A restarted server may not answer yet, so the first refusals may name that one.
@@ -166,8 +168,12 @@ impl Drill<'_> {
     /// Waits until each running server says from its own state whether the upgrade is finished, and counts the old client agent.
     fn expect_finished(&self, is_finished: bool) -> Result<()> {
         let Programs { new, previous, .. } = self.programs;
-        for server in
-            self.site.cluster.running().into_iter().map(|at| &self.site.cluster.agents[at])
+        for server in self
+            .production
+            .cluster
+            .running()
+            .into_iter()
+            .map(|at| &self.production.cluster.agents[at])
         {
             retry(&format!("{} says that finished is {is_finished}", server.spec.name), || {
                 let status = get(server, "/v1/operator/upgrade?stale")?;
@@ -184,7 +190,7 @@ impl Drill<'_> {
 
     /// Sweeps the endpoints through each agent, and adds the responses to the known ones. Their statuses must not change.
     fn record_responses(&mut self) -> Result<()> {
-        for (agent, known) in self.site.cluster.agents.iter().zip(&mut self.known) {
+        for (agent, known) in self.production.cluster.agents.iter().zip(&mut self.known) {
             let responses = sweep(agent, &[])?;
             known.push(responses.clone());
             compare(&responses, known).with_context(|| format!("through {}", agent.spec.name))?;
@@ -193,7 +199,7 @@ impl Drill<'_> {
     }
 
     fn compare_responses(&self) -> Result<()> {
-        let cluster = &self.site.cluster;
+        let cluster = &self.production.cluster;
         let leader = &cluster.agents[cluster.leader()].spec.name;
         cluster.agents.iter().zip(&self.known).try_for_each(|(agent, known)| {
             let compared = compare(&sweep(agent, known)?, known);

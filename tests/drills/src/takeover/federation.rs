@@ -1,11 +1,11 @@
-//! Another datacenter of HashiCorp's, and the checks of requests and ACL replication between it and the site.
+//! Another datacenter of HashiCorp's, and the checks of requests and ACL replication between it and the datacenter.
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
 use super::agent::{Agent, call, items};
+use super::datacenter::{DATACENTER, Datacenter, OTHER_DATACENTER};
 use super::retry;
-use super::site::{DATACENTER, OTHER_DATACENTER, Site};
 
 /// What the datacenter that is taken over is to the other one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,9 +37,14 @@ pub(super) struct Tokens {
 
 impl Tokens {
     /// Checks writes in both directions, and that the secondary keeps its tokens and follows the primary's changes.
-    pub(super) fn check(&mut self, site: &Site<'_>) -> Result<()> {
-        let Some(other) = &site.other else { return Ok(()) };
-        let own = site.old.iter().chain(&site.new).find(|it| it.is_running).context("a server")?;
+    pub(super) fn check(&mut self, datacenter: &Datacenter<'_>) -> Result<()> {
+        let Some(other) = &datacenter.other else { return Ok(()) };
+        let own = datacenter
+            .old
+            .iter()
+            .chain(&datacenter.new)
+            .find(|it| it.is_running)
+            .context("a server")?;
         for (from, to, name) in [(own, other, OTHER_DATACENTER), (other, own, DATACENTER)] {
             let path = format!("/v1/kv/remote?dc={name}");
             let value = json!(self.global.as_deref().unwrap_or("first"));
@@ -48,7 +53,7 @@ impl Tokens {
             ensure!(found == value, "{name} has {found}, not {value}");
         }
         let (primary, secondary) =
-            if site.layout.role == Role::Secondary { (other, own) } else { (own, other) };
+            if datacenter.layout.role == Role::Secondary { (other, own) } else { (own, other) };
         let held = retry("the secondary's tokens", || accessors(secondary))?;
         for token in self.local.iter().chain(&self.global) {
             ensure!(held.contains(token), "the secondary has lost the token {token}");

@@ -8,8 +8,8 @@ use harness::{Rng, Signal};
 use serde_json::{Value, json};
 
 use super::agent::{call, items};
+use super::datacenter::{Datacenter, leader};
 use super::operator::{ATTEMPTS_MAX, BEGIN_AGAIN, Ending, Operator};
-use super::site::{Site, leader};
 use super::{TIMEOUT, retry, supervisor};
 
 /// The operator's management token. No server has it in its configuration.
@@ -62,7 +62,8 @@ impl Operator<'_, '_> {
     pub(super) fn create_token(&self) -> Result<()> {
         let token =
             json!({"SecretID": OPERATOR_TOKEN, "Policies": [{"Name": "global-management"}]});
-        retry("a token", || call(self.site.old[0].http(), "PUT", "/v1/acl/token", &token)).map(drop)
+        retry("a token", || call(self.datacenter.old[0].http(), "PUT", "/v1/acl/token", &token))
+            .map(drop)
     }
 
     /// Moves all servers to the other program. After a kill it repeats the command, or first goes back if that is the advice.
@@ -75,7 +76,7 @@ impl Operator<'_, '_> {
         for _ in 0..ATTEMPTS_MAX {
             let ending = self.run_in_place(direction, &mut dir, &mut kills)?;
             if ending.code == Some(0) {
-                return leader(&self.site.old).map(drop);
+                return leader(&self.datacenter.old).map(drop);
             }
             ensure!(may_fail, "the command failed without a fault: {}", ending.output);
             self.events.push(format!("{}: {}", direction.command(), ending.summary()));
@@ -83,11 +84,12 @@ impl Operator<'_, '_> {
                 let back = self.run_in_place(Direction::Back, &mut dir, &mut Vec::new())?;
                 self.events.push(format!("went back, and began again: {}", back.summary()));
             }
-            let theirs = &self.site.programs.hashicorp;
-            let is_untouched = self.site.old.iter().all(|it| supervisor::is_installed(it, theirs));
+            let theirs = &self.datacenter.programs.hashicorp;
+            let is_untouched =
+                self.datacenter.old.iter().all(|it| supervisor::is_installed(it, theirs));
             if is_untouched {
                 // The checks refuse a cluster in which a server is down.
-                leader(&self.site.old)?;
+                leader(&self.datacenter.old)?;
             }
         }
         bail!("no success in {ATTEMPTS_MAX} attempts: {:#?}", self.events)
@@ -101,24 +103,25 @@ impl Operator<'_, '_> {
         kills: &mut Vec<Kill>,
     ) -> Result<Ending> {
         let program = match direction {
-            Direction::Takeover => &self.site.programs.ours,
-            Direction::Back => &self.site.programs.hashicorp,
+            Direction::Takeover => &self.datacenter.programs.ours,
+            Direction::Back => &self.datacenter.programs.hashicorp,
         }
         .clone();
         let running = || {
-            let turns = self.site.old.iter().cycle().skip(self.commands);
-            turns.take(self.site.old.len()).filter(|it| TcpStream::connect(it.http()).is_ok())
+            let turns = self.datacenter.old.iter().cycle().skip(self.commands);
+            turns.take(self.datacenter.old.len()).filter(|it| TcpStream::connect(it.http()).is_ok())
         };
-        let ours = running().find(|it| supervisor::is_installed(it, &self.site.programs.ours));
+        let ours =
+            running().find(|it| supervisor::is_installed(it, &self.datacenter.programs.ours));
         // Once all of our servers are released, only the last directory has the plan.
         if direction == Direction::Takeover || ours.is_some() {
             *dir = self.commands;
         }
-        let entry = running().next().unwrap_or(&self.site.old[0]);
+        let entry = running().next().unwrap_or(&self.datacenter.old[0]);
         let mut words = vec![
             direction.command().to_owned(),
             "-in-place".to_owned(),
-            format!("-http-addr={}", self.site.url(entry)),
+            format!("-http-addr={}", self.datacenter.url(entry)),
             format!("-dir=operator-{dir}"),
         ];
         words.extend(supervisor::replacement(&program));
@@ -130,7 +133,7 @@ impl Operator<'_, '_> {
                 return Ok(Ending { code: status.code(), output });
             }
             ensure!(start.elapsed() < TIMEOUT, "the command still runs: {output}");
-            let servers = &self.site.old;
+            let servers = &self.datacenter.old;
             let replaced = servers.iter().filter(|it| supervisor::is_installed(it, &program));
             replacements.resize(replaced.count() + 1, Instant::now());
             let is_due = |kill: &Kill| {
@@ -156,9 +159,9 @@ pub(super) struct Residents {
 }
 
 impl Residents {
-    pub(super) fn start(site: &Site<'_>) -> Result<Self> {
+    pub(super) fn start(datacenter: &Datacenter<'_>) -> Result<Self> {
         let mut sessions = Vec::new();
-        for server in &site.old {
+        for server in &datacenter.old {
             let put = |path: &str, body| retry(path, || call(server.http(), "PUT", path, &body));
             let check = json!({"TTL": "1h"});
             put("/v1/agent/service/register", json!({"Name": "resident", "Check": check}))?;
@@ -174,8 +177,8 @@ impl Residents {
     }
 
     /// Checks that each server's agent still has its service and its lock.
-    pub(super) fn check(&self, site: &Site<'_>) -> Result<()> {
-        for (server, session) in site.old.iter().zip(&self.sessions) {
+    pub(super) fn check(&self, datacenter: &Datacenter<'_>) -> Result<()> {
+        for (server, session) in datacenter.old.iter().zip(&self.sessions) {
             let get = |path: &str| retry(path, || server.get(path));
             let name = &server.name;
             let lock = get(&format!("/v1/kv/resident/{name}?consistent"))?;
@@ -183,7 +186,10 @@ impl Residents {
             let local = get("/v1/agent/services")?;
             ensure!(local["resident"].is_object(), "{name} has the services {local}");
             let healthy = get("/v1/health/service/resident?passing&consistent")?;
-            ensure!(items(&healthy).len() == site.old.len(), "the healthy ones are {healthy}");
+            ensure!(
+                items(&healthy).len() == datacenter.old.len(),
+                "the healthy ones are {healthy}"
+            );
         }
         Ok(())
     }

@@ -11,8 +11,8 @@ use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
 use super::agent::{call, items};
+use super::datacenter::Datacenter;
 use super::retry;
-use super::site::Site;
 use crate::bench::connection::{once, succeed};
 
 /// The pause between two steps of an application.
@@ -84,9 +84,9 @@ pub(super) struct Load {
 
 impl Load {
     /// Registers a service and a session at each client agent, and starts its applications.
-    pub(super) fn start(site: &Site<'_>) -> Result<Self> {
+    pub(super) fn start(datacenter: &Datacenter<'_>) -> Result<Self> {
         let mut clients = Vec::new();
-        for client in &site.clients {
+        for client in &datacenter.clients {
             let address = client.http();
             register(address, 0)?;
             let session = json!({"TTL": "300s", "LockDelay": "0s"});
@@ -97,7 +97,10 @@ impl Load {
         let (entry, session) = &clients[0];
         ensure!(retry("a lock", || put(*entry, &format!("{HELD}?acquire={session}")))?);
         retry("the service in all catalogs", || {
-            site.old.iter().try_for_each(|server| expect_instances(server.http(), clients.len()))
+            datacenter
+                .old
+                .iter()
+                .try_for_each(|server| expect_instances(server.http(), clients.len()))
         })?;
         let (instances, busy) = (clients.len(), clients.len().min(BUSY_CLIENTS_MAX));
         let (last_writes, watched_ports) = (vec![Instant::now(); busy], vec![0; busy]);

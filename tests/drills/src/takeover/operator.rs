@@ -7,7 +7,7 @@ use anyhow::{Result, bail, ensure};
 
 use super::TIMEOUT;
 use super::agent::Agent;
-use super::site::{MANAGEMENT_TOKEN, Site, TLS_VARIABLES, leader};
+use super::datacenter::{Datacenter, MANAGEMENT_TOKEN, TLS_VARIABLES, leader};
 use crate::bench::random::Rng;
 use harness::namespace::sh;
 use harness::{Process, Signal};
@@ -90,39 +90,39 @@ impl Ending {
 }
 
 pub(super) struct Operator<'a, 'b> {
-    pub(super) site: &'a mut Site<'b>,
+    pub(super) datacenter: &'a mut Datacenter<'b>,
     pub(super) commands: usize,
     /// The faults, and what was done about them.
     pub(super) events: Vec<String>,
 }
 
 impl<'a, 'b> Operator<'a, 'b> {
-    pub(super) fn new(site: &'a mut Site<'b>) -> Self {
-        Self { site, commands: 0, events: Vec::new() }
+    pub(super) fn new(datacenter: &'a mut Datacenter<'b>) -> Self {
+        Self { datacenter, commands: 0, events: Vec::new() }
     }
 
     /// Takes the datacenter over. Afterwards all of our servers run, and none of HashiCorp's.
     pub(super) fn take_over(&mut self, mut fault: Option<Fault>) -> Result<()> {
         let has_fault = fault.is_some();
         let mut prefers_undo = fault.is_some_and(|it| it.prefers_undo);
-        let mut survivor = leader(&self.site.old)?;
-        fs::write(self.site.folder.join("old.token"), MANAGEMENT_TOKEN)?;
+        let mut survivor = leader(&self.datacenter.old)?;
+        fs::write(self.datacenter.folder.join("old.token"), MANAGEMENT_TOKEN)?;
         for _ in 0..ATTEMPTS_MAX {
-            let old = &self.site.old[survivor];
+            let old = &self.datacenter.old[survivor];
             let mut words = vec![
                 "takeover".to_owned(),
-                format!("-from={}", self.site.url(old)),
-                format!("-http-addr={}", self.site.url(&self.site.new[0])),
+                format!("-from={}", self.datacenter.url(old)),
+                format!("-http-addr={}", self.datacenter.url(&self.datacenter.new[0])),
                 "-from-token-file=old.token".to_owned(),
                 format!("-stop-leader=kill -9 {}", old.id()),
             ];
             let ending = self.run(&words, Side::Old, survivor, fault.take())?;
             self.start_all(Side::New)?;
             match ending.code {
-                Some(0) => return self.site.old[survivor].kill(),
+                Some(0) => return self.datacenter.old[survivor].kill(),
                 Some(2) if ending.output.contains(FENCED) => {
                     // The operator fences them by never starting them with these directories again.
-                    self.site.old[survivor].kill()?;
+                    self.datacenter.old[survivor].kill()?;
                     words.push(FENCED.to_owned());
                     let ending = self.run(&words, Side::Old, survivor, None)?;
                     ensure!(ending.code == Some(0), "with {FENCED}: {}", ending.output);
@@ -156,7 +156,8 @@ impl<'a, 'b> Operator<'a, 'b> {
         let has_fault = fault.is_some();
         for _ in 0..ATTEMPTS_MAX {
             let survivor = self.start_all(Side::New)?;
-            let address = format!("-http-addr={}", self.site.url(&self.site.new[survivor]));
+            let address =
+                format!("-http-addr={}", self.datacenter.url(&self.datacenter.new[survivor]));
             let ending =
                 self.run(&["back".to_owned(), address], Side::New, survivor, fault.take())?;
             if ending.code != Some(0) {
@@ -164,8 +165,8 @@ impl<'a, 'b> Operator<'a, 'b> {
                 self.events.push(format!("back: {}; began again", ending.summary()));
                 continue;
             }
-            let source = self.site.folder.join("consul-takeover/raft");
-            for (at, server) in self.site.old.iter_mut().enumerate() {
+            let source = self.datacenter.folder.join("consul-takeover/raft");
+            for (at, server) in self.datacenter.old.iter_mut().enumerate() {
                 if has_fault && at == 0 {
                     self.events.push(format!("back: forgot the directory of {}", server.name));
                     continue;
@@ -174,7 +175,7 @@ impl<'a, 'b> Operator<'a, 'b> {
                 fs::remove_dir_all(&raft)?;
                 sh(&format!("cp -r '{}' '{}'", source.display(), raft.display()))?;
             }
-            self.site.new.iter_mut().try_for_each(Agent::kill)?;
+            self.datacenter.new.iter_mut().try_for_each(Agent::kill)?;
             return self.start_all(Side::Old).map(drop);
         }
         bail!("no success in {ATTEMPTS_MAX} attempts: {:#?}", self.events)
@@ -182,8 +183,8 @@ impl<'a, 'b> Operator<'a, 'b> {
 
     fn servers(&mut self, side: Side) -> &mut [Agent] {
         match side {
-            Side::Old => &mut self.site.old,
-            Side::New => &mut self.site.new,
+            Side::Old => &mut self.datacenter.old,
+            Side::New => &mut self.datacenter.new,
         }
     }
 
@@ -193,16 +194,16 @@ impl<'a, 'b> Operator<'a, 'b> {
         leader(self.servers(side))
     }
 
-    /// Starts `consul migrate` in the site's folder.
+    /// Starts `consul migrate` in the datacenter's folder.
     pub(super) fn start(&mut self, words: &[String], token: &str) -> Result<Process> {
         self.commands += 1;
-        let path = self.site.folder.join(format!("command-{}.log", self.commands));
-        let mut command = harness::command(&self.site.programs.ours);
-        command.arg("migrate").args(words).current_dir(self.site.folder);
+        let path = self.datacenter.folder.join(format!("command-{}.log", self.commands));
+        let mut command = harness::command(&self.datacenter.programs.ours);
+        command.arg("migrate").args(words).current_dir(self.datacenter.folder);
         // The operator's own CONSUL_ variables must not redirect it.
         command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
         command.env("CONSUL_HTTP_TOKEN", token);
-        command.envs(TLS_VARIABLES.into_iter().filter(|_| self.site.layout.has_tls));
+        command.envs(TLS_VARIABLES.into_iter().filter(|_| self.datacenter.layout.has_tls));
         Process::try_start(&mut command, path)
     }
 
@@ -216,7 +217,7 @@ impl<'a, 'b> Operator<'a, 'b> {
         mut fault: Option<Fault>,
     ) -> Result<Ending> {
         let token = match side {
-            Side::Old => self.site.first_token(),
+            Side::Old => self.datacenter.first_token(),
             Side::New => MANAGEMENT_TOKEN,
         };
         let mut child = self.start(words, token)?;
@@ -244,8 +245,8 @@ impl<'a, 'b> Operator<'a, 'b> {
             if let Some(Fault { victim, .. }) = fault.take_if(is_due) {
                 let server = match victim {
                     Victim::Command => None,
-                    Victim::Ours(at) if self.site.new[at].is_running => {
-                        Some(&mut self.site.new[at])
+                    Victim::Ours(at) if self.datacenter.new[at].is_running => {
+                        Some(&mut self.datacenter.new[at])
                     }
                     Victim::Survivor | Victim::Ours(_) => Some(&mut self.servers(side)[survivor]),
                 };

@@ -34,7 +34,7 @@ pub(super) fn supervise(agent: &mut Agent) -> Result<()> {
     Ok(())
 }
 
-/// Returns the flags with which `consul migrate`, run in the site's folder, puts this program on the hosts.
+/// Returns the flags with which `consul migrate`, run in the datacenter's folder, puts this program on the hosts.
 pub(super) fn replacement(program: &Path) -> [String; 2] {
     let install = format!("ln -sfn '{}' {PROGRAM}", program.display());
     ["-run-on=env -C {node}".to_owned(), format!("-replace={install}; {KILL}")]

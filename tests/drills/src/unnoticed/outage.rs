@@ -9,7 +9,7 @@ use harness::{TIMEOUT, retry};
 
 use super::events::restart_client;
 use super::lookup::{SERVFAIL, look_up};
-use super::site::{AFFECTED, Maker, OTHER, Site};
+use super::testbed::{AFFECTED, Maker, OTHER, Testbed};
 use super::verdict::Phase;
 
 /// How long the servers are away. Gossip has called them failed by then, and cached tokens have expired.
@@ -31,61 +31,61 @@ pub(super) struct Course {
     pub(super) rebuilds: bool,
 }
 
-pub(super) fn run(site: &mut Site, course: Course) -> Result<()> {
-    let is_ours = site.maker == Maker::Ours;
-    let revoked = is_ours.then(|| revoked_token(site)).transpose()?;
-    let strict_requests = strict_requests(site)?;
-    let snapshot = course.rebuilds.then(|| site.back_up()).transpose()?;
+pub(super) fn run(testbed: &mut Testbed, course: Course) -> Result<()> {
+    let is_ours = testbed.maker == Maker::Ours;
+    let revoked = is_ours.then(|| revoked_token(testbed)).transpose()?;
+    let strict_requests = strict_requests(testbed)?;
+    let snapshot = course.rebuilds.then(|| testbed.back_up()).transpose()?;
     let began = Instant::now();
-    site.power_off(site.servers())?;
-    begin_alone(site, &[AFFECTED, OTHER]);
-    site.applications.iter().try_for_each(|it| it.wait_for_round())?;
+    testbed.power_off(testbed.servers())?;
+    begin_alone(testbed, &[AFFECTED, OTHER]);
+    testbed.applications.iter().try_for_each(|it| it.wait_for_round())?;
     if course.inspects && is_ours {
-        inspect(site, &strict_requests)?;
-    } else if site.layout.is_timed {
+        inspect(testbed, &strict_requests)?;
+    } else if testbed.layout.is_timed {
         sleep((DURATION / 3).saturating_sub(began.elapsed()));
     }
     if course.restarts {
-        restart_client(site)?;
-        site.applications[AFFECTED].wait_for_round()?;
+        restart_client(testbed)?;
+        testbed.applications[AFFECTED].wait_for_round()?;
     }
     if let Some(token) = revoked {
-        let status = status_with(site, &token, "PUT", "/v1/agent/check/pass/service:old")?;
+        let status = status_with(testbed, &token, "PUT", "/v1/agent/check/pass/service:old")?;
         ensure!(status == 403, "a heartbeat with a revoked token gets {status}");
     }
     if course.fails {
-        fail_job(site)?;
+        fail_job(testbed)?;
     }
-    if site.layout.is_timed {
+    if testbed.layout.is_timed {
         sleep(DURATION.saturating_sub(began.elapsed()));
     }
-    site.phases.end(AFFECTED, Phase::Gone("job"));
-    site.applications[AFFECTED].is_failing.store(false, SeqCst);
+    testbed.phases.end(AFFECTED, Phase::Gone("job"));
+    testbed.applications[AFFECTED].is_failing.store(false, SeqCst);
     for client in [AFFECTED, OTHER] {
-        site.phases.end(client, Phase::Alone);
+        testbed.phases.end(client, Phase::Alone);
     }
-    site.reconnect()?;
+    testbed.reconnect()?;
     match snapshot {
-        Some(snapshot) => site.rebuild(&snapshot)?,
-        None => site.servers().try_for_each(|server| site.boot(server))?,
+        Some(snapshot) => testbed.rebuild(&snapshot)?,
+        None => testbed.servers().try_for_each(|server| testbed.boot(server))?,
     }
-    site.wait_until_writable()
+    testbed.wait_until_writable()
 }
 
 /// Notes that no server answers these agents any more.
-pub(super) fn begin_alone(site: &mut Site, clients: &[usize]) {
+pub(super) fn begin_alone(testbed: &mut Testbed, clients: &[usize]) {
     sleep(IN_FLIGHT);
-    clients.iter().for_each(|client| site.phases.begin(*client, Phase::Alone));
+    clients.iter().for_each(|client| testbed.phases.begin(*client, Phase::Alone));
 }
 
-fn status_with(site: &Site, token: &str, method: &str, path: &str) -> Result<u16> {
-    let mut client = site.agent(AFFECTED).spec.connect(Some(token))?;
+fn status_with(testbed: &Testbed, token: &str, method: &str, path: &str) -> Result<u16> {
+    let mut client = testbed.agent(AFFECTED).spec.connect(Some(token))?;
     Ok(client.request(method, path, b"", TIMEOUT)?.status)
 }
 
 /// Returns a token that has registered the service `old`, and whose revocation the agent has seen in a read of a key.
-fn revoked_token(site: &Site) -> Result<String> {
-    let ((accessor, token), agent) = (site.new_token()?, site.agent(AFFECTED));
+fn revoked_token(testbed: &Testbed) -> Result<String> {
+    let ((accessor, token), agent) = (testbed.new_token()?, testbed.agent(AFFECTED));
     retry(TIMEOUT, "a registration", || {
         let body = br#"{"Name": "old", "Check": {"TTL": "10m"}}"#;
         let mut client = agent.spec.connect(Some(&token))?;
@@ -95,15 +95,15 @@ fn revoked_token(site: &Site) -> Result<String> {
     })?;
     agent.try_request("DELETE", &format!("/v1/acl/token/{accessor}"), b"")?;
     retry(TIMEOUT, "the token is refused", || {
-        ensure!(status_with(site, &token, "GET", "/v1/kv/ready")? == 403, "it is not");
+        ensure!(status_with(testbed, &token, "GET", "/v1/kv/ready")? == 403, "it is not");
         Ok(())
     })?;
     Ok(token)
 }
 
 /// Returns the requests that need a server. Each has succeeded twice, so that the agent could have kept its response.
-fn strict_requests(site: &Site) -> Result<Vec<(&'static str, String)>> {
-    let application = &site.applications[AFFECTED];
+fn strict_requests(testbed: &Testbed) -> Result<Vec<(&'static str, String)>> {
+    let application = &testbed.applications[AFFECTED];
     let session = application.session().context("a session")?;
     let requests = vec![
         ("GET", "health/service/web".to_owned()),
@@ -117,13 +117,13 @@ fn strict_requests(site: &Site) -> Result<Vec<(&'static str, String)>> {
         retry(TIMEOUT, path, || application.succeed(method, path, ""))?;
     }
     // The agent then knows the operator's token.
-    site.agent(AFFECTED).try_request("GET", "/v1/agent/self", b"")?;
+    testbed.agent(AFFECTED).try_request("GET", "/v1/agent/self", b"")?;
     Ok(requests)
 }
 
 /// Checks that the affected agent hides nothing. Each check may wait for the servers, so all run at once.
-fn inspect(site: &Site, strict_requests: &[(&str, String)]) -> Result<()> {
-    let (agent, application) = (site.agent(AFFECTED), &site.applications[AFFECTED]);
+fn inspect(testbed: &Testbed, strict_requests: &[(&str, String)]) -> Result<()> {
+    let (agent, application) = (testbed.agent(AFFECTED), &testbed.applications[AFFECTED]);
     scope(|scope| {
         let mut checks = Vec::new();
         for (method, path) in strict_requests {
@@ -158,12 +158,12 @@ fn inspect(site: &Site, strict_requests: &[(&str, String)]) -> Result<()> {
 }
 
 /// Lets the affected machine's `job` report a failure, after which its own agent must not serve it.
-fn fail_job(site: &mut Site) -> Result<()> {
+fn fail_job(testbed: &mut Testbed) -> Result<()> {
     for client in [AFFECTED, OTHER] {
-        site.phases.begin(client, Phase::Unsure("job"));
+        testbed.phases.begin(client, Phase::Unsure("job"));
     }
-    site.applications[AFFECTED].is_failing.store(true, SeqCst);
-    site.applications[AFFECTED].wait_for_round()?;
-    site.phases.begin(AFFECTED, Phase::Gone("job"));
-    site.applications[AFFECTED].wait_for_round()
+    testbed.applications[AFFECTED].is_failing.store(true, SeqCst);
+    testbed.applications[AFFECTED].wait_for_round()?;
+    testbed.phases.begin(AFFECTED, Phase::Gone("job"));
+    testbed.applications[AFFECTED].wait_for_round()
 }

@@ -10,7 +10,7 @@ use harness::TIMEOUT;
 
 use super::figures::{EIGHT_CORES, Samples};
 use super::program::Program;
-use super::site::Site;
+use super::system::System;
 use super::{Contender, at_once};
 use crate::bench::Setup;
 use crate::hosts::Network;
@@ -27,18 +27,18 @@ const STEADY: Duration = Duration::from_secs(6);
 const FAULTS_TIME: Duration = Duration::from_secs(100);
 
 /// A row of the page, and the function that causes its fault and returns its seconds.
-type Case = (&'static str, fn(&mut Site) -> Result<f64>);
+type Case = (&'static str, fn(&mut System) -> Result<f64>);
 
 const DEFAULT_TIMING: [Case; 3] = [
-    ("crash", |site| lose_leader(site, false)),
-    ("power-loss", |site| lose_leader(site, true)),
+    ("crash", |system| lose_leader(system, false)),
+    ("power-loss", |system| lose_leader(system, true)),
     ("power-loss.serial", wait_of_serial_writer),
 ];
 
 /// The cases with `raft_multiplier = 1`.
 const QUICK_TIMING: [Case; 2] = [
-    ("crash.quick", |site| lose_leader(site, false)),
-    ("power-loss.quick", |site| lose_leader(site, true)),
+    ("crash.quick", |system| lose_leader(system, false)),
+    ("power-loss.quick", |system| lose_leader(system, true)),
 ];
 
 /// Measures each case in a cluster of its own. The clusters mostly wait, so they all run at the same time.
@@ -53,9 +53,9 @@ pub(super) fn measure(programs: &[Program], setup: &Setup, faults: u32, samples:
     let start = Instant::now();
     let measured = at_once(all, |(mut contender, (row, cause))| {
         for _ in (0..faults).take_while(|_| start.elapsed() < FAULTS_TIME) {
-            contender.measure([row], |site| {
-                let took = cause(site)?;
-                println!("   {row}, {}: {took:.2} s", site.program.name);
+            contender.measure([row], |system| {
+                let took = cause(system)?;
+                println!("   {row}, {}: {took:.2} s", system.program.name);
                 Ok([took])
             });
         }
@@ -65,24 +65,24 @@ pub(super) fn measure(programs: &[Program], setup: &Setup, faults: u32, samples:
 }
 
 /// Lets the cluster settle, and returns its leader and the process that the application asks.
-fn prepare(site: &mut Site) -> Result<(usize, usize)> {
-    site.heal()?;
-    let (start, leader) = (Instant::now(), site.leader()?);
+fn prepare(system: &mut System) -> Result<(usize, usize)> {
+    system.heal()?;
+    let (start, leader) = (Instant::now(), system.leader()?);
     // A member of etcd takes the place of the client agent. HashiCorp's client agent keeps the server that it has chosen.
     let entry =
-        if site.program.is_consul() { site.entry } else { (leader + 1) % site.agents.len() };
+        if system.program.is_consul() { system.entry } else { (leader + 1) % system.agents.len() };
     while start.elapsed() < STEADY {
         sleep(ATTEMPT_INTERVAL * 2);
-        site.write(entry, TIMEOUT)?;
+        system.write(entry, TIMEOUT)?;
     }
     Ok((leader, entry))
 }
 
 /// Returns the longest time between two successful writes of a client that sends one after another, and waits for each
 /// response, while the leader loses power. Its write may be on the way to that leader.
-fn wait_of_serial_writer(site: &mut Site) -> Result<f64> {
-    let (leader, entry) = prepare(site)?;
-    let (write, is_lost) = (site.writer(entry), &AtomicBool::new(false));
+fn wait_of_serial_writer(system: &mut System) -> Result<f64> {
+    let (leader, entry) = prepare(system)?;
+    let (write, is_lost) = (system.writer(entry), &AtomicBool::new(false));
     let longest = scope(|scope| {
         let writer = scope.spawn(move || {
             let (mut last, mut longest) = (Instant::now(), Duration::ZERO);
@@ -99,8 +99,8 @@ fn wait_of_serial_writer(site: &mut Site) -> Result<f64> {
             }
             None
         });
-        let cut = site.cut_off(leader);
-        site.agents[leader].kill();
+        let cut = system.cut_off(leader);
+        system.agents[leader].kill();
         is_lost.store(true, SeqCst);
         cut.map(|()| writer.join().ok().flatten())
     })?;
@@ -109,18 +109,18 @@ fn wait_of_serial_writer(site: &mut Site) -> Result<f64> {
 
 /// Kills the leader, and returns the seconds until a write succeeds that began afterwards. If the loss is silent, no packet
 /// tells the others that its connections have ended.
-fn lose_leader(site: &mut Site, is_silent: bool) -> Result<f64> {
-    let (leader, entry) = prepare(site)?;
+fn lose_leader(system: &mut System, is_silent: bool) -> Result<f64> {
+    let (leader, entry) = prepare(system)?;
     if is_silent {
-        site.cut_off(leader)?;
+        system.cut_off(leader)?;
     }
     let (start, first) = (Instant::now(), OnceLock::new());
-    site.agents[leader].kill();
-    let site = &*site;
+    system.agents[leader].kill();
+    let system = &*system;
     scope(|scope| {
         while first.get().is_none() && start.elapsed() < TIMEOUT {
             scope.spawn(|| {
-                if site.write(entry, ATTEMPT_TIMEOUT).is_ok() {
+                if system.write(entry, ATTEMPT_TIMEOUT).is_ok() {
                     first.get_or_init(|| start.elapsed());
                 }
             });

@@ -9,7 +9,7 @@ use harness::TIMEOUT;
 use serde_json::{Value, json};
 
 use super::program::{Kind, Program};
-use super::site::{CLIENT, Site};
+use super::system::{CLIENT, System};
 use crate::bench::connection::Pool;
 use crate::bench::dns;
 use crate::bench::kv::{PER_TRANSACTION, key};
@@ -37,16 +37,16 @@ pub(super) struct Load {
     pub(super) name: &'static str,
     pub(super) applies: fn(&Program) -> bool,
     /// Sends requests for about this time, and returns how many pieces of work were done.
-    run: fn(&Site, Duration) -> Result<f64>,
+    run: fn(&System, Duration) -> Result<f64>,
     /// Restores the state from before the load. It is not measured.
-    undo: fn(&Site) -> Result<()>,
+    undo: fn(&System) -> Result<()>,
 }
 
 pub(super) const LOADS: [Load; 9] = [
-    load("get", Program::is_compared, |site, time| get(site, 64, time)),
-    load("lone-get", Program::is_compared, |site, time| get(site, 1, time)),
-    load("put", |_| true, |site, time| put(site, 64, Until::Time(time))),
-    load("lone-put", |_| true, |site, time| put(site, 1, Until::Time(time))),
+    load("get", Program::is_compared, |system, time| get(system, 64, time)),
+    load("lone-get", Program::is_compared, |system, time| get(system, 1, time)),
+    load("put", |_| true, |system, time| put(system, 64, Until::Time(time))),
+    load("lone-put", |_| true, |system, time| put(system, 1, Until::Time(time))),
     load("transaction", Program::is_compared, transactions),
     load("session", Program::has_all_rows, sessions),
     load("health", Program::has_all_rows, health),
@@ -57,63 +57,63 @@ pub(super) const LOADS: [Load; 9] = [
 const fn load(
     name: &'static str,
     applies: fn(&Program) -> bool,
-    run: fn(&Site, Duration) -> Result<f64>,
+    run: fn(&System, Duration) -> Result<f64>,
 ) -> Load {
     Load { name, applies, run, undo: |_| Ok(()) }
 }
 
 impl Load {
     /// Returns the microseconds of CPU time of all processes for a piece of work, and the pieces a second.
-    pub(super) fn measure(&self, site: &Site, time: Duration) -> Result<[f64; 2]> {
-        let measured = site.cpu_during(|| {
+    pub(super) fn measure(&self, system: &System, time: Duration) -> Result<[f64; 2]> {
+        let measured = system.cpu_during(|| {
             let start = Instant::now();
-            let count = (self.run)(site, time)?;
+            let count = (self.run)(system, time)?;
             let took = start.elapsed();
             // Work that a program puts off counts too.
-            site.settle(time)?;
+            system.settle(time)?;
             Ok((count, took))
         });
-        (self.undo)(site)?;
+        (self.undo)(system)?;
         let ((count, took), cpu) = measured.context(self.name)?;
         let all = cpu.iter().sum::<Duration>().as_secs_f64() * 1e6 / count;
-        println!("   {}, {}: {all:.1} µs", self.name, site.program.name);
+        println!("   {}, {}: {all:.1} µs", self.name, system.program.name);
         Ok([all, count / took.as_secs_f64()])
     }
 }
 
 /// Writes what the loads read.
-pub(super) fn fill(site: &Site) -> Result<()> {
-    put(site, 64, Until::Count(KEYS))?;
-    if site.program.has_all_rows() {
+pub(super) fn fill(system: &System) -> Result<()> {
+    put(system, 64, Until::Count(KEYS))?;
+    if system.program.has_all_rows() {
         for (service, instances) in [("web", 100), ("db", 3)] {
-            send(site, 16, Until::Count(instances), |number, out| {
+            send(system, 16, Until::Count(instances), |number, out| {
                 let body = registration(
                     &format!("{service}-{number}"),
                     service,
                     "HTTP GET /health: 200 OK",
                 );
                 let body = body.replace("10.1.2.3", &format!("10.1.2.{}", number + 1));
-                site.request(out, "PUT", "/v1/catalog/register", body.as_bytes());
+                system.request(out, "PUT", "/v1/catalog/register", body.as_bytes());
             })?;
         }
-        wait_for_length(site, HEALTH, 100)?;
+        wait_for_length(system, HEALTH, 100)?;
     }
     Ok(())
 }
 
 fn send(
-    site: &Site,
+    system: &System,
     connections: usize,
     until: Until<'_>,
     build: impl FnMut(u64, &mut Vec<u8>),
 ) -> Result<f64> {
-    Ok(run(site.address(), connections, until, build)?.requests as f64)
+    Ok(run(system.address(), connections, until, build)?.requests as f64)
 }
 
 /// Sends a GET with the application's token.
-fn read(site: &Site, path: &str) -> Result<Value> {
-    let mut pool = Pool::open(site.address(), 1)?;
-    site.request(&mut pool.connections[0].out, "GET", path, b"");
+fn read(system: &System, path: &str) -> Result<Value> {
+    let mut pool = Pool::open(system.address(), 1)?;
+    system.request(&mut pool.connections[0].out, "GET", path, b"");
     pool.send(0)?;
     pool.receive(1, |_, _| Ok(()))?;
     let response = std::mem::take(&mut pool.connections[0].response);
@@ -122,9 +122,9 @@ fn read(site: &Site, path: &str) -> Result<Value> {
 }
 
 /// Waits until a list has this length. The reads are few, since their cost is measured too.
-fn wait_for_length(site: &Site, path: &str, length: u64) -> Result<()> {
+fn wait_for_length(system: &System, path: &str, length: u64) -> Result<()> {
     let start = Instant::now();
-    while read(site, path)?.as_array().map(|list| list.len() as u64) != Some(length) {
+    while read(system, path)?.as_array().map(|list| list.len() as u64) != Some(length) {
         ensure!(start.elapsed() < TIMEOUT / 3, "{path} doesn't have {length} entries");
         sleep(Duration::from_millis(100));
     }
@@ -137,26 +137,26 @@ fn etcd_pair(key: &str, value: &[u8]) -> String {
     format!(r#"{{"key":"{key}","value":"{value}"}}"#)
 }
 
-fn get(site: &Site, connections: usize, time: Duration) -> Result<f64> {
-    send(site, connections, Until::Time(time), |number, out| {
+fn get(system: &System, connections: usize, time: Duration) -> Result<f64> {
+    send(system, connections, Until::Time(time), |number, out| {
         let key = key(number % KEYS);
-        if site.program.kind == Kind::Etcd {
+        if system.program.kind == Kind::Etcd {
             let body = format!(r#"{{"key":"{}"}}"#, STANDARD.encode_to_string(key));
-            site.request(out, "POST", "/v3/kv/range", body.as_bytes());
+            system.request(out, "POST", "/v3/kv/range", body.as_bytes());
         } else {
-            site.request(out, "GET", &format!("/v1/kv/{key}"), b"");
+            system.request(out, "GET", &format!("/v1/kv/{key}"), b"");
         }
     })
 }
 
-fn put(site: &Site, connections: usize, until: Until<'_>) -> Result<f64> {
+fn put(system: &System, connections: usize, until: Until<'_>) -> Result<f64> {
     let mut rng = new_values();
-    send(site, connections, until, |number, out| {
+    send(system, connections, until, |number, out| {
         let (key, value) = (key(number % KEYS), rng.value(VALUE_SIZE));
-        if site.program.kind == Kind::Etcd {
-            site.request(out, "POST", "/v3/kv/put", etcd_pair(&key, &value).as_bytes());
+        if system.program.kind == Kind::Etcd {
+            system.request(out, "POST", "/v3/kv/put", etcd_pair(&key, &value).as_bytes());
         } else {
-            site.request(out, "PUT", &format!("/v1/kv/{key}"), &value);
+            system.request(out, "PUT", &format!("/v1/kv/{key}"), &value);
         }
     })
 }
@@ -168,12 +168,12 @@ fn new_values() -> Rng {
 
 /// Writes a transaction that sets these keys to new values of this size.
 fn transaction(
-    site: &Site,
+    system: &System,
     out: &mut Vec<u8>,
     keys: std::ops::Range<u64>,
     (rng, size): (&mut Rng, usize),
 ) {
-    let is_etcd = site.program.kind == Kind::Etcd;
+    let is_etcd = system.program.kind == Kind::Etcd;
     let set = |number| {
         let (key, value) = (key(number), rng.value(size));
         if is_etcd {
@@ -184,25 +184,25 @@ fn transaction(
     };
     let sets = Vec::from_iter(keys.map(set)).join(",");
     if is_etcd {
-        site.request(out, "POST", "/v3/kv/txn", format!(r#"{{"success":[{sets}]}}"#).as_bytes());
+        system.request(out, "POST", "/v3/kv/txn", format!(r#"{{"success":[{sets}]}}"#).as_bytes());
     } else {
-        site.request(out, "PUT", "/v1/txn", format!("[{sets}]").as_bytes());
+        system.request(out, "PUT", "/v1/txn", format!("[{sets}]").as_bytes());
     }
 }
 
-fn transactions(site: &Site, time: Duration) -> Result<f64> {
+fn transactions(system: &System, time: Duration) -> Result<f64> {
     let mut rng = new_values();
-    send(site, 16, Until::Time(time), |number, out| {
+    send(system, 16, Until::Time(time), |number, out| {
         let first = number % (KEYS / 8) * 8;
-        transaction(site, out, first..first + 8, (&mut rng, VALUE_SIZE));
+        transaction(system, out, first..first + 8, (&mut rng, VALUE_SIZE));
     })
 }
 
 /// Each connection creates a session, acquires and releases a key with it, and destroys it, again and again.
-fn sessions(site: &Site, time: Duration) -> Result<f64> {
+fn sessions(system: &System, time: Duration) -> Result<f64> {
     const CONNECTIONS: usize = 16;
     let create = |pool: &mut Pool, at: usize| {
-        site.request(
+        system.request(
             &mut pool.connections[at].out,
             "PUT",
             "/v1/session/create",
@@ -210,7 +210,7 @@ fn sessions(site: &Site, time: Duration) -> Result<f64> {
         );
         pool.send(at)
     };
-    let (mut pool, start) = (Pool::open(site.address(), CONNECTIONS)?, Instant::now());
+    let (mut pool, start) = (Pool::open(system.address(), CONNECTIONS)?, Instant::now());
     (0..CONNECTIONS).try_for_each(|at| create(&mut pool, at))?;
     // The paths that each connection has yet to send in its cycle, the next one last.
     let mut remaining = vec![Vec::new(); CONNECTIONS];
@@ -228,7 +228,7 @@ fn sessions(site: &Site, time: Duration) -> Result<f64> {
                 ensure!(body == true, "a step of a session has returned {body}");
             }
             if let Some(path) = remaining[at].pop() {
-                site.request(&mut pool.connections[at].out, "PUT", &path, b"");
+                system.request(&mut pool.connections[at].out, "PUT", &path, b"");
                 return pool.send(at);
             }
             cycles += 1.0;
@@ -242,49 +242,49 @@ fn sessions(site: &Site, time: Duration) -> Result<f64> {
     Ok(cycles)
 }
 
-fn health(site: &Site, time: Duration) -> Result<f64> {
-    send(site, 16, Until::Time(time), |_, out| site.request(out, "GET", HEALTH, b""))
+fn health(system: &System, time: Duration) -> Result<f64> {
+    send(system, 16, Until::Time(time), |_, out| system.request(out, "GET", HEALTH, b""))
 }
 
-fn look_up(site: &Site, time: Duration) -> Result<f64> {
+fn look_up(system: &System, time: Duration) -> Result<f64> {
     let question = dns::question(&["db", "service", "consul"], dns::A);
-    Ok(dns::load(site.agents[CLIENT].spec.dns(), &question, time)? * time.as_secs_f64())
+    Ok(dns::load(system.agents[CLIENT].spec.dns(), &question, time)? * time.as_secs_f64())
 }
 
 /// Registers services with a check at the agent, and waits until the catalog has them.
-fn register(site: &Site, _: Duration) -> Result<f64> {
-    let count = send(site, 4, Until::Count(SERVICES), |number, out| {
+fn register(system: &System, _: Duration) -> Result<f64> {
+    let count = send(system, 4, Until::Count(SERVICES), |number, out| {
         let body = json!({"ID": format!("app-{number}"), "Name": "app", "Port": 80, "Check": {"TTL": "1h"}});
-        site.request(out, "PUT", "/v1/agent/service/register", body.to_string().as_bytes());
+        system.request(out, "PUT", "/v1/agent/service/register", body.to_string().as_bytes());
     })?;
-    wait_for_length(site, "/v1/catalog/service/app", SERVICES)?;
+    wait_for_length(system, "/v1/catalog/service/app", SERVICES)?;
     Ok(count)
 }
 
-fn deregister(site: &Site) -> Result<()> {
-    for id in read(site, "/v1/agent/services")?.as_object().context("the services")?.keys() {
-        site.agents[CLIENT].try_request(
+fn deregister(system: &System) -> Result<()> {
+    for id in read(system, "/v1/agent/services")?.as_object().context("the services")?.keys() {
+        system.agents[CLIENT].try_request(
             "PUT",
             &format!("/v1/agent/service/deregister/{id}"),
             b"",
         )?;
     }
-    wait_for_length(site, "/v1/catalog/service/app", 0)?;
-    site.settle(Duration::from_secs(1))
+    wait_for_length(system, "/v1/catalog/service/app", 0)?;
+    system.settle(Duration::from_secs(1))
 }
 
 /// Writes many keys, saves a snapshot and restores it. Returns the leader's resident and private megabytes with these keys, and
 /// the CPU time of all agents and the duration of the restore, in seconds.
-pub(super) fn restore(site: &Site) -> Result<[f64; 4]> {
+pub(super) fn restore(system: &System) -> Result<[f64; 4]> {
     const SETTLE_MAX: Duration = Duration::from_secs(10);
     let mut rng = new_values();
-    send(site, 4, Until::Count(SNAPSHOT_KEYS / PER_TRANSACTION), |number, out| {
+    send(system, 4, Until::Count(SNAPSHOT_KEYS / PER_TRANSACTION), |number, out| {
         let first = number * PER_TRANSACTION;
-        transaction(site, out, first..first + PER_TRANSACTION, (&mut rng, SIZE));
+        transaction(system, out, first..first + PER_TRANSACTION, (&mut rng, SIZE));
     })?;
-    site.settle(SETTLE_MAX)?;
-    let [resident, private] = site.memory(site.leader()?)?;
-    let (agent, last) = (&site.agents[CLIENT], format!("/v1/kv/{}", key(SNAPSHOT_KEYS - 1)));
+    system.settle(SETTLE_MAX)?;
+    let [resident, private] = system.memory(system.leader()?)?;
+    let (agent, last) = (&system.agents[CLIENT], format!("/v1/kv/{}", key(SNAPSHOT_KEYS - 1)));
     let snapshot = |method: &str, body: &[u8]| {
         let response = agent.connect()?.request(method, "/v1/snapshot", body, TIMEOUT)?;
         ensure!(response.status == 200, "{method} /v1/snapshot: {}", response.text());
@@ -292,17 +292,17 @@ pub(super) fn restore(site: &Site) -> Result<[f64; 4]> {
     };
     let archive = snapshot("GET", b"")?;
     agent.try_request("DELETE", &last, b"")?;
-    site.settle(SETTLE_MAX)?;
+    system.settle(SETTLE_MAX)?;
     // In clock ticks, which include the threads that end with the restore.
     let cpu = || {
-        site.process_ids().map(|id| cpu_of(&format!("/proc/{id}/stat"))).sum::<Result<Duration>>()
+        system.process_ids().map(|id| cpu_of(&format!("/proc/{id}/stat"))).sum::<Result<Duration>>()
     };
     let (before, start) = (cpu()?, Instant::now());
     snapshot("PUT", &archive)?;
     let took = start.elapsed();
-    site.settle(SETTLE_MAX)?;
+    system.settle(SETTLE_MAX)?;
     let used = cpu()? - before;
-    harness::retry(SETTLE_MAX, "the deleted key is back", || read(site, &last))?;
-    println!("   restore, {}: {took:.1?}, {used:.1?} of CPU time", site.program.name);
+    harness::retry(SETTLE_MAX, "the deleted key is back", || read(system, &last))?;
+    println!("   restore, {}: {took:.1?}, {used:.1?} of CPU time", system.program.name);
     Ok([resident, private, used.as_secs_f64(), took.as_secs_f64()])
 }

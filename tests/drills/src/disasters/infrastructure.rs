@@ -41,7 +41,7 @@ consul() {
   command consul "$@"
 }"#;
 
-pub(super) struct Site {
+pub(super) struct Infrastructure {
     router: Router,
     _s3: Process,
     scratch: TempDir,
@@ -56,7 +56,7 @@ pub(super) struct Machine {
     pub(super) agent: Option<Process>,
 }
 
-impl Site {
+impl Infrastructure {
     /// Starts `rclone serve s3`, which serves each directory below its root as a bucket.
     pub(super) fn start(program: &Path, address: &str) -> Result<Self> {
         let router = Router::start()?;
@@ -75,8 +75,8 @@ impl Site {
         let s3 = s3.context(required)?;
         retry(TIMEOUT, "the S3 server", || TcpStream::connect(address))
             .with_context(|| format!("{required}: {}", s3.log()))?;
-        let site = Self { router, _s3: s3, scratch };
-        site.write_credentials([KEYS[0]; 2]).map(|()| site)
+        let infrastructure = Self { router, _s3: s3, scratch };
+        infrastructure.write_credentials([KEYS[0]; 2]).map(|()| infrastructure)
     }
 
     pub(super) fn path(&self) -> &Path {

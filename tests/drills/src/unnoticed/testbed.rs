@@ -52,7 +52,7 @@ pub(crate) struct Layout {
     pub(super) detects_failures: bool,
 }
 
-pub(crate) struct Site {
+pub(crate) struct Testbed {
     pub(super) maker: Maker,
     pub(super) layout: Layout,
     pub(crate) cluster: Cluster,
@@ -69,11 +69,11 @@ pub(crate) struct Site {
     folder: TempDir,
 }
 
-impl Site {
+impl Testbed {
     pub(super) fn start(program: &Path, maker: Maker, layout: Layout) -> Result<Self> {
-        let mut site = Self::without_applications(program, maker, layout)?;
-        site.deploy().with_context(|| site.cluster.logs())?;
-        Ok(site)
+        let mut testbed = Self::without_applications(program, maker, layout)?;
+        testbed.deploy().with_context(|| testbed.cluster.logs())?;
+        Ok(testbed)
     }
 
     /// Starts the servers, and the client agents but [`SPARE`].
@@ -102,7 +102,7 @@ impl Site {
         let health = MockServer::start_at(ROUTER, |_| Response::status(200, ""));
         let (applications, phases, outcome) = Default::default();
         let founded = Instant::now();
-        let mut site = Self {
+        let mut testbed = Self {
             maker,
             layout,
             cluster,
@@ -114,8 +114,8 @@ impl Site {
             health,
             folder,
         };
-        site.found().with_context(|| site.cluster.logs())?;
-        Ok(site)
+        testbed.found().with_context(|| testbed.cluster.logs())?;
+        Ok(testbed)
     }
 
     fn found(&mut self) -> Result<()> {
@@ -318,7 +318,7 @@ impl Site {
     }
 }
 
-impl Drop for Site {
+impl Drop for Testbed {
     fn drop(&mut self) {
         self.applications.iter().for_each(|it| it.has_ended.store(true, SeqCst));
         // Each rule slows the routing of all clusters. No other cluster has these addresses, so a failure does no more harm.

@@ -66,7 +66,7 @@ pub(super) struct Layout {
 }
 
 #[derive(Debug)]
-pub(super) struct Site<'a> {
+pub(super) struct Datacenter<'a> {
     pub(super) programs: &'a Programs,
     pub(super) folder: &'a Path,
     pub(super) layout: Layout,
@@ -78,10 +78,10 @@ pub(super) struct Site<'a> {
     pub(super) other: Option<Agent>,
 }
 
-impl<'a> Site<'a> {
+impl<'a> Datacenter<'a> {
     /// Starts all agents, and waits until they work.
     pub(super) fn start(programs: &'a Programs, folder: &'a Path, layout: Layout) -> Result<Self> {
-        let mut site = Self {
+        let mut datacenter = Self {
             programs,
             folder,
             layout,
@@ -99,25 +99,26 @@ impl<'a> Site<'a> {
             ))?;
         }
         if layout.role != Role::Alone {
-            let mut other = site.server_settings(OTHER_DATACENTER, &[]);
+            let mut other = datacenter.server_settings(OTHER_DATACENTER, &[]);
             other["bootstrap_expect"] = json!(1);
-            other["retry_join_wan"] = json!([site.address(OLD)]);
-            site.other = Some(site.launch(&programs.hashicorp, "other", OTHER, other)?);
+            other["retry_join_wan"] = json!([datacenter.address(OLD)]);
+            datacenter.other =
+                Some(datacenter.launch(&programs.hashicorp, "other", OTHER, other)?);
         }
         match layout.way {
-            Way::InPlace => site.start_supervised_servers()?,
-            Way::NewMachines => site.start_both_sides()?,
+            Way::InPlace => datacenter.start_supervised_servers()?,
+            Way::NewMachines => datacenter.start_both_sides()?,
         }
-        let entry = site.old[leader(&site.old)?].http();
+        let entry = datacenter.old[leader(&datacenter.old)?].http();
         let policy = json!({"Name": "application", "Rules": RULES});
         retry("a policy", || call(entry, "PUT", "/v1/acl/policy", &policy))?;
         let token = json!({"SecretID": APPLICATION_TOKEN, "Policies": [{"Name": "application"}]});
         retry("a token", || call(entry, "PUT", "/v1/acl/token", &token))?;
-        site.clients =
-            site.start_clients(&programs.ours, OUR_CLIENT, layout.has_our_client.into())?;
-        let theirs = site.start_clients(&programs.hashicorp, CLIENTS, layout.clients)?;
-        site.clients.extend(theirs);
-        Ok(site)
+        datacenter.clients =
+            datacenter.start_clients(&programs.ours, OUR_CLIENT, layout.has_our_client.into())?;
+        let theirs = datacenter.start_clients(&programs.hashicorp, CLIENTS, layout.clients)?;
+        datacenter.clients.extend(theirs);
+        Ok(datacenter)
     }
 
     /// Starts the old servers with their default timing.

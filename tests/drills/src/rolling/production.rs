@@ -20,7 +20,7 @@ pub(super) const OLD_CLIENT: usize = SERVERS + 1;
 /// The file of an agent's gossip keys, within its data directory.
 const KEYRING: &str = "serf/local.keyring";
 
-pub(super) struct Site {
+pub(super) struct Production {
     pub(super) cluster: Cluster,
     /// The only server of `dc2`, which always runs the previous release.
     remote: Agent,
@@ -36,7 +36,7 @@ pub(super) struct Site {
     store: TempDir,
 }
 
-impl Site {
+impl Production {
     pub(super) fn start(programs: &Programs) -> Result<Self> {
         let store = TempDir::with_prefix("store-")?;
         let paths = vec![programs.previous.path.clone(); OLD_CLIENT + 1];
@@ -52,7 +52,7 @@ impl Site {
         }
         let remote = join(&cluster, &programs.previous, "remote", &json!({"NewDatacenter": "dc2"}));
         let (revoked, logins, writers, acknowledged, points) = Default::default();
-        let site = Self {
+        let production = Self {
             remote: remote?,
             cluster,
             revoked,
@@ -63,10 +63,10 @@ impl Site {
             store,
         };
         std::fs::rename(
-            site.cluster.agents[0].data_dir().join("recovery.key"),
-            site.recovery_key(),
+            production.cluster.agents[0].data_dir().join("recovery.key"),
+            production.recovery_key(),
         )?;
-        let put = |path, body| call(&site.cluster.agents[0], "PUT", path, &body);
+        let put = |path, body| call(&production.cluster.agents[0], "PUT", path, &body);
         put(
             "/v1/acl/policy",
             json!({"Name": "keys", "Rules": r#"key_prefix "" { policy = "write" }"#}),
@@ -80,7 +80,7 @@ impl Site {
             "/v1/acl/binding-rule",
             json!({"AuthMethod": "ci", "BindType": "role", "BindName": "keys"}),
         )?;
-        Ok(site)
+        Ok(production)
     }
 
     fn recovery_key(&self) -> PathBuf {

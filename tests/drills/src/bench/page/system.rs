@@ -36,7 +36,7 @@ const RULES: &str = r#"
     node_prefix "" { policy = "write" }
     session_prefix "" { policy = "write" }"#;
 
-pub(super) struct Site {
+pub(super) struct System {
     pub(super) program: Program,
     /// The servers, and then the client agent. Their methods send the management token.
     pub(super) agents: Vec<Agent>,
@@ -49,7 +49,7 @@ pub(super) struct Site {
     _folder: TempDir,
 }
 
-impl Site {
+impl System {
     pub(super) fn start(program: &Program, scratch: &Path, network: Network) -> Result<Self> {
         let (folder, router) = (tempfile::tempdir_in(scratch)?, Router::start()?);
         let hosts = hosts(&router, network, SERVERS + 1)?;
@@ -59,22 +59,22 @@ impl Site {
             Kind::Relay => relay(program, &hosts, folder.path()),
         };
         let (program, entry) = (program.clone(), agents.len() - 1);
-        let mut site = Self { program, agents, entry, token: None, router, _folder: folder };
-        site.heal()?;
-        if site.program.kind == Kind::HashiCorp {
-            by_hand::open_dns(&site.agents[0])?;
+        let mut system = Self { program, agents, entry, token: None, router, _folder: folder };
+        system.heal()?;
+        if system.program.kind == Kind::HashiCorp {
+            by_hand::open_dns(&system.agents[0])?;
         }
-        if site.program.is_consul() {
-            let write = |path, body| by_hand::put_acl(&site.agents[0], path, &body);
+        if system.program.is_consul() {
+            let write = |path, body| by_hand::put_acl(&system.agents[0], path, &body);
             write("policy", json!({"Name": "application", "Rules": RULES}))?;
             let token = write("token", json!({"Policies": [{"Name": "application"}]}))?;
-            site.token = Some(token["SecretID"].as_str().context("a new token")?.to_owned());
-            retry(TIMEOUT, "the token is valid", || site.write(site.entry, TIMEOUT))?;
-            let mut application = site.agents[CLIENT].spec.connect(site.token.as_deref())?;
+            system.token = Some(token["SecretID"].as_str().context("a new token")?.to_owned());
+            retry(TIMEOUT, "the token is valid", || system.write(system.entry, TIMEOUT))?;
+            let mut application = system.agents[CLIENT].spec.connect(system.token.as_deref())?;
             let denied = application.request("PUT", "/v1/kv/secret/key", b"", TIMEOUT)?;
             ensure!(denied.status == 403, "the token's rules are not enforced");
         }
-        Ok(site)
+        Ok(system)
     }
 
     /// The HTTP address that the application asks.
