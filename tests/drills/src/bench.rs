@@ -15,7 +15,6 @@
 pub(crate) mod by_hand;
 mod ceiling;
 mod checkpoints;
-mod cluster;
 pub(crate) mod connection;
 mod console;
 mod datacenter;
@@ -33,16 +32,18 @@ mod process;
 pub(crate) mod random;
 mod recovery;
 pub(crate) mod relay;
-mod release;
 mod services;
 pub(crate) mod table;
 mod watchers;
 
+use std::net::Ipv4Addr;
 use std::path::PathBuf;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use self::event_loop::Collector;
@@ -50,7 +51,7 @@ use self::process::Agent;
 use self::table::Measure;
 use xtask::arguments::{Arguments, unknown_name};
 use xtask::build_for_host;
-use xtask::cargo::root;
+use xtask::cargo::{output, root};
 
 /// A benchmark, which yields one or more rows of the table.
 struct Benchmark {
@@ -98,7 +99,8 @@ const BENCHMARKS: &[Benchmark] = &[
 #[derive(Debug)]
 struct Setup {
     program: PathBuf,
-    release: release::Release,
+    /// Whether the program is HashiCorp's, from 1.0 on.
+    is_hashicorp_1: bool,
     /// On the disk of the build directory, not in memory, so that fsync has its real cost.
     scratch: TempDir,
     /// The duration of a load.
@@ -116,12 +118,28 @@ impl Setup {
             .and_then(|()| TempDir::with_prefix_in("bench-", &target))
             .context("creating a scratch folder")?;
         let time = Duration::from_secs(if quick { 2 } else { 4 });
-        let release = release::Release::of(&program)?;
-        Ok(Self { program, release, scratch, time, collector: Collector::default() })
+        let version = output(Command::new(&program).arg("version"))?;
+        let is_hashicorp_1 = !version.contains("Rust") && !version.starts_with("Consul v0.");
+        Ok(Self { program, is_hashicorp_1, scratch, time, collector: Collector::default() })
+    }
+
+    /// Returns the settings that each measured agent has. Every call reserves another port.
+    fn settings(&self) -> Value {
+        let mut settings =
+            json!({"log_level": "warn", "disable_update_check": true, "ports": {"dns": -1}});
+        if self.is_hashicorp_1 {
+            // Its default allows 200 connections from one client.
+            settings["limits"] = json!({"http_max_conns_per_client": 19_000});
+        } else {
+            // Only Consul 0.7.1 opens the port for commands.
+            let [rpc] = harness::free_ports(Ipv4Addr::LOCALHOST);
+            settings["ports"]["rpc"] = json!(rpc);
+        }
+        settings
     }
 
     fn agent(&self) -> Result<Agent> {
-        Agent::start(self, serde_json::json!({}))
+        Agent::start(self, json!({}))
     }
 }
 

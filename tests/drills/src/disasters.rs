@@ -15,6 +15,7 @@ mod infrastructure;
 mod servers;
 mod steps;
 mod stores;
+mod terminal;
 mod way_back;
 mod writes;
 
@@ -22,11 +23,11 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use harness::{Rng, namespace};
+use harness::{Agent, Rng, namespace};
 use xtask::arguments::Arguments;
 use xtask::build_for_host;
 
-use self::infrastructure::{Infrastructure, Machine};
+use self::infrastructure::Infrastructure;
 use self::servers::Servers;
 use self::writes::SettledWrites;
 use crate::bench::table::{self, Measure};
@@ -68,7 +69,7 @@ struct Times {
 
 struct Drill<'a> {
     rng: Rng,
-    web: Machine,
+    web: Agent,
     servers: Servers<'a>,
     /// The lost servers that have yet to return.
     lost: Vec<Servers<'a>>,

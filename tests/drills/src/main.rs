@@ -13,8 +13,6 @@ mod bench;
 #[cfg(target_os = "linux")]
 mod disasters;
 #[cfg(target_os = "linux")]
-mod hosts;
-#[cfg(target_os = "linux")]
 mod issuer;
 #[cfg(target_os = "linux")]
 mod rolling;

@@ -22,24 +22,26 @@
 //! A run can also fail without a leak. A client agent can grow by 1.5 MB when a connection moves to another thread, and
 //! a server's memory varies by 20 MB. Other work on the machine that ends during a run looks like growth too.
 
+mod cluster;
 mod faults;
 mod growth;
-mod site;
 mod traffic;
+mod visitor;
 mod worker;
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use harness::namespace;
+use harness::{Cluster, Network, hosts, namespace};
 use xtask::arguments::Arguments;
 use xtask::build_for_host;
 
+use self::cluster::{CLIENTS, LASTING_SERVER, SERVERS};
 use self::faults::Faults;
 use self::growth::Samples;
-use self::site::Site;
 use self::traffic::Traffic;
+use self::visitor::Visitor;
 
 /// The interval of faults and of samples.
 const MINUTE: Duration = Duration::from_secs(60);
@@ -54,32 +56,46 @@ pub(crate) fn soak(mut arguments: Arguments) -> Result<()> {
     if !namespace::enter()? {
         return Ok(());
     }
-    let mut site = Site::start(&program)?;
-    let folder = site.cluster.directory().display();
+    let mut hosts = hosts(Network::Routed, SERVERS + CLIENTS + 1)?;
+    let visitor = Visitor::at(hosts.remove(SERVERS + CLIENTS));
+    let mut cluster = cluster::form(&program, hosts);
+    let folder = cluster.directory().display().to_string();
     println!("{minutes} minutes with seed {seed}; the agents' files are in {folder}");
-    let outcome = run(&mut site, minutes, Faults::new(seed));
-    outcome.with_context(|| format!("the logs and the backup are in {}", site.keep().display()))
+    let outcome = run(&mut cluster, visitor, minutes, Faults::new(seed));
+    cluster.keep_files(outcome.is_err());
+    outcome.with_context(|| format!("the logs and the backup are in {folder}"))
 }
 
-fn run(site: &mut Site, minutes: u32, mut faults: Faults) -> Result<()> {
-    site.configure_backup()?;
-    let traffic = Traffic::start(site)?;
+fn run(
+    cluster: &mut Cluster,
+    mut visitor: Visitor,
+    minutes: u32,
+    mut faults: Faults,
+) -> Result<()> {
+    cluster::configure_backup(cluster)?;
+    let traffic = Traffic::start(cluster)?;
     let mut samples = Samples::default();
     println!("{}", growth::LEGEND);
     let start = Instant::now();
     for minute in 1..=minutes {
         let fault = faults.next_fault();
-        let done = fault.inject(site).with_context(|| format!("minute {minute}, {fault:?}"))?;
-        let recovered = site.wait_until_whole().and_then(|()| traffic.wait_for_progress());
+        let done = fault.inject(cluster).with_context(|| format!("minute {minute}, {fault:?}"))?;
+        let recovered =
+            cluster::wait_until_whole(cluster).and_then(|()| traffic.wait_for_progress());
         recovered.with_context(|| format!("minute {minute}, after: {done}"))?;
-        site.replace_visitor(minute)?;
+        visitor.replace(cluster, minute)?;
         sleep((start + MINUTE * minute).saturating_duration_since(Instant::now()));
-        let sample = samples.take(site)?;
+        let sample = samples.take(cluster)?;
         let (rounds, failed) = traffic.rounds();
         println!("{minute:>3} | {sample} | {rounds} rounds, {failed} failed | {done}");
     }
     // Each check runs even if an earlier one has failed, since a run takes hours.
-    let checks = [samples.judge(), traffic.judge(), check_data(site, traffic), site.check_logs()];
+    let checks = [
+        samples.judge(),
+        traffic.judge(),
+        check_data(cluster, &mut visitor, traffic),
+        cluster.agents.iter().chain(&visitor.agent).try_for_each(cluster::check_log),
+    ];
     let errors = checks.into_iter().filter_map(Result::err).map(|error| format!("{error:#}"));
     let errors = Vec::from_iter(errors);
     ensure!(errors.is_empty(), "{}", errors.join("\n"));
@@ -87,13 +103,14 @@ fn run(site: &mut Site, minutes: u32, mut faults: Faults) -> Result<()> {
 }
 
 /// Checks that the cluster has the last acknowledged writes, and that a cluster from its backup has the same keys.
-fn check_data(site: &mut Site, traffic: Traffic) -> Result<()> {
+fn check_data(cluster: &mut Cluster, visitor: &mut Visitor, traffic: Traffic) -> Result<()> {
     let acknowledged = traffic.stop()?;
-    let keys = site::values(site.lasting_server(), traffic::ACKNOWLEDGED)?;
+    let keys = cluster::values(&cluster.agents[LASTING_SERVER], traffic::ACKNOWLEDGED)?;
     let lost = acknowledged.iter().find(|key| !keys.contains_key(*key));
     ensure!(lost.is_none(), "the acknowledged write of {lost:?} is lost");
     println!("no acknowledged write was lost");
-    let restored = site::values(&site.rebuild()?, traffic::ACKNOWLEDGED)?;
+    let rebuilt = cluster::rebuild(cluster, visitor.agent.as_mut())?;
+    let restored = cluster::values(&rebuilt, traffic::ACKNOWLEDGED)?;
     ensure!(restored == keys, "the backup has {restored:?}, but the cluster had {keys:?}");
     println!("a server that was rebuilt from the backup has the same {} keys", keys.len());
     Ok(())

@@ -19,12 +19,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
-use harness::namespace;
+use harness::{Agent, namespace};
 use serde_json::json;
 use tempfile::TempDir;
 
-use self::agent::Agent;
-use self::datacenter::{Datacenter, Layout, Way, leader};
+use self::datacenter::{Datacenter, Layout, Way, wait_until_formed};
 use self::federation::{Role, Tokens};
 use self::in_place::{Direction, Kill, Residents};
 use self::load::{Load, Tally};
@@ -126,7 +125,7 @@ struct Trial {
 
 /// Adds 3,000 nodes with five services and checks each, and 100,000 keys of 256 bytes.
 fn fill(server: &Agent) -> Result<()> {
-    bench::load::run(server.http(), 32, Until::Count(15_000), |number, out| {
+    bench::load::run(server.spec.http(), 32, Until::Count(15_000), |number, out| {
         let (node, service) = (number / 5, format!("service-{}", number % 500));
         let body = json!({
             "Node": format!("node-{node}"),
@@ -136,7 +135,7 @@ fn fill(server: &Agent) -> Result<()> {
         });
         request(out, "PUT", "/v1/catalog/register", body.to_string().as_bytes());
     })?;
-    load_keys(server.http(), 100_032, 256, 1).map(drop)
+    load_keys(server.spec.http(), 100_032, 256, 1).map(drop)
 }
 
 /// Runs a takeover and a way back on a new datacenter, and returns what the applications have seen in each.
@@ -149,7 +148,7 @@ fn round(
 ) -> Result<[Tally; 2]> {
     let mut datacenter = Datacenter::start(programs, folder, layout)?;
     if trial.is_large {
-        fill(&datacenter.old[leader(&datacenter.old)?])?;
+        fill(&datacenter.old.agents[wait_until_formed(&datacenter.old)?])?;
     }
     let mut tokens = Tokens::default();
     tokens.check(&datacenter).context("before the takeover")?;
@@ -176,7 +175,7 @@ fn round_in_place(
     let residents = Residents::start(operator.datacenter)?;
     operator.create_token()?;
     let mut go = |direction| -> Result<Tally> {
-        let kills = rng.as_mut().map(|rng| Kill::random(rng, operator.datacenter.old.len()));
+        let kills = rng.as_mut().map(|rng| Kill::random(rng, operator.datacenter.old.agents.len()));
         operator.replace_servers(direction, kills.unwrap_or_default())?;
         let tally = load.check()?;
         residents.check(operator.datacenter)?;

@@ -3,6 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -179,14 +180,24 @@ impl Agent {
     /// # Errors
     /// If the agent is already running or cannot be spawned.
     pub fn try_start_with(&mut self, configuration: &str) -> Result<()> {
-        let AgentSpec { program, name, flags, command_prefix, namespace, .. } = &self.spec;
-        ensure!(!self.is_running, "{name} is already running");
+        let AgentSpec { program, flags, command_prefix, namespace, .. } = &self.spec;
         let enter = namespace.iter().flat_map(|it| namespace::command_in(it));
         let mut words = Vec::from_iter(enter.chain(command_prefix.clone()).map(PathBuf::from));
         words.push(std::path::absolute(program)?);
         let mut agent = command(&words[0]);
         agent.args(&words[1..]).args(["agent", configuration]).args(flags).current_dir(&self.dir);
-        self.process = Some(Process::try_start(&mut agent, self.log_file())?);
+        self.try_spawn(&mut agent)
+    }
+
+    /// Spawns a command that becomes the agent, and that brings a configuration with the address and ports of the spec.
+    ///
+    /// # Errors
+    /// If the agent is already running or cannot be spawned.
+    pub fn try_spawn(&mut self, command: &mut Command) -> Result<()> {
+        ensure!(!self.is_running, "{} is already running", self.spec.name);
+        // After `crash`, the last process may still hold the ports.
+        self.kill();
+        self.process = Some(Process::try_start(command, self.log_file())?);
         self.is_running = true;
         self.starts += 1;
         Ok(())
@@ -212,6 +223,11 @@ impl Agent {
         let mut all = defaults.as_object().cloned().unwrap_or_default();
         merge(&mut all, settings);
         Ok(all)
+    }
+
+    /// The working directory, which has its configuration, data and log.
+    pub fn directory(&self) -> &Path {
+        &self.dir
     }
 
     /// The data directory.
@@ -302,6 +318,15 @@ impl Agent {
     pub fn kill(&mut self) {
         self.is_running = false;
         self.process.iter_mut().for_each(Process::kill);
+    }
+
+    /// Sends `SIGKILL` and doesn't wait. No other process gets this one's ID until the next start.
+    ///
+    /// # Errors
+    /// If the process is known to have ended.
+    pub fn crash(&mut self) -> Result<()> {
+        self.is_running = false;
+        self.process().signal(Signal::KILL)
     }
 
     /// Waits for the process to exit.

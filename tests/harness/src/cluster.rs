@@ -1,5 +1,8 @@
 //! A cluster of agent processes that join each other.
 
+mod backup;
+mod faults;
+
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -10,6 +13,7 @@ use serde_json::{Map, Value, json};
 use tempfile::TempDir;
 
 use crate::agent::{Agent, AgentSpec, merge};
+use crate::namespace::Router;
 use crate::ports::{Ports, free_ports};
 use crate::program::program;
 use crate::relay::Relays;
@@ -46,6 +50,10 @@ pub struct ClusterConfig {
     pub server_settings: Map<String, Value>,
     /// The hosts of the first agents. The others get a random loopback address each.
     pub hosts: Vec<Host>,
+    /// Whether the servers back up to [`Cluster::store`].
+    pub has_backup: bool,
+    /// Where the cluster's directory is made. The default is the system's directory for temporary files.
+    pub parent: Option<PathBuf>,
 }
 
 /// The network location of an agent.
@@ -124,6 +132,20 @@ impl ClusterConfig {
         self
     }
 
+    /// Lets the servers back up to [`Cluster::store`].
+    #[must_use]
+    pub fn with_backup(mut self) -> Self {
+        self.has_backup = true;
+        self
+    }
+
+    /// Makes the cluster's directory in `parent`. A benchmark needs that, since temporary files may be in memory.
+    #[must_use]
+    pub fn below(mut self, parent: &Path) -> Self {
+        self.parent = Some(parent.to_owned());
+        self
+    }
+
     /// Adds settings to every agent's configuration.
     #[must_use]
     pub fn with(mut self, settings: &Value) -> Self {
@@ -139,7 +161,7 @@ impl ClusterConfig {
     }
 }
 
-/// A set of agents. Dropping it kills them and removes their files.
+/// A set of agents. Dropping it kills them, and removes the directory that it has made.
 #[derive(Debug)]
 pub struct Cluster {
     /// The servers, followed by the client agents.
@@ -148,8 +170,14 @@ pub struct Cluster {
     pub servers: usize,
     /// The relays between the agents, if configured.
     pub relays: Option<Relays>,
+    /// The longest time of each of its waits.
+    pub timeout: Duration,
     is_plain: bool,
-    root: TempDir,
+    /// Has the rules of [`Self::cut_off`].
+    router: Router,
+    directory: PathBuf,
+    /// Removes that directory, if the cluster has made it.
+    temporary: Option<TempDir>,
 }
 
 impl Cluster {
@@ -158,7 +186,8 @@ impl Cluster {
     /// # Panics
     /// If their directories cannot be created.
     pub fn new(config: &ClusterConfig) -> Self {
-        let root = tempfile::tempdir().expect("creating a temporary directory");
+        let parent = config.parent.clone().unwrap_or_else(std::env::temp_dir);
+        let root = tempfile::tempdir_in(parent).expect("creating a temporary directory");
         let names = (0..config.servers).map(|index| (format!("s{index}"), true));
         let names = names.chain((0..config.clients).map(|index| (format!("c{index}"), false)));
         let mut hosts = config.hosts.iter().cloned();
@@ -204,7 +233,32 @@ impl Cluster {
             }
         }
         let agents = specs.into_iter().map(|spec| Agent::new(root.path(), spec)).collect();
-        Self { agents, servers: config.servers, relays, is_plain: config.is_plain, root }
+        let of_agents = Self::of(root.path(), agents);
+        let mut cluster = Self {
+            servers: config.servers,
+            relays,
+            is_plain: config.is_plain,
+            temporary: Some(root),
+            ..of_agents
+        };
+        if config.has_backup {
+            cluster.add_store();
+        }
+        cluster
+    }
+
+    /// Makes a cluster of agents that the caller has configured, with the servers first. Their files stay in `directory`.
+    pub fn of(directory: &Path, agents: Vec<Agent>) -> Self {
+        Self {
+            servers: agents.iter().take_while(|agent| agent.spec.is_server).count(),
+            agents,
+            relays: None,
+            timeout: TIMEOUT,
+            is_plain: true,
+            router: Router::default(),
+            directory: directory.to_owned(),
+            temporary: None,
+        }
     }
 
     /// Starts all agents and waits until writes succeed and membership has converged.
@@ -232,7 +286,7 @@ impl Cluster {
             Host::loopback().spec(first.spec.program.clone(), name, is_server, self.is_plain);
         merge(&mut spec.settings, &inherited);
         spec.settings.extend(settings.as_object().cloned().unwrap_or_default());
-        let mut agent = Agent::new(self.root.path(), spec);
+        let mut agent = Agent::new(&self.directory, spec);
         agent.token.clone_from(&first.token);
         self.agents.push(agent);
         self.agents.len() - 1
@@ -245,7 +299,8 @@ impl Cluster {
         let is_new = !self.is_plain && !agent.data_dir().join("identity").exists();
         let is_founder = is_new && self.token().is_none();
         if is_new && !is_founder {
-            let token = self.join_token(agent.spec.is_server);
+            let token = self.join_token(&json!({"Server": agent.spec.is_server}));
+            let token = or_panic(token.with_context(|| self.logs()));
             let settings = &mut self.agents[index].spec.settings;
             settings.remove("init");
             settings.insert("join_token".to_owned(), token);
@@ -267,14 +322,26 @@ impl Cluster {
         self.agents[0].token.as_deref()
     }
 
-    fn join_token(&self, is_server: bool) -> Value {
-        let body = json!({"Server": is_server}).to_string();
-        let (token, _) = self.wait_with_logs("a server makes a join token", || {
-            let server = &self.agents[*self.running().first().ok_or("no server runs")?];
-            let made = server.try_request("PUT", "/v1/operator/join-token", body.as_bytes());
-            Ok(made.map_err(|error| error.to_string())?.json()["Token"].take())
-        });
-        token
+    /// Starts an agent that is none of [`Self::agents`], with a join token of this description and the management token.
+    ///
+    /// # Errors
+    /// If no server makes the token, or the agent cannot be spawned.
+    pub fn start_guest(&self, mut guest: Agent, description: &Value) -> Result<Agent> {
+        guest.spec.settings.insert("join_token".to_owned(), self.join_token(description)?);
+        guest.token = self.token().map(str::to_owned);
+        guest.try_start()?;
+        // A restart must need only the data directory.
+        guest.spec.settings.remove("join_token");
+        Ok(guest)
+    }
+
+    fn join_token(&self, description: &Value) -> Result<Value> {
+        let body = description.to_string();
+        retry(self.timeout, "a server makes a join token", || {
+            let server = &self.agents[*self.running().first().context("no server runs")?];
+            let made = server.try_request("PUT", "/v1/operator/join-token", body.as_bytes())?;
+            anyhow::Ok(made.json()["Token"].take())
+        })
     }
 
     /// The indexes of the running servers.
@@ -289,12 +356,14 @@ impl Cluster {
 
     /// The directory that has a directory for each agent.
     pub fn directory(&self) -> &Path {
-        self.root.path()
+        &self.directory
     }
 
     /// Sets whether that directory outlasts the cluster.
     pub fn keep_files(&mut self, keeps: bool) {
-        self.root.disable_cleanup(keeps);
+        if let Some(temporary) = &mut self.temporary {
+            temporary.disable_cleanup(keeps);
+        }
     }
 
     /// The tail of every agent's log, for failure messages.
@@ -309,7 +378,7 @@ impl Cluster {
     ) -> (T, Duration) {
         let start = Instant::now();
         // Logs can be long, so read them only on timeout.
-        (or_panic(retry(TIMEOUT, what, poll).with_context(|| self.logs())), start.elapsed())
+        (or_panic(retry(self.timeout, what, poll).with_context(|| self.logs())), start.elapsed())
     }
 
     /// Waits until every running server accepts a write, and returns the elapsed time.
@@ -327,13 +396,20 @@ impl Cluster {
     }
 
     /// Waits until all running servers agree on a leader, and returns its index.
+    ///
+    /// # Errors
+    /// After the timeout.
+    pub fn try_leader(&self) -> Result<usize> {
+        let running = self.running();
+        let position = retry(self.timeout, "the servers agree on a leader", || {
+            leader_of(running.iter().map(|index| &self.agents[*index]))
+        })?;
+        Ok(running[position])
+    }
+
+    /// Like [`Self::try_leader`], but panics.
     pub fn leader(&self) -> usize {
-        let (leader, _) = self.wait_with_logs("the servers agree on a leader", || {
-            let running = self.running();
-            let leader = leader_of(running.iter().map(|index| &self.agents[*index]));
-            leader.map(|position| running[position]).map_err(|error| error.to_string())
-        });
-        leader
+        or_panic(self.try_leader().with_context(|| self.logs()))
     }
 
     /// The index of a running follower.
@@ -377,22 +453,41 @@ impl Cluster {
     pub fn wait_for_voters(&self, indexes: &[usize]) -> Vec<String> {
         let expected: BTreeSet<&str> =
             indexes.iter().map(|index| self.agents[*index].spec.name.as_str()).collect();
-        let queried = self.running()[0];
         let (ids, _) = self.wait_with_logs(&format!("the voters are {expected:?}"), || {
-            let found = self.agents[queried].try_get_json("/v1/operator/raft/configuration")?;
-            let servers = found["Servers"].as_array().cloned().unwrap_or_default();
-            let names: BTreeSet<&str> = servers
-                .iter()
-                .filter(|server| server["Voter"] == true)
-                .filter_map(|server| server["Node"].as_str())
-                .collect();
-            if names != expected || servers.len() != expected.len() {
-                return Err(found.to_string());
+            let found = self.raft_servers()?;
+            let voters = found.iter().filter(|server| server["Voter"] == true);
+            let names = BTreeSet::from_iter(voters.filter_map(|server| server["Node"].as_str()));
+            if names != expected || found.len() != expected.len() {
+                return Err(json!(found).to_string());
             }
             let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-            Ok(servers.iter().map(|server| text(&server["ID"])).collect())
+            Ok(found.iter().map(|server| text(&server["ID"])).collect())
         });
         ids
+    }
+
+    /// Waits until all of its servers vote, and no server at another address.
+    ///
+    /// # Errors
+    /// After the timeout.
+    pub fn wait_until_all_vote(&self) -> Result<()> {
+        let servers = &self.agents[..self.servers];
+        let addresses =
+            Vec::from_iter(servers.iter().map(|server| server.spec.server().to_string()));
+        let expected = BTreeSet::from_iter(addresses.iter().map(String::as_str));
+        retry(self.timeout, "all servers vote", || {
+            let found = self.raft_servers()?;
+            let voters = found.iter().filter(|server| server["Voter"] == true);
+            let voters = BTreeSet::from_iter(voters.filter_map(|voter| voter["Address"].as_str()));
+            if voters == expected { Ok(()) } else { Err(json!(found).to_string()) }
+        })
+    }
+
+    /// Asks the first running server for the servers of the Raft configuration.
+    fn raft_servers(&self) -> Result<Vec<Value>, String> {
+        let queried = &self.agents[*self.running().first().ok_or("no server runs")?];
+        let found = queried.try_get_json("/v1/operator/raft/configuration")?;
+        Ok(found["Servers"].as_array().cloned().unwrap_or_default())
     }
 
     /// Waits until the catalog has exactly these nodes and every running agent passes `serfHealth`.
@@ -439,10 +534,7 @@ impl Cluster {
 }
 
 /// Returns the position of the server that all of these name as their leader.
-///
-/// # Errors
-/// If one doesn't answer, they disagree, or none of them leads.
-pub fn leader_of<'a>(servers: impl Iterator<Item = &'a Agent> + Clone) -> Result<usize> {
+fn leader_of<'a>(servers: impl Iterator<Item = &'a Agent> + Clone) -> Result<usize> {
     let ask = |server: &Agent| Ok(server.try_request("GET", "/v1/status/leader", b"")?.json());
     let named: Vec<Value> = servers.clone().map(ask).collect::<Result<_>>()?;
     ensure!(named.windows(2).all(|pair| pair[0] == pair[1]), "the servers follow {named:?}");

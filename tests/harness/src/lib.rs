@@ -13,6 +13,7 @@ pub mod relay;
 
 mod agent;
 mod cluster;
+mod hosts;
 mod ports;
 mod process;
 mod program;
@@ -20,9 +21,8 @@ mod rng;
 mod wait;
 
 pub use agent::{Agent, AgentSpec, Exit};
-pub use cluster::{
-    Cluster, ClusterConfig, Host, check_whole, leader_of, quick_settings, random_loopback,
-};
+pub use cluster::{Cluster, ClusterConfig, Host, check_whole, quick_settings, random_loopback};
+pub use hosts::{Network, hosts};
 pub use ports::{Ports, free_ports};
 pub use process::{CommandOutput, Process, command, output, wait_for_child};
 pub use program::{consul, program};

@@ -126,7 +126,7 @@ pub(crate) fn within<T>(_: &Path, _: impl FnOnce() -> io::Result<T>) -> io::Resu
 /// Routes between network namespaces, so that it can cut them off from each other. It reaches all of them at any time.
 ///
 /// Loopback addresses won't do: an agent's outgoing connections don't carry its own address.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Router {
     rules: Vec<String>,
 }
@@ -146,7 +146,7 @@ impl Router {
     /// # Errors
     /// If the kernel refuses.
     pub fn start() -> Result<Self> {
-        sh(Self::SETUP).map(|()| Self { rules: Vec::new() })
+        sh(Self::SETUP).map(|()| Self::default())
     }
 
     /// Creates the namespace of a host, and returns its file.
@@ -190,6 +190,15 @@ impl Router {
     /// If the kernel refuses.
     pub fn heal(&mut self) -> Result<()> {
         change_rules("del", &std::mem::take(&mut self.rules))
+    }
+}
+
+impl Drop for Router {
+    fn drop(&mut self) {
+        // Each rule slows the routing of all other clusters. None of them has these addresses, so a failure does no more harm.
+        if !self.rules.is_empty() {
+            let _ = self.heal();
+        }
     }
 }
 

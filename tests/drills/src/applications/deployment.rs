@@ -181,7 +181,7 @@ impl Deployment {
 
     pub(super) fn power_off(&mut self, machine: usize) -> Result<()> {
         let position = self.testbed.position(machine);
-        self.testbed.power_off(position..position + 1)?;
+        self.testbed.cluster.power_off(position..position + 1)?;
         let Machine { patroni, shop, job } = &mut self.machines[machine];
         patroni.kill();
         shop.kill();
@@ -190,7 +190,7 @@ impl Deployment {
     }
 
     pub(super) fn power_on(&mut self, machine: usize) -> Result<()> {
-        self.testbed.reconnect()?;
+        self.testbed.cluster.reconnect()?;
         self.testbed.boot(self.testbed.position(machine))?;
         self.start_programs(machine)
     }

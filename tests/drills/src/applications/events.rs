@@ -237,7 +237,7 @@ fn fail_over_in_flood(deployment: &mut Deployment) -> Result<()> {
 
     deployment.consul(&["kv", "delete", "-recurse", &format!("{}/", flood::NAME)])?;
     retry(TIMEOUT, "the backup", || deployment.consul(&["snapshot", "sync"]))?;
-    let store = deployment.testbed.path("store").display().to_string();
+    let store = deployment.testbed.cluster.store().display().to_string();
     let timelines =
         deployment.consul(&["snapshot", "list", "-timelines", "-format=json", &store])?;
     let timelines: Vec<Value> = serde_json::from_str(&timelines)?;
@@ -265,9 +265,9 @@ fn restart_agents(deployment: &mut Deployment) -> Result<()> {
 
 fn interrupt_servers(deployment: &mut Deployment) -> Result<()> {
     let testbed = &mut deployment.testbed;
-    testbed.power_off(testbed.servers())?;
+    testbed.cluster.power_off(testbed.servers())?;
     sleep(OUTAGE);
-    testbed.reconnect()?;
+    testbed.cluster.reconnect()?;
     testbed.servers().try_for_each(|server| testbed.boot(server))?;
     wait_for_servers(deployment)
 }
@@ -275,9 +275,9 @@ fn interrupt_servers(deployment: &mut Deployment) -> Result<()> {
 fn rebuild(deployment: &mut Deployment) -> Result<()> {
     let testbed = &mut deployment.testbed;
     let backup = testbed.back_up()?;
-    testbed.power_off(testbed.servers())?;
+    testbed.cluster.power_off(testbed.servers())?;
     sleep(OUTAGE);
-    testbed.reconnect()?;
+    testbed.cluster.reconnect()?;
     testbed.rebuild(&backup)?;
     wait_for_servers(deployment)
 }

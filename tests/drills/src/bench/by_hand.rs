@@ -11,10 +11,11 @@ use serde_json::{Value, json};
 /// The management token.
 const TOKEN: &str = "6f1c1f0e-5b1a-4c52-9d53-0c0e6a1b7e11";
 
-/// Creates the agents without starting them, and their certificates in `folder`.
-pub(crate) fn cluster(config: &ClusterConfig, folder: &Path) -> Result<Cluster> {
-    make_certificates(folder, &[])?;
+/// Creates the agents without starting them, and their certificates in the cluster's directory.
+pub(crate) fn cluster(config: &ClusterConfig) -> Result<Cluster> {
     let mut cluster = Cluster::new(&config.clone().plain());
+    let folder = cluster.directory().to_owned();
+    make_certificates(&folder, &[])?;
     let settings = json!({
         "primary_datacenter": "dc1",
         "acl": {"enabled": true, "default_policy": "deny", "tokens": {"master": TOKEN, "agent": TOKEN}},
@@ -23,7 +24,7 @@ pub(crate) fn cluster(config: &ClusterConfig, folder: &Path) -> Result<Cluster> 
     });
     for agent in &mut cluster.agents {
         let role = if agent.spec.is_server { "server" } else { "client" };
-        agent.spec = agent.spec.clone().with(&tls_settings(folder, role)).with(&settings);
+        agent.spec = agent.spec.clone().with(&tls_settings(&folder, role)).with(&settings);
         // The default timing.
         agent.spec.settings.remove("performance");
         agent.token = Some(TOKEN.to_owned());

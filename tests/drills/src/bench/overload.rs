@@ -8,16 +8,23 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::thread::{self, ScopedJoinHandle};
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, anyhow, ensure};
-use serde_json::json;
+use anyhow::{Context, Result, anyhow, ensure};
+use harness::{Cluster, ClusterConfig, Host};
+use serde_json::{Value, json};
 
 use super::Setup;
-use super::cluster::{Cluster, get_json};
-use super::connection::{Pool, request};
+use super::connection::{Pool, request, succeed};
+use super::event_loop::LoopMetrics;
 use super::load::{Until, run};
 use super::probe::SMALL_REQUEST_MAX;
+use super::process::{READY_KEY, free_ports, settle};
 use super::random::Rng;
 use super::table::Measure;
+
+const SERVERS: usize = 3;
+
+/// The position of the client agent.
+const CLIENT: usize = SERVERS;
 
 const SESSIONS: usize = 1_000;
 
@@ -42,20 +49,68 @@ const OUTSTANDING_MAX: usize = 64;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) fn overload(setup: &Setup) -> Result<Vec<Measure>> {
-    let cluster = Cluster::start(setup, json!({"session_ttl_min": "1s"}))?;
-    let client = cluster.client_agent(setup)?;
-    let term = cluster.term()?;
+    let cluster = start_cluster(setup)?;
+    let addresses = cluster.addresses();
+    let term = highest_term(&addresses[..SERVERS])?;
     let mut rows = Vec::new();
     for (size, bytes) in [("64 B", 64), ("128 KiB", 128 << 10)] {
         let value = Rng::new(8).value(bytes);
-        for (agent, address) in [("leader", cluster.leader()?), ("client agent", client.address)] {
-            let measures = measure(address, &value, setup.time * 2)?;
+        for (agent, at) in [("leader", cluster.try_leader()?), ("client agent", CLIENT)] {
+            let measures = measure(addresses[at], &value, setup.time * 2)?;
             let prefix = format!("overload, {size}, {agent}");
             rows.extend(measures.into_iter().map(|measure| measure.prefixed(&prefix)));
         }
     }
-    rows.push(Measure::at_most("overload: elections", "", cluster.term()? - term, 0.0));
+    let elections = highest_term(&addresses[..SERVERS])? - term;
+    rows.push(Measure::at_most("overload: elections", "", elections, 0.0));
+    for address in addresses {
+        setup.collector.add(LoopMetrics::scrape(address));
+    }
     Ok(rows)
+}
+
+/// Starts three plain servers and a client agent, and waits until that is idle.
+fn start_cluster(setup: &Setup) -> Result<Cluster> {
+    let host = |_| Host {
+        address: Ipv4Addr::LOCALHOST,
+        ports: free_ports(),
+        command_prefix: Vec::new(),
+        namespace: None,
+    };
+    let config = ClusterConfig::servers(SERVERS)
+        .clients(1)
+        .plain()
+        .on_hosts((0..=CLIENT).map(host).collect())
+        .running(vec![setup.program.clone(); CLIENT + 1])
+        .below(setup.scratch.path())
+        .with_on_servers(&json!({"session_ttl_min": "1s"}));
+    let mut cluster = Cluster::new(&config);
+    for agent in &mut cluster.agents {
+        agent.spec = agent.spec.clone().with(&setup.settings());
+        agent.try_start()?;
+    }
+    for agent in &mut cluster.agents {
+        agent.wait_until_answers("PUT", READY_KEY)?;
+    }
+    cluster.wait_for_catalog(&Vec::from_iter(cluster.agents.iter().map(|agent| &*agent.spec.name)));
+    settle(cluster.agents[CLIENT].process().id())?;
+    Ok(cluster)
+}
+
+/// Returns the highest Raft term of any server.
+fn highest_term(servers: &[SocketAddr]) -> Result<f64> {
+    let mut highest = 0.0;
+    for server in servers {
+        let agent = get_json(*server, "/v1/agent/self")?;
+        let term = agent["Stats"]["raft"]["term"].as_str().context("the term in /v1/agent/self")?;
+        highest = f64::max(highest, term.parse()?);
+    }
+    Ok(highest)
+}
+
+fn get_json(address: SocketAddr, path: &str) -> Result<Value> {
+    let body = succeed(address, "GET", path, b"")?.into_body()?;
+    serde_json::from_slice(&body).with_context(|| format!("JSON of {path}"))
 }
 
 /// Runs one load. The latencies before it are the ceilings.

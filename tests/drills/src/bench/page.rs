@@ -19,7 +19,7 @@ use std::thread::{scope, sleep};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
-use harness::namespace;
+use harness::{Network, namespace};
 use serde_json::{Value, json};
 use xtask::arguments::{Arguments, unknown_name};
 use xtask::build_for_host;
@@ -33,7 +33,6 @@ use super::datacenter::{Instance, instances};
 use super::load::{Until, run};
 use super::million::{self, MEGABYTE};
 use super::{Setup, raise_open_files};
-use crate::hosts::Network;
 
 /// The parts of the page. Each has a fact of its name, which says when it was measured.
 const PARTS: [&str; 4] = ["requests", "failover", "applications", "sizes"];

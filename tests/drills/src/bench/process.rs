@@ -76,16 +76,9 @@ impl Agent {
     ) -> Result<Self> {
         let folder = TempDir::with_prefix_in("agent-", &setup.scratch)
             .context("creating a data directory")?;
-        // Only Consul 0.7.1 opens the port for commands.
-        let [rpc] = harness::free_ports(Ipv4Addr::LOCALHOST);
-        let own = json!({"log_level": "warn", "disable_update_check": true, "ports": {"rpc": rpc, "dns": -1}});
-        let mut spec = AgentSpec::new(&setup.program, name, Ipv4Addr::LOCALHOST, ports)
-            .with(&own)
-            .with(settings);
-        spec.flags.extend(flags);
-        let mut all = Value::Object(std::mem::take(&mut spec.settings));
-        setup.release.adapt(&mut all);
-        let mut inner = harness::Agent::in_dir(folder.path(), spec.with(&all));
+        let spec = AgentSpec::new(&setup.program, name, Ipv4Addr::LOCALHOST, ports);
+        let spec = AgentSpec { flags, ..spec }.with(&setup.settings()).with(settings);
+        let mut inner = harness::Agent::in_dir(folder.path(), spec);
         inner.try_start()?;
         let (address, collector) = (inner.spec.http(), Some(setup.collector.clone()));
         Ok(Self { inner, address, ready_after: Duration::ZERO, _folder: folder, collector })
@@ -165,20 +158,9 @@ impl Agent {
         status_of(self.id(), name)
     }
 
-    /// Waits until the server has used less than two percent of a core for a second, so that background work such as a
-    /// checkpoint doesn't count in the next measurement.
+    /// See [`settle`].
     pub(crate) fn settle(&self) -> Result<()> {
-        let start = Instant::now();
-        let mut before = self.cpu()?;
-        while start.elapsed() < Duration::from_secs(120) {
-            std::thread::sleep(Duration::from_secs(1));
-            let now = self.cpu()?;
-            if now - before <= Duration::from_millis(20) {
-                return Ok(());
-            }
-            before = now;
-        }
-        bail!("the server is still busy two minutes after the load")
+        settle(self.id())
     }
 
     /// Like [`Self::settle`] with five percent for 50 ms: enough to know that all sent requests are processed.
@@ -206,6 +188,23 @@ impl Drop for Agent {
     fn drop(&mut self) {
         self.kill();
     }
+}
+
+/// Waits until a process has used less than two percent of a core for a second, so that background work such as a
+/// checkpoint doesn't count in the next measurement.
+pub(super) fn settle(process: u32) -> Result<()> {
+    let stat = format!("/proc/{process}/stat");
+    let start = Instant::now();
+    let mut before = cpu_of(&stat)?;
+    while start.elapsed() < Duration::from_secs(120) {
+        std::thread::sleep(Duration::from_secs(1));
+        let now = cpu_of(&stat)?;
+        if now - before <= Duration::from_millis(20) {
+            return Ok(());
+        }
+        before = now;
+    }
+    bail!("the server is still busy two minutes after the load")
 }
 
 /// Returns the CPU time of a process since an earlier result of [`thread_times`], without threads that have ended.

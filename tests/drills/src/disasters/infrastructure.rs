@@ -2,13 +2,12 @@
 
 use std::net::{Ipv4Addr, TcpStream};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use harness::http::Response;
-use harness::namespace::{Router, command_in};
-use harness::{AgentSpec, Ports, Process, TIMEOUT, output, retry};
+use harness::namespace::Router;
+use harness::{Agent, AgentSpec, Ports, Process, TIMEOUT, output, retry};
 use tempfile::TempDir;
 use xtask::cargo::root;
 
@@ -21,39 +20,10 @@ pub(super) const STORE: &str = "s3://bucket/prod";
 /// The access keys of the S3 servers, each of which is also its secret.
 pub(super) const KEYS: [&str; 2] = ["drill", "renewed"];
 
-/// The unit of the packages, whose command starts each agent.
-const UNIT: &str = include_str!("../../../../packaging/systemd/consul.service");
-
-/// What the manual says, and what the drill has in its place: a bucket, paths below the machine's home, and one user.
-const REPLACEMENTS: [(&str, &str); 4] = [
-    ("/mnt/backups", STORE),
-    ("/var/lib/consul", "./data"),
-    ("/etc/consul.d", "./config"),
-    ("sudo ", ""),
-];
-
-/// Stand-ins: `ssh` leaves its command for the other machine, and `setup` starts no service. The homes of one cluster's machines
-/// are in one directory.
-const FUNCTIONS: &str = r#"
-ssh() { cat > ../ssh-input; echo "${*:2}" > ../ssh-command; }
-consul() {
-  [ "$1" != setup ] || set -- setup "$2" -config-dir=config -data-dir=data -no-start "${@:3}"
-  command consul "$@"
-}"#;
-
 pub(super) struct Infrastructure {
     router: Router,
     _s3: Process,
     scratch: TempDir,
-}
-
-/// A machine with a terminal, whose variables last from one command to the next, and at most one agent.
-pub(super) struct Machine {
-    /// Its name, address and network namespace.
-    pub(super) spec: AgentSpec,
-    /// The working directory, which also has the agent's configuration and data.
-    pub(super) home: PathBuf,
-    pub(super) agent: Option<Process>,
 }
 
 impl Infrastructure {
@@ -101,7 +71,7 @@ impl Infrastructure {
     }
 
     /// Returns an empty machine for the cluster after this many disasters. Only `s1` has the address of its predecessor.
-    pub(super) fn machine(&self, name: &str, disasters: usize) -> Result<Machine> {
+    pub(super) fn machine(&self, name: &str, disasters: usize) -> Result<Agent> {
         let number = ["s1", "s2", "s3", "web1", "dc2-s1"].iter().position(|it| *it == name);
         let number = number.with_context(|| format!("the manual has a new machine, {name}"))?;
         let network = if number == 0 { 1 } else { disasters + 1 };
@@ -121,8 +91,8 @@ impl Infrastructure {
         }
         let program = self.scratch.path().join("bin/consul");
         let spec = AgentSpec::new(program, name, address, Ports::DEFAULT);
-        let spec = AgentSpec { namespace: Some(namespace), ..spec };
-        Ok(Machine { spec, home, agent: None })
+        let spec = AgentSpec { namespace: Some(namespace), is_server: name != "web1", ..spec };
+        Ok(Agent::in_dir(&home, spec))
     }
 
     /// Lets a name resolve to this address on all machines. The file is changed in place, since they have mounted it.
@@ -146,66 +116,11 @@ pub(super) fn put(url: &str, content: &str) -> Result<f64> {
     Ok(ended.out.parse()?)
 }
 
-/// Adapts a text of the manual to the drill.
-fn adapt(text: &str) -> String {
-    REPLACEMENTS.iter().fold(text.to_owned(), |text, (from, to)| text.replace(from, to))
-}
-
-impl Machine {
-    /// Returns a shell for lines of the manual.
-    fn shell(&self, code: &str) -> Result<Command> {
-        let (name, code) = (&self.spec.name, adapt(code));
-        let enter = command_in(self.spec.namespace.as_deref().context("a namespace")?);
-        let bin = self.spec.program.parent().context("the folder of the program")?;
-        let mut shell = harness::command(&enter[0]);
-        shell
-            .args(&enter[1..])
-            .args(["unshare", "--uts", "--mount", "bash", "-eo", "pipefail", "-c"]);
-        let prepare = format!("hostname {name}; mount --bind ../../hosts /etc/hosts; {FUNCTIONS}");
-        shell.arg(format!("{prepare}\n{code}")).current_dir(&self.home).env_clear();
-        shell.env("HOME", &self.home);
-        shell.env("PATH", format!("{}:{}", bin.display(), std::env::var("PATH")?));
-        shell.env("AWS_S3_ENDPOINT", format!("http://{S3}")).env("AWS_REGION", "us-east-1");
-        shell.env("AWS_SHARED_CREDENTIALS_FILE", self.home.join("../../credentials"));
-        shell.env("AWS_EC2_METADATA_DISABLED", "true");
-        Ok(shell)
-    }
-
-    /// Runs commands in the terminal, and returns their output.
-    pub(super) fn run(&self, code: &str) -> Result<String> {
-        let script = format!("[ ! -e terminal ] || . ./terminal\n{code}\nexport -p > terminal");
-        let ended = output(&mut self.shell(&script)?)?;
-        let name = &self.spec.name;
-        ensure!(
-            ended.code == 0,
-            "on {name}, status {}:\n{code}\n{}{}",
-            ended.code,
-            ended.out,
-            ended.err
-        );
-        Ok(ended.out)
-    }
-
-    pub(super) fn run_until_it_succeeds(&self, code: &str) -> Result<()> {
-        // Each try starts processes, which compete with the servers.
-        let pause = |_: &anyhow::Error| std::thread::sleep(Duration::from_millis(100));
-        retry(TIMEOUT, code, || self.run(code).inspect_err(pause)).map(drop)
-    }
-
-    /// Starts the agent as its unit does.
-    pub(super) fn boot(&mut self) -> Result<&mut Process> {
-        let command = UNIT.lines().find_map(|it| it.strip_prefix("ExecStart=/usr/local/bin/"));
-        let mut shell = self.shell(&format!("exec {}", command.context("the unit's command")?))?;
-        let agent = Process::try_start(&mut shell, self.home.join("agent.log"))?;
-        Ok(self.agent.insert(agent))
-    }
-
-    /// Waits until the agent takes a write.
-    pub(super) fn wait_until_writable(&self, token: &str) -> Result<()> {
-        let what = format!("a write through {}", self.spec.name);
-        let written = retry(TIMEOUT, &what, || request(&self.spec, token, "PUT", "/v1/kv/ready"));
-        written.map(drop).with_context(|| self.agent.as_ref().map(Process::log).unwrap_or_default())
-    }
+/// Waits until an agent takes a write.
+pub(super) fn wait_until_writable(machine: &Agent, token: &str) -> Result<()> {
+    let what = format!("a write through {}", machine.spec.name);
+    let written = retry(TIMEOUT, &what, || request(&machine.spec, token, "PUT", "/v1/kv/ready"));
+    written.map(drop).with_context(|| machine.log())
 }
 
 /// Sends a request from an agent's own machine. It succeeds with the status 200.

@@ -4,18 +4,22 @@ use std::collections::BTreeSet;
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
-use harness::{Signal, TIMEOUT, retry};
+use harness::{Agent, Cluster, TIMEOUT, retry};
 
-use super::infrastructure::{Infrastructure, Machine, request};
+use super::infrastructure::{Infrastructure, request, wait_until_writable};
 use super::steps::{self, Step};
+use super::terminal;
 use crate::writer::PREFIX;
+
+/// The manual's names of the servers that join the first.
+const OTHER_SERVERS: [&str; 2] = ["s2", "s3"];
 
 pub(super) struct Servers<'a> {
     infrastructure: &'a Infrastructure,
     /// The number of disasters before them.
     disasters: usize,
     /// In the order in which the manual has named them, so `s1` is the first.
-    machines: Vec<Machine>,
+    cluster: Cluster,
     /// The management token, which outlasts all disasters.
     token: String,
     /// The key of the backup, which is kept away from the machines.
@@ -24,33 +28,32 @@ pub(super) struct Servers<'a> {
 
 impl<'a> Servers<'a> {
     /// Follows "Run in production". Also returns the machine of the client agent.
-    pub(super) fn set_up(infrastructure: &'a Infrastructure) -> Result<(Self, Machine)> {
-        let (machines, (token, recovery_key)) =
-            (vec![infrastructure.machine("s1", 0)?], Default::default());
-        let mut servers = Self { infrastructure, disasters: 0, machines, token, recovery_key };
+    pub(super) fn set_up(infrastructure: &'a Infrastructure) -> Result<(Self, Agent)> {
+        let cluster = Cluster::of(infrastructure.path(), vec![infrastructure.machine("s1", 0)?]);
+        let (token, recovery_key) = Default::default();
+        let mut servers = Self { infrastructure, disasters: 0, cluster, token, recovery_key };
         // Their names must resolve from the start.
-        ["s2", "s3"].iter().try_for_each(|name| infrastructure.machine(name, 0).map(drop))?;
+        OTHER_SERVERS.iter().try_for_each(|name| infrastructure.machine(name, 0).map(drop))?;
         steps::production().try_for_each(|step| servers.follow(step))?;
-        servers.token = servers.first().run(r#"printf %s "$CONSUL_HTTP_TOKEN""#)?;
-        servers.recovery_key = std::fs::read(servers.first().home.join("recovery.key"))?;
+        servers.token = servers.run(r#"printf %s "$CONSUL_HTTP_TOKEN""#)?;
+        servers.recovery_key = std::fs::read(servers.first().directory().join("recovery.key"))?;
         servers.wait_until_complete()?;
-        let web = servers.machines.pop_if(|machine| machine.spec.name == "web1");
+        let web = servers.cluster.agents.pop_if(|machine| machine.spec.name == "web1");
         Ok((servers, web.context("the manual's last machine is not web1")?))
     }
 
     /// Follows "Add a datacenter", and returns its server.
-    pub(super) fn add_datacenter(&mut self) -> Result<Machine> {
+    pub(super) fn add_datacenter(&mut self) -> Result<Agent> {
         steps::second_datacenter().try_for_each(|step| self.follow(step))?;
-        self.machines
-            .pop_if(|it| it.spec.name == "dc2-s1")
-            .context("the manual's last machine is not dc2-s1")
+        let remote = self.cluster.agents.pop_if(|machine| machine.spec.name == "dc2-s1");
+        remote.context("the manual's last machine is not dc2-s1")
     }
 
     /// Gives killed servers their names back, and boots them.
     pub(super) fn boot(&mut self) -> Result<()> {
-        for machine in &mut self.machines {
+        for machine in &mut self.cluster.agents {
             self.infrastructure.point_name(&machine.spec.name, machine.spec.address)?;
-            machine.boot()?;
+            terminal::boot(machine)?;
         }
         self.wait_until_complete()
     }
@@ -58,21 +61,17 @@ impl<'a> Servers<'a> {
     /// Brings the key to a new machine, rebuilds the first server there from a store, and waits until that serves.
     pub(super) fn rebuild_first(&self, disasters: usize, store: &str) -> Result<Self> {
         let first = self.infrastructure.machine("s1", disasters)?;
-        std::fs::write(first.home.join("recovery.key"), &self.recovery_key)?;
+        std::fs::write(first.directory().join("recovery.key"), &self.recovery_key)?;
         let (token, recovery_key) = (self.token.clone(), self.recovery_key.clone());
-        let mut servers = Self {
-            infrastructure: self.infrastructure,
-            disasters,
-            machines: vec![first],
-            token,
-            recovery_key,
-        };
+        let cluster = Cluster::of(self.infrastructure.path(), vec![first]);
+        let mut servers =
+            Self { infrastructure: self.infrastructure, disasters, cluster, token, recovery_key };
         for step in steps::first_server() {
             // The drill takes no time to prepare machines, so the last heartbeat is still recent.
             let code = &step.code.replace("/mnt/backups", &format!("-assume-lost '{store}'"));
             servers.follow(Step { code, ..step })?;
         }
-        servers.first().wait_until_writable(&self.token)?;
+        wait_until_writable(servers.first(), &self.token)?;
         Ok(servers)
     }
 
@@ -86,31 +85,40 @@ impl<'a> Servers<'a> {
         let Some(name) = step.target() else {
             let first = self.first();
             return if step.repeats {
-                first.run_until_it_succeeds(step.code)
+                terminal::run_until_it_succeeds(first, step.code)
             } else {
-                first.run(step.code).map(drop)
+                terminal::run(first, step.code).map(drop)
             };
         };
-        self.first().run(step.code)?;
+        self.run(step.code)?;
         if name != "s1" {
             let machine = self.infrastructure.machine(name, self.disasters)?;
-            machine.run(". ../ssh-command < ../ssh-input")?;
-            self.machines.push(machine);
+            terminal::run(&machine, ". ../ssh-command < ../ssh-input")?;
+            self.cluster.servers += usize::from(OTHER_SERVERS.contains(&name));
+            self.cluster.agents.push(machine);
         }
-        let machine = self.machines.last_mut().context("a machine")?;
-        machine.boot()?;
+        let machine = self.cluster.agents.last_mut().context("a machine")?;
+        terminal::boot(machine)?;
         retry(TIMEOUT, "a ready agent", || request(&machine.spec, "", "GET", "/v1/agent/ready"))
             .map(drop)
     }
 
     /// Waits until all servers vote, and each agent takes a write.
-    fn wait_until_complete(&self) -> Result<()> {
+    fn wait_until_complete(&mut self) -> Result<()> {
+        for machine in &mut self.cluster.agents {
+            machine.token = Some(self.token.clone());
+        }
         self.wait_for_voters()?;
-        self.machines.iter().try_for_each(|machine| machine.wait_until_writable(&self.token))
+        self.cluster.agents.iter().try_for_each(|machine| wait_until_writable(machine, &self.token))
     }
 
-    pub(super) fn first(&self) -> &Machine {
-        &self.machines[0]
+    pub(super) fn first(&self) -> &Agent {
+        &self.cluster.agents[0]
+    }
+
+    /// Runs commands in the terminal of the first server, and returns their output.
+    pub(super) fn run(&self, code: &str) -> Result<String> {
+        terminal::run(self.first(), code)
     }
 
     pub(super) fn token(&self) -> &str {
@@ -127,88 +135,70 @@ impl<'a> Servers<'a> {
 
     /// Waits until these servers vote, and no others.
     pub(super) fn wait_for_voters(&self) -> Result<()> {
-        let servers = self.machines.iter().filter(|machine| machine.spec.name != "web1");
-        let expected = BTreeSet::from_iter(servers.map(|it| it.spec.server().to_string()));
-        retry(TIMEOUT, "three voters", || {
-            let path = "/v1/operator/raft/configuration";
-            let peers = request(&self.first().spec, &self.token, "GET", path)?.json();
-            let voters = peers["Servers"].as_array().into_iter().flatten();
-            let voters = voters.filter(|it| it["Voter"] == true);
-            let found = voters.filter_map(|it| it["Address"].as_str().map(str::to_owned));
-            ensure!(BTreeSet::from_iter(found) == expected, "{peers}");
-            Ok(())
-        })
+        self.cluster.wait_until_all_vote()
     }
 
     /// Waits until a client agent has moved to this generation. A write doesn't show that, since `s1` keeps its address.
-    pub(super) fn wait_for_client(&self, client: &Machine) -> Result<()> {
+    pub(super) fn wait_for_client(&self, client: &Agent) -> Result<()> {
         let info = format!("consul info -token={} | grep -w generation", self.token);
-        let own = self.first().run(&info)?;
+        let own = self.run(&info)?;
         retry(TIMEOUT, "the client agent uses these servers", || {
-            let used = client.run(&info)?;
+            let used = terminal::run(client, &info)?;
             ensure!(used == own, "it has {used}, and they have {own}");
             Ok(())
         })?;
-        client.wait_until_writable(&self.token)
+        wait_until_writable(client, &self.token)
     }
 
     pub(super) fn wait_until_backed_up(&self) -> Result<()> {
-        self.first().run_until_it_succeeds("consul snapshot status")
+        terminal::run_until_it_succeeds(self.first(), "consul snapshot status")
     }
 
     /// Runs `consul snapshot sync`, and returns its seconds.
     pub(super) fn time_sync(&self) -> Result<f64> {
-        let timed = self.first().run("TIMEFORMAT=%R; { time consul snapshot sync; } 2>&1")?;
+        let timed = self.run("TIMEFORMAT=%R; { time consul snapshot sync; } 2>&1")?;
         Ok(timed.lines().last().unwrap_or_default().parse()?)
     }
 
-    /// Waits until a server other than `former` says that it leads, and returns its position.
-    fn leader(&self, former: Option<usize>) -> Result<usize> {
-        let leads = |at: &usize| {
-            let spec = &self.machines[*at].spec;
-            let leader = request(spec, &self.token, "GET", "/v1/status/leader");
-            leader.is_ok_and(|leader| leader.json() == spec.server().to_string())
-        };
-        let others = (0..self.machines.len()).filter(|at| Some(*at) != former);
-        retry(TIMEOUT, "a leader", || others.clone().find(leads).context("there is none"))
-    }
-
     pub(super) fn hand_over(&self) -> Result<()> {
-        let former = self.leader(None)?;
-        self.first().run("consul operator raft transfer-leader")?;
-        self.leader(Some(former)).map(drop)
+        let former = self.cluster.try_leader()?;
+        self.run("consul operator raft transfer-leader")?;
+        retry(TIMEOUT, "another leader", || {
+            ensure!(self.cluster.try_leader()? != former, "the former one leads");
+            Ok(())
+        })
     }
 
     /// Kills the leader, and boots it again once it has a successor.
     pub(super) fn crash_leader(&mut self) -> Result<()> {
-        let former = self.leader(None)?;
-        self.machines[former].agent = None;
+        let former = self.cluster.try_leader()?;
+        self.cluster.agents[former].kill();
         let start = Instant::now();
-        self.leader(Some(former))?;
+        self.cluster.try_leader()?;
         println!("   the leader was killed, and replaced after {:.2?}", start.elapsed());
-        self.machines[former].boot()?;
+        terminal::boot(&mut self.cluster.agents[former])?;
         // Commands run on the first server.
-        self.first().wait_until_writable(&self.token)
+        wait_until_writable(self.first(), &self.token)
     }
 
     /// Kills all at the same moment, so that none uploads after the others.
     pub(super) fn kill(&mut self) -> Result<()> {
-        for machine in &mut self.machines {
-            let agent = machine.agent.as_mut().context("a server without an agent")?;
-            ensure!(agent.status().is_none(), "{} has stopped by itself", machine.spec.name);
-            agent.signal(Signal::KILL)?;
+        for machine in &mut self.cluster.agents {
+            ensure!(!machine.has_exited(), "{} has stopped by itself", machine.spec.name);
+            machine.crash()?;
         }
-        self.machines.iter_mut().for_each(|machine| machine.agent = None);
+        self.cluster.agents.iter_mut().for_each(Agent::kill);
         Ok(())
     }
 
     /// Boots the lost servers with their disks, except the first, whose address is taken. They must stop as fenced.
     pub(super) fn boot_until_fenced(mut self) -> Result<()> {
-        let booted = self.machines[1..].iter_mut().map(Machine::boot);
-        for agent in booted.collect::<Result<Vec<_>>>()? {
+        let booted = &mut self.cluster.agents[1..];
+        booted.iter_mut().try_for_each(terminal::boot)?;
+        for machine in booted {
             let which = format!("an old server of cluster {}", self.disasters);
-            agent.wait(TIMEOUT).with_context(|| format!("{which} is not fenced"))?;
-            let log = agent.log();
+            machine.exit_within(TIMEOUT).with_context(|| format!("{which} is not fenced"))?;
+            let log = machine.process().log();
             ensure!(log.contains("raft/*.superseded"), "{which} has stopped unfenced:\n{log}");
             println!("   {which} has returned, and was fenced");
         }

@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use harness::namespace::sh;
-use harness::{Process, Signal, TIMEOUT, retry};
+use harness::{Agent, Process, Signal, TIMEOUT, retry};
 use serde_json::Value;
 
 use super::gate::{Fault, Gate};
-use super::infrastructure::{self, Infrastructure, KEYS, Machine, request};
+use super::infrastructure::{self, Infrastructure, KEYS, request};
 use super::servers::Servers;
 use super::writes::SettledWrites;
 use crate::bench::table::Measure;
@@ -56,7 +56,7 @@ pub(super) fn run(infrastructure: &Infrastructure) -> Result<Vec<Measure>> {
     let configure = format!("consul snapshot configure -interval={INTERVAL:?} {share} '{seaweed}'");
     // SeaweedFS takes its time for the first objects.
     retry(TIMEOUT, "each server can write to each store", || {
-        let tested = servers.first().run(&configure)?;
+        let tested = servers.run(&configure)?;
         ensure!(tested.matches(" can write to ").count() == 9, "{tested}");
         Ok(())
     })?;
@@ -136,7 +136,7 @@ fn destinations(verdict: &Value) -> impl Iterator<Item = &Value> {
     verdict["Destinations"].as_array().into_iter().flatten()
 }
 
-fn time_writes(web: &Machine, token: &str, times: &mut Vec<f64>) -> Result<()> {
+fn time_writes(web: &Agent, token: &str, times: &mut Vec<f64>) -> Result<()> {
     for _ in 0..500 {
         let start = Instant::now();
         request(&web.spec, token, "PUT", "/v1/kv/timed")?;
@@ -218,7 +218,7 @@ impl<'a> Stores<'a> {
         at: usize,
         fault: Fault,
         servers: &Servers<'_>,
-        web: &Machine,
+        web: &Agent,
         times: &mut Times,
     ) -> Result<()> {
         let (url, token) = (self.urls[at].clone(), servers.token());
@@ -255,7 +255,7 @@ impl<'a> Stores<'a> {
             );
             is_blamed = destinations(&seen).any(|it| it["State"] == "failing");
         }
-        servers.first().run("if consul snapshot sync -timeout=2s; then exit 1; fi")?;
+        servers.run("if consul snapshot sync -timeout=2s; then exit 1; fi")?;
         self.set(at, fault, false)?;
         let mended = Instant::now();
         self.wait_until_backed_up(servers)?;

@@ -5,10 +5,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use harness::namespace::sh;
-use harness::retry;
+use harness::{Agent, retry};
 
-use super::infrastructure::{Infrastructure, Machine, STORE};
+use super::infrastructure::{Infrastructure, STORE};
 use super::servers::Servers;
+use super::terminal;
 use super::writes::SettledWrites;
 use crate::bench::table::Measure;
 use crate::writer::Writer;
@@ -22,9 +23,9 @@ pub(super) fn run(infrastructure: &Infrastructure) -> Result<Vec<Measure>> {
     std::fs::write(infrastructure.path().join("servers.hcl"), allowed)?;
     let (mut old, web) = Servers::set_up(infrastructure)?;
     let remote = old.add_datacenter()?;
-    old.first().run(&format!("consul snapshot configure '{share}'"))?;
+    old.run(&format!("consul snapshot configure '{share}'"))?;
     old.wait_until_backed_up()?;
-    let generation = old.first().run("consul info | awk '$1 == \"generation\" { printf $3 }'")?;
+    let generation = old.run("consul info | awk '$1 == \"generation\" { printf $3 }'")?;
 
     sh(&format!("cp -a '{share}' '{share}.stale'"))?;
     let writer = Writer::start(&web.spec, old.token(), 1);
@@ -46,7 +47,7 @@ pub(super) fn run(infrastructure: &Infrastructure) -> Result<Vec<Measure>> {
 
     let began = Instant::now();
     old.boot()?;
-    old.first().run(&format!("consul operator keep-generation {generation}"))?;
+    old.run(&format!("consul operator keep-generation {generation}"))?;
     old.wait_for_client(&web)?;
     let until_client = began.elapsed().as_secs_f64();
     let after_return = meet(&old, &remote).context("after the way back")?;
@@ -56,14 +57,14 @@ pub(super) fn run(infrastructure: &Infrastructure) -> Result<Vec<Measure>> {
         "the old servers lack writes"
     );
     // The stores have the writes of both generations, so an operator has to choose.
-    old.first().run("if consul snapshot sync; then exit 1; fi")?;
+    old.run("if consul snapshot sync; then exit 1; fi")?;
     for store in [STORE, &share] {
-        old.first().run(&format!("consul snapshot release -owner={generation} '{store}'"))?;
+        old.run(&format!("consul snapshot release -owner={generation} '{store}'"))?;
     }
-    old.first().run_until_it_succeeds("consul snapshot sync")?;
+    terminal::run_until_it_succeeds(old.first(), "consul snapshot sync")?;
     old.wait_until_backed_up()?;
     for store in [STORE, &share] {
-        old.first().run(&format!("consul snapshot rehearse -identity=recovery.key '{store}'"))?;
+        old.run(&format!("consul snapshot rehearse -identity=recovery.key '{store}'"))?;
     }
     Ok(vec![
         Measure::at_most("age of the oldest lost write", "s", loss.age.as_secs_f64(), 3.0),
@@ -74,19 +75,22 @@ pub(super) fn run(infrastructure: &Infrastructure) -> Result<Vec<Measure>> {
 }
 
 /// Waits until each datacenter reaches the other, and a new token works in the second and its deletion too. Returns the seconds.
-fn meet(servers: &Servers<'_>, remote: &Machine) -> Result<f64> {
+fn meet(servers: &Servers<'_>, remote: &Agent) -> Result<f64> {
     let (began, first) = (Instant::now(), servers.first());
-    let until = |machine: &Machine, code: &str| {
+    let until = |machine: &Agent, code: &str| {
         let pause = |_: &anyhow::Error| std::thread::sleep(Duration::from_millis(250));
-        retry(PATIENCE, code, || machine.run(code).inspect_err(pause))
+        retry(PATIENCE, code, || terminal::run(machine, code).inspect_err(pause))
     };
     until(first, "consul kv put -datacenter=dc2 color blue")?;
     until(remote, &format!("consul kv put -token={} -datacenter=dc1 color red", servers.token()))?;
     let met = began.elapsed().as_secs_f64();
-    let token = first.run("consul acl token create -policy-name=global-management -format=json")?;
+    let token = terminal::run(
+        first,
+        "consul acl token create -policy-name=global-management -format=json",
+    )?;
     let token: serde_json::Value = serde_json::from_str(&token)?;
     let read = format!("consul kv get -token={} color", token["SecretID"]);
     until(remote, &read)?;
-    first.run(&format!("consul acl token delete -accessor-id={}", token["AccessorID"]))?;
+    terminal::run(first, &format!("consul acl token delete -accessor-id={}", token["AccessorID"]))?;
     until(remote, &format!("if {read}; then exit 1; fi")).map(|_| met)
 }

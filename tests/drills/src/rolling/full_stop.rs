@@ -23,10 +23,9 @@ const READS: [&str; 6] = [
 ];
 
 pub(super) fn run(programs: &Programs) -> Result<String> {
-    let certificates = tempfile::tempdir()?;
     let paths = vec![programs.older.path.clone(); FORGOTTEN + 1];
     let config = ClusterConfig::servers(SERVERS).clients(2).on_hosts(hosts(5)).running(paths);
-    let mut cluster = by_hand::cluster(&config, certificates.path())?;
+    let mut cluster = by_hand::cluster(&config)?;
     let outcome = upgrade(programs, &mut cluster);
     cluster.keep_files(outcome.is_err());
     outcome.with_context(|| format!("the agents' files are in {}", cluster.directory().display()))

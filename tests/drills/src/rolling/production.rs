@@ -1,13 +1,11 @@
 //! The production cluster that rolls, its workload, and what must hold at each stage.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
 use base64_simd::STANDARD;
 use harness::{Agent, AgentSpec, Cluster, ClusterConfig, TIMEOUT, check_whole};
 use serde_json::{Value, json};
-use tempfile::TempDir;
 
 use super::points::Points;
 use super::{Program, Programs, SERVERS, alive_members, call, get, hosts, items, retry, text};
@@ -33,40 +31,26 @@ pub(super) struct Production {
     pub(super) acknowledged: Vec<String>,
     /// The states after each restart and each check.
     points: Points,
-    store: TempDir,
 }
 
 impl Production {
     pub(super) fn start(programs: &Programs) -> Result<Self> {
-        let store = TempDir::with_prefix("store-")?;
         let paths = vec![programs.previous.path.clone(); OLD_CLIENT + 1];
         let config = ClusterConfig::servers(SERVERS)
             .clients(2)
             .on_hosts(hosts(5))
             .running(paths)
-            .with_on_servers(&json!({"backup": {"stores": [store.path()]}}));
+            .with_backup();
         let mut cluster = Cluster::form(&config);
+        cluster.timeout = super::TIMEOUT;
         for agent in &mut cluster.agents {
             // A restart must need only the data directory.
             agent.spec.settings.remove("join_token");
         }
-        let remote = join(&cluster, &programs.previous, "remote", &json!({"NewDatacenter": "dc2"}));
-        let (revoked, logins, writers, acknowledged, points) = Default::default();
-        let production = Self {
-            remote: remote?,
-            cluster,
-            revoked,
-            logins,
-            writers,
-            acknowledged,
-            points,
-            store,
-        };
-        std::fs::rename(
-            production.cluster.agents[0].data_dir().join("recovery.key"),
-            production.recovery_key(),
-        )?;
-        let put = |path, body| call(&production.cluster.agents[0], "PUT", path, &body);
+        let remote =
+            join(&cluster, &programs.previous, "remote", &json!({"NewDatacenter": "dc2"}))?;
+        cluster.take_recovery_key()?;
+        let put = |path, body| call(&cluster.agents[0], "PUT", path, &body);
         put(
             "/v1/acl/policy",
             json!({"Name": "keys", "Rules": r#"key_prefix "" { policy = "write" }"#}),
@@ -80,11 +64,8 @@ impl Production {
             "/v1/acl/binding-rule",
             json!({"AuthMethod": "ci", "BindType": "role", "BindName": "keys"}),
         )?;
-        Ok(production)
-    }
-
-    fn recovery_key(&self) -> PathBuf {
-        self.cluster.directory().join("recovery.key")
+        let (revoked, logins, writers, acknowledged, points) = Default::default();
+        Ok(Self { cluster, remote, revoked, logins, writers, acknowledged, points })
     }
 
     fn clients(&self) -> &[Agent] {
@@ -209,18 +190,17 @@ impl Production {
             ensure!(get(agent, &path)? == value, "{value} doesn't read its write to {datacenter}");
         }
         self.points.record(&self.cluster.agents[0])?;
-        self.sync_backup()
-    }
-
-    fn sync_backup(&self) -> Result<()> {
-        retry("the backup has all writes", || self.cluster.agents[0].run_ok(&["snapshot", "sync"]))
-            .map(drop)
+        self.cluster.sync_backup()
     }
 
     /// Checks that the backup restores each recorded point, and returns their number.
     pub(super) fn restore_points(&self) -> Result<usize> {
-        self.sync_backup()?;
-        self.points.check(&self.cluster.agents[0], self.store.path(), &self.recovery_key())
+        self.cluster.sync_backup()?;
+        self.points.check(
+            &self.cluster.agents[0],
+            &self.cluster.store(),
+            &self.cluster.recovery_key(),
+        )
     }
 
     /// Logs in at each client agent. Then the token of every login so far writes there, and history must name its subject.
@@ -285,18 +265,8 @@ impl Production {
 
     /// Loses all servers, rebuilds the first from the backup, and waits until the client agents have returned to it.
     pub(super) fn rebuild(&mut self) -> Result<()> {
-        self.sync_backup()?;
-        self.cluster.agents[..SERVERS].iter_mut().for_each(Agent::kill);
-        let flags = vec![
-            format!("-restore={}", self.store.path().display()),
-            "-assume-lost".to_owned(),
-            format!("-identity={}", self.recovery_key().display()),
-        ];
-        let server = &mut self.cluster.agents[0];
-        server.wipe();
-        server.spec.flags = flags;
-        server.try_start()?;
-        server.wait_until_answers("PUT", "/v1/kv/ready")?;
+        self.cluster.sync_backup()?;
+        self.cluster.rebuild()?;
         for agent in self.clients() {
             retry("a client agent returns", || call(agent, "PUT", "/v1/kv/ready", &Value::Null))?;
         }
@@ -306,18 +276,11 @@ impl Production {
 
 /// Starts an agent beside those of the cluster, with a join token of this description, and waits until it writes.
 fn join(cluster: &Cluster, program: &Program, name: &str, token: &Value) -> Result<Agent> {
-    let made = retry("a join token", || {
-        call(&cluster.agents[0], "PUT", "/v1/operator/join-token", token)
-    })?;
-    let settings =
-        json!({"join_token": made["Token"], "server": token["NewDatacenter"].is_string()});
     let spec =
         AgentSpec::new(&program.path, name, harness::random_loopback(), harness::Ports::DEFAULT);
-    let mut agent = Agent::new(cluster.directory(), spec.with(&settings));
-    agent.token = cluster.token().map(str::to_owned);
-    agent.try_start()?;
+    let spec = AgentSpec { is_server: token["NewDatacenter"].is_string(), ..spec };
+    let mut agent = cluster.start_guest(Agent::new(cluster.directory(), spec), token)?;
     agent.wait_until_answers("PUT", "/v1/kv/ready")?;
-    agent.spec.settings.remove("join_token");
     Ok(agent)
 }
 

@@ -4,9 +4,10 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use harness::Rng;
+use harness::namespace::sh;
+use harness::{Cluster, Rng};
 
-use super::site::{CLIENTS, LASTING, NETWORK, SERVERS, Site, poll};
+use super::cluster::{CLIENTS, LASTING, LASTING_SERVER, SERVERS, poll};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
@@ -76,13 +77,13 @@ impl Faults {
 
 impl Fault {
     /// Begins the fault, and ends it after its length. Returns what was done.
-    pub(super) fn inject(self, site: &mut Site) -> Result<String> {
-        for agent in &mut site.cluster.agents {
+    pub(super) fn inject(self, cluster: &mut Cluster) -> Result<String> {
+        for agent in &mut cluster.agents {
             ensure!(!agent.has_exited(), "{} has stopped by itself", agent.spec.name);
         }
-        let leader = site.leader()?;
+        let leader = cluster.try_leader()?;
         let victim = self.victim(leader);
-        let agent = &mut site.cluster.agents[victim];
+        let agent = &mut cluster.agents[victim];
         let role = if victim == leader { "the leader " } else { "" };
         let (name, length) = (format!("{role}{}", agent.spec.name), self.length);
         match self.kind {
@@ -105,19 +106,17 @@ impl Fault {
                 Ok(format!("paused {name} for {length:?}"))
             }
             Kind::Partition(_) => {
-                let address = agent.spec.address.to_string();
-                site.router.discard(&address, NETWORK)?;
-                site.router.discard(NETWORK, &address)?;
+                cluster.cut_off(victim..victim + 1)?;
                 sleep(length);
-                site.router.heal()?;
+                cluster.reconnect()?;
                 Ok(format!("cut off {name} for {length:?}"))
             }
             Kind::Transfer => {
-                transfer_leadership(site, victim)?;
+                transfer_leadership(cluster, victim)?;
                 Ok(format!("made {name} the leader"))
             }
             Kind::StoreAway => {
-                site.hide_store(length)?;
+                hide_store(cluster, length)?;
                 Ok(format!("hid the store for {length:?}"))
             }
         }
@@ -134,14 +133,29 @@ impl Fault {
         match self.kind {
             Kind::Kill(target) | Kind::Restart(target) => spare(chosen(target)),
             Kind::Pause(target) | Kind::Partition(target) => chosen(target),
-            Kind::Transfer if leader == LASTING[0] => 1 + self.choice % (SERVERS - 1),
-            Kind::Transfer | Kind::StoreAway => LASTING[0],
+            Kind::Transfer if leader == LASTING_SERVER => 1 + self.choice % (SERVERS - 1),
+            Kind::Transfer | Kind::StoreAway => LASTING_SERVER,
         }
     }
 }
 
-fn transfer_leadership(site: &Site, to: usize) -> Result<()> {
-    let (asked, name) = (site.lasting_server(), &site.cluster.agents[to].spec.name);
+/// Makes each access to the store fail for a while, by covering it with a link to itself.
+///
+/// An empty directory would be another fault: the servers would report for ten minutes that objects were removed.
+fn hide_store(cluster: &Cluster, length: Duration) -> Result<()> {
+    let store = cluster.store();
+    let share = store.parent().context("the store's parent")?.display();
+    let name = store.file_name().context("the store's name")?.display();
+    let cover = format!("{share}.loop");
+    sh(&format!(
+        "mkdir -p '{cover}'; ln -sfn {name} '{cover}/{name}'; mount --bind '{cover}' '{share}'"
+    ))?;
+    sleep(length);
+    sh(&format!("umount --lazy '{share}'"))
+}
+
+fn transfer_leadership(cluster: &Cluster, to: usize) -> Result<()> {
+    let (asked, name) = (&cluster.agents[LASTING_SERVER], &cluster.agents[to].spec.name);
     poll(&format!("{name} leads"), || {
         let raft = asked.try_request("GET", "/v1/operator/raft/configuration", b"")?.json();
         let mut servers = raft["Servers"].as_array().into_iter().flatten();

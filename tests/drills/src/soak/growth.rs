@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use harness::Agent;
+use harness::{Agent, Cluster};
 
-use super::site::{LASTING, Site, poll};
+use super::cluster::{LASTING, poll};
 
 /// Explains the line of a sample.
 pub(super) const LEGEND: &str = "minute | each lasting agent: private memory, open files, threads, tasks | kB in the data directories | the store | traffic | fault";
@@ -55,13 +55,13 @@ pub(super) struct Samples(BTreeMap<(String, Quantity), Vec<u64>>);
 
 impl Samples {
     /// Takes a sample of everything, and returns its line.
-    pub(super) fn take(&mut self, site: &Site) -> Result<String> {
+    pub(super) fn take(&mut self, cluster: &Cluster) -> Result<String> {
         let mut columns = Vec::new();
         for index in LASTING {
-            columns.push(self.take_process(&site.cluster.agents[index])?);
+            columns.push(self.take_process(&cluster.agents[index])?);
         }
         let mut sizes = Vec::new();
-        for agent in &site.cluster.agents {
+        for agent in &cluster.agents {
             let (name, data) = (&agent.spec.name, agent.data_dir());
             let (raft, rest) = (size_of_tree(&data.join("raft"), ""), size_of_tree(&data, "raft"));
             if agent.spec.is_server {
@@ -71,7 +71,7 @@ impl Samples {
             self.push(name, Quantity::DiskFiles, raft.files + rest.files);
             sizes.push(((raft.bytes + rest.bytes) / 1000).to_string());
         }
-        let Size { bytes, files } = size_of_tree(&site.store(), "");
+        let Size { bytes, files } = size_of_tree(&cluster.store(), "");
         self.push("store", Quantity::DiskKilobytes, bytes / 1000);
         self.push("store", Quantity::DiskFiles, files);
         columns.extend([sizes.join(" "), format!("{} kB, {files} files", bytes / 1000)]);

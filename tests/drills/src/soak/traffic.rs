@@ -9,10 +9,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use harness::Agent;
+use harness::{Agent, Cluster};
 use serde_json::{Value, json};
 
-use super::site::{SERVERS, Site, poll};
+use super::cluster::{LASTING_SERVER, SERVERS, poll};
 use super::worker::{Connection, Violation, Worker, WorkerProgress};
 use crate::issuer;
 
@@ -42,17 +42,21 @@ pub(super) struct Traffic {
 }
 
 impl Traffic {
-    pub(super) fn start(site: &Site) -> Result<Self> {
+    pub(super) fn start(cluster: &Cluster) -> Result<Self> {
+        let server = &cluster.agents[LASTING_SERVER];
+        let put = |path: &str, body: &Value| {
+            poll(path, || server.try_request("PUT", path, body.to_string().as_bytes()))
+        };
         let rules =
             r#"key_prefix "locks/" { policy = "write" } session_prefix "" { policy = "write" }"#;
-        site.put("/v1/acl/policy", &json!({"Name": "locks", "Rules": rules}))?;
+        put("/v1/acl/policy", &json!({"Name": "locks", "Rules": rules}))?;
         let method =
             json!({"Name": "jobs", "Type": "jwt", "MaxTokenTTL": "1m", "Config": issuer::config()});
-        site.put("/v1/acl/auth-method", &method)?;
+        put("/v1/acl/auth-method", &method)?;
         let rule = json!({"AuthMethod": "jobs", "BindType": "service", "BindName": "${value.app}"});
-        site.put("/v1/acl/binding-rule", &rule)?;
+        put("/v1/acl/binding-rule", &rule)?;
         let mut traffic = Self { workers: Vec::new(), keys: Vec::new() };
-        site.cluster.agents[SERVERS..].iter().for_each(|agent| traffic.start_at(agent));
+        cluster.agents[SERVERS..].iter().for_each(|agent| traffic.start_at(agent));
         traffic.wait_for_progress().map(|()| traffic)
     }
 

@@ -4,13 +4,14 @@
 use std::net::Ipv4Addr;
 use std::path::Path;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::Result;
+use harness::namespace::sh;
+use harness::{Agent, Cluster};
 use serde_json::{Value, json};
 
-use super::agent::{Agent, call, items};
+use super::agent::{self, call, get, wait_until_up};
 use super::federation::Role;
-use super::{Programs, retry, supervisor};
-use harness::namespace::sh;
+use super::{Programs, TIMEOUT, retry, supervisor};
 
 /// The token of requests to servers.
 pub(super) const MANAGEMENT_TOKEN: &str = "00000000-0000-0000-0000-00000000aaaa";
@@ -49,7 +50,7 @@ pub(super) enum Way {
     NewMachines,
 }
 
-/// What varies between sites.
+/// What varies between runs.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Layout {
     /// The agents have addresses of 127.32.`subnet`.0/24.
@@ -71,8 +72,9 @@ pub(super) struct Datacenter<'a> {
     pub(super) folder: &'a Path,
     pub(super) layout: Layout,
     /// The hosts of the old servers, which run our program after a takeover in place.
-    pub(super) old: Vec<Agent>,
-    pub(super) new: Vec<Agent>,
+    pub(super) old: Cluster,
+    /// Empty for a takeover in place.
+    pub(super) new: Cluster,
     pub(super) clients: Vec<Agent>,
     /// The one server of the other datacenter.
     pub(super) other: Option<Agent>,
@@ -85,8 +87,8 @@ impl<'a> Datacenter<'a> {
             programs,
             folder,
             layout,
-            old: vec![],
-            new: vec![],
+            old: servers(folder, Vec::new()),
+            new: servers(folder, Vec::new()),
             clients: vec![],
             other: None,
         };
@@ -109,7 +111,7 @@ impl<'a> Datacenter<'a> {
             Way::InPlace => datacenter.start_supervised_servers()?,
             Way::NewMachines => datacenter.start_both_sides()?,
         }
-        let entry = datacenter.old[leader(&datacenter.old)?].http();
+        let entry = datacenter.old.agents[wait_until_formed(&datacenter.old)?].spec.http();
         let policy = json!({"Name": "application", "Rules": RULES});
         retry("a policy", || call(entry, "PUT", "/v1/acl/policy", &policy))?;
         let token = json!({"SecretID": APPLICATION_TOKEN, "Policies": [{"Name": "application"}]});
@@ -124,13 +126,15 @@ impl<'a> Datacenter<'a> {
     /// Starts the old servers with their default timing.
     fn start_supervised_servers(&mut self) -> Result<()> {
         let settings = self.old_settings(&[OLD, OLD + 1, OLD + 2]);
+        let mut old = Vec::new();
         for number in OLD..OLD + 3 {
             let mut server =
                 self.agent(&self.programs.hashicorp, "server", number, settings.clone())?;
             supervisor::supervise(&mut server)?;
-            server.start()?;
-            self.old.push(server);
+            server.try_start()?;
+            old.push(server);
         }
+        self.old = servers(self.folder, old);
         Ok(())
     }
 
@@ -142,21 +146,22 @@ impl<'a> Datacenter<'a> {
         new["primary_datacenter"] = json!(DATACENTER);
         new["acl"] = acl(self.first_token());
         new["acl"]["tokens"]["master"] = json!(self.first_token());
+        let Programs { hashicorp, ours } = self.programs;
+        let mut theirs = Vec::new();
+        let mut successors = Vec::new();
         for number in 0..3 {
-            self.old.push(self.launch(
-                &self.programs.hashicorp,
-                "old",
-                OLD + number,
-                old.clone(),
-            )?);
-            self.new.push(self.launch(&self.programs.ours, "new", NEW + number, new.clone())?);
+            theirs.push(self.launch(hashicorp, "old", OLD + number, old.clone())?);
+            successors.push(self.launch(ours, "new", NEW + number, new.clone())?);
         }
-        leader(&self.new).map(drop)
+        self.old = servers(self.folder, theirs);
+        self.new = servers(self.folder, successors);
+        wait_until_formed(&self.new).map(drop)
     }
 
     fn old_settings(&self, contacts: &[u8]) -> Value {
         let mut settings = self.server_settings(DATACENTER, contacts);
-        settings["retry_join_wan"] = json!(Vec::from_iter(self.other.iter().map(|it| it.ip)));
+        settings["retry_join_wan"] =
+            json!(Vec::from_iter(self.other.iter().map(|other| other.spec.address)));
         settings
     }
 
@@ -168,18 +173,17 @@ impl<'a> Datacenter<'a> {
     /// Restarts the new servers one at a time with the real primary datacenter, as the manual says.
     pub(super) fn restart_as_secondary(&mut self) -> Result<()> {
         let (real, other) = (self.server_settings(DATACENTER, &[]), self.address(OTHER));
-        for at in 0..self.new.len() {
-            let server = &mut self.new[at];
-            let settings = &mut server.inner.spec.settings;
+        for server in &mut self.new.agents {
+            let settings = &mut server.spec.settings;
             settings.extend(["primary_datacenter", "acl"].map(|it| (it.into(), real[it].clone())));
             settings.insert("retry_join_wan".into(), json!([other]));
-            server.kill()?;
-            server.start()?;
+            server.crash()?;
+            server.try_start()?;
             // The others may have lost their interim token by now.
             let path = format!("/v1/kv/ready?consistent&token={MANAGEMENT_TOKEN}");
-            retry(&server.name.clone(), || server.get(&path))?;
+            retry(&server.spec.name, || get(server, &path))?;
         }
-        leader(&self.new).map(drop)
+        wait_until_formed(&self.new).map(drop)
     }
 
     fn start_clients(&self, program: &Path, first: u8, count: u8) -> Result<Vec<Agent>> {
@@ -187,8 +191,10 @@ impl<'a> Datacenter<'a> {
         let launch = |number| self.launch(program, "client", number, settings.clone());
         let mut clients = (first..first + count).map(launch).collect::<Result<Vec<_>>>()?;
         for client in &mut clients {
-            client.wait_until_up()?;
-            retry(&client.name, || call(client.http(), "PUT", "/v1/kv/ready", &Value::Null))?;
+            wait_until_up(client)?;
+            retry(&client.spec.name, || {
+                call(client.spec.http(), "PUT", "/v1/kv/ready", &Value::Null)
+            })?;
         }
         Ok(clients)
     }
@@ -196,9 +202,9 @@ impl<'a> Datacenter<'a> {
     /// Returns the address of an agent for the operator's commands.
     pub(super) fn url(&self, agent: &Agent) -> String {
         if self.layout.has_tls {
-            format!("https://{}:8501", agent.ip)
+            format!("https://{}:8501", agent.spec.address)
         } else {
-            agent.http().to_string()
+            agent.spec.http().to_string()
         }
     }
 
@@ -232,7 +238,7 @@ impl<'a> Datacenter<'a> {
 
     fn launch(&self, program: &Path, role: &str, number: u8, settings: Value) -> Result<Agent> {
         let mut agent = self.agent(program, role, number, settings)?;
-        agent.start()?;
+        agent.try_start()?;
         Ok(agent)
     }
 
@@ -257,7 +263,7 @@ impl<'a> Datacenter<'a> {
             }
         }
         let name = format!("{role}-{number}");
-        Agent::new(program, self.folder, name, self.address(number), &settings)
+        agent::create(program, self.folder, &name, self.address(number), &settings)
     }
 }
 
@@ -265,18 +271,14 @@ fn acl(token: &str) -> Value {
     json!({"enabled": true, "default_policy": "deny", "tokens": {"default": token, "agent": token}})
 }
 
-/// Waits until all of these servers are voters and name the same leader, and returns its position.
-pub(super) fn leader(servers: &[Agent]) -> Result<usize> {
-    retry("a leader of all servers", || {
-        let raft = servers[0].get("/v1/operator/raft/configuration")?;
-        let voters =
-            Vec::from_iter(items(&raft["Servers"]).iter().filter(|it| it["Voter"] == true));
-        ensure!(voters.len() == servers.len(), "the servers are {raft}");
-        let leader = voters.iter().find(|it| it["Leader"] == true).context("none leads")?;
-        for server in servers {
-            let named = server.get("/v1/status/leader")?;
-            ensure!(named == leader["Address"], "{} follows {named}", server.name);
-        }
-        servers.iter().position(|it| leader["Node"] == *it.name).context("another server leads")
-    })
+fn servers(folder: &Path, agents: Vec<Agent>) -> Cluster {
+    let mut cluster = Cluster::of(folder, agents);
+    cluster.timeout = TIMEOUT;
+    cluster
+}
+
+/// Waits until all servers of a cluster vote and agree on a leader, and returns its position.
+pub(super) fn wait_until_formed(cluster: &Cluster) -> Result<usize> {
+    cluster.wait_until_all_vote()?;
+    cluster.try_leader()
 }

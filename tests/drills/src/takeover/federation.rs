@@ -1,9 +1,10 @@
-//! Another datacenter of HashiCorp's, and the checks of requests and ACL replication between it and the datacenter.
+//! Another datacenter of HashiCorp's, and the checks of requests and ACL replication between the two.
 
 use anyhow::{Context, Result, ensure};
+use harness::Agent;
 use serde_json::{Value, json};
 
-use super::agent::{Agent, call, items};
+use super::agent::{call, get, items};
 use super::datacenter::{DATACENTER, Datacenter, OTHER_DATACENTER};
 use super::retry;
 
@@ -39,17 +40,13 @@ impl Tokens {
     /// Checks writes in both directions, and that the secondary keeps its tokens and follows the primary's changes.
     pub(super) fn check(&mut self, datacenter: &Datacenter<'_>) -> Result<()> {
         let Some(other) = &datacenter.other else { return Ok(()) };
-        let own = datacenter
-            .old
-            .iter()
-            .chain(&datacenter.new)
-            .find(|it| it.is_running)
-            .context("a server")?;
+        let mut servers = datacenter.old.agents.iter().chain(&datacenter.new.agents);
+        let own = servers.find(|server| server.is_running()).context("a server")?;
         for (from, to, name) in [(own, other, OTHER_DATACENTER), (other, own, DATACENTER)] {
             let path = format!("/v1/kv/remote?dc={name}");
             let value = json!(self.global.as_deref().unwrap_or("first"));
-            retry(&format!("a write to {name}"), || call(from.http(), "PUT", &path, &value))?;
-            let found = retry("that key", || to.get("/v1/kv/remote?raw"))?;
+            retry(&format!("a write to {name}"), || call(from.spec.http(), "PUT", &path, &value))?;
+            let found = retry("that key", || get(to, "/v1/kv/remote?raw"))?;
             ensure!(found == value, "{name} has {found}, not {value}");
         }
         let (primary, secondary) =
@@ -65,7 +62,7 @@ impl Tokens {
         let revoked = self.global.replace(created.clone());
         if let Some(revoked) = &revoked {
             let path = format!("/v1/acl/token/{revoked}");
-            retry("a revocation", || call(primary.http(), "DELETE", &path, &Value::Null))?;
+            retry("a revocation", || call(primary.spec.http(), "DELETE", &path, &Value::Null))?;
         }
         retry("the replication of tokens", || {
             let held = accessors(secondary)?;
@@ -80,11 +77,11 @@ impl Tokens {
 /// Creates a token, and returns its accessor.
 fn create(server: &Agent, is_local: bool) -> Result<String> {
     let token = json!({"Local": is_local, "Policies": [{"Name": "application"}]});
-    let token = retry("a token", || call(server.http(), "PUT", "/v1/acl/token", &token))?;
+    let token = retry("a token", || call(server.spec.http(), "PUT", "/v1/acl/token", &token))?;
     Ok(token["AccessorID"].as_str().context("a token's accessor")?.to_owned())
 }
 
 fn accessors(server: &Agent) -> Result<Vec<String>> {
-    let tokens = server.get("/v1/acl/tokens")?;
+    let tokens = get(server, "/v1/acl/tokens")?;
     Ok(items(&tokens).iter().filter_map(|it| it["AccessorID"].as_str()).map(Into::into).collect())
 }

@@ -7,8 +7,8 @@ use anyhow::{Context, Result, bail, ensure};
 use harness::{Rng, Signal};
 use serde_json::{Value, json};
 
-use super::agent::{call, items};
-use super::datacenter::{Datacenter, leader};
+use super::agent::{call, get, items};
+use super::datacenter::{Datacenter, wait_until_formed};
 use super::operator::{ATTEMPTS_MAX, BEGIN_AGAIN, Ending, Operator};
 use super::{TIMEOUT, retry, supervisor};
 
@@ -62,8 +62,10 @@ impl Operator<'_, '_> {
     pub(super) fn create_token(&self) -> Result<()> {
         let token =
             json!({"SecretID": OPERATOR_TOKEN, "Policies": [{"Name": "global-management"}]});
-        retry("a token", || call(self.datacenter.old[0].http(), "PUT", "/v1/acl/token", &token))
-            .map(drop)
+        retry("a token", || {
+            call(self.datacenter.old.agents[0].spec.http(), "PUT", "/v1/acl/token", &token)
+        })
+        .map(drop)
     }
 
     /// Moves all servers to the other program. After a kill it repeats the command, or first goes back if that is the advice.
@@ -76,7 +78,7 @@ impl Operator<'_, '_> {
         for _ in 0..ATTEMPTS_MAX {
             let ending = self.run_in_place(direction, &mut dir, &mut kills)?;
             if ending.code == Some(0) {
-                return leader(&self.datacenter.old).map(drop);
+                return wait_until_formed(&self.datacenter.old).map(drop);
             }
             ensure!(may_fail, "the command failed without a fault: {}", ending.output);
             self.events.push(format!("{}: {}", direction.command(), ending.summary()));
@@ -86,10 +88,10 @@ impl Operator<'_, '_> {
             }
             let theirs = &self.datacenter.programs.hashicorp;
             let is_untouched =
-                self.datacenter.old.iter().all(|it| supervisor::is_installed(it, theirs));
+                self.datacenter.old.agents.iter().all(|it| supervisor::is_installed(it, theirs));
             if is_untouched {
                 // The checks refuse a cluster in which a server is down.
-                leader(&self.datacenter.old)?;
+                wait_until_formed(&self.datacenter.old)?;
             }
         }
         bail!("no success in {ATTEMPTS_MAX} attempts: {:#?}", self.events)
@@ -108,8 +110,10 @@ impl Operator<'_, '_> {
         }
         .clone();
         let running = || {
-            let turns = self.datacenter.old.iter().cycle().skip(self.commands);
-            turns.take(self.datacenter.old.len()).filter(|it| TcpStream::connect(it.http()).is_ok())
+            let turns = self.datacenter.old.agents.iter().cycle().skip(self.commands);
+            turns
+                .take(self.datacenter.old.agents.len())
+                .filter(|it| TcpStream::connect(it.spec.http()).is_ok())
         };
         let ours =
             running().find(|it| supervisor::is_installed(it, &self.datacenter.programs.ours));
@@ -117,7 +121,7 @@ impl Operator<'_, '_> {
         if direction == Direction::Takeover || ours.is_some() {
             *dir = self.commands;
         }
-        let entry = running().next().unwrap_or(&self.datacenter.old[0]);
+        let entry = running().next().unwrap_or(&self.datacenter.old.agents[0]);
         let mut words = vec![
             direction.command().to_owned(),
             "-in-place".to_owned(),
@@ -133,7 +137,7 @@ impl Operator<'_, '_> {
                 return Ok(Ending { code: status.code(), output });
             }
             ensure!(start.elapsed() < TIMEOUT, "the command still runs: {output}");
-            let servers = &self.datacenter.old;
+            let servers = &self.datacenter.old.agents;
             let replaced = servers.iter().filter(|it| supervisor::is_installed(it, &program));
             replacements.resize(replaced.count() + 1, Instant::now());
             let is_due = |kill: &Kill| {
@@ -142,7 +146,7 @@ impl Operator<'_, '_> {
             if let Some(at) = kills.iter().position(is_due) {
                 let server = kills.remove(at).server.map(|it| &servers[it]);
                 server.map_or_else(|| child.signal(Signal::KILL), supervisor::crash)?;
-                let name = server.map_or("the command", |it| it.name.as_str());
+                let name = server.map_or("the command", |it| it.spec.name.as_str());
                 let line = output.lines().last().unwrap_or_default();
                 let command = direction.command();
                 self.events.push(format!("{command}: killed {name} after \"{line:.60}\""));
@@ -161,16 +165,17 @@ pub(super) struct Residents {
 impl Residents {
     pub(super) fn start(datacenter: &Datacenter<'_>) -> Result<Self> {
         let mut sessions = Vec::new();
-        for server in &datacenter.old {
-            let put = |path: &str, body| retry(path, || call(server.http(), "PUT", path, &body));
+        for server in &datacenter.old.agents {
+            let put =
+                |path: &str, body| retry(path, || call(server.spec.http(), "PUT", path, &body));
             let check = json!({"TTL": "1h"});
             put("/v1/agent/service/register", json!({"Name": "resident", "Check": check}))?;
             // Both programs keep a reported status across a restart, but not an initial one.
             put("/v1/agent/check/pass/service:resident", Value::Null)?;
             let session = put("/v1/session/create", json!({"TTL": "1h"}))?;
             let session = session["ID"].as_str().context("a session's id")?;
-            let path = format!("/v1/kv/resident/{}?acquire={session}", server.name);
-            ensure!(put(&path, Value::Null)? == true, "{} has not got its lock", server.name);
+            let path = format!("/v1/kv/resident/{}?acquire={session}", server.spec.name);
+            ensure!(put(&path, Value::Null)? == true, "{} has not got its lock", server.spec.name);
             sessions.push(session.to_owned());
         }
         Ok(Self { sessions })
@@ -178,16 +183,16 @@ impl Residents {
 
     /// Checks that each server's agent still has its service and its lock.
     pub(super) fn check(&self, datacenter: &Datacenter<'_>) -> Result<()> {
-        for (server, session) in datacenter.old.iter().zip(&self.sessions) {
-            let get = |path: &str| retry(path, || server.get(path));
-            let name = &server.name;
+        for (server, session) in datacenter.old.agents.iter().zip(&self.sessions) {
+            let get = |path: &str| retry(path, || get(server, path));
+            let name = &server.spec.name;
             let lock = get(&format!("/v1/kv/resident/{name}?consistent"))?;
             ensure!(lock[0]["Session"] == **session, "the lock of {name} is now {lock}");
             let local = get("/v1/agent/services")?;
             ensure!(local["resident"].is_object(), "{name} has the services {local}");
             let healthy = get("/v1/health/service/resident?passing&consistent")?;
             ensure!(
-                items(&healthy).len() == datacenter.old.len(),
+                items(&healthy).len() == datacenter.old.agents.len(),
                 "the healthy ones are {healthy}"
             );
         }

@@ -87,7 +87,7 @@ impl Load {
     pub(super) fn start(datacenter: &Datacenter<'_>) -> Result<Self> {
         let mut clients = Vec::new();
         for client in &datacenter.clients {
-            let address = client.http();
+            let address = client.spec.http();
             register(address, 0)?;
             let session = json!({"TTL": "300s", "LockDelay": "0s"});
             let session =
@@ -99,8 +99,9 @@ impl Load {
         retry("the service in all catalogs", || {
             datacenter
                 .old
+                .agents
                 .iter()
-                .try_for_each(|server| expect_instances(server.http(), clients.len()))
+                .try_for_each(|server| expect_instances(server.spec.http(), clients.len()))
         })?;
         let (instances, busy) = (clients.len(), clients.len().min(BUSY_CLIENTS_MAX));
         let (last_writes, watched_ports) = (vec![Instant::now(); busy], vec![0; busy]);

@@ -4,13 +4,12 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
+use harness::namespace::sh;
+use harness::{Agent, Cluster, Process, Signal};
 
 use super::TIMEOUT;
-use super::agent::Agent;
-use super::datacenter::{Datacenter, MANAGEMENT_TOKEN, TLS_VARIABLES, leader};
+use super::datacenter::{Datacenter, MANAGEMENT_TOKEN, TLS_VARIABLES, wait_until_formed};
 use crate::bench::random::Rng;
-use harness::namespace::sh;
-use harness::{Process, Signal};
 
 /// How often a command is run before the operator gives up.
 pub(super) const ATTEMPTS_MAX: usize = 5;
@@ -105,24 +104,24 @@ impl<'a, 'b> Operator<'a, 'b> {
     pub(super) fn take_over(&mut self, mut fault: Option<Fault>) -> Result<()> {
         let has_fault = fault.is_some();
         let mut prefers_undo = fault.is_some_and(|it| it.prefers_undo);
-        let mut survivor = leader(&self.datacenter.old)?;
+        let mut survivor = wait_until_formed(&self.datacenter.old)?;
         fs::write(self.datacenter.folder.join("old.token"), MANAGEMENT_TOKEN)?;
         for _ in 0..ATTEMPTS_MAX {
-            let old = &self.datacenter.old[survivor];
+            let old = &self.datacenter.old.agents[survivor];
             let mut words = vec![
                 "takeover".to_owned(),
                 format!("-from={}", self.datacenter.url(old)),
-                format!("-http-addr={}", self.datacenter.url(&self.datacenter.new[0])),
+                format!("-http-addr={}", self.datacenter.url(&self.datacenter.new.agents[0])),
                 "-from-token-file=old.token".to_owned(),
-                format!("-stop-leader=kill -9 {}", old.id()),
+                format!("-stop-leader=kill -9 {}", old.process().id()),
             ];
             let ending = self.run(&words, Side::Old, survivor, fault.take())?;
             self.start_all(Side::New)?;
             match ending.code {
-                Some(0) => return self.datacenter.old[survivor].kill(),
+                Some(0) => return self.datacenter.old.agents[survivor].crash(),
                 Some(2) if ending.output.contains(FENCED) => {
                     // The operator fences them by never starting them with these directories again.
-                    self.datacenter.old[survivor].kill()?;
+                    self.datacenter.old.agents[survivor].crash()?;
                     words.push(FENCED.to_owned());
                     let ending = self.run(&words, Side::Old, survivor, None)?;
                     ensure!(ending.code == Some(0), "with {FENCED}: {}", ending.output);
@@ -156,8 +155,10 @@ impl<'a, 'b> Operator<'a, 'b> {
         let has_fault = fault.is_some();
         for _ in 0..ATTEMPTS_MAX {
             let survivor = self.start_all(Side::New)?;
-            let address =
-                format!("-http-addr={}", self.datacenter.url(&self.datacenter.new[survivor]));
+            let address = format!(
+                "-http-addr={}",
+                self.datacenter.url(&self.datacenter.new.agents[survivor])
+            );
             let ending =
                 self.run(&["back".to_owned(), address], Side::New, survivor, fault.take())?;
             if ending.code != Some(0) {
@@ -166,22 +167,22 @@ impl<'a, 'b> Operator<'a, 'b> {
                 continue;
             }
             let source = self.datacenter.folder.join("consul-takeover/raft");
-            for (at, server) in self.datacenter.old.iter_mut().enumerate() {
+            for (at, server) in self.datacenter.old.agents.iter_mut().enumerate() {
                 if has_fault && at == 0 {
-                    self.events.push(format!("back: forgot the directory of {}", server.name));
+                    self.events.push(format!("back: forgot the directory of {}", server.spec.name));
                     continue;
                 }
-                let raft = server.inner.data_dir().join("raft");
+                let raft = server.data_dir().join("raft");
                 fs::remove_dir_all(&raft)?;
                 sh(&format!("cp -r '{}' '{}'", source.display(), raft.display()))?;
             }
-            self.datacenter.new.iter_mut().try_for_each(Agent::kill)?;
+            self.datacenter.new.agents.iter_mut().try_for_each(Agent::crash)?;
             return self.start_all(Side::Old).map(drop);
         }
         bail!("no success in {ATTEMPTS_MAX} attempts: {:#?}", self.events)
     }
 
-    fn servers(&mut self, side: Side) -> &mut [Agent] {
+    fn servers(&mut self, side: Side) -> &mut Cluster {
         match side {
             Side::Old => &mut self.datacenter.old,
             Side::New => &mut self.datacenter.new,
@@ -190,8 +191,13 @@ impl<'a, 'b> Operator<'a, 'b> {
 
     /// Starts the killed servers of a side, and returns the position of their leader.
     fn start_all(&mut self, side: Side) -> Result<usize> {
-        self.servers(side).iter_mut().try_for_each(Agent::start)?;
-        leader(self.servers(side))
+        let cluster = self.servers(side);
+        for server in &mut cluster.agents {
+            if !server.is_running() {
+                server.try_start()?;
+            }
+        }
+        wait_until_formed(cluster)
     }
 
     /// Starts `consul migrate` in the datacenter's folder.
@@ -233,9 +239,9 @@ impl<'a, 'b> Operator<'a, 'b> {
             }
             ensure!(start.elapsed() < TIMEOUT, "the command still runs: {output}");
             if !is_frozen && output.contains("Now kill these") {
-                let mut followers = self.servers(side).iter_mut().enumerate();
+                let mut followers = self.servers(side).agents.iter_mut().enumerate();
                 followers
-                    .try_for_each(|(at, it)| if at == survivor { Ok(()) } else { it.kill() })?;
+                    .try_for_each(|(at, it)| if at == survivor { Ok(()) } else { it.crash() })?;
                 is_frozen = true;
             }
             if origin.is_none() && fault.is_some_and(|it| output.contains(it.after)) {
@@ -245,13 +251,15 @@ impl<'a, 'b> Operator<'a, 'b> {
             if let Some(Fault { victim, .. }) = fault.take_if(is_due) {
                 let server = match victim {
                     Victim::Command => None,
-                    Victim::Ours(at) if self.datacenter.new[at].is_running => {
-                        Some(&mut self.datacenter.new[at])
+                    Victim::Ours(at) if self.datacenter.new.agents[at].is_running() => {
+                        Some(&mut self.datacenter.new.agents[at])
                     }
-                    Victim::Survivor | Victim::Ours(_) => Some(&mut self.servers(side)[survivor]),
+                    Victim::Survivor | Victim::Ours(_) => {
+                        Some(&mut self.servers(side).agents[survivor])
+                    }
                 };
-                let name = server.as_ref().map_or("the command", |it| &it.name).to_owned();
-                server.map_or_else(|| child.signal(Signal::KILL), Agent::kill)?;
+                let name = server.as_ref().map_or("the command", |it| &it.spec.name).to_owned();
+                server.map_or_else(|| child.signal(Signal::KILL), Agent::crash)?;
                 let line = output.lines().last().unwrap_or_default();
                 self.events.push(format!("{}: killed {name} after \"{line:.40}\"", words[0]));
             }

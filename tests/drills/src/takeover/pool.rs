@@ -12,11 +12,11 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use harness::Signal;
 use harness::namespace::{self, Router};
+use harness::{Agent, Signal};
 use serde_json::json;
 
-use super::agent::{Agent, items};
+use super::agent::{self, get, items, wait_until_up};
 use super::{Programs, retry, with_logs};
 use crate::bench::random::Rng;
 use xtask::arguments::Arguments;
@@ -68,13 +68,15 @@ impl Pool {
             let rack = number % RACKS;
             let ip = Ipv4Addr::new(10, 32, rack, 10 + number / RACKS);
             pool.router.add_address(&format!("rack{rack}"), ip)?;
-            let contacts = Vec::from_iter(pool.agents.iter().rev().take(3).map(|it| it.ip));
+            let contacts =
+                Vec::from_iter(pool.agents.iter().rev().take(3).map(|it| it.spec.address));
             let settings = json!({"retry_join": contacts});
-            let mut agent = Agent::new(program, folder, format!("{kind}-{number}"), ip, &settings)?;
-            agent.inner.spec.command_prefix = namespace::command_in(&racks[usize::from(rack)]);
-            agent.start()?;
-            agent.wait_until_up()?;
-            pool.logs.push(BufReader::new(File::open(agent.inner.log_file())?));
+            let mut agent =
+                agent::create(program, folder, &format!("{kind}-{number}"), ip, &settings)?;
+            agent.spec.command_prefix = namespace::command_in(&racks[usize::from(rack)]);
+            agent.try_start()?;
+            wait_until_up(&mut agent)?;
+            pool.logs.push(BufReader::new(File::open(agent.log_file())?));
             pool.agents.push(agent);
         }
         Ok(pool)
@@ -102,18 +104,18 @@ impl Pool {
     /// Kills agents, and restarts them once all others know.
     fn kill(&mut self) -> Result<()> {
         let victims = self.victims();
-        victims.iter().try_for_each(|at| self.agents[*at].kill())?;
+        victims.iter().try_for_each(|at| self.agents[*at].crash())?;
         let detection = self.agree(&victims)?;
-        victims.iter().try_for_each(|at| self.agents[*at].start())?;
+        victims.iter().try_for_each(|at| self.agents[*at].try_start())?;
         let what = format!("kill of {victims:?}, known to all after {detection:.1?}");
         self.recover(&what, |_, subject| victims.contains(&subject))
     }
 
     fn pause(&mut self) -> Result<()> {
         let (victims, time) = (self.victims(), self.duration());
-        victims.iter().try_for_each(|at| self.agents[*at].signal(Signal::STOP))?;
+        victims.iter().try_for_each(|at| self.agents[*at].process().signal(Signal::STOP))?;
         sleep(time);
-        victims.iter().try_for_each(|at| self.agents[*at].signal(Signal::CONT))?;
+        victims.iter().try_for_each(|at| self.agents[*at].process().signal(Signal::CONT))?;
         let what = format!("pause of {victims:?} for {time:?}");
         self.recover(&what, |_, subject| victims.contains(&subject))
     }
@@ -166,17 +168,18 @@ impl Pool {
     fn agree(&self, failed: &[usize]) -> Result<Duration> {
         let status = |at| if failed.contains(&at) { FAILED } else { ALIVE };
         let agents = self.agents.iter().enumerate();
-        let expected = BTreeSet::from_iter(agents.map(|(at, it)| (it.name.as_str(), status(at))));
+        let expected =
+            BTreeSet::from_iter(agents.map(|(at, it)| (it.spec.name.as_str(), status(at))));
         let start = Instant::now();
         retry("the agents to agree", || {
-            for agent in self.agents.iter().filter(|it| it.is_running) {
-                let members = agent.get("/v1/agent/members")?;
+            for agent in self.agents.iter().filter(|it| it.is_running()) {
+                let members = get(agent, "/v1/agent/members")?;
                 let members = items(&members).iter();
                 let found = BTreeSet::from_iter(
                     members.filter_map(|it| Some((it["Name"].as_str()?, it["Status"].as_u64()?))),
                 );
                 let differences = Vec::from_iter(found.symmetric_difference(&expected).take(6));
-                ensure!(differences.is_empty(), "{} differs in {differences:?}", agent.name);
+                ensure!(differences.is_empty(), "{} differs in {differences:?}", agent.spec.name);
             }
             Ok(())
         })?;

@@ -2,12 +2,11 @@
 //! is installed on its host, again and again.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::{Context, Result};
+use harness::Agent;
 use harness::namespace::sh;
-
-use super::agent::Agent;
 
 /// The link to the installed program, in the directory of a host.
 const PROGRAM: &str = "consul";
@@ -26,8 +25,8 @@ const KILL: &str = "kill -9 $(cat pid) 2>/dev/null || true";
 
 /// Installs the program of a stopped agent on its host, and lets its next start be that of the supervisor.
 pub(super) fn supervise(agent: &mut Agent) -> Result<()> {
-    let link = host(agent).join(PROGRAM);
-    let spec = &mut agent.inner.spec;
+    let link = agent.directory().join(PROGRAM);
+    let spec = &mut agent.spec;
     std::os::unix::fs::symlink(&spec.program, &link).context("installing the program")?;
     spec.program = link;
     spec.command_prefix = ["sh", "-c", SUPERVISOR, "supervisor"].map(str::to_owned).to_vec();
@@ -42,14 +41,10 @@ pub(super) fn replacement(program: &Path) -> [String; 2] {
 
 /// Returns whether this program is the one that the supervisor starts.
 pub(super) fn is_installed(agent: &Agent, program: &Path) -> bool {
-    fs::read_link(host(agent).join(PROGRAM)).is_ok_and(|it| it == program)
+    fs::read_link(agent.directory().join(PROGRAM)).is_ok_and(|it| it == program)
 }
 
 /// Kills the agent, which the supervisor then starts again.
 pub(super) fn crash(agent: &Agent) -> Result<()> {
-    sh(&format!("cd '{}'; {KILL}", host(agent).display()))
-}
-
-fn host(agent: &Agent) -> PathBuf {
-    agent.inner.config_file().with_file_name("")
+    sh(&format!("cd '{}'; {KILL}", agent.directory().display()))
 }

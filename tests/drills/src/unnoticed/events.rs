@@ -152,9 +152,9 @@ fn rolling(testbed: &mut Testbed) -> Result<()> {
 }
 
 fn lose_leader(testbed: &mut Testbed, is_silent: bool) -> Result<()> {
-    let leader = testbed.leader()?;
+    let leader = testbed.cluster.try_leader()?;
     if is_silent {
-        testbed.cut_off(leader..leader + 1)?;
+        testbed.cluster.cut_off(leader..leader + 1)?;
     }
     testbed.cluster.agents[leader].kill();
     testbed.wait_until_writable()
@@ -206,7 +206,7 @@ fn shutdown(testbed: &mut Testbed) -> Result<()> {
 
 fn machine_dead(testbed: &mut Testbed) -> Result<()> {
     testbed.phases.begin(AFFECTED, Phase::Down);
-    depart(testbed, true, |testbed, at| testbed.power_off(at..at + 1))
+    depart(testbed, true, |testbed, at| testbed.cluster.power_off(at..at + 1))
 }
 
 /// The machine is back before gossip can notice.
@@ -226,7 +226,7 @@ fn reboot(testbed: &mut Testbed) -> Result<()> {
 fn cut_off(testbed: &mut Testbed) -> Result<()> {
     let began = Instant::now();
     depart(testbed, true, |testbed, at| {
-        testbed.cut_off(at..at + 1)?;
+        testbed.cluster.cut_off(at..at + 1)?;
         outage::begin_alone(testbed, &[AFFECTED]);
         Ok(())
     })?;
@@ -236,7 +236,7 @@ fn cut_off(testbed: &mut Testbed) -> Result<()> {
         testbed.phases.end(OTHER, Phase::Gone(service));
         testbed.phases.begin(AFFECTED, Phase::Unsure(service));
     }
-    testbed.reconnect()?;
+    testbed.cluster.reconnect()?;
     testbed.wait_until_writable()
 }
 
@@ -280,7 +280,7 @@ fn older_snapshot(testbed: &mut Testbed) -> Result<Vec<u8>> {
     testbed.cluster.agents[at].stop()?;
     maintain(testbed, false)?;
     let (name, leader) =
-        (&testbed.agent(SPARE).spec.name, &testbed.cluster.agents[testbed.leader()?]);
+        (&testbed.agent(SPARE).spec.name, &testbed.cluster.agents[testbed.cluster.try_leader()?]);
     retry(TIMEOUT, "the machine is forgotten", || {
         let _ = leader.try_request("PUT", &format!("/v1/agent/force-leave/{name}?prune"), b"");
         let members = leader.try_request("GET", "/v1/agent/members", b"")?.json();

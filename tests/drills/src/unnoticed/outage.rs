@@ -37,7 +37,7 @@ pub(super) fn run(testbed: &mut Testbed, course: Course) -> Result<()> {
     let strict_requests = strict_requests(testbed)?;
     let snapshot = course.rebuilds.then(|| testbed.back_up()).transpose()?;
     let began = Instant::now();
-    testbed.power_off(testbed.servers())?;
+    testbed.cluster.power_off(testbed.servers())?;
     begin_alone(testbed, &[AFFECTED, OTHER]);
     testbed.applications.iter().try_for_each(|it| it.wait_for_round())?;
     if course.inspects && is_ours {
@@ -64,7 +64,7 @@ pub(super) fn run(testbed: &mut Testbed, course: Course) -> Result<()> {
     for client in [AFFECTED, OTHER] {
         testbed.phases.end(client, Phase::Alone);
     }
-    testbed.reconnect()?;
+    testbed.cluster.reconnect()?;
     match snapshot {
         Some(snapshot) => testbed.rebuild(&snapshot)?,
         None => testbed.servers().try_for_each(|server| testbed.boot(server))?,

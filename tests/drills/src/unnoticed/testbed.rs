@@ -3,22 +3,19 @@
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, TcpStream};
 use std::ops::Range;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use fakes::http::{MockServer, Response};
-use harness::namespace::Router;
-use harness::{Agent, Cluster, ClusterConfig, Signal, TIMEOUT, check_whole, leader_of, retry};
+use harness::{Agent, Cluster, ClusterConfig, Network, Signal, TIMEOUT, check_whole, hosts, retry};
 use serde_json::{Value, json};
-use tempfile::TempDir;
 
 use super::traffic::{Application, SERVICES};
 use super::verdict::{Outcome, Phases};
 use crate::bench::by_hand;
-use crate::hosts::{Network, hosts};
 
 /// The client agents: the one that an event affects, the other, and one that only an event starts.
 pub(crate) const AFFECTED: usize = 0;
@@ -63,10 +60,8 @@ pub(crate) struct Testbed {
     /// What the running event has done, and found out.
     pub(super) phases: Phases,
     pub(super) outcome: Outcome,
-    router: Router,
     /// What the HTTP checks ask.
     health: MockServer,
-    folder: TempDir,
 }
 
 impl Testbed {
@@ -82,38 +77,23 @@ impl Testbed {
         maker: Maker,
         layout: Layout,
     ) -> Result<Self> {
-        let (router, folder) = (Router::start()?, tempfile::tempdir()?);
         let count = layout.servers + SPARE + 1;
         let mut config = ClusterConfig::servers(layout.servers)
             .clients(SPARE + 1)
-            .on_hosts(hosts(&router, Network::Routed, count)?)
+            .on_hosts(hosts(Network::Routed, count)?)
             .running(vec![program.to_owned(); count]);
         if !layout.detects_failures {
             config = config.with(&json!({"gossip_lan": {"suspicion_mult": 100}}));
         }
         let cluster = match maker {
-            Maker::HashiCorp => by_hand::cluster(&config, folder.path())?,
-            Maker::Ours => {
-                let store = folder.path().join("store");
-                std::fs::create_dir(&store)?;
-                Cluster::new(&config.with_on_servers(&json!({"backup": {"stores": [store]}})))
-            }
+            Maker::HashiCorp => by_hand::cluster(&config)?,
+            Maker::Ours => Cluster::new(&config.with_backup()),
         };
         let health = MockServer::start_at(ROUTER, |_| Response::status(200, ""));
         let (applications, phases, outcome) = Default::default();
         let founded = Instant::now();
-        let mut testbed = Self {
-            maker,
-            layout,
-            cluster,
-            founded,
-            applications,
-            phases,
-            outcome,
-            router,
-            health,
-            folder,
-        };
+        let mut testbed =
+            Self { maker, layout, cluster, founded, applications, phases, outcome, health };
         testbed.found().with_context(|| testbed.cluster.logs())?;
         Ok(testbed)
     }
@@ -169,15 +149,6 @@ impl Testbed {
         [AFFECTED, OTHER].map(|client| self.agent(client).spec.address)
     }
 
-    /// Returns the path of a file that outlasts the servers. The backup is in `store`.
-    pub(crate) fn path(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
-    }
-
-    pub(super) fn leader(&self) -> Result<usize> {
-        retry(TIMEOUT, "a leader", || leader_of(self.cluster.agents[self.servers()].iter()))
-    }
-
     /// Starts an agent, and returns as soon as it accepts connections.
     pub(crate) fn boot(&mut self, at: usize) -> Result<()> {
         self.cluster.start(at);
@@ -213,54 +184,26 @@ impl Testbed {
         })
     }
 
-    /// Drops the packets between these agents and all others.
-    pub(super) fn cut_off(&mut self, these: Range<usize>) -> Result<()> {
-        let (agents, mut rules) = (&self.cluster.agents, BTreeSet::new());
-        for one in agents[these].iter().map(|it| it.spec.address) {
-            for other in agents.iter().map(|it| it.spec.address).filter(|it| *it != one) {
-                rules.extend([format!("from {one} to {other}"), format!("from {other} to {one}")]);
-            }
-        }
-        self.router.discard_all(rules)
-    }
-
-    /// Makes machines silent. Their processes end after that, so that no peer is told.
-    pub(crate) fn power_off(&mut self, these: Range<usize>) -> Result<()> {
-        self.cut_off(these.clone())?;
-        self.cluster.agents[these].iter_mut().for_each(Agent::kill);
-        Ok(())
-    }
-
-    pub(crate) fn reconnect(&mut self) -> Result<()> {
-        self.router.heal()
-    }
-
     /// Brings the backup up to date. HashiCorp's program has none, so its snapshot is returned.
     pub(crate) fn back_up(&self) -> Result<Vec<u8>> {
         let first = &self.cluster.agents[0];
         if self.maker == Maker::HashiCorp {
             return Ok(first.try_request("GET", "/v1/snapshot", b"")?.body);
         }
-        std::fs::copy(first.data_dir().join("recovery.key"), self.path("recovery.key"))?;
-        retry(TIMEOUT, "the backup", || first.run_ok(&["snapshot", "sync"])).map(|_| Vec::new())
+        self.cluster.sync_backup()?;
+        Ok(Vec::new())
     }
 
     /// Starts the servers with empty disks, from what [`Self::back_up`] has returned.
     pub(crate) fn rebuild(&mut self, snapshot: &[u8]) -> Result<()> {
-        self.cluster.agents[self.servers()].iter().for_each(|server| server.wipe());
         if self.maker == Maker::HashiCorp {
+            self.cluster.agents[self.servers()].iter().for_each(Agent::wipe);
             self.servers().try_for_each(|server| self.boot(server))?;
             let first = &self.cluster.agents[0];
             let restore = || first.try_request("PUT", "/v1/snapshot", snapshot);
             return retry(TIMEOUT, "the restore", restore).map(drop);
         }
-        let flags = [("restore", "store"), ("identity", "recovery.key")]
-            .map(|(flag, file)| format!("-{flag}={}", self.path(file).display()));
-        let first = &mut self.cluster.agents[0];
-        first.spec.flags = flags.to_vec();
-        first.spec.flags.push("-assume-lost".to_owned());
-        first.try_start()?;
-        first.wait_until_answers("PUT", "/v1/kv/ready")?;
+        self.cluster.rebuild()?;
         self.servers().skip(1).try_for_each(|server| self.boot(server))
     }
 
@@ -321,8 +264,6 @@ impl Testbed {
 impl Drop for Testbed {
     fn drop(&mut self) {
         self.applications.iter().for_each(|it| it.has_ended.store(true, SeqCst));
-        // Each rule slows the routing of all clusters. No other cluster has these addresses, so a failure does no more harm.
-        let _ = self.router.heal();
     }
 }
 

@@ -6,14 +6,13 @@ use std::thread::{scope, sleep};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use harness::TIMEOUT;
+use harness::{Network, TIMEOUT};
 
 use super::figures::{EIGHT_CORES, Samples};
 use super::program::Program;
 use super::system::System;
 use super::{Contender, at_once};
 use crate::bench::Setup;
-use crate::hosts::Network;
 
 /// The time between two attempts to write. No attempt waits for another.
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(50);
@@ -69,8 +68,11 @@ fn prepare(system: &mut System) -> Result<(usize, usize)> {
     system.heal()?;
     let (start, leader) = (Instant::now(), system.leader()?);
     // A member of etcd takes the place of the client agent. HashiCorp's client agent keeps the server that it has chosen.
-    let entry =
-        if system.program.is_consul() { system.entry } else { (leader + 1) % system.agents.len() };
+    let entry = if system.program.is_consul() {
+        system.entry
+    } else {
+        (leader + 1) % system.cluster.agents.len()
+    };
     while start.elapsed() < STEADY {
         sleep(ATTEMPT_INTERVAL * 2);
         system.write(entry, TIMEOUT)?;
@@ -99,8 +101,7 @@ fn wait_of_serial_writer(system: &mut System) -> Result<f64> {
             }
             None
         });
-        let cut = system.cut_off(leader);
-        system.agents[leader].kill();
+        let cut = system.cluster.power_off(leader..leader + 1);
         is_lost.store(true, SeqCst);
         cut.map(|()| writer.join().ok().flatten())
     })?;
@@ -112,10 +113,10 @@ fn wait_of_serial_writer(system: &mut System) -> Result<f64> {
 fn lose_leader(system: &mut System, is_silent: bool) -> Result<f64> {
     let (leader, entry) = prepare(system)?;
     if is_silent {
-        system.cut_off(leader)?;
+        system.cluster.cut_off(leader..leader + 1)?;
     }
     let (start, first) = (Instant::now(), OnceLock::new());
-    system.agents[leader].kill();
+    system.cluster.agents[leader].kill();
     let system = &*system;
     scope(|scope| {
         while first.get().is_none() && start.elapsed() < TIMEOUT {

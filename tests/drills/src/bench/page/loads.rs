@@ -248,7 +248,7 @@ fn health(system: &System, time: Duration) -> Result<f64> {
 
 fn look_up(system: &System, time: Duration) -> Result<f64> {
     let question = dns::question(&["db", "service", "consul"], dns::A);
-    Ok(dns::load(system.agents[CLIENT].spec.dns(), &question, time)? * time.as_secs_f64())
+    Ok(dns::load(system.cluster.agents[CLIENT].spec.dns(), &question, time)? * time.as_secs_f64())
 }
 
 /// Registers services with a check at the agent, and waits until the catalog has them.
@@ -263,7 +263,7 @@ fn register(system: &System, _: Duration) -> Result<f64> {
 
 fn deregister(system: &System) -> Result<()> {
     for id in read(system, "/v1/agent/services")?.as_object().context("the services")?.keys() {
-        system.agents[CLIENT].try_request(
+        system.cluster.agents[CLIENT].try_request(
             "PUT",
             &format!("/v1/agent/service/deregister/{id}"),
             b"",
@@ -284,7 +284,8 @@ pub(super) fn restore(system: &System) -> Result<[f64; 4]> {
     })?;
     system.settle(SETTLE_MAX)?;
     let [resident, private] = system.memory(system.leader()?)?;
-    let (agent, last) = (&system.agents[CLIENT], format!("/v1/kv/{}", key(SNAPSHOT_KEYS - 1)));
+    let (agent, last) =
+        (&system.cluster.agents[CLIENT], format!("/v1/kv/{}", key(SNAPSHOT_KEYS - 1)));
     let snapshot = |method: &str, body: &[u8]| {
         let response = agent.connect()?.request(method, "/v1/snapshot", body, TIMEOUT)?;
         ensure!(response.status == 200, "{method} /v1/snapshot: {}", response.text());

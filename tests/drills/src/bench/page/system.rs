@@ -1,14 +1,12 @@
-//! The processes of one program: three servers and, except for etcd, a client agent.
+//! The system under test, which is the processes of one program: three servers and, except for etcd, a client agent.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use harness::namespace::Router;
-use harness::{Agent, AgentSpec, Cluster, ClusterConfig, Host, TIMEOUT, leader_of, retry};
+use harness::{Agent, AgentSpec, Cluster, ClusterConfig, Host, Network, TIMEOUT, hosts, retry};
 use serde_json::json;
-use tempfile::TempDir;
 
 use super::program::{Kind, Program};
 use crate::bench::connection::request;
@@ -17,7 +15,6 @@ use crate::bench::load::{Until, run};
 use crate::bench::million::MEGABYTE;
 use crate::bench::process::{cpu_since, status_of, thread_times};
 use crate::bench::{by_hand, relay};
-use crate::hosts::{Network, hosts};
 
 const SERVERS: usize = 3;
 
@@ -39,38 +36,36 @@ const RULES: &str = r#"
 pub(super) struct System {
     pub(super) program: Program,
     /// The servers, and then the client agent. Their methods send the management token.
-    pub(super) agents: Vec<Agent>,
+    pub(super) cluster: Cluster,
     /// The position of the process that the application asks.
     pub(super) entry: usize,
     /// The application's token.
     token: Option<String>,
-    router: Router,
-    /// Removed after the processes have ended.
-    _folder: TempDir,
 }
 
 impl System {
     pub(super) fn start(program: &Program, scratch: &Path, network: Network) -> Result<Self> {
-        let (folder, router) = (tempfile::tempdir_in(scratch)?, Router::start()?);
-        let hosts = hosts(&router, network, SERVERS + 1)?;
-        let agents = match program.kind {
-            Kind::Ours { .. } | Kind::HashiCorp => consul(program, hosts, folder.path())?,
-            Kind::Etcd => etcd(program, &hosts[..SERVERS], folder.path())?,
-            Kind::Relay => relay(program, &hosts, folder.path()),
+        let hosts = hosts(network, SERVERS + 1)?;
+        let empty = || Cluster::new(&ClusterConfig::default().below(scratch));
+        let cluster = match program.kind {
+            Kind::Ours { .. } | Kind::HashiCorp => consul(program, hosts, scratch)?,
+            Kind::Etcd => etcd(program, &hosts[..SERVERS], empty())?,
+            Kind::Relay => relay(program, &hosts, empty()),
         };
-        let (program, entry) = (program.clone(), agents.len() - 1);
-        let mut system = Self { program, agents, entry, token: None, router, _folder: folder };
+        let entry = cluster.agents.len() - 1;
+        let mut system = Self { program: program.clone(), cluster, entry, token: None };
         system.heal()?;
         if system.program.kind == Kind::HashiCorp {
-            by_hand::open_dns(&system.agents[0])?;
+            by_hand::open_dns(&system.cluster.agents[0])?;
         }
         if system.program.is_consul() {
-            let write = |path, body| by_hand::put_acl(&system.agents[0], path, &body);
+            let write = |path, body| by_hand::put_acl(&system.cluster.agents[0], path, &body);
             write("policy", json!({"Name": "application", "Rules": RULES}))?;
             let token = write("token", json!({"Policies": [{"Name": "application"}]}))?;
             system.token = Some(token["SecretID"].as_str().context("a new token")?.to_owned());
             retry(TIMEOUT, "the token is valid", || system.write(system.entry, TIMEOUT))?;
-            let mut application = system.agents[CLIENT].spec.connect(system.token.as_deref())?;
+            let mut application =
+                system.cluster.agents[CLIENT].spec.connect(system.token.as_deref())?;
             let denied = application.request("PUT", "/v1/kv/secret/key", b"", TIMEOUT)?;
             ensure!(denied.status == 403, "the token's rules are not enforced");
         }
@@ -79,7 +74,7 @@ impl System {
 
     /// The HTTP address that the application asks.
     pub(super) fn address(&self) -> SocketAddr {
-        self.agents[self.entry].spec.http()
+        self.cluster.agents[self.entry].spec.http()
     }
 
     /// Writes a request of the application, with its token.
@@ -103,7 +98,7 @@ impl System {
             Kind::Etcd => ("POST", "/v3/kv/put"),
             Kind::Ours { .. } | Kind::HashiCorp | Kind::Relay => ("PUT", "/v1/kv/probe"),
         };
-        let agent = &self.agents[at];
+        let agent = &self.cluster.agents[at];
         let (spec, token) = (agent.spec.clone(), self.token.clone().or(agent.token.clone()));
         move |timeout| {
             let mut client = spec.connect(token.as_deref())?;
@@ -113,24 +108,22 @@ impl System {
         }
     }
 
+    /// Returns the position of the leading server. Only Consul has the endpoint that the cluster asks.
     pub(super) fn leader(&self) -> Result<usize> {
-        let servers = &self.agents[..SERVERS];
-        let leads_etcd = |server: &Agent| {
-            let status = server.try_request("POST", "/v3/maintenance/status", b"{}");
-            status.map(|it| it.json()).is_ok_and(|it| it["leader"] == it["header"]["member_id"])
-        };
         match self.program.kind {
-            Kind::Ours { .. } | Kind::HashiCorp => leader_of(servers.iter()),
-            Kind::Etcd => servers.iter().position(leads_etcd).context("no member leads"),
+            Kind::Ours { .. } | Kind::HashiCorp => self.cluster.try_leader(),
+            Kind::Etcd => {
+                self.cluster.agents.iter().position(leads_etcd).context("no member leads")
+            }
             Kind::Relay => Ok(0),
         }
     }
 
     /// Ends all faults, starts the processes that don't run, and waits until all servers are healthy voters.
     pub(super) fn heal(&mut self) -> Result<()> {
-        self.router.heal()?;
+        self.cluster.reconnect()?;
         let whole = retry(TIMEOUT, "the cluster is whole", || {
-            for agent in &mut self.agents {
+            for agent in &mut self.cluster.agents {
                 // HashiCorp's 1.7.3 sometimes panics when it starts.
                 if agent.has_exited() || !agent.is_running() {
                     agent.try_start()?;
@@ -138,14 +131,15 @@ impl System {
             }
             self.check_whole()
         });
-        whole.with_context(|| String::from_iter(self.agents.iter().map(Agent::log)))
+        whole.with_context(|| self.cluster.logs())
     }
 
     fn check_whole(&self) -> Result<()> {
         let first = if self.program.kind == Kind::Relay { CLIENT } else { 0 };
-        (first..self.agents.len()).try_for_each(|at| self.write(at, Duration::from_secs(2)))?;
+        (first..self.cluster.agents.len())
+            .try_for_each(|at| self.write(at, Duration::from_secs(2)))?;
         if self.program.is_consul() {
-            harness::check_whole(&self.agents)
+            harness::check_whole(&self.cluster.agents)
         } else {
             self.leader().map(drop)
         }
@@ -167,27 +161,21 @@ impl System {
             if (0..SERVERS).max_by_key(|at| cpu[*at]) != Some(self.leader()?) {
                 return Ok(());
             }
-            self.agents[CLIENT].kill();
+            self.cluster.agents[CLIENT].kill();
             self.heal()?;
         }
         println!("   the client agent of {} may call the leader in this round", self.program.name);
         Ok(())
     }
 
-    /// Drops all packets to and from a process.
-    pub(super) fn cut_off(&mut self, at: usize) -> Result<()> {
-        let address = self.agents[at].spec.address;
-        self.router.discard_all([format!("from {address}"), format!("to {address}")].into())
-    }
-
     pub(super) fn process_ids(&self) -> impl Iterator<Item = u32> {
-        self.agents.iter().map(|agent| agent.process().id())
+        self.cluster.agents.iter().map(|agent| agent.process().id())
     }
 
     /// Returns the resident memory of a process and its private part, in megabytes. The rest is pages of files, such as the
     /// program, which the kernel shares and can drop; see proc_pid_status(5).
     pub(super) fn memory(&self, at: usize) -> Result<[f64; 2]> {
-        let id = self.agents[at].process().id();
+        let id = self.cluster.agents[at].process().id();
         Ok([status_of(id, "VmRSS:")? / MEGABYTE, status_of(id, "RssAnon:")? / MEGABYTE])
     }
 
@@ -221,8 +209,12 @@ impl System {
     pub(super) fn print_event_loop(&self) {
         if let Kind::Ours { .. } = self.program.kind {
             let scrape = |agent: &Agent| agent.try_request("GET", event_loop::PATH, b"").ok();
-            let all =
-                self.agents.iter().filter_map(scrape).map(|it| LoopMetrics::parse(&it.text()));
+            let all = self
+                .cluster
+                .agents
+                .iter()
+                .filter_map(scrape)
+                .map(|it| LoopMetrics::parse(&it.text()));
             for measure in event_loop::measures(&self.program.name, &Vec::from_iter(all)) {
                 println!("   {measure}");
             }
@@ -230,42 +222,46 @@ impl System {
     }
 }
 
-/// Returns the agents of a cluster. Ours are started, since each needs a join token from the first.
-fn consul(program: &Program, hosts: Vec<Host>, folder: &Path) -> Result<Vec<Agent>> {
+/// Returns a cluster of Consul. Our agents are started, since each needs a join token from the first.
+fn consul(program: &Program, hosts: Vec<Host>, scratch: &Path) -> Result<Cluster> {
     let config = ClusterConfig::servers(SERVERS)
         .clients(1)
         .on_hosts(hosts)
         .running(vec![program.path.clone(); SERVERS + 1])
+        .below(scratch)
         // The attempts to write during a failover can be more than the default of 200.
         .with(&json!({"limits": {"http_max_conns_per_client": 10_000}}));
-    // Their directories move to the disk, since temporary files may be in memory.
-    let moved = |agent: &Agent, cores| {
-        let mut spec = AgentSpec { cores, ..agent.spec.clone() };
-        if let Some(multiplier) = program.raft_multiplier {
-            spec = spec.with(&json!({"performance": {"raft_multiplier": multiplier}}));
+    let (mut cluster, cores) = match program.kind {
+        Kind::Ours { cores, has_history } => {
+            let config = config.with(&json!({"history": {"bootstrap": has_history}}));
+            (Cluster::new(&ClusterConfig { has_backup: has_history, ..config }), cores)
         }
-        let mut moved = Agent::new(folder, spec);
-        moved.token.clone_from(&agent.token);
-        moved
+        Kind::HashiCorp | Kind::Etcd | Kind::Relay => (by_hand::cluster(&config)?, None),
     };
-    let Kind::Ours { cores, has_history } = program.kind else {
-        let cluster = by_hand::cluster(&config, folder)?;
-        return Ok(cluster.agents.iter().map(|agent| moved(agent, None)).collect());
-    };
-    let mut config = config.with(&json!({"history": {"bootstrap": has_history}}));
-    if has_history {
-        let store = folder.join("store");
-        std::fs::create_dir(&store)?;
-        config = config.with_on_servers(&json!({"backup": {"stores": [store]}}));
+    for agent in &mut cluster.agents {
+        agent.spec.cores = cores;
+        if let Some(multiplier) = program.raft_multiplier {
+            let timing = json!({"performance": {"raft_multiplier": multiplier}});
+            agent.spec = agent.spec.clone().with(&timing);
+        }
     }
-    let mut cluster = Cluster::new(&config);
-    cluster.agents = cluster.agents.iter().map(|agent| moved(agent, cores)).collect();
-    (0..=CLIENT).for_each(|at| cluster.start(at));
-    Ok(std::mem::take(&mut cluster.agents))
+    if program.kind != Kind::HashiCorp {
+        (0..=CLIENT).for_each(|at| cluster.start(at));
+    }
+    Ok(cluster)
 }
 
-/// Returns the members of etcd, with TLS between them.
-fn etcd(program: &Program, hosts: &[Host], folder: &Path) -> Result<Vec<Agent>> {
+fn leads_etcd(member: &Agent) -> bool {
+    let Ok(status) = member.try_request("POST", "/v3/maintenance/status", b"{}") else {
+        return false;
+    };
+    let status = status.json();
+    status["leader"] == status["header"]["member_id"]
+}
+
+/// Fills an empty cluster with the members of etcd, with TLS between them.
+fn etcd(program: &Program, hosts: &[Host], mut cluster: Cluster) -> Result<Cluster> {
+    let folder = cluster.directory();
     // On loopback, outgoing connections have the address 127.0.0.1, which etcd compares with the certificate.
     let addresses = hosts.iter().map(|host| host.address).chain([Ipv4Addr::LOCALHOST]);
     by_hand::make_certificates(folder, &Vec::from_iter(addresses))?;
@@ -280,11 +276,13 @@ fn etcd(program: &Program, hosts: &[Host], folder: &Path) -> Result<Vec<Agent>> 
              --peer-trusted-ca-file ../ca.pem --peer-cert-file ../server.pem --peer-key-file ../server.key"
         )
     };
-    Ok(hosts.iter().map(|host| other_process(program, host, folder, flags)).collect())
+    cluster.agents = hosts.iter().map(|host| other_process(program, host, folder, flags)).collect();
+    Ok(cluster)
 }
 
-/// Returns the processes of the relay, the leader first.
-fn relay(program: &Program, hosts: &[Host], folder: &Path) -> Vec<Agent> {
+/// Fills an empty cluster with the processes of the relay, the leader first.
+fn relay(program: &Program, hosts: &[Host], mut cluster: Cluster) -> Cluster {
+    let folder = cluster.directory();
     let [leader, one, other, agent] = [0, 1, 2, CLIENT].map(|at| hosts[at].address);
     let roles = [
         format!("leader {leader}:8300 log {one}:8300 {other}:8300"),
@@ -295,7 +293,8 @@ fn relay(program: &Program, hosts: &[Host], folder: &Path) -> Vec<Agent> {
     let process = |(host, role)| {
         other_process(program, host, folder, |_| format!("{} {role}", relay::COMMAND))
     };
-    hosts.iter().zip(roles).map(process).collect()
+    cluster.agents = hosts.iter().zip(roles).map(process).collect();
+    cluster
 }
 
 /// Returns a process that is no agent, but is started, asked and killed as one. A shell replaces the arguments of an agent.
