@@ -15,5 +15,5 @@ fn main() -> ExitCode {
         return ExitCode::FAILURE;
     }
     daemon::allocator::lift_ban_on_huge_pages();
-    consul::command::main()
+    consul::dispatch::main()
 }

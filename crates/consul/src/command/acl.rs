@@ -6,6 +6,8 @@ mod fields;
 pub(super) mod logins;
 mod lookup;
 mod print;
+pub(super) mod replace_token;
+pub(super) mod replication;
 mod syntax;
 mod template_file;
 
@@ -16,14 +18,15 @@ use client::{AclObject, Client};
 use daemon::token_file;
 use serde_json::json;
 
-pub(super) use self::explain::is_action;
 use self::lookup::Lookup;
 use self::print::{Format, Outcome};
-use super::http;
-use super::outcome::{Failure, OK, Status};
-use super::secret_file::{self, SecretFile};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax};
+use crate::http;
+use crate::outcome::{Failure, OK, Status};
+use crate::output::secret_file::{self, SecretFile};
+
+pub(crate) use explain::is_action;
 
 /// A subcommand of `acl`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -216,8 +219,8 @@ async fn set_agent_token(
 mod tests {
     use serde_json::Value;
 
-    use crate::command::mock_agent::{MockAgent, MockResponse};
-    use crate::console::tests::consul;
+    use crate::testing::consul;
+    use crate::testing::mock_agent::{MockAgent, MockResponse};
 
     #[test]
     fn an_empty_file_of_rules_writes_nothing() {

@@ -6,12 +6,12 @@ use anyhow::Context as _;
 use client::{CatalogFilter, CatalogServices, Client, NodeDetails};
 use serde::Serialize;
 
-use super::http;
-use super::outcome::{Failure, OK, Status};
-use super::output::{self, FORMAT};
-use super::table::Table;
 use crate::console::Console;
 use crate::flags::{Pairs, Parsed, Syntax, flags};
+use crate::outcome::{Failure, OK, Status};
+use crate::output::table::Table;
+use crate::output::{self, FORMAT};
+use crate::{http, input};
 
 flags! {
     /// Flags that select nodes and services.
@@ -141,7 +141,7 @@ fn list<T: Serialize>(
     let subject = syntax.name.trim_start_matches("catalog ");
     let client = http::client(parsed, console)?;
     let Criteria { filter, node_meta } = Criteria::read(parsed);
-    let expression = super::kv::read_data(&filter, FILTER_BYTES_MAX, console)?;
+    let expression = input::read_data(&filter, FILTER_BYTES_MAX, console)?;
     let expression = String::from_utf8(expression).ok().context("-filter is not valid UTF-8")?;
     let filter = CatalogFilter { expression, node_meta: node_meta?, near: String::new() };
     let rows = http::block_on(async {
@@ -193,7 +193,7 @@ fn print_services(services: &CatalogServices, with_tags: bool, console: &mut Con
 
 #[cfg(test)]
 mod tests {
-    use crate::command::mock_agent::{MockAgent, MockResponse};
+    use crate::testing::mock_agent::{MockAgent, MockResponse};
 
     const NODES: &str =
         r#"[{"Node":"a","ID":"12-34","Address":"::1","Datacenter":"dc1","NodeMeta":{"k":"v"}}]"#;
@@ -225,7 +225,7 @@ mod tests {
     fn reads_a_filter_from_standard_input() {
         let mock = MockAgent::tcp(|_| MockResponse::ok("[]"));
         let line = ["catalog", "nodes", "-filter=-", "-http-addr", &mock.address];
-        crate::console::tests::consul(&line, b"x", &[]);
+        crate::testing::consul(&line, b"x", &[]);
         assert_eq!(mock.request_lines(), ["GET /v1/catalog/nodes?filter=x"]);
     }
 }

@@ -4,10 +4,11 @@ use std::fmt::Write as _;
 
 use anyhow::Context as _;
 
-use super::outcome::{Failure, OK, Status};
-use super::{Command, GROUPS, help, operator, subcommands};
+use super::operator::raft;
+use super::{Command, GROUPS, help, subcommands};
 use crate::console::Console;
 use crate::flags::{Flag, Parsed, Syntax, Value};
+use crate::outcome::{Failure, OK, Status};
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "completion",
@@ -77,7 +78,7 @@ fn actions(syntax: &Syntax) -> Vec<&'static str> {
     match syntax.name {
         "acl replace-token" => vec!["admin", "replication"],
         "completion" => SHELLS.to_vec(),
-        "operator raft" => operator::ACTIONS.to_vec(),
+        "operator raft" => raft::ACTIONS.to_vec(),
         _ => Vec::new(),
     }
 }
@@ -247,7 +248,7 @@ mod tests {
     use std::io::Write;
     use std::process::{Command, Stdio};
 
-    use crate::console::tests::consul;
+    use crate::testing::consul;
 
     fn script(shell: &str) -> String {
         let printed = consul(&["completion", shell], b"", &[]);

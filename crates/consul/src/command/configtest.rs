@@ -3,17 +3,17 @@
 use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use serde_json::json;
-use wording::label;
-
-use super::agent;
-use super::outcome::{Failure, OK, Status};
-use super::output;
-use crate::console::Console;
-use crate::flags::{Parsed, Syntax, flags};
 use config::settings::Diagnostics;
 use config::{Host, Settings};
 use daemon::run;
+use serde_json::json;
+use wording::label;
+
+use crate::console::Console;
+use crate::flags::{Parsed, Syntax, flags};
+use crate::outcome::{Failure, OK, Status};
+use crate::output;
+use crate::startup::{self, DataDirFlag, ModeFlags};
 
 pub(super) const TEST: Syntax = Syntax {
     name: "configtest",
@@ -22,7 +22,7 @@ pub(super) const TEST: Syntax = Syntax {
     about: "Check the syntax of configuration files: JSON or HCL, keys, types of values, and definitions of services and \
             checks. Print nothing if they are valid. To check whether an agent can start with them, use validate.",
     example: "consul configtest -config-dir=/etc/consul.d",
-    flags: &[agent::FILES],
+    flags: &[startup::FILES],
 };
 
 flags! {
@@ -45,11 +45,11 @@ pub(super) const VALIDATE: Syntax = Syntax {
               consul validate -data-dir=/var/lib/consul /etc/consul.json",
     flags: &[
         ValidateFlags::TABLE,
-        agent::FILES,
-        agent::ModeFlags::TABLE,
-        agent::ROLE,
-        agent::DataDirFlag::TABLE,
-        agent::SETTINGS,
+        startup::FILES,
+        ModeFlags::TABLE,
+        startup::ROLE,
+        DataDirFlag::TABLE,
+        startup::SETTINGS,
         output::FORMAT,
     ],
 };
@@ -57,8 +57,8 @@ pub(super) const VALIDATE: Syntax = Syntax {
 const INVALID: &str = "Config validation failed";
 
 pub(super) fn test(parsed: &Parsed, _: &mut Console<'_>) -> Result<Status, Failure> {
-    agent::refuse_stray_words(parsed).map_err(Failure::usage)?;
-    let arguments = agent::file_arguments(parsed).map_err(Failure::usage)?;
+    startup::refuse_stray_words(parsed).map_err(Failure::usage)?;
+    let arguments = startup::file_arguments(parsed).map_err(Failure::usage)?;
     if arguments.sources.is_empty() && arguments.hcl.is_empty() {
         let message = "Must specify config using -config-file or -config-dir";
         return Err(Failure::usage(message));
@@ -71,7 +71,7 @@ pub(super) fn validate(parsed: &Parsed, console: &mut Console<'_>) -> Result<Sta
     let settings = load(parsed).map_err(|error| anyhow!("{INVALID}: {}", label::shown(&error)))?;
     let mut warnings = warnings(&settings.diagnostics);
     // Before a first start that is right. Before an upgrade it is a mistyped path.
-    let named = agent::DataDirFlag::read(parsed).data_dir.is_some();
+    let named = DataDirFlag::read(parsed).data_dir.is_some();
     if let Some(path) = settings.node.data_dir.as_ref().filter(|it| named && !it.exists()) {
         warnings.push(format!("{} was not found, so no data was checked", path.display()));
     }
@@ -87,7 +87,7 @@ pub(super) fn validate(parsed: &Parsed, console: &mut Console<'_>) -> Result<Sta
 }
 
 fn load(parsed: &Parsed) -> Result<Settings> {
-    let mut arguments = agent::arguments(parsed)?;
+    let mut arguments = startup::arguments(parsed)?;
     let more = parsed.arguments.iter().map(PathBuf::from);
     arguments.sources.extend(more);
     if arguments.sources.is_empty() && arguments.hcl.is_empty() {
@@ -113,7 +113,7 @@ fn warnings(diagnostics: &Diagnostics) -> Vec<String> {
 mod tests {
     use std::fs;
 
-    use crate::console::tests::consul;
+    use crate::testing::consul;
 
     #[test]
     fn configtest_checks_syntax_and_validate_everything() {

@@ -15,10 +15,10 @@ use serde_json::json;
 
 use self::archive::Archive;
 use self::scrub::Scrubber;
-use super::outcome::{Failure, OK, Status};
-use super::{http, output};
 use crate::console::Console;
 use crate::flags::{GoTime, Parsed, Syntax, flags};
+use crate::outcome::{Failure, OK, Status};
+use crate::{http, output};
 
 flags! {
     /// Flags of `debug`.

@@ -11,10 +11,10 @@ use doctor::Finding;
 use doctor::Severity::{Critical, Info, Unchecked, Warning};
 use wording::labeled;
 
-use super::outcome::{Failure, OK, Status};
-use super::{agent, http, output};
 use crate::console::Console;
 use crate::flags::{GoTime, Parsed, Syntax, flags};
+use crate::outcome::{Failure, OK, Status};
+use crate::{http, output, startup};
 
 flags! {
     /// Flags of `doctor`.
@@ -36,7 +36,7 @@ pub(super) const SYNTAX: Syntax = Syntax {
             could not be examined.",
     example: "consul doctor\n\
               consul doctor -config-dir=/etc/consul.d -data-dir=/var/lib/consul",
-    flags: &[output::FORMAT, DoctorFlags::TABLE, agent::FILES, http::AGENT],
+    flags: &[output::FORMAT, DoctorFlags::TABLE, startup::FILES, http::AGENT],
 };
 
 /// Exit statuses, as those of Nagios plugins.
@@ -73,7 +73,7 @@ fn examine(parsed: &Parsed, console: &mut Console<'_>) -> Result<Vec<Finding>> {
     if let Some(argument) = parsed.arguments.first() {
         bail!("Unexpected argument {argument:?}: use -config-dir or -data-dir");
     }
-    let mut arguments = agent::file_arguments(parsed)?;
+    let mut arguments = startup::file_arguments(parsed)?;
     let has_config = !arguments.sources.is_empty() || !arguments.hcl.is_empty();
     let data_dir = Some(flags.data_dir.as_str()).filter(|it| !it.is_empty());
     if !has_config && data_dir.is_none() {

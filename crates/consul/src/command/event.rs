@@ -1,29 +1,15 @@
 //! `consul event`.
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result};
 use bytes::Bytes;
-use client::{Client, NewEvent};
-use gocompat::re2;
+use client::NewEvent;
 use serde_json::json;
 
-use super::outcome::{Failure, Status};
-use super::{http, output};
 use crate::console::Console;
-use crate::flags::{Flag, Parsed, Syntax, flags};
-
-flags! {
-    /// Flags that select the agents for an event.
-    struct Filters {
-        /// Select nodes whose name matches this regular expression.
-        node: String as "regexp",
-        /// Select nodes with a service whose ID matches this regular expression.
-        service: String as "regexp",
-        /// With -service, select nodes where that service has a matching tag.
-        tag: String as "regexp",
-    }
-}
-
-pub(super) const FILTERS: &[Flag] = Filters::TABLE;
+use crate::events::{FILTERS, check_filters, filters, locate_agent};
+use crate::flags::{Parsed, Syntax, flags};
+use crate::outcome::{Failure, Status};
+use crate::{http, output};
 
 flags! {
     /// Flags of `event`.
@@ -65,40 +51,10 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, 
     })
 }
 
-/// Validates the filter flags.
-pub(super) fn check_filters(parsed: &Parsed) -> Result<()> {
-    let flags = Filters::read(parsed);
-    for (name, text) in [("node", &flags.node), ("service", &flags.service), ("tag", &flags.tag)] {
-        if let Err(error) = re2::compile(text.as_bytes()) {
-            bail!("Failed to compile {name} filter regexp: {error}");
-        }
-    }
-    if !flags.tag.is_empty() && flags.service.is_empty() {
-        bail!("Cannot provide tag filter without service filter.");
-    }
-    Ok(())
-}
-
-/// Returns an event without name and payload, with the filters of the flags.
-pub(super) fn filters(parsed: &Parsed) -> NewEvent {
-    let flags = Filters::read(parsed);
-    NewEvent {
-        node_filter: flags.node,
-        service_filter: flags.service,
-        tag_filter: flags.tag,
-        ..NewEvent::default()
-    }
-}
-
-/// Returns the agent's node name and datacenter, or an error if there is no agent.
-pub(super) async fn locate_agent(client: &Client) -> Result<(String, String)> {
-    client.agent_node_and_datacenter().await.context(http::QUERY_ERROR)
-}
-
 #[cfg(test)]
 mod tests {
-    use crate::command::mock_agent::{MockAgent, MockResponse, ReceivedRequest};
-    use crate::console::tests::consul;
+    use crate::testing::consul;
+    use crate::testing::mock_agent::{MockAgent, MockResponse, ReceivedRequest};
 
     const SELF: &str = r#"{"Config":{"NodeName":"n1","Datacenter":"dc1"}}"#;
 

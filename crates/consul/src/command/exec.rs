@@ -1,5 +1,8 @@
 //! `consul exec`. `docs/internals/event-protocol.md` describes the protocol between the command and the agents.
 
+#[cfg(test)]
+mod tests;
+
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt::Write as _;
 use std::future::pending;
@@ -17,12 +20,12 @@ use serde::Serialize;
 use serde_json::json;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::event::{self, check_filters, filters, locate_agent};
-use super::outcome::{FAILED, Failure, OK, Status};
-use super::remote_session::bind_to_server;
-use super::{http, output};
 use crate::console::Console;
+use crate::events::{self, check_filters, filters, locate_agent};
 use crate::flags::{GoTime, Parsed, Syntax, flags};
+use crate::http::remote_session::bind_to_server;
+use crate::outcome::{FAILED, Failure, OK, Status};
+use crate::{http, output};
 
 flags! {
     /// Flags of `exec`.
@@ -52,7 +55,7 @@ pub(super) const SYNTAX: Syntax = Syntax {
             2 if the command failed on a node or didn't finish in time. With -format=json, each result of a node is \
             a line of JSON.",
     example: "consul exec -service=web uptime",
-    flags: &[event::FILTERS, ExecFlags::TABLE, output::FORMAT, http::DATACENTER, http::AGENT],
+    flags: &[events::FILTERS, ExecFlags::TABLE, output::FORMAT, http::DATACENTER, http::AGENT],
 };
 
 /// Name of the event that notifies agents of a job.
@@ -440,6 +443,3 @@ fn prefix_lines(arrow: &str, node: &str, text: &str) -> String {
     out.truncate(out.trim_end().len());
     out
 }
-
-#[cfg(test)]
-mod tests;

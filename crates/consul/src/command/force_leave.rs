@@ -2,10 +2,10 @@
 
 use anyhow::Context as _;
 
-use super::http;
-use super::outcome::{Failure, OK, Status};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
+use crate::http;
+use crate::outcome::{Failure, OK, Status};
 
 flags! {
     /// Flags of `force-leave`.
@@ -56,8 +56,8 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, 
 
 #[cfg(test)]
 mod tests {
-    use crate::command::mock_agent::{MockAgent, MockResponse};
-    use crate::console::tests::consul;
+    use crate::testing::consul;
+    use crate::testing::mock_agent::{MockAgent, MockResponse};
 
     #[test]
     fn success_prints_nothing() {

@@ -1,5 +1,8 @@
 //! `consul health`.
 
+#[cfg(test)]
+mod tests;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -12,11 +15,11 @@ use status::health::{few, reason, since, unattended, within};
 use tokio::time::{Instant, sleep};
 use wording::cause;
 
-use super::outcome::{Failure, OK, Status};
-use super::table::Table;
-use super::{http, output};
 use crate::console::Console;
 use crate::flags::{GoTime, Parsed, Syntax, flags};
+use crate::outcome::{Failure, OK, Status};
+use crate::output::table::Table;
+use crate::{http, output};
 
 flags! {
     /// Flags of `health`.
@@ -360,6 +363,3 @@ fn print_instances(instances: &[Instance], console: &mut Console<'_>) {
         table.print(console);
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -1,13 +1,15 @@
 //! `consul help`, and the lists of commands that `-h` prints.
 
 mod settings;
+pub(crate) mod typos;
 
 use std::fmt::Write as _;
 
-use super::outcome::{Failure, OK, Status};
-use super::{Command, Group, http, snapshot, strip_name, subcommands, typos, unsupported};
+use super::{Command, Group, subcommands};
 use crate::console::Console;
-use crate::flags::{self, Flag, Parsed, Syntax, flags};
+use crate::flags::{self, Parsed, Syntax, flags};
+use crate::outcome::{Failure, OK, Status};
+use crate::usage::{of_command, strip_name, unsupported};
 
 flags! {
     /// Flags of `help`.
@@ -79,35 +81,7 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, 
     Ok(OK)
 }
 
-/// Returns the help of a command: its own flags, and then the shared ones or a line that stands for them.
-pub(super) fn of_command(syntax: &Syntax, shows_all: bool) -> String {
-    // The snapshot agent is about its storage.
-    let storage =
-        if syntax.name == "snapshot agent" { &[] } else { snapshot::agent::STORAGE_FLAGS };
-    let shared = |group: &'static [Flag]| {
-        syntax.visible_flags().filter(move |flag| group.iter().any(|it| it.name() == flag.name()))
-    };
-    let groups = [("the connection", http::AGENT), ("storage", storage)];
-    let all = || groups.iter().flat_map(|(_, group)| shared(group));
-    let own = syntax.visible_flags().filter(|flag| all().all(|it| it.name() != flag.name()));
-    // A single one is the command's own use of that name.
-    if shows_all || all().count() < 3 {
-        return syntax.help(own.chain(all()));
-    }
-    let folded = groups.iter().filter_map(|(subject, group)| {
-        let names = Vec::from_iter(shared(group).take(2).map(|it| format!("-{}", it.name())));
-        (!names.is_empty()).then(|| format!("for {subject} ({}, ...)", names.join(", ")))
-    });
-    let line = format!("Further flags {}:", Vec::from_iter(folded).join(" and "));
-    format!(
-        "{}\n{}      consul help -all {}\n",
-        syntax.help(own),
-        flags::paragraph("  ", &line),
-        syntax.name
-    )
-}
-
-pub(super) fn by_task() -> String {
+pub(crate) fn by_task() -> String {
     let all = subcommands("");
     let mut text = "Usage: consul <command> [options] [args]\n".to_owned();
     for (task, names) in TASKS {
@@ -119,7 +93,7 @@ pub(super) fn by_task() -> String {
 }
 
 /// Returns the alphabetical list of commands; a group is one entry.
-pub(super) fn usage() -> String {
+pub(crate) fn usage() -> String {
     let all = subcommands("");
     format!(
         "usage: consul [--version] [--help] <command> [<args>]\n\nAvailable commands are:\n{}",
@@ -127,7 +101,7 @@ pub(super) fn usage() -> String {
     )
 }
 
-pub(super) fn of_group(group: &Group) -> String {
+pub(crate) fn of_group(group: &Group) -> String {
     let members = subcommands(group.name);
     format!(
         "Usage: consul {} <subcommand> [options] [args]\n\n{}\nSubcommands:\n\n{}",
@@ -148,7 +122,7 @@ fn listing(lines: &[(&str, &str)], width: usize) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::console::tests::{Output, consul};
+    use crate::testing::{Output, consul};
 
     fn run(line: &str) -> Output {
         consul(&Vec::from_iter(line.split_whitespace()), b"", &[])

@@ -1,14 +1,11 @@
 //! `consul history`: list, follow, undo, purge, status, enable, disable.
 
 mod author;
-pub(super) mod diff;
 mod expiry;
-pub(super) mod explain;
 mod filter;
 pub(super) mod follow;
 pub(super) mod list;
 pub(super) mod purge;
-pub(super) mod restores;
 mod row;
 pub(super) mod settings;
 mod stored;
@@ -16,13 +13,8 @@ mod stored;
 mod tests;
 pub(super) mod undo;
 
-use anyhow::{Context as _, Result, anyhow};
-use client::history::{Kind, Point};
-
-/// Parses the value of a flag that takes a point.
-pub(super) fn point(flag: &str, text: &str) -> Result<Point> {
-    api::parse_point(text).map_err(|error| anyhow!("Invalid -{flag} {text:?}: {error}"))
-}
+use anyhow::{Context as _, Result};
+use client::history::Kind;
 
 /// Parses a value of `-kind`.
 fn kind(name: &str) -> Result<Kind> {

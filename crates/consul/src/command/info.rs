@@ -2,10 +2,10 @@
 
 use anyhow::Context as _;
 
-use super::outcome::{Failure, OK, Status};
-use super::{http, output};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax};
+use crate::outcome::{Failure, OK, Status};
+use crate::{http, output};
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "info",
@@ -36,8 +36,8 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, 
 
 #[cfg(test)]
 mod tests {
-    use crate::command::mock_agent::{MockAgent, MockResponse};
-    use crate::console::tests::consul;
+    use crate::testing::consul;
+    use crate::testing::mock_agent::{MockAgent, MockResponse};
 
     #[test]
     fn prints_sorted_sections() {

@@ -4,10 +4,10 @@ use anyhow::anyhow;
 use serde_json::json;
 use wording::cause;
 
-use super::outcome::{Failure, OK, Status};
-use super::{http, output};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
+use crate::outcome::{Failure, OK, Status};
+use crate::{http, output};
 
 flags! {
     /// Flags of `join`.
@@ -69,8 +69,8 @@ fn reason(failure: client::Error) -> anyhow::Error {
 
 #[cfg(test)]
 mod tests {
-    use crate::command::mock_agent::{MockAgent, MockResponse};
-    use crate::console::tests::consul;
+    use crate::testing::consul;
+    use crate::testing::mock_agent::{MockAgent, MockResponse};
 
     #[test]
     fn one_reachable_member_is_enough() {

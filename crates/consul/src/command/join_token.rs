@@ -6,12 +6,13 @@ use client::{Client, Method};
 use serde_json::json;
 use wording::labeled;
 
-use super::outcome::{Failure, Status};
-use super::secret_file::{self, SAVE_SECRET, SecretFile};
-use super::table::Table;
-use super::{http, output};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
+use crate::http;
+use crate::outcome::{Failure, Status};
+use crate::output;
+use crate::output::secret_file::{self, SAVE_SECRET, SecretFile};
+use crate::output::table::Table;
 
 flags! {
     /// Flags of `join-token create`.

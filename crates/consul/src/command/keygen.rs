@@ -4,11 +4,11 @@ use jiff::Timestamp;
 use serde_json::json;
 use snapshots::seal::{ExposeSecret, Identities};
 
-use super::outcome::{Failure, OK, Status};
-use super::output;
-use super::secret_file::{self, SAVE_SECRET, SecretFile};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
+use crate::outcome::{Failure, OK, Status};
+use crate::output;
+use crate::output::secret_file::{self, SAVE_SECRET, SecretFile};
 
 flags! {
     /// Flags of `keygen`.
@@ -54,7 +54,7 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, 
 
 #[cfg(test)]
 mod tests {
-    use crate::console::tests::consul;
+    use crate::testing::consul;
 
     #[test]
     fn keys_are_random() {

@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use telemetry::escape;
 
-use super::outcome::{FAILED, Failure, OK, Status};
-use super::{http, output};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
+use crate::outcome::{FAILED, Failure, OK, Status};
+use crate::{http, output};
 
 flags! {
     /// Flags of `keyring`.
@@ -159,8 +159,8 @@ fn list(
 
 #[cfg(test)]
 mod tests {
-    use crate::command::mock_agent::{MockAgent, MockResponse};
-    use crate::console::tests::consul;
+    use crate::testing::consul;
+    use crate::testing::mock_agent::{MockAgent, MockResponse};
 
     #[test]
     fn lists_keys_by_pool() {

@@ -14,12 +14,12 @@ use gocompat::GoDuration;
 use tokio::signal::unix::SignalKind;
 use tokio::time::timeout;
 
-use super::child::{self, Child, Stdin};
-use super::outcome::{Failure, OK, Status};
-use super::remote_session::bind_to_server;
-use super::{http, long_running};
+use crate::child::{self, Child, Stdin};
 use crate::console::Console;
 use crate::flags::{GoTime, Parsed, Syntax, flags};
+use crate::http::remote_session::bind_to_server;
+use crate::http::{self, long_running};
+use crate::outcome::{Failure, OK, Status};
 
 flags! {
     /// Flags of `lock`.
@@ -442,8 +442,8 @@ fn join_path(prefix: &str, name: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::mock_agent::{MockAgent, MockResponse};
-    use crate::console::tests::consul;
+    use crate::testing::consul;
+    use crate::testing::mock_agent::{MockAgent, MockResponse};
 
     #[test]
     fn an_end_by_the_signal_that_was_passed_on_is_no_failure() {

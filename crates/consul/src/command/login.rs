@@ -1,6 +1,5 @@
 //! `consul login` and `consul logout`.
 
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Read as _;
 use std::path::Path;
@@ -11,9 +10,10 @@ use daemon::token_source::{Bearer, Login};
 use platform::file::{Readers, replace};
 use wording::cause;
 
-use super::http;
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
+use crate::http;
+use crate::http::long_running::parse_meta;
 
 flags! {
     /// Flags of `login`.
@@ -122,17 +122,6 @@ fn without_hops(error: client::Error) -> client::Error {
     }
 }
 
-/// Parses the values of the flag with this name, each of the form `key=value`.
-pub(super) fn parse_meta(flag: &str, pairs: &[String]) -> Result<BTreeMap<String, String>> {
-    let parse = |pair: &String| {
-        let (key, value) = pair
-            .split_once('=')
-            .with_context(|| format!("Invalid -{flag} {pair:?}: expected key=value"))?;
-        Ok((key.to_owned(), value.to_owned()))
-    };
-    pairs.iter().map(parse).collect()
-}
-
 pub(super) async fn logout(client: &Client, parsed: &Parsed, _: &mut Console<'_>) -> Result<()> {
     log_out(client, &http::write_options(parsed)).await.context("Error destroying token")
 }
@@ -143,6 +132,7 @@ async fn log_out(client: &Client, options: &WriteOptions) -> Result<(), client::
 
 #[cfg(test)]
 mod tests {
+
     #[test]
     fn the_token_replaces_only_a_token() {
         for (content, is_replaced) in [

@@ -4,10 +4,10 @@ use anyhow::{Context as _, Result};
 use client::{Client, HealthCheck, Maintenance};
 use serde_json::json;
 
-use super::outcome::{Failure, Status};
-use super::{http, output};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
+use crate::outcome::{Failure, Status};
+use crate::{http, output};
 
 flags! {
     /// Flags of `maint`.
@@ -113,8 +113,8 @@ async fn list_maintenance(
 
 #[cfg(test)]
 mod tests {
-    use crate::command::mock_agent::{MockAgent, MockResponse};
-    use crate::console::tests::{consul, on_terminal};
+    use crate::testing::mock_agent::{MockAgent, MockResponse};
+    use crate::testing::{consul, on_terminal};
 
     /// Runs the command against a mock agent; returns exit status, output and request lines.
     fn maint(flags: &[&str], reply: &MockResponse) -> (u8, String, Vec<String>) {

@@ -6,11 +6,11 @@ use anyhow::Context as _;
 use client::Member;
 use model::member_tags::{MemberRole, MemberTags};
 
-use super::outcome::{Failure, OK, Status};
-use super::table::Table;
-use super::{http, output};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
+use crate::outcome::{Failure, OK, Status};
+use crate::output::table::Table;
+use crate::{http, output};
 
 flags! {
     /// Flags of `members`.
@@ -135,8 +135,8 @@ fn status(member: &Member) -> &'static str {
 
 #[cfg(test)]
 mod tests {
-    use crate::command::mock_agent::{MockAgent, MockResponse};
-    use crate::console::tests::{consul, on_terminal};
+    use crate::testing::mock_agent::{MockAgent, MockResponse};
+    use crate::testing::{consul, on_terminal};
 
     const MEMBERS: &str = r#"[
         {"Name":"srv1","Addr":"10.0.0.1","Port":8301,"Tags":{"role":"consul","dc":"dc1","vsn":"2","build":"0.7.1:a9455cd","port":"8300"},"Status":1},
@@ -173,7 +173,7 @@ mod tests {
                 input_keys: None,
                 env: std::collections::BTreeMap::new(),
             };
-            assert_eq!(crate::command::dispatch(&arguments, &mut console), 2);
+            assert_eq!(crate::dispatch::dispatch(&arguments, &mut console), 2);
             drop(console);
             assert!(output.is_empty());
             assert_eq!(errors.starts_with(b"No member is visible."), stderr_is_terminal);

@@ -1,8 +1,8 @@
 //! `consul migrate check`: reports how an installation of HashiCorp's Consul would behave with this program.
 
-mod back;
+pub(super) mod back;
 mod run;
-mod takeover;
+pub(super) mod takeover;
 #[cfg(test)]
 mod takeover_tests;
 #[cfg(test)]
@@ -15,13 +15,14 @@ use config::{FileReview, Finding, Host, KeyTreatment};
 use migration::Section;
 use wording::printable;
 
-pub(super) use self::back::{BACK, back};
-pub(super) use self::takeover::{TAKEOVER, takeover};
-use super::http;
-use super::outcome::{Failure, OK, Status};
-use super::output::{FORMAT, print_json, wants_json};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax};
+use crate::http;
+use crate::outcome::{Failure, OK, Status};
+use crate::output::{FORMAT, print_json, wants_json};
+
+pub(super) use back::{BACK, back};
+pub(super) use takeover::{TAKEOVER, takeover};
 
 /// The exit status if the installation uses something that is missing here.
 const INCOMPLETE: Status = Status(2);

@@ -7,11 +7,12 @@ use anyhow::{Context as _, Result, anyhow};
 use client::{Client, LogStream};
 use tokio::time::sleep;
 
-use super::long_running::{self, TokenWait};
-use super::outcome::{Failure, OK, Status};
-use super::{http, output};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
+use crate::http;
+use crate::http::long_running::{self, TokenWait};
+use crate::outcome::{Failure, OK, Status};
+use crate::output;
 
 /// The pause before the log is requested again.
 const RETRY: Duration = Duration::from_millis(500);
@@ -171,8 +172,8 @@ impl Printed {
 
 #[cfg(test)]
 mod tests {
-    use crate::command::mock_agent::{MockAgent, MockResponse};
-    use crate::console::tests::consul;
+    use crate::testing::consul;
+    use crate::testing::mock_agent::{MockAgent, MockResponse};
 
     #[test]
     fn streams_lines_until_the_agent_exits() {

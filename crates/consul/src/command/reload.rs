@@ -5,10 +5,10 @@ use serde::Deserialize;
 use serde_json::json;
 use wording::labeled;
 
-use super::outcome::{Failure, OK, Status};
-use super::{http, output};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax};
+use crate::outcome::{Failure, OK, Status};
+use crate::{http, output};
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "reload",
@@ -90,8 +90,8 @@ fn list_unregistered(report: &Report, console: &mut Console<'_>) {
 
 #[cfg(test)]
 mod tests {
-    use crate::command::mock_agent::{MockAgent, MockResponse};
-    use crate::console::tests::consul;
+    use crate::testing::consul;
+    use crate::testing::mock_agent::{MockAgent, MockResponse};
 
     #[test]
     fn reports_an_invalid_configuration() {

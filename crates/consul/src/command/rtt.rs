@@ -6,10 +6,10 @@ use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use client::{Client, Coordinate};
 use serde_json::json;
 
-use super::outcome::{Failure, OK, Status};
-use super::{http, output};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
+use crate::outcome::{Failure, OK, Status};
+use crate::{http, output};
 
 flags! {
     /// Flags of `rtt`.
@@ -128,8 +128,8 @@ fn round_trip(from: &Coordinate, to: &Coordinate) -> Result<Duration> {
 
 #[cfg(test)]
 mod tests {
-    use crate::command::mock_agent::{MockAgent, MockResponse};
-    use crate::console::tests::consul;
+    use crate::testing::consul;
+    use crate::testing::mock_agent::{MockAgent, MockResponse};
 
     fn rtt(arguments: &[&str]) -> (u8, String) {
         let mock = MockAgent::tcp(|received| {

@@ -1,6 +1,6 @@
 //! `consul services`: register, deregister.
 
-pub(super) mod check;
+mod check;
 mod external;
 mod report;
 
@@ -12,10 +12,10 @@ use serde_json::{Map, Value as Json, json};
 
 use self::check::CheckFlags;
 use self::external::ExternalFlags;
-use super::outcome::{Failure, Status};
-use super::{http, output};
 use crate::console::Console;
 use crate::flags::{Pairs, Parsed, Syntax, flags};
+use crate::outcome::{Failure, Status};
+use crate::{http, output};
 
 flags! {
     /// Flags that define a service.
@@ -287,7 +287,7 @@ fn is_number(name: &str) -> bool {
 mod tests {
     use serde_json::{Value, json};
 
-    use crate::command::mock_agent::{MockAgent, MockResponse};
+    use crate::testing::mock_agent::{MockAgent, MockResponse};
 
     #[test]
     fn registers_from_flags() {
@@ -319,8 +319,7 @@ mod tests {
         let mock = MockAgent::tcp(|_| MockResponse::ok(""));
         let (address, path) =
             (format!("-http-addr={}", mock.address), file.path().to_str().unwrap());
-        let printed =
-            crate::console::tests::consul(&["services", "register", &address, path], b"", &[]);
+        let printed = crate::testing::consul(&["services", "register", &address, path], b"", &[]);
         let warning = "ignoring a field: a definition's 'namespace' can only";
         assert!(printed.status == 0 && printed.stderr.contains(warning), "{}", printed.stderr);
         let sent: Value = serde_json::from_slice(&mock.requests()[0].body).unwrap();

@@ -8,7 +8,6 @@ mod machine;
 mod readiness;
 mod secrets;
 mod service;
-mod step;
 
 use std::io::Read as _;
 use std::net::ToSocketAddrs as _;
@@ -29,11 +28,12 @@ use wording::labeled;
 
 use self::machine::{Machine, MachineFlags, Role};
 use self::service::Origin;
-pub(super) use self::step::{Step, Stores};
-use super::outcome::{Failure, OK, Status};
-use super::snapshot::RebuildFlags;
+use crate::backups::rebuild::flags::RebuildFlags;
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
+use crate::http;
+use crate::outcome::{Failure, OK, Status};
+use crate::startup::step::{Step, Stores};
 
 flags! {
     /// Flags that name the stores of a new cluster.
@@ -115,7 +115,7 @@ fn backup_flags(stores: &[String]) -> Vec<String> {
 }
 
 pub(super) fn init(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
-    super::http::refuse_arguments(parsed)?;
+    http::refuse_arguments(parsed)?;
     let stores = BackupFlags::read(parsed).stores()?.ok_or_else(|| {
         Failure::usage_error(labeled!("without a backup, nothing survives the loss of the servers. Name a store with -backup, or add -no-backup"))
     })?;
@@ -418,7 +418,7 @@ fn reach(servers: &[String]) -> Result<()> {
         Ok(Err(error)) => Err(format!("{server}: {}", gocompat::reason(&error))),
         Err(_) => Err(format!("{server}: no response")),
     };
-    super::http::block_on(async {
+    http::block_on(async {
         let mut attempts = futures::stream::FuturesUnordered::from_iter(
             std::collections::BTreeSet::from_iter(servers).into_iter().map(connect),
         );
@@ -449,7 +449,7 @@ fn read(file: &str, bytes_max: u64, console: &mut Console<'_>) -> std::io::Resul
 
 #[cfg(test)]
 mod tests {
-    use crate::console::tests::consul;
+    use crate::testing::consul;
 
     #[test]
     fn a_file_beyond_its_limit_is_refused() {

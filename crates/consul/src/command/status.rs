@@ -1,16 +1,19 @@
 //! `consul status`. The crate `status` makes the report.
 
+#[cfg(test)]
+mod tests;
+
 use std::collections::BTreeMap;
 
 use anyhow::Context as _;
 use doctor::Severity::Critical;
 use status::Report;
 
-use super::outcome::{FAILED, Failure, OK, Status};
-use super::table::Table;
-use super::{hints, http, output};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
+use crate::outcome::{FAILED, Failure, OK, Status, hints};
+use crate::output::table::Table;
+use crate::{http, output};
 
 flags! {
     /// Flags of `status`.
@@ -88,6 +91,3 @@ fn print(report: &Report, console: &mut Console<'_>) {
         console.println(format_args!("Note: {}", telemetry::escape::line(note)));
     }
 }
-
-#[cfg(test)]
-mod tests;

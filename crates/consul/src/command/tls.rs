@@ -9,11 +9,11 @@ use anyhow::{Context as _, Result, anyhow, bail};
 use client::{Client, Method};
 use serde_json::{Value, json};
 
-use super::outcome::{Failure, Status};
-use super::table::Table;
-use super::{http, output};
 use crate::console::Console;
 use crate::flags::{GoTime, Parsed, Syntax, flags};
+use crate::outcome::{Failure, Status};
+use crate::output::table::Table;
+use crate::{http, output};
 
 /// How long `rotate` waits for the end of the rotation, in polls.
 const POLLS: usize = 120;

@@ -9,10 +9,10 @@ use serde_json::json;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::outcome::{Failure, OK, Status};
-use super::{http, output};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
+use crate::outcome::{Failure, OK, Status};
+use crate::{http, output};
 
 flags! {
     /// Flags of `troubleshoot ports`.
@@ -85,7 +85,7 @@ fn targets(parsed: &Parsed, console: &Console<'_>) -> Result<(String, Vec<u16>)>
 mod tests {
     use std::net::TcpListener;
 
-    use crate::console::tests::consul;
+    use crate::testing::consul;
 
     #[test]
     fn reports_ports_in_order() {

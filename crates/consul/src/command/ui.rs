@@ -11,10 +11,11 @@ use serde_json::json;
 use tempfile::NamedTempFile;
 use tokio::process::Command;
 
-use super::outcome::{Failure, OK, Status};
-use super::{hints, http, long_running, output};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
+use crate::http::{self, long_running};
+use crate::outcome::{Failure, OK, Status, hints};
+use crate::output;
 
 flags! {
     /// Flags of `ui`.
@@ -129,7 +130,7 @@ async fn open(link: &str, page: &mut Option<NamedTempFile>, console: &Console<'_
 
 #[cfg(test)]
 mod tests {
-    use crate::command::mock_agent::{MockAgent, MockResponse};
+    use crate::testing::mock_agent::{MockAgent, MockResponse};
 
     #[test]
     fn no_link_is_printed_that_could_not_work() {

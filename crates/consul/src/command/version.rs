@@ -1,11 +1,12 @@
 //! `consul version`.
 
-use super::outcome::{Failure, OK, Status};
-use super::output;
-use crate::console::Console;
-use crate::flags::{Parsed, Syntax};
 use agent::{PROTOCOL_DEFAULT, PROTOCOL_MAX, PROTOCOL_MIN};
 use daemon::release::{BUILD, COMPATIBLE_VERSION};
+
+use crate::console::Console;
+use crate::flags::{Parsed, Syntax};
+use crate::outcome::{Failure, OK, Status};
+use crate::output;
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "version",
@@ -38,7 +39,7 @@ fn json() -> serde_json::Value {
     })
 }
 
-pub(super) fn print(console: &mut Console<'_>) {
+pub(crate) fn print(console: &mut Console<'_>) {
     // Tools parse the first line, so this program's own build is on a later one.
     console.println(format_args!("Consul v{COMPATIBLE_VERSION}"));
     console.println(format_args!(

@@ -9,12 +9,13 @@ use client::{Error, JsonChange, JsonWatch, Plan};
 use serde_json::{Map, Value as Json};
 use tokio::time::timeout;
 
-use super::child::{self, Child, Stdin};
-use super::outcome::{Failure, OK, Status};
-use super::{hints, http, long_running};
+use crate::child::{self, Child, Stdin};
 use crate::console::Console;
 use crate::flags::fields::Field;
 use crate::flags::{Flag, Parsed, Syntax, Value, flags};
+use crate::http::{self, long_running};
+use crate::outcome::{Failure, OK, Status, hints};
+use crate::output;
 
 flags! {
     /// Flags of `watch`.
@@ -64,7 +65,7 @@ pub(super) const SYNTAX: Syntax = Syntax {
     flags: &[
         WatchFlags::TABLE,
         &[STALE],
-        super::output::ONLY_JSON,
+        output::ONLY_JSON,
         http::DATACENTER,
         http::AGENT,
         long_running::LOGIN,
@@ -208,8 +209,8 @@ async fn run_handler(
 mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
-    use crate::command::mock_agent::{MockAgent, MockResponse};
-    use crate::console::tests::consul;
+    use crate::testing::consul;
+    use crate::testing::mock_agent::{MockAgent, MockResponse};
 
     /// A mock agent with one key, whose index increases with each request.
     fn agent() -> MockAgent {
@@ -378,7 +379,7 @@ mod tests {
                 1,
                 format!(
                     "Error querying Consul agent: Get http://{address}/v1/agent/self: dial tcp {address}: connect: connection refused\n{}\n",
-                    crate::command::hints::NO_AGENT
+                    crate::outcome::hints::NO_AGENT
                 )
             )
         );

@@ -48,7 +48,7 @@ pub(crate) fn acl(agent: &Agent, line: &str, input: &str) -> Result<String, Stri
         input_keys: None,
         env: env.map(|(name, value)| (name.to_owned(), value)).into(),
     };
-    match consul::command::dispatch(&arguments, &mut console) {
+    match consul::dispatch::dispatch(&arguments, &mut console) {
         0 => Ok(String::from_utf8(stdout).unwrap()),
         _ => Err(String::from_utf8(stderr).unwrap()),
     }

@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
-use consul::command::{Command, unsupported};
+use consul::command::Command;
 use consul::flags::{Flag, Syntax, Value};
+use consul::usage::unsupported;
 
 /// Flags that at least this many commands have are described once.
 const SHARED: usize = 10;

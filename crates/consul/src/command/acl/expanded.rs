@@ -7,7 +7,7 @@ use client::AclObject;
 use model::{NodeIdentity, Privileges, ServiceIdentity, TemplatedPolicy, Text};
 use serde_json::Value;
 
-use super::print::{plain, privilege};
+use super::print::{self, plain, privilege};
 
 /// Describes what an expanded token grants, in the layout of a current Consul.
 pub(super) fn describe(token: &AclObject) -> String {
@@ -94,7 +94,7 @@ fn identity_rules(identity: &Value) -> String {
     } else {
         privileges.templates.push(TemplatedPolicy {
             template: field(&identity["TemplateName"]),
-            name: super::print::template_variable(identity).into(),
+            name: print::template_variable(identity).into(),
             ..TemplatedPolicy::default()
         });
     }
@@ -112,7 +112,7 @@ fn list(value: &Value) -> &[Value] {
 
 #[cfg(test)]
 mod tests {
-    use crate::command::mock_agent::{MockAgent, MockResponse};
+    use crate::testing::mock_agent::{MockAgent, MockResponse};
 
     #[test]
     fn shows_the_rules_behind_roles_and_identities() {

@@ -12,10 +12,10 @@ use serde_json::Value;
 
 use self::sources::{Collector, has_legacy_rules, text};
 use super::lookup::{Lookup, id_of};
-use crate::command::kv;
-use crate::command::output::{to_json, wants_json};
-use crate::command::table::Table;
 use crate::flags::Parsed;
+use crate::keys;
+use crate::output::table::Table;
+use crate::output::{to_json, wants_json};
 
 /// The verdict for one token.
 #[derive(Serialize)]
@@ -103,7 +103,7 @@ pub(super) async fn who_can(lookup: &Lookup<'_>, parsed: &Parsed) -> Result<Stri
 }
 
 /// Returns whether these arguments name an action.
-pub(in crate::command) fn is_action(arguments: &[String]) -> bool {
+pub(crate) fn is_action(arguments: &[String]) -> bool {
     action::parse(arguments).is_ok()
 }
 
@@ -113,9 +113,9 @@ async fn action(lookup: &Lookup<'_>, parsed: &Parsed) -> Result<Action> {
     if action.resource == Resource::Key {
         let typed = action.name.to_string();
         let is_prefix = action.rule().is_prefix;
-        let stored = kv::stored_name(lookup.client, &typed, is_prefix, &lookup.options).await;
+        let stored = keys::stored_name(lookup.client, &typed, is_prefix, &lookup.options).await;
         // The caller need not be able to read keys.
-        action.name = stored.unwrap_or(kv::strip_slash(&typed)).into();
+        action.name = stored.unwrap_or(keys::strip_slash(&typed)).into();
     }
     Ok(action)
 }

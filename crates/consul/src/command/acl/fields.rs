@@ -11,9 +11,10 @@ use super::syntax::{
     Append, ChangeTemplates, Description, Grants, Name, NewToken, NoMerge, Roles, Rules, Templates,
     Variables,
 };
-use crate::command::kv::read_argument;
+use super::template_file;
 use crate::console::Console;
 use crate::flags::{Ordered, Parsed};
+use crate::input::read_argument;
 
 /// The largest file that is read. Servers have a lower limit.
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -92,8 +93,8 @@ fn apply_templates(object: &mut AclObject, parsed: &Parsed) -> Result<()> {
     ]
     .concat()
     {
-        for policy in super::template_file::read(Path::new(&path))
-            .with_context(|| format!("reading {path}"))?
+        for policy in
+            template_file::read(Path::new(&path)).with_context(|| format!("reading {path}"))?
         {
             append(object, TEMPLATES, policy);
         }

@@ -11,21 +11,21 @@ use self::syntax::{IdFlag, MethodFilter, MethodFlags, NameFlag, RuleFlags};
 use super::fields::{read_text, variables};
 use super::print::plain;
 use super::syntax::{Description, Meta, NoMerge, Variables};
-use crate::command::outcome::{Failure, Status};
-use crate::command::{http, output};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax};
+use crate::outcome::{Failure, Status};
+use crate::{http, output};
 
 /// What a command is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::command) enum Subject {
+pub(crate) enum Subject {
     AuthMethod,
     BindingRule,
 }
 
 /// A subcommand.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::command) enum LoginCommand {
+pub(crate) enum LoginCommand {
     Create(Subject),
     Read(Subject),
     List(Subject),
@@ -64,7 +64,7 @@ impl Subject {
 }
 
 impl LoginCommand {
-    pub(in crate::command) const fn syntax(self) -> &'static Syntax {
+    pub(crate) const fn syntax(self) -> &'static Syntax {
         match self {
             Self::Create(Subject::AuthMethod) => &syntax::METHOD_CREATE,
             Self::Read(Subject::AuthMethod) => &syntax::METHOD_READ,
@@ -82,11 +82,7 @@ impl LoginCommand {
         }
     }
 
-    pub(in crate::command) fn run(
-        self,
-        parsed: &Parsed,
-        console: &mut Console<'_>,
-    ) -> Result<Status, Failure> {
+    pub(crate) fn run(self, parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
         http::flags_only(parsed, console, async |client, parsed, console| {
             let wants_json = output::wants_json(parsed)?;
             let result = self.execute(&Session { client, parsed }, console).await;

@@ -7,10 +7,11 @@ use client::{AclKind, AclObject};
 use data_encoding::HEXLOWER;
 use serde_json::Value;
 
+use super::expanded;
 use super::syntax::Meta;
-use crate::command::output::{to_json, wants_json};
 use crate::console::Console;
 use crate::flags::Parsed;
+use crate::output::{to_json, wants_json};
 
 /// The result of a command.
 pub(super) enum Outcome {
@@ -71,7 +72,7 @@ impl Format {
             Outcome::Expanded(token) => {
                 let mut own = token.clone();
                 own.retain(|field, _| LISTS.iter().all(|label| label.replace(' ', "") != *field));
-                describe(AclKind::Token, &own, false) + &super::expanded::describe(token)
+                describe(AclKind::Token, &own, false) + &expanded::describe(token)
             }
             Outcome::List(kind, objects) => {
                 let is_named = *kind != AclKind::Token;

@@ -1,9 +1,9 @@
 //! Flags and help of the `acl` commands. The names are those of a current Consul.
 
-use crate::command::http::{AGENT, DATACENTER, STALE};
-use crate::command::output::FORMAT;
-use crate::command::secret_file::SAVE_SECRET;
 use crate::flags::{GoTime, Ordered, Syntax, flags};
+use crate::http::{AGENT, DATACENTER, STALE};
+use crate::output::FORMAT;
+use crate::output::secret_file::SAVE_SECRET;
 
 flags! {
     /// Flag for the details of objects.

@@ -13,7 +13,7 @@ use platform::file::{Existing, close, rename};
 use serde_json::json;
 use tempfile::{NamedTempFile, TempDir};
 
-use crate::command::output::to_json;
+use crate::output::to_json;
 
 /// Where the files are until the archive is complete.
 enum Scratch {

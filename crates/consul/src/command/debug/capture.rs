@@ -14,8 +14,8 @@ use super::archive::Archive;
 use super::profile::Profile;
 use super::scrub::{self, Scrubber};
 use super::stacks::Stacks;
-use crate::command::http;
-use crate::command::output::to_json;
+use crate::http;
+use crate::output::to_json;
 
 /// Longer than servers hold a request while there is no leader, so that their error arrives.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use tokio::time::Instant;
 
-use crate::command::table::Table;
+use crate::output::table::Table;
 
 /// Parts of the names of samples that are no durations, that measure the event loop itself, or that repeat another one.
 const NOT_OPERATIONS: [&str; 10] = [

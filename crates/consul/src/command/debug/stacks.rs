@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use crate::command::table::Table;
+use crate::output::table::Table;
 
 /// Microseconds by stack.
 #[derive(Default)]

@@ -1,9 +1,10 @@
 use std::time::Duration;
 
+use super::capture;
 use super::profile::Profile;
 use super::scrub::Scrubber;
 use super::stacks::Stacks;
-use crate::command::mock_agent::{MockAgent, MockResponse};
+use crate::testing::mock_agent::{MockAgent, MockResponse};
 
 #[test]
 fn the_profile_sums_increases_across_a_restart() {
@@ -85,7 +86,7 @@ async fn the_snapshot_of_a_silent_agent_times_out() {
         tokio::time::pause();
         stream
     };
-    let (state, _stream) = tokio::join!(super::capture::redacted_state(&client), agent);
+    let (state, _stream) = tokio::join!(capture::redacted_state(&client), agent);
     assert_eq!(state.unwrap_err().to_string(), "no response within 15s");
 }
 

@@ -1,8 +1,8 @@
 use locks::Mutex;
 
 use super::*;
-use crate::command::mock_agent::{MockAgent, MockResponse, ReceivedRequest};
-use crate::console::tests::{Output, consul};
+use crate::testing::mock_agent::{MockAgent, MockResponse, ReceivedRequest};
+use crate::testing::{Output, consul};
 
 const SELF: &str = r#"{"Config":{"NodeName":"n1","Datacenter":"dc1"}}"#;
 

@@ -4,8 +4,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use serde_json::{Value, json};
 
-use crate::command::mock_agent::{MockAgent, MockResponse};
-use crate::console::tests::{Output, consul};
+use crate::testing::mock_agent::{MockAgent, MockResponse};
+use crate::testing::{Output, consul};
 
 fn ok(body: &Value) -> MockResponse {
     let headers = &[("X-Consul-Index", "7"), ("X-Consul-Knownleader", "true")];

@@ -6,9 +6,9 @@ use config::key::{Effect, Key};
 use config::keys::KEYS;
 use config::reference::{describe, explain};
 
-use crate::command::outcome::Failure;
-use crate::command::table::Table;
 use crate::flags::paragraph;
+use crate::outcome::Failure;
+use crate::output::table::Table;
 
 const AFTER_LIST: &str = "\
 A dot stands for a block: ports.http is written ports { http = 8500 }.
@@ -108,7 +108,7 @@ fn without_links(mut markdown: &str) -> (String, Vec<String>) {
 
 #[cfg(test)]
 mod tests {
-    use crate::console::tests::{Output, consul};
+    use crate::testing::{Output, consul};
 
     fn run(names: &[&str]) -> Output {
         consul(&[&["help", "settings"], names].concat(), b"", &[])

@@ -7,7 +7,7 @@ use client::history::{HistoryChanges, Point, Position};
 use client::{Client, QueryOptions};
 use model::Uuid;
 
-use super::explain;
+use crate::history::explain;
 
 /// The number of characters that lists print. Fewer could name an unintended token.
 const PREFIX_MIN: usize = 8;

@@ -4,8 +4,8 @@ use anyhow::{Result, anyhow, bail};
 use client::history::{Change, ChangeFilter};
 use model::{Text, Uuid};
 
-use crate::command::kv;
 use crate::flags::{Flag, Parsed, flags};
+use crate::keys;
 
 flags! {
     /// Flags that select changes.
@@ -52,7 +52,7 @@ impl Filter {
         let conditions = ChangeFilter {
             kinds: kinds.collect::<Result<_, _>>()?,
             name: name.as_deref().map(object_name).transpose()?,
-            prefix: kv::strip_slash(&prefix).into(),
+            prefix: keys::strip_slash(&prefix).into(),
             service: service.as_deref().map(Text::from),
             accessor: whole,
         };
@@ -70,7 +70,7 @@ impl Filter {
 }
 
 fn object_name(typed: &str) -> Result<Text> {
-    match kv::strip_slash(typed) {
+    match keys::strip_slash(typed) {
         "" => Err(anyhow!("Invalid -name: it is only a slash")),
         name => Ok(name.into()),
     }

@@ -17,12 +17,12 @@ use tokio::time::{sleep, timeout};
 
 use super::filter::{self, Filter};
 use super::row::Restore;
-use super::{explain, point};
-use crate::command::http;
-use crate::command::long_running::{self, TokenWait};
-use crate::command::outcome::{Failure, OK, Status};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
+use crate::history::{explain, point};
+use crate::http;
+use crate::http::long_running::{self, TokenWait};
+use crate::outcome::{Failure, OK, Status};
 
 /// The exit status if changes are missing.
 const MISSED: Status = Status(3);
@@ -49,7 +49,7 @@ flags! {
     }
 }
 
-pub(in crate::command) const SYNTAX: Syntax = Syntax {
+pub(crate) const SYNTAX: Syntax = Syntax {
     name: "history follow",
     arguments: "",
     summary: "Print each change as a line of JSON, as it happens",
@@ -61,7 +61,7 @@ pub(in crate::command) const SYNTAX: Syntax = Syntax {
     flags: &[
         FollowFlags::TABLE,
         filter::FILTER,
-        crate::command::output::ONLY_JSON,
+        crate::output::ONLY_JSON,
         http::AGENT,
         long_running::LOGIN,
         http::DATACENTER,
@@ -69,10 +69,7 @@ pub(in crate::command) const SYNTAX: Syntax = Syntax {
     ],
 };
 
-pub(in crate::command) fn run(
-    parsed: &Parsed,
-    console: &mut Console<'_>,
-) -> Result<Status, Failure> {
+pub(crate) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     http::refuse_arguments(parsed)?;
     let client = long_running::client(parsed, console)?;
     let mut follower = Follower::new(&client, parsed)?;
@@ -130,7 +127,7 @@ impl<'a> Follower<'a> {
                 Ok(page) => page,
                 Err(refusal) => return Ok(Some(refusal)),
             };
-            crate::command::hints::about_acls(console);
+            crate::outcome::hints::about_acls(console);
             let lines = self.lines(&page)?;
             for restore in &page.restores {
                 let is_line = page.changes.contains(restore) && self.filter.keeps(restore)?;

@@ -10,11 +10,13 @@ use client::{Client, QueryOptions};
 
 use super::filter::{self, Filter};
 use super::row::{self, Restore, Row};
-use super::{explain, point, stored};
-use crate::command::outcome::{Failure, OK, Status};
-use crate::command::{http, output, snapshot};
+use super::{settings, stored};
+use crate::backups::{point, source, storage};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
+use crate::history::{self, explain};
+use crate::outcome::{Failure, OK, Status};
+use crate::{http, output};
 
 flags! {
     /// Flags of `history list`.
@@ -31,7 +33,7 @@ flags! {
     }
 }
 
-pub(in crate::command) const SYNTAX: Syntax = Syntax {
+pub(crate) const SYNTAX: Syntax = Syntax {
     name: "history list",
     arguments: "",
     summary: "List changes, newest first",
@@ -47,13 +49,13 @@ pub(in crate::command) const SYNTAX: Syntax = Syntax {
         ListFlags::TABLE,
         filter::FILTER,
         output::FORMAT,
-        snapshot::IDENTITY,
-        snapshot::point::TIMELINE,
+        source::IDENTITY,
+        point::TIMELINE,
         http::AGENT,
         http::DATACENTER,
         http::STALE,
-        snapshot::agent::FILES,
-        snapshot::agent::STORAGE_FLAGS,
+        storage::FILES,
+        storage::STORAGE_FLAGS,
     ],
 };
 
@@ -73,7 +75,7 @@ impl Selection {
         let ListFlags { diff, limit, since, .. } = ListFlags::read(parsed);
         Ok(Self {
             filter: Filter::read(parsed)?,
-            since: since.map(|text| point("since", &text)).transpose()?,
+            since: since.map(|text| history::point("since", &text)).transpose()?,
             limit: usize::try_from(limit).ok().filter(|it| *it > 0).unwrap_or(usize::MAX),
             is_json: output::wants_json(parsed)?,
             shows_diff: diff,
@@ -178,18 +180,15 @@ impl<'a> Listing<'a> {
     }
 }
 
-pub(in crate::command) fn run(
-    parsed: &Parsed,
-    console: &mut Console<'_>,
-) -> Result<Status, Failure> {
+pub(crate) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     if let Some(store) = ListFlags::read(parsed).store {
         list_store(&store, parsed, console)?;
         return Ok(OK);
     }
-    if parsed.has_any(snapshot::IDENTITY) || parsed.has_any(snapshot::point::TIMELINE) {
+    if parsed.has_any(source::IDENTITY) || parsed.has_any(point::TIMELINE) {
         return Err(Failure::new("-identity and -timeline require -store"));
     }
-    if parsed.has_any(snapshot::agent::FILES) || parsed.has_any(snapshot::agent::STORAGE_FLAGS) {
+    if parsed.has_any(storage::FILES) || parsed.has_any(storage::STORAGE_FLAGS) {
         return Err(Failure::new("Storage flags and configuration files require -store"));
     }
     http::flags_only(parsed, console, async |client, parsed, console| {
@@ -204,7 +203,7 @@ pub(in crate::command) fn run(
             && let Ok(status) = client.history_status(&http::query_options(parsed)).await
             && status.first.index > 0
         {
-            let first = super::settings::record(status.first);
+            let first = settings::record(status.first);
             console.eprintln(format_args!("History begins at index {first}."));
         }
         Ok(())

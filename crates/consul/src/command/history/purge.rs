@@ -10,12 +10,12 @@ use serde_json::json;
 use telemetry::escape;
 
 use super::expiry::Rules;
-use super::explain::{self, NEEDS_MANAGEMENT};
-use crate::command::kv::neighbours::Matches;
-use crate::command::outcome::{Failure, Status};
-use crate::command::{http, kv, output};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
+use crate::history::explain::{self, NEEDS_MANAGEMENT};
+use crate::keys::neighbours::Matches;
+use crate::outcome::{Failure, Status};
+use crate::{http, keys, output};
 
 const REMAINS: &str = "Warning: the current version stays. If it has leaked, replace it and purge again.\n\
     Running servers remove the purged versions from their Raft log and checkpoints within a minute.";
@@ -34,7 +34,7 @@ flags! {
     }
 }
 
-pub(in crate::command) const SYNTAX: Syntax = Syntax {
+pub(crate) const SYNTAX: Syntax = Syntax {
     name: "history purge",
     arguments: "NAME",
     summary: "Remove the earlier versions of an object for good",
@@ -47,20 +47,17 @@ pub(in crate::command) const SYNTAX: Syntax = Syntax {
     flags: &[PurgeFlags::TABLE, output::FORMAT, http::AGENT, http::DATACENTER],
 };
 
-pub(in crate::command) fn run(
-    parsed: &Parsed,
-    console: &mut Console<'_>,
-) -> Result<Status, Failure> {
+pub(crate) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     let PurgeFlags { kind, recurse } = PurgeFlags::read(parsed);
     let name = match &parsed.arguments[..] {
         [name] => name,
         [] => return Err(Failure::usage("Error! Missing NAME argument")),
-        more => return Err(Failure::usage(kv::too_many("1", more.len()))),
+        more => return Err(Failure::usage(keys::too_many("1", more.len()))),
     };
     http::with_client(parsed, console, async |client, console| {
         let kind = super::kind(&kind)?;
         let name = match kind {
-            Kind::Kv => kv::resolve_key(client, parsed, recurse).await?,
+            Kind::Kv => keys::resolve_key(client, parsed, recurse).await?,
             _ if recurse && name == "/" => String::new(),
             _ => name.clone(),
         };

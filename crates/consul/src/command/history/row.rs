@@ -7,9 +7,9 @@ use client::history::{Change, Gap, KeyCount, Kind, RecordId};
 use serde_json::Value;
 use telemetry::escape;
 
-use super::diff;
-use crate::command::table::Table;
 use crate::console::Console;
+use crate::history::diff;
+use crate::output::table::Table;
 
 /// The number of objects of one record whose differences are printed.
 const DIFFS_MAX: usize = 20;

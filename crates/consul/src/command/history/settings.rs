@@ -5,14 +5,14 @@ use client::Client;
 use client::history::{Archive, Configure, RecordId, Status, Timeline};
 use model::Text;
 use serde_json::json;
-use telemetry::escape;
 
-use super::explain::{self, NEEDS_MANAGEMENT};
-use crate::command::snapshot::human_size;
-use crate::command::table::Table;
-use crate::command::{http, kv, output};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
+use crate::history::explain::{self, NEEDS_MANAGEMENT};
+use crate::history::{or_none, prefixes};
+use crate::output::table::Table;
+use crate::output::{self, human_size};
+use crate::{http, keys};
 
 flags! {
     /// Flags of `history enable`.
@@ -23,7 +23,7 @@ flags! {
     }
 }
 
-pub(in crate::command) const STATUS: Syntax = Syntax {
+pub(crate) const STATUS: Syntax = Syntax {
     name: "history status",
     arguments: "",
     summary: "Show how far history and its backups reach",
@@ -33,7 +33,7 @@ pub(in crate::command) const STATUS: Syntax = Syntax {
     flags: &[output::FORMAT, http::AGENT, http::DATACENTER, http::STALE],
 };
 
-pub(in crate::command) const ENABLE: Syntax = Syntax {
+pub(crate) const ENABLE: Syntax = Syntax {
     name: "history enable",
     arguments: "",
     summary: "Start recording changes, or set the excluded keys",
@@ -44,7 +44,7 @@ pub(in crate::command) const ENABLE: Syntax = Syntax {
     flags: &[EnableFlags::TABLE, output::FORMAT, http::AGENT, http::DATACENTER],
 };
 
-pub(in crate::command) const DISABLE: Syntax = Syntax {
+pub(crate) const DISABLE: Syntax = Syntax {
     name: "history disable",
     arguments: "",
     summary: "Stop recording changes, and erase history",
@@ -54,7 +54,7 @@ pub(in crate::command) const DISABLE: Syntax = Syntax {
     flags: &[output::FORMAT, http::AGENT, http::DATACENTER],
 };
 
-pub(in crate::command) async fn status(
+pub(crate) async fn status(
     client: &Client,
     parsed: &Parsed,
     console: &mut Console<'_>,
@@ -119,22 +119,14 @@ pub(super) fn record(id: RecordId) -> String {
     if id.index == 0 { "none".to_owned() } else { backup::history::ShownPoint(id).to_string() }
 }
 
-pub(super) fn prefixes(all: &[Text]) -> String {
-    or_none(&Vec::from_iter(all.iter().map(|prefix| escape::bytes(prefix))))
-}
-
-fn or_none(items: &[String]) -> String {
-    if items.is_empty() { "none".to_owned() } else { items.join(", ") }
-}
-
-pub(in crate::command) async fn enable(
+pub(crate) async fn enable(
     client: &Client,
     parsed: &Parsed,
     console: &mut Console<'_>,
 ) -> Result<()> {
     let given = EnableFlags::read(parsed).exclude_prefix;
     let named = given.iter().filter(|prefix| !prefix.is_empty());
-    let named = Vec::from_iter(named.map(|prefix| Text::from(kv::strip_slash(prefix))));
+    let named = Vec::from_iter(named.map(|prefix| Text::from(keys::strip_slash(prefix))));
     let before = read_status(client, parsed).await?;
     if !given.is_empty() && named.len() == given.len() {
         refuse_dropping(&before, &named)?;
@@ -192,7 +184,7 @@ fn refuse_dropping(status: &Status, named: &[Text]) -> Result<()> {
     Ok(())
 }
 
-pub(in crate::command) async fn disable(
+pub(crate) async fn disable(
     client: &Client,
     parsed: &Parsed,
     console: &mut Console<'_>,

@@ -7,7 +7,8 @@ use backup::history::{self, Entry, Query};
 
 use super::list::{Listing, Selection};
 use super::row::Restore;
-use crate::command::snapshot::{Access, point};
+use crate::backups::access::Access;
+use crate::backups::point;
 use crate::console::Console;
 use crate::flags::Parsed;
 

@@ -3,8 +3,8 @@
 use locks::Mutex;
 use serde_json::{Value, json};
 
-use crate::command::mock_agent::{MockAgent, MockResponse};
-use crate::console::tests::{Output, consul};
+use crate::testing::mock_agent::{MockAgent, MockResponse};
+use crate::testing::{Output, consul};
 
 /// An agent that gives these responses in turn.
 fn agent(responses: impl IntoIterator<Item = (u16, Value)>) -> MockAgent {

@@ -1,188 +1,131 @@
-//! Decodes the input of `kv import`: the format of `kv export` or of the HTTP API.
-//!
-//! Every entry is validated before the first is written, since other tools use similar formats.
+//! `consul kv import`.
 
-use std::collections::HashMap;
-use std::fmt;
+mod entries;
 
-use anyhow::{Context as _, Result, anyhow, bail};
-use client::{KvPut, PutCondition};
-use model::VALUE_MAX;
-use serde::de::{Deserializer as _, IgnoredAny, SeqAccess, Visitor};
-use serde_json::{Map, Value};
+use anyhow::{Result, anyhow};
+use client::KvPut;
+use serde_json::json;
 
-/// Start of Consul 0.7.1's error messages.
-const DECODE_ERROR: &str = "Cannot unmarshal data";
+use super::batch::{batch_len, is_canonical};
+use crate::console::Console;
+use crate::flags::{Parsed, Syntax, flags};
+use crate::http::{self, with_client};
+use crate::input::read_data;
+use crate::keys::{strip_slash, too_many};
+use crate::outcome::{Failure, Status};
+use crate::output;
+use crate::output::progress::ProgressMeter;
 
-/// Maximum length of a key in a URL. Agents accept up to 64 KiB for the request line and all headers.
-const KEY_MAX: usize = 60 << 10;
-
-/// Decodes the JSON array.
-///
-/// # Errors
-/// The first invalid entry, with its number.
-pub(super) fn decode(bytes: &[u8]) -> Result<Vec<KvPut>> {
-    let text = wire::text::decode(bytes).map_err(|error| anyhow!("{DECODE_ERROR}: {error}"))?;
-    if text.trim().is_empty() {
-        bail!("Error! Empty DATA argument");
+flags! {
+    /// Flags of `kv import`.
+    struct ImportFlags {
+        /// Write the keys below this prefix; a slash separates it from each key.
+        prefix: String as "prefix",
     }
-    let mut json = serde_json::Deserializer::from_str(&text);
-    let list = json.deserialize_any(EntriesVisitor);
-    let list = list.and_then(|list| json.end().map(|()| list));
-    list.map_err(|error| {
-        let hint = if error.is_eof() { "; the data is truncated" } else { "" };
-        anyhow!("{DECODE_ERROR}: {}{hint}", wire::json::describe_error(&text, &error))
-    })?
 }
 
-/// Returns pairs of entries with the same key and different content, the earlier entry first.
-pub(super) fn conflicting_duplicates(puts: &[KvPut]) -> Vec<(usize, usize)> {
-    let mut seen = HashMap::with_capacity(puts.len());
-    let mut repeated = Vec::new();
-    for (index, put) in puts.iter().enumerate() {
-        if let Some(earlier) = seen.insert(put.key.as_str(), index) {
-            let before: &KvPut = &puts[earlier];
-            if (&before.value, before.flags) != (&put.value, put.flags) {
-                repeated.push((earlier, index));
-            }
+pub(crate) const IMPORT: Syntax = Syntax {
+    name: "kv import",
+    arguments: "DATA",
+    summary: "Import part of the KV tree in JSON format",
+    about: "Write the keys of a JSON array in the format of kv export. DATA is the JSON text, @ and the name of a file, \
+            or - for standard input. All entries are validated before the first is written. The keys are written in \
+            order; the first error ends the import.",
+    example: "consul kv import @config.json\n\
+              consul kv export config/ | consul kv import -http-addr=other:8500 -",
+    flags: &[ImportFlags::TABLE, output::FORMAT, http::AGENT, http::DATACENTER, http::STALE],
+};
+
+/// Maximum size of an import; a million keys of 256 bytes need a tenth of it.
+const IMPORT_SIZE_MAX: u64 = 4 << 30;
+
+pub(crate) fn import(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
+    let data = match &parsed.arguments[..] {
+        [] => return Err(Failure::usage("Error! Missing DATA argument")),
+        [data] if data.is_empty() => {
+            return Err(Failure::usage("Error! Empty DATA argument"));
         }
+        [data] => data,
+        more => return Err(Failure::usage(too_many("1", more.len()))),
+    };
+    let puts = read_data(data, IMPORT_SIZE_MAX, console).and_then(|json| entries::decode(&json));
+    let mut puts = puts.map_err(|reason| {
+        if std::path::Path::new(data).is_file() {
+            anyhow!("{reason:#}; to read the file, pass @{data}")
+        } else {
+            reason
+        }
+    })?;
+    let ImportFlags { prefix } = ImportFlags::read(parsed);
+    let prefix = prefix.trim_matches('/');
+    for put in puts.iter_mut().filter(|_| !prefix.is_empty()) {
+        put.key = format!("{prefix}/{}", strip_slash(&put.key));
     }
-    repeated
-}
-
-/// Decodes one entry at a time, so that only one is in memory as JSON. Returns the error of the first invalid entry.
-struct EntriesVisitor;
-
-impl<'de> Visitor<'de> for EntriesVisitor {
-    type Value = Result<Vec<KvPut>>;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(
-            r#"an array in the format of kv export: [{"key": "a", "flags": 0, "value": "base64"}]"#,
-        )
+    for (first, last) in entries::conflicting_duplicates(&puts) {
+        let key = &puts[last].key;
+        console.eprintln(format_args!(
+            "duplicate key {key:?} in entries {} and {}: the last one wins",
+            first + 1,
+            last + 1
+        ));
     }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Self::Value, A::Error> {
-        let mut puts = Vec::new();
-        while let Some(json) = list.next_element::<Value>()? {
-            match entry(json, puts.len() + 1) {
-                Ok(put) => puts.push(put),
-                Err(error) => {
-                    while list.next_element::<IgnoredAny>()?.is_some() {}
-                    return Ok(Err(error));
+    with_client(parsed, console, async |client, console| {
+        let options = http::write_options(parsed);
+        // Under a small budget, one transaction is paid for over minutes.
+        let client = client.clone().with_retry_timeout(std::time::Duration::from_secs(600));
+        let mut rest = &puts[..];
+        let mut count = 0;
+        let is_json = output::json_is_chosen(parsed);
+        let progress = ProgressMeter::of_keys("Importing", puts.len(), console);
+        while !rest.is_empty() {
+            let (batch, after) = rest.split_at(batch_len(rest));
+            rest = after;
+            // Write many keys in one transaction. If that fails, write them one by one to find out which key is at fault.
+            let (mut together, mut unknown_end) = (false, 0);
+            if batch.len() > 1 {
+                match client.kv_put_all(batch, &options).await {
+                    Ok(is_written) => together = is_written,
+                    Err(full) if full.is_full() => {
+                        return Err(stopped(full.into(), &puts, count, 0));
+                    }
+                    Err(error) if error.is_refusal() => {}
+                    Err(_) => unknown_end = count + batch.len(),
                 }
             }
-        }
-        Ok(Ok(puts))
-    }
-}
-
-/// Decodes entry `number`, counted from 1.
-fn entry(json: Value, number: usize) -> Result<KvPut> {
-    let wrong = |reason: anyhow::Error| anyhow!("{DECODE_ERROR}: entry {number}: {reason}");
-    let Value::Object(mut fields) = json else {
-        return Err(wrong(anyhow!(
-            r#"expected an object with "key", "flags" and "value", found {}; the data may be from another tool"#,
-            json_type(&json)
-        )));
-    };
-    let key = key(&mut fields).map_err(wrong)?;
-    let wrong =
-        |reason: anyhow::Error| anyhow!("{DECODE_ERROR}: entry {number} (key {key:?}): {reason}");
-    let (flags, text) = content(&mut fields).map_err(wrong)?;
-    let value = base64_simd::STANDARD.decode_to_vec(text).map_err(|_| {
-        anyhow!(
-            "Error base 64 decoding value for key {key}: illegal base64 data in entry {number}; values must be \
-             base64-encoded, as in the output of kv export"
-        )
-    })?;
-    if value.len() > VALUE_MAX {
-        let size = value.len();
-        return Err(wrong(anyhow!("value of {size} bytes exceeds the limit of {VALUE_MAX} bytes")));
-    }
-    Ok(KvPut { key, value: value.into(), flags, condition: PutCondition::Always })
-}
-
-fn key(fields: &mut Map<String, Value>) -> Result<String> {
-    let key = match take_field(fields, "key")? {
-        Some(Value::String(key)) => key,
-        Some(other) => bail!(r#""key" must be a string, not {}"#, json_type(&other)),
-        None => {
-            let names: Vec<&str> = fields.keys().take(5).map(String::as_str).collect();
-            bail!(r#"missing "key", found only {names:?}"#);
-        }
-    };
-    if key.is_empty() {
-        bail!(r#""key" is empty"#);
-    }
-    let lengths = key.bytes().map(|byte| if is_unreserved(byte) { 1 } else { 3 });
-    if lengths.sum::<usize>() > KEY_MAX {
-        bail!("key of {} bytes is too long", key.len());
-    }
-    Ok(key)
-}
-
-/// Returns the flags of an entry and its base64-encoded value.
-fn content(fields: &mut Map<String, Value>) -> Result<(u64, String)> {
-    for name in ["namespace", "partition"] {
-        match take_field(fields, name)? {
-            None | Some(Value::Null) => {}
-            Some(Value::String(text)) if matches!(&*text, "" | "default") => {}
-            Some(other) => {
-                bail!("{name} {other} is not supported");
+            for put in batch {
+                let key = &put.key;
+                if !together {
+                    let written = if is_canonical(key) {
+                        client.kv_put(put, &options).await
+                    } else {
+                        client.kv_put_all(std::slice::from_ref(put), &options).await
+                    };
+                    let failed = |reason| stopped(reason, &puts, count, unknown_end);
+                    match written {
+                        Ok(true) => {}
+                        Ok(false) => return Err(failed(anyhow!("rejected by the server"))),
+                        Err(reason) => return Err(failed(reason.into())),
+                    }
+                }
+                count += 1;
+                if !is_json {
+                    let line = format!("Imported: {}", console.escape(key));
+                    progress.println(console, &line);
+                }
+                progress.advance(1);
             }
         }
-    }
-    let flags = match take_field(fields, "flags")? {
-        None | Some(Value::Null) => 0,
-        Some(flags) => flags.as_u64().with_context(|| {
-            format!(r#""flags" must be an integer from 0 to {}, not {flags}"#, u64::MAX)
-        })?,
-    };
-    match take_field(fields, "value")? {
-        // The HTTP API returns null for an empty value.
-        Some(Value::Null) => Ok((flags, String::new())),
-        Some(Value::String(mut text)) => {
-            // Many programs wrap base64 text.
-            text.retain(|c| !matches!(c, '\n' | '\r'));
-            Ok((flags, text))
+        drop(progress);
+        if is_json {
+            let keys = Vec::from_iter(puts.iter().map(|put| &put.key));
+            output::print_json(console, &json!({"Imported": keys}));
         }
-        Some(other) => {
-            Err(anyhow!(r#""value" must be a base64 string, not {}"#, json_type(&other)))
-        }
-        None => Err(anyhow!(r#"missing "value"; use "" for an empty one"#)),
-    }
-}
-
-/// Removes and returns a field; the case of its name doesn't matter.
-fn take_field(fields: &mut Map<String, Value>, name: &str) -> Result<Option<Value>> {
-    let spelled: Vec<String> =
-        fields.keys().filter(|key| key.eq_ignore_ascii_case(name)).cloned().collect();
-    match &spelled[..] {
-        [] => Ok(None),
-        [one] => Ok(fields.remove(one)),
-        several => Err(anyhow!("duplicate field {name:?}: {several:?}")),
-    }
-}
-
-/// Returns whether this byte is unreserved (RFC 3986, section 2.3), so that the client doesn't percent-encode it.
-fn is_unreserved(byte: u8) -> bool {
-    byte.is_ascii_alphanumeric() || b"-._~".contains(&byte)
-}
-
-fn json_type(json: &Value) -> &'static str {
-    match json {
-        Value::Null => "null",
-        Value::Bool(_) => "a boolean",
-        Value::Number(_) => "a number",
-        Value::String(_) => "a string",
-        Value::Array(_) => "an array",
-        Value::Object(_) => "an object",
-    }
+        Ok(())
+    })
 }
 
 /// Returns the error of an import that has written `count` keys, and perhaps those before the position `unknown_end`.
-pub(super) fn stopped(
+fn stopped(
     reason: anyhow::Error,
     puts: &[KvPut],
     count: usize,
@@ -198,105 +141,4 @@ pub(super) fn stopped(
         puts.len()
     );
     wording::cause::reword(message, reason)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn decodes_exports_and_api_responses() {
-        let put = |key: &str, value: &'static str, flags| KvPut {
-            key: key.to_owned(),
-            value: value.into(),
-            flags,
-            condition: PutCondition::Always,
-        };
-        let list = r#"[
-            {"key": "a", "flags": 18446744073709551615, "value": "YQ=="},
-            {"LockIndex": 0, "Key": "b", "Flags": 0, "Value": null, "CreateIndex": 1, "ModifyIndex": 1},
-            {"key": "c", "value": "YW\r\nJj\n", "namespace": "default", "partition": ""}
-        ]"#;
-        let expected = [put("a", "a", u64::MAX), put("b", "", 0), put("c", "abc", 0)];
-        assert_eq!(decode(list.as_bytes()).unwrap(), expected);
-        let marked = format!("\u{feff}{list}");
-        let wide: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
-        for bytes in [marked.as_bytes(), &wide] {
-            assert_eq!(decode(bytes).unwrap(), expected);
-        }
-        assert_eq!(decode(b"[]").unwrap(), []);
-    }
-
-    #[test]
-    fn errors_name_the_entry() {
-        let long_key = format!(r#"[{{"key": "{}", "value": ""}}]"#, "k".repeat(61 << 10));
-        let large = base64_simd::STANDARD.encode_to_string(vec![0; VALUE_MAX + 1]);
-        let large = format!(r#"[{{"key": "k", "value": "{large}"}}]"#);
-        let cases = [
-            // The output of consulate, with plain values.
-            (
-                r#"[["db/pass",0,"hunter22"]]"#,
-                r#"entry 1: expected an object with "key", "flags" and "value", found an array; the data may be from another tool"#,
-            ),
-            (
-                r#"{"db/pass": "hunter22"}"#,
-                "invalid type: map, expected an array in the format of kv export",
-            ),
-            (
-                "{\"key\":\"a\",\"value\":\"\"}\n{\"key\":\"b\",\"value\":\"\"}",
-                "invalid type: map, expected an array in the format of kv export",
-            ),
-            (r#""YQ==""#, "invalid type: string"),
-            (r#"["a"]"#, "entry 1: expected an object"),
-            (r#"[{"db/pass": "x"}]"#, r#"entry 1: missing "key", found only ["db/pass"]"#),
-            (
-                r#"[{"key":"a","value":""},{"key":"b"}]"#,
-                r#"entry 2 (key "b"): missing "value"; use "" for an empty one"#,
-            ),
-            (r#"[{"key":"","value":""}]"#, r#"entry 1: "key" is empty"#),
-            (r#"[{"key":1,"value":""}]"#, r#"entry 1: "key" must be a string, not a number"#),
-            (
-                r#"[{"key":"a","value":"hunter2!"}]"#,
-                "Error base 64 decoding value for key a: illegal base64 data in entry 1; values must be base64-encoded",
-            ),
-            (r#"[{"key":"a","value":"YQ"}]"#, "illegal base64 data"),
-            (
-                r#"[{"key":"a","value":5}]"#,
-                r#"entry 1 (key "a"): "value" must be a base64 string, not a number"#,
-            ),
-            (
-                r#"[{"key":"a","flags":-1,"value":""}]"#,
-                r#""flags" must be an integer from 0 to 18446744073709551615, not -1"#,
-            ),
-            (r#"[{"key":"a","flags":"7","value":""}]"#, r#"not "7""#),
-            (r#"[{"key":"a","flags":1.5,"value":""}]"#, "not 1.5"),
-            (
-                r#"[{"key":"a","Key":"b","value":""}]"#,
-                r#"entry 1: duplicate field "key": ["Key", "key"]"#,
-            ),
-            (
-                r#"[{"key":"a","value":"","namespace":"team-a"}]"#,
-                r#"namespace "team-a" is not supported"#,
-            ),
-            (&long_key, "entry 1: key of 62464 bytes is too long"),
-            (&large, "value of 524289 bytes exceeds the limit of 524288 bytes"),
-            (r#"[{"key":"a","value":""},{"ke"#, "the data is truncated"),
-            (r#"[{"key":"a","value":""}"#, "the data is truncated"),
-            (r#"[{"key":"a","value":""}] x"#, "trailing characters"),
-            (" \n", "Error! Empty DATA argument"),
-            ("\u{feff}", "Error! Empty DATA argument"),
-        ];
-        for (text, part) in cases {
-            let reason = decode(text.as_bytes()).unwrap_err().to_string();
-            assert!(reason.contains(part), "{reason}\n{part}");
-        }
-        let reason = decode(b"[{\"key\":\"Z\xfcrich\",\"value\":\"\"}]").unwrap_err().to_string();
-        assert!(reason.contains("not UTF-8 text: line 1 may be in Windows-1252"), "{reason}");
-    }
-
-    #[test]
-    fn finds_duplicate_keys_with_different_values() {
-        let list = br#"[{"key":"a","value":"YQ=="},{"key":"b","value":""},{"key":"b","value":""},{"key":"a","value":""}]"#;
-        assert_eq!(conflicting_duplicates(&decode(list).unwrap()), [(0, 3)]);
-    }
 }

@@ -17,12 +17,14 @@ use wording::cause;
 
 use self::plan::{Action, Change, Plan, Skipped};
 use self::undo::{Undo, UndoSearch};
-use crate::command::history::diff;
-use crate::command::outcome::{Failure, OK, Status};
-use crate::command::progress::ProgressMeter;
-use crate::command::{http, output};
+use super::batch;
+use super::listing::{self, PartialFlag};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
+use crate::history::diff;
+use crate::outcome::{Failure, OK, Status};
+use crate::output::progress::ProgressMeter;
+use crate::{http, keys, output};
 
 /// The exit status of a dry run if something would change.
 const WOULD_CHANGE: Status = Status(2);
@@ -43,7 +45,7 @@ flags! {
     }
 }
 
-pub(in crate::command) const SYNC: Syntax = Syntax {
+pub(crate) const SYNC: Syntax = Syntax {
     name: "kv sync",
     arguments: "DIR PREFIX",
     summary: "Write the files of a folder as keys",
@@ -53,24 +55,15 @@ pub(in crate::command) const SYNC: Syntax = Syntax {
             all keys.",
     example: "consul kv sync -dry-run -prune ./config app/\n\
               consul kv sync -prune ./config app/",
-    flags: &[
-        SyncFlags::TABLE,
-        super::PartialFlag::TABLE,
-        output::FORMAT,
-        http::AGENT,
-        http::DATACENTER,
-    ],
+    flags: &[SyncFlags::TABLE, PartialFlag::TABLE, output::FORMAT, http::AGENT, http::DATACENTER],
 };
 
-pub(in crate::command) fn sync(
-    parsed: &Parsed,
-    console: &mut Console<'_>,
-) -> Result<Status, Failure> {
+pub(crate) fn sync(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     let SyncFlags { dry_run, prune, exclude } = SyncFlags::read(parsed);
     let (dir, prefix) = match &parsed.arguments[..] {
         [dir, prefix] => (dir, folder_prefix(prefix).map_err(Failure::usage)?),
         [] | [_] => return Err(Failure::usage("Error! Missing DIR or PREFIX argument")),
-        more => return Err(Failure::usage(super::too_many("2", more.len()))),
+        more => return Err(Failure::usage(keys::too_many("2", more.len()))),
     };
     let is_json = output::wants_json(parsed)?;
     let excluded = folder::Excluded::new(&prefix, &exclude).map_err(Failure::usage)?;
@@ -86,7 +79,7 @@ pub(in crate::command) fn sync(
     }
     let client = http::client(parsed, console)?.with_retry_timeout(RETRY_TIMEOUT);
     let status = http::block_on(async {
-        let mut stored = super::list_whole(&client, &prefix, parsed).await?;
+        let mut stored = listing::list_whole(&client, &prefix, parsed).await?;
         stored.retain(|pair| !excluded.has(&pair.key));
         for (_, pattern) in exclude.iter().enumerate().filter(|(at, _)| !excluded.is_used(*at)) {
             console
@@ -106,7 +99,7 @@ pub(in crate::command) fn sync(
         let written = http::interruptible(async {
             while count.done < plan.changes.len() {
                 let rest = &plan.changes[count.done..];
-                let batch = &rest[..super::fitting(rest.iter().map(Change::size))];
+                let batch = &rest[..batch::fitting(rest.iter().map(Change::size))];
                 write(&client, batch, &options, &mut count).await?;
                 progress.advance(batch.len());
                 search.note_transaction(&batch[0].write).await;
@@ -129,7 +122,7 @@ pub(in crate::command) fn sync(
 fn folder_prefix(typed: &str) -> Result<String> {
     match typed.trim_matches('/') {
         "" => Ok(String::new()),
-        name if super::is_canonical(name) => Ok(format!("{name}/")),
+        name if batch::is_canonical(name) => Ok(format!("{name}/")),
         _ => bail!("Error! Invalid PREFIX {typed:?}: it has an empty, . or .. segment"),
     }
 }

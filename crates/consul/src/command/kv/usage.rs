@@ -3,14 +3,13 @@
 use anyhow::{Context as _, Result, bail};
 use client::{Client, KvUsage};
 
-use super::{strip_slash, too_many};
-use crate::command::http::{self, with_client};
-use crate::command::outcome::{Failure, Status};
-use crate::command::output;
-use crate::command::snapshot::human_size;
-use crate::command::table::Table;
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
+use crate::http::{self, with_client};
+use crate::keys::{strip_slash, too_many};
+use crate::outcome::{Failure, Status};
+use crate::output::table::Table;
+use crate::output::{self, human_size};
 
 flags! {
     /// Flags of `kv usage`.
@@ -20,7 +19,7 @@ flags! {
     }
 }
 
-pub(in crate::command) const USAGE: Syntax = Syntax {
+pub(crate) const USAGE: Syntax = Syntax {
     name: "kv usage",
     arguments: "[PREFIX]",
     summary: "List the largest folders of the KV store",
@@ -32,10 +31,7 @@ pub(in crate::command) const USAGE: Syntax = Syntax {
     flags: &[UsageFlags::TABLE, output::FORMAT, http::AGENT, http::DATACENTER, http::STALE],
 };
 
-pub(in crate::command) fn usage(
-    parsed: &Parsed,
-    console: &mut Console<'_>,
-) -> Result<Status, Failure> {
+pub(crate) fn usage(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     let prefix = match &parsed.arguments[..] {
         [] => "",
         [prefix] => prefix,
@@ -83,7 +79,7 @@ fn table(usage: &KvUsage) -> Table {
 
 #[cfg(test)]
 mod tests {
-    use crate::command::mock_agent::{MockAgent, MockResponse};
+    use crate::testing::mock_agent::{MockAgent, MockResponse};
 
     const FOLDER: &str = r#"{"Keys":11,"Bytes":3146828,"Rest":{"Names":2,"Keys":3,"Bytes":76},"Largest":[
         {"Name":"app/cache/","Keys":7,"Bytes":3145728},{"Name":"app/a\nb","Keys":1,"Bytes":1024}]}"#;

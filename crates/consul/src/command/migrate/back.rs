@@ -6,11 +6,11 @@ use serde_json::json;
 use takeover::{Goal, Server, Servers};
 
 use super::run::{self, DIR, HOSTS};
-use crate::command::outcome::{FAILED, Failure, Status};
-use crate::command::snapshot::convert;
-use crate::command::{http, output};
+use crate::backups::convert;
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
+use crate::outcome::{FAILED, Failure, Status};
+use crate::{http, output};
 
 flags! {
     /// Flags of `migrate back`.
@@ -29,7 +29,7 @@ flags! {
     }
 }
 
-pub(in crate::command) const BACK: Syntax = Syntax {
+pub(crate) const BACK: Syntax = Syntax {
     name: "migrate back",
     arguments: "",
     summary: "Hand the state back to HashiCorp's servers",
@@ -44,10 +44,7 @@ pub(in crate::command) const BACK: Syntax = Syntax {
     flags: &[BackFlags::TABLE, HOSTS, DIR, output::FORMAT, http::DATACENTER, http::AGENT],
 };
 
-pub(in crate::command) fn back(
-    parsed: &Parsed,
-    console: &mut Console<'_>,
-) -> Result<Status, Failure> {
+pub(crate) fn back(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     let flags = BackFlags::read(parsed);
     let hosts = run::hosts(parsed, "", console).map_err(Failure::usage)?;
     let servers = named_servers(&flags, hosts.in_place).map_err(Failure::usage)?;

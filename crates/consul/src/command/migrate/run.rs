@@ -9,10 +9,10 @@ use migration::{Caller, Conclusion, Driver, Event, HostSettings, Request};
 use takeover::Outcome;
 
 use super::{INCOMPLETE, print};
-use crate::command::outcome::{FAILED, Failure, OK, Status};
-use crate::command::{http, output};
 use crate::console::Console;
 use crate::flags::{Flag, Parsed, Syntax, flags};
+use crate::outcome::{FAILED, Failure, OK, Status};
+use crate::{http, output};
 
 flags! {
     /// Flags for the machines of the old servers.

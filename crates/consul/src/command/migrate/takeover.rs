@@ -6,10 +6,10 @@ use serde_json::json;
 use takeover::Goal;
 
 use super::run::{self, DIR, HOSTS};
-use crate::command::outcome::{FAILED, Failure, Status};
-use crate::command::{http, output};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
+use crate::outcome::{FAILED, Failure, Status};
+use crate::{http, output};
 
 flags! {
     /// Flags of `migrate takeover`.
@@ -32,7 +32,7 @@ flags! {
     }
 }
 
-pub(in crate::command) const TAKEOVER: Syntax = Syntax {
+pub(crate) const TAKEOVER: Syntax = Syntax {
     name: "migrate takeover",
     arguments: "",
     summary: "Replace HashiCorp's servers while their agents keep running",
@@ -48,10 +48,7 @@ pub(in crate::command) const TAKEOVER: Syntax = Syntax {
     flags: &[TakeoverFlags::TABLE, HOSTS, DIR, output::FORMAT, http::AGENT],
 };
 
-pub(in crate::command) fn takeover(
-    parsed: &Parsed,
-    console: &mut Console<'_>,
-) -> Result<Status, Failure> {
+pub(crate) fn takeover(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     let flags = TakeoverFlags::read(parsed);
     let hosts = run::hosts(parsed, &flags.from, console).map_err(Failure::usage)?;
     check_flags(&flags, hosts.in_place).map_err(Failure::usage)?;

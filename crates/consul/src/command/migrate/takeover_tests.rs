@@ -9,8 +9,8 @@ use locks::Mutex;
 use serde_json::{Value, json};
 use takeover::ticket::Ticket;
 
-use crate::command::mock_agent::{MockAgent, MockResponse, ReceivedRequest};
-use crate::console::tests::{Output, consul};
+use crate::testing::mock_agent::{MockAgent, MockResponse, ReceivedRequest};
+use crate::testing::{Output, consul};
 
 /// The old servers, of which the first leads, and the server on a new machine.
 const OLD: [&str; 3] = ["s1", "s2", "s3"];

@@ -2,8 +2,8 @@ use std::fs;
 
 use serde_json::{Value, json};
 
-use crate::command::mock_agent::{MockAgent, MockResponse};
-use crate::console::tests::{Output, consul};
+use crate::testing::mock_agent::{MockAgent, MockResponse};
+use crate::testing::{Output, consul};
 
 fn check(words: &[&str]) -> Output {
     consul(&[&["migrate", "check"], words].concat(), b"", &[])

@@ -7,17 +7,17 @@ use gocompat::GoDuration;
 use model::{EXPECTED_STATUSES, EXPECTED_TEXT};
 use serde_json::{Value as Json, json};
 
-use crate::command::http;
-use crate::command::outcome::Failure;
 use crate::flags::fields::Each;
 use crate::flags::{GoTime, flags};
+use crate::http;
+use crate::outcome::Failure;
 
 /// The interval without `-check-interval`.
 const INTERVAL: &str = "10s";
 
 flags! {
     /// Flags that define the check of a service.
-    pub(in crate::command) struct CheckFlags {
+    pub(crate) struct CheckFlags {
         /// Check the instance with a GET of this URL.
         check_http: Each as "url",
         /// Check the instance with a TCP connection.
@@ -37,7 +37,7 @@ flags! {
 
 impl CheckFlags {
     /// Returns the check as the `Check` of an agent's service, which is also a `Definition` of the catalog.
-    pub(in crate::command) fn definition(self) -> Result<Option<Json>, Failure> {
+    pub(crate) fn definition(self) -> Result<Option<Json>, Failure> {
         let mut kinds = Vec::new();
         for url in self.check_http.0 {
             kinds.push(("HTTP", valid_url(url)?));
@@ -146,7 +146,7 @@ fn positive(flag: &str, time: GoTime) -> Result<String, Failure> {
 }
 
 /// Whether a check in this registration expects statuses or a text.
-pub(in crate::command) fn has_expectations(body: &Json) -> bool {
+pub(crate) fn has_expectations(body: &Json) -> bool {
     let has_name = |key: &str, names: &[&str]| names.iter().any(|it| it.eq_ignore_ascii_case(key));
     match body {
         Json::Array(checks) => checks.iter().any(has_expectations),
@@ -159,7 +159,7 @@ pub(in crate::command) fn has_expectations(body: &Json) -> bool {
 }
 
 /// Fails if the agent would ignore expected statuses and texts, so that the check could pass wrongly.
-pub(in crate::command) async fn require_expectations(client: &Client) -> Result<()> {
+pub(crate) async fn require_expectations(client: &Client) -> Result<()> {
     if http::agent_release(client).await?.is_none() {
         bail!(
             "HashiCorp's agents have no checks that expect statuses or a text; nothing was registered"
@@ -172,7 +172,7 @@ pub(in crate::command) async fn require_expectations(client: &Client) -> Result<
 mod tests {
     use serde_json::{Value, json};
 
-    use crate::command::mock_agent::{MockAgent, MockResponse};
+    use crate::testing::mock_agent::{MockAgent, MockResponse};
 
     fn agent(build: &'static str) -> MockAgent {
         MockAgent::tcp(move |_| MockResponse::ok(format!(r#"{{"Build":"{build}"}}"#)))

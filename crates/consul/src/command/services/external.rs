@@ -7,9 +7,9 @@ use client::{Client, Method, WriteOptions};
 use model::{CRITICAL, DERIVED_CHECK, SERF_HEALTH};
 use serde_json::{Value as Json, json};
 
-use crate::command::outcome::Failure;
 use crate::console::Console;
 use crate::flags::flags;
+use crate::outcome::Failure;
 
 /// The output of a check until its first result.
 const NOT_RUN: &str = "This check has not run yet. Agents with external_checks.enabled run it.";
@@ -136,7 +136,7 @@ async fn write(client: &Client, path: &str, body: &Json) -> Result<()> {
 mod tests {
     use serde_json::{Value, json};
 
-    use crate::command::mock_agent::{MockAgent, MockResponse};
+    use crate::testing::mock_agent::{MockAgent, MockResponse};
 
     const DB: &str = "-external -name=db -address=h -port=5432 -check-tcp=h:5432";
 

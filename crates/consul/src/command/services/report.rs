@@ -63,8 +63,8 @@ pub(super) fn of_deregistration(
 
 #[cfg(test)]
 mod tests {
-    use crate::command::mock_agent::{MockAgent, MockResponse};
-    use crate::console::tests::consul;
+    use crate::testing::consul;
+    use crate::testing::mock_agent::{MockAgent, MockResponse};
 
     #[test]
     fn a_rejected_change_fails_and_a_pending_one_gets_a_warning() {

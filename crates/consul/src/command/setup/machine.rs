@@ -17,12 +17,13 @@ use wire::shell::quote;
 use wording::labeled;
 
 use super::account::Account;
-use super::{Step, secrets};
-use crate::command::http::block_on;
-use crate::command::outcome::{OK, Status};
+use super::secrets;
 use crate::console::Console;
 use crate::flags::{Parsed, flags};
+use crate::http::block_on;
+use crate::outcome::{OK, Status};
 use crate::service_env::{self, CONFIG_DIR};
+use crate::startup::step::Step;
 
 flags! {
     /// Flags of all commands of `setup`.

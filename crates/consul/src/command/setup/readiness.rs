@@ -8,7 +8,7 @@ use model::backup::State;
 use tokio::time::{Instant, sleep, timeout};
 use wording::labeled;
 
-use crate::command::http::block_on;
+use crate::http::block_on;
 
 /// How long a started agent may take to be ready, and to have a backup.
 const READY_TIMEOUT: Duration = Duration::from_secs(120);

@@ -8,8 +8,9 @@ use wording::labeled;
 
 use super::machine::{Machine, Role};
 use super::readiness::{self, Backup};
-use super::{Step, backup_flags, secrets};
+use super::{backup_flags, secrets};
 use crate::console::Console;
+use crate::startup::step::Step;
 
 /// How long a joined server waits for a store, which may be about to get its first snapshot.
 const STORE_TIMEOUT: Duration = Duration::from_secs(10);

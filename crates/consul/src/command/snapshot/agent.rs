@@ -1,20 +1,13 @@
-//! `consul snapshot agent`, and its flags in the other commands that use its stores.
-//!
-//! The process is in `daemon::snapshot_agent`. The keys behind the flags are declared in `config::snapshot_agent`.
+//! `consul snapshot agent`. The process is in `daemon::snapshot_agent`.
 
-mod flags;
+use daemon::snapshot_agent::{self, Arguments};
 
-use anyhow::Result;
-use config::snapshot_agent::KEYS;
-use daemon::snapshot_agent::{self, Arguments, StorageSettings};
-use wording::label;
-
-use self::flags::{FileFlags, KEY_FLAGS};
-use crate::command::outcome::{Failure, Status};
+use crate::backups::storage::{FILES, FileFlags, KEY_FLAGS};
 use crate::console::Console;
-use crate::flags::{Flag, Parsed, Syntax};
+use crate::flags::{Parsed, Syntax};
+use crate::outcome::{Failure, Status};
 
-pub(in crate::command) const SYNTAX: Syntax = Syntax {
+pub(crate) const SYNTAX: Syntax = Syntax {
     name: "snapshot agent",
     arguments: "",
     summary: "Save snapshots periodically and rotate them",
@@ -35,17 +28,7 @@ pub(in crate::command) const SYNTAX: Syntax = Syntax {
     flags: &[FILES, &KEY_FLAGS],
 };
 
-/// The flags of the destinations, which other commands accept too.
-pub(in crate::command) const STORAGE_FLAGS: &[Flag] =
-    KEY_FLAGS.split_at(KEYS.position("local_storage.path")).1;
-
-/// Flags for configuration files.
-pub(in crate::command) const FILES: &[Flag] = FileFlags::TABLE;
-
-pub(in crate::command) fn run(
-    parsed: &Parsed,
-    console: &mut Console<'_>,
-) -> Result<Status, Failure> {
+pub(crate) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     if let Some(argument) = parsed.arguments.first() {
         let count = parsed.arguments.len();
         return Err(Failure::new(format!(
@@ -60,41 +43,4 @@ pub(in crate::command) fn run(
         let failure = Failure::new(format!("==> {problem:#}"));
         failure.of_service(console, |_| arguments.are_invalid())
     })
-}
-
-/// Returns whether the command line has a configuration file or a storage flag.
-pub(super) fn has_storage_settings(parsed: &Parsed) -> bool {
-    parsed.has_any(FILES) || parsed.has_any(STORAGE_FLAGS)
-}
-
-/// The snapshot agent's files and flags on the command line of another command.
-#[derive(Default)]
-pub(super) struct StorageFlags {
-    /// All flags of the command, which count only beside a file or a storage flag.
-    flags: Vec<(&'static str, String)>,
-    files: Option<FileFlags>,
-}
-
-impl StorageFlags {
-    pub(super) fn read(parsed: &Parsed) -> Self {
-        if !has_storage_settings(parsed) {
-            return Self::default();
-        }
-        Self {
-            flags: parsed.given_flags().map(|(name, text)| (name, text.to_owned())).collect(),
-            files: parsed.has_any(FILES).then(|| FileFlags::read(parsed)),
-        }
-    }
-
-    pub(super) fn has_files(&self) -> bool {
-        self.files.is_some()
-    }
-
-    /// Reads the settings from the flags, the files and the environment.
-    pub(super) fn load(&self, console: &Console<'_>) -> Result<StorageSettings> {
-        let flags = self.flags.iter().map(|(name, text)| (*name, text.as_str())).collect();
-        let sources = self.files.iter().flat_map(FileFlags::sources).collect();
-        let env = console.store_env();
-        StorageSettings::read(&Arguments { flags, sources, env: &env }).map_err(label::add)
-    }
 }

@@ -7,14 +7,17 @@ use serde_json::json;
 use snapshots::Release;
 use snapshots::seal::Recipient;
 
-use super::agent::{FILES, STORAGE_FLAGS, has_storage_settings};
 use super::download::read_chunks;
 use super::encryption::{ENCRYPT_TO, Origin, given_recipients};
-use super::{Access, FORMAT, Summary, convert, describe_with_file, point, save, source, summarize};
-use crate::command::http;
-use crate::command::outcome::{Failure, OK, Status};
+use super::{Summary, describe_with_file, save, summarize};
+use crate::backups::access::Access;
+use crate::backups::storage::{FILES, STORAGE_FLAGS, has_storage_settings};
+use crate::backups::{convert, point, source};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
+use crate::http;
+use crate::outcome::{Failure, OK, Status};
+use crate::output::FORMAT;
 
 flags! {
     /// Flags of `snapshot build`.
@@ -24,7 +27,7 @@ flags! {
     }
 }
 
-pub(in crate::command) const BUILD: Syntax = Syntax {
+pub(crate) const BUILD: Syntax = Syntax {
     name: "snapshot build",
     arguments: "[STORE] FILE",
     summary: "Build a snapshot for any point of a continuous backup",
@@ -52,10 +55,7 @@ pub(in crate::command) const BUILD: Syntax = Syntax {
     ],
 };
 
-pub(in crate::command) fn build(
-    parsed: &Parsed,
-    console: &mut Console<'_>,
-) -> Result<Status, Failure> {
+pub(crate) fn build(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     let request = BuildRequest::read(parsed, console).map_err(Failure::usage_error)?;
     let summary = request.run(console)?;
     summarize(parsed, console, request.output == Location::Standard, summary);

@@ -13,11 +13,11 @@ use snapshots::seal::Recipient;
 use wording::labeled;
 
 use super::status;
-use crate::command::outcome::{Failure, Status};
-use crate::command::{http, output};
 use crate::console::Console;
 use crate::flags::fields::GoTime;
 use crate::flags::{Parsed, Syntax, flags};
+use crate::outcome::{Failure, Status};
+use crate::{http, output};
 
 flags! {
     /// Flags of `snapshot configure`.
@@ -47,7 +47,7 @@ flags! {
     }
 }
 
-pub(in crate::command) const CONFIGURE: Syntax = Syntax {
+pub(crate) const CONFIGURE: Syntax = Syntax {
     name: "snapshot configure",
     arguments: "[STORE...]",
     summary: "Have the servers back themselves up",
@@ -128,10 +128,7 @@ async fn await_tests(
     tests
 }
 
-pub(in crate::command) fn configure(
-    parsed: &Parsed,
-    console: &mut Console<'_>,
-) -> Result<Status, Failure> {
+pub(crate) fn configure(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     let mut change = change(parsed)?;
     if ConfigureFlags::read(parsed).dry_run {
         return preview::print(&change, parsed, console);

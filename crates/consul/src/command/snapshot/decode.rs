@@ -6,13 +6,13 @@ use anyhow::anyhow;
 use serde_json::json;
 use snapshots::{DecodeError, Options};
 
-use super::source::{self, IdentityFiles, SnapshotCopy};
-use super::{describe_with_file, file_argument};
-use crate::command::outcome::{Failure, OK, Status};
+use super::describe_with_file;
+use crate::backups::source::{self, IdentityFiles, SnapshotCopy, file_argument};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax};
+use crate::outcome::{Failure, OK, Status};
 
-pub(in crate::command) const DECODE: Syntax = Syntax {
+pub(crate) const DECODE: Syntax = Syntax {
     name: "snapshot decode",
     arguments: "FILE",
     summary: "Print the records of a snapshot as JSON",
@@ -21,13 +21,10 @@ pub(in crate::command) const DECODE: Syntax = Syntax {
          Values of keys are base64-encoded. The output contains every secret of the cluster. No agent is needed."
     ),
     example: "consul snapshot decode backup.snap | jq -r 'select(.Type == \"KVS\").Data.Key'",
-    flags: &[source::IDENTITY, crate::command::output::ONLY_JSON],
+    flags: &[source::IDENTITY, crate::output::ONLY_JSON],
 };
 
-pub(in crate::command) fn decode(
-    parsed: &Parsed,
-    console: &mut Console<'_>,
-) -> Result<Status, Failure> {
+pub(crate) fn decode(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     let file = file_argument(parsed).map_err(Failure::usage)?;
     let identities = IdentityFiles::read(parsed).load(console)?;
     let held =

@@ -11,14 +11,15 @@ use futures::{StreamExt, TryStreamExt, stream};
 use gocompat::reason;
 use snapshots::StreamVerifier;
 
-use crate::command::progress::ProgressMeter;
+use crate::backups::point;
+use crate::output::progress::ProgressMeter;
 
 /// Downloads a snapshot into an unnamed temporary file.
 pub(super) async fn to_file(download: SnapshotDownload, progress: ProgressMeter) -> Result<File> {
-    let mut scratch = tempfile::tempfile().map_err(super::point::scratch_error)?;
+    let mut scratch = tempfile::tempfile().map_err(point::scratch_error)?;
     let mut pieces = verified_content(download, progress);
     while let Some(piece) = pieces.try_next().await.map_err(|error| anyhow!("{error}"))? {
-        scratch.write_all(&piece).map_err(super::point::scratch_error)?;
+        scratch.write_all(&piece).map_err(point::scratch_error)?;
     }
     Ok(scratch)
 }

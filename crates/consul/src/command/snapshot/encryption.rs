@@ -15,8 +15,8 @@ use client::{BackupSettings, Client, QueryOptions};
 use snapshots::seal::Recipient;
 use wording::{cause, label, labeled};
 
-use super::agent::StorageFlags;
-use super::stores;
+use crate::backups::storage::StorageFlags;
+use crate::backups::stores;
 use crate::console::Console;
 use crate::flags::{Flag, Parsed, flags};
 

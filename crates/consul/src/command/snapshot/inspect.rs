@@ -9,12 +9,12 @@ use snapshots::{ArchiveError, KeyDetails, Options, Report, Usage};
 use wire::archive::{GzipError, TarError};
 use wording::printable;
 
-use super::source::{self, IdentityFiles, Source};
-use super::{FORMAT, describe_with_file, file_argument, human_size, wants_json};
-use crate::command::kv::pretty_json;
-use crate::command::outcome::{Failure, OK, Status};
+use super::describe_with_file;
+use crate::backups::source::{self, IdentityFiles, Source, file_argument};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
+use crate::outcome::{Failure, OK, Status};
+use crate::output::{FORMAT, human_size, pretty_json, wants_json};
 
 flags! {
     /// Flags of `snapshot inspect`.
@@ -28,7 +28,7 @@ flags! {
     }
 }
 
-pub(in crate::command) const INSPECT: Syntax = Syntax {
+pub(crate) const INSPECT: Syntax = Syntax {
     name: "snapshot inspect",
     arguments: "FILE",
     summary: "Display information about a Consul snapshot file",
@@ -41,10 +41,7 @@ pub(in crate::command) const INSPECT: Syntax = Syntax {
     flags: &[FORMAT, InspectFlags::TABLE, source::IDENTITY],
 };
 
-pub(in crate::command) fn inspect(
-    parsed: &Parsed,
-    console: &mut Console<'_>,
-) -> Result<Status, Failure> {
+pub(crate) fn inspect(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     let flags = InspectFlags::read(parsed);
     // A prefix implies key details.
     let wants_keys = flags.kvdetails || !flags.kvfilter.is_empty();

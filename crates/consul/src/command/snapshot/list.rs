@@ -1,5 +1,7 @@
 //! `consul snapshot list` and `show`: the snapshots in a store, their verification, and why they are kept.
 
+mod timelines;
+
 use std::fmt::Write as _;
 
 use anyhow::Result;
@@ -13,15 +15,16 @@ use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value as Json, json};
 use wording::{labeled, printable};
 
-use super::agent::{FILES, STORAGE_FLAGS};
-use super::stores::Listing;
-use super::{Access, FORMAT, human_size, only_argument, stores, timelines, wants_json};
-use crate::command::http;
-use crate::command::kv::pretty_json;
-use crate::command::outcome::{Failure, OK, Status};
-use crate::command::table::Table;
+use crate::backups::access::Access;
+use crate::backups::source::{self, only_argument};
+use crate::backups::storage::{FILES, STORAGE_FLAGS};
+use crate::backups::stores::{self, Listing};
 use crate::console::Console;
 use crate::flags::{GoTime, Parsed, Syntax, flags};
+use crate::http;
+use crate::outcome::{Failure, OK, Status};
+use crate::output::table::Table;
+use crate::output::{FORMAT, human_size, pretty_json, wants_json};
 
 flags! {
     /// Flags for the rules that are applied.
@@ -61,7 +64,7 @@ macro_rules! describe_with_store {
     };
 }
 
-pub(in crate::command) const LIST: Syntax = Syntax {
+pub(crate) const LIST: Syntax = Syntax {
     name: "snapshot list",
     arguments: "[STORE]",
     summary: "List the snapshots in a store",
@@ -81,7 +84,7 @@ pub(in crate::command) const LIST: Syntax = Syntax {
         FORMAT,
         ListFlags::TABLE,
         RulesFlags::TABLE,
-        super::IDENTITY,
+        source::IDENTITY,
         http::AGENT,
         http::DATACENTER,
         FILES,
@@ -89,7 +92,7 @@ pub(in crate::command) const LIST: Syntax = Syntax {
     ],
 };
 
-pub(in crate::command) const SHOW: Syntax = Syntax {
+pub(crate) const SHOW: Syntax = Syntax {
     name: "snapshot show",
     arguments: "STORE/NAME",
     summary: "Show details of a snapshot in a store",
@@ -102,10 +105,7 @@ pub(in crate::command) const SHOW: Syntax = Syntax {
     flags: &[FORMAT, RulesFlags::TABLE],
 };
 
-pub(in crate::command) fn list(
-    parsed: &Parsed,
-    console: &mut Console<'_>,
-) -> Result<Status, Failure> {
+pub(crate) fn list(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     let store = stores::argument(parsed).map_err(Failure::usage)?;
     let (access, as_json) = (Access::read(parsed), wants_json(parsed)?);
     if ListFlags::read(parsed).timelines {
@@ -149,10 +149,7 @@ pub(in crate::command) fn list(
     Ok(OK)
 }
 
-pub(in crate::command) fn show(
-    parsed: &Parsed,
-    console: &mut Console<'_>,
-) -> Result<Status, Failure> {
+pub(crate) fn show(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     let text = only_argument(parsed, "STORE/NAME").map_err(Failure::usage)?;
     let as_json = wants_json(parsed)?;
     let (_, name) = location::parse_stored_snapshot(text, &console.env_lookup())

@@ -9,14 +9,15 @@ use snapshots::{Redacted, TypeName};
 
 use super::download::read_chunks;
 use super::encryption::{ENCRYPT_TO, Origin, given_recipients};
-use super::source::{self, IdentityFiles, Source};
-use super::{FORMAT, Summary, describe_with_file, save, summarize};
-use crate::command::http;
-use crate::command::outcome::{Failure, OK, Status};
+use super::{Summary, describe_with_file, save, summarize};
+use crate::backups::source::{self, IdentityFiles, Source};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax};
+use crate::http;
+use crate::outcome::{Failure, OK, Status};
+use crate::output::FORMAT;
 
-pub(in crate::command) const REDACT: Syntax = Syntax {
+pub(crate) const REDACT: Syntax = Syntax {
     name: "snapshot redact",
     arguments: "FILE FILE",
     summary: "Remove the secrets from a snapshot",
@@ -31,10 +32,7 @@ pub(in crate::command) const REDACT: Syntax = Syntax {
     flags: &[source::IDENTITY, ENCRYPT_TO, FORMAT],
 };
 
-pub(in crate::command) fn redact(
-    parsed: &Parsed,
-    console: &mut Console<'_>,
-) -> Result<Status, Failure> {
+pub(crate) fn redact(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     let [from, to] = &parsed.arguments[..] else {
         let message = "Two FILE arguments are required: the input and the output";
         return Err(Failure::usage(message));

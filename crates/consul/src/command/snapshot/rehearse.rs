@@ -18,18 +18,19 @@ use serde_json::json;
 use snapshots::TokenRule;
 use wording::{label, labeled, printable};
 
-use super::connection::Target;
-use super::rebuild::{self, Chosen, RebuildRequest};
-use super::{Access, FORMAT, agent, point, source, stores, wants_json};
-use crate::command::kv::pretty_json;
-use crate::command::outcome::{Failure, OK, Status};
-use crate::command::progress::ProgressMeter;
-use crate::command::table::Table;
-use crate::command::{http, long_running};
+use crate::backups::access::Access;
+use crate::backups::connection::Target;
+use crate::backups::rebuild::{self, Chosen, RebuildRequest};
+use crate::backups::{point, source, storage, stores};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax};
+use crate::http::{self, long_running};
+use crate::outcome::{Failure, OK, Status};
+use crate::output::progress::ProgressMeter;
+use crate::output::table::Table;
+use crate::output::{FORMAT, pretty_json, wants_json};
 
-pub(in crate::command) const REHEARSE: Syntax = Syntax {
+pub(crate) const REHEARSE: Syntax = Syntax {
     name: "snapshot rehearse",
     arguments: "[STORE | FILE]",
     summary: "Rehearse the rebuild of a lost cluster",
@@ -50,8 +51,8 @@ pub(in crate::command) const REHEARSE: Syntax = Syntax {
         source::IDENTITY,
         http::AGENT,
         http::DATACENTER,
-        agent::FILES,
-        agent::STORAGE_FLAGS,
+        storage::FILES,
+        storage::STORAGE_FLAGS,
     ],
 };
 
@@ -71,10 +72,7 @@ struct Report {
     rehearsed: Rehearsed,
 }
 
-pub(in crate::command) fn rehearse(
-    parsed: &Parsed,
-    console: &mut Console<'_>,
-) -> Result<Status, Failure> {
+pub(crate) fn rehearse(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     let request = RebuildRequest {
         backup: stores::argument(parsed).map_err(Failure::usage)?,
         wish: point::wish(parsed).map_err(Failure::usage)?.unwrap_or(point::LATEST),
@@ -127,7 +125,7 @@ fn record(
     access: &Access,
     console: &mut Console<'_>,
 ) {
-    if super::stores::is_of_the_past(store) {
+    if stores::is_of_the_past(store) {
         return;
     }
     // The servers know a directory by the path that its uploader was given.

@@ -9,13 +9,13 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 use wording::labeled;
 
-use super::Access;
-use super::agent::{FILES, STORAGE_FLAGS, has_storage_settings};
-use super::stores::{self, Listing};
-use crate::command::outcome::{Failure, OK, Status};
-use crate::command::{http, output};
+use crate::backups::access::Access;
+use crate::backups::storage::{FILES, STORAGE_FLAGS, has_storage_settings};
+use crate::backups::stores::{self, Listing};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
+use crate::outcome::{Failure, OK, Status};
+use crate::{http, output};
 
 flags! {
     /// Flags that end a conflict.
@@ -31,7 +31,7 @@ flags! {
 /// The cluster learns of a release only from the store, in its next audit.
 const STATUS_DELAY: &str = "The status shows this within a minute";
 
-pub(in crate::command) const RELEASE: Syntax = Syntax {
+pub(crate) const RELEASE: Syntax = Syntax {
     name: "snapshot release",
     arguments: "[STORE...]",
     summary: "Let rotation remove the snapshots that it holds",
@@ -46,10 +46,7 @@ pub(in crate::command) const RELEASE: Syntax = Syntax {
     flags: &[OwnerFlag::TABLE, http::AGENT, http::DATACENTER, FILES, STORAGE_FLAGS, output::FORMAT],
 };
 
-pub(in crate::command) fn release(
-    parsed: &Parsed,
-    console: &mut Console<'_>,
-) -> Result<Status, Failure> {
+pub(crate) fn release(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     let names = match &parsed.arguments[..] {
         // A release lets snapshots go, so the command line must say where. A choice concerns all of the cluster's stores.
         [] if !has_storage_settings(parsed) && !parsed.has_any(OwnerFlag::TABLE) => {

@@ -1,6 +1,10 @@
 //! `consul snapshot restore`: restores the state of a cluster, or a part of it.
 
-pub(super) mod prefixes;
+mod consent;
+mod dry_run;
+mod lost_tokens;
+mod prefixes;
+mod single_keys;
 
 use std::io::{self, Read, Write as _};
 use std::thread;
@@ -16,17 +20,19 @@ use snapshots::seal::Identities;
 use tokio::sync::{mpsc, oneshot};
 use wording::{labeled, printable};
 
-use super::connection::{self, Target};
-use super::consent::{self, Consent, ConsentFlags};
-use super::source::{self, SnapshotCopy, Source};
-use super::stores::{Found, Wanted};
-use super::{Access, agent, compare, describe_with_file, point};
-use crate::command::history::restores;
-use crate::command::outcome::{Failure, OK, Status};
-use crate::command::progress::ProgressMeter;
-use crate::command::{http, output};
+use self::consent::{Consent, ConsentFlags};
+use super::describe_with_file;
+use crate::backups::access::Access;
+use crate::backups::connection::{self, Target};
+use crate::backups::source::{self, SnapshotCopy, Source};
+use crate::backups::stores::{Found, Wanted};
+use crate::backups::{point, storage};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
+use crate::history::restores;
+use crate::outcome::{Failure, OK, Status};
+use crate::output::progress::ProgressMeter;
+use crate::{http, output};
 
 flags! {
     /// Flags that select a part of the snapshot.
@@ -56,15 +62,15 @@ flags! {
 }
 
 /// The parsed command line.
-pub(super) struct RestoreRequest<'a> {
+struct RestoreRequest<'a> {
     wanted: Wanted<'a>,
     /// `None` restores everything.
-    pub(super) part: Option<RestorePart>,
-    pub(super) objects: Option<Objects>,
-    pub(super) consent: Consent,
+    part: Option<RestorePart>,
+    objects: Option<Objects>,
+    consent: Consent,
     no_undo: bool,
-    pub(super) access: Access,
-    pub(super) target: Target,
+    access: Access,
+    target: Target,
 }
 
 impl<'a> RestoreRequest<'a> {
@@ -89,7 +95,7 @@ impl<'a> RestoreRequest<'a> {
     }
 
     /// Finds or builds the snapshot, and reduces it to the selected objects.
-    pub(super) fn find(&self, is_full_restore: bool, console: &mut Console<'_>) -> Result<Found> {
+    fn find(&self, is_full_restore: bool, console: &mut Console<'_>) -> Result<Found> {
         let found = self.wanted.find(is_full_restore, &self.access, console)?;
         let Some(objects) = &self.objects else { return Ok(found) };
         let (point, identities) = (found.point(), self.access.identities.load(console)?);
@@ -149,7 +155,7 @@ fn part(parsed: &Parsed) -> Result<Option<RestorePart>> {
 }
 
 /// The objects of `-kv-key` and `-acl-token`.
-pub(super) struct Objects {
+struct Objects {
     keys: Vec<String>,
     /// The accessors as they were typed.
     tokens: Vec<String>,
@@ -189,7 +195,7 @@ impl Objects {
     }
 
     /// Returns the keys, if there is no token, each has a plain path in a URL, and none may list a semaphore's holders.
-    pub(super) fn only_keys(&self) -> Option<&[String]> {
+    fn only_keys(&self) -> Option<&[String]> {
         let is_plain = |key: &String| {
             !key.starts_with(['/', '.']) && !key.contains("//") && !key.ends_with("/.lock")
         };
@@ -210,7 +216,7 @@ flags! {
     }
 }
 
-pub(in crate::command) const RESTORE: Syntax = Syntax {
+pub(crate) const RESTORE: Syntax = Syntax {
     name: "snapshot restore",
     arguments: "FILE | STORE latest | STORE NAME | -at=POINT [STORE]",
     summary: "Restore the state of a cluster from a snapshot",
@@ -239,7 +245,7 @@ pub(in crate::command) const RESTORE: Syntax = Syntax {
               consul snapshot restore -kv-prefix=app/ -into-prefix=app-restored/ backup.snap\n\
               consul snapshot restore -identity=key.txt s3://backups/dc1.snap.age",
     flags: &[
-        compare::DryRunFlags::TABLE,
+        dry_run::DryRunFlags::TABLE,
         point::AT,
         point::TIMELINE,
         PartFlags::TABLE,
@@ -250,19 +256,16 @@ pub(in crate::command) const RESTORE: Syntax = Syntax {
         output::FORMAT,
         http::AGENT,
         http::DATACENTER,
-        agent::FILES,
-        agent::STORAGE_FLAGS,
+        storage::FILES,
+        storage::STORAGE_FLAGS,
     ],
 };
 
-pub(in crate::command) fn restore(
-    parsed: &Parsed,
-    console: &mut Console<'_>,
-) -> Result<Status, Failure> {
+pub(crate) fn restore(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     let request = RestoreRequest::read(parsed).map_err(Failure::usage_error)?;
-    let compare::DryRunFlags { dry_run, names } = compare::DryRunFlags::read(parsed);
+    let dry_run::DryRunFlags { dry_run, names } = dry_run::DryRunFlags::read(parsed);
     if dry_run {
-        return compare::dry_run(&request, names, output::wants_json(parsed)?, console);
+        return dry_run::dry_run(&request, names, output::wants_json(parsed)?, console);
     }
     let identities = request.access.identities.load(console)?;
     let found = request.find(request.part.is_none(), console)?;

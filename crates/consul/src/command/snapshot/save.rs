@@ -1,5 +1,7 @@
 //! `consul snapshot save`: saves the state of a cluster to a file, which is created only once it is complete and verified.
 
+mod replaced;
+
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Seek, Write};
@@ -22,12 +24,14 @@ use tempfile::NamedTempFile;
 
 use super::download::{self, read_chunks, verified_content};
 use super::encryption::{ENCRYPT_TO, Origin, default_recipients, given_recipients};
-use super::{Summary, convert, describe_with_file, file_argument, replaced, source, summarize};
-use crate::command::outcome::{Failure, OK, Status};
-use crate::command::progress::ProgressMeter;
-use crate::command::{http, output};
+use super::{Summary, describe_with_file, summarize};
+use crate::backups::convert;
+use crate::backups::source::{self, file_argument};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
+use crate::outcome::{Failure, OK, Status};
+use crate::output::progress::ProgressMeter;
+use crate::{http, output};
 
 flags! {
     /// Flags of `snapshot save`.
@@ -38,7 +42,7 @@ flags! {
     }
 }
 
-pub(in crate::command) const SAVE: Syntax = Syntax {
+pub(crate) const SAVE: Syntax = Syntax {
     name: "snapshot save",
     arguments: "FILE",
     summary: "Save the state of a cluster to a snapshot",
@@ -63,10 +67,7 @@ pub(in crate::command) const SAVE: Syntax = Syntax {
     ],
 };
 
-pub(in crate::command) fn save(
-    parsed: &Parsed,
-    console: &mut Console<'_>,
-) -> Result<Status, Failure> {
+pub(crate) fn save(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     let request = SaveRequest::read(parsed, console).map_err(Failure::usage_error)?;
     let client = http::client(parsed, console)?;
     let saved = http::block_on(save_to(request, &client, parsed, console))?;

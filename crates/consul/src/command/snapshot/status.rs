@@ -7,17 +7,17 @@ use client::{
 };
 use model::backup::{DATA_ONLY, DATA_ONLY_REMEDY};
 
-use super::survivor::{self, Comparison, Survivor};
-use crate::command::outcome::{Failure, OK, Status};
-use crate::command::table::Table;
-use crate::command::{http, output};
+use crate::backups::survivor::{self, Comparison, Survivor};
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax};
+use crate::outcome::{Failure, OK, Status};
+use crate::output::table::Table;
+use crate::{http, output};
 
 /// The exit status if a disaster would not be survived.
 const NOT_SAFE: Status = Status(2);
 
-pub(in crate::command) const STATUS: Syntax = Syntax {
+pub(crate) const STATUS: Syntax = Syntax {
     name: "snapshot status",
     arguments: "",
     summary: "Show whether a disaster would be survived",
@@ -37,10 +37,7 @@ struct Json {
     survivor: Option<serde_json::Value>,
 }
 
-pub(in crate::command) fn status(
-    parsed: &Parsed,
-    console: &mut Console<'_>,
-) -> Result<Status, Failure> {
+pub(crate) fn status(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     let mut is_ok = false;
     http::flags_only(parsed, console, async |client, parsed, console| {
         let wants_json = output::wants_json(parsed)?;

@@ -5,10 +5,10 @@ use client::Client;
 use model::backup::Request;
 use serde_json::json;
 
-use crate::command::{http, output};
 use crate::console::Console;
 use crate::flags::fields::GoTime;
 use crate::flags::{Parsed, Syntax, flags};
+use crate::{http, output};
 
 flags! {
     /// Flags of `snapshot sync`.
@@ -20,7 +20,7 @@ flags! {
     }
 }
 
-pub(in crate::command) const SYNC: Syntax = Syntax {
+pub(crate) const SYNC: Syntax = Syntax {
     name: "snapshot sync",
     arguments: "",
     summary: "Wait until all earlier writes are in the backup",
@@ -30,7 +30,7 @@ pub(in crate::command) const SYNC: Syntax = Syntax {
     flags: &[SyncFlags::TABLE, output::FORMAT, http::DATACENTER, http::AGENT],
 };
 
-pub(in crate::command) async fn sync(
+pub(crate) async fn sync(
     client: &Client,
     parsed: &Parsed,
     console: &mut Console<'_>,

@@ -1,20 +1,18 @@
 //! Tests of the snapshot commands with mock agents.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io;
 use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::{fs, io};
 
 use locks::Mutex;
 use serde_json::json;
 use wording::printable;
 
-use super::*;
-use crate::command::mock_agent::{MockAgent, MockResponse};
 use crate::console::Console;
-use crate::console::tests::{Output, consul};
+use crate::testing::mock_agent::{MockAgent, MockResponse};
+use crate::testing::{Output, consul};
 
 fn fixture(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fixtures/snapshots").join(name)
@@ -188,7 +186,7 @@ fn saves_to_standard_output_and_devices() {
         env: [("CONSUL_HTTP_ADDR".to_owned(), mock.address.clone())].into(),
     };
     let line = ["snapshot", "save", "-"].map(str::to_owned);
-    assert_eq!(crate::command::dispatch(&line, &mut console), 0);
+    assert_eq!(crate::dispatch::dispatch(&line, &mut console), 0);
     assert_eq!(output, archive);
     assert_eq!(errors, b"Saved and verified snapshot to index 68\n");
 
@@ -453,24 +451,6 @@ fn inspecting_names_a_file_that_is_not_a_snapshot() {
         assert!(text.starts_with("Error verifying snapshot: failed to "), "{text}");
         assert!(text.ends_with(ending), "{text}");
         assert_eq!(printed.status, 1);
-    }
-}
-
-#[test]
-fn formats_sizes() {
-    let cases = [
-        (0, "0"),
-        (1, "1B"),
-        (1023, "1023B"),
-        (1024, "1KB"),
-        (1536, "1.5KB"),
-        (134_145, "131KB"),
-        (1 << 20, "1MB"),
-        (5 << 40, "5TB"),
-        (u64::MAX, "16777216TB"),
-    ];
-    for (size, text) in cases {
-        assert_eq!(human_size(size), text, "{size}");
     }
 }
 

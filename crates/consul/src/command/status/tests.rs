@@ -1,7 +1,7 @@
 use serde_json::{Value, json};
 
-use crate::command::mock_agent::{MockAgent, MockResponse};
-use crate::console::tests::{Output, consul};
+use crate::testing::mock_agent::{MockAgent, MockResponse};
+use crate::testing::{Output, consul};
 
 fn member(name: &str, role: &str, status: u8) -> Value {
     let tags = json!({"role": role, "build": "1.8.0:", "release": "0.7.0"});

@@ -11,10 +11,10 @@ use authority::PrivateKey;
 use authority::certificates::{Profile, Usage, role_name};
 use serde_json::json;
 
-use crate::command::outcome::{Failure, OK, Status};
-use crate::command::output;
 use crate::console::Console;
 use crate::flags::{Parsed, Syntax, flags};
+use crate::outcome::{Failure, OK, Status};
+use crate::output;
 
 flags! {
     /// Flags of `tls ca create`.
@@ -60,7 +60,7 @@ flags! {
     }
 }
 
-pub(in crate::command) const AUTHORITY: Syntax = Syntax {
+pub(crate) const AUTHORITY: Syntax = Syntax {
     name: "tls ca create",
     arguments: "",
     summary: "Create a certificate authority in files",
@@ -69,7 +69,7 @@ pub(in crate::command) const AUTHORITY: Syntax = Syntax {
     flags: &[AuthorityFlags::TABLE, output::FORMAT],
 };
 
-pub(in crate::command) const CERTIFICATE: Syntax = Syntax {
+pub(crate) const CERTIFICATE: Syntax = Syntax {
     name: "tls cert create",
     arguments: "",
     summary: "Create a certificate in files",
@@ -93,10 +93,7 @@ fn period(parsed: &Parsed, days: u64, names: &[&str]) -> Result<(u64, Duration)>
     ))
 }
 
-pub(in crate::command) fn authority(
-    parsed: &Parsed,
-    console: &mut Console<'_>,
-) -> Result<Status, Failure> {
+pub(crate) fn authority(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     let flags = AuthorityFlags::read(parsed);
     let domain = flags.domain.trim_end_matches('.');
     let (now_ms, lifetime) = period(parsed, flags.days, &[domain])?;
@@ -119,10 +116,7 @@ pub(in crate::command) fn authority(
     Ok(OK)
 }
 
-pub(in crate::command) fn certificate(
-    parsed: &Parsed,
-    console: &mut Console<'_>,
-) -> Result<Status, Failure> {
+pub(crate) fn certificate(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     create_certificate(parsed, console)?;
     Ok(OK)
 }

@@ -8,9 +8,9 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{PATH, texts};
-use crate::command::{http, output};
 use crate::console::Console;
 use crate::flags::Parsed;
+use crate::{http, output};
 
 /// How long `revoke` watches without `-wait`. The running agents have the new key by then, so it names the others.
 const WAIT_DEFAULT: Duration = Duration::from_secs(3);

@@ -1,9 +1,9 @@
 //! The flags and help texts of `acl auth-method`, `binding-rule` and `templated-policy`.
 
 use crate::command::acl::syntax::{Description, Meta, NoMerge, Variables, printing};
-use crate::command::http::{AGENT, DATACENTER, STALE};
-use crate::command::output::FORMAT;
 use crate::flags::{Syntax, flags};
+use crate::http::{AGENT, DATACENTER, STALE};
+use crate::output::FORMAT;
 
 flags! {
     /// Flag that names an auth method or a template.

@@ -5,8 +5,8 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::*;
-use crate::command::mock_agent::{MockAgent, MockResponse};
-use crate::console::tests::{Output, consul};
+use crate::testing::mock_agent::{MockAgent, MockResponse};
+use crate::testing::{Output, consul};
 
 fn folder_with(files: &[(&str, &str)]) -> TempDir {
     let dir = tempfile::tempdir().unwrap();
@@ -200,7 +200,7 @@ fn what_is_excluded_is_neither_written_nor_pruned() {
 
 #[test]
 fn a_partly_hidden_prefix_is_neither_exported_nor_synced() {
-    use crate::command::mock_agent::{MockAgent, MockResponse};
+    use crate::testing::mock_agent::{MockAgent, MockResponse};
 
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("new"), "1").unwrap();

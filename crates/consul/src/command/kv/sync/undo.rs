@@ -10,9 +10,9 @@ use client::history::{
 use client::{Client, KvCas};
 
 use super::{Count, plan};
-use crate::command::history::explain;
-use crate::command::http::{self, AgentFlags};
 use crate::flags::Parsed;
+use crate::history::explain;
+use crate::http::{self, AgentFlags};
 
 /// How long one request to history may take. An interrupted sync waits for them before it ends.
 const REQUEST_MAX: Duration = Duration::from_secs(15);

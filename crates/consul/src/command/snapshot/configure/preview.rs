@@ -8,11 +8,11 @@ use daemon::run::{backup_rules, normalize_store};
 use gocompat::GoDuration;
 use serde_json::json;
 
-use crate::command::outcome::{Failure, Status};
-use crate::command::snapshot::{point, stores};
-use crate::command::{http, output};
+use crate::backups::{point, stores};
 use crate::console::Console;
 use crate::flags::Parsed;
+use crate::outcome::{Failure, Status};
+use crate::{http, output};
 
 /// Returns the rules that an operator has given.
 fn rules_of(settings: &BackupSettings) -> BackupRules {

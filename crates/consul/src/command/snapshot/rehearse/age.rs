@@ -8,7 +8,7 @@ use backup::{Depth, Listed};
 use gocompat::GoDuration;
 use wording::labeled;
 
-use crate::command::snapshot::{point, stores};
+use crate::backups::{point, stores};
 use crate::console::Console;
 use crate::flags::{Flag, GoTime, Parsed, flags};
 

@@ -6,12 +6,12 @@ use anyhow::{Result, anyhow};
 use client::{Client, QueryOptions};
 use model::RestorePart;
 
-use crate::command::http;
-use crate::command::kv::neighbours::Matches;
-use crate::command::kv::strip_slash;
+use crate::http;
+use crate::keys::neighbours::Matches;
+use crate::keys::strip_slash;
 
 /// A prefix without a final slash, below which a restore writes.
-pub(in crate::command::snapshot) struct Target {
+pub(super) struct Target {
     /// The prefix of the keys in the snapshot.
     source: String,
     /// The prefix that they get in the cluster.
@@ -20,7 +20,7 @@ pub(in crate::command::snapshot) struct Target {
 }
 
 /// Returns the prefixes of a part that may match more than a folder.
-pub(in crate::command::snapshot) fn without_slash(part: &RestorePart) -> Vec<Target> {
+pub(super) fn without_slash(part: &RestorePart) -> Vec<Target> {
     let mut targets = Vec::new();
     for source in part.prefixes() {
         let prefix = part.into_prefix().unwrap_or(source).to_string();
@@ -32,7 +32,7 @@ pub(in crate::command::snapshot) fn without_slash(part: &RestorePart) -> Vec<Tar
 }
 
 /// Fails if the restore of this snapshot would write or delete the neighbours of a folder.
-pub(in crate::command::snapshot) fn refuse_neighbours(
+pub(super) fn refuse_neighbours(
     mut targets: Vec<Target>,
     snapshot: impl Read,
     client: &Client,
