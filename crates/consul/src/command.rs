@@ -3,7 +3,7 @@
 //! The folders below are the tree of commands: `consul operator can-stop` is in `operator/can_stop.rs`. A new command is a
 //! file there with a `SYNTAX` and a `run`, and a line in [`Command::ALL`].
 
-pub(crate) mod acl;
+mod acl;
 pub(crate) mod agent;
 mod catalog;
 mod completion;
@@ -47,7 +47,6 @@ use client::AclKind;
 use self::acl::AclCommand;
 use self::acl::logins::{LoginCommand, Subject};
 use crate::console::Console;
-use crate::dispatch::late_flags;
 use crate::flags::{ParseError, Parsed, Syntax};
 use crate::http;
 use crate::outcome::{Failure, Status};
@@ -251,21 +250,9 @@ impl Command {
         self.syntax
     }
 
-    /// Parses the flags before the first argument, and those after the first `mixed` arguments.
-    pub(crate) fn parse_mixed(
-        self,
-        arguments: &[String],
-        mixed: usize,
-    ) -> Result<Parsed, ParseError> {
-        self.syntax.parse_with(arguments, &unsupported::flags_of(self.syntax.name), mixed)
-    }
-
-    pub(crate) fn parse(self, arguments: &[String]) -> Result<Parsed, ParseError> {
-        let parsed = self.parse_mixed(arguments, 0)?;
-        match late_flags::arguments_before_flags(self.syntax, &parsed) {
-            0 => Ok(parsed),
-            mixed => self.parse_mixed(arguments, mixed),
-        }
+    /// Parses the words that follow the command's name.
+    pub(crate) fn parse(self, words: &[String]) -> Result<Parsed, ParseError> {
+        self.syntax.parse_anywhere(words, &unsupported::flags_of(self.syntax.name))
     }
 
     pub(crate) fn run(self, parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {

@@ -4,7 +4,6 @@
 mod compatibility;
 mod empty;
 mod entrypoint;
-pub(crate) mod late_flags;
 
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal, Write};
@@ -131,7 +130,9 @@ pub fn dispatch(arguments: &[String], console: &mut Console<'_>) -> u8 {
 /// Consul 0.7.1 accepts one at any position. As in a current Consul, the `-v` of `consul lock p grep -v x` is none.
 fn wants_version(flags: &[String], words: &[String], chosen: Option<(Command, &[String])>) -> bool {
     let has_arguments = |(command, rest): (Command, &[String])| {
-        !command.syntax().arguments.is_empty() && command.parse_mixed(rest, 0).is_ok()
+        let syntax = command.syntax();
+        let more = unsupported::flags_of(syntax.name);
+        !syntax.arguments.is_empty() && syntax.parse_with(rest, &more).is_ok()
     };
     let words = if chosen.is_some_and(has_arguments) { &[] } else { words };
     let mut before_dashes = flags.iter().chain(words).take_while(|word| *word != "--");

@@ -1,16 +1,19 @@
 //! Command-line flags with the semantics of Go's `flag` package, which scripts for Consul 0.7.1 rely on.
 //!
 //! `-name=value`, `-name value` and `--name` are accepted; a switch takes a value only after `=`;
-//! parsing stops after `--`, and at the first argument that isn't a flag unless the caller allows more.
+//! parsing stops after `--`, and at the first argument that isn't a flag unless the command's [`Argument`]s allow more.
 //! Common argument parsers don't accept `-http-addr=x` and `-stale=false`, hence this one.
 //!
 //! Each command has one table, a [`Syntax`], for both the parser and the text of `-h`.
 //! Its groups of flags are structs, which the macro `flags!` declares, so a misspelled flag does not compile.
 
+mod arguments;
 pub(crate) mod fields;
 
 use std::fmt::Write as _;
 
+pub use self::arguments::Argument;
+pub(crate) use self::arguments::ArgumentKind;
 pub(crate) use self::fields::{GoTime, Ordered, Pairs, flags};
 pub use config::spelling::nearest;
 
@@ -125,8 +128,8 @@ impl Flag {
 pub struct Syntax {
     /// Name of the command, such as `kv get`.
     pub name: &'static str,
-    /// Positional arguments, such as `[KEY]`.
-    pub arguments: &'static str,
+    /// Positional arguments.
+    pub arguments: &'static [Argument],
     /// Synopsis for the list of commands, in the imperative.
     pub summary: &'static str,
     /// Description, in paragraphs.
@@ -162,11 +165,20 @@ impl Syntax {
     /// # Errors
     /// [`ParseError::Help`] if help is requested, [`ParseError::Invalid`] for unknown flags and invalid values.
     pub fn parse(&self, arguments: &[String]) -> Result<Parsed, ParseError> {
-        self.parse_with(arguments, &[], 0)
+        self.parse_with(arguments, &[])
     }
 
-    /// Like [`Self::parse`], with further flags that the help doesn't show, and with flags after the first `mixed` arguments.
+    /// Like [`Self::parse`], with further flags that the help doesn't show.
     pub(crate) fn parse_with(
+        &self,
+        arguments: &[String],
+        more: &[Flag],
+    ) -> Result<Parsed, ParseError> {
+        self.parse_mixed(arguments, more, 0)
+    }
+
+    /// Like [`Self::parse_with`], with flags after the first `mixed` arguments too.
+    fn parse_mixed(
         &self,
         arguments: &[String],
         more: &[Flag],
@@ -243,13 +255,18 @@ impl Syntax {
         Ok(Parsed { given, arguments: words, has_dashes })
     }
 
-    /// Returns the first line of the help: how the command is called.
-    fn usage(&self) -> String {
-        let mut text = format!("Usage: consul {} [options]", self.name);
-        if !self.arguments.is_empty() {
-            let _ = write!(text, " {}", self.arguments);
+    /// Returns how the command is called, as in `consul kv put [options] KEY [DATA]`.
+    pub fn synopsis(&self) -> String {
+        let mut text = format!("consul {} [options]", self.name);
+        for argument in self.arguments {
+            let _ = write!(text, " {}", argument.label);
         }
         text
+    }
+
+    /// Returns the first line of the help.
+    fn usage(&self) -> String {
+        format!("Usage: {}", self.synopsis())
     }
 
     /// Returns the lines to print after a usage error.
@@ -420,7 +437,7 @@ mod tests {
 
     const SYNTAX: Syntax = Syntax {
         name: "try",
-        arguments: "[THING]",
+        arguments: &[Argument::word("[THING]")],
         summary: "Try a thing",
         about: "Try a thing.",
         example: "consul try thing",

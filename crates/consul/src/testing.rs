@@ -2,7 +2,10 @@
 
 pub(crate) mod mock_agent;
 
+use crate::command::Command;
 use crate::console::Console;
+use crate::flags::Parsed;
+use crate::usage::strip_name;
 
 /// Exit status and output of a command.
 #[derive(Debug, PartialEq, Eq)]
@@ -28,6 +31,17 @@ impl Output {
     pub(crate) fn outcome(&self) -> (u8, String) {
         (self.status, self.text().to_owned())
     }
+}
+
+/// Parses a valid command line, whose words are separated by blanks.
+pub(crate) fn parse(line: &str) -> Parsed {
+    let words = Vec::from_iter(line.split(' ').map(str::to_owned));
+    for command in Command::ALL {
+        if let Some(rest) = strip_name(&words, command.syntax().name) {
+            return command.parse(rest).unwrap();
+        }
+    }
+    panic!("{line:?} names no command");
 }
 
 /// Runs a command line as `main` would.

@@ -26,8 +26,6 @@ use crate::http;
 use crate::outcome::{Failure, OK, Status};
 use crate::output::secret_file::{self, SecretFile};
 
-pub(crate) use explain::is_action;
-
 /// A subcommand of `acl`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum AclCommand {
@@ -121,7 +119,7 @@ impl AclCommand {
         parsed: &Parsed,
         console: &mut Console<'_>,
     ) -> Result<Outcome> {
-        let arguments_max = self.syntax().arguments.split_whitespace().count();
+        let arguments_max = self.syntax().arguments.len();
         let rule = if arguments_max == 0 { "; this command takes only flags" } else { "" };
         ensure!(
             parsed.arguments.len() <= arguments_max,

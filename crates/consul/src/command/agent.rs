@@ -18,7 +18,7 @@ use crate::startup::{
 
 pub(crate) const SYNTAX: Syntax = Syntax {
     name: "agent",
-    arguments: "",
+    arguments: &[],
     summary: "Run a Consul agent",
     about: "Run a Consul agent until it is stopped. Flags override configuration files, and later files override earlier \
             ones.\n\n\

@@ -28,7 +28,7 @@ const FILTER_BYTES_MAX: u64 = 1 << 20;
 
 pub(super) const DATACENTERS: Syntax = Syntax {
     name: "catalog datacenters",
-    arguments: "",
+    arguments: &[],
     summary: "List all known datacenters",
     about: "List the datacenters that the servers know, nearest first.",
     example: "consul catalog datacenters",
@@ -49,7 +49,7 @@ flags! {
 
 pub(super) const NODES: Syntax = Syntax {
     name: "catalog nodes",
-    arguments: "",
+    arguments: &[],
     summary: "List the nodes of a datacenter",
     about: "List the nodes in the catalog. With -service, -filter takes the selectors of /v1/catalog/service.",
     example: "consul catalog nodes -service=web\nconsul catalog nodes -filter='Meta.rack == r1'",
@@ -75,7 +75,7 @@ flags! {
 
 pub(super) const SERVICES: Syntax = Syntax {
     name: "catalog services",
-    arguments: "",
+    arguments: &[],
     summary: "List the services of a datacenter",
     about: "List the names of the services in the catalog. With -node, -filter takes the selectors of /v1/catalog/node.",
     example: "consul catalog services -tags\nconsul catalog services -node-meta=rack=r1",

@@ -4,15 +4,14 @@ use std::fmt::Write as _;
 
 use anyhow::Context as _;
 
-use super::operator::raft;
 use super::{Command, GROUPS, help, subcommands};
 use crate::console::Console;
-use crate::flags::{Flag, Parsed, Syntax, Value};
+use crate::flags::{Argument, Flag, Parsed, Syntax, Value};
 use crate::outcome::{Failure, OK, Status};
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "completion",
-    arguments: "SHELL",
+    arguments: &[Argument::word("SHELL").with_choices(&["bash", "zsh", "fish"])],
     summary: "Generate a shell completion script",
     about: "Print a completion script for bash, zsh or fish. It completes commands, subcommands, flags and file names. \
             Install it as in the examples, or source it when the shell starts.",
@@ -21,8 +20,6 @@ pub(super) const SYNTAX: Syntax = Syntax {
               consul completion fish > ~/.config/fish/completions/consul.fish",
     flags: &[],
 };
-
-const SHELLS: [&str; 3] = ["bash", "zsh", "fish"];
 
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     let script = match parsed.arguments.as_slice() {
@@ -67,20 +64,15 @@ fn all_candidates() -> Vec<Candidates> {
     places.extend(syntaxes.map(|syntax| Candidates {
         words: syntax.name.to_owned(),
         is_prefix: true,
-        next: actions(syntax).into_iter().map(|word| (word, "")).collect(),
+        next: choices(syntax).iter().map(|word| (*word, "")).collect(),
         flags: syntax.visible_flags().collect(),
     }));
     places
 }
 
 /// Returns the words from which a command's first argument is chosen.
-fn actions(syntax: &Syntax) -> Vec<&'static str> {
-    match syntax.name {
-        "acl replace-token" => vec!["admin", "replication"],
-        "completion" => SHELLS.to_vec(),
-        "operator raft" => raft::ACTIONS.to_vec(),
-        _ => Vec::new(),
-    }
+fn choices(syntax: &Syntax) -> &'static [&'static str] {
+    syntax.arguments.first().map_or(&[], |argument| argument.choices)
 }
 
 /// Returns the flag as it is completed: with `=` if it takes a value.

@@ -10,14 +10,14 @@ use serde_json::json;
 use wording::label;
 
 use crate::console::Console;
-use crate::flags::{Parsed, Syntax, flags};
+use crate::flags::{Argument, Parsed, Syntax, flags};
 use crate::outcome::{Failure, OK, Status};
 use crate::output;
 use crate::startup::{self, DataDirFlag, ModeFlags};
 
 pub(super) const TEST: Syntax = Syntax {
     name: "configtest",
-    arguments: "",
+    arguments: &[],
     summary: "Validate configuration files",
     about: "Check the syntax of configuration files: JSON or HCL, keys, types of values, and definitions of services and \
             checks. Print nothing if they are valid. To check whether an agent can start with them, use validate.",
@@ -35,7 +35,7 @@ flags! {
 
 pub(super) const VALIDATE: Syntax = Syntax {
     name: "validate",
-    arguments: "[FILE OR DIRECTORY...]",
+    arguments: &[Argument::name("[FILE OR DIRECTORY...]")],
     summary: "Check whether an agent can start with a configuration",
     about: "Check a complete configuration as the agent does at its start, with watches and certificate files, but \
             without starting anything. The agent's own flags are accepted too, since they are part of its configuration.\n\n\

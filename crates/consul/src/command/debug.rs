@@ -39,7 +39,7 @@ flags! {
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "debug",
-    arguments: "",
+    arguments: &[],
     summary: "Record an archive for a support ticket",
     about: "Record an agent's metrics and log, and archive them with its settings, the cluster's state, and a profile of CPU \
             time by endpoint, RPC, command and background duty. Secrets are removed; names and addresses remain. An \

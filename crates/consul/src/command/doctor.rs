@@ -28,7 +28,7 @@ flags! {
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "doctor",
-    arguments: "",
+    arguments: &[],
     summary: "Find out what is wrong with an agent or its cluster",
     about: "Examine a running agent and its servers, and print one finding a line, worst first, with what to do. \
             With a configuration or -data-dir, examine these files instead, without changing them. Exit with 0 if \

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::console::Console;
 use crate::events::{FILTERS, check_filters, filters, locate_agent};
-use crate::flags::{Parsed, Syntax, flags};
+use crate::flags::{Argument, Parsed, Syntax, flags};
 use crate::outcome::{Failure, Status};
 use crate::{http, output};
 
@@ -21,7 +21,7 @@ flags! {
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "event",
-    arguments: "[PAYLOAD]",
+    arguments: &[Argument::text("[PAYLOAD]")],
     summary: "Fire a new event",
     about: "Fire a user event: a short message to the agents of a datacenter, or to those that match the filters. \
             Events spread by gossip within about a second; their order and their delivery aren't guaranteed. Name, \

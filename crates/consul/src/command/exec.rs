@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::console::Console;
 use crate::events::{self, check_filters, filters, locate_agent};
-use crate::flags::{GoTime, Parsed, Syntax, flags};
+use crate::flags::{Argument, GoTime, Parsed, Syntax, flags};
 use crate::http::remote_session::bind_to_server;
 use crate::outcome::{FAILED, Failure, OK, Status};
 use crate::{http, output};
@@ -45,7 +45,7 @@ flags! {
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "exec",
-    arguments: "[COMMAND... | -]",
+    arguments: &[Argument::program("[COMMAND... | -]")],
     summary: "Execute a command on Consul nodes",
     about: "Execute a command on all nodes of a datacenter, or on those that match the filters, and print its output. \
             The arguments are joined by blanks and passed to the shell of each node. With -, a script is read from \

@@ -3,7 +3,7 @@
 use anyhow::Context as _;
 
 use crate::console::Console;
-use crate::flags::{Parsed, Syntax, flags};
+use crate::flags::{Argument, Parsed, Syntax, flags};
 use crate::http;
 use crate::outcome::{Failure, OK, Status};
 
@@ -19,7 +19,7 @@ flags! {
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "force-leave",
-    arguments: "NODE",
+    arguments: &[Argument::word("NODE")],
     summary: "Force a failed member into the left state",
     about: "Force a failed member into the left state. The leader then removes its node from the catalog immediately \
             instead of after three days. A server also loses its vote. Fail for an unknown name, and for a member that \

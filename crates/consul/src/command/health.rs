@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 use wording::cause;
 
 use crate::console::Console;
-use crate::flags::{GoTime, Parsed, Syntax, flags};
+use crate::flags::{Argument, GoTime, Parsed, Syntax, flags};
 use crate::outcome::{Failure, OK, Status};
 use crate::output::table::Table;
 use crate::{http, output};
@@ -33,7 +33,7 @@ flags! {
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "health",
-    arguments: "[SERVICE]",
+    arguments: &[Argument::word("[SERVICE]")],
     summary: "Show the health of services and their instances",
     about: "List the services, or the instances of one, with the output of failing checks and since when they fail. An \
             instance is healthy unless a check of it or of its node is critical. Since may be up to 10 s later than \

@@ -7,7 +7,7 @@ use std::fmt::Write as _;
 
 use super::{Command, Group, subcommands};
 use crate::console::Console;
-use crate::flags::{self, Parsed, Syntax, flags};
+use crate::flags::{self, Argument, Parsed, Syntax, flags};
 use crate::outcome::{Failure, OK, Status};
 use crate::usage::{of_command, strip_name, unsupported};
 
@@ -21,7 +21,7 @@ flags! {
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "help",
-    arguments: "[COMMAND... | settings [NAME]]",
+    arguments: &[Argument::name("[COMMAND... | settings [NAME]]")],
     summary: "List the commands or the settings, or describe one",
     about: "List the commands by task. With the name of a command, print its help, as -h does.\n\n\
             With the word settings, list the agent's settings, with their defaults and whether a reload applies \

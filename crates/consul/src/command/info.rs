@@ -9,7 +9,7 @@ use crate::{http, output};
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "info",
-    arguments: "",
+    arguments: &[],
     summary: "Print debugging information about an agent",
     about: "Print runtime information about an agent for debugging: build, role, Raft state and gossip pools.",
     example: "consul info",

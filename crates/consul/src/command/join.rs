@@ -5,7 +5,7 @@ use serde_json::json;
 use wording::cause;
 
 use crate::console::Console;
-use crate::flags::{Parsed, Syntax, flags};
+use crate::flags::{Argument, Parsed, Syntax, flags};
 use crate::outcome::{Failure, OK, Status};
 use crate::{http, output};
 
@@ -19,7 +19,7 @@ flags! {
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "join",
-    arguments: "ADDRESS...",
+    arguments: &[Argument::name("ADDRESS...")],
     summary: "Tell a Consul agent to join a cluster",
     about: "Tell a running agent to join a cluster through one or more of its members. One reachable member is enough. \
             An address is host, host:port or [ip]:port, with the port for gossip.",

@@ -7,7 +7,7 @@ use serde_json::json;
 use wording::labeled;
 
 use crate::console::Console;
-use crate::flags::{Parsed, Syntax, flags};
+use crate::flags::{Argument, Parsed, Syntax, flags};
 use crate::http;
 use crate::outcome::{Failure, Status};
 use crate::output;
@@ -35,7 +35,7 @@ flags! {
 
 pub(super) const CREATE: Syntax = Syntax {
     name: "join-token create",
-    arguments: "",
+    arguments: &[],
     summary: "Create a token with which agents join",
     about: "Create a join token and print it. An agent that is started with it gets a certificate, the gossip key, the \
             cluster's settings and its own ACL token. The cluster must come from 'consul agent -server -init'.",
@@ -46,7 +46,7 @@ pub(super) const CREATE: Syntax = Syntax {
 
 pub(super) const LIST: Syntax = Syntax {
     name: "join-token list",
-    arguments: "",
+    arguments: &[],
     summary: "List the join tokens",
     about: "List the join tokens that have not expired. The servers don't keep their secrets.",
     example: "consul join-token list",
@@ -55,7 +55,7 @@ pub(super) const LIST: Syntax = Syntax {
 
 pub(super) const REVOKE: Syntax = Syntax {
     name: "join-token revoke",
-    arguments: "ID | TOKEN",
+    arguments: &[Argument::word("ID | TOKEN")],
     summary: "Revoke a join token",
     about: "Revoke a join token, so that it admits no further agent. Those that have joined stay; 'consul tls revoke' \
             bars one.",

@@ -20,7 +20,7 @@ flags! {
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "keygen",
-    arguments: "",
+    arguments: &[],
     summary: "Generate a new encryption key",
     about: "Generate a random key for gossip encryption and print it. Pass it to all members of a cluster with -encrypt.\n\n\
             With -snapshot, generate a key pair for encrypted snapshots instead. The output is an identity file, which \

@@ -35,7 +35,7 @@ flags! {
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "keyring",
-    arguments: "",
+    arguments: &[],
     summary: "Manage gossip encryption keys",
     about: "List and change the gossip encryption keys in all datacenters. To rotate a key, install the new one, make it \
             primary with -use, and remove the old one. Before each step, check with -list that all members have \

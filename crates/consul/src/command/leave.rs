@@ -10,7 +10,7 @@ use crate::{http, output};
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "leave",
-    arguments: "",
+    arguments: &[],
     summary: "Gracefully leave the cluster and shut down",
     about: "Tell a running agent to leave the cluster gracefully and shut down. Its node and services are removed from \
             the catalog immediately, and a server is removed from the Raft peers.",

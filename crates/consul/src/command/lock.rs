@@ -16,7 +16,7 @@ use tokio::time::timeout;
 
 use crate::child::{self, Child, Stdin};
 use crate::console::Console;
-use crate::flags::{GoTime, Parsed, Syntax, flags};
+use crate::flags::{Argument, GoTime, Parsed, Syntax, flags};
 use crate::http::remote_session::bind_to_server;
 use crate::http::{self, long_running};
 use crate::outcome::{Failure, OK, Status};
@@ -47,7 +47,7 @@ flags! {
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "lock",
-    arguments: "PREFIX CHILD...",
+    arguments: &[Argument::word("PREFIX"), Argument::program("CHILD...")],
     summary: "Execute a command holding a lock",
     about: "Acquire the lock at PREFIX/.lock, run CHILD in a shell, and release the lock when CHILD exits. Other \
             instances with the same PREFIX wait until the lock is free. With -n, use a semaphore with that many holders \

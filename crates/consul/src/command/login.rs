@@ -37,7 +37,7 @@ flags! {
 
 pub(super) const LOGIN: Syntax = Syntax {
     name: "login",
-    arguments: "",
+    arguments: &[],
     summary: "Exchange a bearer token for an ACL token",
     about: "Log in with an auth method, and write the secret of the new token into a file that only its owner can read.",
     example: "consul login -method=ci -bearer-token-file=jwt -token-sink-file=consul.token",
@@ -46,7 +46,7 @@ pub(super) const LOGIN: Syntax = Syntax {
 
 pub(super) const LOGOUT: Syntax = Syntax {
     name: "logout",
-    arguments: "",
+    arguments: &[],
     summary: "Delete the token of a login",
     about: "Delete the token with which this command is run. It must come from 'consul login'.",
     example: "consul logout -token-file=consul.token",

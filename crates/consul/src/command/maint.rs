@@ -25,7 +25,7 @@ flags! {
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "maint",
-    arguments: "",
+    arguments: &[],
     summary: "Control node or service maintenance mode",
     about: "Enable or disable maintenance mode for the agent's node or for one of its services. In maintenance mode a \
             critical check excludes it from DNS and from queries for healthy instances, even after a restart of the \

@@ -28,7 +28,7 @@ flags! {
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "members",
-    arguments: "",
+    arguments: &[],
     summary: "List the members of a Consul cluster",
     about: "List the members of the agent's datacenter with their address, status and version. The exit status is 2 if \
             no member matches.",

@@ -16,7 +16,7 @@ use migration::Section;
 use wording::printable;
 
 use crate::console::Console;
-use crate::flags::{Parsed, Syntax};
+use crate::flags::{Argument, Parsed, Syntax};
 use crate::http;
 use crate::outcome::{Failure, OK, Status};
 use crate::output::{FORMAT, print_json, wants_json};
@@ -29,7 +29,7 @@ const INCOMPLETE: Status = Status(2);
 
 pub(super) const CHECK: Syntax = Syntax {
     name: "migrate check",
-    arguments: "[FILE OR DIRECTORY...]",
+    arguments: &[Argument::name("[FILE OR DIRECTORY...]")],
     summary: "Check an installation of HashiCorp's Consul before a migration",
     about: "Read the configuration of one agent and print, file by file, what works here, what changes and what is \
             missing, and then the defaults that differ. With -http-addr, also check the state of that agent's datacenter; this reads a snapshot, and needs \

@@ -35,7 +35,7 @@ flags! {
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "monitor",
-    arguments: "",
+    arguments: &[],
     summary: "Stream logs from a Consul agent",
     about: "Print the most recent log lines of a running agent, then new lines as they are written, until interrupted. \
             The log level is independent of the agent's own, so this can show more than the agent prints.",

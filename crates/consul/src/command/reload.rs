@@ -12,7 +12,7 @@ use crate::{http, output};
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "reload",
-    arguments: "",
+    arguments: &[],
     summary: "Trigger the agent to reload its configuration",
     about: "Tell a running agent to reload its configuration files. Settings that need a restart are listed in its log. \
             If the new configuration is invalid, the agent keeps the old one.\n\n\

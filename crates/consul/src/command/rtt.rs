@@ -7,7 +7,7 @@ use client::{Client, Coordinate};
 use serde_json::json;
 
 use crate::console::Console;
-use crate::flags::{Parsed, Syntax, flags};
+use crate::flags::{Argument, Parsed, Syntax, flags};
 use crate::outcome::{Failure, OK, Status};
 use crate::{http, output};
 
@@ -21,7 +21,7 @@ flags! {
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "rtt",
-    arguments: "NODE [NODE]",
+    arguments: &[Argument::name("NODE"), Argument::name("[NODE]")],
     summary: "Estimate network round trip time between nodes",
     about: "Estimate the network round-trip time between two nodes from their network coordinates. The second node \
             defaults to the agent's own. With -wan, nodes are servers of any datacenter, in the form <node>.<datacenter>.",

@@ -13,7 +13,7 @@ use serde_json::{Map, Value as Json, json};
 use self::check::CheckFlags;
 use self::external::ExternalFlags;
 use crate::console::Console;
-use crate::flags::{Pairs, Parsed, Syntax, flags};
+use crate::flags::{Argument, Pairs, Parsed, Syntax, flags};
 use crate::outcome::{Failure, Status};
 use crate::{http, output};
 
@@ -41,7 +41,7 @@ flags! {
 
 pub(super) const REGISTER: Syntax = Syntax {
     name: "services register",
-    arguments: "[FILE...]",
+    arguments: &[Argument::name("[FILE...]")],
     summary: "Register services with the agent",
     about: "Register the service and the check that the flags define, or the services of configuration files in HCL or \
             JSON with their checks. The agent keeps them across restarts. A token in a definition takes precedence over \
@@ -70,7 +70,7 @@ flags! {
 
 pub(super) const DEREGISTER: Syntax = Syntax {
     name: "services deregister",
-    arguments: "[FILE...]",
+    arguments: &[Argument::name("[FILE...]")],
     summary: "Deregister services from the agent",
     about: "Deregister the service with -id, or the services of configuration files, with their checks. A service of the \
             agent's own configuration returns at its next reload.\n\n\

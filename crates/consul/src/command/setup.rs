@@ -30,7 +30,7 @@ use self::machine::{Machine, MachineFlags, Role};
 use self::service::Origin;
 use crate::backups::rebuild::flags::RebuildFlags;
 use crate::console::Console;
-use crate::flags::{Parsed, Syntax, flags};
+use crate::flags::{Argument, Parsed, Syntax, flags};
 use crate::http;
 use crate::outcome::{Failure, OK, Status};
 use crate::startup::step::{Step, Stores};
@@ -53,7 +53,7 @@ flags! {
 
 pub(super) const INIT: Syntax = Syntax {
     name: "setup init",
-    arguments: "",
+    arguments: &[],
     summary: "Make a cluster, with this machine as its first server",
     about: "Check this machine, make a secure cluster with a backup, write setup.hcl, start the service, and wait until it \
             is ready.\n\n\
@@ -65,7 +65,7 @@ pub(super) const INIT: Syntax = Syntax {
 
 pub(super) const JOIN: Syntax = Syntax {
     name: "setup join",
-    arguments: "FILE | -",
+    arguments: &[Argument::word("FILE | -")],
     summary: "Add this machine to a cluster",
     about: "Check this machine, join with the token in a file or on standard input, write setup.hcl, start the service, and \
             wait until it is ready. The token says whether the agent is a server, and where the servers are.",
@@ -75,7 +75,7 @@ pub(super) const JOIN: Syntax = Syntax {
 
 pub(super) const RESTORE: Syntax = Syntax {
     name: "setup restore",
-    arguments: "STORE",
+    arguments: &[Argument::word("STORE")],
     summary: "Rebuild a lost cluster, with this machine as its first server",
     about: "Check this machine, rebuild the cluster from its backup, write setup.hcl, start the service, and wait until it \
             is ready. It only reads STORE. The new cluster has the addresses of the lost one, and saves to STORE and its \

@@ -25,7 +25,7 @@ flags! {
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "status",
-    arguments: "",
+    arguments: &[],
     summary: "Show the state of the cluster and what is broken",
     about: "Show the leader of the agent's datacenter, how many servers may fail, the releases of the agents, the state of \
             the backup, how full the cluster is, and what is broken: services, agents, and the findings of consul doctor.\n\n\

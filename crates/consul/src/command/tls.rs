@@ -10,7 +10,7 @@ use client::{Client, Method};
 use serde_json::{Value, json};
 
 use crate::console::Console;
-use crate::flags::{GoTime, Parsed, Syntax, flags};
+use crate::flags::{Argument, GoTime, Parsed, Syntax, flags};
 use crate::outcome::{Failure, Status};
 use crate::output::table::Table;
 use crate::{http, output};
@@ -39,7 +39,7 @@ flags! {
 
 pub(super) const STATUS: Syntax = Syntax {
     name: "tls status",
-    arguments: "",
+    arguments: &[],
     summary: "Show the cluster's certificate authority",
     about: "Show the trusted roots, what a rotation or a new gossip key waits for, and the nodes that have joined with a token.",
     example: "consul tls status",
@@ -48,7 +48,7 @@ pub(super) const STATUS: Syntax = Syntax {
 
 pub(super) const ROTATE: Syntax = Syntax {
     name: "tls rotate",
-    arguments: "",
+    arguments: &[],
     summary: "Replace the cluster's certificate authority",
     about: "Replace the key and the root of the cluster's authority while it runs. The previous root is trusted until \
             all voters and all running agents have a new certificate; the others get one when they return. The command waits for that \
@@ -59,7 +59,7 @@ pub(super) const ROTATE: Syntax = Syntax {
 
 pub(super) const REVOKE: Syntax = Syntax {
     name: "tls revoke",
-    arguments: "NODE",
+    arguments: &[Argument::word("NODE")],
     summary: "Bar a node that has joined with a token",
     about: "Bar a node: its connections, sessions, services and token end, and its certificate is never renewed. The join \
             token that has admitted it ends too. All other agents get a new gossip key. The old one goes when they and \

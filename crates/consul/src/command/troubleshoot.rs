@@ -26,7 +26,7 @@ flags! {
 
 pub(super) const PORTS: Syntax = Syntax {
     name: "troubleshoot ports",
-    arguments: "",
+    arguments: &[],
     summary: "Show which TCP ports of a host are open",
     about: "Connect to TCP ports of a host, and print which are open. The exit status is 0 even if some are closed. To \
             test UDP too, and the ports between agents, use consul doctor.",

@@ -29,7 +29,7 @@ flags! {
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "ui",
-    arguments: "",
+    arguments: &[],
     summary: "Open the web console in a browser",
     about: "Serve the web console on 127.0.0.1 until interrupted, and open it with the program in BROWSER or in the default \
             browser. Its requests go to the agent with this command's address, certificates and token, so the browser \

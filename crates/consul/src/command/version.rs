@@ -10,7 +10,7 @@ use crate::output;
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "version",
-    arguments: "",
+    arguments: &[],
     summary: "Print the Consul version",
     about: "Print the Consul version that this program is compatible with, its protocol versions and its own build.",
     example: "consul version",

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use crate::child::{self, Child, Stdin};
 use crate::console::Console;
 use crate::flags::fields::Field;
-use crate::flags::{Flag, Parsed, Syntax, Value, flags};
+use crate::flags::{Argument, Flag, Parsed, Syntax, Value, flags};
 use crate::http::{self, long_running};
 use crate::outcome::{Failure, OK, Status, hints};
 use crate::output;
@@ -54,7 +54,7 @@ const STALE: Flag = Flag::new(
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "watch",
-    arguments: "[CHILD...]",
+    arguments: &[Argument::program("[CHILD...]")],
     summary: "Watch for changes in Consul",
     about: "Watch keys, nodes, services, checks or events. With CHILD, run it for the current value and again after each \
             change, until it fails; its standard input is the value as JSON, and CONSUL_INDEX the index. Unless \

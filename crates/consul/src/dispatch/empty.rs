@@ -3,7 +3,7 @@
 //! An empty word would otherwise select the default or everything: another cluster, no backup, or all keys. So every word must
 //! have a value, except for those listed here, which select nothing, and those of commands that only read.
 
-use crate::flags::{Flag, Parsed, Syntax};
+use crate::flags::{ArgumentKind, Flag, Parsed, Syntax};
 use crate::outcome::Failure;
 
 /// The flags of any command that may be empty: free texts, and what scripts for HashiCorp's Consul pass whether it is set or not.
@@ -98,14 +98,19 @@ pub(super) fn check(syntax: &Syntax, parsed: &mut Parsed) -> Result<(), Failure>
             return Err(Failure::usage(format!("Error! -{name} is empty\n{ADVICE}")));
         }
     }
-    let mut arguments = parsed.arguments.iter().enumerate();
-    match arguments.find(|(at, text)| is_blank(text) && !is_free_argument(syntax, parsed, *at)) {
-        Some((at, _)) => {
-            let all = if takes_prefix(syntax) { "\nTo select everything, pass /." } else { "" };
-            Err(Failure::usage(format!("Error! Argument {} is empty\n{ADVICE}{all}", at + 1)))
+    for (position, text) in parsed.arguments.iter().enumerate() {
+        // A command without arguments names surplus words itself.
+        let Some(kind) = syntax.argument_kind(position) else { break };
+        if is_blank(text) && !is_free_argument(kind, position, parsed) {
+            let is_prefix = matches!(kind, ArgumentKind::Prefix | ArgumentKind::KeyOrPrefix);
+            let all = if is_prefix { "\nTo select everything, pass /." } else { "" };
+            let number = position + 1;
+            return Err(Failure::usage(format!(
+                "Error! Argument {number} is empty\n{ADVICE}{all}"
+            )));
         }
-        None => Ok(()),
     }
+    Ok(())
 }
 
 fn is_free_flag(syntax: &Syntax, flag: &Flag) -> bool {
@@ -117,20 +122,13 @@ fn is_free_flag(syntax: &Syntax, flag: &Flag) -> bool {
 }
 
 /// Returns whether the argument at this position is data, or a word for another program.
-fn is_free_argument(syntax: &Syntax, parsed: &Parsed, position: usize) -> bool {
-    match syntax.name {
-        // The commands of keys refuse what they lack themselves, in the words of Consul 0.7.1.
-        "event" | "kv export" | "kv get" | "kv import" | "kv put" => true,
-        "kv delete" => !parsed.given_flags().any(|(name, _)| name == "recurse"),
-        "acl set-agent-token" | "exec" | "lock" | "watch" => position > 0,
-        "acl who-can" | "acl why" => position > 1,
-        // The agent names surplus words itself.
-        _ => syntax.arguments.is_empty(),
+fn is_free_argument(kind: ArgumentKind, position: usize, parsed: &Parsed) -> bool {
+    match kind {
+        ArgumentKind::Word | ArgumentKind::Name | ArgumentKind::Prefix => false,
+        ArgumentKind::KeyOrPrefix => !parsed.given_flags().any(|(name, _)| name == "recurse"),
+        ArgumentKind::Text | ArgumentKind::TextIf(_) => true,
+        ArgumentKind::Program => position > 0,
     }
-}
-
-fn takes_prefix(syntax: &Syntax) -> bool {
-    syntax.name.starts_with("kv ") || syntax.name == "history purge"
 }
 
 #[cfg(test)]

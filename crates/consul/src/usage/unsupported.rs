@@ -256,7 +256,7 @@ mod tests {
             let syntax = syntaxes.find(|it| strip_name(&line, it.name).is_some()).expect(name);
             for flag in flags.replace("+agent", CONNECTION).split_whitespace() {
                 let given = [format!("-{flag}=0")];
-                if syntax.parse_with(&given, &flags_of(syntax.name), 0).is_err() {
+                if syntax.parse_with(&given, &flags_of(syntax.name)).is_err() {
                     unknown.push(format!("{name} -{flag}"));
                 }
             }

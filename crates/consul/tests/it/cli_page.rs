@@ -75,8 +75,7 @@ fn descriptions(shared: &[&Flag]) -> String {
     let mut page = String::new();
     for syntax in commands() {
         let _ = writeln!(page, "\n## {}\n\n{}\n", syntax.name, manual::prose(syntax.about));
-        let usage = format!("consul {} [options] {}", syntax.name, syntax.arguments);
-        let _ = writeln!(page, "```text\n{}\n```\n", usage.trim_end());
+        let _ = writeln!(page, "```text\n{}\n```\n", syntax.synopsis());
         let _ = writeln!(page, "```sh\n{}\n```", syntax.example.trim_end());
         let (common, own): (Vec<&Flag>, Vec<&Flag>) = syntax.visible_flags().partition(is_shared);
         if !own.is_empty() {

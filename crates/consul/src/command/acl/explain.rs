@@ -103,7 +103,7 @@ pub(super) async fn who_can(lookup: &Lookup<'_>, parsed: &Parsed) -> Result<Stri
 }
 
 /// Returns whether these arguments name an action.
-pub(crate) fn is_action(arguments: &[String]) -> bool {
+pub(super) fn is_action(arguments: &[String]) -> bool {
     action::parse(arguments).is_ok()
 }
 

@@ -5,7 +5,7 @@ use client::Method;
 use serde_json::json;
 
 use crate::console::Console;
-use crate::flags::{Parsed, Syntax};
+use crate::flags::{Argument, Parsed, Syntax};
 use crate::http;
 use crate::outcome::{Failure, Status};
 use crate::output;
@@ -15,7 +15,9 @@ const PATH: &str = "/v1/operator/authority/token/";
 
 pub(crate) const SYNTAX: Syntax = Syntax {
     name: "acl replace-token",
-    arguments: "admin | replication DATACENTER",
+    arguments: &[
+        Argument::word("admin | replication DATACENTER").with_choices(&["admin", "replication"])
+    ],
     summary: "Replace the admin token, or a replication token",
     about: "Replace a token of a cluster that 'consul agent -server -init' has made, and delete the old one. The new \
             admin token is printed, and servers that have admin.env write it there. A new replication token is sent to \

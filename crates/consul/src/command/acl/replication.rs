@@ -19,7 +19,7 @@ flags! {
 
 pub(crate) const SYNTAX: Syntax = Syntax {
     name: "acl replication",
-    arguments: "",
+    arguments: &[],
     summary: "Show the status of ACL replication, or accept a loss of tokens",
     about: "Show the status of a datacenter's replica of the ACL tokens. If the ACL datacenter is rebuilt or restored \
             without its tokens, the replica retains them until they are restored there or you accept their loss.",

@@ -1,6 +1,7 @@
 //! Flags and help of the `acl` commands. The names are those of a current Consul.
 
-use crate::flags::{GoTime, Ordered, Syntax, flags};
+use super::explain::is_action;
+use crate::flags::{Argument, ArgumentKind, GoTime, Ordered, Syntax, flags};
 use crate::http::{AGENT, DATACENTER, STALE};
 use crate::output::FORMAT;
 use crate::output::secret_file::SAVE_SECRET;
@@ -135,7 +136,7 @@ pub(super) use printing;
 
 pub(super) const BOOTSTRAP: Syntax = Syntax {
     name: "acl bootstrap",
-    arguments: "[FILE]",
+    arguments: &[Argument::word("[FILE]")],
     summary: "Create the first management token",
     about: "Create the first management token. Its secret is generated, or is the UUID in FILE; - reads standard input. This is refused once a management token has existed, unless the reset file allows it.",
     example: "consul acl bootstrap -format=json",
@@ -144,7 +145,7 @@ pub(super) const BOOTSTRAP: Syntax = Syntax {
 
 pub(super) const POLICY_CREATE: Syntax = Syntax {
     name: "acl policy create",
-    arguments: "",
+    arguments: &[],
     summary: "Create a policy",
     about: "Create a policy: named rules that tokens and roles can link.",
     example: "consul acl policy create -name=web -rules=@web.hcl",
@@ -153,7 +154,7 @@ pub(super) const POLICY_CREATE: Syntax = Syntax {
 
 pub(super) const POLICY_DELETE: Syntax = Syntax {
     name: "acl policy delete",
-    arguments: "",
+    arguments: &[],
     summary: "Delete a policy",
     about: "Delete a policy by ID or name. Tokens and roles lose its rules.",
     example: "consul acl policy delete -name=web",
@@ -162,7 +163,7 @@ pub(super) const POLICY_DELETE: Syntax = Syntax {
 
 pub(super) const POLICY_LIST: Syntax = Syntax {
     name: "acl policy list",
-    arguments: "",
+    arguments: &[],
     summary: "List the policies",
     about: "List all policies, without their rules.",
     example: "consul acl policy list -format=json",
@@ -171,7 +172,7 @@ pub(super) const POLICY_LIST: Syntax = Syntax {
 
 pub(super) const POLICY_READ: Syntax = Syntax {
     name: "acl policy read",
-    arguments: "",
+    arguments: &[],
     summary: "Show a policy",
     about: "Show a policy with its rules, by ID or name.",
     example: "consul acl policy read -name=web",
@@ -180,7 +181,7 @@ pub(super) const POLICY_READ: Syntax = Syntax {
 
 pub(super) const POLICY_UPDATE: Syntax = Syntax {
     name: "acl policy update",
-    arguments: "",
+    arguments: &[],
     summary: "Change a policy",
     about: "Change the given fields of a policy. With -id, -name renames it.",
     example: "consul acl policy update -name=web -rules=@web.hcl",
@@ -189,7 +190,7 @@ pub(super) const POLICY_UPDATE: Syntax = Syntax {
 
 pub(super) const ROLE_CREATE: Syntax = Syntax {
     name: "acl role create",
-    arguments: "",
+    arguments: &[],
     summary: "Create a role",
     about: "Create a role: a named set of policies and identities that tokens can link.",
     example: "consul acl role create -name=shop -policy-name=web -service-identity=cart",
@@ -204,7 +205,7 @@ pub(super) const ROLE_CREATE: Syntax = Syntax {
 
 pub(super) const ROLE_DELETE: Syntax = Syntax {
     name: "acl role delete",
-    arguments: "",
+    arguments: &[],
     summary: "Delete a role",
     about: "Delete a role by ID or name. Tokens lose what it grants.",
     example: "consul acl role delete -name=shop",
@@ -213,7 +214,7 @@ pub(super) const ROLE_DELETE: Syntax = Syntax {
 
 pub(super) const ROLE_LIST: Syntax = Syntax {
     name: "acl role list",
-    arguments: "",
+    arguments: &[],
     summary: "List the roles",
     about: "List all roles with their policies and identities.",
     example: "consul acl role list -format=json",
@@ -222,7 +223,7 @@ pub(super) const ROLE_LIST: Syntax = Syntax {
 
 pub(super) const ROLE_READ: Syntax = Syntax {
     name: "acl role read",
-    arguments: "",
+    arguments: &[],
     summary: "Show a role",
     about: "Show a role by ID or name.",
     example: "consul acl role read -name=shop",
@@ -231,7 +232,7 @@ pub(super) const ROLE_READ: Syntax = Syntax {
 
 pub(super) const ROLE_UPDATE: Syntax = Syntax {
     name: "acl role update",
-    arguments: "",
+    arguments: &[],
     summary: "Change a role",
     about: "Change the given fields of a role, and add policies and identities. With -id, -name renames it.",
     example: "consul acl role update -name=shop -policy-name=db",
@@ -248,7 +249,7 @@ pub(super) const ROLE_UPDATE: Syntax = Syntax {
 
 pub(super) const SET_AGENT_TOKEN: Syntax = Syntax {
     name: "acl set-agent-token",
-    arguments: "TYPE TOKEN",
+    arguments: &[Argument::word("TYPE"), Argument::text("TOKEN")],
     summary: "Replace one of the agent's own tokens",
     about: "Replace a token of a running agent. TYPE is default, agent, recovery, replication, dns or \
             config_file_service_registration. TOKEN is the secret, @FILE, or - for standard input. The change \
@@ -259,7 +260,7 @@ pub(super) const SET_AGENT_TOKEN: Syntax = Syntax {
 
 pub(super) const TOKEN_CLONE: Syntax = Syntax {
     name: "acl token clone",
-    arguments: "",
+    arguments: &[],
     summary: "Copy a token",
     about: "Create a token with the privileges and the expiration time of another one.",
     example: "consul acl token clone -accessor-id=6a12 -description=staging",
@@ -282,7 +283,7 @@ flags! {
 
 pub(super) const TOKEN_CREATE: Syntax = Syntax {
     name: "acl token create",
-    arguments: "",
+    arguments: &[],
     summary: "Create a token",
     about: "Create a token with at least one policy, role or identity, and show its secret.",
     example: "consul acl token create -policy-name=web -expires-ttl=24h",
@@ -299,7 +300,7 @@ pub(super) const TOKEN_CREATE: Syntax = Syntax {
 
 pub(super) const TOKEN_DELETE: Syntax = Syntax {
     name: "acl token delete",
-    arguments: "",
+    arguments: &[],
     summary: "Delete a token",
     about: "Delete a token. Requests with its secret are rejected from then on.",
     example: "consul acl token delete -accessor-id=6a12",
@@ -308,7 +309,7 @@ pub(super) const TOKEN_DELETE: Syntax = Syntax {
 
 pub(super) const TOKEN_LIST: Syntax = Syntax {
     name: "acl token list",
-    arguments: "",
+    arguments: &[],
     summary: "List the tokens",
     about: "List all tokens. Secrets are hidden unless the caller may write ACLs.",
     example: "consul acl token list -format=json",
@@ -327,7 +328,7 @@ flags! {
 
 pub(super) const TOKEN_READ: Syntax = Syntax {
     name: "acl token read",
-    arguments: "",
+    arguments: &[],
     summary: "Show a token",
     about: "Show a token. Every token may read itself.",
     example: "consul acl token read -self",
@@ -336,7 +337,7 @@ pub(super) const TOKEN_READ: Syntax = Syntax {
 
 pub(super) const TOKEN_UPDATE: Syntax = Syntax {
     name: "acl token update",
-    arguments: "",
+    arguments: &[],
     summary: "Change a token",
     about: "Change the given fields of a token. Policies, roles and identities replace those of their kind, unless \
             they are appended. A legacy token that gets any of them loses its rules.",
@@ -352,9 +353,16 @@ pub(super) const TOKEN_UPDATE: Syntax = Syntax {
     ],
 };
 
+/// The action that is asked about. Only some resources have a name.
+const ACTION: &[Argument] = &[
+    Argument::word("RESOURCE"),
+    Argument::word("ACCESS"),
+    Argument::new("[NAME]", ArgumentKind::TextIf(is_action)),
+];
+
 pub(super) const WHO_CAN: Syntax = Syntax {
     name: "acl who-can",
-    arguments: "RESOURCE ACCESS [NAME]",
+    arguments: ACTION,
     summary: "List the tokens that allow an action",
     about: "List the tokens that allow an action, each with the rule that decides. The arguments are those of consul acl why.",
     example: "consul acl who-can kv write app/x\nconsul acl who-can -format=json operator write",
@@ -363,7 +371,7 @@ pub(super) const WHO_CAN: Syntax = Syntax {
 
 pub(super) const WHY: Syntax = Syntax {
     name: "acl why",
-    arguments: "RESOURCE ACCESS [NAME]",
+    arguments: ACTION,
     summary: "Explain why a token allows or denies an action",
     about: "Show the rule that decides an action and, if it is denied, the smallest policy that would allow it. RESOURCE is kv, \
             service, node, session, agent, event or query with a NAME, or keyring, operator or acl. ACCESS is read or write, \

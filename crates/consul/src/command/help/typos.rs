@@ -1,6 +1,6 @@
 //! Hints for mistyped command lines.
 
-use crate::command::{Command, GROUPS, Group, exec, lock, subcommands, watch};
+use crate::command::{Command, GROUPS, Group, subcommands};
 use crate::flags::{self, Parsed, Syntax};
 
 /// The words that people try, and the commands that do what they mean. They are no aliases.
@@ -72,8 +72,7 @@ pub(crate) fn without_values(flags: &[String]) -> String {
 
 /// Describes the first argument that looks like one of the command's flags.
 pub(crate) fn flag_among_arguments(syntax: &Syntax, parsed: &Parsed) -> Option<String> {
-    // These pass their arguments to another program.
-    if [exec::SYNTAX.name, lock::SYNTAX.name, watch::SYNTAX.name].contains(&syntax.name) {
+    if syntax.program_position().is_some() {
         return None;
     }
     parsed.arguments.iter().find_map(|argument| {

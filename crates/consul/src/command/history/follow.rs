@@ -51,7 +51,7 @@ flags! {
 
 pub(crate) const SYNTAX: Syntax = Syntax {
     name: "history follow",
-    arguments: "",
+    arguments: &[],
     summary: "Print each change as a line of JSON, as it happens",
     about: "Print an audit trail: a line of JSON for each change, from now on or from the position in the cursor file. \
             The command continues after elections and restarts of the agent. After its own restart it may repeat lines, \

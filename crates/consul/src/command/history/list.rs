@@ -35,7 +35,7 @@ flags! {
 
 pub(crate) const SYNTAX: Syntax = Syntax {
     name: "history list",
-    arguments: "",
+    arguments: &[],
     summary: "List changes, newest first",
     about: "List who changed what, and when. All changes of one write are one row, whose index 'consul history undo' \
             takes. The list has the objects that the token may read; earlier values need write access, and authors \

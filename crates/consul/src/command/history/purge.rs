@@ -11,7 +11,7 @@ use telemetry::escape;
 
 use super::expiry::Rules;
 use crate::console::Console;
-use crate::flags::{Parsed, Syntax, flags};
+use crate::flags::{Argument, Parsed, Syntax, flags};
 use crate::history::explain::{self, NEEDS_MANAGEMENT};
 use crate::keys::neighbours::Matches;
 use crate::outcome::{Failure, Status};
@@ -36,7 +36,7 @@ flags! {
 
 pub(crate) const SYNTAX: Syntax = Syntax {
     name: "history purge",
-    arguments: "NAME",
+    arguments: &[Argument::prefix("NAME")],
     summary: "Remove the earlier versions of an object for good",
     about: "Remove the earlier versions of an object from the history of all servers, such as a leaked password. The \
             current version stays, so replace the value first. Index, time and author of each change stay too. A purge \

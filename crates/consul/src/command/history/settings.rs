@@ -25,7 +25,7 @@ flags! {
 
 pub(crate) const STATUS: Syntax = Syntax {
     name: "history status",
-    arguments: "",
+    arguments: &[],
     summary: "Show how far history and its backups reach",
     about: "Show whether history is enabled, which records the responding server has, and how far each destination of \
             continuous backup lags behind.",
@@ -35,7 +35,7 @@ pub(crate) const STATUS: Syntax = Syntax {
 
 pub(crate) const ENABLE: Syntax = Syntax {
     name: "history enable",
-    arguments: "",
+    arguments: &[],
     summary: "Start recording changes, or set the excluded keys",
     about: "Record all changes from now on. Other exclusions start a new timeline: what came before stays listed, but \
             can't be undone or read with -at.",
@@ -46,7 +46,7 @@ pub(crate) const ENABLE: Syntax = Syntax {
 
 pub(crate) const DISABLE: Syntax = Syntax {
     name: "history disable",
-    arguments: "",
+    arguments: &[],
     summary: "Stop recording changes, and erase history",
     about: "Stop recording changes, and erase the history of all servers for good. It is refused while a continuous \
             backup depends on history.",

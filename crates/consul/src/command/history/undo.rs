@@ -4,7 +4,7 @@ use client::history::{RestoreChoices, UndoRequest, UndoScope};
 
 use super::author;
 use crate::console::Console;
-use crate::flags::{Parsed, Syntax, flags};
+use crate::flags::{Argument, Parsed, Syntax, flags};
 use crate::history::point;
 use crate::outcome::{Failure, Status};
 use crate::undo::{DryRunFlag, reverse};
@@ -30,7 +30,7 @@ flags! {
 
 pub(crate) const UNDO: Syntax = Syntax {
     name: "history undo",
-    arguments: "[INDEX...]",
+    arguments: &[Argument::name("[INDEX...]")],
     summary: "Reverse the changes of one write, or of one token",
     about: "Reverse the changes of the write with this index, which 'consul history list' shows, or with -author and \
             -since all that one token has written. An undo covers keys, tokens, policies, roles, auth methods, binding \

@@ -5,7 +5,7 @@ use client::DeleteCondition;
 use serde_json::json;
 
 use crate::console::Console;
-use crate::flags::{Parsed, Syntax, flags};
+use crate::flags::{Argument, ArgumentKind, Parsed, Syntax, flags};
 use crate::http::{self, with_client};
 use crate::keys::neighbours::Matches;
 use crate::keys::{resolve_key, strip_slash, too_many};
@@ -26,7 +26,7 @@ flags! {
 
 pub(crate) const DELETE: Syntax = Syntax {
     name: "kv delete",
-    arguments: "KEY_OR_PREFIX",
+    arguments: &[Argument::new("KEY_OR_PREFIX", ArgumentKind::KeyOrPrefix)],
     summary: "Remove data from the KV store",
     about: "Delete a key, or with -recurse all keys that start with a prefix. A prefix that matches a folder and \
             other names too is refused. Deleting \

@@ -5,7 +5,7 @@ use serde::Serialize;
 
 use super::listing::{PartialFlag, list_whole};
 use crate::console::Console;
-use crate::flags::{Parsed, Syntax};
+use crate::flags::{Argument, Parsed, Syntax};
 use crate::http::{self, with_client};
 use crate::keys::{resolve_key, too_many};
 use crate::outcome::{Failure, Status};
@@ -13,7 +13,7 @@ use crate::output::{self, output_error, pretty_json, print_chunked};
 
 pub(crate) const EXPORT: Syntax = Syntax {
     name: "kv export",
-    arguments: "[PREFIX]",
+    arguments: &[Argument::text("[PREFIX]")],
     summary: "Export part of the KV tree in JSON format",
     about: "Print all keys that start with PREFIX, with their values and flags, as a JSON array for kv import. Without \
             PREFIX, print all keys. Locks aren't exported. It fails if the token may not read all of PREFIX.",

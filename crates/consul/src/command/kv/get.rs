@@ -10,7 +10,7 @@ use telemetry::escape;
 use crate::backups::access::Access;
 use crate::backups::{point, source, storage};
 use crate::console::Console;
-use crate::flags::{Flag, Parsed, Syntax, flags};
+use crate::flags::{Argument, Flag, Parsed, Syntax, flags};
 use crate::history;
 use crate::http::{self, with_client};
 use crate::keys::reader::Reader;
@@ -47,7 +47,7 @@ const STORE_FLAGS: [&[Flag]; 4] =
 
 pub(crate) const GET: Syntax = Syntax {
     name: "kv get",
-    arguments: "[KEY_OR_PREFIX]",
+    arguments: &[Argument::text("[KEY_OR_PREFIX]")],
     summary: "Retrieve or list data from the KV store",
     about: "Print the value of a key. With -recurse, print all keys that start with a prefix and their values; with \
             -keys, print only the keys.",

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::batch::{batch_len, is_canonical};
 use crate::console::Console;
-use crate::flags::{Parsed, Syntax, flags};
+use crate::flags::{Argument, Parsed, Syntax, flags};
 use crate::http::{self, with_client};
 use crate::input::read_data;
 use crate::keys::{strip_slash, too_many};
@@ -26,7 +26,7 @@ flags! {
 
 pub(crate) const IMPORT: Syntax = Syntax {
     name: "kv import",
-    arguments: "DATA",
+    arguments: &[Argument::text("DATA")],
     summary: "Import part of the KV tree in JSON format",
     about: "Write the keys of a JSON array in the format of kv export. DATA is the JSON text, @ and the name of a file, \
             or - for standard input. All entries are validated before the first is written. The keys are written in \

@@ -5,7 +5,7 @@ use client::{KvPut, PutCondition};
 use serde_json::json;
 
 use crate::console::Console;
-use crate::flags::{Parsed, Syntax, flags};
+use crate::flags::{Argument, Parsed, Syntax, flags};
 use crate::http::{self, with_client};
 use crate::input::read_data;
 use crate::keys::{resolve_key, strip_slash, too_many};
@@ -34,7 +34,7 @@ flags! {
 
 pub(crate) const PUT: Syntax = Syntax {
     name: "kv put",
-    arguments: "KEY [DATA]",
+    arguments: &[Argument::text("KEY"), Argument::text("[DATA]")],
     summary: "Set or update data in the KV store",
     about: "Set the value of a key, and create the key if it doesn't exist. DATA is the value, @ and the name of a file, \
             or - for standard input. Without DATA, the value is empty.",

@@ -4,7 +4,7 @@ use anyhow::{Context as _, Result, bail};
 use client::history::{UndoRequest, UndoScope};
 
 use crate::console::Console;
-use crate::flags::{Parsed, Syntax, flags};
+use crate::flags::{Argument, Parsed, Syntax, flags};
 use crate::history::point;
 use crate::outcome::{Failure, Status};
 use crate::undo::{DryRunFlag, reverse};
@@ -26,7 +26,7 @@ flags! {
 
 pub(crate) const REVERT: Syntax = Syntax {
     name: "kv revert",
-    arguments: "KEY_OR_PREFIX",
+    arguments: &[Argument::prefix("KEY_OR_PREFIX")],
     summary: "Return keys to an earlier state",
     about: "Return a key, or with -recurse all keys that start with a prefix, to their values and flags at a point in \
             history. Keys that were created since are deleted, unless -merge is given. All keys are written together or \

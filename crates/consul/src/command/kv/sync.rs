@@ -20,7 +20,7 @@ use self::undo::{Undo, UndoSearch};
 use super::batch;
 use super::listing::{self, PartialFlag};
 use crate::console::Console;
-use crate::flags::{Parsed, Syntax, flags};
+use crate::flags::{Argument, Parsed, Syntax, flags};
 use crate::history::diff;
 use crate::outcome::{Failure, OK, Status};
 use crate::output::progress::ProgressMeter;
@@ -47,7 +47,7 @@ flags! {
 
 pub(crate) const SYNC: Syntax = Syntax {
     name: "kv sync",
-    arguments: "DIR PREFIX",
+    arguments: &[Argument::word("DIR"), Argument::prefix("PREFIX")],
     summary: "Write the files of a folder as keys",
     about: "Write each file below DIR as the key PREFIX/PATH, unless the key has that value already. .git is skipped, \
             and so are links that lead out of DIR, and the hidden folders of a Kubernetes volume. If another client changes a key between the comparison and its \

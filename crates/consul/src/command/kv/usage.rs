@@ -4,7 +4,7 @@ use anyhow::{Context as _, Result, bail};
 use client::{Client, KvUsage};
 
 use crate::console::Console;
-use crate::flags::{Parsed, Syntax, flags};
+use crate::flags::{Argument, Parsed, Syntax, flags};
 use crate::http::{self, with_client};
 use crate::keys::{strip_slash, too_many};
 use crate::outcome::{Failure, Status};
@@ -21,7 +21,7 @@ flags! {
 
 pub(crate) const USAGE: Syntax = Syntax {
     name: "kv usage",
-    arguments: "[PREFIX]",
+    arguments: &[Argument::prefix("[PREFIX]")],
     summary: "List the largest folders of the KV store",
     about: "List the folders and keys directly below PREFIX, largest first, and their total. A size is the memory that \
             counts against the capacity of the cluster, so it is larger than the values. Keys that the token may not \

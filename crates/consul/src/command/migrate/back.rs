@@ -31,7 +31,7 @@ flags! {
 
 pub(crate) const BACK: Syntax = Syntax {
     name: "migrate back",
-    arguments: "",
+    arguments: &[],
     summary: "Hand the state back to HashiCorp's servers",
     about: "End the writes of our servers, one of which -http-addr names, and convert their state. With -in-place, each server puts it \
             into its data directory, and is replaced with HashiCorp's program. Otherwise it is written as the directory 'raft' below \

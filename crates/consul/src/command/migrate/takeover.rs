@@ -34,7 +34,7 @@ flags! {
 
 pub(crate) const TAKEOVER: Syntax = Syntax {
     name: "migrate takeover",
-    arguments: "",
+    arguments: &[],
     summary: "Replace HashiCorp's servers while their agents keep running",
     about: "Move the state of a running datacenter to our servers. With -in-place, -http-addr names one of HashiCorp's servers, and the \
             program is replaced on each of their machines. With -from, -http-addr names one of the new servers, which have formed an \

@@ -10,7 +10,7 @@ use crate::{http, output};
 
 pub(crate) const GET_CONFIG: Syntax = Syntax {
     name: "operator autopilot get-config",
-    arguments: "",
+    arguments: &[],
     summary: "Show the rules of autopilot",
     about: "Show the rules by which the leader promotes new servers and removes failed ones.",
     example: "consul operator autopilot get-config",
@@ -35,7 +35,7 @@ flags! {
 
 pub(crate) const SET_CONFIG: Syntax = Syntax {
     name: "operator autopilot set-config",
-    arguments: "",
+    arguments: &[],
     summary: "Change the rules of autopilot",
     about: "Change the rules that the flags name, and keep the others. From then on the servers ignore the autopilot \
             settings of their configuration files.",
@@ -45,7 +45,7 @@ pub(crate) const SET_CONFIG: Syntax = Syntax {
 
 pub(crate) const STATE: Syntax = Syntax {
     name: "operator autopilot state",
-    arguments: "",
+    arguments: &[],
     summary: "Show the health of the servers",
     about: "Show the health of each server as the leader sees it, and how many may fail.",
     example: "consul operator autopilot state",

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::console::Console;
-use crate::flags::{GoTime, Parsed, Syntax, flags};
+use crate::flags::{Argument, GoTime, Parsed, Syntax, flags};
 use crate::outcome::{Failure, OK, Status};
 use crate::{http, output};
 
@@ -26,7 +26,7 @@ flags! {
 
 pub(crate) const SYNTAX: Syntax = Syntax {
     name: "operator can-stop",
-    arguments: "NODE",
+    arguments: &[Argument::word("NODE")],
     summary: "Check that the quorum survives the stop of a node",
     about: "Exit with status 0 only if a majority of the voters is healthy without this node, and has responded to the \
             leader since the command began. That takes about two seconds. The command stops and reserves nothing, so \

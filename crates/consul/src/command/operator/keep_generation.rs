@@ -4,13 +4,13 @@ use anyhow::Context as _;
 use serde_json::json;
 
 use crate::console::Console;
-use crate::flags::{Parsed, Syntax};
+use crate::flags::{Argument, Parsed, Syntax};
 use crate::outcome::{Failure, Status};
 use crate::{http, output};
 
 pub(crate) const KEEP: Syntax = Syntax {
     name: "operator keep-generation",
-    arguments: "ID",
+    arguments: &[Argument::word("ID")],
     summary: "Choose between servers with different histories",
     about: "Keep this generation of the cluster. Run it on a server of that generation; consul doctor shows the ids. \
             The alive servers of all other generations stop and set their data aside, and join this one at their next \

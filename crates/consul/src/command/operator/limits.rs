@@ -24,7 +24,7 @@ flags! {
 
 pub(crate) const LIMITS: Syntax = Syntax {
     name: "operator limits",
-    arguments: "",
+    arguments: &[],
     summary: "Show and change the budgets for writes",
     about: "Show the budget and the load of each lane of writes, and the clients that write the most. A flag sets the \
             budget of its lane in writes per second, and 0 removes it. Writes beyond a budget get status 429.",

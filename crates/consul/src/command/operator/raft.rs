@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::console::Console;
-use crate::flags::{Parsed, Syntax, flags};
+use crate::flags::{Argument, Parsed, Syntax, flags};
 use crate::outcome::{Failure, OK, Status};
 use crate::output::table::Table;
 use crate::{http, output, usage};
@@ -28,11 +28,13 @@ flags! {
 }
 
 /// The words that select an action.
-pub(crate) const ACTIONS: [&str; 3] = ["list-peers", "remove-peer", "transfer-leader"];
+const ACTIONS: [&str; 3] = ["list-peers", "remove-peer", "transfer-leader"];
 
 pub(crate) const RAFT: Syntax = Syntax {
     name: "operator raft",
-    arguments: "[list-peers | remove-peer | transfer-leader]",
+    arguments: &[
+        Argument::word("[list-peers | remove-peer | transfer-leader]").with_choices(&ACTIONS)
+    ],
     summary: "List and remove Raft peers, or transfer leadership",
     about: "List the Raft peers, remove one, or transfer leadership. To remove a failed server, use force-leave; use remove-peer only for a \
             server that is no longer a member but still a Raft peer. The actions list-peers and remove-peer can \

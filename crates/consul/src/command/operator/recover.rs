@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::backups::survivor::{self, Comparison, Survivor};
 use crate::console::Console;
-use crate::flags::{Parsed, Syntax, flags};
+use crate::flags::{Argument, Parsed, Syntax, flags};
 use crate::outcome::{Failure, OK, Status};
 use crate::output::table::Table;
 use crate::{http, output};
@@ -26,7 +26,7 @@ flags! {
 
 pub(crate) const SYNTAX: Syntax = Syntax {
     name: "operator recover",
-    arguments: "[SERVER...]",
+    arguments: &[Argument::name("[SERVER...]")],
     summary: "Recover a cluster that has lost most of its servers",
     about: "Show the members in the data directory of a stopped server, where its log ends, and whether it lacks \
             writes that the backup has. With the names or \

@@ -23,7 +23,7 @@ flags! {
 
 pub(crate) const SYNTAX: Syntax = Syntax {
     name: "operator top",
-    arguments: "",
+    arguments: &[],
     summary: "Show which tokens, machines and endpoints load the servers",
     about: "Have all servers count their requests for some seconds, and list them with their CPU time and the growth of \
             the state: by token, by machine, and by endpoint with its first folder or its service. Descriptions of tokens \

@@ -14,7 +14,7 @@ use crate::{http, output};
 
 pub(crate) const STATUS: Syntax = Syntax {
     name: "operator upgrade status",
-    arguments: "",
+    arguments: &[],
     summary: "Show the releases of the agents, and whether the upgrade is finished",
     about: "Show the release of each server, and the running client agents by release. Fail if the upgrade to the \
             previous release is not finished, or if this release refuses an agent, and name each such agent.",
@@ -24,7 +24,7 @@ pub(crate) const STATUS: Syntax = Syntax {
 
 pub(crate) const FINISH: Syntax = Syntax {
     name: "operator upgrade finish",
-    arguments: "",
+    arguments: &[],
     summary: "Finish the upgrade, after which no server can go back",
     about: "Take the last step of an upgrade in one datacenter. All of its servers must run, with this release. Afterwards \
             an older program refuses their data directories. Repeating the command changes nothing.",

@@ -22,7 +22,7 @@ flags! {
 
 pub(crate) const INSTANCES: Syntax = Syntax {
     name: "operator usage instances",
-    arguments: "",
+    arguments: &[],
     summary: "Count services and their instances",
     about: "Count services and their instances. As in HashiCorp's Consul, the instances of all services but consul \
             are called billable.",

@@ -15,7 +15,7 @@ const MISMATCH: Status = Status(2);
 
 pub(crate) const VERIFY: Syntax = Syntax {
     name: "operator verify",
-    arguments: "",
+    arguments: &[],
     summary: "Check that all servers hold the same data",
     about: "Compare the states of the servers at the same log index, and name the tables that differ. Servers that \
             don't respond are not compared. The exit status is 2 if states differ, and 1 if \

@@ -9,7 +9,7 @@ use crate::outcome::{Failure, Status};
 
 pub(crate) const SYNTAX: Syntax = Syntax {
     name: "snapshot agent",
-    arguments: "",
+    arguments: &[],
     summary: "Save snapshots periodically and rotate them",
     about: "Save the state of the cluster periodically to a directory or to cloud storage, verify each snapshot by \
             restoring it into a temporary store, and delete old snapshots.\n\n\

@@ -14,7 +14,7 @@ use crate::backups::access::Access;
 use crate::backups::storage::{FILES, STORAGE_FLAGS, has_storage_settings};
 use crate::backups::{convert, point, source};
 use crate::console::Console;
-use crate::flags::{Parsed, Syntax, flags};
+use crate::flags::{Argument, Parsed, Syntax, flags};
 use crate::http;
 use crate::outcome::{Failure, OK, Status};
 use crate::output::FORMAT;
@@ -29,7 +29,7 @@ flags! {
 
 pub(crate) const BUILD: Syntax = Syntax {
     name: "snapshot build",
-    arguments: "[STORE] FILE",
+    arguments: &[Argument::name("[STORE]"), Argument::name("FILE")],
     summary: "Build a snapshot for any point of a continuous backup",
     about: describe_with_file!(
         "Load the newest snapshot of a store that is not after the point -at, apply the changes up to the point, and write \

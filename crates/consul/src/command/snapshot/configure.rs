@@ -15,7 +15,7 @@ use wording::labeled;
 use super::status;
 use crate::console::Console;
 use crate::flags::fields::GoTime;
-use crate::flags::{Parsed, Syntax, flags};
+use crate::flags::{Argument, Parsed, Syntax, flags};
 use crate::outcome::{Failure, Status};
 use crate::{http, output};
 
@@ -49,7 +49,7 @@ flags! {
 
 pub(crate) const CONFIGURE: Syntax = Syntax {
     name: "snapshot configure",
-    arguments: "[STORE...]",
+    arguments: &[Argument::name("[STORE...]")],
     summary: "Have the servers back themselves up",
     about: "Add stores to which the leader saves snapshots and every change, or change the rules of that backup. What the \
             command doesn't name stays as it is. It enables history, and needs a management token.\n\n\

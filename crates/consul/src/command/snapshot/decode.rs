@@ -9,12 +9,12 @@ use snapshots::{DecodeError, Options};
 use super::describe_with_file;
 use crate::backups::source::{self, IdentityFiles, SnapshotCopy, file_argument};
 use crate::console::Console;
-use crate::flags::{Parsed, Syntax};
+use crate::flags::{Argument, Parsed, Syntax};
 use crate::outcome::{Failure, OK, Status};
 
 pub(crate) const DECODE: Syntax = Syntax {
     name: "snapshot decode",
-    arguments: "FILE",
+    arguments: &[Argument::word("FILE")],
     summary: "Print the records of a snapshot as JSON",
     about: describe_with_file!(
         "Verify a snapshot and print its metadata and then each record as a line of JSON, in the order of the file. \

@@ -11,7 +11,7 @@ use crate::backups::access::Access;
 use crate::backups::source::{self, SnapshotCopy};
 use crate::backups::{point, stores};
 use crate::console::Console;
-use crate::flags::{Parsed, Syntax, flags};
+use crate::flags::{Argument, Parsed, Syntax, flags};
 use crate::http;
 use crate::outcome::{Failure, Status};
 use crate::output::{FORMAT, wants_json};
@@ -35,7 +35,7 @@ flags! {
 
 pub(crate) const DIFF: Syntax = Syntax {
     name: "snapshot diff",
-    arguments: "FILE [FILE] | -at=POINT -at=POINT [STORE]",
+    arguments: &[Argument::name("FILE [FILE] | -at=POINT -at=POINT [STORE]")],
     summary: "Show the differences between two snapshots",
     about: describe_with_file!(
         "Print what is added, changed and removed from the first snapshot to the second. With -live, the second is the \

@@ -12,7 +12,7 @@ use wording::printable;
 use super::describe_with_file;
 use crate::backups::source::{self, IdentityFiles, Source, file_argument};
 use crate::console::Console;
-use crate::flags::{Parsed, Syntax, flags};
+use crate::flags::{Argument, Parsed, Syntax, flags};
 use crate::outcome::{Failure, OK, Status};
 use crate::output::{FORMAT, human_size, pretty_json, wants_json};
 
@@ -30,7 +30,7 @@ flags! {
 
 pub(crate) const INSPECT: Syntax = Syntax {
     name: "snapshot inspect",
-    arguments: "FILE",
+    arguments: &[Argument::word("FILE")],
     summary: "Display information about a Consul snapshot file",
     about: describe_with_file!(
         "Verify a snapshot and print its metadata, the number and size of its records, and the memory that they take on a server. No agent is needed."

@@ -20,7 +20,7 @@ use crate::backups::source::{self, only_argument};
 use crate::backups::storage::{FILES, STORAGE_FLAGS};
 use crate::backups::stores::{self, Listing};
 use crate::console::Console;
-use crate::flags::{GoTime, Parsed, Syntax, flags};
+use crate::flags::{Argument, GoTime, Parsed, Syntax, flags};
 use crate::http;
 use crate::outcome::{Failure, OK, Status};
 use crate::output::table::Table;
@@ -66,7 +66,7 @@ macro_rules! describe_with_store {
 
 pub(crate) const LIST: Syntax = Syntax {
     name: "snapshot list",
-    arguments: "[STORE]",
+    arguments: &[Argument::word("[STORE]")],
     summary: "List the snapshots in a store",
     about: describe_with_store!(
         "List the snapshots that the snapshot agent keeps in a store, newest first, with age, size, time of verification \
@@ -94,7 +94,7 @@ pub(crate) const LIST: Syntax = Syntax {
 
 pub(crate) const SHOW: Syntax = Syntax {
     name: "snapshot show",
-    arguments: "STORE/NAME",
+    arguments: &[Argument::word("STORE/NAME")],
     summary: "Show details of a snapshot in a store",
     about: describe_with_store!(
         "Show details of a snapshot that the snapshot agent keeps in a store: age, size, result of the verification, \

@@ -12,14 +12,14 @@ use super::encryption::{ENCRYPT_TO, Origin, given_recipients};
 use super::{Summary, describe_with_file, save, summarize};
 use crate::backups::source::{self, IdentityFiles, Source};
 use crate::console::Console;
-use crate::flags::{Parsed, Syntax};
+use crate::flags::{Argument, Parsed, Syntax};
 use crate::http;
 use crate::outcome::{Failure, OK, Status};
 use crate::output::FORMAT;
 
 pub(crate) const REDACT: Syntax = Syntax {
     name: "snapshot redact",
-    arguments: "FILE FILE",
+    arguments: &[Argument::name("FILE"), Argument::name("FILE")],
     summary: "Remove the secrets from a snapshot",
     about: describe_with_file!(
         "Read the first FILE and write a copy without secrets to the second: without values of keys, ACL tokens, output \

@@ -23,7 +23,7 @@ use crate::backups::connection::Target;
 use crate::backups::rebuild::{self, Chosen, RebuildRequest};
 use crate::backups::{point, source, storage, stores};
 use crate::console::Console;
-use crate::flags::{Parsed, Syntax};
+use crate::flags::{Argument, Parsed, Syntax};
 use crate::http::{self, long_running};
 use crate::outcome::{Failure, OK, Status};
 use crate::output::progress::ProgressMeter;
@@ -32,7 +32,7 @@ use crate::output::{FORMAT, pretty_json, wants_json};
 
 pub(crate) const REHEARSE: Syntax = Syntax {
     name: "snapshot rehearse",
-    arguments: "[STORE | FILE]",
+    arguments: &[Argument::word("[STORE | FILE]")],
     summary: "Rehearse the rebuild of a lost cluster",
     about: "Rebuild a first server from a backup, as 'consul agent -server -init -restore' does, start it from that data, \
             and print the age and the contents of its state and how long all that took. It opens no port and writes \

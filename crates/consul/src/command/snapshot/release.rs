@@ -13,7 +13,7 @@ use crate::backups::access::Access;
 use crate::backups::storage::{FILES, STORAGE_FLAGS, has_storage_settings};
 use crate::backups::stores::{self, Listing};
 use crate::console::Console;
-use crate::flags::{Parsed, Syntax, flags};
+use crate::flags::{Argument, Parsed, Syntax, flags};
 use crate::outcome::{Failure, OK, Status};
 use crate::{http, output};
 
@@ -33,7 +33,7 @@ const STATUS_DELAY: &str = "The status shows this within a minute";
 
 pub(crate) const RELEASE: Syntax = Syntax {
     name: "snapshot release",
-    arguments: "[STORE...]",
+    arguments: &[Argument::name("[STORE...]")],
     summary: "Let rotation remove the snapshots that it holds",
     about: "Release the snapshots that the snapshot agent holds because they are from another cluster, or from before the \
             cluster lost most of its state. After its next snapshot, the agent removes those that its retention rules \

@@ -28,7 +28,7 @@ use crate::backups::source::{self, SnapshotCopy, Source};
 use crate::backups::stores::{Found, Wanted};
 use crate::backups::{point, storage};
 use crate::console::Console;
-use crate::flags::{Parsed, Syntax, flags};
+use crate::flags::{Argument, Parsed, Syntax, flags};
 use crate::history::restores;
 use crate::outcome::{Failure, OK, Status};
 use crate::output::progress::ProgressMeter;
@@ -218,7 +218,7 @@ flags! {
 
 pub(crate) const RESTORE: Syntax = Syntax {
     name: "snapshot restore",
-    arguments: "FILE | STORE latest | STORE NAME | -at=POINT [STORE]",
+    arguments: &[Argument::word("FILE | STORE latest | STORE NAME | -at=POINT [STORE]")],
     summary: "Restore the state of a cluster from a snapshot",
     about: describe_with_file!(
         "Replace the state of the cluster with that of a snapshot: catalog, keys, sessions, ACL tokens and prepared \

@@ -28,7 +28,7 @@ use super::{Summary, describe_with_file, summarize};
 use crate::backups::convert;
 use crate::backups::source::{self, file_argument};
 use crate::console::Console;
-use crate::flags::{Parsed, Syntax, flags};
+use crate::flags::{Argument, Parsed, Syntax, flags};
 use crate::outcome::{Failure, OK, Status};
 use crate::output::progress::ProgressMeter;
 use crate::{http, output};
@@ -44,7 +44,7 @@ flags! {
 
 pub(crate) const SAVE: Syntax = Syntax {
     name: "snapshot save",
-    arguments: "FILE",
+    arguments: &[Argument::word("FILE")],
     summary: "Save the state of a cluster to a snapshot",
     about: describe_with_file!(
         "Save the state of the cluster to a snapshot: catalog, keys, sessions, ACL tokens and prepared queries. It \

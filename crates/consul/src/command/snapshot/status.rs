@@ -19,7 +19,7 @@ const NOT_SAFE: Status = Status(2);
 
 pub(crate) const STATUS: Syntax = Syntax {
     name: "snapshot status",
-    arguments: "",
+    arguments: &[],
     summary: "Show whether a disaster would be survived",
     about: "Show the servers' verdict on each destination of their own backup and of snapshot agents. Without a \
             leader, also read the stores, and show whether the answering server lacks writes that they have.\n\n\

@@ -22,7 +22,7 @@ flags! {
 
 pub(crate) const SYNC: Syntax = Syntax {
     name: "snapshot sync",
-    arguments: "",
+    arguments: &[],
     summary: "Wait until all earlier writes are in the backup",
     about: "Have the changes uploaded now, and wait until every destination of a continuous backup has all writes that \
             were complete before. It fails if there is no such backup, and needs a management token.",

@@ -15,14 +15,14 @@ use crate::backups::source::{self, Source};
 use crate::backups::stores::Wanted;
 use crate::backups::{point, storage};
 use crate::console::Console;
-use crate::flags::{Parsed, Syntax};
+use crate::flags::{Argument, Parsed, Syntax};
 use crate::http;
 use crate::outcome::{Failure, OK, Status};
 use crate::output::{FORMAT, pretty_json, wants_json};
 
 pub(crate) const VERIFY: Syntax = Syntax {
     name: "snapshot verify",
-    arguments: "FILE | STORE latest | -at=POINT [STORE] | -all [STORE]",
+    arguments: &[Argument::word("FILE | STORE latest | -at=POINT [STORE] | -all [STORE]")],
     summary: "Verify that a snapshot can be restored",
     about: describe_with_file!(
         "Load a snapshot into a temporary store, as a restore does, and print the number of entries. No agent is \

@@ -62,7 +62,7 @@ flags! {
 
 pub(crate) const AUTHORITY: Syntax = Syntax {
     name: "tls ca create",
-    arguments: "",
+    arguments: &[],
     summary: "Create a certificate authority in files",
     about: "Write a certificate authority and its key into the current directory. A cluster that -init has made needs none.",
     example: "consul tls ca create",
@@ -71,7 +71,7 @@ pub(crate) const AUTHORITY: Syntax = Syntax {
 
 pub(crate) const CERTIFICATE: Syntax = Syntax {
     name: "tls cert create",
-    arguments: "",
+    arguments: &[],
     summary: "Create a certificate in files",
     about: "Write a certificate and its key into the current directory, signed by the authority of 'consul tls ca create'.",
     example: "consul tls cert create -server -dc=dc1",

@@ -61,7 +61,7 @@ flags! {
 
 pub(super) const METHOD_CREATE: Syntax = Syntax {
     name: "acl auth-method create",
-    arguments: "",
+    arguments: &[],
     summary: "Create an auth method",
     about: "Create an auth method, or replace the one with this name. The keys of a JWT issuer are fetched at once.",
     example: "consul acl auth-method create -name=ci -type=jwt -config=@ci.json",
@@ -70,7 +70,7 @@ pub(super) const METHOD_CREATE: Syntax = Syntax {
 
 pub(super) const METHOD_READ: Syntax = Syntax {
     name: "acl auth-method read",
-    arguments: "",
+    arguments: &[],
     summary: "Show an auth method",
     about: "Show an auth method with its configuration.",
     example: "consul acl auth-method read -name=ci",
@@ -79,7 +79,7 @@ pub(super) const METHOD_READ: Syntax = Syntax {
 
 pub(super) const METHOD_LIST: Syntax = Syntax {
     name: "acl auth-method list",
-    arguments: "",
+    arguments: &[],
     summary: "List the auth methods",
     about: "List the auth methods, without their configuration.",
     example: "consul acl auth-method list",
@@ -88,7 +88,7 @@ pub(super) const METHOD_LIST: Syntax = Syntax {
 
 pub(super) const METHOD_UPDATE: Syntax = Syntax {
     name: "acl auth-method update",
-    arguments: "",
+    arguments: &[],
     summary: "Change an auth method",
     about: "Change the fields of an auth method that the flags name. Its tokens stay valid.",
     example: "consul acl auth-method update -name=ci -max-token-ttl=1h",
@@ -97,7 +97,7 @@ pub(super) const METHOD_UPDATE: Syntax = Syntax {
 
 pub(super) const METHOD_DELETE: Syntax = Syntax {
     name: "acl auth-method delete",
-    arguments: "",
+    arguments: &[],
     summary: "Delete an auth method",
     about: "Delete an auth method with its binding rules and all of its tokens.",
     example: "consul acl auth-method delete -name=ci",
@@ -106,7 +106,7 @@ pub(super) const METHOD_DELETE: Syntax = Syntax {
 
 pub(super) const RULE_CREATE: Syntax = Syntax {
     name: "acl binding-rule create",
-    arguments: "",
+    arguments: &[],
     summary: "Create a binding rule",
     about: "Create a rule that says what the matching logins of an auth method get. All matching rules add up.",
     example: "consul acl binding-rule create -method=ci -selector='value.repository == \"acme/shop\"' -bind-type=role -bind-name=deploy",
@@ -115,7 +115,7 @@ pub(super) const RULE_CREATE: Syntax = Syntax {
 
 pub(super) const RULE_READ: Syntax = Syntax {
     name: "acl binding-rule read",
-    arguments: "",
+    arguments: &[],
     summary: "Show a binding rule",
     about: "Show a binding rule.",
     example: "consul acl binding-rule read -id=b7a83b22",
@@ -124,7 +124,7 @@ pub(super) const RULE_READ: Syntax = Syntax {
 
 pub(super) const RULE_LIST: Syntax = Syntax {
     name: "acl binding-rule list",
-    arguments: "",
+    arguments: &[],
     summary: "List the binding rules",
     about: "List all binding rules, or those of one auth method.",
     example: "consul acl binding-rule list -method=ci",
@@ -133,7 +133,7 @@ pub(super) const RULE_LIST: Syntax = Syntax {
 
 pub(super) const RULE_UPDATE: Syntax = Syntax {
     name: "acl binding-rule update",
-    arguments: "",
+    arguments: &[],
     summary: "Change a binding rule",
     about: "Change the fields of a binding rule that the flags name. Existing tokens keep what they have.",
     example: "consul acl binding-rule update -id=b7a83b22 -bind-name=web",
@@ -142,7 +142,7 @@ pub(super) const RULE_UPDATE: Syntax = Syntax {
 
 pub(super) const RULE_DELETE: Syntax = Syntax {
     name: "acl binding-rule delete",
-    arguments: "",
+    arguments: &[],
     summary: "Delete a binding rule",
     about: "Delete a binding rule. Existing tokens keep what they have.",
     example: "consul acl binding-rule delete -id=b7a83b22",
@@ -151,7 +151,7 @@ pub(super) const RULE_DELETE: Syntax = Syntax {
 
 pub(super) const TEMPLATE_LIST: Syntax = Syntax {
     name: "acl templated-policy list",
-    arguments: "",
+    arguments: &[],
     summary: "List the templates of policies",
     about: "List the templates that tokens, roles and binding rules can use in place of a policy.",
     example: "consul acl templated-policy list",
@@ -160,7 +160,7 @@ pub(super) const TEMPLATE_LIST: Syntax = Syntax {
 
 pub(super) const TEMPLATE_READ: Syntax = Syntax {
     name: "acl templated-policy read",
-    arguments: "",
+    arguments: &[],
     summary: "Show a template",
     about: "Show the variables and the rules of a template.",
     example: "consul acl templated-policy read -name=builtin/service",
@@ -169,7 +169,7 @@ pub(super) const TEMPLATE_READ: Syntax = Syntax {
 
 pub(super) const TEMPLATE_PREVIEW: Syntax = Syntax {
     name: "acl templated-policy preview",
-    arguments: "",
+    arguments: &[],
     summary: "Show the rules that a template grants",
     about: "Show the policy that a template stands for with these variables.",
     example: "consul acl templated-policy preview -name=builtin/service -var=name:web",
