@@ -2,6 +2,19 @@
 //!
 //! The folders below are the tree of commands: `consul operator can-stop` is in `operator/can_stop.rs`. A new command is a
 //! file there with a `SYNTAX` and a `run`, and a line in [`Command::ALL`].
+//!
+//! What several commands need belongs in a folder of the crate's root. A command may import only those in later rows:
+//!
+//! | folder | job |
+//! | --- | --- |
+//! | `completion` | completes the words of `help` too |
+//! | `help`, `version` | about this program |
+//! | `status`, `health`, `ui`, `members`, `catalog` | see how things are |
+//! | `services`, `kv`, `maint`, `watch`, `lock`, `event`, `exec` | run applications |
+//! | `setup`, `agent`, `configtest`, `reload`, `join_token`, `join`, `leave`, `force_leave`, `operator` | run agents and the cluster |
+//! | `acl`, `login`, `tls`, `keygen`, `keyring` | control access |
+//! | `snapshot`, `history`, `migrate` | back up, undo and migrate |
+//! | `doctor`, `monitor`, `info`, `rtt`, `troubleshoot`, `debug` | find a fault |
 
 mod acl;
 pub(crate) mod agent;
@@ -50,7 +63,8 @@ use crate::console::Console;
 use crate::flags::{ParseError, Parsed, Syntax};
 use crate::http;
 use crate::outcome::{Failure, Status};
-use crate::usage::{strip_name, unsupported};
+use crate::usage::outline::{Group, Outline};
+use crate::usage::unsupported;
 
 /// A command of the program.
 #[derive(Debug, Clone, Copy)]
@@ -63,6 +77,7 @@ pub struct Command {
 #[derive(Debug, Clone, Copy)]
 enum Action {
     Call(Run),
+    Describe(Describe),
     Acl(AclCommand),
     Login(LoginCommand),
 }
@@ -70,12 +85,8 @@ enum Action {
 /// The function of a command.
 type Run = fn(&Parsed, &mut Console<'_>) -> Result<Status, Failure>;
 
-/// A command with subcommands, such as `kv`.
-pub(crate) struct Group {
-    pub(crate) name: &'static str,
-    summary: &'static str,
-    about: &'static str,
-}
+/// The function of a command that describes the others.
+type Describe = fn(&Outline, &Parsed, &mut Console<'_>) -> Result<Status, Failure>;
 
 impl Command {
     /// All commands, sorted by name.
@@ -119,7 +130,7 @@ impl Command {
         Self::new(&catalog::DATACENTERS, catalog::datacenters),
         Self::new(&catalog::NODES, catalog::nodes),
         Self::new(&catalog::SERVICES, catalog::services),
-        Self::new(&completion::SYNTAX, completion::run),
+        Self::describing(&completion::SYNTAX, completion::run),
         Self::new(&configtest::TEST, configtest::test),
         Self::new(&debug::SYNTAX, debug::run),
         Self::new(&doctor::SYNTAX, doctor::run),
@@ -127,7 +138,7 @@ impl Command {
         Self::new(&exec::SYNTAX, exec::run),
         Self::new(&force_leave::SYNTAX, force_leave::run),
         Self::new(&health::SYNTAX, health::run),
-        Self::new(&help::SYNTAX, help::run),
+        Self::describing(&help::SYNTAX, help::run),
         Self::new(&history::settings::DISABLE, |parsed, console| {
             http::flags_only(parsed, console, history::settings::disable)
         }),
@@ -237,6 +248,10 @@ impl Command {
         Self { syntax, action: Action::Call(run) }
     }
 
+    const fn describing(syntax: &'static Syntax, describe: Describe) -> Self {
+        Self { syntax, action: Action::Describe(describe) }
+    }
+
     const fn acl(command: AclCommand) -> Self {
         Self { syntax: command.syntax(), action: Action::Acl(command) }
     }
@@ -258,21 +273,20 @@ impl Command {
     pub(crate) fn run(self, parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
         match self.action {
             Action::Call(run) => run(parsed, console),
+            Action::Describe(describe) => describe(&outline(), parsed, console),
             Action::Acl(command) => command.run(parsed, console),
             Action::Login(command) => command.run(parsed, console),
         }
     }
 }
 
-impl Group {
-    /// Returns the innermost group with whose name the words begin, and the words after it.
-    pub(crate) fn named(words: &[String]) -> Option<(&'static Self, &[String])> {
-        let groups = GROUPS.iter().filter_map(|it| Some((it, strip_name(words, it.name)?)));
-        groups.min_by_key(|(_, rest)| rest.len())
-    }
+/// Returns the names and descriptions of all commands and groups.
+pub(crate) fn outline() -> Outline {
+    let commands = Command::ALL.iter().map(|command| command.syntax).collect();
+    Outline { commands, groups: GROUPS }
 }
 
-pub(crate) const GROUPS: &[Group] = &[
+const GROUPS: &[Group] = &[
     Group {
         name: "acl",
         summary: "Manage ACL tokens, policies and roles",
@@ -393,16 +407,3 @@ pub(crate) const GROUPS: &[Group] = &[
         about: "Test the ports of a host. To examine an agent and its cluster, use consul doctor.",
     },
 ];
-
-/// Returns the sorted names and synopses of the commands and groups directly below `parent`, which may be empty.
-pub(crate) fn subcommands(parent: &str) -> Vec<(&'static str, &'static str)> {
-    let commands = Command::ALL.iter().map(|it| (it.syntax().name, it.syntax().summary));
-    let all = commands.chain(GROUPS.iter().map(|group| (group.name, group.summary)));
-    let below = all.filter_map(|(name, summary)| {
-        let (before, last) = name.rsplit_once(' ').unwrap_or(("", name));
-        (before == parent).then_some((last, summary))
-    });
-    let mut below: Vec<_> = below.collect();
-    below.sort_unstable();
-    below
-}

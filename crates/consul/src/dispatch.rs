@@ -15,7 +15,7 @@ use telemetry::logging::{FlushAtExit, Stream};
 use crate::backups::versions;
 use crate::child::supervisor;
 use crate::command::help::{self, typos};
-use crate::command::{Command, Group, version};
+use crate::command::{Command, outline, version};
 use crate::console::{CheckedOutput, Console};
 use crate::flags::ParseError;
 use crate::outcome::{FAILED, Failure, OK, Status, hints};
@@ -85,14 +85,15 @@ pub fn dispatch(arguments: &[String], console: &mut Console<'_>) -> u8 {
 
     let is_help = |flag: &str| matches!(flag, "-h" | "-help" | "--help");
     let wants_help = flags_before.iter().any(|flag| is_help(flag));
-    let group = Group::named(words);
+    let outline = outline();
+    let group = outline.group(words);
     let asked_for = match (chosen, group) {
         (Some((command, _)), _) => wants_help.then(|| usage::of_command(command.syntax(), false)),
         (None, Some((group, rest))) => {
             let is_asked = rest.first().map_or(wants_help, |word| is_help(word) || word == "help");
-            is_asked.then(|| help::of_group(group))
+            is_asked.then(|| help::of_group(&outline, group))
         }
-        (None, None) => (wants_help && words.is_empty()).then(help::usage),
+        (None, None) => (wants_help && words.is_empty()).then(|| help::usage(&outline)),
     };
     if let Some(text) = asked_for {
         console.println(text);
@@ -110,15 +111,15 @@ pub fn dispatch(arguments: &[String], console: &mut Console<'_>) -> u8 {
         (Some((command, rest)), _) => return run(command, rest, console).0,
         (None, Some((group, rest))) => console.eprintln(match rest.first() {
             Some(flag) if flag.starts_with('-') => typos::flag_without_command(flag),
-            Some(word) => typos::unknown_in(group, word),
-            None => help::of_group(group),
+            Some(word) => typos::unknown_in(&outline, group, word),
+            None => help::of_group(&outline, group),
         }),
         // The word after a flag may be its value, and a secret.
         (None, None) => {
             console.eprintln(match (flags_before.first().filter(|_| !wants_help), words) {
                 (Some(flag), _) => typos::flag_without_command(flag),
-                (None, [word, ..]) => typos::unknown_first(word),
-                (None, []) => help::by_task(),
+                (None, [word, ..]) => typos::unknown_first(&outline, word),
+                (None, []) => help::by_task(&outline),
             })
         }
     }
@@ -179,7 +180,6 @@ fn run(command: Command, arguments: &[String], console: &mut Console<'_>) -> Sta
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::GROUPS;
     use crate::testing::consul;
     use crate::testing::mock_agent::{MockAgent, MockResponse};
 
@@ -196,7 +196,7 @@ mod tests {
             );
             assert!(syntax.example.contains(syntax.name), "{}", syntax.name);
             if let Some((group, _)) = syntax.name.split_once(' ') {
-                assert!(GROUPS.iter().any(|known| known.name == group), "{group}");
+                assert!(outline().groups.iter().any(|known| known.name == group), "{group}");
             }
             let printed = consul(
                 &[&syntax.name.split(' ').collect::<Vec<_>>()[..], &["-h"]].concat(),

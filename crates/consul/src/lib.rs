@@ -10,7 +10,7 @@
 //! | --- | --- |
 //! | `dispatch` | from the words of a command line to an exit status |
 //! | `command` | the commands, in folders that are named like them |
-//! | `usage` | the help of a command; what a current Consul has and this program lacks |
+//! | `usage` | the outline of the commands, the help of one, and what a current Consul has and this program lacks |
 //! | `startup` | the flags that configure an agent |
 //! | `backups` | reads snapshots and stores |
 //! | `undo` | returns objects to earlier versions |
@@ -25,6 +25,7 @@
 //! | `flags` | declares and parses flags and arguments |
 //! | `console` | the standard streams and the environment |
 //! | `service_env` | the variables of the agent's service |
+//! | `testing` | for unit tests: whole command lines, and a mock of an agent |
 
 mod backups;
 mod child;

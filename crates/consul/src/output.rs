@@ -181,8 +181,8 @@ pub(crate) fn human_size(size: u64) -> String {
 mod tests {
     use serde_json::{Value, json};
 
-    use crate::command::Command;
     use crate::testing::mock_agent::{MockAgent, MockResponse};
+    use crate::testing::outline;
 
     #[test]
     fn every_command_with_a_result_takes_a_format() {
@@ -201,7 +201,7 @@ mod tests {
             "setup restore",
             "snapshot agent",
         ];
-        for syntax in Command::ALL.iter().map(|command| command.syntax()) {
+        for syntax in outline().commands {
             let has_format = syntax.visible_flags().any(|flag| flag.name() == "format");
             assert!(has_format || without.contains(&syntax.name), "{}", syntax.name);
         }

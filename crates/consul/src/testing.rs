@@ -1,8 +1,11 @@
 //! What the unit tests share: running a command line in this process, and a mock of an agent.
+//!
+//! Through this module alone, the tests of a low folder reach the commands above it.
 
 pub(crate) mod mock_agent;
 
 use crate::command::Command;
+pub(crate) use crate::command::outline;
 use crate::console::Console;
 use crate::flags::Parsed;
 use crate::usage::strip_name;

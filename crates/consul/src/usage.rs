@@ -1,5 +1,6 @@
 //! How a command is called: the words of its name, and its help.
 
+pub(crate) mod outline;
 pub mod unsupported;
 
 use crate::backups::storage;

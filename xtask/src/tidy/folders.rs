@@ -6,7 +6,10 @@
 use super::{File, Finding, Tree, imports};
 
 /// The sources of the crates that must have the table.
-const CRATES: &[&str] = &["crates/cluster/server/src/"];
+const CRATES: &[&str] = &["crates/cluster/server/src/", "crates/consul/src/"];
+
+/// The folders that may import all others: the tests of a table's owner, and the support of its folders' tests.
+const TEST_FOLDERS: [&str; 2] = ["tests", "testing"];
 
 /// The first line of a table.
 const HEADER: &str = "//! | folder | job |";
@@ -97,10 +100,10 @@ impl<'a> Table<'a> {
     /// Returns the imports of a module that don't go down this table.
     fn check(&self, module: &Module<'_>) -> Vec<Finding> {
         let table_file = &self.owner.file.path;
-        // The tests of the owner may import all that it does.
-        let Some(folder) = self.folder_of(module).filter(|folder| *folder != "tests") else {
+        let Some(folder) = self.folder_of(module) else { return Vec::new() };
+        if TEST_FOLDERS.contains(&folder) {
             return Vec::new();
-        };
+        }
         let Some(own_row) = self.row_of(folder) else {
             let what = format!("add {folder} to the table in {table_file}");
             return vec![Finding::new(&module.file.path, 0, what)];
@@ -154,6 +157,7 @@ mod tests {
             ("low.rs", "pub(crate) fn f() {}\npub(super) struct S;\nmod tests { use super::*; }"),
             ("low/part.rs", "pub(in crate::high) fn f() {}\npub(in super::super) struct S;"),
             ("main.rs", "use crate::high;"),
+            ("testing/mock.rs", "use crate::high;"),
             ("low.rs", "/// See [`crate::high`].\nconst A: &str = \"\\\" crate::high\";"),
             ("low.rs", "const A: &str = r#\"\" crate::high \"\"#;"),
         ] {

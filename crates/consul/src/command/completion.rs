@@ -4,10 +4,11 @@ use std::fmt::Write as _;
 
 use anyhow::Context as _;
 
-use super::{Command, GROUPS, help, subcommands};
+use super::help;
 use crate::console::Console;
 use crate::flags::{Argument, Flag, Parsed, Syntax, Value};
 use crate::outcome::{Failure, OK, Status};
+use crate::usage::outline::Outline;
 
 pub(super) const SYNTAX: Syntax = Syntax {
     name: "completion",
@@ -21,11 +22,15 @@ pub(super) const SYNTAX: Syntax = Syntax {
     flags: &[],
 };
 
-pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
+pub(super) fn run(
+    outline: &Outline,
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<Status, Failure> {
     let script = match parsed.arguments.as_slice() {
-        [shell] if shell == "bash" => bash(),
-        [shell] if shell == "zsh" => zsh(),
-        [shell] if shell == "fish" => fish(),
+        [shell] if shell == "bash" => bash(outline),
+        [shell] if shell == "zsh" => zsh(outline),
+        [shell] if shell == "fish" => fish(outline),
         [shell] => {
             let message = format!("unsupported shell {shell:?}: expected bash, zsh or fish");
             return Err(Failure::usage(message));
@@ -50,18 +55,17 @@ struct Candidates {
 }
 
 /// Returns the candidates for the top level, each group and each command.
-fn all_candidates() -> Vec<Candidates> {
+fn all_candidates(outline: &Outline) -> Vec<Candidates> {
     let mut places = Vec::new();
-    for parent in [""].into_iter().chain(GROUPS.iter().map(|group| group.name)) {
+    for parent in [""].into_iter().chain(outline.groups.iter().map(|group| group.name)) {
         for words in [parent, format!("{} {parent}", help::SYNTAX.name).trim_end()] {
-            let mut next = subcommands(parent);
+            let mut next = outline.subcommands(parent);
             next.extend((words == help::SYNTAX.name).then_some(help::SETTINGS));
             let words = words.to_owned();
             places.push(Candidates { words, is_prefix: false, next, flags: Vec::new() });
         }
     }
-    let syntaxes = Command::ALL.iter().map(|command| command.syntax());
-    places.extend(syntaxes.map(|syntax| Candidates {
+    places.extend(outline.commands.iter().map(|syntax| Candidates {
         words: syntax.name.to_owned(),
         is_prefix: true,
         next: choices(syntax).iter().map(|word| (*word, "")).collect(),
@@ -92,7 +96,7 @@ fn first_sentence(text: &str) -> &str {
     text[..end].trim_end_matches('.')
 }
 
-fn bash() -> String {
+fn bash(outline: &Outline) -> String {
     let mut script = "\
 # bash completion for consul. To load it: source <(consul completion bash)
 _consul() {
@@ -103,7 +107,7 @@ _consul() {
     case $words in
 "
     .to_owned();
-    for place in all_candidates() {
+    for place in all_candidates(outline) {
         let next: Vec<&str> = place.next.iter().map(|(word, _)| *word).collect();
         let flags: Vec<String> = place.flags.iter().map(|flag| flag_prefix(flag)).collect();
         let _ = writeln!(
@@ -134,7 +138,7 @@ fn pattern(Candidates { words, is_prefix, .. }: &Candidates) -> String {
     if *is_prefix { format!("'{words}'|'{words} '*") } else { format!("'{words}'") }
 }
 
-fn zsh() -> String {
+fn zsh(outline: &Outline) -> String {
     let mut script = "\
 #compdef consul
 # zsh completion for consul. To load it: save it as _consul in a directory of $fpath, or source <(consul completion zsh)
@@ -147,7 +151,7 @@ _consul() {
     case $command in
 "
     .to_owned();
-    for place in all_candidates() {
+    for place in all_candidates(outline) {
         let entry = |(word, about): (String, &str)| {
             // An unescaped colon ends the word.
             let word = word.replace(':', "\\:");
@@ -185,7 +189,7 @@ fi
     script
 }
 
-fn fish() -> String {
+fn fish(outline: &Outline) -> String {
     let mut script = "\
 # fish completion for consul. To load it: consul completion fish | source
 function __consul_is --description 'Test whether the command line consists of these words'
@@ -200,7 +204,7 @@ end
 complete -c consul -n __consul_is -f
 "
     .to_owned();
-    for place in all_candidates() {
+    for place in all_candidates(outline) {
         for (word, about) in &place.next {
             let _ = writeln!(
                 script,
@@ -240,7 +244,7 @@ mod tests {
     use std::io::Write;
     use std::process::{Command, Stdio};
 
-    use crate::testing::consul;
+    use crate::testing::{consul, outline};
 
     fn script(shell: &str) -> String {
         let printed = consul(&["completion", shell], b"", &[]);
@@ -312,8 +316,7 @@ mod tests {
     fn scripts_contain_every_command_and_flag() {
         for shell in ["bash", "zsh", "fish"] {
             let script = script(shell);
-            for command in super::Command::ALL {
-                let syntax = command.syntax();
+            for syntax in outline().commands {
                 assert!(script.contains(syntax.name), "{shell}: {}", syntax.name);
                 for flag in syntax.visible_flags() {
                     let name = match shell {

@@ -5,11 +5,11 @@ pub(crate) mod typos;
 
 use std::fmt::Write as _;
 
-use super::{Command, Group, subcommands};
 use crate::console::Console;
 use crate::flags::{self, Argument, Parsed, Syntax, flags};
 use crate::outcome::{Failure, OK, Status};
-use crate::usage::{of_command, strip_name, unsupported};
+use crate::usage::outline::{Group, Outline};
+use crate::usage::{of_command, unsupported};
 
 flags! {
     /// Flags of `help`.
@@ -58,7 +58,11 @@ const TASKS: &[(&str, &[&str])] = &[
     ("About this program", &["help", "completion", "version"]),
 ];
 
-pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
+pub(super) fn run(
+    outline: &Outline,
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<Status, Failure> {
     let words = &parsed.arguments;
     if let Some((_, names)) = words.split_first().filter(|(word, _)| *word == SETTINGS.0) {
         console.println(settings::help(names)?);
@@ -67,22 +71,20 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, 
     if let Some(error) = unsupported::refuse_command(words) {
         return Err(Failure::new(error));
     }
-    let mut syntaxes = Command::ALL.iter().map(|command| command.syntax());
-    let syntax = syntaxes.find(|syntax| strip_name(words, syntax.name).is_some());
-    console.println(match (syntax, Group::named(words), words.first()) {
+    console.println(match (outline.command(words), outline.group(words), words.first()) {
         (Some(syntax), ..) => of_command(syntax, HelpFlags::read(parsed).all),
-        (None, Some((group, [])), _) => of_group(group),
+        (None, Some((group, [])), _) => of_group(outline, group),
         (None, Some((group, [word, ..])), _) => {
-            return Err(Failure::new(typos::unknown_in(group, word)));
+            return Err(Failure::new(typos::unknown_in(outline, group, word)));
         }
-        (None, None, Some(word)) => return Err(Failure::new(typos::unknown_first(word))),
-        (None, None, None) => by_task(),
+        (None, None, Some(word)) => return Err(Failure::new(typos::unknown_first(outline, word))),
+        (None, None, None) => by_task(outline),
     });
     Ok(OK)
 }
 
-pub(crate) fn by_task() -> String {
-    let all = subcommands("");
+pub(crate) fn by_task(outline: &Outline) -> String {
+    let all = outline.subcommands("");
     let mut text = "Usage: consul <command> [options] [args]\n".to_owned();
     for (task, names) in TASKS {
         let known = names.iter().filter_map(|name| all.iter().find(|(known, _)| known == name));
@@ -93,16 +95,16 @@ pub(crate) fn by_task() -> String {
 }
 
 /// Returns the alphabetical list of commands; a group is one entry.
-pub(crate) fn usage() -> String {
-    let all = subcommands("");
+pub(crate) fn usage(outline: &Outline) -> String {
+    let all = outline.subcommands("");
     format!(
         "usage: consul [--version] [--help] <command> [<args>]\n\nAvailable commands are:\n{}",
         listing(&all, width(&all))
     )
 }
 
-pub(crate) fn of_group(group: &Group) -> String {
-    let members = subcommands(group.name);
+pub(crate) fn of_group(outline: &Outline, group: &Group) -> String {
+    let members = outline.subcommands(group.name);
     format!(
         "Usage: consul {} <subcommand> [options] [args]\n\n{}\nSubcommands:\n\n{}",
         group.name,
@@ -122,7 +124,7 @@ fn listing(lines: &[(&str, &str)], width: usize) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{Output, consul};
+    use crate::testing::{Output, consul, outline};
 
     fn run(line: &str) -> Output {
         consul(&Vec::from_iter(line.split_whitespace()), b"", &[])
@@ -132,7 +134,10 @@ mod tests {
     fn every_command_belongs_to_one_task() {
         let mut listed = Vec::from_iter(TASKS.iter().flat_map(|(_, names)| *names).copied());
         listed.sort_unstable();
-        assert_eq!(listed, Vec::from_iter(subcommands("").into_iter().map(|(name, _)| name)));
+        assert_eq!(
+            listed,
+            Vec::from_iter(outline().subcommands("").into_iter().map(|(name, _)| name))
+        );
         assert!(run("help").stdout.contains("\n\nRun applications:\n    services  "));
     }
 

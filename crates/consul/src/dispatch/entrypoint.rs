@@ -19,7 +19,7 @@ use rustix::io::Errno;
 use rustix::process::{self, Pid, Signal, WaitOptions};
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::command::{agent, subcommands};
+use crate::command::{agent, outline};
 use crate::console::Console;
 use crate::outcome::{FAILED, Status};
 use crate::startup::{DataDirFlag, ModeFlags};
@@ -84,7 +84,7 @@ fn prepare(arguments: &[String], console: &Console<'_>) -> Result<Command> {
     }
     let is_ours = |word: &str| {
         word.starts_with('-')
-            || subcommands("").iter().any(|(name, _)| *name == word)
+            || outline().subcommands("").iter().any(|(name, _)| *name == word)
             || unsupported::refuse_command(arguments).is_some()
     };
     let mut command = Command::new(std::env::current_exe().context("finding this program")?);

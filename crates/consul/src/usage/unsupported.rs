@@ -231,9 +231,8 @@ pub(crate) fn check(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::{Command, GROUPS};
-    use crate::testing::consul;
     use crate::testing::mock_agent::{MockAgent, MockResponse};
+    use crate::testing::{consul, outline};
 
     /// Each line has a command of Consul 1.21.4 and its flags. `+agent` stands for the flags of the connection.
     const CURRENT: &str = include_str!("unsupported/consul-1.21.4.txt");
@@ -246,14 +245,16 @@ mod tests {
 
     #[test]
     fn every_command_and_flag_of_a_current_consul_is_known() {
+        let outline = outline();
         let mut unknown = Vec::new();
         for (name, flags) in CURRENT.lines().map(|line| line.split_once(':').unwrap()) {
             let line = words(name);
-            if refuse_command(&line).is_some() || GROUPS.iter().any(|group| group.name == name) {
+            if refuse_command(&line).is_some()
+                || outline.groups.iter().any(|group| group.name == name)
+            {
                 continue;
             }
-            let mut syntaxes = Command::ALL.iter().map(|command| command.syntax());
-            let syntax = syntaxes.find(|it| strip_name(&line, it.name).is_some()).expect(name);
+            let syntax = outline.command(&line).expect(name);
             for flag in flags.replace("+agent", CONNECTION).split_whitespace() {
                 let given = [format!("-{flag}=0")];
                 if syntax.parse_with(&given, &flags_of(syntax.name)).is_err() {
@@ -266,7 +267,7 @@ mod tests {
 
     #[test]
     fn no_entry_hides_what_a_command_supports() {
-        for syntax in Command::ALL.iter().map(|command| command.syntax()) {
+        for syntax in outline().commands {
             assert_eq!(refuse_command(&words(syntax.name)), None);
             for flag in flags_of(syntax.name) {
                 let given = [format!("-{}=0", flag.name())];

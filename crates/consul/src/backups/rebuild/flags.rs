@@ -79,11 +79,10 @@ impl RebuildFlags {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::agent::SYNTAX;
+    use crate::testing::parse;
 
     fn read(line: &str) -> RebuildFlags {
-        let words = Vec::from_iter(line.split(' ').map(str::to_owned));
-        RebuildFlags::read(&SYNTAX.parse(&words).unwrap())
+        RebuildFlags::read(&parse(&format!("agent {line}")))
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Hints for mistyped command lines.
 
-use crate::command::{Command, GROUPS, Group, subcommands};
 use crate::flags::{self, Parsed, Syntax};
+use crate::usage::outline::{Group, Outline};
 
 /// The words that people try, and the commands that do what they mean. They are no aliases.
 const MEANT: &[(&[&str], &str)] = &[
@@ -27,14 +27,13 @@ const MEANT: &[(&[&str], &str)] = &[
 ];
 
 /// Describes an unknown first word of a command line.
-pub(crate) fn unknown_first(word: &str) -> String {
-    let names = Command::ALL.iter().map(|command| command.syntax().name);
-    unknown_command("", word, names.chain(GROUPS.iter().map(|group| group.name)))
+pub(crate) fn unknown_first(outline: &Outline, word: &str) -> String {
+    unknown_command("", word, outline.entries().map(|(name, _)| name))
 }
 
 /// Describes an unknown subcommand.
-pub(crate) fn unknown_in(group: &Group, word: &str) -> String {
-    let names = subcommands(group.name).into_iter().map(|(name, _)| name);
+pub(crate) fn unknown_in(outline: &Outline, group: &Group, word: &str) -> String {
+    let names = outline.subcommands(group.name).into_iter().map(|(name, _)| name);
     unknown_command(&format!("{} ", group.name), word, names)
 }
 
