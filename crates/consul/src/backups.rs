@@ -3,7 +3,6 @@
 pub(crate) mod access;
 pub(crate) mod connection;
 pub(crate) mod convert;
-mod earlier;
 pub(crate) mod point;
 pub(crate) mod rebuild;
 pub(crate) mod source;

@@ -15,7 +15,7 @@ use wording::{cause, label, labeled, printable};
 
 use super::access::Access;
 use super::storage::has_storage_settings;
-use super::{earlier, point, source};
+use super::{point, source};
 use crate::console::Console;
 use crate::flags::Parsed;
 use crate::http;
@@ -42,8 +42,6 @@ pub(crate) fn list(
     if let Some(text) = argument {
         let storage = access.storage.load(console)?;
         let url = location::parse_store(text, &storage.env_lookup());
-        let url =
-            url.or_else(|why| earlier::literal(text, &why, depth, &storage, console).ok_or(why));
         let url = url.map_err(|why| labeled!("{why}"))?;
         let (settings, fallback) = storage.complete(url).map_err(label::add)?;
         let listing = read(settings, depth, console);
