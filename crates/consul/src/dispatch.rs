@@ -167,6 +167,7 @@ fn run(command: Command, arguments: &[String], console: &mut Console<'_>) -> Sta
     let status = outcome.unwrap_or_else(|it| it.report(syntax, console));
     hints::about_token(syntax, console);
     if status == FAILED && !is_misused {
+        hints::about_service_env(syntax, console);
         versions::hint(syntax, &parsed, console);
     }
     if (status == FAILED || !parsed.has_dashes)

@@ -3,9 +3,11 @@
 //! On a server, that file has the credentials of the backup's bucket. A command that reads the bucket there needs the same
 //! ones, so it takes them if its user may read the file and has none of their own.
 
+mod syntax;
+
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, Read as _};
+use std::io::{self, ErrorKind, Read as _};
 use std::path::Path;
 
 /// The configuration directory of the packages.
@@ -14,30 +16,36 @@ pub(crate) const CONFIG_DIR: &str = "/etc/consul.d";
 /// The name of the file in a configuration directory.
 pub(crate) const FILE_NAME: &str = "consul.env";
 
-/// The most bytes that are read.
+/// The size of the largest file that is accepted.
 const SIZE_MAX: u64 = 1 << 20;
 
 /// For each cloud, the prefix of its variables, and the folder in a user's home in which its tools keep a login.
 const CLOUDS: [(&str, &str); 3] =
     [("AWS_", ".aws"), ("AZURE_", ".azure"), ("GOOGLE_", ".config/gcloud")];
 
-/// Reads the plain lines of the file, as `EnvironmentFile` in systemd.exec(5) describes them.
+/// Reads the variables as the service gets them. The file is optional, as in the service's unit.
 pub(crate) fn read(config_dir: &Path) -> io::Result<BTreeMap<String, String>> {
-    let text = wire::text::read(File::open(config_dir.join(FILE_NAME))?.take(SIZE_MAX))?;
-    let mut variables = BTreeMap::new();
-    for line in text.lines().map(str::trim) {
-        if !line.starts_with(['#', ';'])
-            && let Some((name, value)) = line.split_once('=')
-        {
-            variables.insert(name.trim().to_owned(), unquoted(value.trim()).to_owned());
-        }
+    let file = match File::open(config_dir.join(FILE_NAME)) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(BTreeMap::new()),
+        opened => opened?,
+    };
+    let mut bytes = Vec::new();
+    let size = file.take(SIZE_MAX + 1).read_to_end(&mut bytes)?;
+    if size as u64 > SIZE_MAX {
+        return Err(io::Error::other(format!("it is larger than {} MiB", SIZE_MAX >> 20)));
     }
-    Ok(variables)
+    let text = wire::text::decode(&bytes).map_err(io::Error::other)?;
+    Ok(syntax::parse(&text))
 }
 
-fn unquoted(value: &str) -> &str {
-    let within = |quote: char| value.strip_prefix(quote)?.strip_suffix(quote);
-    within('"').or_else(|| within('\'')).unwrap_or(value)
+/// Returns why the file gives no credentials to a user who may read it.
+pub(crate) fn fault(config_dir: &Path) -> Option<String> {
+    let error = read(config_dir).err()?;
+    if error.kind() == ErrorKind::PermissionDenied {
+        return None;
+    }
+    let path = config_dir.join(FILE_NAME);
+    Some(format!("cannot read {}: {}", path.display(), gocompat::reason(&error)))
 }
 
 /// Returns a user's variables, with those of the service for each cloud for which the user has no set-up.
@@ -48,7 +56,7 @@ pub(crate) fn with_credentials(
     config_dir: &Path,
 ) -> BTreeMap<String, String> {
     let mut variables = own.clone();
-    // Most users may not read it. The store's error then says which credentials are missing.
+    // Most users may not read it, and most commands need no credentials. One that fails names the file's `fault`.
     let Ok(of_service) = read(config_dir) else { return variables };
     for (prefix, folder) in CLOUDS {
         let has_variable = own.iter().any(|(name, value)| {
@@ -93,6 +101,32 @@ mod tests {
             let expected = BTreeMap::from_iter(own.into_iter().chain(added).map(owned));
             assert_eq!(with_credentials(&given, folder.path()), expected, "{own:?}");
             assert_eq!(with_credentials(&given, &folder.path().join("missing")), given);
+        }
+    }
+
+    #[test]
+    fn the_file_may_be_saved_as_on_windows() {
+        let folder = tempfile::tempdir().unwrap();
+        let text = "\u{feff}A=é\r\nB='b'\r\n";
+        let utf16 = Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes));
+        let expected = [("A", "é"), ("B", "b")].map(|(name, value)| (name.into(), value.into()));
+        for bytes in [text.as_bytes(), &utf16] {
+            std::fs::write(folder.path().join(FILE_NAME), bytes).unwrap();
+            assert_eq!(read(folder.path()).unwrap(), BTreeMap::from(expected.clone()));
+        }
+    }
+
+    #[test]
+    fn only_a_missing_file_counts_as_empty() {
+        let folder = tempfile::tempdir().unwrap();
+        assert_eq!(read(folder.path()).unwrap(), BTreeMap::new());
+        assert_eq!(fault(folder.path()), None);
+        let too_large = vec![b'#'; (1 << 20) + 1];
+        for (bytes, cause) in [(&b"A=a\nB=\xe9\n"[..], "line 2"), (&too_large, "larger than 1 MiB")]
+        {
+            std::fs::write(folder.path().join(FILE_NAME), bytes).unwrap();
+            let fault = fault(folder.path()).unwrap();
+            assert!(fault.contains("consul.env: ") && fault.contains(cause), "{fault}");
         }
     }
 }

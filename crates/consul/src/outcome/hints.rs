@@ -5,6 +5,7 @@ use wording::cause;
 
 use crate::console::Console;
 use crate::flags::Syntax;
+use crate::service_env;
 
 /// What to do if nothing listens at the agent's address.
 pub(crate) const NO_AGENT: &str = "No agent listens there. Start one, for a trial with 'consul agent -dev', or name a \
@@ -92,6 +93,14 @@ pub(crate) fn about_token(syntax: &Syntax, console: &mut Console<'_>) {
         about_acls(console);
     }
     console.client = None;
+}
+
+/// Says after the failure of a command that can use stores that the service's file has given it no credentials.
+pub(crate) fn about_service_env(syntax: &Syntax, console: &mut Console<'_>) {
+    let uses_stores = syntax.find("identity").is_some() || syntax.find("encrypt-to").is_some();
+    if uses_stores && let Some(fault) = service_env::fault(service_env::CONFIG_DIR.as_ref()) {
+        console.eprintln(format_args!("Warning: the service's credentials were not used: {fault}"));
+    }
 }
 
 /// Says what the responses so far have told about access control, unless it was said. A command that runs long calls it earlier.

@@ -1,5 +1,6 @@
 //! The directories, the user and the service of the machine that is set up.
 
+use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder};
 use std::io::{ErrorKind, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
@@ -75,6 +76,8 @@ pub(super) struct Machine {
     has_service: bool,
     /// The service's user, if this process may act for it.
     account: Option<Account>,
+    /// The service's variables, from `consul.env`.
+    variables: BTreeMap<String, String>,
 }
 
 /// A command of this program that runs as the service would.
@@ -105,8 +108,20 @@ impl Machine {
         let account = platform::account(USER).filter(|_| is_root).map(|it| Account::new(USER, it));
         let caller = || secrets::caller(console).map(|it| Account::new(&it.0.to_string(), it));
         let account = account.or_else(caller);
-        let this =
-            Self { config_dir, data_dir, node, bind, is_dry_run: dry_run, has_service, account };
+        let variables = service_env::read(&config_dir).map_err(|error| {
+            let path = config_dir.join(service_env::FILE_NAME);
+            anyhow!("Error reading {}: {}", path.display(), gocompat::reason(&error))
+        })?;
+        let this = Self {
+            config_dir,
+            data_dir,
+            node,
+            bind,
+            is_dry_run: dry_run,
+            has_service,
+            account,
+            variables,
+        };
         let path = this.config_dir.join(FILE);
         match fs::read(&path) {
             Ok(text) if !text.starts_with(HEADER.as_bytes()) => {
@@ -324,7 +339,7 @@ impl Machine {
         if account.is_some() {
             command.current_dir("/").env("HOME", &self.data_dir);
         }
-        command.envs(service_env::read(&self.config_dir).unwrap_or_default());
+        command.envs(&self.variables);
         command.args(arguments).env_remove("CONSUL_JOIN_TOKEN").env_remove("NOTIFY_SOCKET");
         Child { command: command.into(), account, input: String::new(), limit: None }
     }
