@@ -1,5 +1,6 @@
 //! `consul kv sync`: makes the keys below a prefix equal to the files of a folder.
 
+mod exclude;
 mod folder;
 mod plan;
 #[cfg(test)]
@@ -15,6 +16,7 @@ use serde::Serialize;
 use telemetry::escape;
 use wording::cause;
 
+use self::exclude::Excluded;
 use self::plan::{Action, Change, Plan, Skipped};
 use self::undo::{Undo, UndoSearch};
 use super::batch;
@@ -66,7 +68,7 @@ pub(crate) fn sync(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status,
         more => return Err(Failure::usage(keys::too_many("2", more.len()))),
     };
     let is_json = output::wants_json(parsed)?;
-    let excluded = folder::Excluded::new(&prefix, &exclude).map_err(Failure::usage)?;
+    let excluded = Excluded::new(&prefix, &exclude).map_err(Failure::usage)?;
     let folder =
         folder::read(Path::new(dir), &prefix, &excluded).context("Error! Nothing was written")?;
     // A checkout that has failed, or a volume that isn't mounted, must not delete everything.

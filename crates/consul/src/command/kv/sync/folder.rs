@@ -1,6 +1,5 @@
 //! Reads the files of a folder, all of them before the first write.
 
-use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fs::{self, File, FileType};
 use std::io::{self, Read as _};
@@ -10,6 +9,8 @@ use anyhow::{Context as _, Result, anyhow, bail};
 use bytes::Bytes;
 use model::VALUE_MAX;
 use rustix::fs::{Mode, OFlags};
+
+use super::exclude::Excluded;
 
 /// The most files, folders and links. Links to folders can multiply their number.
 const ENTRIES_MAX: usize = 1_000_000;
@@ -26,42 +27,6 @@ const GIT: &str = ".git";
 /// The link through which a Kubernetes volume shows its current files. Its own names begin with two dots
 /// (`pkg/volume/util/atomic_writer.go`).
 const VOLUME_DATA: &str = "..data";
-
-/// The keys that `-exclude` leaves alone.
-#[derive(Debug, Default)]
-pub(super) struct Excluded {
-    patterns: regex::RegexSet,
-    /// Whether each has matched so far.
-    used: Vec<Cell<bool>>,
-}
-
-impl Excluded {
-    /// As in `.gitignore`, a pattern with a slash before its end is a path from the top.
-    pub(super) fn new(prefix: &str, patterns: &[String]) -> Result<Self> {
-        let expressions = patterns.iter().map(|pattern| {
-            let pattern = pattern.trim_end_matches('/');
-            let above = if pattern.contains('/') { "" } else { "(?:.*/)?" };
-            let path = regex::escape(pattern.trim_start_matches("./").trim_start_matches('/'));
-            let path = path.replace(r"\*\*/", "(?:.*/)?").replace(r"\*\*", ".*");
-            let path = path.replace(r"\*", "[^/]*").replace(r"\?", "[^/]");
-            format!("(?s)^{}{above}{path}(?:/|$)", regex::escape(prefix))
-        });
-        let used = vec![Cell::new(false); patterns.len()];
-        Ok(Self {
-            patterns: regex::RegexSet::new(expressions).context("Error! Invalid -exclude")?,
-            used,
-        })
-    }
-
-    pub(super) fn has(&self, key: &str) -> bool {
-        self.patterns.matches(key).iter().inspect(|at| self.used[*at].set(true)).count() > 0
-    }
-
-    /// Returns whether the pattern at this position has matched a file or a key.
-    pub(super) fn is_used(&self, position: usize) -> bool {
-        self.used[position].get()
-    }
-}
 
 /// The content of a folder, by key.
 #[derive(Debug, Default)]

@@ -174,7 +174,7 @@ fn a_volume_of_kubernetes_gives_the_files_that_it_shows() {
     let dir = folder_with(&[("map/..2031_05_04.1/db/password", "new"), ("..plain", "1")]);
     symlink("..2031_05_04.1", dir.path().join("map/..data")).unwrap();
     symlink("..data/db", dir.path().join("map/db")).unwrap();
-    let found = folder::read(dir.path(), "app/", &folder::Excluded::default()).unwrap();
+    let found = folder::read(dir.path(), "app/", &Excluded::default()).unwrap();
     assert_eq!(Vec::from_iter(found.files.keys()), ["app/..plain", "app/map/db/password"]);
     assert!(found.skipped.is_empty());
 }
