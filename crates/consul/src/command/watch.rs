@@ -43,7 +43,7 @@ flags! {
     }
 }
 
-/// A switch in a current Consul, while earlier releases need a value, which may be the next argument.
+/// A switch in a current Consul. Here its value may also be the next argument, as in `-stale false`.
 const STALE: Flag = Flag::new(
     "stale",
     Value::Text(""),

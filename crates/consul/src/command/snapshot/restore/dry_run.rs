@@ -109,7 +109,7 @@ pub(super) fn dry_run(
 
 /// Fails if the leader would refuse a state of this size for the memory of a server.
 ///
-/// It passes if the servers don't tell their memory, as those of earlier releases don't. The leader decides in any case.
+/// It passes if the servers don't tell their memory, as those of 0.7.0 don't. The leader decides in any case.
 fn require_memory(
     client: &Client,
     leader: &QueryOptions,
