@@ -2,5 +2,5 @@
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
-    daemon::doctor::diagnose_report(bytes);
+    examiner::diagnose_report(bytes);
 });

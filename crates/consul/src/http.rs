@@ -10,7 +10,7 @@ use std::task::Poll;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use client::{Address, Client, Config, Consistency, QueryOptions, Tls, WriteOptions};
-use daemon::{client_env, token_file};
+use credentials::{client_env, token_file};
 use serde::de::DeserializeOwned;
 use tokio::signal::unix::{SignalKind, signal};
 

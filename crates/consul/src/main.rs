@@ -2,18 +2,18 @@
 
 use std::process::ExitCode;
 
-use daemon::allocator::Allocator;
+use runtime::allocator::Allocator;
 
 #[global_allocator]
 static ALLOCATOR: Allocator = Allocator;
 
 fn main() -> ExitCode {
     if std::env::args_os().nth(1).is_some_and(|command| command == "agent")
-        && let Err(error) = daemon::allocator::restart_within_mapping_limits()
+        && let Err(error) = runtime::allocator::restart_within_mapping_limits()
     {
-        daemon::run::say(&format!("==> Error starting agent: {error}"));
+        telemetry::logging::print_notice(&format!("==> Error starting agent: {error}"));
         return ExitCode::FAILURE;
     }
-    daemon::allocator::lift_ban_on_huge_pages();
+    runtime::allocator::lift_ban_on_huge_pages();
     consul::dispatch::main()
 }

@@ -8,10 +8,10 @@ use std::io::{self, BufWriter, Seek};
 
 use anyhow::{Result, anyhow};
 use backup::history::{At, BuildError, Built, Event, ReadError, ShownPoint, ShownTimeline, Source};
+use backup::location::store_arguments;
 use backup::rebuild::{Failure, Plan, Reader, Wish};
 use backup::stores::StoreSettings;
 use backup::{Conflict, Depth};
-use daemon::snapshot_agent::store_arguments;
 use gocompat::reason;
 use model::history::Point;
 use snapshots::seal::DecryptionError;

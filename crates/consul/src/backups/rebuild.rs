@@ -14,9 +14,10 @@ use backup::Location;
 use backup::history::At;
 use backup::rebuild::Wish;
 use backup::stores::StoreSettings;
-use daemon::run::{BackupPlan, Fetched, Heartbeats, State};
+use formation::{Fetched, Heartbeats, State};
 use futures::FutureExt as _;
 use model::history::RecordId;
+use server_backup::BackupPlan;
 use snapshots::TokenRule;
 use wording::{cause, label, labeled};
 

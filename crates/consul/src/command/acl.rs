@@ -15,7 +15,7 @@ use agent::TokenKind;
 use anyhow::{Context as _, Result, bail, ensure};
 use client::AclKind::{self, Policy, Role, Token};
 use client::{AclObject, Client};
-use daemon::token_file;
+use credentials::token_file;
 use serde_json::json;
 
 use self::lookup::Lookup;

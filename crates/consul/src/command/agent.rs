@@ -2,7 +2,8 @@
 
 use anyhow::{Result, anyhow, ensure};
 use config::{Arguments, Host, Settings, keys};
-use daemon::run::{Preparation, Rebuild};
+use formation::Preparation;
+use server_backup::Rebuild;
 use wording::label;
 
 use crate::backups::rebuild;
@@ -107,13 +108,13 @@ fn start(
         const NEEDS: &str =
             "-identity, -clone, -at, -timeline and the flags for deleted tokens need -restore";
         // Only an empty server would start without the data that these flags ask for.
-        let has_log = settings.node.data_dir.as_deref().is_some_and(daemon::run::has_log);
+        let has_log = settings.node.data_dir.as_deref().is_some_and(data_dir::has_log);
         ensure!(has_log, NEEDS);
         settings.diagnostics.warnings.push(format!("{NEEDS}, and are ignored"));
     }
     flags.check()?;
     if let Some(Step::Check(wanted)) = step {
-        return http::block_on(daemon::run::check_stores(&settings, wanted)).map(|()| 0);
+        return http::block_on(server_backup::check_stores(&settings, wanted)).map(|()| 0);
     }
     let stores = match step {
         Some(Step::DryRun(stores) | Step::Prepare(stores)) => stores,
@@ -124,16 +125,17 @@ fn start(
     let rebuild = Rebuild { source: &restore, is_clone: flags.clone, names_all_stores };
     let skipped_prefixes = Vec::from_iter(flags.skip_prefix.iter().map(|it| it.as_str().into()));
     if let Some(Step::DryRun(_)) = step {
-        let mut backup = daemon::run::draft_backup(&settings, Some(rebuild), is_declined)?;
+        let mut backup = server_backup::draft_backup(&settings, Some(rebuild), is_declined)?;
         let fetched =
             rebuild::fetch_for_agent(&restore, &flags, (&settings, backup.as_mut()), console)?;
-        let check = daemon::run::check_rebuild(&settings, fetched, flags.clone, &skipped_prefixes);
+        let check = formation::check_rebuild(&settings, fetched, flags.clone, &skipped_prefixes);
         return http::block_on(check).map(|()| 0);
     }
     if restores {
-        daemon::run::intend_rebuild(&settings)?;
+        formation::intend_rebuild(&settings)?;
     }
-    let mut backup = daemon::run::plan_backup(&settings, restores.then_some(rebuild), is_declined)?;
+    let mut backup =
+        server_backup::plan_backup(&settings, restores.then_some(rebuild), is_declined)?;
     let preparation = Preparation::begin(&settings, restores.then_some(flags.clone))?;
     let fetch =
         || rebuild::fetch_for_agent(&restore, &flags, (&settings, backup.as_mut()), console);

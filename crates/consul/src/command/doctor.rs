@@ -6,9 +6,9 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use client::{Client, Error};
 use config::Host;
-use daemon::doctor::examine_files;
 use doctor::Finding;
 use doctor::Severity::{Critical, Info, Unchecked, Warning};
+use examiner::examine_files;
 use wording::labeled;
 
 use crate::console::Console;

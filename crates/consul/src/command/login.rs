@@ -6,7 +6,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use client::{Client, Method, WriteOptions};
-use daemon::token_source::{Bearer, Login};
+use credentials::token_source::{Bearer, Login};
 use platform::file::{Readers, replace};
 use wording::cause;
 

@@ -19,9 +19,9 @@ use authority::directory::Identity;
 use authority::join_token::{self, Invitation};
 use authority::start;
 use backup::stores::as_owner;
-use daemon::run::StoreUse;
 use model::trust::JoinRole;
 use platform::file::{Readers, replace};
+use server_backup::StoreUse;
 use snapshots::seal::{ExposeSecret as _, Identities};
 use wire::shell::quote;
 use wording::labeled;
@@ -104,7 +104,8 @@ impl BackupFlags {
                 "-backup and -no-backup exclude each other"
             )));
         }
-        let stores = Vec::from_iter(self.backup.iter().map(|it| daemon::run::normalize_store(it)));
+        let stores =
+            Vec::from_iter(self.backup.iter().map(|it| backup::location::normalize_store(it)));
         Ok(Some(stores).filter(|it| self.no_backup || !it.is_empty()))
     }
 }
@@ -126,7 +127,7 @@ pub(super) fn init(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status,
         let member = identity.membership.as_ref().filter(|_| identity.is_founder);
         let member =
             member.ok_or_else(|| labeled!("{dir} has joined a cluster; to make one, empty it"))?;
-        let used = daemon::run::cluster_stores(&settings, &member.cluster)?;
+        let used = server_backup::cluster_stores(&settings, &member.cluster)?;
         if let Some(store) = stores.iter().find(|it| !used.contains(it)) {
             return Err(labeled!("{dir} has a cluster that was made without the store {store}; add that with 'consul snapshot configure'")
             .into());
@@ -134,7 +135,7 @@ pub(super) fn init(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status,
     } else {
         role.addresses.iter().try_for_each(|it| resolve(it))?;
         machine.check(&role, console)?;
-        if daemon::run::is_rebuilding(&machine.data_dir) {
+        if formation::is_rebuilding(&machine.data_dir) {
             return Err(labeled!("{} has an unfinished rebuild; repeat 'consul setup restore', or empty the directory to give it up",
                 machine.data_dir.display())
             .into());
@@ -219,7 +220,7 @@ pub(super) fn restore(parsed: &Parsed, console: &mut Console<'_>) -> Result<Stat
     };
     let (rebuild, stores) = (RebuildFlags::read(parsed), BackupFlags::read(parsed).stores()?);
     rebuild.check().map_err(Failure::usage)?;
-    let store = daemon::run::normalize_store(store);
+    let store = backup::location::normalize_store(store);
     let mut role = Role { is_server: true, addresses: addresses(parsed)?, stores: Vec::new() };
     let machine = Machine::new(parsed, &role, console)?;
     let mut choices = Vec::from_iter(rebuild.clone.then(|| "-clone".to_owned()));
@@ -315,7 +316,7 @@ fn finish(
         .as_ref()
         .ok_or_else(|| labeled!("the agent has not joined a cluster"))?;
     if role.is_server {
-        role.stores = daemon::run::cluster_stores(&settings, &member.cluster)?;
+        role.stores = server_backup::cluster_stores(&settings, &member.cluster)?;
         if role.addresses.is_empty() {
             role.addresses = recorded_addresses(&identity);
         }

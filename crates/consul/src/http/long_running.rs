@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use client::{Client, Error};
-use daemon::token_file;
-use daemon::token_source::{Bearer, Login, Origin};
+use credentials::token_file;
+use credentials::token_source::{Bearer, Login, Origin};
 use tokio::time::Instant;
 
 use crate::console::Console;

@@ -1,7 +1,7 @@
 //! The steps of an agent's start that `setup` runs in a child.
 
 use anyhow::{Result, ensure};
-use daemon::run::StoreUse;
+use server_backup::StoreUse;
 
 /// The step of an agent's start that a child ends after.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,6 +1,6 @@
 //! The rules of `consul doctor`: pure functions from [`facts`] to [`Finding`]s.
 //!
-//! `daemon` collects the facts. Start with [`diagnose_agent`]; a new rule is a function in `rules/`.
+//! `examiner` collects the facts. Start with [`diagnose_agent`]; a new rule is a function in `rules/`.
 
 pub mod facts;
 mod finding;

@@ -7,6 +7,7 @@
 //!
 //! `outage.rs` decides what goes on without servers, from the `records.rs` that `recorder.rs` keeps.
 
+pub mod followed;
 mod outage;
 mod recorder;
 mod records;

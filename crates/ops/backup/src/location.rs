@@ -16,10 +16,59 @@ pub use storage::{EnvLookup, InvalidLocation, parse_store, split_parameters};
 use storage::{KeyKind, Storage, parse_url};
 
 use crate::Name;
-use crate::stores::{Content, StoreError, StoreSettings, Timeouts, Upload};
+use crate::stores::{Content, StoreError, StoreSettings, Timeouts, Upload, process_env};
 
 /// How long a file system has to resolve the links of a path.
 const LINKS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Returns a store as the settings have it: a directory with its absolute path, and neither with a slash at the end.
+pub fn normalize_store(store: &str) -> String {
+    match parse_store(store, &process_env) {
+        Ok(StoreSettings::Local(dir)) => {
+            let dir = std::path::absolute(&dir).unwrap_or(dir);
+            PathBuf::from_iter(dir.components()).display().to_string()
+        }
+        _ => {
+            let (place, parameters) = split_parameters(store);
+            format!("{}{parameters}", place.trim_end_matches('/'))
+        }
+    }
+}
+
+/// Returns the arguments that select a store in a shell, without its credentials.
+pub fn store_arguments(store: &StoreSettings) -> String {
+    let quote = |(flag, value): (_, String)| format!("{flag}{}", wire::shell::quote(&value));
+    Vec::from_iter(store_words(store).map(quote)).join(" ")
+}
+
+/// Returns them as JSON has them, where only a blank is quoted.
+pub fn store_label(store: &StoreSettings) -> String {
+    let words = store_words(store).map(|(flag, value)| format!("{flag}{value}"));
+    Vec::from_iter(words.map(|it| if it.contains(' ') { format!("{it:?}") } else { it })).join(" ")
+}
+
+/// Returns the value of each argument, with the flag before it.
+fn store_words(store: &StoreSettings) -> impl Iterator<Item = (&str, String)> {
+    let (flags, place) = match store {
+        StoreSettings::Local(dir) => {
+            (Vec::new(), std::path::absolute(dir).ok().map(|it| it.display().to_string()))
+        }
+        StoreSettings::S3(it) => {
+            (vec![("-aws-s3-region=", &it.region), ("-aws-s3-endpoint=", &it.endpoint)], None)
+        }
+        StoreSettings::Gcs(it) => (vec![("-gcs-endpoint=", &it.endpoint)], None),
+        StoreSettings::Azure(it) => (
+            vec![
+                ("-azure-blob-account-name=", &it.account_name),
+                ("-azure-blob-endpoint=", &it.endpoint),
+            ],
+            None,
+        ),
+    };
+    let flags =
+        flags.into_iter().filter(|it| !it.1.is_empty()).map(|(flag, it)| (flag, it.clone()));
+    flags.chain([("", place.unwrap_or_else(|| store.url(store.prefix())))])
+}
 
 /// Returns the absolute path of a directory without symbolic links, by which two spellings can be compared.
 ///
@@ -376,6 +425,13 @@ mod tests {
             let renamed = location.map_file_name(|_| "X".to_owned());
             assert_eq!(renamed.to_string(), expected);
             assert_eq!(renamed, Location::parse(expected, &environment).unwrap());
+        }
+    }
+
+    #[test]
+    fn a_shell_runs_nothing_of_the_name_of_a_store() {
+        for (dir, expected) in [("/backups", "/backups"), ("/a $(id)", "'/a $(id)'")] {
+            assert_eq!(store_arguments(&StoreSettings::Local(dir.into())), expected);
         }
     }
 }

@@ -2,6 +2,9 @@
 
 use std::net::SocketAddr;
 
+/// The tag of a server that withholds its state from HashiCorp's agents.
+pub const HELD_TAG: &str = "_held";
+
 /// Whether HashiCorp's agents may see this cluster's state. A server has none until it meets them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Exposure {

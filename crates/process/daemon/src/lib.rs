@@ -6,14 +6,20 @@
 //!
 //! Start with [`run`].
 
-pub mod allocator;
-pub mod client_env;
+mod components;
 pub mod console;
-pub mod doctor;
-mod earlier;
+mod describe;
+mod dns_copies;
+mod listeners;
+mod local;
+mod loopback;
+mod main_loop;
+mod node;
+mod outage;
 pub mod release;
+mod reload;
+mod reports;
 pub mod run;
-pub mod signals;
+mod runtime_metrics;
 pub mod snapshot_agent;
-pub mod token_file;
-pub mod token_source;
+mod watches;

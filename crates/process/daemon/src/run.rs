@@ -4,76 +4,40 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use config::{Arguments, Settings};
+use data_dir::{datacenter_file, node_id};
+use identity::revocations;
+use interop::in_place;
+use pools::copies;
+use runtime::exit::EXIT_STOPPED;
+use runtime::notify::Notifier;
+use runtime::pid_file::PidFile;
+use runtime::signals::Signals;
+use runtime::{event_loop, open_files, watchdog, workers};
 use spans::Tracer;
-use telemetry::logging::{self, Log, Syslog};
+use telemetry::logging::{self, Log, Syslog, print_notice};
 use telemetry::metrics::Registry;
 use telemetry::traces::Exporter;
 use tls::Tls;
 
-use crate::signals::Signals;
-
-mod backups;
-mod components;
-mod copies;
-pub(crate) mod data_dir;
-mod dns_copies;
-mod followed_acls;
-pub(crate) mod hashicorp;
-mod identity;
-pub(crate) mod key_proof;
-mod listeners;
-mod local;
-mod loopback;
-mod main_loop;
-mod node;
-mod pools;
-mod process;
-mod reload;
-mod reports;
-mod runtime_metrics;
-mod threads;
-mod tokens;
-mod watches;
-
-pub use backups::{
-    BackupPlan, Later, OtherStore, Rebuild, StoreUse, backup_rules, check_stores, cluster_stores,
-    draft_backup, normalize_store, other_stores, plan_backup,
-};
-use components::Components;
-use data_dir::{datacenter_file, node_id};
-use hashicorp::in_place;
-pub use identity::{
-    Fetched, Heartbeats, Preparation, Rehearsed, State, check_rebuild, has_log, intend_rebuild,
-    is_rebuilding, rehearse,
-};
-use listeners::Listeners;
-use main_loop::Running;
-use process::notify::Notifier;
-use process::open_files;
-use process::pid_file::PidFile;
-use reload::Reload;
-use reports::banner;
-pub use server::recorded_backup;
-use threads::{event_loop, watchdog, workers};
-use watches::Watches;
-
-/// The exit status after stopping without leaving the cluster, as in Consul 0.7.1.
-const EXIT_STOPPED: u8 = 1;
-
-/// The exit status after a graceful leave.
-const EXIT_LEFT: u8 = 0;
+use crate::components::Components;
+use crate::dns_copies;
+use crate::listeners::{self, Listeners};
+use crate::main_loop::Running;
+use crate::reload::Reload;
+use crate::reports::banner;
+use crate::watches::{self, Watches};
 
 /// The process-wide facilities that every phase of the life cycle uses.
-struct Process<'a> {
-    log: &'a Log,
-    metrics: &'a Registry,
-    tracer: Option<Tracer>,
-    signals: Signals,
-    notifier: Notifier,
+pub(crate) struct Process<'a> {
+    pub(crate) log: &'a Log,
+    pub(crate) metrics: &'a Registry,
+    pub(crate) tracer: Option<Tracer>,
+    pub(crate) signals: Signals,
+    pub(crate) notifier: Notifier,
     /// The limit on open file descriptors.
-    open_files: usize,
-    workers: workers::Workers,
-    progress: watchdog::LoopPulse,
+    pub(crate) open_files: usize,
+    pub(crate) workers: workers::Workers,
+    pub(crate) progress: watchdog::LoopPulse,
 }
 
 /// Runs an agent until it stops, and returns the exit status.
@@ -92,16 +56,16 @@ pub fn agent(settings: Settings, arguments: &Arguments) -> anyhow::Result<u8> {
     metrics.install()?;
     metrics.predefine(settings.server.enabled);
     for warning in &settings.diagnostics.warnings {
-        say(&format!("==> WARNING: {warning}"));
+        print_notice(&format!("==> WARNING: {warning}"));
     }
-    say("==> Starting Consul agent...");
+    print_notice("==> Starting Consul agent...");
     if let Err(error) = raised {
         tracing::warn!("cannot raise the limit of open files: {error}");
     }
     let open_files = open_files::limit();
     scheduler::enable_threads();
-    scheduler::upkeep::set(crate::allocator::collect_if_due);
-    crate::allocator::start_purging()?;
+    scheduler::upkeep::set(runtime::allocator::collect_if_due);
+    runtime::allocator::start_purging()?;
     let node = &settings.node;
     let traces =
         Exporter::start(&settings.traces, &node.name, &node.datacenter, crate::release::BUILD)?;
@@ -169,7 +133,7 @@ async fn run(
         tokio::select! {
             biased;
             () = process.signals.stop() => return Ok(EXIT_STOPPED),
-            syslog = Syslog::open(facility, &paths, say) => process.log.set_syslog(syslog?),
+            syslog = Syslog::open(facility, &paths, print_notice) => process.log.set_syslog(syslog?),
         }
     }
     let _data_dir_lock = data_dir::acquire(&settings)?;
@@ -184,10 +148,11 @@ async fn run(
     settings.node.id = Some(node_id::resolve(data_dir, configured_id.as_deref())?);
     let watches = watches::Prepared::new(&settings.watches, &settings, &settings.tls)?;
     let is_id_configured = configured_id.is_some();
+    let holder_tag = revocations::holder_tag(&settings, identity.as_ref())?;
     tokio::select! {
         biased;
         () = process.signals.stop() => return Ok(EXIT_STOPPED),
-        checked = Box::pin(copies::refuse(&settings, &tls, identity.as_ref(), is_id_configured)) => checked?,
+        checked = Box::pin(copies::refuse(&settings, &tls, holder_tag, is_id_configured)) => checked?,
     }
     // Bind before gossip starts, so that other members never see an agent whose port is in use.
     let listeners = Listeners::bind(&settings.network, &tls, process.workers.handle())?;
@@ -227,9 +192,4 @@ async fn run(
     reload.current.node.id = configured_id;
     reload.watches.start(watches);
     Box::pin(Running { components, servers, reload, copied }.run(&settings, process)).await
-}
-
-/// Prints to standard output, where Consul 0.7.1's agent prints everything.
-pub fn say(line: &str) {
-    logging::print_notice(line);
 }

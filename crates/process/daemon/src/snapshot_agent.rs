@@ -8,4 +8,4 @@ mod settings;
 
 pub use self::runner::run;
 pub use self::settings::Arguments;
-pub use self::settings::lookup::{StorageSettings, store_arguments, store_label};
+pub use self::settings::lookup::StorageSettings;

@@ -328,7 +328,8 @@ fn level(metadata: &Metadata<'_>) -> Severity {
 fn component<'a>(metadata: &'a Metadata<'_>) -> &'a str {
     let target = metadata.target();
     match target.split_once("::").map_or(target, |(name, _)| name) {
-        "config" | "daemon" | "telemetry" => "consul",
+        "config" | "credentials" | "daemon" | "data_dir" | "examiner" | "formation"
+        | "identity" | "interop" | "pools" | "runtime" | "server_backup" | "telemetry" => "consul",
         "discovery" => "agent",
         "uploader" => "backup",
         "tls" if target.starts_with("tls::connections") => "rpc",

@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 
 use anyhow::{Result, bail};
 use backup::history::{At, Built, ShownTimeline, heads};
+use backup::location::store_arguments;
 use backup::rebuild::{Inheritance, KeyHistory, LaterState, Plan, Step, Succession, Terms};
 use backup::{Location, much_larger};
-use daemon::run::{Fetched, Later, State, recorded_backup};
-use daemon::snapshot_agent::store_arguments;
+use formation::{Fetched, State};
 use model::history::RecordId;
+use server_backup::{Later, recorded_backup};
 use snapshots::TokenRule;
 use wording::{label, printable};
 

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow, ensure};
 use backup::location;
-use daemon::run::{OtherStore, other_stores};
 use model::backup::Settings;
+use server_backup::{OtherStore, other_stores};
 
 use super::Successor;
 use super::execution::Execution;

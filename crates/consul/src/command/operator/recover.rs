@@ -56,7 +56,7 @@ pub(crate) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, 
 
 /// Prints the log's members and the next steps, and returns the result as JSON.
 fn recover(dir: &Path, servers: &[String], console: &mut Console<'_>) -> anyhow::Result<Value> {
-    let log = daemon::doctor::read_log(dir)?;
+    let log = data_dir::inspect::read_log(dir)?;
     let own = log.members.iter().find(|peer| peer.id == log.id);
     let (term, index) = log.last_entry;
     console.println(format_args!("The log ends at index {index} of term {term}. Its members:\n"));
@@ -132,7 +132,7 @@ fn recover(dir: &Path, servers: &[String], console: &mut Console<'_>) -> anyhow:
 
 /// Compares the state that a recovery would give the server with its stores; `None` without a continuous backup.
 fn compare_with_backup(dir: &Path, console: &Console<'_>) -> anyhow::Result<Option<Comparison>> {
-    let state = daemon::doctor::read_state(dir)?;
+    let state = data_dir::inspect::read_state(dir)?;
     let Some(history) = state.view.history() else { return Ok(None) };
     let settings = state.view.backup().cloned().unwrap_or_default();
     let stores = Vec::from_iter(settings.stores.iter().map(|it| settings.url(it)));
@@ -168,7 +168,7 @@ fn write(path: &Path, addresses: &[&str]) -> io::Result<()> {
     let written = write();
     // The server's reserve is there for a full disk, and its next start removes it anyway.
     if written.as_ref().is_err_and(|it| matches!(it.kind(), StorageFull | QuotaExceeded))
-        && fs::remove_file(path.with_file_name(daemon::doctor::RESERVE_FILE)).is_ok()
+        && fs::remove_file(path.with_file_name(data_dir::layout::RESERVE_FILE)).is_ok()
     {
         return write();
     }

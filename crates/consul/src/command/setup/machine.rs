@@ -220,7 +220,7 @@ impl Machine {
             )
         );
         ensure!(
-            !daemon::run::has_log(&self.data_dir),
+            !data_dir::has_log(&self.data_dir),
             labeled!(
                 "{} has the data of another cluster; move its contents away, and repeat this command",
                 self.data_dir.display()
@@ -231,9 +231,8 @@ impl Machine {
             let own = settings.network.dns.first().map(std::net::SocketAddr::ip);
             settings.network.https.extend(own.map(|ip| config::Listener::Tcp((ip, 8501).into())));
         }
-        let findings = block_on(async {
-            Ok(Box::pin(daemon::doctor::examine_files(None, Some(&settings))).await)
-        })?;
+        let findings =
+            block_on(async { Ok(Box::pin(examiner::examine_files(None, Some(&settings))).await) })?;
         for finding in findings.iter().filter(|it| it.severity <= Warning) {
             console.eprintln(telemetry::escape::line(&finding.to_string()));
         }

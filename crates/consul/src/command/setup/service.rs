@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use daemon::run::StoreUse;
+use server_backup::StoreUse;
 use wording::labeled;
 
 use super::machine::{Machine, Role};

@@ -5,9 +5,8 @@ mod preview;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use backup::location::parse_store;
+use backup::location::{normalize_store, parse_store};
 use client::{BackupChange, BackupRules, BackupStatus, BackupTest, Client, QueryOptions};
-use daemon::run::normalize_store;
 use gocompat::GoDuration;
 use snapshots::seal::Recipient;
 use wording::labeled;

@@ -5,12 +5,12 @@ mod timelines;
 use std::fmt::Write as _;
 
 use anyhow::Result;
+use backup::location::{store_arguments, store_label};
 use backup::stores::{StoreError, StoredSnapshot};
 use backup::{
     Depth, HoldReason, Listed, NoteState, Policy, Reason, Retention, Rotation, Rules,
     StoreMetadata, find_holds, location,
 };
-use daemon::snapshot_agent::{store_arguments, store_label};
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value as Json, json};
 use wording::{labeled, printable};

@@ -11,7 +11,7 @@ use anyhow::{Context as _, Result, anyhow};
 use backup::history::{ReadError, ShownTime};
 use backup::stores::{StoreError, StoreLocation, StoreSettings};
 use client::{Rehearsal, WriteOptions};
-use daemon::run::{Rehearsed, State};
+use formation::{Rehearsed, State};
 use gocompat::GoDuration;
 use model::history::RecordId;
 use serde_json::json;
@@ -174,7 +174,7 @@ fn run(request: &RebuildRequest<'_>, console: &mut Console<'_>) -> Result<Report
         State::Archive(file) => (None, Some(file.try_clone()?)),
     };
     let progress = ProgressMeter::new("Writing the state and starting from it", None, console);
-    let rehearsed = daemon::run::rehearse(fetched)?;
+    let rehearsed = formation::rehearse(fetched)?;
     drop(progress);
     let duration = started.elapsed();
     let ((point, description), counts) = match point.zip(counts) {

@@ -6,9 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow};
+use backup::location::store_arguments;
 use backup::stores::{Store, StoreSettings, Timeouts, process_env};
 use client::{Client, Tls};
 use config::reload::Reload;
+use runtime::signals::{Signal, Signals};
 use telemetry::logging::{self, Log, Syslog};
 use telemetry::metrics::{Registry, Telemetry};
 use tokio::sync::oneshot;
@@ -16,10 +18,7 @@ use tokio::time::timeout;
 use uploader::{AgentError, Destination, Environment};
 
 use super::banner::banner;
-use super::settings::lookup::store_arguments;
 use super::settings::{Arguments, RawSettings, Settings, ensure_writable};
-use crate::run::say;
-use crate::signals::{Signal, Signals};
 
 /// The exit statuses.
 const OK: u8 = 0;
@@ -131,7 +130,7 @@ fn start(
     // The metrics aren't sent anywhere; SIGUSR1 prints them.
     let metrics = Registry::start(&Telemetry::default())?;
     metrics.install()?;
-    crate::allocator::start_purging()?;
+    runtime::allocator::start_purging()?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let status = runtime.block_on(async {
         // Install the signal handlers first, so that no signal is lost.
@@ -166,7 +165,7 @@ impl Runner<'_> {
             tokio::select! {
                 biased;
                 () = self.signals.stop() => return Ok(FAILED),
-                syslog = Syslog::open(facility, &paths, say) => self.log.set_syslog(syslog?),
+                syslog = Syslog::open(facility, &paths, logging::print_notice) => self.log.set_syslog(syslog?),
             }
         }
         let _ = writeln!(self.stdout, "{}", banner(&settings, &prepared.locations()));

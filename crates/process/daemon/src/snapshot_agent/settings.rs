@@ -19,6 +19,8 @@ use client::Config;
 use config::Document;
 use config::reload::Reload;
 use config::snapshot_agent::{self, DESTINATIONS, Files, KEYS, Source, StorageKind};
+use credentials::client_env;
+use credentials::token_source::Origin;
 use gocompat::GoDuration;
 use snapshots::seal::{InvalidRecipient, Recipient};
 use telemetry::logging::{Facility, LogLevel};
@@ -26,8 +28,6 @@ use uploader::{Continuous, MonitorUrl};
 
 use self::layers::Layers;
 use self::storage::merge_duplicates;
-use crate::client_env;
-use crate::token_source::Origin;
 
 /// Minimum interval between snapshots.
 const INTERVAL_MIN: Duration = Duration::from_secs(1);

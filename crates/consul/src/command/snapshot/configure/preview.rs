@@ -2,11 +2,11 @@
 
 use anyhow::{Context as _, Result, anyhow};
 use backup::Rotation;
-use backup::location::parse_store;
+use backup::location::{normalize_store, parse_store};
 use client::{BackupChange, BackupRules, BackupSettings};
-use daemon::run::{backup_rules, normalize_store};
 use gocompat::GoDuration;
 use serde_json::json;
+use server_backup::backup_rules;
 
 use crate::backups::{point, stores};
 use crate::console::Console;

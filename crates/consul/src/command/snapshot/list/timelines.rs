@@ -3,7 +3,7 @@
 use anyhow::Result;
 use backup::Conflict;
 use backup::history::{Head, ShownTime, StoredTimeline, Timelines};
-use daemon::snapshot_agent::{store_arguments, store_label};
+use backup::location::{store_arguments, store_label};
 use model::backup::Choice;
 use model::history::RecordId;
 use serde_json::{Value as Json, json};

@@ -3,8 +3,8 @@
 use anyhow::{Result, bail};
 use backup::Depth;
 use backup::history::{PointRange, StoreCheck, verify_all};
+use backup::location::store_arguments;
 use backup::stores::StoreSettings;
-use daemon::snapshot_agent::store_arguments;
 use serde_json::{Value as Json, json};
 use snapshots::seal::Identities;
 use wording::{labeled, printable};

@@ -3,11 +3,11 @@
 use anyhow::{Context as _, Result, bail};
 use client::{Address, Config, Tls};
 use config::snapshot_agent::Values;
+use credentials::token_file;
+use credentials::token_source::{Bearer, Login, Origin};
 use model::Secret;
 
 use super::layers::Layers;
-use crate::token_file;
-use crate::token_source::{Bearer, Login, Origin};
 
 impl Layers<'_> {
     /// Returns the path of the token's file and the token itself, from the first source that has one of them.

@@ -1,16 +1,16 @@
 //! The snapshot agent's settings as other commands use them, to find its stores and its cluster.
 
+use std::fmt;
 use std::io::Write;
-use std::{fmt, path};
 
 use anyhow::Result;
 use backup::stores::{Azure, Gcs, S3, StoreSettings};
 use client::Client;
 use config::snapshot_agent::StorageKind;
+use credentials::client_env;
 
 use super::layers::Layers;
 use super::{Arguments, RawSettings};
-use crate::client_env;
 
 /// The configuration files and storage flags on a command line.
 pub struct StorageSettings {
@@ -119,52 +119,5 @@ impl StorageSettings {
         let config = client_env::apply(layers.client()?, &self.raw.env, stderr);
         let client = layers.token_origin()?.attach(Client::new(config)?);
         Ok((client, layers.values.datacenter.get().to_owned()))
-    }
-}
-
-/// Returns the arguments that select a store in a shell, without its credentials.
-pub fn store_arguments(store: &StoreSettings) -> String {
-    let quote = |(flag, value): (_, String)| format!("{flag}{}", wire::shell::quote(&value));
-    Vec::from_iter(store_words(store).map(quote)).join(" ")
-}
-
-/// Returns them as JSON has them, where only a blank is quoted.
-pub fn store_label(store: &StoreSettings) -> String {
-    let words = store_words(store).map(|(flag, value)| format!("{flag}{value}"));
-    Vec::from_iter(words.map(|it| if it.contains(' ') { format!("{it:?}") } else { it })).join(" ")
-}
-
-/// Returns the value of each argument, with the flag before it.
-fn store_words(store: &StoreSettings) -> impl Iterator<Item = (&str, String)> {
-    let (flags, place) = match store {
-        StoreSettings::Local(dir) => {
-            (Vec::new(), path::absolute(dir).ok().map(|it| it.display().to_string()))
-        }
-        StoreSettings::S3(it) => {
-            (vec![("-aws-s3-region=", &it.region), ("-aws-s3-endpoint=", &it.endpoint)], None)
-        }
-        StoreSettings::Gcs(it) => (vec![("-gcs-endpoint=", &it.endpoint)], None),
-        StoreSettings::Azure(it) => (
-            vec![
-                ("-azure-blob-account-name=", &it.account_name),
-                ("-azure-blob-endpoint=", &it.endpoint),
-            ],
-            None,
-        ),
-    };
-    let flags =
-        flags.into_iter().filter(|it| !it.1.is_empty()).map(|(flag, it)| (flag, it.clone()));
-    flags.chain([("", place.unwrap_or_else(|| store.url(store.prefix())))])
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_shell_runs_nothing_of_the_name_of_a_store() {
-        for (dir, expected) in [("/backups", "/backups"), ("/a $(id)", "'/a $(id)'")] {
-            assert_eq!(store_arguments(&StoreSettings::Local(dir.into())), expected);
-        }
     }
 }

@@ -345,9 +345,9 @@ fn the_token_comes_from_a_login_or_else_from_its_file() {
         "auth_method": "k8s", "bearer_token": "jwt", "bearer_token_file": path, "meta": {"pod": "a"},
     }});
     let settings = resolve(&["-token=t"], &section.to_string(), &[]).unwrap();
-    let expected = crate::token_source::Login {
+    let expected = credentials::token_source::Login {
         method: "k8s".to_owned(),
-        bearer: crate::token_source::Bearer::File(path),
+        bearer: credentials::token_source::Bearer::File(path),
         meta: BTreeMap::from([("pod".to_owned(), "a".to_owned())]),
         datacenter: String::new(),
     };

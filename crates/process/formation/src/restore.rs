@@ -1,0 +1,198 @@
+//! `-init -restore`: fills an empty data directory from a snapshot, before any other agent can see this server.
+
+use std::fs::File;
+use std::io::{ErrorKind, Read as _};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use authority::directory::Identity;
+use config::Settings;
+use consensus::{Disk as _, RealDisk};
+use data_dir::layout::LOG_DIR;
+use identity::secured;
+use model::{Index, Text};
+use rpc::{DisconnectedClient, StreamError};
+use server::{
+    BootstrapMode, Dependencies, NoPeers, RebuildOptions, RebuildSource, Rebuilt, Server,
+    SystemClock, View,
+};
+use tokio::time::{Instant, sleep};
+
+use super::living::{self, Heartbeats};
+use super::server_config::{open_history, raft_config, server_config};
+
+/// How long a server that is alone may take to read its log.
+const START_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// How long the threads of a stopped server may take to finish their work on its files.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(60);
+
+const RELEASE_POLL: Duration = Duration::from_millis(5);
+
+/// The state that a rebuild begins with.
+#[derive(Debug)]
+pub enum State {
+    /// That of a continuous backup, and an index far above all that the lost cluster is known to have had.
+    Built(View, Index),
+    /// A decrypted snapshot.
+    Archive(File),
+}
+
+/// What a rebuild has read from the backup.
+#[derive(Debug)]
+pub struct Fetched {
+    /// The state.
+    pub state: State,
+    /// The highest rank of a generation that the backup has recorded.
+    pub rank: u64,
+    /// The heartbeats that must have stopped; `None` if the operator overrules them, or no cluster is replaced.
+    pub heartbeats: Option<Heartbeats>,
+}
+
+/// What a snapshot is restored for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// To replace a lost cluster, whose servers must not be running.
+    Rebuild,
+    /// To begin another cluster, which never contacts the one that was backed up.
+    Clone,
+    /// To try a rebuild beside the running cluster.
+    Rehearsal,
+}
+
+/// A snapshot that is ready to be restored.
+pub(super) struct Snapshot {
+    pub(super) fetched: Fetched,
+    pub(super) purpose: Purpose,
+    pub(super) skipped_prefixes: Vec<Text>,
+}
+
+/// Restores the snapshot into an empty folder.
+pub(super) async fn restore(
+    settings: &Settings,
+    dir: &Path,
+    mut snapshot: Snapshot,
+) -> Result<Rebuilt> {
+    secured::record(dir, true)?;
+    let purpose = snapshot.purpose;
+    let heartbeats = snapshot.fetched.heartbeats.take();
+    let rebuilt = load(settings, dir, snapshot).await?;
+    if purpose == Purpose::Rebuild {
+        living::refuse(settings, &rebuilt.trust, heartbeats).await?;
+    }
+    Ok(rebuilt)
+}
+
+/// Returns what the restore has left out.
+pub(super) fn warnings(rebuilt: &Rebuilt) -> Vec<String> {
+    let skipped = rebuilt.summary.skipped.iter();
+    let skipped =
+        skipped.map(|(kind, count)| format!("{count} records of type {kind} are left out"));
+    skipped.chain(rebuilt.summary.warnings.iter().cloned()).collect()
+}
+
+/// Starts a server that has no listener and no gossip, and waits until it leads.
+pub(super) async fn start(
+    settings: &Settings,
+    dir: &Path,
+    identity: Option<&Identity>,
+) -> Result<Server> {
+    data_dir::create_private(&dir.join("scratch"))?;
+    let mut config = server_config(settings, dir.join("scratch"), identity);
+    config.acl = server::Acl::default();
+    let dependencies = Dependencies {
+        disk: Arc::new(RealDisk::open(&dir.join(LOG_DIR))?),
+        history_disk: open_history(dir, settings),
+        transport: Arc::new(NoPeers),
+        calls: Arc::new(DisconnectedClient),
+        clock: Arc::new(SystemClock),
+        gossip: None,
+        wan: None,
+    };
+    let log = raft_config(settings, &config);
+    let server = Server::start(config, log, dependencies, BootstrapMode::Bootstrap).await?;
+    if let Err(error) = server.wait_for_leader(START_TIMEOUT).await {
+        stop(server, dir).await?;
+        return Err(error).context("starting the server");
+    }
+    Ok(server)
+}
+
+/// Stops a server of [`start`], and returns when this process can start another one in the directory, or remove it.
+pub(super) async fn stop(server: Server, dir: &Path) -> Result<()> {
+    server.shutdown().await;
+    drop(server);
+    wait_for_release(&dir.join(LOG_DIR)).await.context("waiting for the stopped server's files")
+}
+
+/// Waits until the lock of a log is free. It lasts as long as any task or thread has the disk, and some outlive a shutdown.
+async fn wait_for_release(log_dir: &Path) -> std::io::Result<()> {
+    let (disk, deadline) = (RealDisk::open(log_dir)?, Instant::now() + RELEASE_TIMEOUT);
+    loop {
+        match disk.lock() {
+            Err(error) if error.kind() == ErrorKind::WouldBlock && Instant::now() < deadline => {
+                sleep(RELEASE_POLL).await;
+            }
+            locked => return locked,
+        }
+    }
+}
+
+async fn load(settings: &Settings, dir: &Path, snapshot: Snapshot) -> Result<Rebuilt> {
+    let Snapshot { fetched, purpose, skipped_prefixes } = snapshot;
+    let options = RebuildOptions {
+        is_clone: purpose == Purpose::Clone,
+        skipped_prefixes,
+        rank_min: fetched.rank.saturating_add(1),
+    };
+    let server = start(settings, dir, None).await?;
+    let source = match fetched.state {
+        State::Built(view, index) => RebuildSource::Built(view, index),
+        State::Archive(file) => RebuildSource::Archive(stream(file), backup::history::INDEX_MARGIN),
+    };
+    let restored = server.rebuild(options, source).await;
+    let stopped = stop(server, dir).await;
+    // Threads that have ended own the pages of that state, so the next start would take others.
+    mimalloc::collect(true);
+    restored.context("restoring the snapshot").and_then(|rebuilt| stopped.map(|()| rebuilt))
+}
+
+fn stream(mut file: File) -> rpc::ByteStream {
+    let (sender, archive) = rpc::byte_stream();
+    tokio::task::spawn_blocking(move || {
+        let mut buffer = vec![0; 64 << 10];
+        while let Some(piece) = match file.read(&mut buffer) {
+            Ok(0) => None,
+            read => Some(
+                read.map(|count| bytes::Bytes::copy_from_slice(&buffer[..count]))
+                    .map_err(|it| StreamError(it.to_string())),
+            ),
+        } {
+            if !sender.blocking_send(piece) {
+                break;
+            }
+        }
+    });
+    archive
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_next_server_waits_for_the_last_user_of_the_disk() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = || RealDisk::open(dir.path()).unwrap();
+        let disk = open();
+        disk.lock().unwrap();
+        assert_eq!(wait_for_release(dir.path()).await.unwrap_err().kind(), ErrorKind::WouldBlock);
+        tokio::spawn(async move {
+            sleep(RELEASE_TIMEOUT / 2).await;
+            drop(disk);
+        });
+        wait_for_release(dir.path()).await.unwrap();
+    }
+}

@@ -1,0 +1,118 @@
+//! The folder in which a rebuild works. One rename commits it, so a data directory never has half of a rebuilt cluster.
+//!
+//! The service's configuration has neither `-init` nor `-restore`, so the folder also keeps the server from starting empty.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result};
+use authority::directory::Directory;
+use config::Settings;
+use data_dir::layout::{HISTORY_DIR, LOG_DIR};
+use data_dir::{earlier, has_log};
+
+/// Its name during the work, and after the commit.
+const STAGING: &str = "rebuilding";
+const COMMITTED: &str = "rebuilt";
+
+/// Records that a rebuild begins, unless the data directory has a cluster. Call it before any step that can fail.
+///
+/// # Errors
+/// If the data directory is in use, or can't be written.
+pub fn intend_rebuild(settings: &Settings) -> Result<()> {
+    let is_new = |dir: &&Path| matches!(Directory::of(dir).load(), Ok(None)) && !has_log(dir);
+    let dir = settings.node.data_dir.as_deref().filter(|_| settings.server.enabled);
+    let Some(dir) = dir.filter(is_new) else { return Ok(()) };
+    let _lock = data_dir::open(settings)?;
+    data_dir::create_private(&dir.join(STAGING))?;
+    Ok(File::open(dir)?.sync_all()?)
+}
+
+/// Returns whether a rebuild has begun here.
+pub fn is_begun(dir: &Path) -> bool {
+    dir.join(STAGING).exists() || earlier::rebuild_markers(dir).iter().any(|it| it.exists())
+}
+
+/// Returns the folder, without what an earlier attempt has left there.
+pub(super) fn begin(dir: &Path) -> Result<PathBuf> {
+    let staging = dir.join(STAGING);
+    data_dir::create_private(&staging)?;
+    for entry in fs::read_dir(&staging)? {
+        remove(&entry?.path())?;
+    }
+    Ok(staging)
+}
+
+/// Makes the folder's contents those of the data directory.
+pub(super) fn commit(dir: &Path) -> Result<()> {
+    fs::rename(dir.join(STAGING), dir.join(COMMITTED))
+        .and_then(|()| File::open(dir)?.sync_all())?;
+    complete(dir)
+}
+
+/// Returns whether [`complete`] has work to do.
+pub(super) fn is_committed(dir: &Path) -> bool {
+    dir.join(COMMITTED).exists()
+}
+
+/// Moves the parts of a committed rebuild into their places, the identity last.
+pub(super) fn complete(dir: &Path) -> Result<()> {
+    let committed = dir.join(COMMITTED);
+    for part in [LOG_DIR, HISTORY_DIR, "identity"].iter().filter(|it| committed.join(it).exists()) {
+        remove(&dir.join(part))?;
+        fs::rename(committed.join(part), dir.join(part))
+            .and_then(|()| File::open(dir)?.sync_all())
+            .with_context(|| format!("moving {part} out of {}", committed.display()))?;
+    }
+    remove(&committed)
+}
+
+/// Removes what says that a rebuild has begun, once the agent has an identity.
+pub(super) fn forget(dir: &Path) -> Result<()> {
+    remove(&dir.join(STAGING))?;
+    earlier::rebuild_markers(dir).iter().try_for_each(|it| remove(it))
+}
+
+/// Removes a file or a folder, if it exists.
+pub(super) fn remove(path: &Path) -> Result<()> {
+    let removed: io::Result<()> =
+        if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
+    match removed {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        removed => removed.with_context(|| format!("removing {}", path.display())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_commit_is_completed_from_wherever_it_was_interrupted() {
+        let parts = [LOG_DIR, HISTORY_DIR, "identity"];
+        for moved in 0..=parts.len() {
+            let dir = tempfile::tempdir().unwrap();
+            let (dir, staging) = (dir.path(), begin(dir.path()).unwrap());
+            for part in parts {
+                fs::create_dir_all(staging.join(part).join("new")).unwrap();
+            }
+            assert!(is_begun(dir) && !is_committed(dir));
+            fs::rename(staging, dir.join(COMMITTED)).unwrap();
+            for (at, part) in parts.iter().enumerate() {
+                match at < moved {
+                    true => fs::rename(dir.join(COMMITTED).join(part), dir.join(part)).unwrap(),
+                    false => fs::create_dir_all(dir.join(part).join("old")).unwrap(),
+                }
+            }
+            complete(dir).unwrap();
+            assert!(
+                parts
+                    .iter()
+                    .all(|it| dir.join(it).join("new").exists()
+                        && !dir.join(it).join("old").exists())
+            );
+            assert!(!is_begun(dir) && !is_committed(dir));
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! The certificate and the tokens that an agent has from its own cluster, and how it keeps them current.
+//!
+//! The crate `authority` decides, and this one observes and acts. `formation` gets the first certificate.
+//! Start with [`open`] and [`keeper`].
+
+pub mod admin_file;
+pub mod apply;
+pub mod contacts;
+mod gossip_keys;
+pub mod join_token;
+pub mod keeper;
+mod rejoin;
+pub mod revocations;
+pub mod secured;
+pub mod tokens;
+
+use std::io;
+use std::path::Path;
+use std::time::SystemTime;
+
+use anyhow::Context as _;
+use authority::PrivateKey;
+use authority::directory::{Directory, Identity};
+use authority::roots::Subject;
+use config::{Listener, Settings};
+use data_dir::layout::LAN_KEYRING_FILE;
+use platform::file::{Readers, create_parents, replace};
+
+/// Returns the time in milliseconds since 1970.
+pub fn now_ms() -> u64 {
+    SystemTime::UNIX_EPOCH
+        .elapsed()
+        .map_or(0, |it| u64::try_from(it.as_millis()).unwrap_or(u64::MAX))
+}
+
+/// Returns the names under which others may reach this agent.
+pub fn wanted_names(settings: &Settings) -> Vec<String> {
+    let (network, configured) = (&settings.network, &settings.identity);
+    let listening = network
+        .https
+        .iter()
+        .filter_map(|it| if let Listener::Tcp(at) = it { Some(at.ip()) } else { None });
+    let clients = network.dns.iter().map(std::net::SocketAddr::ip);
+    let addresses = [settings.gossip.lan.advertise.ip(), network.advertise_addr_wan]
+        .into_iter()
+        .chain(listening)
+        .chain(clients);
+    let addresses =
+        addresses.chain(configured.addresses.iter().copied()).filter(|it| !it.is_unspecified());
+    let node =
+        Some(settings.node.name.clone()).filter(|it| authority::certificates::is_safe_name(it));
+    let names =
+        addresses.map(|it| it.to_string()).chain(node).chain(configured.dns_names.iter().cloned());
+    names.collect::<std::collections::BTreeSet<_>>().into_iter().collect()
+}
+
+/// Signs a server's own certificate with its copy of the authority, and writes both.
+pub fn issue_own(
+    directory: &Directory,
+    identity: &mut Identity,
+    key: &PrivateKey,
+    settings: &Settings,
+) -> anyhow::Result<()> {
+    let (authority, member) = identity
+        .authority
+        .as_ref()
+        .zip(identity.membership.as_ref())
+        .context("this server has no authority")?;
+    let names = wanted_names(settings);
+    let (datacenter, domain) = (&*member.cluster.datacenter, &*member.cluster.domain);
+    let subject = Subject {
+        is_server: true,
+        datacenter,
+        domain,
+        names: &names,
+        public_key: &key.public_key(),
+        spiffe_id: None,
+    };
+    let certificate =
+        authority::roots::issue(authority, subject, now_ms(), settings.identity.certificate_ttl)?;
+    (identity.roots, identity.names) = (authority.roots.clone(), names);
+    let chain = authority::roots::chain_pem(&certificate, &identity.roots);
+    Ok(directory.save_certificate(&chain, identity)?)
+}
+
+/// Reads the identity before the agent starts, and renews what needs no other agent.
+pub fn open(settings: &Settings) -> anyhow::Result<Option<Identity>> {
+    let Some(data_dir) = &settings.node.data_dir else { return Ok(None) };
+    let directory = Directory::of(data_dir);
+    let identity = directory.load().context("reading the agent's identity")?;
+    let Some(mut identity) = identity else { return Ok(None) };
+    let Some(member) = &identity.membership else {
+        return Ok(settings.identity.auto_encrypt.then_some(identity));
+    };
+    let keyring = data_dir.join(LAN_KEYRING_FILE);
+    if !keyring.exists() {
+        gossip_keys::create(&keyring, member)?;
+    }
+    // A full disk must not keep a server with a valid certificate from starting.
+    if identity.authority.is_some()
+        && let Err(error) = issue_own(&directory, &mut identity, &directory.key()?, settings)
+    {
+        tracing::warn!("cannot renew this server's certificate: {error:#}");
+    }
+    Ok(Some(identity))
+}
+
+/// Makes older releases refuse the identity once the upgrade is finished. Never returns.
+pub async fn follow_upgrade(data_dir: std::path::PathBuf, server: std::sync::Arc<server::Server>) {
+    server.finished_upgrade().await;
+    let refuse = move || Directory::of(&data_dir).refuse_older_releases();
+    if let Ok(Err(error)) = tokio::task::spawn_blocking(refuse).await {
+        tracing::warn!("cannot mark the identity as that of a finished upgrade: {error}");
+    }
+    std::future::pending().await
+}
+
+fn write_private(path: &Path, content: &[u8]) -> io::Result<()> {
+    create_parents(path).and_then(|()| replace(path, content, Readers::Owner))
+}
+
+/// Writes `admin.env`, which a shell sources to manage the cluster through this agent.
+fn write_admin_file(data_dir: &Path, identity: &Identity, settings: &Settings) -> io::Result<()> {
+    let url = |scheme: &str, listener: &Listener| match listener {
+        Listener::Tcp(at) if at.ip().is_unspecified() => {
+            format!("{scheme}://127.0.0.1:{}", at.port())
+        }
+        Listener::Tcp(at) => format!("{scheme}://{at}"),
+        Listener::Unix(path) => format!("unix://{}", path.display()),
+    };
+    let address = settings.network.http.first().map(|it| url("http", it));
+    let address = address.or_else(|| settings.network.https.first().map(|it| url("https", it)));
+    let cluster = identity.membership.as_ref().map(|it| &it.cluster);
+    let token = cluster
+        .filter(|it| it.datacenter == it.primary_datacenter)
+        .map(|it| it.management_token.0.to_string());
+    let authority = std::path::absolute(Directory::of(data_dir).ca_file())?.display().to_string();
+    let variables = [
+        ("CONSUL_HTTP_ADDR", address),
+        ("CONSUL_HTTP_TOKEN", token),
+        ("CONSUL_CACERT", Some(authority)),
+    ];
+    let lines = variables.into_iter().filter_map(|(name, value)| {
+        Some(format!("export {name}={}\n", wire::shell::literal(&value?)))
+    });
+    write_private(&data_dir.join("admin.env"), lines.collect::<String>().as_bytes())
+}
