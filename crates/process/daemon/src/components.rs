@@ -1,8 +1,10 @@
-//! Starts the agent's components and connects them to each other.
+//! Builds the agent and its API on top of a node that has started.
 
 use std::sync::Arc;
 
-use agent::{Agent, ControlRequest, EventBuffer, GossipPool, LocalState, Parts, RemoteExec};
+use agent::{
+    Agent, ControlRequest, EventBuffer, GossipPool, LocalState, Parts, RemoteExec, TokenKind,
+};
 use api::Router;
 use client::Client;
 use config::Settings;
@@ -11,17 +13,19 @@ use identity::tokens::TokenStore;
 use interop::handover::{Handover, Release};
 use interop::trial;
 use locks::watch;
-use runtime::open_files::{http_config, limit_clients, rpc_config};
 use runtime::tasks::spawn_until;
+use runtime::{memory, open_files};
+use server::Server;
+use spans::Tracer;
 use tls::Tls;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 use crate::local::{self, LocalTasks};
 use crate::loopback::Loopback;
-use crate::node::{Node, Role};
+use crate::node::Node;
+use crate::process::Process;
 use crate::reports::{readiness, stats, status};
-use crate::run::Process;
 use crate::{describe, dns_copies, outage};
 
 /// The capacity of the queue of leave and reload requests. Senders wait while it is full.
@@ -47,30 +51,16 @@ pub(super) struct Components {
 }
 
 impl Components {
-    /// Starts the components. Returns `None` if a stop signal interrupts that.
+    /// Starts the components. If that fails, it shuts the node down.
     pub(super) async fn start(
         settings: &Settings,
         tls: &Tls,
-        enrolled: Option<authority::directory::Identity>,
-        process: &mut Process<'_>,
-    ) -> anyhow::Result<Option<Self>> {
-        let (identity, reported) =
-            (describe::identity(settings), describe::agent_settings(settings));
-        let mut tokens = TokenStore::open(&settings.acl, settings.node.data_dir.as_deref())?;
-        let copies_file = dns_copies::file(settings, enrolled.as_ref());
-        let starting = Node::start(
-            settings,
-            &identity,
-            &reported,
-            (tls, enrolled),
-            &mut tokens,
-            (rpc_config(process.open_files), process.workers.handle()),
-            process.tracer.clone(),
-        );
-        // An interrupted start leaves the same state as a crash, which the node must survive anyway.
-        let Some(node) = interruptible(process, Box::pin(starting)).await.transpose()? else {
-            return Ok(None);
-        };
+        node: Node,
+        tokens: TokenStore,
+        copies_file: Option<dns::CopiesFile>,
+        process: &Process<'_>,
+    ) -> anyhow::Result<Self> {
+        let identity = describe::identity(settings);
         let (local, state_task) = LocalState::new(local::config(settings, &identity, &tokens, tls));
         let local_tasks = match LocalTasks::start(settings, &node, &local, state_task).await {
             Ok(local_tasks) => local_tasks,
@@ -80,10 +70,11 @@ impl Components {
             }
         };
         local::end_former_sessions(&local, &identity, &node, &tokens);
+
+        let shares = memory::shares(settings.server.enabled);
+        model::CachedJson::limit_to(shares.bytes(model::Buffer::CachedJson));
         let (control, requests) = mpsc::channel(CONTROL_REQUESTS_MAX);
         let events = EventBuffer::default();
-        let shares = runtime::memory::shares(settings.server.enabled);
-        model::CachedJson::limit_to(shares.bytes(model::Buffer::CachedJson));
         let parts = Parts {
             membership: Box::new(membership(settings, &node)),
             log_buffer: process.log.buffer().clone(),
@@ -94,57 +85,28 @@ impl Components {
             local,
             events: events.clone(),
         };
-        let agent = Agent::new(identity, reported, parts);
-        let dns_token = tokens.shared(agent::TokenKind::Dns);
-        let dns_copies = dns_copies::open(copies_file, dns_token, &node, &agent).await;
-        let mut limits =
-            http_config(process.open_files, settings.server.enabled, settings.api.connections_max);
-        limit_clients(&mut limits, settings.api.limits.client_connections);
-        let examiner = Arc::new(Examiner {
-            reporter: Arc::clone(&node.reporter),
-            cluster: node.cluster.clone(),
-            remote: match &node.role {
-                Role::Client(remote) => Some(remote.clone()),
-                Role::Server(_) => None,
-            },
-            agent: agent.clone(),
-            dns_copies: dns_copies.clone(),
-            recent_folders: RecentFolders::default(),
-            limits: Limits::new(settings, &limits),
-            protection: Protection::new(
-                settings,
-                node.gossip.keyring().is_some(),
-                tokens.shared(agent::TokenKind::Dns),
-                tokens.shared(agent::TokenKind::Agent),
-            ),
-        });
-        let causes = outage::log_causes(node.outage.clone(), Arc::clone(&examiner));
-        node.add_task(|stop| spawn_until(stop, causes));
-        let mut config = describe::api_config(settings, &tokens);
+        let agent = Agent::new(identity, describe::agent_settings(settings), parts);
+        let dns_copies =
+            dns_copies::open(copies_file, tokens.shared(TokenKind::Dns), &node, &agent).await;
+
+        let limits = http_limits(settings, process.resources.open_files);
+        let examiner = examiner(settings, &node, &agent, &tokens, &dns_copies, &limits);
+        node.tasks.spawn(outage::log_causes(node.outage.clone(), Arc::clone(&examiner)));
         let (release, releases) = mpsc::channel(1);
-        if let (Role::Server(server), Some(dir)) = (&node.role, &settings.node.data_dir) {
-            config.handover = Some(Arc::new(Handover::new(dir, Arc::clone(server), release)));
-        }
-        config.tracer = process.tracer.clone();
-        config.keep_generation = node.role.keep_generation();
-        config.diagnose = Some(examiner.into_endpoint());
-        config.try_connection = trial::endpoint(settings, tls, &node.gossip, node.wan.as_ref());
-        config.readiness = Some(readiness::endpoint(&node));
-        let own_api = api::service(node.cluster.clone(), agent.clone(), config.clone());
-        config.report_status = Some(status::endpoint(own_api));
-        let api = api::service(node.cluster.clone(), agent.clone(), config);
+        let tracer = process.resources.tracer.clone();
+        let config = api_config(settings, tls, &node, &tokens, examiner, release, tracer);
+        let api = router(&node, &agent, config);
         let http = http_server::Server::new(api.clone(), limits);
 
         local::start_external_checks(settings, &node, &tokens, tls);
         start_backups(settings, &node, &agent);
-
         let (stop, stopped) = watch::channel(false);
         let exec =
             RemoteExec::new(local::remote_exec_config(settings, &tokens), node.cluster.clone());
         let receive =
-            agent::events::receive(node.gossip.clone(), agent.local().clone(), events, exec);
+            agent::events::receive(node.network.lan.clone(), agent.local().clone(), events, exec);
         let user_events = spawn_until(&stopped, receive);
-        Ok(Some(Self {
+        Ok(Self {
             node,
             local_tasks,
             agent,
@@ -156,41 +118,103 @@ impl Components {
             releases,
             user_events,
             stop,
-        }))
-    }
-}
-
-/// Starts an agent's work on backups, which ends with its node.
-fn start_backups(settings: &Settings, node: &Node, agent: &Agent) {
-    let tidy = |cluster| {
-        node.add_task(|stop| spawn_until(stop, agent.local().clone().remove_superseded(cluster)));
-    };
-    let Role::Server(server) = &node.role else { return tidy(node.cluster.clone()) };
-    let backups = server.backups();
-    tidy(backups.cluster());
-    let (own, agent) = (backups.clone(), agent.clone());
-    let connect = move || {
-        let config =
-            api::Config { own_caller: Some("the servers' backup"), ..api::Config::default() };
-        let api = api::service(own.cluster(), agent.clone(), config);
-        Ok(Client::with_transport(Loopback(api), client::Config::default())?)
-    };
-    for task in server_backup::start(settings, backups, Box::new(connect), &node.stop.subscribe()) {
-        node.add_task(|_| task);
+        })
     }
 }
 
 fn membership(settings: &Settings, node: &Node) -> GossipPool {
     let ports = &settings.network.ports;
-    let wan = node.wan.clone().map(|wan| GossipPool::new(wan, ports.serf_wan));
-    GossipPool::new(node.gossip.clone(), ports.serf_lan).with_wan(wan)
+    let wan = node.network.wan.clone().map(|wan| GossipPool::new(wan, ports.serf_wan));
+    GossipPool::new(node.network.lan.clone(), ports.serf_lan).with_wan(wan)
 }
 
-/// Runs a slow startup step while keeping the service manager informed. Returns `None` on a stop signal.
-async fn interruptible<T>(process: &mut Process<'_>, step: impl Future<Output = T>) -> Option<T> {
-    tokio::select! {
-        biased;
-        () = process.signals.stop() => None,
-        output = process.notifier.starting(step) => Some(output),
+fn http_limits(settings: &Settings, descriptors: usize) -> http_server::Config {
+    let mut limits =
+        open_files::http_config(descriptors, settings.server.enabled, settings.api.connections_max);
+    open_files::limit_clients(&mut limits, settings.api.limits.client_connections);
+    limits
+}
+
+fn examiner(
+    settings: &Settings,
+    node: &Node,
+    agent: &Agent,
+    tokens: &TokenStore,
+    dns_copies: &dns::Copies,
+    limits: &http_server::Config,
+) -> Arc<Examiner> {
+    Arc::new(Examiner {
+        reporter: Arc::clone(&node.reporter),
+        cluster: node.cluster.clone(),
+        remote: node.role.remote().cloned(),
+        agent: agent.clone(),
+        dns_copies: dns_copies.clone(),
+        recent_folders: RecentFolders::default(),
+        limits: Limits::new(settings, limits),
+        protection: Protection::new(
+            settings,
+            node.network.lan.keyring().is_some(),
+            tokens.shared(TokenKind::Dns),
+            tokens.shared(TokenKind::Agent),
+        ),
+    })
+}
+
+/// Returns the configuration of the API, with the functions behind the endpoints that other crates answer.
+fn api_config(
+    settings: &Settings,
+    tls: &Tls,
+    node: &Node,
+    tokens: &TokenStore,
+    examiner: Arc<Examiner>,
+    releases: mpsc::Sender<Release>,
+    tracer: Option<Tracer>,
+) -> api::Config {
+    let mut config = describe::api_config(settings, tokens);
+    if let (Some(server), Some(data_dir)) = (node.role.server(), &settings.node.data_dir) {
+        config.handover = Some(Arc::new(Handover::new(data_dir, Arc::clone(server), releases)));
     }
+    config.tracer = tracer;
+    config.keep_generation = node.role.server().cloned().map(keep_generation);
+    config.diagnose = Some(examiner.into_endpoint());
+    config.try_connection =
+        trial::endpoint(settings, tls, &node.network.lan, node.network.wan.as_ref());
+    config.readiness = Some(readiness::endpoint(node));
+    config
+}
+
+/// Returns a server's function behind `/v1/operator/generation/keep`.
+fn keep_generation(server: Arc<Server>) -> api::KeepGeneration {
+    Arc::new(move |id| {
+        let server = Arc::clone(&server);
+        Box::pin(async move {
+            let id = id.parse::<protocol::GenerationId>().map_err(|error| error.to_string())?;
+            server.keep_generation(id).await.map_err(|error| error.to_string())
+        })
+    })
+}
+
+/// Returns the API. Its report of the status sends requests to a second router, which lacks only that endpoint.
+fn router(node: &Node, agent: &Agent, mut config: api::Config) -> Router {
+    let inner = api::service(node.cluster.clone(), agent.clone(), config.clone());
+    config.report_status = Some(status::endpoint(inner));
+    api::service(node.cluster.clone(), agent.clone(), config)
+}
+
+/// Starts an agent's work on backups, which ends with its node.
+fn start_backups(settings: &Settings, node: &Node, agent: &Agent) {
+    let local = agent.local().clone();
+    let Some(server) = node.role.server() else {
+        return node.tasks.spawn(local.remove_superseded(node.cluster.clone()));
+    };
+    let backups = server.backups();
+    node.tasks.spawn(local.remove_superseded(backups.cluster()));
+    let agent = agent.clone();
+    let connect = move || {
+        let config =
+            api::Config { own_caller: Some("the servers' backup"), ..api::Config::default() };
+        let api = api::service(backups.cluster(), agent.clone(), config);
+        Ok(Client::with_transport(Loopback(api), client::Config::default())?)
+    };
+    server_backup::start(settings, server.backups(), Box::new(connect), &node.tasks);
 }

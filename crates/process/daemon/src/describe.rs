@@ -6,8 +6,8 @@ use std::path::Path;
 use agent::{BootstrapMode, Identity, Role};
 use config::{ClientAddr, Settings};
 use identity::tokens::TokenStore;
+use model::{Text, TextMap};
 
-use crate::local;
 use crate::release;
 
 /// Builds the identity that the node advertises.
@@ -34,8 +34,8 @@ pub(crate) fn identity(settings: &Settings) -> Identity {
 /// Builds the settings that `/v1/agent/self` reports.
 pub(crate) fn agent_settings(settings: &Settings) -> agent::Settings {
     agent::Settings {
-        node_meta: strings(&local::shown_node_meta(settings)),
-        tagged_addresses: strings(&local::tagged_addresses(settings)),
+        node_meta: strings(&shown_node_meta(settings)),
+        tagged_addresses: strings(&tagged_addresses(settings)),
         domain: settings.dns.domain.clone(),
         dev: settings.node.dev,
         data_dir: display_path(settings.node.data_dir.as_deref()),
@@ -125,7 +125,37 @@ pub(crate) fn response_headers(settings: &Settings) -> Vec<(String, String)> {
     headers
 }
 
-fn strings(pairs: &model::TextMap) -> BTreeMap<String, String> {
+/// Converts the node metadata to the catalog's type.
+pub(crate) fn node_meta(settings: &Settings) -> TextMap {
+    let mut meta = shown_node_meta(settings);
+    let (region, zone) = (settings.node.region.as_str().into(), settings.node.zone.as_str().into());
+    model::Locality { region, zone }.add_to(&mut meta);
+    meta
+}
+
+/// Returns the configured metadata of the node, and the pairs that every agent adds.
+fn shown_node_meta(settings: &Settings) -> TextMap {
+    let mut meta = model::node_meta::of_agent(&settings.api.compatible_version);
+    meta.extend(settings.node.meta.iter().map(text_pair));
+    meta
+}
+
+/// Returns the tagged addresses of the node. Configured ones replace those that follow from its addresses.
+pub(crate) fn tagged_addresses(settings: &Settings) -> TextMap {
+    let (lan, wan) = (settings.gossip.lan.advertise.ip(), settings.network.advertise_addr_wan);
+    let mut all = TextMap::from(
+        [("lan", lan), ("wan", wan)].map(|(tag, it)| (tag.into(), it.to_string().into())),
+    );
+    all.extend(model::family_tags(lan, wan));
+    all.extend(settings.network.tagged_addresses.iter().map(text_pair));
+    all
+}
+
+fn text_pair((name, value): (&String, &String)) -> (Text, Text) {
+    (name.as_str().into(), value.as_str().into())
+}
+
+fn strings(pairs: &TextMap) -> BTreeMap<String, String> {
     pairs.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect()
 }
 

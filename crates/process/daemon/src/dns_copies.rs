@@ -8,10 +8,9 @@ use gossip::Gossip;
 use identity::revocations::Notice;
 use locks::watch;
 use model::{Service, Text};
-use runtime::tasks::until;
 
-use crate::node::{Node, Role};
-use crate::reports::stats;
+use crate::node::Node;
+use crate::role::Role;
 
 /// The name of the file in the data directory.
 const FILE: &str = "dns-copies";
@@ -38,7 +37,7 @@ impl dns::Host for Host {
 
     /// A recovery keeps the origin and a rebuild has none, so the copies outlast both.
     fn origin(&self) -> Option<String> {
-        Some(stats::generation(&self.role, &self.gossip)??.origin?.to_string())
+        Some(self.role.generation(&self.gossip)??.origin?.to_string())
     }
 }
 
@@ -61,9 +60,9 @@ pub(super) async fn open(
         agent: agent.clone(),
         revocation: node.revocation.clone(),
         role: node.role.clone(),
-        gossip: node.gossip.clone(),
+        gossip: node.network.lan.clone(),
     };
-    let memory = runtime::memory::shares(matches!(node.role, Role::Server(_)));
+    let memory = runtime::memory::shares(node.role.server().is_some());
     let open = move || Copies::open(file, Box::new(move || token.get()), Box::new(host), memory);
     let opened = tokio::task::spawn_blocking(open).await;
     opened.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
@@ -71,8 +70,6 @@ pub(super) async fn open(
 
 /// Starts the upkeep of the copies. The node's shutdown, which follows that of DNS, waits for their last write.
 pub(super) fn start(copies: &Copies, config: watch::Receiver<dns::Config>, node: &Node) {
-    node.add_task(|stopped| {
-        let run = copies.clone().run(config, node.cluster.clone(), Box::pin(until(stopped)));
-        tokio::spawn(scheduler::profile::label("dns", run))
-    });
+    let run = copies.clone().run(config, node.cluster.clone(), Box::pin(node.tasks.stopped()));
+    node.tasks.add(tokio::spawn(scheduler::profile::label("dns", run)));
 }

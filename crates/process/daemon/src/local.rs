@@ -7,12 +7,13 @@ use agent::{
 use config::Settings;
 use identity::tokens::TokenStore;
 use locks::watch;
-use model::{Service, Text, TextMap};
+use model::Service;
 use runtime::tasks::{ended, spawn_until, until};
 use tls::Tls;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
+use crate::describe;
 use crate::node::Node;
 
 /// The local state task, and the task that notifies it when the set of servers changes.
@@ -35,7 +36,7 @@ impl LocalTasks {
     ) -> anyhow::Result<Self> {
         let (stop, stopped) = watch::channel(false);
         let (started, has_started) = oneshot::channel();
-        let pool = node.gossip.clone();
+        let pool = node.network.lan.clone();
         let members = move || pool.members_count();
         let run_state = state_task.stop_when(until(&stopped)).run(
             node.cluster.clone(),
@@ -44,7 +45,7 @@ impl LocalTasks {
             started,
         );
         let watch_servers = agent::servers::watch(
-            node.gossip.clone(),
+            node.network.lan.clone(),
             settings.node.datacenter.clone(),
             local.clone(),
         );
@@ -109,9 +110,9 @@ pub(super) fn config(
     LocalConfig {
         node: identity.node.as_str().into(),
         address: identity.address.to_string().into(),
-        tagged_addresses: tagged_addresses(settings),
+        tagged_addresses: describe::tagged_addresses(settings),
         node_id: identity.id.as_str().into(),
-        node_meta: node_meta(settings),
+        node_meta: describe::node_meta(settings),
         token: tokens.shared(TokenKind::Default),
         agent_token: tokens.shared(TokenKind::Agent),
         file_token: tokens.shared(TokenKind::FileRegistration),
@@ -159,7 +160,7 @@ pub(super) fn end_former_sessions(
     let (name, id) = (identity.node.as_str().into(), identity.id.as_str().into());
     let (own, boot) = (model::Node { name, id, ..model::Node::default() }, local.boot().clone());
     let end = boot.end_former_sessions(node.cluster.clone(), own, tokens.shared(TokenKind::Agent));
-    node.add_task(|stopped| spawn_until(stopped, end));
+    node.tasks.spawn(end);
 }
 
 /// Starts running the checks of nodes without an agent, if that is enabled.
@@ -180,7 +181,7 @@ pub(super) fn start_external_checks(
         seed: rand::random(),
     };
     let run = agent::external::run(node.cluster.clone(), config);
-    node.add_task(|stopped| spawn_until(stopped, run));
+    node.tasks.spawn(run);
 }
 
 /// Builds the ACL resolver for the endpoints that the agent answers itself, and starts its records of tokens.
@@ -193,7 +194,7 @@ pub(super) fn acl_resolver(
     let resolver = configured_resolver(settings, tokens, node);
     let datacenter = settings.node.datacenter.as_str().into();
     let recording = resolver.record(local.clone(), tokens.shared(TokenKind::Dns), datacenter);
-    node.add_task(|stopped| spawn_until(stopped, recording));
+    node.tasks.spawn(recording);
     resolver
 }
 
@@ -215,11 +216,11 @@ fn configured_resolver(settings: &Settings, tokens: &TokenStore, node: &Node) ->
             resolver.without_enforcement()
         };
     }
-    let (gossip, data_dir) = (node.gossip.clone(), settings.node.data_dir.as_deref());
+    let (gossip, data_dir) = (node.network.lan.clone(), settings.node.data_dir.as_deref());
     let resolver = acl::followed::follow(resolver, gossip.clone(), data_dir);
     if let Some(data_dir) = data_dir {
         let recording = acl::followed::record(resolver.clone(), gossip, data_dir.to_owned());
-        node.add_task(|stopped| spawn_until(stopped, recording));
+        node.tasks.spawn(recording);
     }
     resolver
 }
@@ -233,36 +234,6 @@ pub(super) fn remote_exec_config(settings: &Settings, tokens: &TokenStore) -> Re
         shell: agent::checks::Config::new(|name| std::env::var(name).ok()).shell,
         ..RemoteExecConfig::default()
     }
-}
-
-/// Converts the node metadata to the catalog's type.
-pub(super) fn node_meta(settings: &Settings) -> TextMap {
-    let mut meta = shown_node_meta(settings);
-    let (region, zone) = (settings.node.region.as_str().into(), settings.node.zone.as_str().into());
-    model::Locality { region, zone }.add_to(&mut meta);
-    meta
-}
-
-/// Returns the configured metadata of the node, and the pairs that every agent adds.
-pub(super) fn shown_node_meta(settings: &Settings) -> TextMap {
-    let mut meta = model::node_meta::of_agent(&settings.api.compatible_version);
-    meta.extend(settings.node.meta.iter().map(text_pair));
-    meta
-}
-
-/// Returns the tagged addresses of the node. Configured ones replace those that follow from its addresses.
-pub(super) fn tagged_addresses(settings: &Settings) -> TextMap {
-    let (lan, wan) = (settings.gossip.lan.advertise.ip(), settings.network.advertise_addr_wan);
-    let mut all = TextMap::from(
-        [("lan", lan), ("wan", wan)].map(|(tag, it)| (tag.into(), it.to_string().into())),
-    );
-    all.extend(model::family_tags(lan, wan));
-    all.extend(settings.network.tagged_addresses.iter().map(text_pair));
-    all
-}
-
-fn text_pair((name, value): (&String, &String)) -> (Text, Text) {
-    (name.as_str().into(), value.as_str().into())
 }
 
 #[cfg(test)]

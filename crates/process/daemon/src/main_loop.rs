@@ -1,7 +1,6 @@
 //! The main loop of a started agent, and the shutdown that follows it.
 
 use std::pin::pin;
-use std::sync::Arc;
 use std::time::Duration;
 
 use agent::ControlRequest;
@@ -19,11 +18,10 @@ use telemetry::logging::print_notice;
 
 use crate::components::Components;
 use crate::listeners::Servers;
-use crate::node::Role;
 use crate::outage::Outage;
+use crate::process::Process;
 use crate::reload::Reload;
 use crate::reload::file_changes::FileChanges;
-use crate::run::Process;
 
 /// The time limit for a graceful leave after a signal. When it expires, the agent exits with [`EXIT_STOPPED`].
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -73,12 +71,9 @@ impl Running<'_> {
             Exit::Release(_) | Exit::Failed(_) | Exit::JoinFailed | Exit::HttpEnded(_) => false,
         };
         process.notifier.stopping(if is_leaving { "Leaving the cluster" } else { "Stopping" });
-        let server = match &self.components.node.role {
-            // A release moves the files away on purpose.
-            Role::Server(_) if matches!(exit, Exit::Release(_)) => None,
-            Role::Server(server) => Some(Arc::clone(server)),
-            Role::Client(_) => None,
-        };
+        // A release moves the files away on purpose.
+        let keeps_files = !matches!(exit, Exit::Release(_));
+        let server = self.components.node.role.server().filter(|_| keeps_files).cloned();
         let status = tokio::select! {
             biased;
             status = self.shutdown(exit, is_leaving) => status,
@@ -97,8 +92,8 @@ impl Running<'_> {
         let Process { signals, notifier, .. } = process;
         let Components { node, local_tasks, requests, releases, agent, tokens, .. } =
             &mut self.components;
-        let mut retry_join = pin!(join::retry_join(settings, &node.gossip));
-        let mut retry_join_wan = pin!(join_wan::retry_join(settings, node.wan.as_ref()));
+        let mut retry_join = pin!(join::retry_join(settings, &node.network.lan));
+        let mut retry_join_wan = pin!(join_wan::retry_join(settings, node.network.wan.as_ref()));
         let (mut outage, mut reload_error) = (node.outage.clone(), None);
         let mut replaced_tokens = node.replaced_tokens.subscribe();
         tokens.replace(replaced_tokens.borrow().clone());

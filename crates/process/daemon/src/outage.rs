@@ -15,7 +15,7 @@ use model::Text;
 use runtime::gauges::{self, to_f64};
 use tokio::time::Instant;
 
-use crate::node::Role;
+use crate::role::Role;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 

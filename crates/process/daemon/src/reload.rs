@@ -10,9 +10,12 @@ use config::reload::{Live, differences};
 use config::{Arguments, ConfigError, Host, Settings};
 use examiner::Reporter;
 use identity::tokens::TokenStore;
+use locks::watch;
+use server::Server;
 use telemetry::logging::{Log, print_notice};
 use tls::{Tls, TlsError};
 
+use crate::components::Components;
 use crate::reports::banner;
 use crate::watches::{Prepared, Watches};
 use crate::{describe, local};
@@ -36,17 +39,38 @@ pub(super) struct Reload<'a> {
     pub(super) current: Settings,
     pub(super) arguments: &'a Arguments,
     pub(super) log: &'a Log,
-    pub(super) tls: &'a Tls,
-    pub(super) reporter: Arc<Reporter>,
-    pub(super) agent: Agent,
-    pub(super) api: Router,
-    pub(super) journal: Option<server::Journal>,
-    pub(super) max_state_bytes: Option<server::MaxStateBytes>,
     pub(super) watches: Watches,
-    pub(super) dns: locks::watch::Sender<dns::Config>,
+    tls: &'a Tls,
+    reporter: Arc<Reporter>,
+    agent: Agent,
+    api: Router,
+    server: Option<Arc<Server>>,
+    dns: watch::Sender<dns::Config>,
 }
 
-impl Reload<'_> {
+impl<'a> Reload<'a> {
+    pub(super) fn new(
+        settings: &Settings,
+        arguments: &'a Arguments,
+        log: &'a Log,
+        tls: &'a Tls,
+        components: &Components,
+        dns: watch::Sender<dns::Config>,
+    ) -> Self {
+        Self {
+            current: settings.clone(),
+            arguments,
+            log,
+            watches: Watches::default(),
+            tls,
+            reporter: Arc::clone(&components.node.reporter),
+            agent: components.agent.clone(),
+            api: components.api.clone(),
+            server: components.node.role.server().cloned(),
+            dns,
+        }
+    }
+
     /// Reloads the configuration and applies the live changes. On an error, nothing changes.
     pub(super) async fn run(&mut self, tokens: &mut TokenStore) -> Result<(), ReloadError> {
         print_notice("==> Reloading configuration...");
@@ -89,7 +113,7 @@ impl Reload<'_> {
         // This runs even without a change, since configured definitions may have been deregistered over HTTP.
         // It is the last step that can fail.
         let reloaded =
-            self.agent.local().reload(new.local.definitions.clone(), local::node_meta(&new));
+            self.agent.local().reload(new.local.definitions.clone(), describe::node_meta(&new));
         reloaded
             .await
             .map_err(|error| ReloadError::Definitions(local::registration_error(&new, &error)))?;
@@ -129,14 +153,14 @@ impl Reload<'_> {
             }
             Live::HistoryLimits => {
                 self.current.server.history.limits = new.server.history.limits;
-                if let Some(journal) = &self.journal {
-                    journal.set_limits(new.server.history.limits);
+                if let Some(server) = &self.server {
+                    server.journal().set_limits(new.server.history.limits);
                 }
             }
             Live::MaxStateBytes => {
                 self.current.server.max_state_bytes = new.server.max_state_bytes;
-                if let Some(setting) = &self.max_state_bytes {
-                    setting.set(new.server.max_state_bytes);
+                if let Some(server) = &self.server {
+                    server.max_state_bytes().set(new.server.max_state_bytes);
                 }
             }
             Live::NodeMeta => self.current.node.meta.clone_from(&new.node.meta),

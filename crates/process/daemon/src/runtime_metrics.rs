@@ -1,25 +1,13 @@
-//! Process-wide metrics under Consul 0.7.1's names: memory, tasks, RPC requests and leadership.
+//! Samples the gauges of the process, its pools and its certificates, under Consul 0.7.1's names.
 
-use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant, SystemTime};
 
-use bytes::Bytes;
 use config::Settings;
-use consensus::Leadership;
-use examiner::Reporter;
-use futures::future::BoxFuture;
 use gossip::Gossip;
-use metrics::Counter;
-use rpc::{
-    ByteStream, Hop, Request, Response, RestoreOptions, RestoreSummary, RpcHandler, SaveOptions,
-    ServerError, SnapshotStream,
-};
 use runtime::gauges::{INTERVAL, to_f64, unix_seconds};
 use runtime::host_metrics::HostMetrics;
 use runtime::thread_cpu::ThreadCpu;
 use runtime::{memory, process_metrics, task_count};
-use server::Server;
-use spans::Tracer;
 use tls::Tls;
 use tokio::runtime::Handle;
 
@@ -103,126 +91,5 @@ fn sample_pool(gossip: &Gossip) {
     for (state, count) in [("alive", alive), ("dead", stats.failed), ("left", stats.left)] {
         metrics::gauge!("memberlist.node.instances", "network" => network, "node_state" => state)
             .set(to_f64(count));
-    }
-}
-
-/// Logs and counts leadership changes until the server stops.
-pub(super) async fn watch_leadership(server: Arc<Server>) {
-    let mut leadership = server.consensus().leadership();
-    let mut before = Leadership::default();
-    loop {
-        let now = leadership.borrow_and_update().clone();
-        if let Some(line) = describe_change(&before, &now) {
-            tracing::info!("{line}");
-        }
-        if now.is_leader != before.is_leader {
-            metrics::counter!(if now.is_leader {
-                "raft.state.leader"
-            } else {
-                "raft.state.follower"
-            })
-            .increment(1);
-        }
-        before = now;
-        if leadership.changed().await.is_err() {
-            return;
-        }
-    }
-}
-
-/// Returns the log line for a leader change. `None` on the leader, which logs its own election.
-fn describe_change(before: &Leadership, now: &Leadership) -> Option<String> {
-    let term = now.term;
-    match (&before.leader, &now.leader) {
-        _ if now.is_leader => None,
-        (_, None) if before.is_leader => Some(format!("this server lost leadership; term {term}")),
-        (Some(lost), None) => {
-            Some(format!("no leader: server '{}' lost leadership; term {term}", lost.name))
-        }
-        (before, Some(leader)) if before.as_ref() != Some(leader) => {
-            Some(format!("following server '{}' in term {term}", leader.name))
-        }
-        _ => None,
-    }
-}
-
-/// An RPC handler that counts and traces requests and passes them on, those of the doctor to the reporter.
-pub(super) struct CountingHandler(
-    pub(super) Arc<dyn RpcHandler>,
-    pub(super) Arc<Reporter>,
-    pub(super) Option<Tracer>,
-);
-
-/// Cached to avoid a registry lookup on each request.
-static REQUESTS: LazyLock<Counter> = LazyLock::new(|| metrics::counter!("consul.rpc.request"));
-
-impl RpcHandler for CountingHandler {
-    fn handle(
-        &self,
-        hop: Hop,
-        request: Request,
-    ) -> BoxFuture<'static, Result<Response, ServerError>> {
-        REQUESTS.increment(1);
-        match &self.2 {
-            None => self.0.handle(hop, request),
-            Some(tracer) => rpc::handle_traced(tracer, &*self.0, hop, request),
-        }
-    }
-
-    fn save(
-        &self,
-        hop: Hop,
-        options: SaveOptions,
-    ) -> BoxFuture<'static, Result<SnapshotStream, ServerError>> {
-        REQUESTS.increment(1);
-        self.0.save(hop, options)
-    }
-
-    fn restore(
-        &self,
-        hop: Hop,
-        options: RestoreOptions,
-        archive: ByteStream,
-    ) -> BoxFuture<'static, Result<RestoreSummary, ServerError>> {
-        REQUESTS.increment(1);
-        self.0.restore(hop, options, archive)
-    }
-
-    fn raft_message(&self, message: Bytes) -> BoxFuture<'static, Bytes> {
-        self.1.respond(&message).unwrap_or_else(|| self.0.raft_message(message))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn leadership(leader: Option<&str>, is_leader: bool, term: u64) -> Leadership {
-        let leader = leader.map(|name| consensus::Peer {
-            id: term,
-            name: name.to_owned(),
-            address: "10.0.0.1:8300".to_owned(),
-        });
-        Leadership { is_leader, leader, term }
-    }
-
-    #[test]
-    fn followers_log_leader_changes() {
-        let (none, a, b) = (
-            leadership(None, false, 1),
-            leadership(Some("a"), false, 1),
-            leadership(Some("b"), false, 2),
-        );
-        let line = describe_change(&none, &a).unwrap();
-        assert_eq!(line, "following server 'a' in term 1");
-        assert_eq!(describe_change(&a, &a), None);
-        assert_eq!(describe_change(&none, &none), None);
-        assert_eq!(describe_change(&a, &b).unwrap(), "following server 'b' in term 2");
-        let line = describe_change(&b, &leadership(None, false, 3)).unwrap();
-        assert_eq!(line, "no leader: server 'b' lost leadership; term 3");
-        let leads = leadership(Some("me"), true, 4);
-        assert_eq!(describe_change(&none, &leads), None);
-        let line = describe_change(&leads, &leadership(None, false, 5)).unwrap();
-        assert_eq!(line, "this server lost leadership; term 5");
     }
 }

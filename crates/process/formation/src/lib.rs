@@ -5,6 +5,7 @@
 mod dry_run;
 mod first;
 mod living;
+pub mod peers_file;
 mod rehearsal;
 mod restore;
 pub mod server_config;

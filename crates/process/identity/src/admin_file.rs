@@ -1,4 +1,4 @@
-//! Keeps the token in `admin.env` current, on each server that has the file.
+//! Writes `admin.env`, and keeps its token current on each server that has the file.
 
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -7,14 +7,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
-use authority::directory::Identity;
-use config::Settings;
+use authority::directory::{Directory, Identity};
+use config::{Listener, Settings};
 use model::{Error, TokenId, TokenSelf};
 use rpc::ReadOptions;
 use server::Server;
 use tokio::task::spawn_blocking;
 
-use super::{write_admin_file, write_private};
+use super::write_private;
 
 /// The start of the line with the token.
 const TOKEN_LINE: &str = "export CONSUL_HTTP_TOKEN=";
@@ -25,8 +25,35 @@ const FILE_BYTES_MAX: u64 = 64 << 10;
 /// The pause after a failed update.
 const RETRY: Duration = Duration::from_secs(5);
 
+/// Writes `admin.env`, which a shell sources to manage the cluster through this agent.
+pub(crate) fn write(data_dir: &Path, identity: &Identity, settings: &Settings) -> io::Result<()> {
+    let url = |scheme: &str, listener: &Listener| match listener {
+        Listener::Tcp(at) if at.ip().is_unspecified() => {
+            format!("{scheme}://127.0.0.1:{}", at.port())
+        }
+        Listener::Tcp(at) => format!("{scheme}://{at}"),
+        Listener::Unix(path) => format!("unix://{}", path.display()),
+    };
+    let address = settings.network.http.first().map(|it| url("http", it));
+    let address = address.or_else(|| settings.network.https.first().map(|it| url("https", it)));
+    let cluster = identity.membership.as_ref().map(|it| &it.cluster);
+    let token = cluster
+        .filter(|it| it.datacenter == it.primary_datacenter)
+        .map(|it| it.management_token.0.to_string());
+    let authority = std::path::absolute(Directory::of(data_dir).ca_file())?.display().to_string();
+    let variables = [
+        ("CONSUL_HTTP_ADDR", address),
+        ("CONSUL_HTTP_TOKEN", token),
+        ("CONSUL_CACERT", Some(authority)),
+    ];
+    let lines = variables.into_iter().filter_map(|(name, value)| {
+        Some(format!("export {name}={}\n", wire::shell::literal(&value?)))
+    });
+    write_private(&data_dir.join("admin.env"), lines.collect::<String>().as_bytes())
+}
+
 /// Updates the file at the start, and whenever the admin token is replaced. Never returns.
-pub async fn follow(settings: Settings, identity: Identity, server: Arc<Server>) {
+pub(crate) async fn follow(settings: Settings, identity: Identity, server: Arc<Server>) {
     let (mut known, mut has_warned) = (TokenId::default(), false);
     loop {
         let table = server.trust();
@@ -66,7 +93,7 @@ async fn update(
         if let Some(member) = &mut identity.membership {
             member.cluster.management_token = token.clone();
         }
-        spawn_blocking(move || write_admin_file(&data_dir, &identity, &settings)).await??;
+        spawn_blocking(move || write(&data_dir, &identity, &settings)).await??;
     } else {
         let Some(old) = token_in(&text) else { return Ok(()) };
         if exists(server, old).await? {

@@ -31,7 +31,7 @@ use tokio::time::Instant;
 use super::gossip_keys::Stage;
 use super::rejoin::Rejoin;
 use super::tokens::Replacements;
-use super::{apply, gossip_keys, join_token, now_ms, revocations, wanted_names, write_admin_file};
+use super::{admin_file, apply, gossip_keys, join_token, now_ms, revocations, wanted_names};
 
 /// The interval of the checks; shorter while this server founds its datacenter.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -290,7 +290,11 @@ impl Keeper {
             Step::Found => {
                 let identity = self.renewal.identity().clone();
                 self.tasks.spawn_blocking(move || {
-                    Done::Founded(write_admin_file(&context.data_dir, &identity, &context.settings))
+                    Done::Founded(admin_file::write(
+                        &context.data_dir,
+                        &identity,
+                        &context.settings,
+                    ))
                 });
             }
             Step::Apply(proof) => {

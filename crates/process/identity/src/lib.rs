@@ -3,7 +3,7 @@
 //! The crate `authority` decides, and this one observes and acts. `formation` gets the first certificate.
 //! Start with [`open`] and [`keeper`].
 
-pub mod admin_file;
+mod admin_file;
 pub mod apply;
 pub mod contacts;
 mod gossip_keys;
@@ -16,6 +16,7 @@ pub mod tokens;
 
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use anyhow::Context as _;
@@ -25,6 +26,9 @@ use authority::roots::Subject;
 use config::{Listener, Settings};
 use data_dir::layout::LAN_KEYRING_FILE;
 use platform::file::{Readers, create_parents, replace};
+use runtime::tasks::Tasks;
+use server::Server;
+use tls::Tls;
 
 /// Returns the time in milliseconds since 1970.
 pub fn now_ms() -> u64 {
@@ -105,8 +109,29 @@ pub fn open(settings: &Settings) -> anyhow::Result<Option<Identity>> {
     Ok(Some(identity))
 }
 
-/// Makes older releases refuse the identity once the upgrade is finished. Never returns.
-pub async fn follow_upgrade(data_dir: std::path::PathBuf, server: std::sync::Arc<server::Server>) {
+/// Starts the tasks that follow a server's table of the authority.
+pub fn follow_server(
+    settings: &Settings,
+    identity: Option<&Identity>,
+    tls: &Tls,
+    server: &Arc<Server>,
+    tasks: &Tasks,
+) {
+    if settings.identity.is_enrolled || settings.identity.allows_auto_encrypt {
+        tasks.spawn(revocations::follow(tls.clone(), identity.cloned(), Arc::clone(server)));
+    }
+    let Some(identity) = identity else { return };
+    if settings.identity.is_enrolled {
+        let follow = admin_file::follow(settings.clone(), identity.clone(), Arc::clone(server));
+        tasks.spawn(Box::pin(follow));
+    }
+    if let Some(data_dir) = settings.node.data_dir.clone() {
+        tasks.spawn(follow_upgrade(data_dir, Arc::clone(server)));
+    }
+}
+
+/// Makes releases before 0.6.0 refuse the identity once the upgrade is finished. Never returns.
+async fn follow_upgrade(data_dir: std::path::PathBuf, server: Arc<Server>) {
     server.finished_upgrade().await;
     let refuse = move || Directory::of(&data_dir).refuse_older_releases();
     if let Ok(Err(error)) = tokio::task::spawn_blocking(refuse).await {
@@ -117,31 +142,4 @@ pub async fn follow_upgrade(data_dir: std::path::PathBuf, server: std::sync::Arc
 
 fn write_private(path: &Path, content: &[u8]) -> io::Result<()> {
     create_parents(path).and_then(|()| replace(path, content, Readers::Owner))
-}
-
-/// Writes `admin.env`, which a shell sources to manage the cluster through this agent.
-fn write_admin_file(data_dir: &Path, identity: &Identity, settings: &Settings) -> io::Result<()> {
-    let url = |scheme: &str, listener: &Listener| match listener {
-        Listener::Tcp(at) if at.ip().is_unspecified() => {
-            format!("{scheme}://127.0.0.1:{}", at.port())
-        }
-        Listener::Tcp(at) => format!("{scheme}://{at}"),
-        Listener::Unix(path) => format!("unix://{}", path.display()),
-    };
-    let address = settings.network.http.first().map(|it| url("http", it));
-    let address = address.or_else(|| settings.network.https.first().map(|it| url("https", it)));
-    let cluster = identity.membership.as_ref().map(|it| &it.cluster);
-    let token = cluster
-        .filter(|it| it.datacenter == it.primary_datacenter)
-        .map(|it| it.management_token.0.to_string());
-    let authority = std::path::absolute(Directory::of(data_dir).ca_file())?.display().to_string();
-    let variables = [
-        ("CONSUL_HTTP_ADDR", address),
-        ("CONSUL_HTTP_TOKEN", token),
-        ("CONSUL_CACERT", Some(authority)),
-    ];
-    let lines = variables.into_iter().filter_map(|(name, value)| {
-        Some(format!("export {name}={}\n", wire::shell::literal(&value?)))
-    });
-    write_private(&data_dir.join("admin.env"), lines.collect::<String>().as_bytes())
 }

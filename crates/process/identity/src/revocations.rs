@@ -80,7 +80,7 @@ pub fn holder_tag(
 }
 
 /// Returns the keys of the servers that an agent refuses. `alive` are the servers in its pool.
-pub fn barred(identity: &Identity, alive: &[Member]) -> Vec<Text> {
+pub(crate) fn barred(identity: &Identity, alive: &[Member]) -> Vec<Text> {
     identity.barred_servers(|key, generation| {
         alive.iter().any(|it| {
             let announced =
@@ -92,13 +92,19 @@ pub fn barred(identity: &Identity, alive: &[Member]) -> Vec<Text> {
 }
 
 /// Bars the servers that an agent has heard of, and the nodes in a server's table.
-pub fn enforce(tls: &Tls, heard: &[Text], table: &TrustTable) {
+pub(crate) fn enforce(tls: &Tls, heard: &[Text], table: &TrustTable) {
     let keys = heard.iter().chain(table.revoked().map(|it| &it.key_hash));
     tls.set_revoked(keys.map(|it| it.to_vec()).collect());
 }
 
+/// Bars the servers that an agent had heard of when it saved its identity. Call it before any connection.
+pub fn enforce_saved(tls: &Tls, identity: Option<&Identity>) {
+    let heard = identity.map(|identity| barred(identity, &[])).unwrap_or_default();
+    enforce(tls, &heard, &TrustTable::default());
+}
+
 /// Enforces the revocations in a server's state at once. The returned future enforces later ones, and never ends.
-pub fn follow(
+pub(crate) fn follow(
     tls: Tls,
     identity: Option<Identity>,
     server: Arc<Server>,

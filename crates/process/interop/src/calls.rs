@@ -53,7 +53,8 @@ pub fn handler(
 /// Returns the client for all requests to servers. It uses `pool` for those that gossip doesn't list as HashiCorp's.
 pub fn client(
     settings: &Settings,
-    (pool, tls): (&Pool, &Tls),
+    pool: &Pool,
+    tls: &Tls,
     gossip: Vec<Gossip>,
     replication_token: SharedToken,
     workers: Handle,

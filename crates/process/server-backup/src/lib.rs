@@ -18,13 +18,11 @@ use backup::location::{normalize_store, parse_store};
 use backup::stores::process_env;
 use client::Client;
 use config::Settings;
-use locks::watch;
 use runtime::task_count::Counted;
-use runtime::tasks::{spawn_until, until};
+use runtime::tasks::Tasks;
 use server::Backups;
 use snapshots::seal::Recipient;
 use tokio::sync::oneshot;
-use tokio::task::JoinHandle;
 use uploader::MonitorUrl;
 
 pub use self::engine::backup_rules;
@@ -74,13 +72,8 @@ fn monitor(settings: &Settings) -> Result<Option<MonitorUrl>> {
     MonitorUrl::parse(&settings.backup.heartbeat_url.0.to_string()).context("backup.heartbeat_url")
 }
 
-/// Starts the tests of the stores, and the engine's supervisor. Both tasks end after the stop flag is set.
-pub fn start(
-    settings: &Settings,
-    backups: Backups,
-    connect: Connect,
-    stop: &watch::Receiver<bool>,
-) -> [JoinHandle<()>; 2] {
+/// Starts the tests of the stores, and the engine's supervisor.
+pub fn start(settings: &Settings, backups: Backups, connect: Connect, tasks: &Tasks) {
     let places = Arc::new(Places::new(settings));
     let probe = probe::Probe { backups: backups.clone(), places: Arc::clone(&places) };
     let host = engine::Host {
@@ -92,10 +85,8 @@ pub fn start(
         backups,
         places,
     };
-    [
-        spawn_until(stop, Arc::new(probe).run()),
-        tokio::spawn(engine::supervise(Arc::new(host), Box::pin(until(stop)))),
-    ]
+    tasks.spawn(Arc::new(probe).run());
+    tasks.add(tokio::spawn(engine::supervise(Arc::new(host), Box::pin(tasks.stopped()))));
 }
 
 /// Runs work on a new thread of low priority, with a runtime of its own.

@@ -7,7 +7,7 @@ use telemetry::logging::print_notice;
 use tls::Tls;
 
 use crate::describe::client_addr;
-use crate::node::{self, Node};
+use crate::node::Node;
 use crate::release;
 
 /// Prints the startup banner in Consul 0.7.1's format.
@@ -40,14 +40,17 @@ pub(crate) fn print(settings: &Settings, node: &Node, tls: &Tls) {
                 "{} (LAN: {}, WAN: {})",
                 settings.network.advertise_addr,
                 ports.serf_lan,
-                port((node.wan.is_some() || !settings.server.enabled).then_some(ports.serf_wan))
+                port(
+                    (node.network.wan.is_some() || !settings.server.enabled)
+                        .then_some(ports.serf_wan)
+                )
             ),
         ),
         (
             "Gossip encrypt",
             format!(
                 "{}, RPC-TLS: {}, TLS-Incoming: {}",
-                node.gossip.stats().encrypted,
+                node.network.lan.stats().encrypted,
                 tls.connector().is_some(),
                 tls.config().verify_incoming
             ),
@@ -74,7 +77,7 @@ pub(crate) fn log_warnings(settings: &Settings, node: &Node) {
     let never_bootstraps = !settings.server.bootstrap
         && !settings.node.dev
         && settings.server.bootstrap_expect.is_none();
-    if let node::Role::Server(server) = &node.role
+    if let Some(server) = node.role.server()
         && has_no_join_targets
         && never_bootstraps
         && server.status().log.voters.is_empty()

@@ -6,7 +6,8 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use rpc::Cluster;
 
-use crate::node::{Node, Role};
+use crate::node::Node;
+use crate::role::Role;
 
 /// How long a client agent waits for a server.
 const TIMEOUT: Duration = Duration::from_secs(2);

@@ -1,19 +1,19 @@
 //! The statistics that `consul info` shows.
 
-use std::collections::BTreeSet;
 use std::thread;
 
 use agent::{LocalState, Section, Sections, Stats};
 use config::Settings;
-use gossip::{Gossip, Member};
+use gossip::Gossip;
 use pools::join_wan::live_datacenters;
 use protocol::GenerationTag;
 use rpc::RemoteBackend;
 use runtime::task_count;
 use server::Server;
 
-use crate::node::{self, Node};
+use crate::node::Node;
 use crate::release;
+use crate::role::Role;
 
 /// Returns a collector of the statistics, which have Consul 0.7.1's names.
 pub(crate) fn collector(
@@ -21,12 +21,9 @@ pub(crate) fn collector(
     settings: &Settings,
     local: &LocalState,
 ) -> impl Stats + use<> {
-    let (gossip, wan, local) = (node.gossip.clone(), node.wan.clone(), local.clone());
+    let (gossip, wan, local) = (node.network.lan.clone(), node.network.wan.clone(), local.clone());
     let bootstrap = settings.server.bootstrap;
-    let role = match &node.role {
-        node::Role::Server(server) => node::Role::Server(server.clone()),
-        node::Role::Client(servers) => node::Role::Client(servers.clone()),
-    };
+    let role = node.role.clone();
     move || {
         let mut sections = vec![
             ("agent", agent_section(&local)),
@@ -35,15 +32,14 @@ pub(crate) fn collector(
         ];
         sections.extend(wan.iter().map(|wan| ("serf_wan", gossip_section(wan))));
         match &role {
-            node::Role::Server(server) => {
+            Role::Server(server) => {
                 sections.extend(server_sections(server, wan.as_ref(), bootstrap))
             }
-            node::Role::Client(servers) => sections.push(("consul", client_section(servers))),
+            Role::Client(servers) => sections.push(("consul", client_section(servers))),
         }
         let named = sections.into_iter().map(|(name, section)| (name.to_owned(), section));
         let mut sections = Sections::from_iter(named);
-        if let Some((generation, consul)) =
-            generation(&role, &gossip).zip(sections.get_mut("consul"))
+        if let Some((generation, consul)) = role.generation(&gossip).zip(sections.get_mut("consul"))
         {
             let id = generation.map_or(GenerationTag::NONE.to_owned(), |it| it.id.to_string());
             consul.insert("generation".to_owned(), id);
@@ -51,25 +47,6 @@ pub(crate) fn collector(
         }
         sections
     }
-}
-
-/// Returns the generation of this server, or of the servers that this client agent uses. Backups name their cluster by it.
-///
-/// It is empty until there is exactly one, and `None` with servers of a release without generations.
-#[expect(clippy::option_option, reason = "unknown is not absent")]
-pub(crate) fn generation(role: &node::Role, gossip: &Gossip) -> Option<Option<GenerationTag>> {
-    let servers: Vec<Member> = match role {
-        node::Role::Server(_) => vec![gossip.local()],
-        node::Role::Client(remote) => {
-            let used = remote.servers().all().to_vec();
-            let members = used.iter().filter_map(|server| gossip.member(&server.node));
-            members.filter(|member| member.status == gossip::Status::Alive).collect()
-        }
-    };
-    let tags = Vec::from_iter(servers.iter().filter_map(|it| it.tags.get(GenerationTag::NAME)));
-    let all = BTreeSet::from_iter(tags.iter().filter_map(|tag| GenerationTag::parse(tag)));
-    let only = all.last().copied().filter(|last| all.iter().all(|it| it.id == last.id));
-    (!tags.is_empty()).then_some(only)
 }
 
 fn section(pairs: &[(&str, String)]) -> Section {
