@@ -6,8 +6,12 @@
 use super::{File, Finding, Tree, imports};
 
 /// The sources of the crates that must have the table.
-const CRATES: &[&str] =
-    &["crates/cluster/server/src/", "crates/consul/src/", "crates/process/daemon/src/"];
+const CRATES: &[&str] = &[
+    "crates/cluster/server/src/",
+    "crates/consul/src/",
+    "crates/process/daemon/src/",
+    "crates/process/formation/src/",
+];
 
 /// The folders that may import all others: the tests of a table's owner, and the support of its folders' tests.
 const TEST_FOLDERS: [&str; 2] = ["tests", "testing"];

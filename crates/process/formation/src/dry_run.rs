@@ -7,9 +7,10 @@ use config::Settings;
 use model::Text;
 use server::{TrustTable, View};
 
-use super::first::{NO_AUTHORITY, refuse_running_peers};
-use super::living;
-use super::restore::{Fetched, State};
+use crate::living;
+use crate::rebuild::NO_AUTHORITY;
+use crate::refusals::refuse_running_peers;
+use crate::restore::{Fetched, State};
 
 /// Fails where [`Preparation::finish`](super::Preparation::finish) would refuse the rebuild. It writes nothing.
 ///

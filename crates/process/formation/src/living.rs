@@ -62,7 +62,7 @@ impl Heartbeats {
 }
 
 /// Fails if the cluster of a rebuilt state is running. Without `heartbeats`, only its servers are asked.
-pub(super) async fn refuse(
+pub(crate) async fn refuse(
     settings: &Settings,
     table: &TrustTable,
     heartbeats: Option<Heartbeats>,

@@ -5,13 +5,13 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
-use authority::directory::Directory;
 use config::{Arguments, Host, Settings};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use wording::labeled;
 
-use super::first::Enrolling;
-use super::restore::{self, Fetched, Purpose, Snapshot};
+use crate::applicant::Applicant;
+use crate::founder;
+use crate::restore::{self, Fetched, Purpose, Snapshot};
 
 /// The name of the rebuilt server.
 const NODE: &str = "rehearsal";
@@ -64,14 +64,13 @@ fn settings(dir: &Path) -> Result<Settings> {
 }
 
 async fn rebuild(settings: &Settings, dir: &Path, snapshot: Snapshot) -> Result<Rehearsed> {
-    let directory = Directory::of(dir);
-    let enrolling = Enrolling::new(settings, dir, &directory)?;
+    let applicant = Applicant::new(settings, dir)?;
     let rebuilt = restore::restore(settings, dir, snapshot).await?;
     let mut warnings = restore::warnings(&rebuilt);
     if let Some((authority, cluster)) = rebuilt.trust.authority().zip(rebuilt.trust.cluster()) {
-        warnings.extend(enrolling.succeed(authority, cluster, &rebuilt)?);
+        warnings.extend(founder::of_rebuilt_cluster(&applicant, authority, cluster, &rebuilt)?);
     }
-    let identity = directory.load()?;
+    let identity = applicant.directory.load()?;
     let server = restore::start(settings, dir, identity.as_ref()).await?;
     let (was_restored, table) = (server.was_restored(), server.trust());
     restore::stop(server, dir).await?;

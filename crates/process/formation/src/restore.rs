@@ -1,4 +1,4 @@
-//! `-init -restore`: fills an empty data directory from a snapshot, before any other agent can see this server.
+//! Fills an empty data directory from a snapshot, before any other agent can see this server.
 
 use std::fs::File;
 use std::io::{ErrorKind, Read as _};
@@ -20,8 +20,8 @@ use server::{
 };
 use tokio::time::{Instant, sleep};
 
-use super::living::{self, Heartbeats};
-use super::server_config::{open_history, raft_config, server_config};
+use crate::living::{self, Heartbeats};
+use crate::server_config::{open_history, raft_config, server_config};
 
 /// How long a server that is alone may take to read its log.
 const START_TIMEOUT: Duration = Duration::from_secs(600);
@@ -53,7 +53,7 @@ pub struct Fetched {
 
 /// What a snapshot is restored for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Purpose {
+pub(crate) enum Purpose {
     /// To replace a lost cluster, whose servers must not be running.
     Rebuild,
     /// To begin another cluster, which never contacts the one that was backed up.
@@ -63,14 +63,14 @@ pub(super) enum Purpose {
 }
 
 /// A snapshot that is ready to be restored.
-pub(super) struct Snapshot {
-    pub(super) fetched: Fetched,
-    pub(super) purpose: Purpose,
-    pub(super) skipped_prefixes: Vec<Text>,
+pub(crate) struct Snapshot {
+    pub(crate) fetched: Fetched,
+    pub(crate) purpose: Purpose,
+    pub(crate) skipped_prefixes: Vec<Text>,
 }
 
 /// Restores the snapshot into an empty folder.
-pub(super) async fn restore(
+pub(crate) async fn restore(
     settings: &Settings,
     dir: &Path,
     mut snapshot: Snapshot,
@@ -86,7 +86,7 @@ pub(super) async fn restore(
 }
 
 /// Returns what the restore has left out.
-pub(super) fn warnings(rebuilt: &Rebuilt) -> Vec<String> {
+pub(crate) fn warnings(rebuilt: &Rebuilt) -> Vec<String> {
     let skipped = rebuilt.summary.skipped.iter();
     let skipped =
         skipped.map(|(kind, count)| format!("{count} records of type {kind} are left out"));
@@ -94,7 +94,7 @@ pub(super) fn warnings(rebuilt: &Rebuilt) -> Vec<String> {
 }
 
 /// Starts a server that has no listener and no gossip, and waits until it leads.
-pub(super) async fn start(
+pub(crate) async fn start(
     settings: &Settings,
     dir: &Path,
     identity: Option<&Identity>,
@@ -121,7 +121,7 @@ pub(super) async fn start(
 }
 
 /// Stops a server of [`start`], and returns when this process can start another one in the directory, or remove it.
-pub(super) async fn stop(server: Server, dir: &Path) -> Result<()> {
+pub(crate) async fn stop(server: Server, dir: &Path) -> Result<()> {
     server.shutdown().await;
     drop(server);
     wait_for_release(&dir.join(LOG_DIR)).await.context("waiting for the stopped server's files")
@@ -156,20 +156,21 @@ async fn load(settings: &Settings, dir: &Path, snapshot: Snapshot) -> Result<Reb
     let stopped = stop(server, dir).await;
     // Threads that have ended own the pages of that state, so the next start would take others.
     mimalloc::collect(true);
-    restored.context("restoring the snapshot").and_then(|rebuilt| stopped.map(|()| rebuilt))
+    let rebuilt = restored.context("restoring the snapshot")?;
+    stopped?;
+    Ok(rebuilt)
 }
 
 fn stream(mut file: File) -> rpc::ByteStream {
     let (sender, archive) = rpc::byte_stream();
     tokio::task::spawn_blocking(move || {
         let mut buffer = vec![0; 64 << 10];
-        while let Some(piece) = match file.read(&mut buffer) {
-            Ok(0) => None,
-            read => Some(
-                read.map(|count| bytes::Bytes::copy_from_slice(&buffer[..count]))
-                    .map_err(|it| StreamError(it.to_string())),
-            ),
-        } {
+        loop {
+            let piece = match file.read(&mut buffer) {
+                Ok(0) => break,
+                Ok(count) => Ok(bytes::Bytes::copy_from_slice(&buffer[..count])),
+                Err(error) => Err(StreamError(error.to_string())),
+            };
             if !sender.blocking_send(piece) {
                 break;
             }

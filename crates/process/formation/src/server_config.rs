@@ -11,6 +11,7 @@ use consensus::Disk;
 use data_dir::kept_files;
 use data_dir::layout::HISTORY_DIR;
 use runtime::memory;
+use server::BootstrapMode;
 
 /// How long a new server in bootstrap mode looks for an existing cluster at its join addresses before it creates one.
 const BOOTSTRAP_DELAY: Duration = Duration::from_secs(5);
@@ -87,19 +88,16 @@ pub fn raft_timing(settings: &Settings) -> consensus::Config {
 }
 
 /// Returns how a server with an empty log comes to its first configuration.
-pub fn bootstrap_mode(settings: &Settings) -> server::BootstrapMode {
+pub fn bootstrap_mode(settings: &Settings) -> BootstrapMode {
+    if settings.server.bootstrap && !settings.identity.is_enrolled && has_join_targets(settings) {
+        return BootstrapMode::BootstrapUnlessFound(BOOTSTRAP_DELAY);
+    }
+    if settings.server.bootstrap || settings.node.dev {
+        return BootstrapMode::Bootstrap;
+    }
     match settings.server.bootstrap_expect {
-        _ if settings.server.bootstrap
-            && !settings.identity.is_enrolled
-            && has_join_targets(settings) =>
-        {
-            server::BootstrapMode::BootstrapUnlessFound(BOOTSTRAP_DELAY)
-        }
-        _ if settings.server.bootstrap || settings.node.dev => server::BootstrapMode::Bootstrap,
-        Some(expected) => {
-            server::BootstrapMode::Expect(usize::try_from(expected).unwrap_or(usize::MAX))
-        }
-        None => server::BootstrapMode::Join,
+        Some(expected) => BootstrapMode::Expect(usize::try_from(expected).unwrap_or(usize::MAX)),
+        None => BootstrapMode::Join,
     }
 }
 

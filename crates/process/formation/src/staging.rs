@@ -21,9 +21,10 @@ const COMMITTED: &str = "rebuilt";
 /// # Errors
 /// If the data directory is in use, or can't be written.
 pub fn intend_rebuild(settings: &Settings) -> Result<()> {
-    let is_new = |dir: &&Path| matches!(Directory::of(dir).load(), Ok(None)) && !has_log(dir);
-    let dir = settings.node.data_dir.as_deref().filter(|_| settings.server.enabled);
-    let Some(dir) = dir.filter(is_new) else { return Ok(()) };
+    let Some(dir) = &settings.node.data_dir else { return Ok(()) };
+    if !settings.server.enabled || !matches!(Directory::of(dir).load(), Ok(None)) || has_log(dir) {
+        return Ok(());
+    }
     let _lock = data_dir::open(settings)?;
     data_dir::create_private(&dir.join(STAGING))?;
     Ok(File::open(dir)?.sync_all()?)
@@ -34,30 +35,35 @@ pub fn is_begun(dir: &Path) -> bool {
     dir.join(STAGING).exists() || earlier::rebuild_markers(dir).iter().any(|it| it.exists())
 }
 
-/// Returns the folder, without what an earlier attempt has left there.
-pub(super) fn begin(dir: &Path) -> Result<PathBuf> {
-    let staging = dir.join(STAGING);
+/// Returns the folder in a data directory.
+pub(crate) fn folder(dir: &Path) -> PathBuf {
+    dir.join(STAGING)
+}
+
+/// Creates the folder, or removes what an earlier attempt has left there.
+pub(crate) fn begin(dir: &Path) -> Result<()> {
+    let staging = folder(dir);
     data_dir::create_private(&staging)?;
     for entry in fs::read_dir(&staging)? {
         remove(&entry?.path())?;
     }
-    Ok(staging)
+    Ok(())
 }
 
 /// Makes the folder's contents those of the data directory.
-pub(super) fn commit(dir: &Path) -> Result<()> {
+pub(crate) fn commit(dir: &Path) -> Result<()> {
     fs::rename(dir.join(STAGING), dir.join(COMMITTED))
         .and_then(|()| File::open(dir)?.sync_all())?;
     complete(dir)
 }
 
 /// Returns whether [`complete`] has work to do.
-pub(super) fn is_committed(dir: &Path) -> bool {
+pub(crate) fn is_committed(dir: &Path) -> bool {
     dir.join(COMMITTED).exists()
 }
 
 /// Moves the parts of a committed rebuild into their places, the identity last.
-pub(super) fn complete(dir: &Path) -> Result<()> {
+pub(crate) fn complete(dir: &Path) -> Result<()> {
     let committed = dir.join(COMMITTED);
     for part in [LOG_DIR, HISTORY_DIR, "identity"].iter().filter(|it| committed.join(it).exists()) {
         remove(&dir.join(part))?;
@@ -69,13 +75,13 @@ pub(super) fn complete(dir: &Path) -> Result<()> {
 }
 
 /// Removes what says that a rebuild has begun, once the agent has an identity.
-pub(super) fn forget(dir: &Path) -> Result<()> {
+pub(crate) fn forget(dir: &Path) -> Result<()> {
     remove(&dir.join(STAGING))?;
     earlier::rebuild_markers(dir).iter().try_for_each(|it| remove(it))
 }
 
 /// Removes a file or a folder, if it exists.
-pub(super) fn remove(path: &Path) -> Result<()> {
+pub(crate) fn remove(path: &Path) -> Result<()> {
     let removed: io::Result<()> =
         if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
     match removed {
@@ -93,7 +99,9 @@ mod tests {
         let parts = [LOG_DIR, HISTORY_DIR, "identity"];
         for moved in 0..=parts.len() {
             let dir = tempfile::tempdir().unwrap();
-            let (dir, staging) = (dir.path(), begin(dir.path()).unwrap());
+            let dir = dir.path();
+            begin(dir).unwrap();
+            let staging = folder(dir);
             for part in parts {
                 fs::create_dir_all(staging.join(part).join("new")).unwrap();
             }
