@@ -38,7 +38,7 @@ pub fn bearer(path: &str) -> Result<String, client::Error> {
 
 /// Returns false for a pipe, which has its content only once, and whose opening may block.
 pub(crate) fn can_be_read_again(path: &str) -> bool {
-    std::fs::metadata(path).map_or(true, |it| it.is_file())
+    std::fs::metadata(path).map_or(true, |metadata| metadata.is_file())
 }
 
 fn failure(path: &str, error: &io::Error) -> client::Error {

@@ -90,7 +90,8 @@ pub(crate) fn api_config(settings: &Settings, tokens: &TokenStore) -> api::Confi
 
 /// Returns the default configuration of the API with the configured limits.
 pub(crate) fn api_limits(settings: &Settings) -> api::Config {
-    let (limits, default) = (&settings.api.limits, api::Config::default());
+    let limits = &settings.api.limits;
+    let default = api::Config::default();
     // Values grow by a third in base64.
     let txn_bytes = limits.txn_bytes_max.unwrap_or(2 * limits.value_bytes_max);
     api::Config {
@@ -128,7 +129,8 @@ pub(crate) fn response_headers(settings: &Settings) -> Vec<(String, String)> {
 /// Converts the node metadata to the catalog's type.
 pub(crate) fn node_meta(settings: &Settings) -> TextMap {
     let mut meta = shown_node_meta(settings);
-    let (region, zone) = (settings.node.region.as_str().into(), settings.node.zone.as_str().into());
+    let region = settings.node.region.as_str().into();
+    let zone = settings.node.zone.as_str().into();
     model::Locality { region, zone }.add_to(&mut meta);
     meta
 }
@@ -142,9 +144,10 @@ fn shown_node_meta(settings: &Settings) -> TextMap {
 
 /// Returns the tagged addresses of the node. Configured ones replace those that follow from its addresses.
 pub(crate) fn tagged_addresses(settings: &Settings) -> TextMap {
-    let (lan, wan) = (settings.gossip.lan.advertise.ip(), settings.network.advertise_addr_wan);
+    let lan = settings.gossip.lan.advertise.ip();
+    let wan = settings.network.advertise_addr_wan;
     let mut all = TextMap::from(
-        [("lan", lan), ("wan", wan)].map(|(tag, it)| (tag.into(), it.to_string().into())),
+        [("lan", lan), ("wan", wan)].map(|(tag, address)| (tag.into(), address.to_string().into())),
     );
     all.extend(model::family_tags(lan, wan));
     all.extend(settings.network.tagged_addresses.iter().map(text_pair));

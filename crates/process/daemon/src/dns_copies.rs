@@ -43,8 +43,8 @@ impl dns::Host for Host {
 
 /// Returns the file, if there is a data directory. Its cluster is known by the datacenter and the authority's first root.
 pub(super) fn file(settings: &Settings, identity: Option<&Identity>) -> Option<CopiesFile> {
-    let root = identity.and_then(|it| it.roots.all.first());
-    let root = root.map_or(&[][..], |it| &it.certificate[..]);
+    let root = identity.and_then(|identity| identity.roots.all.first());
+    let root = root.map_or(&[][..], |root| &root.certificate[..]);
     let cluster = [settings.node.datacenter.as_bytes(), root].join(&b'\n');
     Some(CopiesFile { path: settings.node.data_dir.as_ref()?.join(FILE), cluster })
 }

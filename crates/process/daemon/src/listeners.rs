@@ -82,7 +82,7 @@ impl Listeners {
 /// Returns the settings of the DNS listeners, which must not forward to each other.
 pub(super) fn dns_config(settings: &Settings) -> dns::Config {
     let mut config = dns::Config { seed: rand::random(), ..settings.dns.clone() };
-    for own in config.recursors.extract_if(.., |it| settings.network.dns.contains(it)) {
+    for own in config.recursors.extract_if(.., |recursor| settings.network.dns.contains(recursor)) {
         tracing::warn!("ignoring recursor {own}: it is the DNS address of this agent");
     }
     config

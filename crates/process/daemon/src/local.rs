@@ -157,8 +157,10 @@ pub(super) fn end_former_sessions(
     node: &Node,
     tokens: &TokenStore,
 ) {
-    let (name, id) = (identity.node.as_str().into(), identity.id.as_str().into());
-    let (own, boot) = (model::Node { name, id, ..model::Node::default() }, local.boot().clone());
+    let name = identity.node.as_str().into();
+    let id = identity.id.as_str().into();
+    let own = model::Node { name, id, ..model::Node::default() };
+    let boot = local.boot().clone();
     let end = boot.end_former_sessions(node.cluster.clone(), own, tokens.shared(TokenKind::Agent));
     node.tasks.spawn(end);
 }
@@ -216,7 +218,8 @@ fn configured_resolver(settings: &Settings, tokens: &TokenStore, node: &Node) ->
             resolver.without_enforcement()
         };
     }
-    let (gossip, data_dir) = (node.network.lan.clone(), settings.node.data_dir.as_deref());
+    let gossip = node.network.lan.clone();
+    let data_dir = settings.node.data_dir.as_deref();
     let resolver = acl::followed::follow(resolver, gossip.clone(), data_dir);
     if let Some(data_dir) = data_dir {
         let recording = acl::followed::record(resolver.clone(), gossip, data_dir.to_owned());

@@ -28,9 +28,11 @@ impl Loopback {
         let (head, Body::Whole(body)) = request.into_parts() else {
             return Err(io::Error::other("an agent sends no stream to itself"));
         };
-        let target = head.uri.path_and_query().map_or("/", |it| it.as_str());
-        let headers =
-            head.headers.iter().filter_map(|(name, it)| Some((name.as_str(), it.to_str().ok()?)));
+        let target = head.uri.path_and_query().map_or("/", |target| target.as_str());
+        let headers = head
+            .headers
+            .iter()
+            .filter_map(|(name, value)| Some((name.as_str(), value.to_str().ok()?)));
         let request =
             http_server::Request::new(&head.method, target, &Vec::from_iter(headers), body);
         let answer = match self.0.call(request.ok_or(io::ErrorKind::InvalidInput)?) {

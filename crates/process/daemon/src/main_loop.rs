@@ -52,8 +52,8 @@ enum Exit {
 /// Returns the line that `systemctl status` shows.
 fn status(settings: &Settings, outage: Option<Outage>, reload_error: Option<&str>) -> String {
     let mut line = format!("Serving {} in {}", settings.node.name, settings.node.datacenter);
-    line.extend(outage.map(|it| format!("; {it}")));
-    line.extend(reload_error.map(|it| format!("; the last reload failed: {it}")));
+    line.extend(outage.map(|outage| format!("; {outage}")));
+    line.extend(reload_error.map(|error| format!("; the last reload failed: {error}")));
     line
 }
 
@@ -94,7 +94,8 @@ impl Running<'_> {
             &mut self.components;
         let mut retry_join = pin!(join::retry_join(settings, &node.network.lan));
         let mut retry_join_wan = pin!(join_wan::retry_join(settings, node.network.wan.as_ref()));
-        let (mut outage, mut reload_error) = (node.outage.clone(), None);
+        let mut outage = node.outage.clone();
+        let mut reload_error = None;
         let mut replaced_tokens = node.replaced_tokens.subscribe();
         tokens.replace(replaced_tokens.borrow().clone());
         let watch_files =

@@ -83,15 +83,18 @@ pub(crate) async fn watch(
     revocation: Notice,
     published: watch::Sender<Option<Outage>>,
 ) {
-    let (mut exported, mut last_served) = (None, Instant::now());
+    let mut exported = None;
+    let mut last_served = Instant::now();
     loop {
-        let (contact, now) = (Contact::of(&role), Instant::now());
+        let contact = Contact::of(&role);
+        let now = Instant::now();
         // Each value is also sent to statsd, so unchanged ones keep the pace of the other gauges.
-        if exported.is_none_or(|(it, at)| it != contact || now >= at + gauges::INTERVAL) {
+        if exported.is_none_or(|(shown, at)| shown != contact || now >= at + gauges::INTERVAL) {
             export(contact, &role);
             exported = Some((contact, now));
         }
-        let (before, gap) = (*published.borrow(), now - last_served);
+        let before = *published.borrow();
+        let gap = now - last_served;
         let outage = contact.outage().filter(|_| gap >= GRACE);
         let outage = revocation.is_shown().then_some(Outage::Revoked).or(outage);
         if outage != before {
@@ -113,14 +116,16 @@ pub(crate) async fn log_causes(
     examiner: Arc<Examiner>,
 ) {
     // A revocation is in the log already, with its remedy.
-    let is_unexplained = |it: &Option<Outage>| it.is_some_and(|it| it != Outage::Revoked);
+    let is_unexplained =
+        |outage: &Option<Outage>| outage.is_some_and(|kind| kind != Outage::Revoked);
     while outage.wait_for(is_unexplained).await.is_ok() {
         let diagnose = async {
             // All agents lose their servers together, and must not probe them together.
             tokio::time::sleep(DIAGNOSIS_DELAY.mul_f64(rand::random_range(1.0..2.0))).await;
             loop {
                 let findings = examiner.diagnose(Text::default()).boxed().await;
-                let faults = findings.iter().filter(|it| it.severity <= Severity::Warning);
+                let faults =
+                    findings.iter().filter(|finding| finding.severity <= Severity::Warning);
                 for finding in faults.take(FINDINGS_MAX) {
                     tracing::warn!("doctor: {finding}");
                 }
@@ -129,7 +134,7 @@ pub(crate) async fn log_causes(
         };
         tokio::select! {
             biased;
-            _ = outage.wait_for(|it| !is_unexplained(it)) => {}
+            _ = outage.wait_for(|outage| !is_unexplained(outage)) => {}
             () = diagnose => {}
         }
     }

@@ -84,7 +84,8 @@ impl<'a> Reload<'a> {
 
     /// Logs the warnings that the previous configuration did not have.
     fn warn(&mut self, new: &Settings) {
-        let (current, new) = (&mut self.current.diagnostics, &new.diagnostics);
+        let current = &mut self.current.diagnostics;
+        let new = &new.diagnostics;
         for warning in &new.warnings {
             if !current.warnings.contains(warning) {
                 tracing::warn!("{warning}");

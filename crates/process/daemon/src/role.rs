@@ -44,7 +44,7 @@ impl Role {
 
     /// Returns the generation of this server, or of the servers that this client agent uses. Backups name their cluster by it.
     ///
-    /// It is empty until there is exactly one, and `None` with servers of a release without generations.
+    /// It is empty until there is exactly one, and `None` while no server announces one, as HashiCorp's never do.
     #[expect(clippy::option_option, reason = "unknown is not absent")]
     pub(crate) fn generation(&self, lan: &Gossip) -> Option<Option<GenerationTag>> {
         let servers: Vec<Member> = match self {

@@ -34,7 +34,8 @@ impl Sources {
 /// Samples the gauges of the process, its pools and its host periodically. Never returns.
 pub(super) async fn sample(mut sources: Sources) {
     let event_loop = Handle::current().metrics();
-    let (mut cpu, started) = (ThreadCpu::default(), SystemTime::now());
+    let mut cpu = ThreadCpu::default();
+    let started = SystemTime::now();
     loop {
         let clock = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
         metrics::gauge!("consul.agent.clock").set(clock.as_secs_f64().floor());
@@ -52,7 +53,8 @@ pub(super) async fn sample(mut sources: Sources) {
             host.sample().await;
         }
         cpu.sample().await;
-        let (since, busy) = (Instant::now(), event_loop.worker_total_busy_duration(0));
+        let since = Instant::now();
+        let busy = event_loop.worker_total_busy_duration(0);
         tokio::time::sleep(INTERVAL).await;
         if sources.is_server {
             let busy = event_loop.worker_total_busy_duration(0).saturating_sub(busy);
@@ -73,13 +75,14 @@ fn sample_certificates(tls: &Tls) {
     // An authority that expires before another has usually been replaced by it.
     let authorities = tls.authorities();
     let ends = authorities.iter().filter_map(|der| tls::Certificate::read(der));
-    if let Some(end) = ends.map(|it| it.not_after).max() {
+    if let Some(end) = ends.map(|authority| authority.not_after).max() {
         metrics::gauge!("consul.agent.tls.ca.expiry").set(left(end));
     }
 }
 
 fn sample_pool(gossip: &Gossip) {
-    let (stats, network) = (gossip.stats(), gossip.kind().name());
+    let stats = gossip.stats();
+    let network = gossip.kind().name();
     metrics::gauge!("memberlist.health.score", "network" => network).set(stats.health_score);
     metrics::histogram!("serf.queue.Event", "network" => network).record(to_f64(stats.event_queue));
     metrics::histogram!("serf.queue.Intent", "network" => network)

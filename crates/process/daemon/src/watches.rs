@@ -191,7 +191,8 @@ async fn run_watch(
 
 impl Invoker {
     async fn invoke(&self, change: JsonChange) {
-        let (index, json) = (change.index(), change.json() + "\n");
+        let index = change.index();
+        let json = change.json() + "\n";
         // A handler may run for long, and the tree of a large value takes much memory.
         drop(change);
         match self {

@@ -48,7 +48,8 @@ pub fn record(data_dir: &Path, datacenter: &str) {
 
 /// Returns both names if the directory belongs to another datacenter than `configured`.
 pub fn mismatch(data_dir: &Path, configured: String) -> Option<DatacenterMismatch> {
-    let recorded = read(&data_dir.join(FILE)).filter(|it| !it.eq_ignore_ascii_case(&configured))?;
+    let recorded =
+        read(&data_dir.join(FILE)).filter(|name| !name.eq_ignore_ascii_case(&configured))?;
     Some(DatacenterMismatch { recorded, configured })
 }
 
@@ -56,7 +57,7 @@ pub fn mismatch(data_dir: &Path, configured: String) -> Option<DatacenterMismatc
 fn read(path: &Path) -> Option<String> {
     let text = io::read_to_string(File::open(path).ok()?.take(LENGTH_MAX)).ok()?;
     let name = text.trim();
-    (!name.is_empty() && name.bytes().all(|it| it.is_ascii_graphic())).then(|| name.to_owned())
+    (!name.is_empty() && name.bytes().all(|byte| byte.is_ascii_graphic())).then(|| name.to_owned())
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Reads what earlier releases have left in a data directory.
+//! Reads what 0.5.0 has left in a data directory.
 
 use std::path::{Path, PathBuf};
 

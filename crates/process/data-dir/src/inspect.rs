@@ -24,7 +24,7 @@ pub fn examine(dir: &Path, is_server: bool, files: &[StartFile]) -> io::Result<O
     // A missing or unreadable directory must not pass as an empty one.
     fs::read_dir(dir).map(drop)?;
     let log = is_server.then(|| examine_log(dir)).transpose()?;
-    if log.as_ref().is_none_or(|it| it.refusal.is_none()) {
+    if log.as_ref().is_none_or(|log| log.refusal.is_none()) {
         for file in files {
             if let Some(reason) = file.refusal(dir)? {
                 return Ok(Some(refused(reason)));

@@ -26,7 +26,7 @@ impl StartFile {
     /// Returns the files that an agent with these settings reads; all if the settings are unknown.
     pub fn used_by(settings: Option<&Settings>) -> Vec<Self> {
         let mut files = vec![Self::NodeId, Self::LanKeyring, Self::WanKeyring, Self::Peers];
-        files.retain(|file| settings.is_none_or(|it| file.is_used(it)));
+        files.retain(|file| settings.is_none_or(|settings| file.is_used(settings)));
         files
     }
 
@@ -41,8 +41,8 @@ impl StartFile {
     }
 
     fn is_used(self, settings: &Settings) -> bool {
-        let (is_server, has_keyring) =
-            (settings.server.enabled, !settings.gossip.disable_keyring_file);
+        let is_server = settings.server.enabled;
+        let has_keyring = !settings.gossip.disable_keyring_file;
         match self {
             Self::NodeId => settings.node.id.is_none(),
             Self::LanKeyring => has_keyring,

@@ -60,7 +60,7 @@ impl RecentFolders {
     }
 }
 
-/// Returns `None` if a server is HashiCorp's, or of an earlier release.
+/// Returns `None` if a server is HashiCorp's, or of 0.7.0.
 pub(super) async fn collect(
     cluster: &Cluster,
     recent: &RecentFolders,

@@ -28,11 +28,11 @@ pub(super) async fn collect(
     let compare = move || {
         let own = agent.local().services();
         disowned.retain(|id| !own.contains_key(id.as_bytes()));
-        let failed = critical.response.iter().filter(|it| it.check_id == SERF_HEALTH);
-        let names = all.response.iter().map(|it| it.name.to_string());
+        let failed = critical.response.iter().filter(|check| check.check_id == SERF_HEALTH);
+        let names = all.response.iter().map(|node| node.name.to_string());
         let without_agent: Vec<_> =
-            names.filter(|it| agent.membership().member(it).is_none()).collect();
-        (disowned, failed.map(|it| it.node.clone()).collect::<Vec<_>>(), without_agent)
+            names.filter(|name| agent.membership().member(name).is_none()).collect();
+        (disowned, failed.map(|check| check.node.clone()).collect::<Vec<_>>(), without_agent)
     };
     let (disowned, nodes, without_agent) = offload(Priority::Low, compare).await;
     let mut failed = Vec::new();
@@ -76,8 +76,8 @@ async fn rejected(
     let resolver = AclResolver::enforced(Default::default(), cluster.clone());
     let local = agent.local().authorized_as(resolver.resolve(token).await?);
     let mut by_error: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for it in offload(Priority::Low, move || local.rejections()).await {
-        by_error.entry(it.error.kind().to_string()).or_default().push(it.subject);
+    for rejection in offload(Priority::Low, move || local.rejections()).await {
+        by_error.entry(rejection.error.kind().to_string()).or_default().push(rejection.subject);
     }
     Ok(by_error.into_iter().take(ERRORS_MAX).collect())
 }
@@ -89,9 +89,9 @@ async fn services(
     options: &ReadOptions,
 ) -> Result<Vec<String>, Error> {
     let found = cluster.read(CatalogNode { node }, options.clone()).await?.response;
-    let services = found.iter().flat_map(|it| &it.services);
+    let services = found.iter().flat_map(|node| &node.services);
     Ok(services
-        .filter(|it| it.id != "consul" && it.id != model::backup::SERVICE)
-        .map(|it| it.id.to_string())
+        .filter(|service| service.id != "consul" && service.id != model::backup::SERVICE)
+        .map(|service| service.id.to_string())
         .collect())
 }

@@ -13,9 +13,14 @@ pub(super) async fn absent(cluster: &Cluster, token: Text) -> Vec<String> {
     let status = cluster.operate(operation::Trust(Box::new(TrustRequest::Status)), options.clone());
     let (status, present) =
         tokio::join!(bounded(status), bounded(cluster.operate(operation::Datacenters, options)));
-    let (Ok(TrustResponse::Status(status)), Ok(present)) = (status.map(|it| *it), present) else {
+    let (Ok(TrustResponse::Status(status)), Ok(present)) =
+        (status.map(|response| *response), present)
+    else {
         return Vec::new();
     };
     let joined = status.nodes.iter().filter_map(datacenter_of);
-    joined.filter(|name| present.iter().all(|it| it != name)).map(str::to_owned).collect()
+    joined
+        .filter(|name| present.iter().all(|datacenter| datacenter != name))
+        .map(str::to_owned)
+        .collect()
 }

@@ -14,8 +14,9 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Returns `None` for a sound directory of a client agent, which has no log.
 pub(super) async fn collect(dir: &Path, settings: Option<&Settings>) -> Option<Observed<DataDir>> {
-    let is_server = settings.is_none_or(|it| it.server.enabled);
-    let (path, files) = (dir.to_owned(), StartFile::used_by(settings));
+    let is_server = settings.is_none_or(|settings| settings.server.enabled);
+    let path = dir.to_owned();
+    let files = StartFile::used_by(settings);
     let state = within(TIMEOUT, on_thread(move || examine(&path, is_server, &files))).await;
     state.map_err(|error| format!("{}: {error}", dir.display())).transpose()
 }

@@ -32,10 +32,12 @@ pub(super) async fn collect(
     tls: Option<tls::Config>,
 ) -> Host {
     let disk = OptionFuture::from(data_dir.map(Path::to_owned).map(measure_disk));
-    let tls =
-        OptionFuture::from(tls.map(|it| Box::pin(bounded(on_thread(move || Ok(read_tls(&it)))))));
+    let tls = OptionFuture::from(
+        tls.map(|config| Box::pin(bounded(on_thread(move || Ok(read_tls(&config)))))),
+    );
     let mismatch = OptionFuture::from(data_dir.zip(datacenter).map(|(dir, name)| {
-        let (dir, name) = (dir.to_owned(), name.to_owned());
+        let dir = dir.to_owned();
+        let name = name.to_owned();
         Box::pin(bounded(on_thread(move || Ok(datacenter_file::mismatch(&dir, name)))))
     }));
     let (disk, tls, mismatch) = tokio::join!(disk, tls, mismatch);
@@ -50,8 +52,9 @@ async fn measure_disk(dir: PathBuf) -> Observed<Disk> {
         tokio::time::timeout(TIMEOUT, on_thread(move || median_sync(&dir))),
     );
     let space = space?;
-    let sync_us =
-        sync.unwrap_or(Ok(TIMEOUT)).map(|it| u64::try_from(it.as_micros()).unwrap_or(u64::MAX));
+    let sync_us = sync
+        .unwrap_or(Ok(TIMEOUT))
+        .map(|median| u64::try_from(median.as_micros()).unwrap_or(u64::MAX));
     Ok(Disk { free_bytes: space.f_bavail.saturating_mul(space.f_frsize), sync_us })
 }
 
@@ -85,7 +88,7 @@ fn unnamed_file(_: &Path) -> io::Result<File> {
 fn read_tls(config: &tls::Config) -> facts::Tls {
     let configs = [config].into_iter().chain(config.https_override.as_deref());
     let paths: BTreeSet<&PathBuf> =
-        configs.flat_map(|it| [&it.cert_file, &it.ca_file]).flatten().collect();
+        configs.flat_map(|config| [&config.cert_file, &config.ca_file]).flatten().collect();
     let mut found = match Tls::inspect(config) {
         Ok(found) => found,
         Err(error) => {
@@ -95,13 +98,14 @@ fn read_tls(config: &tls::Config) -> facts::Tls {
     found.truncate(TLS_WARNINGS_MAX);
     // `Untrusted` judges the certificate as an RPC server's. One for a client or for HTTPS alone need not pass.
     let serves_rpc = config.server && (config.verify_outgoing || config.verify_server_hostname);
-    found.retain(|it| serves_rpc || it.kind != WarningKind::Untrusted);
+    found.retain(|warning| serves_rpc || warning.kind != WarningKind::Untrusted);
     let (errors, warnings): (Vec<_>, Vec<_>) =
-        found.into_iter().partition(|it| it.kind != WarningKind::Authority);
+        found.into_iter().partition(|warning| warning.kind != WarningKind::Authority);
     let [errors, warnings] =
-        [errors, warnings].map(|all| all.into_iter().map(|it| it.text).collect());
-    let mut certificates: Vec<_> = paths.into_iter().flat_map(|it| read_certificates(it)).collect();
-    certificates.sort_by_key(|it| (it.remaining == 0, it.remaining));
+        [errors, warnings].map(|all| all.into_iter().map(|warning| warning.text).collect());
+    let mut certificates: Vec<_> =
+        paths.into_iter().flat_map(|path| read_certificates(path)).collect();
+    certificates.sort_by_key(|certificate| (certificate.remaining == 0, certificate.remaining));
     certificates.truncate(CERTIFICATES_MAX);
     facts::Tls { errors, warnings, certificates }
 }
@@ -110,10 +114,10 @@ fn read_tls(config: &tls::Config) -> facts::Tls {
 fn read_certificates(path: &Path) -> Vec<Certificate> {
     let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
     let chain = wire::pem::certificates(&fs::read(path).unwrap_or_default()).unwrap_or_default();
-    let describe = |it: tls::Certificate| Certificate {
-        name: format!("{} in {}", it.subject, path.display()),
-        lifetime: it.not_after.saturating_sub(it.not_before),
-        remaining: it.not_after.saturating_sub(now),
+    let describe = |certificate: tls::Certificate| Certificate {
+        name: format!("{} in {}", certificate.subject, path.display()),
+        lifetime: certificate.not_after.saturating_sub(certificate.not_before),
+        remaining: certificate.not_after.saturating_sub(now),
     };
     chain.iter().filter_map(|der| tls::Certificate::read(der)).map(describe).collect()
 }

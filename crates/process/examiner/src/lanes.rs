@@ -18,7 +18,7 @@ fn to_fact(usage: &LaneUsage) -> LaneLoad {
         name: usage.lane.name(),
         budget: usage.limit,
         rate: usage.rate,
-        writers: sources().map(|it| (it.address.clone(), it.rate)).collect(),
-        refused: sources().map(|it| (it.address.clone(), it.refused)).collect(),
+        writers: sources().map(|source| (source.address.clone(), source.rate)).collect(),
+        refused: sources().map(|source| (source.address.clone(), source.refused)).collect(),
     }
 }

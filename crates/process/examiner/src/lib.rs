@@ -46,17 +46,23 @@ const DIAGNOSES_MAX: usize = 2;
 
 /// Examines an agent's files without changing them, and tries its ports. Without `settings`, the directory counts as a server's.
 pub async fn examine_files(data_dir: Option<&Path>, settings: Option<&Settings>) -> Vec<Finding> {
-    let datacenter = settings.filter(|it| it.server.enabled).map(|it| it.node.datacenter.as_str());
-    let host = host::collect(data_dir, datacenter, settings.map(|it| it.tls.clone())).await;
+    let datacenter = settings
+        .filter(|settings| settings.server.enabled)
+        .map(|settings| settings.node.datacenter.as_str());
+    let host =
+        host::collect(data_dir, datacenter, settings.map(|settings| settings.tls.clone())).await;
     let state = match data_dir {
         Some(dir) => files::collect(dir, settings).await,
         None => None,
     };
-    let mut findings =
-        doctor::diagnose_files(settings.map(|it| it.node.name.as_str()), &host, state.as_ref());
+    let mut findings = doctor::diagnose_files(
+        settings.map(|settings| settings.node.name.as_str()),
+        &host,
+        state.as_ref(),
+    );
     if let Some(settings) = settings {
         findings.extend(doctor::diagnose_startup(&startup::collect(settings).await));
-        findings.sort_by_key(|it| it.severity);
+        findings.sort_by_key(|finding| finding.severity);
     }
     findings
 }
@@ -158,13 +164,16 @@ impl Examiner {
             takeover,
             upgrade,
             generations,
-            stale_dns: self.dns_copies.stale_answers().map(|it| facts::StaleDns {
-                answers: it.count,
-                since: it.since,
-                oldest: it.oldest,
+            stale_dns: self.dns_copies.stale_answers().map(|stale| facts::StaleDns {
+                answers: stale.count,
+                since: stale.since,
+                oldest: stale.oldest,
             }),
             gets_no_reports: self.reporter.gets_no_reports(),
-            uses_no_server: self.remote.as_ref().is_some_and(|it| it.servers().all().is_empty()),
+            uses_no_server: self
+                .remote
+                .as_ref()
+                .is_some_and(|remote| remote.servers().all().is_empty()),
         }
     }
 }

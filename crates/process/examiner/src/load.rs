@@ -86,8 +86,9 @@ fn clients(listeners: &[SocketAddr]) -> io::Result<BTreeMap<IpAddr, u64>> {
     for table in [File::open("/proc/net/tcp")?].into_iter().chain(File::open("/proc/net/tcp6")) {
         for line in BufReader::new(table).lines() {
             let Some((local, remote)) = parse_connection(&line?) else { continue };
-            let accepts = |it: &SocketAddr| {
-                *it == local || (it.ip().is_unspecified() && it.port() == local.port())
+            let accepts = |listener: &SocketAddr| {
+                *listener == local
+                    || (listener.ip().is_unspecified() && listener.port() == local.port())
             };
             if listeners.iter().any(accepts) {
                 *counts.entry(remote.ip()).or_default() += 1;

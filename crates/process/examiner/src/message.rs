@@ -40,9 +40,9 @@ pub fn diagnose_report(bytes: &[u8]) -> Vec<Finding> {
         let Report { node, raft, .. } = report.clone().unwrap_or_default();
         let address = requester(line).unwrap_or_default().to_owned();
         Server {
-            peer: Peer { id: raft.as_ref().map_or(0, |it| it.id), name: node, address },
+            peer: Peer { id: raft.as_ref().map_or(0, |raft| raft.id), name: node, address },
             expect: Some(3),
-            membership: raft.map(|it| it.membership).ok_or_else(String::new),
+            membership: raft.map(|raft| raft.membership).ok_or_else(String::new),
             report,
             round_trip_ms: (0, 1),
         }
@@ -57,7 +57,7 @@ pub fn diagnose_report(bytes: &[u8]) -> Vec<Finding> {
         gets_no_reports: false,
         client: None,
         security: Default::default(),
-        servers: bytes.split(|it| *it == b'\n').take(5).map(server).collect(),
+        servers: bytes.split(|byte| *byte == b'\n').take(5).map(server).collect(),
         catalog: Err(String::new()),
         load: Err(String::new()),
         traffic: None,
@@ -105,7 +105,10 @@ mod tests {
         let findings = diagnose_report(format!("{RECORDED}\n{RECORDED_WITH_PINGS}").as_bytes());
         for text in ["a has 0 MiB free", "b cannot reach the UDP gossip port of a", "dc2 responds"]
         {
-            assert!(findings.iter().any(|it| it.message.contains(text)), "{text}: {findings:#?}");
+            assert!(
+                findings.iter().any(|finding| finding.message.contains(text)),
+                "{text}: {findings:#?}"
+            );
         }
     }
 

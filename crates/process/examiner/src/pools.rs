@@ -31,7 +31,8 @@ pub(super) struct PoolSettings {
 
 impl PoolSettings {
     pub(super) fn new(settings: &Settings) -> Self {
-        let (lan, wan) = (&settings.gossip.lan, &settings.gossip.wan);
+        let lan = &settings.gossip.lan;
+        let wan = &settings.gossip.wan;
         let wan_targets = wan.retry_join.clone();
         let joins_wan =
             settings.server.enabled && !(wan_targets.is_empty() && wan.providers.is_empty());
@@ -61,7 +62,7 @@ pub(super) async fn collect(settings: &PoolSettings, lan: &Gossip, wan: Option<&
         lan_joins,
         wan_joins: wan_joins.unwrap_or_else(|| Vec::from_iter(closed_port)),
         name_conflicts,
-        unadvertised_bind: settings.unadvertised_bind.map(|it| it.to_string()),
+        unadvertised_bind: settings.unadvertised_bind.map(|address| address.to_string()),
     }
 }
 
@@ -69,8 +70,8 @@ pub(super) async fn collect(settings: &PoolSettings, lan: &Gossip, wan: Option<&
 async fn failed_joins(pool: &Gossip, targets: &[JoinAddress]) -> Vec<FailedJoin> {
     let mut failed = Vec::new();
     let last = pool.last_join();
-    let is_partial = last.as_ref().is_some_and(|(_, it)| it.reached > 0);
-    if let Some((ended, report)) = last.filter(|(_, it)| !it.failures.is_empty()) {
+    let is_partial = last.as_ref().is_some_and(|(_, report)| report.reached > 0);
+    if let Some((ended, report)) = last.filter(|(_, report)| !report.failures.is_empty()) {
         // Such a member may have joined this one since.
         let alive = alive_members(pool).await;
         let missing = report.failures.iter().filter(|(address, _)| !alive.contains_key(address));
@@ -80,8 +81,9 @@ async fn failed_joins(pool: &Gossip, targets: &[JoinAddress]) -> Vec<FailedJoin>
             is_partial,
         }));
     }
-    let names = targets.iter().filter(|it| matches!(it.host, join::JoinHost::Name(_)));
-    let lookups: Vec<_> = names.take(NAMES_MAX).map(|it| lookup_error(it).boxed()).collect();
+    let names = targets.iter().filter(|target| matches!(target.host, join::JoinHost::Name(_)));
+    let lookups: Vec<_> =
+        names.take(NAMES_MAX).map(|target| lookup_error(target).boxed()).collect();
     let errors = join_all(lookups).await.into_iter().flatten();
     failed.extend(errors.map(|reason| FailedJoin { reason, age: 0, is_partial }));
     failed
@@ -98,25 +100,28 @@ async fn lookup_error(target: &JoinAddress) -> Option<String> {
 /// Returns the recent conflicts whose agents both run. After a restart at a new address, only one does.
 async fn name_conflicts(pool: &Gossip) -> Vec<NameConflict> {
     let mut conflicts = pool.name_conflicts();
-    conflicts.retain(|it| it.noticed.elapsed() < CONFLICT_AGE_MAX);
+    conflicts.retain(|conflict| conflict.noticed.elapsed() < CONFLICT_AGE_MAX);
     if conflicts.is_empty() {
         return Vec::new();
     }
     let alive = alive_members(pool).await;
     // The claimant may have been renamed, or another agent may have its address.
-    conflicts.retain(|it| alive.get(&it.claimant).is_none_or(|name| *name == it.name));
-    let confirmed: Vec<_> = conflicts.into_iter().map(|it| confirm(pool, it).boxed()).collect();
+    conflicts
+        .retain(|conflict| alive.get(&conflict.claimant).is_none_or(|name| *name == conflict.name));
+    let confirmed: Vec<_> =
+        conflicts.into_iter().map(|conflict| confirm(pool, conflict).boxed()).collect();
     join_all(confirmed).await.into_iter().flatten().collect()
 }
 
 async fn confirm(pool: &Gossip, conflict: gossip::NameConflict) -> Option<NameConflict> {
     let gossip::NameConflict { name, holder, claimant, .. } = conflict;
     let holder_runs = async {
-        pool.member(&name).is_some_and(|it| it.address == holder) && pool.ping(&name, TIMEOUT).await
+        pool.member(&name).is_some_and(|member| member.address == holder)
+            && pool.ping(&name, TIMEOUT).await
     };
     let (holder_runs, connection) =
         tokio::join!(holder_runs, bounded(TcpStream::connect(claimant)));
-    let addresses = [holder.min(claimant), holder.max(claimant)].map(|it| it.to_string());
+    let addresses = [holder.min(claimant), holder.max(claimant)].map(|address| address.to_string());
     (holder_runs && connection.is_ok()).then_some(NameConflict { name, addresses })
 }
 
@@ -124,8 +129,9 @@ async fn confirm(pool: &Gossip, conflict: gossip::NameConflict) -> Option<NameCo
 async fn alive_members(pool: &Gossip) -> BTreeMap<SocketAddr, String> {
     let snapshot = pool.snapshot();
     let index = move || {
-        let alive = snapshot.into_members().into_iter().filter(|it| it.status == Status::Alive);
-        Ok(alive.map(|it| (it.address, it.name)).collect())
+        let alive =
+            snapshot.into_members().into_iter().filter(|member| member.status == Status::Alive);
+        Ok(alive.map(|member| (member.address, member.name)).collect())
     };
     on_thread(index).await.unwrap_or_default()
 }

@@ -65,7 +65,8 @@ pub(super) async fn gossip_port(gossip: &Gossip, member: &Member) -> Vec<Probe> 
     };
     let (tcp, udp) =
         tokio::join!(bounded(TcpStream::connect(member.address)).map(Result::err), udp);
-    let results = [(Port::Gossip, tcp)].into_iter().chain(udp.map(|it| (Port::GossipUdp, it)));
+    let results =
+        [(Port::Gossip, tcp)].into_iter().chain(udp.map(|error| (Port::GossipUdp, error)));
     results.map(|(port, error)| outcome(&member.name, port, member.address, error)).collect()
 }
 
@@ -75,18 +76,21 @@ pub(super) async fn clients(
     unserved: server::Unserved,
     requester: &str,
 ) -> Option<Clients> {
-    let (snapshot, requester) = (gossip.snapshot(), requester.to_owned());
+    let snapshot = gossip.snapshot();
+    let requester = requester.to_owned();
     let choose = move || {
         let mut members = snapshot.into_members();
-        members.retain(|it| it.status == Status::Alive && MemberTags::parse(&it.tags).is_client());
+        members.retain(|member| {
+            member.status == Status::Alive && MemberTags::parse(&member.tags).is_client()
+        });
         let alive = members.len();
         members.shuffle(&mut rand::rng());
-        members.sort_by_key(|it| it.name != requester);
+        members.sort_by_key(|member| member.name != requester);
         members.truncate(CLIENTS_MAX);
         Ok((alive, members, unserved.names()))
     };
     let (alive, members, mut unserved) = on_thread(choose).await.ok()?;
-    let probes: Vec<_> = members.iter().map(|it| gossip_port(gossip, it).boxed()).collect();
+    let probes: Vec<_> = members.iter().map(|member| gossip_port(gossip, member).boxed()).collect();
     let probes = join_all(probes).await.concat();
     let unserved_count = unserved.len();
     unserved.truncate(CLIENTS_MAX);
@@ -98,15 +102,17 @@ pub(super) async fn remote_servers(pool: &Pool, wan: &Gossip, own: &str) -> Vec<
     let members = wan.members_tagged(ROLE, SERVER);
     let mut servers: Vec<_> = members
         .iter()
-        .filter_map(|it| Some((it, rpc_address(it)?)))
+        .filter_map(|member| Some((member, rpc_address(member)?)))
         .filter(|(member, rpc)| {
             member.status != Status::Left && rpc.datacenter != own && !member.is_hashicorp
         })
         .collect();
     servers.sort_by_key(|(member, _)| member.status != Status::Alive);
     servers.truncate(REMOTE_SERVERS_MAX);
-    let probes: Vec<_> =
-        servers.into_iter().map(|(it, rpc)| remote_server(pool, wan, it, rpc).boxed()).collect();
+    let probes: Vec<_> = servers
+        .into_iter()
+        .map(|(member, rpc)| remote_server(pool, wan, member, rpc).boxed())
+        .collect();
     join_all(probes).await
 }
 
@@ -117,7 +123,7 @@ async fn remote_server(
     rpc: ServerAddress,
 ) -> RemoteServer {
     let (peers, mut probes) = tokio::join!(peers(pool, &rpc), gossip_port(wan, member));
-    let has_leader = peers.as_ref().is_ok_and(|it| !it.leader.is_empty());
+    let has_leader = peers.as_ref().is_ok_and(|peers| !peers.leader.is_empty());
     probes.insert(0, outcome(&member.name, Port::Rpc, rpc.address, peers.err()));
     RemoteServer { datacenter: rpc.datacenter, has_leader, probes }
 }

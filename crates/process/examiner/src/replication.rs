@@ -8,5 +8,5 @@ use super::timeout::bounded;
 /// Returns why the last attempt has failed. Other rules report a leader that doesn't answer.
 pub(super) async fn failure(cluster: &Cluster) -> Option<String> {
     let status = bounded(cluster.operate(operation::AclReplication, OperateOptions::default()));
-    Some(status.await.ok()?.last_error_message).filter(|it| !it.is_empty())
+    Some(status.await.ok()?.last_error_message).filter(|message| !message.is_empty())
 }

@@ -44,11 +44,11 @@ impl Protection {
             (settings.server.enabled && !tls.verify_incoming, SecurityGap::UnverifiedMembers),
             (tls.verify_outgoing && !tls.verify_server_hostname, SecurityGap::UnverifiedServers),
         ];
-        let exposed = |it: &Listener| match it {
+        let exposed = |listener: &Listener| match listener {
             Listener::Tcp(address) if !address.ip().is_loopback() => Some(address.to_string()),
             Listener::Tcp(_) | Listener::Unix(_) => None,
         };
-        let open_dns = settings.network.dns.iter().filter(|it| !it.ip().is_loopback());
+        let open_dns = settings.network.dns.iter().filter(|address| !address.ip().is_loopback());
         let configured = Security {
             gaps: gaps.into_iter().filter_map(|(is_open, gap)| is_open.then_some(gap)).collect(),
             plain_http: settings.network.http.iter().filter_map(exposed).collect(),
@@ -70,11 +70,13 @@ impl Protection {
         let judge = async |token: Text, needs: &[(Resource, &[u8], Access)]| {
             let resolve = async { Ok::<_, String>(agent.acl().resolve(&token).await) };
             let verdict = match bounded(resolve).await {
-                Ok(Ok(Authorization::Enforced(it))) if it.unresolved_error().is_some() => None,
-                Ok(Ok(it)) => {
-                    let allows = needs
-                        .iter()
-                        .all(|(resource, name, access)| it.allows(*resource, name, *access));
+                Ok(Ok(Authorization::Enforced(rules))) if rules.unresolved_error().is_some() => {
+                    None
+                }
+                Ok(Ok(authorization)) => {
+                    let allows = needs.iter().all(|(resource, name, access)| {
+                        authorization.allows(*resource, name, *access)
+                    });
                     Some(if allows { Verdict::Allowed } else { Verdict::Denied })
                 }
                 Ok(Err(error)) if *error.kind() == model::Error::AclNotFound => {
@@ -87,10 +89,8 @@ impl Protection {
         };
         let dns =
             [(Resource::Service, ANY_NAME, Access::Read), (Resource::Node, ANY_NAME, Access::Read)];
-        let (open, node) = (
-            [(Resource::Key, ANY_NAME, Access::Write)],
-            [(Resource::Node, agent.node().as_bytes(), Access::Write)],
-        );
+        let open = [(Resource::Key, ANY_NAME, Access::Write)];
+        let node = [(Resource::Node, agent.node().as_bytes(), Access::Write)];
         let (is_open, sees, writes) = tokio::join!(
             judge(Text::default(), &open),
             async { judge(self.dns_token.as_ref()?.get(), &dns).await },
@@ -102,7 +102,9 @@ impl Protection {
         facts.gaps.extend((sees == Some(Verdict::Denied)).then_some(SecurityGap::BlindDns));
         facts.is_dns_token_unknown = sees == Some(Verdict::Unknown);
         facts.gaps.extend(
-            writes.is_some_and(|it| it != Verdict::Allowed).then_some(SecurityGap::NoAgentToken),
+            writes
+                .is_some_and(|verdict| verdict != Verdict::Allowed)
+                .then_some(SecurityGap::NoAgentToken),
         );
         facts
     }

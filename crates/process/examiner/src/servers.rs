@@ -101,8 +101,8 @@ impl Reporter {
             gossip: gossip.clone(),
             wan,
             pool_settings: PoolSettings::new(settings),
-            consensus: server.map(|it| it.consensus().clone()),
-            journal: server.map(|it| it.journal().clone()),
+            consensus: server.map(|server| server.consensus().clone()),
+            journal: server.map(|server| server.journal().clone()),
             unserved: server.map(server::Server::unserved),
             default_policy: server.map(|_| policy.to_owned()),
             tls: tls.clone(),
@@ -120,7 +120,8 @@ impl Reporter {
 
     /// Returns the response to a message on a Raft connection, if it requests the report.
     pub fn respond(self: &Arc<Self>, request: &[u8]) -> Option<BoxFuture<'static, Bytes>> {
-        let (requester, this) = (message::requester(request)?.to_owned(), Arc::clone(self));
+        let requester = message::requester(request)?.to_owned();
+        let this = Arc::clone(self);
         Some(Box::pin(async move {
             let _permit = this.permits.acquire().await;
             message::encode(&this.report(&requester).boxed().await)
@@ -129,9 +130,10 @@ impl Reporter {
 
     /// Returns this agent's report if it is a client agent, and the facts about every server.
     pub(super) async fn survey(&self) -> (Option<Report>, Vec<Server>) {
-        let (pool, targets) = (self.new_pool(), self.targets());
+        let pool = self.new_pool();
+        let targets = self.targets();
         let servers: Vec<_> =
-            targets.iter().map(|it| self.examine(&pool, it, &targets).boxed()).collect();
+            targets.iter().map(|target| self.examine(&pool, target, &targets).boxed()).collect();
         let client = async {
             if self.consensus.is_none() {
                 Some(self.report(&self.node).boxed().await)
@@ -144,11 +146,11 @@ impl Reporter {
 
     /// Returns what a server with the cluster's state has of history.
     fn history(&self) -> Option<History> {
-        self.consensus.as_ref().filter(|it| it.has_state())?;
+        self.consensus.as_ref().filter(|consensus| consensus.has_state())?;
         let coverage = self.journal.as_ref()?.coverage();
-        let gaps = coverage.iter().flat_map(|it| it.gaps.iter().rev().take(GAPS_MAX));
+        let gaps = coverage.iter().flat_map(|coverage| coverage.gaps.iter().rev().take(GAPS_MAX));
         let gaps = gaps.map(|gap| (gap.from, gap.to)).collect();
-        let cut_short = self.journal.as_ref()?.cut_short().map(|it| (it.message, it.remedy));
+        let cut_short = self.journal.as_ref()?.cut_short().map(|cut| (cut.message, cut.remedy));
         let mut history =
             History { is_enabled: coverage.is_some(), gaps, cut_short, ..History::default() };
         let now_ms = server::WallClock::now_ms(&server::SystemClock);
@@ -168,10 +170,14 @@ impl Reporter {
 
     pub(crate) fn hashicorp(&self) -> doctor::facts::Hashicorp {
         let servers = self.gossip.members_tagged(ROLE, SERVER);
-        let mut alive = servers.iter().filter(|it| it.status == Status::Alive);
+        let mut alive = servers.iter().filter(|server| server.status == Status::Alive);
         doctor::facts::Hashicorp {
-            servers: alive.clone().filter(|it| it.is_hashicorp).map(|it| it.name.clone()).collect(),
-            is_held: alive.any(|it| it.tags.contains_key(HELD_TAG)),
+            servers: alive
+                .clone()
+                .filter(|server| server.is_hashicorp)
+                .map(|server| server.name.clone())
+                .collect(),
+            is_held: alive.any(|server| server.tags.contains_key(HELD_TAG)),
         }
     }
 
@@ -188,35 +194,38 @@ impl Reporter {
             datacenter: self.datacenter.clone(),
         };
         let mut members = self.gossip.members_tagged(ROLE, SERVER).to_vec();
-        members.retain(|it| {
-            it.status != Status::Left && MemberTags::parse(&it.tags).is_in(&self.datacenter)
+        members.retain(|member| {
+            member.status != Status::Left && MemberTags::parse(&member.tags).is_in(&self.datacenter)
         });
-        members.retain(|it| !it.is_hashicorp);
+        members.retain(|member| !member.is_hashicorp);
         // A renamed server is known under both names for a while.
-        members.sort_by_key(|it| it.status != Status::Alive);
+        members.sort_by_key(|member| member.status != Status::Alive);
         let members = members.into_iter().filter_map(|member| {
-            let id = member.tags.get("_raft").and_then(|it| u64::from_str_radix(it, 16).ok());
+            let id = member.tags.get("_raft").and_then(|text| u64::from_str_radix(text, 16).ok());
             Some(Target {
                 rpc: probes::rpc_address(&member)?,
                 id: id.unwrap_or(0),
                 member: Some(member),
             })
         });
-        let voters = self.consensus.iter().flat_map(|it| it.status().voters).filter_map(|voter| {
-            Some(Target {
-                rpc: rpc(&voter.name, voter.address.parse().ok()?),
-                id: voter.id,
-                member: None,
-            })
-        });
+        let voters =
+            self.consensus.iter().flat_map(|consensus| consensus.status().voters).filter_map(
+                |voter| {
+                    Some(Target {
+                        rpc: rpc(&voter.name, voter.address.parse().ok()?),
+                        id: voter.id,
+                        member: None,
+                    })
+                },
+            );
         let mut targets: Vec<Target> = Vec::new();
         for new in members.chain(voters) {
             // Two running servers have one id if a data directory was copied.
-            let is_alive = new.member.as_ref().is_some_and(|it| it.status == Status::Alive);
-            let is_same = |it: &Target| {
-                it.rpc.address == new.rpc.address
-                    || it.rpc.node == new.rpc.node
-                    || (it.id == new.id && it.id != 0 && !is_alive)
+            let is_alive = new.member.as_ref().is_some_and(|member| member.status == Status::Alive);
+            let is_same = |known: &Target| {
+                known.rpc.address == new.rpc.address
+                    || known.rpc.node == new.rpc.node
+                    || (known.id == new.id && known.id != 0 && !is_alive)
             };
             if targets.len() < SERVERS_MAX && !targets.iter().any(is_same) {
                 targets.push(new);
@@ -230,15 +239,18 @@ impl Reporter {
         let (report, peers) = if target.rpc.node == self.node {
             (Ok(self.report(&self.node).boxed().await), Err("this agent is no server".to_owned()))
         } else {
-            let (report, peers) =
-                (self.fetch_report(pool, target), fetch_membership(pool, target, all));
+            let report = self.fetch_report(pool, target);
+            let peers = fetch_membership(pool, target, all);
             tokio::join!(report, peers)
         };
-        let raft = report.as_ref().ok().and_then(|it| it.raft.as_ref());
+        let raft = report.as_ref().ok().and_then(|report| report.raft.as_ref());
         Server {
-            peer: Peer { id: raft.map_or(target.id, |it| it.id), ..target.peer() },
-            expect: target.tag("bootstrap").or(target.tag("expect")).and_then(|it| it.parse().ok()),
-            membership: raft.map_or(peers, |it| Ok(it.membership.clone())),
+            peer: Peer { id: raft.map_or(target.id, |raft| raft.id), ..target.peer() },
+            expect: target
+                .tag("bootstrap")
+                .or(target.tag("expect"))
+                .and_then(|text| text.parse().ok()),
+            membership: raft.map_or(peers, |raft| Ok(raft.membership.clone())),
             report,
             round_trip_ms: (requested, now_ms()),
         }
@@ -283,15 +295,18 @@ impl Reporter {
 
     async fn report(&self, requester: &str) -> Report {
         let began = now_ms();
-        let (pool, targets) = (self.new_pool(), self.targets());
+        let pool = self.new_pool();
+        let targets = self.targets();
         let servers: Vec<_> = targets
             .iter()
-            .filter(|it| it.rpc.node != self.node)
-            .map(|it| probe(&pool, &self.gossip, it).boxed())
+            .filter(|target| target.rpc.node != self.node)
+            .map(|target| probe(&pool, &self.gossip, target).boxed())
             .collect();
         let tls = self.tls_config.lock().clone();
-        let clients =
-            self.unserved.clone().map(|it| probes::clients(&self.gossip, it, requester).boxed());
+        let clients = self
+            .unserved
+            .clone()
+            .map(|unserved| probes::clients(&self.gossip, unserved, requester).boxed());
         let remote = self
             .wan
             .as_ref()
@@ -310,13 +325,16 @@ impl Reporter {
             tls.warnings.extend(unnamed);
         }
         let (pings, probes) =
-            servers.into_iter().flatten().partition(|it| it.port == Port::GossipUdp);
+            servers.into_iter().flatten().partition(|probe| probe.port == Port::GossipUdp);
         Report {
             default_policy: self.default_policy.clone(),
             history: self.history(),
             node: self.node.clone(),
             collected_ms: (began, now_ms()),
-            raft: self.consensus.as_ref().map(|it| raft_state(it, self.election_timeout)),
+            raft: self
+                .consensus
+                .as_ref()
+                .map(|consensus| raft_state(consensus, self.election_timeout)),
             probes,
             host,
             pings,
@@ -335,11 +353,11 @@ fn raft_state(consensus: &Consensus, election_timeout: Duration) -> Raft {
         membership: Membership {
             is_leader: status.state == State::Leader,
             voters: status.voters.into_iter().map(to_peer).collect(),
-            learners: status.learners.iter().map(|it| it.id).collect(),
+            learners: status.learners.iter().map(|learner| learner.id).collect(),
         },
         term: status.term,
         voted_for,
-        follows: status.leader.filter(|_| has_contact).map(|it| it.name),
+        follows: status.leader.filter(|_| has_contact).map(|leader| leader.name),
         last_entry: (status.last_log_term, status.last_log_index),
         applied: Some(status.applied_index),
         stalled_ms: u64::try_from(stalled.as_millis()).unwrap_or(u64::MAX),
@@ -357,10 +375,10 @@ async fn fetch_membership(pool: &Pool, target: &Target, all: &[Target]) -> Obser
     let peers = probes::peers(pool, &target.rpc).await?;
     // The ids of the voters come first, in the order of their addresses.
     let voters = peers.ids.iter().zip(&peers.servers).map(|(id, address)| {
-        let known = all.iter().map(Target::peer).find(|it| it.address == *address);
+        let known = all.iter().map(Target::peer).find(|peer| peer.address == *address);
         Peer {
             id: *id,
-            name: known.map_or_else(|| address.clone(), |it| it.name),
+            name: known.map_or_else(|| address.clone(), |peer| peer.name),
             address: address.clone(),
         }
     });
@@ -372,7 +390,7 @@ async fn fetch_membership(pool: &Pool, target: &Target, all: &[Target]) -> Obser
 }
 
 async fn probe(pool: &Pool, gossip: &Gossip, target: &Target) -> Vec<Probe> {
-    let gossip = target.member.as_ref().map(|it| probes::gossip_port(gossip, it));
+    let gossip = target.member.as_ref().map(|member| probes::gossip_port(gossip, member));
     let (rpc, gossip) =
         tokio::join!(probes::rpc_port(pool, &target.rpc), OptionFuture::from(gossip));
     [vec![rpc], gossip.unwrap_or_default()].concat()

@@ -21,19 +21,20 @@ pub(super) async fn collect(settings: &Settings) -> Observed<Startup> {
 fn examine(settings: &Settings) -> Startup {
     let dir = settings.node.data_dir.as_deref();
     // A running agent holds its own ports.
-    if dir.is_some_and(|it| inspect::is_in_use(it).unwrap_or(false)) {
+    if dir.is_some_and(|dir| inspect::is_in_use(dir).unwrap_or(false)) {
         return Startup::default();
     }
     Startup {
         sockets: sockets(settings),
         paths: paths(settings),
-        other_keyring: dir.and_then(|it| other_keyring(it, settings)),
+        other_keyring: dir.and_then(|dir| other_keyring(dir, settings)),
     }
 }
 
 /// Binds each socket for a moment.
 fn sockets(settings: &Settings) -> Vec<Obstacle> {
-    let (network, gossip) = (&settings.network, &settings.gossip);
+    let network = &settings.network;
+    let gossip = &settings.gossip;
     let mut wanted: Vec<(&str, SocketAddr, bool)> = vec![("gossip", gossip.lan.bind, true)];
     if settings.server.enabled {
         wanted.push(("RPC", (network.bind_addr, network.ports.server).into(), false));
@@ -43,7 +44,7 @@ fn sockets(settings: &Settings) -> Vec<Obstacle> {
         }
     }
     for (purpose, listeners) in [("HTTP", &network.http), ("HTTPS", &network.https)] {
-        wanted.extend(listeners.iter().filter_map(|it| match it {
+        wanted.extend(listeners.iter().filter_map(|listener| match listener {
             Listener::Tcp(address) => Some((purpose, *address, false)),
             Listener::Unix(_) => None,
         }));
@@ -59,13 +60,13 @@ fn sockets(settings: &Settings) -> Vec<Obstacle> {
 
 fn paths(settings: &Settings) -> Vec<Obstacle> {
     // The check of the data directory reports one that is missing or unreadable.
-    let dir = settings.node.data_dir.as_deref().filter(|it| it.read_dir().is_ok());
+    let dir = settings.node.data_dir.as_deref().filter(|dir| dir.read_dir().is_ok());
     // The agent creates its data directory before it writes this file.
     let pid_file = settings.process.pid_file.as_deref();
-    let pid_file = pid_file.filter(|it| it.parent() != settings.node.data_dir.as_deref());
+    let pid_file = pid_file.filter(|path| path.parent() != settings.node.data_dir.as_deref());
     let wanted = [
         ("data_dir", dir),
-        ("log_file", settings.process.log_file.as_ref().map(|it| it.path.as_path())),
+        ("log_file", settings.process.log_file.as_ref().map(|file| file.path.as_path())),
         ("pid_file", pid_file),
     ];
     let obstacles = wanted.into_iter().filter_map(|(setting, path)| {
@@ -79,7 +80,7 @@ fn paths(settings: &Settings) -> Vec<Obstacle> {
 fn check_writable(path: &Path) -> io::Result<()> {
     match rustix::fs::access(path, Access::WRITE_OK).map_err(io::Error::from) {
         Err(error) if error.kind() == ErrorKind::NotFound => {
-            let parent = path.parent().filter(|it| !it.as_os_str().is_empty());
+            let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
             Ok(rustix::fs::access(parent.unwrap_or(Path::new(".")), Access::WRITE_OK)?)
         }
         result => result,
@@ -95,5 +96,8 @@ fn other_keyring(data_dir: &Path, settings: &Settings) -> Option<String> {
     let path = data_dir.join(StartFile::LanKeyring.name());
     // Without a key, no file is created.
     let stored = Keyring::load_or_create(&path, None).ok()??.keyring.list();
-    stored.iter().all(|it| it != key.as_base64()).then(|| path.display().to_string())
+    stored
+        .iter()
+        .all(|stored_key| stored_key != key.as_base64())
+        .then(|| path.display().to_string())
 }

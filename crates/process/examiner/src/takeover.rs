@@ -13,7 +13,7 @@ pub(super) async fn collect(cluster: &Cluster, token: Text) -> Observed<Takeover
         match cluster.operate(operation::Takeover, options).await {
             // HashiCorp's servers have no such entry.
             Err(error) if error.is_unsupported() => Ok(Phase::Serving),
-            status => status.map(|it| it.entry.phase),
+            status => status.map(|status| status.entry.phase),
         }
     };
     Ok(match bounded(phase).await? {

@@ -43,8 +43,9 @@ pub(super) async fn collect(cluster: &Cluster, token: &Text) -> Option<Traffic> 
     let authorization = bounded(resolver.resolve(token)).await.ok();
     let describe = move |origin: &Origin| {
         let (kind, name) = origin.watch.as_ref()?;
-        let is_readable = (authorization.as_ref().zip(resource(kind)))
-            .is_some_and(|(it, resource)| it.allows(resource, name, Access::Read));
+        let is_readable = (authorization.as_ref().zip(resource(kind))).is_some_and(
+            |(authorization, resource)| authorization.allows(resource, name, Access::Read),
+        );
         Some(match String::from_utf8_lossy(name) {
             name if is_readable && !name.is_empty() => format!("{kind} {name:?}"),
             _ => (*kind).to_owned(),
@@ -53,8 +54,14 @@ pub(super) async fn collect(cluster: &Cluster, token: &Text) -> Option<Traffic> 
     let summarize = move || Traffic {
         duration,
         watches: top(&costs, &describe),
-        clients: top(&costs, &|it| Some(it.client.clone()).filter(|it| !it.is_empty())),
-        omitted: costs.iter().filter(|it| it.origin.client.is_empty()).map(|it| it.requests).sum(),
+        clients: top(&costs, &|origin| {
+            Some(origin.client.clone()).filter(|client| !client.is_empty())
+        }),
+        omitted: costs
+            .iter()
+            .filter(|cost| cost.origin.client.is_empty())
+            .map(|cost| cost.requests)
+            .sum(),
     };
     Some(offload(Priority::Low, summarize).await)
 }
@@ -62,17 +69,17 @@ pub(super) async fn collect(cluster: &Cluster, token: &Text) -> Option<Traffic> 
 /// Groups the costs by name, and returns the groups with the most CPU time.
 fn top(costs: &[Cost], name: &dyn Fn(&Origin) -> Option<String>) -> Vec<Consumer> {
     let mut groups: BTreeMap<String, Vec<&Cost>> = BTreeMap::new();
-    for (name, cost) in costs.iter().filter_map(|it| Some((name(&it.origin)?, it))) {
+    for (name, cost) in costs.iter().filter_map(|cost| Some((name(&cost.origin)?, cost))) {
         groups.entry(name).or_default().push(cost);
     }
     let consumers = groups.into_iter().map(|(name, costs)| Consumer {
         name,
-        clients: costs.iter().map(|it| it.origin.client.clone()).collect(),
-        requests: costs.iter().map(|it| it.requests).sum(),
-        cpu: costs.iter().map(|it| it.cpu).sum::<Duration>(),
+        clients: costs.iter().map(|cost| cost.origin.client.clone()).collect(),
+        requests: costs.iter().map(|cost| cost.requests).sum(),
+        cpu: costs.iter().map(|cost| cost.cpu).sum::<Duration>(),
     });
     let mut consumers: Vec<_> = consumers.collect();
-    consumers.sort_by_key(|it| Reverse(it.cpu));
+    consumers.sort_by_key(|consumer| Reverse(consumer.cpu));
     consumers.truncate(TOP);
     consumers
 }

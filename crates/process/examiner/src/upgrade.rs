@@ -17,7 +17,8 @@ pub(super) async fn collect(cluster: &Cluster, token: Text) -> Option<Observed<U
         }
     };
     let facts = |status: Box<model::upgrade::Status>| {
-        let refused = status.servers.into_iter().filter(|it| it.is_refused).map(|it| it.name);
+        let refused =
+            status.servers.into_iter().filter(|server| server.is_refused).map(|server| server.name);
         Upgrade {
             release: status.release,
             is_finished: status.is_finished,

@@ -72,14 +72,18 @@ async fn rebuild(settings: &Settings, dir: &Path, snapshot: Snapshot) -> Result<
     }
     let identity = applicant.directory.load()?;
     let server = restore::start(settings, dir, identity.as_ref()).await?;
-    let (was_restored, table) = (server.was_restored(), server.trust());
+    let was_restored = server.was_restored();
+    let table = server.trust();
     restore::stop(server, dir).await?;
     ensure!(was_restored, "the server has started without the restored state");
     ensure!(
         identity.is_none() || table.node(NODE).is_some(),
         "the server has not joined its cluster"
     );
-    Ok(Rehearsed { datacenter: table.cluster().map(|it| it.datacenter.clone()), warnings })
+    Ok(Rehearsed {
+        datacenter: table.cluster().map(|cluster| cluster.datacenter.clone()),
+        warnings,
+    })
 }
 
 /// Makes an interrupted process remove the directory, which has the secrets of the cluster unencrypted.

@@ -129,7 +129,8 @@ pub(crate) async fn stop(server: Server, dir: &Path) -> Result<()> {
 
 /// Waits until the lock of a log is free. It lasts as long as any task or thread has the disk, and some outlive a shutdown.
 async fn wait_for_release(log_dir: &Path) -> std::io::Result<()> {
-    let (disk, deadline) = (RealDisk::open(log_dir)?, Instant::now() + RELEASE_TIMEOUT);
+    let disk = RealDisk::open(log_dir)?;
+    let deadline = Instant::now() + RELEASE_TIMEOUT;
     loop {
         match disk.lock() {
             Err(error) if error.kind() == ErrorKind::WouldBlock && Instant::now() < deadline => {

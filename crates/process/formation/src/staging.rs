@@ -32,7 +32,7 @@ pub fn intend_rebuild(settings: &Settings) -> Result<()> {
 
 /// Returns whether a rebuild has begun here.
 pub fn is_begun(dir: &Path) -> bool {
-    dir.join(STAGING).exists() || earlier::rebuild_markers(dir).iter().any(|it| it.exists())
+    dir.join(STAGING).exists() || earlier::rebuild_markers(dir).iter().any(|marker| marker.exists())
 }
 
 /// Returns the folder in a data directory.
@@ -65,7 +65,9 @@ pub(crate) fn is_committed(dir: &Path) -> bool {
 /// Moves the parts of a committed rebuild into their places, the identity last.
 pub(crate) fn complete(dir: &Path) -> Result<()> {
     let committed = dir.join(COMMITTED);
-    for part in [LOG_DIR, HISTORY_DIR, "identity"].iter().filter(|it| committed.join(it).exists()) {
+    for part in
+        [LOG_DIR, HISTORY_DIR, "identity"].iter().filter(|part| committed.join(part).exists())
+    {
         remove(&dir.join(part))?;
         fs::rename(committed.join(part), dir.join(part))
             .and_then(|()| File::open(dir)?.sync_all())
@@ -77,7 +79,7 @@ pub(crate) fn complete(dir: &Path) -> Result<()> {
 /// Removes what says that a rebuild has begun, once the agent has an identity.
 pub(crate) fn forget(dir: &Path) -> Result<()> {
     remove(&dir.join(STAGING))?;
-    earlier::rebuild_markers(dir).iter().try_for_each(|it| remove(it))
+    earlier::rebuild_markers(dir).iter().try_for_each(|marker| remove(marker))
 }
 
 /// Removes a file or a folder, if it exists.
@@ -115,10 +117,8 @@ mod tests {
             }
             complete(dir).unwrap();
             assert!(
-                parts
-                    .iter()
-                    .all(|it| dir.join(it).join("new").exists()
-                        && !dir.join(it).join("old").exists())
+                parts.iter().all(|part| dir.join(part).join("new").exists()
+                    && !dir.join(part).join("old").exists())
             );
             assert!(!is_begun(dir) && !is_committed(dir));
         }

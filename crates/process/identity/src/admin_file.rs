@@ -34,12 +34,13 @@ pub(crate) fn write(data_dir: &Path, identity: &Identity, settings: &Settings) -
         Listener::Tcp(at) => format!("{scheme}://{at}"),
         Listener::Unix(path) => format!("unix://{}", path.display()),
     };
-    let address = settings.network.http.first().map(|it| url("http", it));
-    let address = address.or_else(|| settings.network.https.first().map(|it| url("https", it)));
-    let cluster = identity.membership.as_ref().map(|it| &it.cluster);
+    let address = settings.network.http.first().map(|listener| url("http", listener));
+    let address =
+        address.or_else(|| settings.network.https.first().map(|listener| url("https", listener)));
+    let cluster = identity.membership.as_ref().map(|member| &member.cluster);
     let token = cluster
-        .filter(|it| it.datacenter == it.primary_datacenter)
-        .map(|it| it.management_token.0.to_string());
+        .filter(|cluster| cluster.datacenter == cluster.primary_datacenter)
+        .map(|cluster| cluster.management_token.0.to_string());
     let authority = std::path::absolute(Directory::of(data_dir).ca_file())?.display().to_string();
     let variables = [
         ("CONSUL_HTTP_ADDR", address),
@@ -54,11 +55,15 @@ pub(crate) fn write(data_dir: &Path, identity: &Identity, settings: &Settings) -
 
 /// Updates the file at the start, and whenever the admin token is replaced. Never returns.
 pub(crate) async fn follow(settings: Settings, identity: Identity, server: Arc<Server>) {
-    let (mut known, mut has_warned) = (TokenId::default(), false);
+    let mut known = TokenId::default();
+    let mut has_warned = false;
     loop {
         let table = server.trust();
-        let primary = table.cluster().filter(|it| it.datacenter == it.primary_datacenter);
-        if let Some(token) = primary.map(|it| &it.management_token).filter(|it| **it != known) {
+        let primary =
+            table.cluster().filter(|cluster| cluster.datacenter == cluster.primary_datacenter);
+        if let Some(token) =
+            primary.map(|cluster| &cluster.management_token).filter(|token| **token != known)
+        {
             if let Err(error) = Box::pin(update(&settings, &identity, &server, token)).await {
                 // The log already says that the cluster has no leader.
                 if !error.is::<Error>() && !std::mem::replace(&mut has_warned, true) {
@@ -82,14 +87,16 @@ async fn update(
 ) -> Result<()> {
     let Some(data_dir) = settings.node.data_dir.clone() else { return Ok(()) };
     let path = data_dir.join("admin.env");
-    let (source, target) = (path.clone(), path.clone());
+    let source = path.clone();
+    let target = path.clone();
     let Some(text) = spawn_blocking(move || read(&source)).await?? else { return Ok(()) };
     let secret = token.0.to_str_lossy();
     if text.contains(&*secret) || !exists(server, &secret).await? {
         return Ok(());
     }
     if text.trim().is_empty() {
-        let (settings, mut identity) = (settings.clone(), identity.clone());
+        let settings = settings.clone();
+        let mut identity = identity.clone();
         if let Some(member) = &mut identity.membership {
             member.cluster.management_token = token.clone();
         }
@@ -129,9 +136,9 @@ fn read(path: &Path) -> io::Result<Option<String>> {
 
 /// Returns the secret in a file, unless the operator has written something else there.
 fn token_in(text: &str) -> Option<&str> {
-    let values = text.lines().filter_map(|it| it.strip_prefix(TOKEN_LINE));
-    let mut values = values.map(|it| it.trim().trim_matches(['\'', '"']));
-    values.find(|it| model::parse_uuid(it.as_bytes()).is_some())
+    let values = text.lines().filter_map(|line| line.strip_prefix(TOKEN_LINE));
+    let mut values = values.map(|value| value.trim().trim_matches(['\'', '"']));
+    values.find(|value| model::parse_uuid(value.as_bytes()).is_some())
 }
 
 #[cfg(test)]

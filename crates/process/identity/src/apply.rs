@@ -36,14 +36,15 @@ pub async fn apply(
         gossip_keys,
     };
     let signed = authority::application::sign(&application, key)
-        .map_err(|it| Failure::Refused(it.to_string()))?;
+        .map_err(|error| Failure::Refused(error.to_string()))?;
     let opening = Vec::from_iter(
         addresses
             .iter()
             .map(|address| async move { (address, Issuer::open(address, expected).await) }),
     );
     let mut connections = futures::stream::iter(opening).buffer_unordered(CONNECTING_MAX);
-    let (mut causes, mut are_untrusted) = (Vec::new(), !addresses.is_empty());
+    let mut causes = Vec::new();
+    let mut are_untrusted = !addresses.is_empty();
     while let Some((address, opened)) = connections.next().await {
         let outcome = match opened {
             Ok(Issuer::Own(connection)) if connection.has_key_of(revoked) => {
@@ -104,7 +105,7 @@ pub async fn auto_encrypt(
                 .to_owned(),
         ));
     }
-    let tls = Tls::load(config).map_err(|it| Failure::Refused(it.to_string()))?;
+    let tls = Tls::load(config).map_err(|error| Failure::Refused(error.to_string()))?;
     let connector =
         tls.connector().ok_or_else(|| Failure::Refused("TLS is not configured".to_owned()))?;
     let expected = Expected::Configured(&connector, &settings.node.datacenter);
@@ -130,10 +131,8 @@ pub(super) async fn renew(
         .membership
         .as_ref()
         .ok_or_else(|| Failure::Refused("this agent has not joined".to_owned()))?;
-    let (hashes, name) = (
-        &hashes(&identity.roots),
-        &role_name("server", &member.cluster.datacenter, &member.cluster.domain),
-    );
+    let hashes = &hashes(&identity.roots);
+    let name = &role_name("server", &member.cluster.datacenter, &member.cluster.domain);
     let contacts = Contacts::of(identity, settings).await;
     let expected = Expected::Roots { hashes, name, now_ms: now_ms(), is_foreign: false };
     let ask = async |servers: &[String]| {

@@ -34,13 +34,14 @@ impl Contacts {
 
     /// Like [`new`](Self::new), with the servers that an agent has last seen, and then those of its join token.
     pub(super) async fn of(identity: &Identity, settings: &Settings) -> Self {
-        let cluster = identity.membership.iter().map(|it| &it.cluster);
-        let mut servers = Vec::from_iter(cluster.clone().flat_map(|it| it.servers.clone()));
+        let cluster = identity.membership.iter().map(|member| &member.cluster);
+        let mut servers =
+            Vec::from_iter(cluster.clone().flat_map(|cluster| cluster.servers.clone()));
         rand::seq::SliceRandom::shuffle(&mut servers[..], &mut rand::rng());
-        identity.contacts.iter().for_each(|it| add(&mut servers, it.clone()));
+        identity.contacts.iter().for_each(|contact| add(&mut servers, contact.clone()));
         let mut contacts = Self::new(servers, settings).await;
         let seen: Vec<SocketAddr> =
-            cluster.flat_map(|it| &it.lan).flat_map(|it| it.parse()).collect();
+            cluster.flat_map(|cluster| &cluster.lan).flat_map(|address| address.parse()).collect();
         if !seen.is_empty() {
             contacts.gossip_ports = seen.iter().map(SocketAddr::port).collect();
         }
@@ -56,9 +57,10 @@ impl Contacts {
     /// Returns where to join the LAN pool. A host whose port of gossip is unknown gets those of the known servers.
     pub(super) async fn members(&self) -> BTreeSet<SocketAddr> {
         let hosts = resolve_each(&self.servers).await.into_iter();
-        let unknown = hosts.filter(|host| self.members.iter().all(|it| it.ip() != host.ip()));
+        let unknown =
+            hosts.filter(|host| self.members.iter().all(|member| member.ip() != host.ip()));
         let at_ports = |host: SocketAddr| {
-            self.gossip_ports.iter().map(move |it| SocketAddr::new(host.ip(), *it))
+            self.gossip_ports.iter().map(move |port| SocketAddr::new(host.ip(), *port))
         };
         unknown.flat_map(at_ports).chain(self.members.iter().copied()).collect()
     }
@@ -66,8 +68,8 @@ impl Contacts {
 
 /// Resolves texts of the form `host:port`. Each has its own lookup, so that a name without an answer hides no other.
 pub(super) async fn resolve_each(hosts: &[String]) -> Vec<SocketAddr> {
-    let hosts = hosts.iter().flat_map(|it| JoinAddress::parse(it, 0));
-    let lookups = hosts.map(async |it| agent::join::resolve(&[it], &SystemResolver).await.0);
+    let hosts = hosts.iter().flat_map(|host| JoinAddress::parse(host, 0));
+    let lookups = hosts.map(async |host| agent::join::resolve(&[host], &SystemResolver).await.0);
     futures::future::join_all(Vec::from_iter(lookups)).await.concat()
 }
 
@@ -97,8 +99,9 @@ mod tests {
         let contacts = Contacts::of(&identity, &settings).await;
         assert_eq!(contacts.servers(), ["127.0.0.2:9300", "localhost:9300", "127.0.0.3:8300"]);
         let members = contacts.members().await;
-        let members =
-            Vec::from_iter(members.iter().filter(|it| it.is_ipv4()).map(ToString::to_string));
+        let members = Vec::from_iter(
+            members.iter().filter(|member| member.is_ipv4()).map(ToString::to_string),
+        );
         assert_eq!(members, ["127.0.0.1:9301", "127.0.0.2:9301", "127.0.0.3:8301"]);
     }
 }

@@ -11,7 +11,7 @@ use server::{keys_of, replace_keys};
 /// Writes the keyring file of an agent that has none.
 pub(super) fn create(path: &Path, member: &Membership) -> Result<()> {
     let keys = member.gossip_keys();
-    let parsed = keys.all.iter().map(|it| gossip::keyring::parse_key(&it.0.to_string()));
+    let parsed = keys.all.iter().map(|key| gossip::keyring::parse_key(&key.0.to_string()));
     let keyring = Keyring::in_memory(parsed.collect::<Result<_, _>>()?)?;
     replace_keys(&keyring, &keys)?;
     keyring.copy_to(Some(path.to_owned()))?;
@@ -27,7 +27,8 @@ fn tag(lan: &Gossip) -> Option<String> {
 ///
 /// A leader never has to: it takes them from its own table.
 pub(super) fn is_behind(lan: &Gossip, servers: &[Member]) -> bool {
-    let wanted = servers.iter().filter_map(|it| it.tags.get(WANTED_TAG).map(String::as_str));
+    let wanted =
+        servers.iter().filter_map(|server| server.tags.get(WANTED_TAG).map(String::as_str));
     !lan.local().tags.contains_key(WANTED_TAG)
         && gossip_keys::is_behind(tag(lan).as_deref(), &Vec::from_iter(wanted))
 }
@@ -44,8 +45,8 @@ pub(super) async fn install(
     let keyrings =
         Vec::from_iter(wan.into_iter().chain([lan]).filter_map(Gossip::keyring).cloned());
     let work = move || {
-        let takes = |it: &&Keyring| gossip_keys::takes(&keys_of(it), &issued, is_alone);
-        keyrings.iter().filter(takes).try_for_each(|it| replace_keys(it, &issued))
+        let takes = |keyring: &&Keyring| gossip_keys::takes(&keys_of(keyring), &issued, is_alone);
+        keyrings.iter().filter(takes).try_for_each(|keyring| replace_keys(keyring, &issued))
     };
     tokio::task::spawn_blocking(work).await?.context("installing the gossip keys")?;
     Ok(())
@@ -67,7 +68,7 @@ pub(super) fn announce(lan: &Gossip, is_server: bool, servers: &[Member]) -> Opt
     if lan.local().tags.get(TAG) != shown {
         lan.pin_tag(TAG, shown.map(String::as_str));
     }
-    let asker = |name| servers.iter().filter_map(|it| it.tags.get(name)).max().cloned();
+    let asker = |name| servers.iter().filter_map(|server| server.tags.get(name)).max().cloned();
     let askers = [own.as_ref().and(asker(ASKER_TAG)), asker(authority::roots::ASKER_TAG)];
     (!is_server).then(|| Stage { keys: own.unwrap_or_default(), askers })
 }

@@ -158,7 +158,8 @@ impl Keeper {
         let credentials = identity
             .map(|identity| Credentials { identity, chain: directory.chain() })
             .unwrap_or_default();
-        let (key, settings) = (directory.key()?, Arc::new(settings.clone()));
+        let key = directory.key()?;
+        let settings = Arc::new(settings.clone());
         let agent = Agent {
             is_server: settings.server.enabled,
             public_key: key.public_key(),
@@ -225,10 +226,12 @@ impl Keeper {
 
     /// Returns the other servers that are alive, sorted by address.
     fn other_servers(&self) -> Vec<Member> {
-        let (all, own) = (self.lan.members_tagged(ROLE, SERVER), &self.context.settings.node.name);
-        let others = all.iter().filter(|it| it.status == Status::Alive && it.name != *own);
+        let all = self.lan.members_tagged(ROLE, SERVER);
+        let own = &self.context.settings.node.name;
+        let others =
+            all.iter().filter(|server| server.status == Status::Alive && server.name != *own);
         let mut others = Vec::from_iter(others.cloned());
-        others.sort_by_key(|it| it.address);
+        others.sort_by_key(|server| server.address);
         others
     }
 
@@ -237,15 +240,18 @@ impl Keeper {
         let alive = if self.server.is_some() { &[] } else { servers };
         let barred = revocations::barred(self.renewal.identity(), alive);
         if barred != self.barred {
-            let table = self.server.as_ref().map(|it| it.trust()).unwrap_or_default();
+            let table = self.server.as_ref().map(|server| server.trust()).unwrap_or_default();
             revocations::enforce(&self.tls, &barred, &table);
             self.barred = barred;
         }
     }
 
     fn decide(&mut self, servers: &[Member]) -> Vec<Step> {
-        if let Some(table) =
-            self.server.as_ref().map(|it| it.trust()).filter(|it| !it.is_same(&self.table.0))
+        if let Some(table) = self
+            .server
+            .as_ref()
+            .map(|server| server.trust())
+            .filter(|table| !table.is_same(&self.table.0))
         {
             let revoked_servers = table.revoked_servers().count();
             self.table = (table, revoked_servers);
@@ -260,9 +266,9 @@ impl Keeper {
         let is_unanswered = (self.has_outage)()
             || self.remote.as_ref().is_some_and(rpc::RemoteBackend::has_lost_contact);
         let is_member = self.renewal.identity().membership.is_some();
-        let unreported = self.stage.as_ref().filter(|it| **it != self.confirmed);
+        let unreported = self.stage.as_ref().filter(|stage| **stage != self.confirmed);
         // The renewals that have brought the new keys were spread already.
-        let follows_renewal = unreported.is_some_and(|it| it.keys != self.confirmed.keys);
+        let follows_renewal = unreported.is_some_and(|stage| stage.keys != self.confirmed.keys);
         self.renewal.tick(&Observed {
             now_ms: now_ms(),
             uptime: self.started.elapsed(),
@@ -300,7 +306,7 @@ impl Keeper {
             Step::Apply(proof) => {
                 let revoked_servers = self.barred.clone();
                 let identity = Identity { revoked_servers, ..self.renewal.identity().clone() };
-                let known = servers.iter().filter_map(peer).map(|it| it.rpc_address).collect();
+                let known = servers.iter().filter_map(peer).map(|peer| peer.rpc_address).collect();
                 self.sent = self.stage.clone().unwrap_or_default();
                 let keys = self.sent.keys.clone();
                 self.tasks.spawn(async move {
@@ -321,7 +327,7 @@ impl Keeper {
             Done::Step(event) => event,
             Done::Saved(saved) => {
                 self.troubles.saving_since = None;
-                self.troubles.save = saved.err().map(|it| it.to_string());
+                self.troubles.save = saved.err().map(|error| error.to_string());
                 Event::Saved(self.troubles.save.is_none())
             }
             Done::Founded(written) => {
@@ -338,7 +344,7 @@ impl Keeper {
             }
             Done::InstalledKeys(installed) => {
                 self.is_installing_keys = false;
-                self.troubles.keys = installed.err().map(|it| format!("{it:#}"));
+                self.troubles.keys = installed.err().map(|error| format!("{error:#}"));
                 return self.rejoin.hurry();
             }
         };
@@ -372,9 +378,12 @@ impl Keeper {
                 && old != new
                 && !old.0.is_empty()
             {
-                let (old, new) = (old.0.to_string(), new.0.to_string());
+                let old = old.0.to_string();
+                let new = new.0.to_string();
                 self.replaced_tokens.send_modify(|all| {
-                    all.values_mut().filter(|it| **it == old).for_each(|it| it.clone_from(&new));
+                    all.values_mut()
+                        .filter(|current| **current == old)
+                        .for_each(|current| current.clone_from(&new));
                     all.insert(old, new);
                 });
                 tracing::info!("the servers have replaced an ACL token of this agent");
@@ -387,7 +396,8 @@ impl Keeper {
         let member = self.renewal.identity().membership.clone();
         let Some(member) = member.filter(|_| !self.is_installing_keys) else { return };
         self.is_installing_keys = true;
-        let (lan, wan) = (self.lan.clone(), self.wan.clone());
+        let lan = self.lan.clone();
+        let wan = self.wan.clone();
         let is_alone = self.other_servers().is_empty();
         self.tasks.spawn(async move {
             Done::InstalledKeys(gossip_keys::install(&lan, wan.as_ref(), &member, is_alone).await)
@@ -439,7 +449,7 @@ impl Keeper {
 
     /// Tells the log, the doctor and the metrics what fails.
     fn report(&mut self) {
-        let renewal = self.renewal.problem().and_then(|it| self.describe(it));
+        let renewal = self.renewal.problem().and_then(|problem| self.describe(problem));
         let troubles = &mut self.troubles;
         // It ends as soon as the clock is set right. A server has signed another certificate since, and the doctor compares those.
         let then_ms = |at: Instant| {
@@ -448,15 +458,16 @@ impl Keeper {
         let skewed_at = troubles.skewed_at.filter(|_| self.server.is_none());
         let clock =
             skewed_at.and_then(|at| clock_problem(&self.renewal.credentials().chain, then_ms(at)));
-        let is_stalled = troubles.saving_since.is_some_and(|it| it.elapsed() >= STALL);
+        let is_stalled = troubles.saving_since.is_some_and(|since| since.elapsed() >= STALL);
         let stall = is_stalled.then_some("the disk doesn't respond");
         let unsaved = stall.or(troubles.save.as_deref()).map(|cause| {
             format!("cannot save this agent's renewed identity, which it uses from memory: {cause}")
         });
         let is_unsaved = unsaved.is_some();
         // Each value is also sent to statsd, so an unchanged one keeps the pace of the other gauges.
-        let is_outdated =
-            |(at, it): (Instant, bool)| it != is_unsaved || at.elapsed() >= gauges::INTERVAL;
+        let is_outdated = |(at, exported): (Instant, bool)| {
+            exported != is_unsaved || at.elapsed() >= gauges::INTERVAL
+        };
         if troubles.exported.is_none_or(is_outdated) {
             metrics::gauge!("consul.agent.identity.unsaved").set(f64::from(is_unsaved));
             troubles.exported = Some((Instant::now(), is_unsaved));
@@ -464,7 +475,7 @@ impl Keeper {
         let others = [&troubles.found, &troubles.load, &troubles.keys].map(Option::clone);
         let all = Vec::from_iter([renewal, unsaved, clock].into_iter().chain(others).flatten());
         if all != troubles.reported {
-            for text in all.iter().filter(|it| !troubles.reported.contains(it)) {
+            for text in all.iter().filter(|text| !troubles.reported.contains(text)) {
                 tracing::error!("{text}");
             }
             self.problems.send_replace(all.clone());
@@ -486,7 +497,8 @@ impl Context {
             Proof::Key => Credential::Renewal(model::TokenId::default()),
             Proof::JoinToken => Credential::JoinToken(self.join_token().await?),
             Proof::AutoEncrypt => {
-                let (revoked, token) = (&identity.revoked_servers, self.agent_token.get());
+                let revoked = &identity.revoked_servers;
+                let token = self.agent_token.get();
                 let issued = apply::auto_encrypt(known, revoked, token, key, settings).await;
                 return issued.map_err(denial);
             }
@@ -514,7 +526,8 @@ impl Context {
             }
             _ => return Err(Denial::UnknownNode),
         };
-        let token = text.parse::<Invitation>().map_err(|it| Denial::Refused(it.to_string()))?;
+        let token =
+            text.parse::<Invitation>().map_err(|error| Denial::Refused(error.to_string()))?;
         // Such a token is for the primary datacenter, and founds another.
         if matches!(token.role, JoinRole::Datacenter(_)) {
             return Err(Denial::UnknownNode);
@@ -545,8 +558,8 @@ fn peer(server: &Member) -> Option<Peer> {
     Some(Peer {
         rpc_address: MemberTags::parse(&server.tags).rpc_address(server.address.ip())?.to_string(),
         gossip_address: server.address.to_string(),
-        roots: tag(RootsVersion::TAG).and_then(|it| RootsVersion::from_tag(it)),
-        revoked_servers: tag(REVOKED_SERVERS_TAG).and_then(|it| it.parse().ok()).unwrap_or(0),
+        roots: tag(RootsVersion::TAG).and_then(|text| RootsVersion::from_tag(text)),
+        revoked_servers: tag(REVOKED_SERVERS_TAG).and_then(|text| text.parse().ok()).unwrap_or(0),
     })
 }
 

@@ -14,7 +14,9 @@ pub mod revocations;
 pub mod secured;
 pub mod tokens;
 
+use std::collections::BTreeSet;
 use std::io;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -34,28 +36,28 @@ use tls::Tls;
 pub fn now_ms() -> u64 {
     SystemTime::UNIX_EPOCH
         .elapsed()
-        .map_or(0, |it| u64::try_from(it.as_millis()).unwrap_or(u64::MAX))
+        .map_or(0, |elapsed| u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX))
 }
 
 /// Returns the names under which others may reach this agent.
 pub fn wanted_names(settings: &Settings) -> Vec<String> {
-    let (network, configured) = (&settings.network, &settings.identity);
-    let listening = network
-        .https
-        .iter()
-        .filter_map(|it| if let Listener::Tcp(at) = it { Some(at.ip()) } else { None });
-    let clients = network.dns.iter().map(std::net::SocketAddr::ip);
-    let addresses = [settings.gossip.lan.advertise.ip(), network.advertise_addr_wan]
-        .into_iter()
-        .chain(listening)
-        .chain(clients);
-    let addresses =
-        addresses.chain(configured.addresses.iter().copied()).filter(|it| !it.is_unspecified());
-    let node =
-        Some(settings.node.name.clone()).filter(|it| authority::certificates::is_safe_name(it));
-    let names =
-        addresses.map(|it| it.to_string()).chain(node).chain(configured.dns_names.iter().cloned());
-    names.collect::<std::collections::BTreeSet<_>>().into_iter().collect()
+    let network = &settings.network;
+    let mut addresses = vec![settings.gossip.lan.advertise.ip(), network.advertise_addr_wan];
+    for listener in &network.https {
+        if let Listener::Tcp(address) = listener {
+            addresses.push(address.ip());
+        }
+    }
+    addresses.extend(network.dns.iter().map(SocketAddr::ip));
+    addresses.extend(&settings.identity.addresses);
+    addresses.retain(|address| !address.is_unspecified());
+
+    let mut names = BTreeSet::from_iter(addresses.iter().map(ToString::to_string));
+    if authority::certificates::is_safe_name(&settings.node.name) {
+        names.insert(settings.node.name.clone());
+    }
+    names.extend(settings.identity.dns_names.iter().cloned());
+    Vec::from_iter(names)
 }
 
 /// Signs a server's own certificate with its copy of the authority, and writes both.
@@ -71,7 +73,8 @@ pub fn issue_own(
         .zip(identity.membership.as_ref())
         .context("this server has no authority")?;
     let names = wanted_names(settings);
-    let (datacenter, domain) = (&*member.cluster.datacenter, &*member.cluster.domain);
+    let datacenter = &*member.cluster.datacenter;
+    let domain = &*member.cluster.domain;
     let subject = Subject {
         is_server: true,
         datacenter,
@@ -82,7 +85,8 @@ pub fn issue_own(
     };
     let certificate =
         authority::roots::issue(authority, subject, now_ms(), settings.identity.certificate_ttl)?;
-    (identity.roots, identity.names) = (authority.roots.clone(), names);
+    identity.roots = authority.roots.clone();
+    identity.names = names;
     let chain = authority::roots::chain_pem(&certificate, &identity.roots);
     Ok(directory.save_certificate(&chain, identity)?)
 }

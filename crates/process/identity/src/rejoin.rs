@@ -73,8 +73,8 @@ impl Rejoin {
     fn lan_join_interval(&self, identity: &Identity, alive: &[Member]) -> Option<Duration> {
         let Some(server) = &self.server else { return alive.is_empty().then_some(JOIN_INTERVAL) };
         let server::ServerStatus { log, is_leader, .. } = server.status();
-        let mut peers = log.voters.iter().filter(|it| it.id != server.consensus().id());
-        let misses_voter = peers.any(|peer| alive.iter().all(|it| it.name != peer.name));
+        let mut peers = log.voters.iter().filter(|voter| voter.id != server.consensus().id());
+        let misses_voter = peers.any(|peer| alive.iter().all(|member| member.name != peer.name));
         if identity.founding.is_some() {
             None
         } else if !is_leader && alive.is_empty() {
@@ -90,22 +90,24 @@ impl Rejoin {
 
     /// Returns the names and addresses of the datacenters that have no live server in the WAN pool, if there are any.
     fn missing_datacenters(&self, wan: &Gossip, joined: &ClusterSettings) -> Option<Vec<String>> {
-        let (servers, table) = (wan.members_tagged(ROLE, SERVER), self.server.as_ref()?.trust());
+        let servers = wan.members_tagged(ROLE, SERVER);
+        let table = self.server.as_ref()?.trust();
         let is_missing = |name: &str| {
-            !servers
-                .iter()
-                .any(|it| it.status == Status::Alive && MemberTags::parse(&it.tags).is_in(name))
+            !servers.iter().any(|server| {
+                server.status == Status::Alive && MemberTags::parse(&server.tags).is_in(name)
+            })
         };
         let recorded = &table.cluster().unwrap_or(joined).datacenters;
         let all = recorded.iter().chain([(&joined.primary_datacenter, &joined.primary_wan)]);
-        let missing = all.filter(|(name, _)| is_missing(name)).flat_map(|(_, it)| it.clone());
-        Some(Vec::from_iter(BTreeSet::from_iter(missing))).filter(|it| !it.is_empty())
+        let missing =
+            all.filter(|(name, _)| is_missing(name)).flat_map(|(_, addresses)| addresses.clone());
+        Some(Vec::from_iter(BTreeSet::from_iter(missing))).filter(|addresses| !addresses.is_empty())
     }
 
     /// Logs why a join has reached nobody.
     fn warn_of_failure(&mut self, pool: Pool, report: &JoinReport) {
         let is_due =
-            self.last_warnings.get(&pool).is_none_or(|it| it.elapsed() >= WARNING_INTERVAL);
+            self.last_warnings.get(&pool).is_none_or(|warned| warned.elapsed() >= WARNING_INTERVAL);
         if report.reached > 0 || report.failures.is_empty() || !is_due {
             return;
         }
@@ -132,37 +134,44 @@ impl Rejoin {
                 self.warn_of_failure(pool, &report);
             }
         }
-        let Some(cluster) = identity.membership.as_ref().map(|it| &it.cluster) else { return };
+        let Some(cluster) = identity.membership.as_ref().map(|member| &member.cluster) else {
+            return;
+        };
         // A revoked server still has to learn of a newer generation, which fences it.
         if identity.is_revoked && self.server.is_none() {
             return;
         }
-        let is_due = |interval| self.last_join.is_none_or(|it| it.elapsed() >= interval);
+        let is_due = |interval| self.last_join.is_none_or(|began| began.elapsed() >= interval);
         // A join would undo a leave.
         if self.joins.len() >= JOINS_MAX || self.lan.local().status != Status::Alive {
             return;
         }
         let wan = self.wan.clone().filter(|_| is_due(JOIN_INTERVAL));
-        let wan = wan.and_then(|wan| self.missing_datacenters(&wan, cluster).map(|it| (wan, it)));
+        let wan = wan.and_then(|wan| {
+            self.missing_datacenters(&wan, cluster).map(|contacts| (wan, contacts))
+        });
         let joins_lan = self.lan_join_interval(identity, alive).is_some_and(is_due);
         if joins_lan || wan.is_some() {
             self.last_join = Some(Instant::now());
         }
         if let Some((wan, contacts)) = wan {
             self.joins.spawn(async move {
-                let (own, mut addresses) = (wan.local().address, resolve_each(&contacts).await);
-                addresses.retain(|it| *it != own);
+                let own = wan.local().address;
+                let mut addresses = resolve_each(&contacts).await;
+                addresses.retain(|address| *address != own);
                 (Pool::Wan, wan.join(&addresses, false).await)
             });
         }
         if joins_lan {
-            let (identity, settings, lan) =
-                (identity.clone(), Arc::clone(&self.settings), self.lan.clone());
-            let mut alive = Vec::from_iter(alive.iter().map(|it| it.address));
+            let identity = identity.clone();
+            let settings = Arc::clone(&self.settings);
+            let lan = self.lan.clone();
+            let mut alive = Vec::from_iter(alive.iter().map(|server| server.address));
             alive.push(lan.local().address);
             self.joins.spawn(async move {
                 let members = Contacts::of(&identity, &settings).await.members().await;
-                let missing = Vec::from_iter(members.into_iter().filter(|it| !alive.contains(it)));
+                let missing =
+                    Vec::from_iter(members.into_iter().filter(|address| !alive.contains(address)));
                 if lan.local().status != Status::Alive {
                     return (Pool::Lan, JoinReport::default());
                 }

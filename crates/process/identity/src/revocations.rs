@@ -82,19 +82,19 @@ pub fn holder_tag(
 /// Returns the keys of the servers that an agent refuses. `alive` are the servers in its pool.
 pub(crate) fn barred(identity: &Identity, alive: &[Member]) -> Vec<Text> {
     identity.barred_servers(|key, generation| {
-        alive.iter().any(|it| {
+        alive.iter().any(|server| {
             let announced =
-                it.tags.get(GenerationTag::NAME).and_then(|it| GenerationTag::parse(it));
-            announced.is_some_and(|it| it.id.0 == generation)
-                && it.tags.get(revocation::TAG) == Some(&revocation::tag(&it.name, key))
+                server.tags.get(GenerationTag::NAME).and_then(|text| GenerationTag::parse(text));
+            announced.is_some_and(|announced| announced.id.0 == generation)
+                && server.tags.get(revocation::TAG) == Some(&revocation::tag(&server.name, key))
         })
     })
 }
 
 /// Bars the servers that an agent has heard of, and the nodes in a server's table.
 pub(crate) fn enforce(tls: &Tls, heard: &[Text], table: &TrustTable) {
-    let keys = heard.iter().chain(table.revoked().map(|it| &it.key_hash));
-    tls.set_revoked(keys.map(|it| it.to_vec()).collect());
+    let keys = heard.iter().chain(table.revoked().map(|row| &row.key_hash));
+    tls.set_revoked(keys.map(|key_hash| key_hash.to_vec()).collect());
 }
 
 /// Bars the servers that an agent had heard of when it saved its identity. Call it before any connection.
@@ -109,7 +109,8 @@ pub(crate) fn follow(
     identity: Option<Identity>,
     server: Arc<Server>,
 ) -> impl Future<Output = ()> {
-    let (heard, mut table) = (barred(&identity.unwrap_or_default(), &[]), server.trust());
+    let heard = barred(&identity.unwrap_or_default(), &[]);
+    let mut table = server.trust();
     enforce(&tls, &heard, &table);
     async move {
         loop {

@@ -51,12 +51,13 @@ pub async fn check_state(
     gossip: &Gossip,
 ) -> Result<()> {
     if !is_enrolled && read(data_dir).is_none() {
-        let (table, consensus) = (server.trust(), server.consensus());
+        let table = server.trust();
+        let consensus = server.consensus();
         if table.cluster().is_some() && !server.was_restored() {
             bail!(lacks_identity(data_dir));
         }
         let (voters, _) = consensus.members().await?;
-        let keys = gossip.keyring().map(|it| it.list()).unwrap_or_default();
+        let keys = gossip.keyring().map(|keyring| keyring.list()).unwrap_or_default();
         if is_own_table(&table, &voters, &keys) {
             bail!(
                 "{}. If this cluster has only restored a snapshot of such a cluster, write \"{OPEN}\" into {}",
@@ -81,6 +82,9 @@ fn is_own_table(table: &TrustTable, voters: &[Peer], gossip_keys: &[String]) -> 
         let revoked = table.revoked().filter(|row| row.node.eq_ignore_ascii_case(name));
         revoked.chain(table.node(name)).any(|row| row.is_server)
     };
-    let voters = Vec::from_iter(voters.iter().map(|it| (&it.address, has_joined(&it.name))));
-    table.cluster().is_some_and(|it| authority::start::is_own_cluster(it, &voters, gossip_keys))
+    let voters =
+        Vec::from_iter(voters.iter().map(|voter| (&voter.address, has_joined(&voter.name))));
+    table
+        .cluster()
+        .is_some_and(|cluster| authority::start::is_own_cluster(cluster, &voters, gossip_keys))
 }

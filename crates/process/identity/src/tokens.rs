@@ -100,7 +100,8 @@ impl TokenStore {
             overrides.insert(kind, token);
         }
         if let Some(dir) = self.dir.clone() {
-            let (path, tokens) = (dir.join(FILE), overrides.clone());
+            let path = dir.join(FILE);
+            let tokens = overrides.clone();
             let written = tokio::task::spawn_blocking(move || write(&dir, &tokens)).await;
             written
                 .unwrap_or_else(|error| Err(error.into()))
@@ -115,8 +116,8 @@ impl TokenStore {
     /// Applies a reloaded configuration. A changed token replaces its override, unless that is persisted.
     pub fn reconfigure(&mut self, config: &AclConfig) {
         self.overrides.retain(|kind, _| {
-            let [new, old] =
-                [config, &self.config].map(|it| current(&self.replacements, it.token_of(*kind)));
+            let [new, old] = [config, &self.config]
+                .map(|config| current(&self.replacements, config.token_of(*kind)));
             self.dir.is_some() || new == old
         });
         self.config = config.clone();

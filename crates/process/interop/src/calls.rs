@@ -23,12 +23,17 @@ pub fn handler(
     callers: Callers,
     is_guarded: netrpc::IsHeld,
 ) -> HashicorpHandler {
-    let (known, own) = (callers.clone(), Text::from(settings.node.datacenter.as_str()));
+    let known = callers.clone();
+    let own = Text::from(settings.node.datacenter.as_str());
     let gate = server.gate();
     let is_held = Arc::new(move || gate.phase() == Phase::Awaiting || is_guarded());
-    let (gate, agents, here) = (server.gate(), callers.clone(), own.clone());
+    let gate = server.gate();
+    let agents = callers.clone();
+    let here = own.clone();
     let on_answer = Arc::new(move |address: IpAddr| {
-        gate.note_answer(&|| agents.datacenter_of(address, &here).is_none_or(|it| it == here));
+        gate.note_answer(&|| {
+            agents.datacenter_of(address, &here).is_none_or(|datacenter| datacenter == here)
+        });
     });
     let config = netrpc::inbound::Config {
         datacenter: own.clone(),
@@ -79,5 +84,6 @@ pub fn client(
 
 /// Returns the address from which a client agent calls its servers, as HashiCorp's does: a `bind_addr` that is no wildcard.
 pub fn source_address(settings: &Settings) -> Option<IpAddr> {
-    Some(settings.network.bind_addr).filter(|it| !it.is_unspecified() && !settings.server.enabled)
+    Some(settings.network.bind_addr)
+        .filter(|address| !address.is_unspecified() && !settings.server.enabled)
 }

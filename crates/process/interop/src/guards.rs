@@ -67,7 +67,7 @@ impl Guards {
     /// Reads the verdict of earlier runs. `shared_voters` are those of a takeover in place.
     pub fn new(settings: &Settings, tls: &Tls, shared_voters: Vec<SocketAddr>) -> Arc<Self> {
         let file = settings.node.data_dir.as_ref().map(|dir| dir.join(FILE));
-        let saved = file.as_ref().and_then(|it| std::fs::read(it).ok());
+        let saved = file.as_ref().and_then(|path| std::fs::read(path).ok());
         Arc::new(Self {
             datacenter: settings.node.datacenter.clone(),
             own: SocketAddr::new(settings.gossip.lan.advertise.ip(), settings.network.ports.server),
@@ -80,11 +80,9 @@ impl Guards {
             file,
             serves_without_restore: settings.gossip.serve_without_restore,
             shared_voters,
-            verdict: Mutex::new(
-                saved.map(
-                    |it| if it.starts_with(b"open") { Exposure::Open } else { Exposure::Held },
-                ),
-            ),
+            verdict: Mutex::new(saved.map(|content| {
+                if content.starts_with(b"open") { Exposure::Open } else { Exposure::Held }
+            })),
             pools: OnceLock::new(),
             server: OnceLock::new(),
         })
@@ -119,17 +117,19 @@ impl Guards {
         let ours = self.servers();
         let ours = ours
             .iter()
-            .filter(|it| !it.is_hashicorp)
-            .filter_map(|it| server_address(it, &self.datacenter));
+            .filter(|member| !member.is_hashicorp)
+            .filter_map(|member| server_address(member, &self.datacenter));
         let ours = BTreeSet::from_iter(ours.chain([self.own]).chain(self.shared_voters.clone()));
-        let theirs =
-            encounter.members.iter().filter(|it| it.is_hashicorp && it.status == Status::Alive);
+        let theirs = encounter
+            .members
+            .iter()
+            .filter(|member| member.is_hashicorp && member.status == Status::Alive);
         let theirs = theirs
-            .filter_map(|it| server_address(it, &self.datacenter))
-            .filter(|it| !ours.contains(it));
+            .filter_map(|member| server_address(member, &self.datacenter))
+            .filter(|address| !ours.contains(address));
         let ask = async |address| (address, netrpc::peers(&self.dialer, address).await);
-        let (mut asked, mut answers) =
-            (FuturesUnordered::from_iter(theirs.take(64).map(ask)), Vec::new());
+        let mut asked = FuturesUnordered::from_iter(theirs.take(64).map(ask));
+        let mut answers = Vec::new();
         while let Some((address, peers)) = asked.next().await {
             match peers {
                 Ok(peers) => answers.push((address, peers)),
@@ -148,9 +148,11 @@ impl Guards {
                 ));
             }
         }
-        let servers =
-            encounter.members.iter().filter(|it| server_address(it, &self.datacenter).is_some());
-        let are_hashicorp = Vec::from_iter(servers.map(|it| it.is_hashicorp));
+        let servers = encounter
+            .members
+            .iter()
+            .filter(|member| server_address(member, &self.datacenter).is_some());
+        let are_hashicorp = Vec::from_iter(servers.map(|server| server.is_hashicorp));
         let lan_event_time = (kind == PoolKind::Lan).then_some(encounter.event_time);
         if self.verdict().is_none()
             && has_past(&are_hashicorp, lan_event_time)
@@ -166,14 +168,14 @@ impl Guards {
     fn is_released(&self) -> bool {
         self.serves_without_restore
             || !self.shared_voters.is_empty()
-            || self.server.get().and_then(Weak::upgrade).is_some_and(|it| it.was_restored())
+            || self.server.get().and_then(Weak::upgrade).is_some_and(|server| server.was_restored())
     }
 
     fn is_held_elsewhere(&self) -> bool {
-        let is_other = |it: &Member| server_address(it, &self.datacenter) != Some(self.own);
-        self.servers()
-            .iter()
-            .any(|it| it.status == Status::Alive && it.tags.contains_key(HELD_TAG) && is_other(it))
+        let is_other = |member: &Member| server_address(member, &self.datacenter) != Some(self.own);
+        self.servers().iter().any(|server| {
+            server.status == Status::Alive && server.tags.contains_key(HELD_TAG) && is_other(server)
+        })
     }
 
     fn facts(&self, has_met: bool) -> Facts {
@@ -216,10 +218,9 @@ impl Guards {
     }
 
     fn announce(&self, verdict: Exposure) {
-        self.pools()
-            .iter()
-            .take(1)
-            .for_each(|lan| lan.pin_tag(HELD_TAG, (verdict == Exposure::Held).then_some("1")));
+        if let Some(lan) = self.pools().first() {
+            lan.pin_tag(HELD_TAG, (verdict == Exposure::Held).then_some("1"));
+        }
         if verdict == Exposure::Held {
             tracing::error!(
                 "HashiCorp's agents in this pool have had other servers, and this server has no restored snapshot. Requests are refused until \
@@ -237,26 +238,30 @@ impl Guards {
         }
         let mut next_log = None;
         loop {
-            let (before, has_met) = (*self.verdict(), lan.has_hashicorp_agents());
+            let before = *self.verdict();
+            let has_met = lan.has_hashicorp_agents();
             if let Some(verdict) = Exposure::change(before, self.facts(has_met)) {
                 self.decide(verdict).await;
             }
             self.hold_own_agents();
             // Unless this cluster serves, HashiCorp's servers are meant to run.
             let server = self.server.get().and_then(Weak::upgrade);
-            if server.is_some_and(|it| it.phase() != model::takeover::Phase::Serving) {
+            if server.is_some_and(|server| server.phase() != model::takeover::Phase::Serving) {
                 next_log = None;
             } else if has_met && Instant::now() >= *next_log.get_or_insert(Instant::now() + GRACE) {
-                for rival in
-                    self.servers().iter().filter(|it| it.is_hashicorp && it.status == Status::Alive)
+                for rival in self
+                    .servers()
+                    .iter()
+                    .filter(|member| member.is_hashicorp && member.status == Status::Alive)
                 {
                     next_log = Some(Instant::now() + LOG_INTERVAL);
                     let address = server_address(rival, &self.datacenter);
-                    let remedy = if address.is_some_and(|it| self.shared_voters.contains(&it)) {
-                        "replace it by repeating `consul migrate takeover -in-place`"
-                    } else {
-                        "stop it, and move its raft directory away"
-                    };
+                    let remedy =
+                        if address.is_some_and(|address| self.shared_voters.contains(&address)) {
+                            "replace it by repeating `consul migrate takeover -in-place`"
+                        } else {
+                            "stop it, and move its raft directory away"
+                        };
                     tracing::error!(
                         "HashiCorp's server {} at {} is alive in this datacenter, and its clients may use it; {remedy}",
                         rival.name,

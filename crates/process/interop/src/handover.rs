@@ -58,7 +58,7 @@ fn require_handed_back(phase: Phase) -> Result<(), HandoverError> {
 }
 
 fn list(directories: &RaftDirectories) -> io::Result<Directories> {
-    let ticket = directories.used_ticket()?.map(|it| it.id);
+    let ticket = directories.used_ticket()?.map(|ticket| ticket.id);
     let has_kept = ticket.as_ref().map(|id| directories.kept(id).try_exists()).transpose()?;
     let staged = raft_directory::inspect(&directories.staged())?;
     Ok(Directories { ticket, has_kept: has_kept == Some(true), staged })
@@ -112,7 +112,8 @@ fn choose_for(
 
 /// Stores an upload in a file without a name.
 fn receive(directory: &Path, mut archive: ByteStream) -> io::Result<File> {
-    let (mut file, mut size) = (tempfile::tempfile_in(directory)?, 0);
+    let mut file = tempfile::tempfile_in(directory)?;
+    let mut size = 0;
     while let Some(chunk) = archive.blocking_next() {
         let chunk = chunk.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
         size += chunk.len() as u64;
@@ -183,7 +184,8 @@ impl api::Handover for Handover {
         Box::pin(async move {
             let _turn = self.turn.lock().await;
             choose_for(&self.server, &self.directories, successor)?;
-            let (directories, server) = (self.directories.clone(), Arc::clone(&self.server));
+            let directories = self.directories.clone();
+            let server = Arc::clone(&self.server);
             let (reply, response) = oneshot::channel();
             let release = Release { directories, server, successor, reply };
             self.releases.send(release).await.map_err(|_| stopping())?;
@@ -204,7 +206,7 @@ impl Release {
         let Self { directories, server, successor, reply } = self;
         // The phase may have changed while the server stopped.
         let released = choose_for(&server, &directories, successor)
-            .and_then(|it| directories.release(&it).map_err(failed));
+            .and_then(|chosen| directories.release(&chosen).map_err(failed));
         print_notice(&match &released {
             Ok(()) => format!(
                 "==> Released {}; start HashiCorp's program",
@@ -233,7 +235,8 @@ mod tests {
         let (_root, directories, ticket) = with_ticket();
         directories.take(&ticket).unwrap();
         std::fs::create_dir_all(directories.staged().join("snapshots/7-90-1")).unwrap();
-        let (kept, staged) = (Some(directories.kept("t1")), Some(directories.staged()));
+        let kept = Some(directories.kept("t1"));
+        let staged = Some(directories.staged());
         for (phase, successor, expected) in [
             (Phase::Awaiting, Successor::Kept, kept.clone()),
             (Phase::HandedBack, Successor::Kept, kept),

@@ -31,7 +31,10 @@ pub struct Place {
 }
 
 fn directories(settings: &Settings) -> Option<RaftDirectories> {
-    settings.node.data_dir.clone().filter(|_| settings.server.enabled).map(RaftDirectories)
+    if !settings.server.enabled {
+        return None;
+    }
+    settings.node.data_dir.clone().map(RaftDirectories)
 }
 
 /// Returns the ticket, if it is still to be used.
@@ -49,7 +52,8 @@ pub async fn is_due(settings: &Settings) -> Result<bool> {
     let Some(directories) = directories(settings) else { return Ok(false) };
     directories.recover().context("finishing the exchange of the Raft directory")?;
     let Some(ticket) = unused_ticket(&directories)? else { return Ok(false) };
-    let (name, address) = (&settings.node.name, own_address(settings));
+    let name = &settings.node.name;
+    let address = own_address(settings);
     for voter in &ticket.voters {
         ensure!(
             (voter.name == *name) == (voter.address.parse::<SocketAddr>() == Ok(address)),
@@ -98,7 +102,7 @@ impl Place {
         let Some(used) = directories.used_ticket()? else { return Ok(None) };
         // The operator may have repeated the command with another token.
         let later = Ticket::load(&directories.0)?;
-        let later = later.filter(|it| it.id == used.id && it.voters == used.voters);
+        let later = later.filter(|later| later.id == used.id && later.voters == used.voters);
         Ok(Some(Self {
             ticket: later.unwrap_or(used),
             is_first_start: directories.is_first_start()?,
@@ -109,18 +113,18 @@ impl Place {
 
     /// Returns the RPC addresses of the old cluster's voters.
     pub fn addresses(&self) -> Vec<SocketAddr> {
-        self.ticket.voters.iter().filter_map(|it| it.address.parse().ok()).collect()
+        self.ticket.voters.iter().filter_map(|voter| voter.address.parse().ok()).collect()
     }
 
     /// Completes the settings of the server, and returns its id if the ticket decides that.
     pub fn configure(&self, config: &mut server::Config) -> Option<NodeId> {
-        let peer = |it: &Voter| Peer {
-            id: self.ticket.raft_id(it),
-            address: it.address.clone(),
-            name: it.name.clone(),
+        let peer = |voter: &Voter| Peer {
+            id: self.ticket.raft_id(voter),
+            address: voter.address.clone(),
+            name: voter.name.clone(),
         };
         let voters = Vec::from_iter(self.ticket.voters.iter().map(peer));
-        let own = voters.iter().find(|it| it.name == config.node_name).map(|it| it.id);
+        let own = voters.iter().find(|voter| voter.name == config.node_name).map(|voter| voter.id);
         config.awaited_takeover = Some(self.ticket.plan.clone());
         config.in_place = Some(server::InPlace {
             voters,

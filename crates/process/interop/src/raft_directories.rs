@@ -34,8 +34,10 @@ pub(crate) struct RaftDirectories(pub(crate) PathBuf);
 
 /// Treats a missing file as done.
 fn if_present(result: io::Result<()>) -> io::Result<()> {
-    result
-        .or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        result => result,
+    }
 }
 
 fn sync(directory: &Path) -> io::Result<()> {
@@ -44,7 +46,8 @@ fn sync(directory: &Path) -> io::Result<()> {
 
 fn rename(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to).map_err(|error| {
-        let (from, to) = (from.display(), to.display());
+        let from = from.display();
+        let to = to.display();
         io::Error::new(error.kind(), format!("cannot rename {from} to {to}: {error}"))
     })
 }
@@ -78,7 +81,7 @@ impl RaftDirectories {
     /// Returns whether a process has HashiCorp's database open. Bolt locks it with `flock`.
     pub(crate) fn is_in_use(&self) -> bool {
         let database = File::open(self.current().join(DATABASE));
-        database.is_ok_and(|it| matches!(it.try_lock(), Err(fs::TryLockError::WouldBlock)))
+        database.is_ok_and(|file| matches!(file.try_lock(), Err(fs::TryLockError::WouldBlock)))
     }
 
     /// Keeps HashiCorp's program from starting with an empty state beside ours.
@@ -118,7 +121,7 @@ impl RaftDirectories {
             // The journal belongs to this log, and not to that of a later takeover.
             if_present(rename(&self.0.join(HISTORY_DIR), &current.join(HISTORY_DIR)))?;
             let now = || jiff::Timestamp::now().as_millisecond().to_string();
-            let id = self.used_ticket()?.map_or_else(now, |it| it.id);
+            let id = self.used_ticket()?.map_or_else(now, |ticket| ticket.id);
             rename(&current, &self.released(&id))?;
         }
         rename(&self.0.join(THEIRS_INCOMING), &current)?;
@@ -189,7 +192,8 @@ pub(crate) mod tests {
     }
 
     fn names(directory: &Path) -> Vec<String> {
-        let name = |it: io::Result<fs::DirEntry>| it.unwrap().file_name().into_string().unwrap();
+        let name =
+            |entry: io::Result<fs::DirEntry>| entry.unwrap().file_name().into_string().unwrap();
         let mut names = Vec::from_iter(directory.read_dir().unwrap().map(name));
         names.sort();
         names

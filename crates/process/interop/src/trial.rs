@@ -74,5 +74,9 @@ impl Connections {
 }
 
 async fn exchange(pool: &Gossip, address: SocketAddr) -> Result<(), Cause> {
-    pool.try_join(address).await.failures.pop().map_or(Ok(()), |(_, reason)| Err(reason.into()))
+    let mut report = pool.try_join(address).await;
+    match report.failures.pop() {
+        Some((_, reason)) => Err(reason.into()),
+        None => Ok(()),
+    }
 }

@@ -132,10 +132,14 @@ impl BoundPool {
 /// Returns the tags from which client agents, also those of HashiCorp, learn how to call a server.
 fn server_tags(settings: &Settings) -> Vec<(&'static str, &'static str)> {
     let acl = &settings.acl.server;
-    let acls = (ACLS_TAG, if acl.is_enabled() { "1" } else { "0" });
-    let older = (acl.is_enabled() && !acl.enforce_version_8).then_some((BEFORE_VERSION_8_TAG, "1"));
-    let has_authority = settings.tls.ca_file.is_some() || settings.tls.ca_path.is_some();
-    [acls].into_iter().chain(older).chain(has_authority.then_some(("use_tls", "1"))).collect()
+    let mut tags = vec![(ACLS_TAG, if acl.is_enabled() { "1" } else { "0" })];
+    if acl.is_enabled() && !acl.enforce_version_8 {
+        tags.push((BEFORE_VERSION_8_TAG, "1"));
+    }
+    if settings.tls.ca_file.is_some() || settings.tls.ca_path.is_some() {
+        tags.push(("use_tls", "1"));
+    }
+    tags
 }
 
 /// Keeps HashiCorp's LAN pools, which have no label, out of the WAN pool.

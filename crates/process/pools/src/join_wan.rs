@@ -41,9 +41,13 @@ pub async fn retry_join(settings: &Settings, wan: Option<&Gossip>) -> ! {
 
 /// Counts this server's datacenter and the others that have an alive server.
 pub fn live_datacenters(wan: &Gossip) -> usize {
-    let (local, servers) = (wan.local(), wan.members_tagged(ROLE, SERVER));
+    let local = wan.local();
+    let servers = wan.members_tagged(ROLE, SERVER);
     let alive = servers.iter().filter(|server| server.status == Status::Alive).chain([&local]);
-    alive.filter_map(|it| MemberTags::parse(&it.tags).datacenter).collect::<BTreeSet<_>>().len()
+    alive
+        .filter_map(|server| MemberTags::parse(&server.tags).datacenter)
+        .collect::<BTreeSet<_>>()
+        .len()
 }
 
 #[cfg(test)]

@@ -13,7 +13,10 @@ use server::Server;
 /// Its tag is an empty gossip packet with the message as associated data, which is GMAC (NIST SP 800-38D). As in gossip,
 /// the primary key makes it, and any installed key verifies it, so a rotation interrupts nothing.
 pub fn of(settings: &Settings, gossip: &Gossip) -> Option<KeyProof> {
-    let signing = gossip.keyring().filter(|_| !settings.identity.is_enrolled)?.clone();
+    if settings.identity.is_enrolled {
+        return None;
+    }
+    let signing = gossip.keyring()?.clone();
     let verifying = signing.clone();
     Some(KeyProof::new(
         move |message| signing.seal(&mut rand::rng(), message, &[]),
@@ -28,8 +31,11 @@ pub fn require(
     server: &Arc<Server>,
 ) -> Option<impl Future<Output = ()> + use<>> {
     // While gossip admits members without the key, some servers may lack it.
-    let is_needed = settings.gossip.verify_incoming && !settings.tls.verify_incoming;
-    let (proof, server) = (proof.filter(|_| is_needed)?.clone(), Arc::clone(server));
+    if !settings.gossip.verify_incoming || settings.tls.verify_incoming {
+        return None;
+    }
+    let proof = proof?.clone();
+    let server = Arc::clone(server);
     let mut task = Box::pin(async move {
         server.all_prove_gossip_key().await;
         proof.require();

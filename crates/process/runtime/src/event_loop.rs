@@ -49,7 +49,8 @@ const BOUNDS_MS: [u64; 13] = [1, 2, 3, 5, 10, 15, 20, 30, 50, 100, 200, 500, 100
 pub fn run<T>(progress: LoopPulse, main: impl Future<Output = T>) -> io::Result<T> {
     grid::start();
     let meter = Arc::new(Mutex::new(Meter::new(progress)));
-    let (parking, unparking) = (Arc::clone(&meter), Arc::clone(&meter));
+    let parking = Arc::clone(&meter);
+    let unparking = Arc::clone(&meter);
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .max_io_events_per_tick(IO_EVENTS_MAX)
@@ -63,7 +64,8 @@ pub fn run<T>(progress: LoopPulse, main: impl Future<Output = T>) -> io::Result<
     // The set polls `main` only when that is woken itself.
     let mut main = FuturesUnordered::from_iter([main]);
     let output = runtime.block_on(async {
-        let (mut unwatched, mut period) = (pin!(sleep(UNWATCHED_MAX)), pin!(sleep(PERIOD)));
+        let mut unwatched = pin!(sleep(UNWATCHED_MAX));
+        let mut period = pin!(sleep(PERIOD));
         let mut output = main.select_next_some();
         let poll = |cx: &mut Context<'_>| {
             let deadline = meter.lock().turn(cx.waker());
@@ -106,7 +108,8 @@ struct Meter {
 impl Meter {
     fn new(progress: LoopPulse) -> Self {
         let steps = Steps { last_reading: thread_cpu_time(), ..Steps::default() };
-        let (now, waker) = (Instant::now(), Waker::noop().clone());
+        let now = Instant::now();
+        let waker = Waker::noop().clone();
         let deadline = now + PERIOD;
         Self {
             progress,
@@ -208,7 +211,9 @@ impl Steps {
 
 /// Returns the label of the slowest poll in a step, if that has taken at least half of it.
 fn task_of(step: Duration, slowest: Option<(Duration, String)>) -> String {
-    slowest.filter(|(took, _)| *took >= step / 2).map_or_else(|| "other".to_owned(), |it| it.1)
+    slowest
+        .filter(|(took, _)| *took >= step / 2)
+        .map_or_else(|| "other".to_owned(), |longest| longest.1)
 }
 
 fn thread_cpu_time() -> Duration {
@@ -259,7 +264,8 @@ mod tests {
     #[test]
     fn a_step_is_named_after_a_poll_that_fills_half_of_it() {
         let ms = Duration::from_millis;
-        let polls = [Some(10), Some(9), None].map(|it| it.map(|took| (ms(took), "dns".to_owned())));
+        let polls =
+            [Some(10), Some(9), None].map(|poll| poll.map(|took| (ms(took), "dns".to_owned())));
         assert_eq!(polls.map(|slowest| task_of(ms(20), slowest)), ["dns", "other", "other"]);
     }
 
@@ -295,7 +301,8 @@ mod tests {
         };
         metrics::with_local_recorder(&registry, || run(LoopPulse::default(), main)).unwrap();
         let samples = registry.snapshot().totals.samples;
-        let steps = samples.iter().find(|it| it.name == "consul.runtime.longest_step").unwrap();
+        let steps =
+            samples.iter().find(|sample| sample.name == "consul.runtime.longest_step").unwrap();
         assert!(steps.count >= 5, "{steps:?}");
     }
 }

@@ -31,7 +31,8 @@ impl HostMetrics {
 
     /// Records one value of each metric, off the event loop, since a file system may be slow.
     pub async fn sample(&mut self) {
-        let (data_dir, before) = (self.data_dir.clone(), std::mem::take(&mut self.ticks));
+        let data_dir = self.data_dir.clone();
+        let before = std::mem::take(&mut self.ticks);
         let work = move || {
             gauge!("consul.host.uptime").set(platform::uptime().as_secs_f64().floor());
             record_memory();
@@ -66,8 +67,8 @@ fn record_memory() {
 fn record_disk(dir: &Path) {
     let Ok(disk) = rustix::fs::statvfs(dir) else { return };
     let path = || dir.display().to_string();
-    let (used, inodes) =
-        (disk.f_blocks.saturating_sub(disk.f_bfree), disk.f_files.saturating_sub(disk.f_ffree));
+    let used = disk.f_blocks.saturating_sub(disk.f_bfree);
+    let inodes = disk.f_files.saturating_sub(disk.f_ffree);
     let bytes = |blocks: u64| float(blocks) * float(disk.f_frsize);
     gauge!("consul.host.disk.size", "path" => path()).set(bytes(disk.f_blocks));
     gauge!("consul.host.disk.used", "path" => path()).set(bytes(used));

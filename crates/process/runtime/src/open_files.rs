@@ -120,7 +120,8 @@ mod tests {
         ] {
             let mut config = http_config(20_000, false, Some(1000));
             limit_clients(&mut config, limit);
-            let found = [[10, 0, 0, 1], [127, 0, 0, 1]].map(|it| config.limit_of(it.into()));
+            let found =
+                [[10, 0, 0, 1], [127, 0, 0, 1]].map(|octets| config.limit_of(octets.into()));
             assert_eq!(found, [remote, local], "{limit:?}");
         }
     }
@@ -128,7 +129,8 @@ mod tests {
     #[test]
     fn no_setting_takes_the_descriptors_of_rpc_or_the_log() {
         for limit in [512, 1024, 20_000, 1 << 20, usize::MAX] {
-            let (http, rpc) = (http_config(limit, true, Some(usize::MAX)), rpc_config(limit));
+            let http = http_config(limit, true, Some(usize::MAX));
+            let rpc = rpc_config(limit);
             assert!(http.descriptors_max < rpc.descriptors_max, "{limit}");
             let used = rpc.descriptors_max + http_server::Config::RESERVES * http.reserve_size;
             assert_eq!(limit - used, FILES_RESERVED, "{limit}");

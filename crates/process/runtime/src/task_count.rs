@@ -22,7 +22,7 @@ impl Counted {
     pub fn new(runtime: &Runtime) -> Self {
         let metrics = Arc::new(runtime.metrics());
         let mut runtimes = RUNTIMES.lock();
-        runtimes.retain(|it| it.strong_count() > 0);
+        runtimes.retain(|counted| counted.strong_count() > 0);
         runtimes.push(Arc::downgrade(&metrics));
         Self { _metrics: metrics }
     }
@@ -30,5 +30,5 @@ impl Counted {
 
 /// Returns the number of live tasks.
 pub fn total() -> usize {
-    RUNTIMES.lock().iter().filter_map(Weak::upgrade).map(|it| it.num_alive_tasks()).sum()
+    RUNTIMES.lock().iter().filter_map(Weak::upgrade).map(|counted| counted.num_alive_tasks()).sum()
 }

@@ -64,7 +64,8 @@ pub fn start(timeout: Option<Duration>) -> io::Result<LoopPulse> {
 }
 
 fn watch(mut rules: Rules, reported: &Reported, is_terminated: &AtomicBool) -> ExitReason {
-    let (mut turns, mut cpu_time) = (0, Duration::ZERO);
+    let mut turns = 0;
+    let mut cpu_time = Duration::ZERO;
     loop {
         // However long the sleep takes, it counts as one tick. So a paused machine is not a hang.
         thread::sleep(TICK);

@@ -48,7 +48,8 @@ pub(super) async fn supervise(host: Arc<Host>, mut stopped: BoxFuture<'static, (
                 .shared()
         };
         let running = assignment.clone().map(start);
-        let ended = OptionFuture::from(running.clone().map(|it| it.then(|()| sleep(RETRY))));
+        let ended =
+            OptionFuture::from(running.clone().map(|engine| engine.then(|()| sleep(RETRY))));
         let next = tokio::select! {
             biased;
             () = &mut stopped => None,
@@ -67,11 +68,13 @@ pub(super) async fn supervise(host: Arc<Host>, mut stopped: BoxFuture<'static, (
 /// Runs the engine with the stores that this server may use. Its tests put the others into the verdict.
 async fn run(host: &Host, assignment: BackupAssignment, stopping: oneshot::Receiver<()>) {
     let settings = &assignment.settings;
-    let open = |it: &String| {
-        Some((it.clone(), destination(&host.places, &settings.url(it), settings.rules).ok()?))
-    };
-    let (opened, stop) =
-        (Vec::from_iter(settings.stores.iter().filter_map(open)), stopping.map(drop).boxed());
+    let mut opened = Vec::new();
+    for store in &settings.stores {
+        if let Ok(destination) = destination(&host.places, &settings.url(store), settings.rules) {
+            opened.push((store.clone(), destination));
+        }
+    }
+    let stop = stopping.map(drop).boxed();
     if opened.is_empty() {
         stop.await;
     } else if let Err(error) = save(host, &assignment, opened, stop).await {
@@ -118,7 +121,8 @@ async fn save(
     let Settings { stores: all, recipients, rules, .. } = &**settings;
     let client = (host.connect)()?;
     let (stores, destinations): (Vec<_>, _) = opened.into_iter().unzip();
-    let (defaults, continuous) = (engine::Settings::default(), Continuous::default());
+    let defaults = engine::Settings::default();
+    let continuous = Continuous::default();
     let retain = rules.continuous_retain.unwrap_or(continuous.retain);
     // An upload holds several copies of its records.
     let queue_bytes = runtime::memory::shares(true).bytes(model::Buffer::JournalQueue);
@@ -129,7 +133,10 @@ async fn save(
         .then(|| Arc::new(engine::Predecessors::new(ends.clone(), generation.id.0, retired)));
     let settings = engine::Settings {
         interval: rules.interval.unwrap_or(defaults.interval),
-        recipients: recipients.iter().map(|it| it.parse()).collect::<Result<_, _>>()?,
+        recipients: recipients
+            .iter()
+            .map(|recipient| recipient.parse())
+            .collect::<Result<_, _>>()?,
         predecessors,
         destinations,
         continuous: Some(Continuous { retain, batch_bytes, ..continuous }),
@@ -141,7 +148,7 @@ async fn save(
     tracing::info!("backing up to {}", stores.join(", "));
     let backups = host.backups.clone();
     let has_saved = Arc::new(move |store: &str| backups.has_saved(store));
-    let timelines = ends.iter().map(|it| it.timeline).collect();
+    let timelines = ends.iter().map(|end| end.timeline).collect();
     let generation = (generation.id.0, generation.rank);
     let node = host.node.clone();
     let datacenter = host.datacenter.clone();

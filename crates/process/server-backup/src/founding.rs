@@ -86,11 +86,11 @@ pub fn plan_backup(
     rebuild: Option<Rebuild<'_>>,
     is_declined: bool,
 ) -> Result<Option<BackupPlan>> {
-    let dir = settings.node.data_dir.as_deref().filter(|_| settings.identity.init);
-    let Some(dir) = dir.filter(|dir| matches!(Directory::of(dir).load(), Ok(None))) else {
-        return Ok(None);
-    };
-    if data_dir::has_log(dir) {
+    let Some(dir) = &settings.node.data_dir else { return Ok(None) };
+    if !settings.identity.init
+        || !matches!(Directory::of(dir).load(), Ok(None))
+        || data_dir::has_log(dir)
+    {
         return Ok(None);
     }
     let path = plan_file(dir);
@@ -180,9 +180,9 @@ pub async fn check_stores(settings: &Settings, wanted: StoreUse) -> Result<()> {
         let checked = tokio::time::timeout(STORE_TIMEOUT, check_store(&opened, &store, wanted));
         checked.await.map_err(|_| anyhow!("{store} doesn't respond within {STORE_TIMEOUT:?}"))?
     };
-    let checks = settings.backup.stores.iter().map(|it| check(normalize_store(it)));
+    let checks = settings.backup.stores.iter().map(|store| check(normalize_store(store)));
     let failures = futures::future::join_all(checks).await.into_iter().filter_map(Result::err);
-    let failures = Vec::from_iter(failures.map(|it| format!("{it:#}")));
+    let failures = Vec::from_iter(failures.map(|failure| format!("{failure:#}")));
     ensure!(failures.is_empty(), "{}", failures.join("; "));
     Ok(())
 }
@@ -224,7 +224,7 @@ pub fn cluster_stores(
     let plan = read(settings)?.unwrap_or_default();
     let recorded = plan.inherited.as_ref().or(cluster.backup.as_deref());
     let recorded = recorded.filter(|_| !plan.names_all_stores);
-    let recorded = recorded.iter().flat_map(|all| all.stores.iter().map(|it| all.url(it)));
+    let recorded = recorded.iter().flat_map(|all| all.stores.iter().map(|store| all.url(store)));
     let stores = plan.stores.iter().chain(&plan.restored_from).cloned().chain(recorded);
     Ok(Vec::from_iter(std::collections::BTreeSet::from_iter(stores)))
 }
@@ -250,7 +250,7 @@ impl BackupPlan {
 
     /// Leaves out the recipients of `backup.encrypt_to` that the lost cluster has retired, and says so.
     pub fn retire(&mut self, retired: &[String]) {
-        for key in self.0.recipients.extract_if(.., |it| retired.contains(it)) {
+        for key in self.0.recipients.extract_if(.., |key| retired.contains(key)) {
             print_notice(&format!(
                 "==> WARNING: backup.encrypt_to has {key}, which the lost cluster has retired, so it is left out"
             ));
@@ -263,9 +263,11 @@ impl BackupPlan {
     /// If no recipient is left.
     pub fn settle(&mut self, settings: &Settings, later: &Later) -> Result<()> {
         let (Self(plan), places) = (self, Places::new(settings));
-        let is_source = |store: &str| plan.restored_from.iter().any(|it| places.is_same(it, store));
-        let (inherited, warnings) = later.settle(plan, &|it| places.names(it) || is_source(it))?;
-        warnings.iter().for_each(|it| print_notice(&format!("==> WARNING: {it}")));
+        let is_source =
+            |store: &str| plan.restored_from.iter().any(|source| places.is_same(source, store));
+        let (inherited, warnings) =
+            later.settle(plan, &|store| places.names(store) || is_source(store))?;
+        warnings.iter().for_each(|warning| print_notice(&format!("==> WARNING: {warning}")));
         plan.inherited = Some(inherited);
         Ok(())
     }
@@ -283,7 +285,8 @@ impl BackupPlan {
             plan.recipients =
                 texts(&make_key(&recovery_key(settings.node.data_dir.as_deref().unwrap_or(dir)))?);
         }
-        let (path, bytes) = (plan_file(dir), serde_json::to_vec(&plan)?);
+        let path = plan_file(dir);
+        let bytes = serde_json::to_vec(&plan)?;
         let written = create_parents(&path).and_then(|()| replace(&path, &bytes, Readers::Owner));
         written.with_context(|| format!("writing {}", path.display()))
     }
@@ -298,9 +301,9 @@ fn is_store(source: &str) -> bool {
     if source.contains("://") {
         let (place, parameters) = split_parameters(source);
         ![".snap", ".age", ".tgz", ".gz"].iter().any(|ending| place.ends_with(ending))
-            && !parameters.split(['?', '&']).any(|it| it.starts_with("as_of="))
+            && !parameters.split(['?', '&']).any(|parameter| parameter.starts_with("as_of="))
     } else {
-        as_owner(Path::new(source), || fs::metadata(source)).is_ok_and(|it| it.is_dir())
+        as_owner(Path::new(source), || fs::metadata(source)).is_ok_and(|metadata| metadata.is_dir())
     }
 }
 

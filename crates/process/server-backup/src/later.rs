@@ -37,14 +37,18 @@ impl Later {
             warnings.push(format!("the {what} {name:?} was added after the point, and {fate}"));
             stays
         };
-        for store in newest.stores.iter().filter(|it| !at_point.stores.contains(it)) {
+        for store in newest.stores.iter().filter(|store| !at_point.stores.contains(store)) {
             if !judge("store", store, is_named(&newest.url(store))) {
                 settings.remove(store);
             }
         }
-        settings.recipients.retain(|it| {
-            at_point.recipients.contains(it)
-                || judge("recipient", it, matched.contains(it) || plan.recipients.contains(it))
+        settings.recipients.retain(|recipient| {
+            at_point.recipients.contains(recipient)
+                || judge(
+                    "recipient",
+                    recipient,
+                    matched.contains(recipient) || plan.recipients.contains(recipient),
+                )
         });
         let was_encrypted =
             !newest.recipients.is_empty() || (!at_point.recipients.is_empty() && !keeps_added);
@@ -53,17 +57,19 @@ impl Later {
             "the backup's keys were changed after the point, perhaps by an intruder, and no recipient is left. Set \
              backup.encrypt_to to a key from 'consul keygen -snapshot', or add the -identity of the newest key"
         );
-        let is_retired =
-            |it: &&String| at_point.recipients.contains(it) && !newest.recipients.contains(it);
+        let is_retired = |recipient: &&String| {
+            at_point.recipients.contains(recipient) && !newest.recipients.contains(recipient)
+        };
         let retired = plan.recipients.iter().filter(is_retired);
-        warnings
-            .extend(retired.map(|it| {
-                format!("backup.encrypt_to has {it}, which was retired after the point")
-            }));
+        warnings.extend(
+            retired.map(|key| {
+                format!("backup.encrypt_to has {key}, which was retired after the point")
+            }),
+        );
         let dropped =
             at_point.recipients.iter().filter(is_retired).filter(|_| plan.recipients.is_empty());
-        warnings.extend(dropped.map(|it| {
-            format!("the recipient {it} was removed after the point, so its key won't open the new backups; backup.encrypt_to chooses others")
+        warnings.extend(dropped.map(|key| {
+            format!("the recipient {key} was removed after the point, so its key won't open the new backups; backup.encrypt_to chooses others")
         }));
         Ok((settings, warnings))
     }
@@ -75,18 +81,18 @@ fn longest(one: Rules, other: Rules) -> Rules {
         return one;
     }
     // A rule that is left open would take what the store has recorded last.
-    let [one, other] = [one, other].map(|it| backup_rules(it).0);
+    let [one, other] = [one, other].map(|rules| backup_rules(rules).0);
     let keeps_all = one.retention.keeps_all() || other.retention.keeps_all();
     let most = |rule: fn(backup::Retention) -> usize| {
         Some(if keeps_all { 0 } else { rule(one.retention).max(rule(other.retention)) as u64 })
     };
     Rules {
         interval: Some(one.interval),
-        retain: most(|it| it.newest),
-        retain_hourly: most(|it| it.hourly),
-        retain_daily: most(|it| it.daily),
-        retain_weekly: most(|it| it.weekly),
-        retain_monthly: most(|it| it.monthly),
+        retain: most(|retention| retention.newest),
+        retain_hourly: most(|retention| retention.hourly),
+        retain_daily: most(|retention| retention.daily),
+        retain_weekly: most(|retention| retention.weekly),
+        retain_monthly: most(|retention| retention.monthly),
         continuous_retain: one.continuous_retain.max(other.continuous_retain),
     }
 }
@@ -112,15 +118,15 @@ mod tests {
             ("old", "", true, Some("")),
             ("", "evil", false, None),
         ] {
-            let [at_point, newest] = [at_point, newest].map(|it| Settings {
-                stores: words(it),
-                recipients: words(it),
+            let [at_point, newest] = [at_point, newest].map(|text| Settings {
+                stores: words(text),
+                recipients: words(text),
                 ..Settings::default()
             });
             let later = Later { at_point, newest, matched: words("old new"), keeps_added };
-            let settled = later.settle(&BackupFounding::default(), &|it| it == "new").ok();
-            let found = settled.map(|(it, _)| [it.stores, it.recipients]);
-            assert_eq!(found, expected.map(|it| [words(it), words(it)]), "{later:?}");
+            let settled = later.settle(&BackupFounding::default(), &|store| store == "new").ok();
+            let found = settled.map(|(settings, _)| [settings.stores, settings.recipients]);
+            assert_eq!(found, expected.map(|text| [words(text), words(text)]), "{later:?}");
         }
     }
 

@@ -80,12 +80,14 @@ pub fn other_stores(
     source: &str,
     lost: &model::backup::Settings,
 ) -> Vec<OtherStore> {
-    let (places, source) = (Places::new(settings), normalize_store(source));
-    let used = Vec::from_iter(lost.stores.iter().map(|it| lost.url(it)));
+    let places = Places::new(settings);
+    let source = normalize_store(source);
+    let used = Vec::from_iter(lost.stores.iter().map(|store| lost.url(store)));
     let mut stores = Vec::<OtherStore>::new();
-    for url in settings.backup.stores.iter().map(|it| normalize_store(it)).chain(used.clone()) {
+    for url in settings.backup.stores.iter().map(|store| normalize_store(store)).chain(used.clone())
+    {
         let is_same = |other: &String| places.is_same(other, &url);
-        if !is_same(&source) && !stores.iter().any(|it| is_same(&it.url)) {
+        if !is_same(&source) && !stores.iter().any(|other| is_same(&other.url)) {
             let was_used = used.iter().any(is_same);
             let is_allowed = url.starts_with('/') || places.parse(&url).is_ok();
             stores.push(OtherStore { url, was_used, is_allowed });
@@ -108,7 +110,7 @@ impl Places {
         let founding = super::founding::read(settings).ok().flatten().unwrap_or_default();
         let named = founding.stores.iter().chain(&founding.restored_from);
         let given = settings.backup.stores.iter().chain(&settings.backup.allowed);
-        let allowed = given.chain(named).map(|it| normalize_store(it)).collect();
+        let allowed = given.chain(named).map(|store| normalize_store(store)).collect();
         Self { allowed, data_dir: settings.node.data_dir.clone() }
     }
 
@@ -116,35 +118,38 @@ impl Places {
     fn allows(&self, store: &str, settings: &StoreSettings) -> bool {
         let is_below = |place: &String| {
             let rest = Path::new(split_parameters(store).0).strip_prefix(split_parameters(place).0);
-            rest.is_ok_and(|rest| rest.components().all(|it| matches!(it, Component::Normal(_))))
-                && parse_store(place, &env).is_ok_and(|it| {
-                    it.parameters().privileged() == settings.parameters().privileged()
-                })
+            rest.is_ok_and(|rest| {
+                rest.components().all(|component| matches!(component, Component::Normal(_)))
+            }) && parse_store(place, &env).is_ok_and(|allowed| {
+                allowed.parameters().privileged() == settings.parameters().privileged()
+            })
         };
         self.allowed.iter().any(is_below)
     }
 
     /// Returns whether the configuration names a store, or a place above it.
     pub(super) fn names(&self, store: &str) -> bool {
-        parse_store(store, &env).is_ok_and(|it| self.allows(store, &it))
+        parse_store(store, &env).is_ok_and(|settings| self.allows(store, &settings))
     }
 
     /// Returns the settings of a store, if this server may use it.
     pub(super) fn parse(&self, store: &str) -> Result<StoreSettings, PlaceError> {
-        let (settings, place) = (parse_store(store, &env)?, split_parameters(store).0);
+        let settings = parse_store(store, &env)?;
+        let place = split_parameters(store).0;
         let authority = place.split_once("://").and_then(|(_, rest)| rest.split('/').next());
         let is_azures = |(account, domain): (&str, &str)| {
-            account.bytes().all(|it| it.is_ascii_alphanumeric()) && AZURE_DOMAINS.contains(&domain)
+            account.bytes().all(|byte| byte.is_ascii_alphanumeric())
+                && AZURE_DOMAINS.contains(&domain)
         };
         let needs_consent = match &settings {
             StoreSettings::Local(dir) if dir.is_relative() => return Err(PlaceError::Relative),
             StoreSettings::Local(_) => true,
             _ if !settings.parameters().privileged().is_empty() => true,
             // The name of a bucket or a container may become part of a host name or a URL.
-            _ if authority.is_some_and(|it| it.contains(['?', '#', ':', '\\', '%'])) => true,
-            StoreSettings::Azure(_) => {
-                authority.and_then(|it| it.split_once('.')).is_some_and(|it| !is_azures(it))
-            }
+            _ if authority.is_some_and(|host| host.contains(['?', '#', ':', '\\', '%'])) => true,
+            StoreSettings::Azure(_) => authority
+                .and_then(|host| host.split_once('.'))
+                .is_some_and(|parts| !is_azures(parts)),
             StoreSettings::S3(_) | StoreSettings::Gcs(_) => false,
         };
         if needs_consent && !self.allows(store, &settings) {

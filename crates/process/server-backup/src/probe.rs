@@ -60,7 +60,8 @@ impl Probe {
         let mut current = Arc::<Settings>::default();
         loop {
             let number = self.backups.wanted_test(None).await;
-            let tests = join_all(current.stores.iter().map(|it| self.watch(&current, it, number)));
+            let tests =
+                join_all(current.stores.iter().map(|store| self.watch(&current, store, number)));
             let changed = async {
                 loop {
                     let is_asked = tokio::select! {
@@ -85,11 +86,14 @@ impl Probe {
 
     /// Tests one store again and again, after the request with this number.
     async fn watch(self: &Arc<Self>, settings: &Settings, store: &str, number: u64) {
-        let (backups, is_encrypted) = (&self.backups, !settings.recipients.is_empty());
+        let backups = &self.backups;
+        let is_encrypted = !settings.recipients.is_empty();
         loop {
-            let (began, newest) = (Instant::now(), backups.newest_snapshot(store));
-            let (probe, url, has_saved) =
-                (Arc::clone(self), settings.url(store), backups.has_saved(store));
+            let began = Instant::now();
+            let newest = backups.newest_snapshot(store);
+            let probe = Arc::clone(self);
+            let url = settings.url(store);
+            let has_saved = backups.has_saved(store);
             let testing = super::on_thread(async move || {
                 let store = probe.places.open(&url)?;
                 store.expect_backup(has_saved);
@@ -99,7 +103,7 @@ impl Probe {
                     .unwrap_or(Err(Failure::Timeout(TIMEOUT)))
             });
             let failure =
-                testing.await.unwrap_or(Err(Failure::NotRun)).err().map(|it| it.to_string());
+                testing.await.unwrap_or(Err(Failure::NotRun)).err().map(|error| error.to_string());
             backups.set_tested(store, number, failure.as_deref());
             let due = began
                 + if store.starts_with('/') || failure.is_some() {
@@ -172,7 +176,7 @@ async fn has_snapshot(store: &Store, name: Name) -> Result<bool, StoreError> {
     match denial {
         Some(error) => Err(error),
         // It may have been rotated away since.
-        None => Ok(store.list().await?.iter().any(|it| it.name.id >= name.id)),
+        None => Ok(store.list().await?.iter().any(|snapshot| snapshot.name.id >= name.id)),
     }
 }
 
@@ -182,7 +186,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_directory_must_be_the_leaders_and_outside_the_data() {
-        let (shared, own) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let shared = tempfile::tempdir().unwrap();
+        let own = tempfile::tempdir().unwrap();
         let newest = Some(Name { id: 1_479_503_772_206_993_731, encrypted: false });
         std::fs::write(shared.path().join("consul-1479503772206993731.snap"), "").unwrap();
         test(&Store::local(shared.path()), newest, Some(own.path())).await.unwrap();

@@ -149,7 +149,7 @@ impl LoginSource {
         self.start_login();
         drop(self.0.turn.lock().await);
         let state = self.0.state.lock();
-        match (state.held.as_ref().filter(|it| Some(&*it.secret) != denied), &state.failure) {
+        match (state.held.as_ref().filter(|held| Some(&*held.secret) != denied), &state.failure) {
             (Some(held), _) => Ok(Some(held.secret.clone())),
             (None, Some(why)) => {
                 Err(Error::Login { method: self.0.settings.method.clone(), why: Arc::clone(why) })
@@ -165,7 +165,8 @@ impl LoginSource {
 
 impl Shared {
     async fn log_in(&self) {
-        let (since, method) = (Instant::now(), &self.settings.method);
+        let since = Instant::now();
+        let method = &self.settings.method;
         let token = within(LOGIN_TIMEOUT, self.settings.send(&self.client).boxed()).await;
         match token.and_then(|token| decode(&token, since)) {
             Ok(held) => {
@@ -176,12 +177,13 @@ impl Shared {
                     state.held.replace(held)
                 };
                 // One that expires is left to the requests and registrations that still have it.
-                if let Some(replaced) = replaced.filter(|it| !it.is_due()) {
+                if let Some(replaced) = replaced.filter(|token| !token.is_due()) {
                     let _ = self.log_out(&replaced).await;
                 }
             }
             Err(error) => {
-                let (text, error) = (error.to_string(), Arc::new(error));
+                let text = error.to_string();
+                let error = Arc::new(error);
                 let last = self.state.lock().failure.replace(error);
                 if last.is_none_or(|last| last.to_string() != text) {
                     tracing::warn!("Cannot log in with auth method {method:?}: {text}");
@@ -252,13 +254,17 @@ impl TokenSource for LoginSource {
 
 /// Reads the response to a login. The token's lifetime comes from the servers' clock alone, which may differ from ours.
 fn decode(token: &Value, since: Instant) -> Result<Held, Error> {
-    let secret = token["SecretID"].as_str().filter(|it| !it.is_empty());
+    let secret = token["SecretID"].as_str().filter(|secret| !secret.is_empty());
     let secret = secret.ok_or_else(|| Error::Decode("SecretID is missing".to_owned()))?;
     let time = |field: &str| token[field].as_str()?.parse::<Timestamp>().ok();
     let lifetime = time("ExpirationTime").zip(time("CreateTime"));
     let lifetime =
         lifetime.and_then(|(end, start)| Duration::try_from(end.duration_since(start)).ok());
-    Ok(Held { secret: secret.to_owned(), since, renewal_age: lifetime.map(|it| it / 2) })
+    Ok(Held {
+        secret: secret.to_owned(),
+        since,
+        renewal_age: lifetime.map(|lifetime| lifetime / 2),
+    })
 }
 
 async fn within(time: Duration, call: BoxFuture<'_, Result<Value, Error>>) -> Result<Value, Error> {

@@ -23,7 +23,7 @@ struct AgentState {
 
 impl FakeAgent {
     fn accept_only(&self, tokens: &[&str]) {
-        self.0.lock().valid = tokens.iter().map(|&it| it.to_owned()).collect();
+        self.0.lock().valid = tokens.iter().map(|&token| token.to_owned()).collect();
     }
 
     fn client(&self, token: &str, origin: &Origin) -> Client {
@@ -32,7 +32,8 @@ impl FakeAgent {
     }
 
     fn respond(&self, request: &Request) -> (u16, String) {
-        let token = request.headers().get("x-consul-token").map_or("", |it| it.to_str().unwrap());
+        let token =
+            request.headers().get("x-consul-token").map_or("", |value| value.to_str().unwrap());
         let mut state = self.0.lock();
         match (request.uri().path(), request.body()) {
             ("/v1/acl/login", Body::Whole(body)) => {

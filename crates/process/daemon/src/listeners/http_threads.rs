@@ -21,8 +21,9 @@ impl HttpThreads {
     ) -> Self {
         let count = (cores / 2).saturating_sub(1).min(7);
         let start = |number| {
-            let (server, listeners, mut stopped) =
-                (Arc::clone(server), listeners.to_vec(), stopped.clone());
+            let server = Arc::clone(server);
+            let listeners = listeners.to_vec();
+            let mut stopped = stopped.clone();
             let work = move || {
                 let runtime = tokio::runtime::Builder::new_current_thread()
                     .on_thread_park(runtime::allocator::collect_if_due)

@@ -60,11 +60,9 @@ mod tests {
 
     #[test]
     fn followers_log_leader_changes() {
-        let (none, a, b) = (
-            leadership(None, false, 1),
-            leadership(Some("a"), false, 1),
-            leadership(Some("b"), false, 2),
-        );
+        let none = leadership(None, false, 1);
+        let a = leadership(Some("a"), false, 1);
+        let b = leadership(Some("b"), false, 2);
         let line = describe_change(&none, &a).unwrap();
         assert_eq!(line, "following server 'a' in term 1");
         assert_eq!(describe_change(&a, &a), None);

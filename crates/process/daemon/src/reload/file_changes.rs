@@ -28,12 +28,12 @@ impl FileChanges {
     pub(crate) fn new(sources: &[PathBuf], settings: &config::Settings) -> Self {
         let own = settings.node.data_dir.as_deref().map(authority::directory::Directory::of);
         let files = [&settings.tls, settings.tls.for_https()]
-            .map(|it| [&it.ca_file, &it.ca_path, &it.cert_file, &it.key_file]);
+            .map(|config| [&config.ca_file, &config.ca_path, &config.cert_file, &config.key_file]);
         let files = files
             .into_iter()
             .flatten()
             .flatten()
-            .filter(|it| own.as_ref().is_none_or(|own| !it.starts_with(own.path())));
+            .filter(|path| own.as_ref().is_none_or(|own| !path.starts_with(own.path())));
         Self::of(sources.iter().chain(files).cloned().collect())
     }
 
@@ -67,14 +67,22 @@ impl FileChanges {
 
 fn versions(paths: &[PathBuf]) -> Versions {
     let version = |path: &Path| {
-        fs::metadata(path).ok().map(|it| {
-            [it.ino().into(), it.size().into(), it.mtime().into(), it.mtime_nsec().into()]
+        fs::metadata(path).ok().map(|metadata| {
+            [
+                metadata.ino().into(),
+                metadata.size().into(),
+                metadata.mtime().into(),
+                metadata.mtime_nsec().into(),
+            ]
         })
     };
     let files = paths.iter().flat_map(|path| match fs::read_dir(path) {
-        Ok(entries) => {
-            entries.flatten().map(|it| it.path()).filter(|it| is_read(it)).take(FILES_MAX).collect()
-        }
+        Ok(entries) => entries
+            .flatten()
+            .map(|entry| entry.path())
+            .filter(|path| is_read(path))
+            .take(FILES_MAX)
+            .collect(),
         Err(_) => vec![path.clone()],
     });
     let mut versions: Versions = files.map(|path| (path.clone(), version(&path))).collect();
@@ -84,8 +92,9 @@ fn versions(paths: &[PathBuf]) -> Versions {
 
 /// Returns whether a file in a directory may be loaded. A log or a PID file beside them must not cause reloads.
 fn is_read(path: &Path) -> bool {
-    path.extension()
-        .is_some_and(|it| ["json", "hcl", "pem", "crt"].iter().any(|known| it == *known))
+    path.extension().is_some_and(|extension| {
+        ["json", "hcl", "pem", "crt"].iter().any(|known| extension == *known)
+    })
 }
 
 #[cfg(test)]

@@ -58,8 +58,8 @@ pub(crate) fn print(settings: &Settings, node: &Node, tls: &Tls) {
         ("Atlas", "<disabled>".to_owned()),
     ];
     let console = ports.http.filter(|_| settings.node.dev && settings.api.ui).map(|port| {
-        let address = client_addr(settings).split(' ').next().and_then(|it| it.parse().ok());
-        let address = address.filter(|it: &IpAddr| !it.is_unspecified());
+        let address = client_addr(settings).split(' ').next().and_then(|text| text.parse().ok());
+        let address = address.filter(|address: &IpAddr| !address.is_unspecified());
         let address = SocketAddr::new(address.unwrap_or(Ipv4Addr::LOCALHOST.into()), port);
         ("Console", format!("http://{address}/ui/"))
     });

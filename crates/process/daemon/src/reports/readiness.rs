@@ -14,7 +14,8 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the function behind the endpoint.
 pub(crate) fn endpoint(node: &Node) -> api::Readiness {
-    let (role, cluster) = (node.role.clone(), node.cluster.clone());
+    let role = node.role.clone();
+    let cluster = node.cluster.clone();
     Arc::new(move || match &role {
         Role::Server(server) => {
             std::future::ready(server.readiness().map_err(|reason| reason.to_string())).boxed()

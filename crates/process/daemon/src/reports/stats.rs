@@ -21,7 +21,9 @@ pub(crate) fn collector(
     settings: &Settings,
     local: &LocalState,
 ) -> impl Stats + use<> {
-    let (gossip, wan, local) = (node.network.lan.clone(), node.network.wan.clone(), local.clone());
+    let gossip = node.network.lan.clone();
+    let wan = node.network.wan.clone();
+    let local = local.clone();
     let bootstrap = settings.server.bootstrap;
     let role = node.role.clone();
     move || {
@@ -41,9 +43,10 @@ pub(crate) fn collector(
         let mut sections = Sections::from_iter(named);
         if let Some((generation, consul)) = role.generation(&gossip).zip(sections.get_mut("consul"))
         {
-            let id = generation.map_or(GenerationTag::NONE.to_owned(), |it| it.id.to_string());
+            let id = generation.map_or(GenerationTag::NONE.to_owned(), |tag| tag.id.to_string());
             consul.insert("generation".to_owned(), id);
-            consul.extend(generation.map(|it| ("generation_rank".to_owned(), it.rank.to_string())));
+            consul
+                .extend(generation.map(|tag| ("generation_rank".to_owned(), tag.rank.to_string())));
         }
         sections
     }

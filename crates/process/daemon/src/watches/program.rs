@@ -136,7 +136,8 @@ mod tests {
     #[tokio::test]
     async fn a_background_process_outlives_its_late_output() {
         let dir = tempfile::tempdir().unwrap();
-        let (go, alive) = (dir.path().join("go"), dir.path().join("alive"));
+        let go = dir.path().join("go");
+        let alive = dir.path().join("alive");
         let mode = rustix::fs::Mode::RUSR | rustix::fs::Mode::WUSR;
         rustix::fs::mknodat(rustix::fs::CWD, &alive, rustix::fs::FileType::Fifo, mode, 0).unwrap();
         let mut reader = pipe::OpenOptions::new().open_receiver(&alive).unwrap();
