@@ -4,6 +4,7 @@ use anyhow::Result;
 
 use crate::arguments::Arguments;
 use crate::cargo::{cargo, root, run};
+use crate::development::FULL_TESTS;
 use crate::rounds::random_seed;
 
 /// Runs the randomized tests of real clusters, and the transcripts of several datacenters with their slow parts.
@@ -34,6 +35,7 @@ pub(crate) fn cluster(mut arguments: Arguments) -> Result<()> {
     run(command
         .env("CONSUL_PROGRAM", root().join("target/release/consul"))
         .env("CLUSTER_FULL", "1")
+        .env(FULL_TESTS, "1")
         .env("CLUSTER_ROUNDS", rounds.to_string())
         .env("CLUSTER_SEED", seed.to_string()))
 }

@@ -12,13 +12,20 @@ use crate::steps::Steps;
 /// The variable that names the file in which `testkit::skip` lists the skipped tests.
 const SKIPPED_TESTS: &str = "SKIPPED_TESTS";
 
+/// The variable that makes `testkit::size` return the full size.
+pub(crate) const FULL_TESTS: &str = "FULL_TESTS";
+
 /// Runs all tests, and names those that lack a tool.
-pub(crate) fn test(arguments: Arguments) -> Result<()> {
+pub(crate) fn test(mut arguments: Arguments) -> Result<()> {
+    let is_full = arguments.switch("--full");
     arguments.expect_no_operands()?;
     let skipped = tempfile::NamedTempFile::new().context("creating a temporary file")?;
     let run = |words: &[&str]| {
         let mut command = cargo(words);
         command.args(["--workspace", "--locked", "--no-fail-fast"]);
+        if is_full {
+            command.env(FULL_TESTS, "1");
+        }
         cargo::run(never_write(&mut command).env(SKIPPED_TESTS, skipped.path()))
     };
     let mut steps = Steps::default();

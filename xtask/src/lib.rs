@@ -48,8 +48,8 @@ struct Command {
 const COMMANDS: &[Command] = &[
     Command {
         name: "test",
-        operands: "",
-        about: "run all tests, and name those that were skipped for want of a tool",
+        operands: "[--full]",
+        about: "run all tests, and name those that were skipped for want of a tool; --full: with their largest inputs and most seeds",
         run: development::test,
     },
     Command {

@@ -303,7 +303,7 @@ impl State {
 
 #[test]
 fn an_interrupted_restore_leaves_the_old_or_the_new_state() {
-    let rounds = number("CRASH_RESTORE_ROUNDS").unwrap_or(4);
+    let rounds = number("CRASH_RESTORE_ROUNDS").unwrap_or(2);
     let mut rng = Rng::seeded();
     let archives = State::BOTH.map(|state| (state, state.build()));
     let archive = |state| &archives.iter().find(|(other, _)| *other == state).unwrap().1;

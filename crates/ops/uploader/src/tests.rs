@@ -284,13 +284,14 @@ async fn the_lock_is_confirmed_before_publishing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_day_without_servers() {
+async fn hours_without_servers() {
+    let outage = testkit::size(4, 24) * HOUR;
     let fixture = Fixture::new();
     let (cluster, store) = (&fixture.cluster, MemoryStore::new("shelf"));
     let agent = fixture.start(cluster.client("a"), 1, settings(&[&store]));
     sleep(HOUR / 2).await;
     cluster.servers_away(true);
-    sleep(24 * HOUR).await;
+    sleep(outage).await;
     assert_eq!(store.published().len(), 1);
     assert!(fixture.log.lines().len() < 12, "{:#?}", fixture.log.lines());
     cluster.servers_away(false);
@@ -298,7 +299,7 @@ async fn a_day_without_servers() {
     assert_eq!(store.published().len(), 2);
     // The same with an unreachable local agent, which loses its state in the meantime.
     cluster.agent_away("a", true);
-    sleep(24 * HOUR).await;
+    sleep(outage).await;
     cluster.restart_agent("a");
     sleep(2 * MINUTE).await;
     assert_eq!(store.published().len(), 3);
@@ -371,6 +372,8 @@ async fn only_consecutive_failures_count() {
     let agent = fixture.start(cluster.client("a"), 1, settings(&[&store]));
     sleep(TAKES).await;
     for _ in 0..4 {
+        // No snapshot is due in this time, so it needs no polling.
+        sleep(55 * MINUTE).await;
         store.fail(Fault::Publish);
         let check = || cluster.check("a", "Saving Snapshots").unwrap();
         until(|| check().status == "critical").await;
@@ -506,6 +509,8 @@ async fn a_failed_read_back_does_not_fail_the_save() {
 async fn list_remove_and_note_errors_do_not_fail_a_save() {
     let fixture = Fixture::new();
     let (cluster, store) = (&fixture.cluster, MemoryStore::new("shelf"));
+    // With these faults, most of the time goes into checksums of the snapshot.
+    cluster.sends(Sent::Whole(snapshot("three-servers.snap")));
     for fault in [Fault::List, Fault::Remove, Fault::Note] {
         store.fail(fault);
     }

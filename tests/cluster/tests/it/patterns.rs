@@ -192,7 +192,9 @@ where
 }
 
 #[test]
-fn each_of_200_contenders_gets_the_lock_once() {
+fn each_of_many_contenders_gets_the_lock_once() {
+    // Each release wakes all that wait, so the work grows with the square of their number.
+    let count = testkit::size(50, 200);
     let cluster = Cluster::form(&ClusterConfig::servers(1).plain());
     let client = client(cluster.agents[0].spec.http());
     let section = Arc::<CriticalSection>::default();
@@ -207,15 +209,16 @@ fn each_of_200_contenders_gets_the_lock_once() {
                 assert!(held.release().await.unwrap());
             }
         };
-        run_concurrently(200, contend).await;
+        run_concurrently(count, contend).await;
         let key = client.kv_get("crowd/.lock", &QueryOptions::default()).await;
-        assert_eq!(key.unwrap().value.unwrap().lock_index, 200);
+        assert_eq!(key.unwrap().value.unwrap().lock_index, count as u64);
     });
-    assert_eq!(section.entries_and_peak(), (200, 1));
+    assert_eq!(section.entries_and_peak(), (count, 1));
 }
 
 #[test]
-fn of_50_contenders_5_hold_the_semaphore() {
+fn of_many_contenders_5_hold_the_semaphore() {
+    let count = testkit::size(20, 50);
     let cluster = Cluster::form(&ClusterConfig::servers(1).plain());
     let client = client(cluster.agents[0].spec.http());
     let section = Arc::<CriticalSection>::default();
@@ -229,9 +232,9 @@ fn of_50_contenders_5_hold_the_semaphore() {
             assert!(held.release().await.unwrap());
         }
     };
-    run(run_concurrently(50, contend));
+    run(run_concurrently(count, contend));
     let (entries, peak) = section.entries_and_peak();
-    assert_eq!(entries, 50);
+    assert_eq!(entries, count);
     assert!(peak <= 5, "{peak} at once");
 }
 

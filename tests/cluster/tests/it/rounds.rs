@@ -51,7 +51,8 @@ fn history_is_consistent_under_random_faults() {
 
 /// The set-up that we recommend, with all traffic through client agents.
 #[test]
-fn the_production_set_up_survives_a_minute_of_faults() {
+fn the_production_set_up_survives_a_series_of_faults() {
+    let length = Duration::from_secs(testkit::size(25, 60));
     let mut rng = Rng::seeded();
     let mut cluster = Cluster::form(&ClusterConfig::servers(3).clients(2).with_relays());
     let refused =
@@ -59,7 +60,7 @@ fn the_production_set_up_survives_a_minute_of_faults() {
     assert_eq!(refused.unwrap().status, 403, "a write without a token");
     let clients = Clients::start_at_client_agents(&cluster, Workload::ALL, &mut rng);
     let (start, mut left) = (Instant::now(), Vec::new());
-    while start.elapsed() < Duration::from_secs(60) {
+    while start.elapsed() < length {
         // No fault is repeated before all have had their turn. A wiped server would wait for its name to become free.
         if left.is_empty() {
             left.extend(FAULTS.iter().filter(|it| ![Fault::Wipe, Fault::Nothing].contains(it)));

@@ -237,7 +237,14 @@ fn sly() -> impl Strategy<Value = Coordinate> {
         })
 }
 
+/// A case has up to 200 steps, so only `cargo xtask test --full` runs the usual number.
+fn cases() -> u32 {
+    if std::env::var_os("FULL_TESTS").is_some() { 256 } else { 32 }
+}
+
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(cases()))]
+
     #[test]
     fn the_coordinate_stays_in_bounds_for_any_input(
         steps in prop::collection::vec(

@@ -8,7 +8,7 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tokio::time::{Instant, sleep};
 
-use crate::pool::{Pool, address, simulate};
+use crate::pool::{Pool, address, scaled, simulate};
 
 /// Returns the sorted times until all others have noticed the death of a member.
 fn detection_times(size: usize, seeds: u64) -> Vec<Duration> {
@@ -31,9 +31,9 @@ fn detection_times(size: usize, seeds: u64) -> Vec<Duration> {
 #[test]
 fn a_death_is_noticed_no_later_than_by_the_original() {
     // Consul 0.7.1 takes 6.1 to 6.8 seconds with five members.
-    let times = detection_times(5, 200);
-    assert!(times[100] <= Duration::from_millis(6100), "{times:?}");
-    assert!(times[199] <= Duration::from_millis(7500), "{times:?}");
+    let times = detection_times(5, scaled(50, 200));
+    assert!(times[times.len() / 2] <= Duration::from_millis(6100), "{times:?}");
+    assert!(times[times.len() - 1] <= Duration::from_millis(7500), "{times:?}");
     // It waits about a second for a probe, a second for its end, 4 s times the logarithm of the size, and for gossip.
     for (size, millis) in [(2, 6000), (3, 6000), (12, 6300), (32, 8400)] {
         let times = detection_times(size, 21);
@@ -139,7 +139,7 @@ const STALL_PATTERNS: [StallPattern; 3] = [
 #[test]
 fn starved_members_declare_no_healthy_member_failed() {
     for (seed, how) in (0..).zip(STALL_PATTERNS) {
-        let (healthy, of_starved) = simulate(starve(seed, 100, 5, how));
+        let (healthy, of_starved) = simulate(starve(seed, scaled(30, 100), 5, how));
         println!("{how:?}: {of_starved} reports of starved members");
         assert!(healthy.is_empty(), "seed {seed}, {how:?}: {healthy:?}");
     }
@@ -148,7 +148,7 @@ fn starved_members_declare_no_healthy_member_failed() {
 /// In a small pool suspicions are short, so a stalled member has little time to notice its error.
 #[test]
 fn starved_members_cause_no_false_failures_in_a_small_pool() {
-    for seed in 0..30 {
+    for seed in 0..scaled(5, 30) {
         for how in STALL_PATTERNS {
             let (healthy, _) = simulate(starve(seed, 3, 1, how));
             assert!(healthy.is_empty(), "seed {seed}, {how:?}: {healthy:?}");

@@ -7,21 +7,20 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tokio::time::{Instant, sleep};
 
-use crate::pool::{Pool, address, config, simulate};
-
-const SIZE: usize = 1000;
+use crate::pool::{Pool, address, config, scaled, simulate};
 
 /// Time from the first start until all members agree.
 const FORMED_WITHIN: Duration = Duration::from_secs(30);
 
 #[test]
-fn a_thousand_form_one_pool_within_thirty_seconds() {
+fn up_to_a_thousand_form_one_pool_within_thirty_seconds() {
+    let size = scaled(200, 1000);
     simulate(async {
         let seed = 1;
         let begun = Instant::now();
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let mut pool = Pool::new(seed);
-        for index in 0..SIZE {
+        for index in 0..size {
             pool.add(config(seed, index)).await;
         }
         // Each member joins through one of the first three, at a random time within five seconds.
@@ -40,15 +39,14 @@ fn a_thousand_form_one_pool_within_thirty_seconds() {
         let took = pool.wait_for_all(Status::Alive, begun).await;
         println!("{took:?}, {} packets", pool.net.delivered());
         assert!(took <= FORMED_WITHIN, "{took:?}");
-        let failures = pool.failures(0..SIZE);
+        let failures = pool.failures(0..size);
         assert!(failures.is_empty(), "{failures:?}");
     });
 }
 
-/// `GOSSIP_MEMBERS=1000` runs it with that size, which takes more than a minute.
 #[test]
 fn a_pool_at_rest_sends_no_more_than_memberlist() {
-    let size: usize = std::env::var("GOSSIP_MEMBERS").map_or(100, |it| it.parse().unwrap());
+    let size: usize = scaled(100, 1000);
     simulate(async {
         let mut pool = Pool::new(1);
         for index in 0..size {

@@ -10,7 +10,7 @@ use gossip::sim::LinkConditions;
 use gossip::{Config, Event, EventError, JoinReport, Status};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::pool::{Pool, address, config, name, simulate};
+use crate::pool::{Pool, address, config, name, scaled, simulate};
 
 #[test]
 fn one_join_propagates_to_all_members() {
@@ -325,7 +325,7 @@ fn a_pool_merges_after_a_partition() {
 
 #[test]
 fn the_end_of_a_partition_fails_no_member_on_its_own_side() {
-    for (seed, seconds) in [(1, 18), (2, 24), (3, 30)] {
+    for (seed, seconds) in [(1, 18), (2, 24), (3, 30)].into_iter().take(scaled(1, 3)) {
         simulate(async {
             let mut pool = Pool::of(seed, 100).await;
             let [left, right] = [0..40, 40..100].map(|side| Vec::from_iter(side.map(address)));

@@ -11,6 +11,11 @@ use tokio::time::{Instant, sleep, timeout};
 /// Maximum time of a wait on the simulated clock.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(600);
 
+/// Like `testkit::size`. That crate would add most of a server to the build of these tests.
+pub(crate) fn scaled<T>(quick: T, full: T) -> T {
+    if std::env::var_os("FULL_TESTS").is_some() { full } else { quick }
+}
+
 /// Runs a test on the paused clock, in one thread.
 pub(crate) fn simulate<T>(test: impl Future<Output = T>) -> T {
     tokio::runtime::Builder::new_current_thread()

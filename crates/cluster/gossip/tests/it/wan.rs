@@ -10,7 +10,7 @@ use gossip::sim::LinkConditions;
 use gossip::{Config, Status};
 use tokio::time::{Instant, sleep};
 
-use crate::pool::{Pool, address, config, name, simulate};
+use crate::pool::{Pool, address, config, name, scaled, simulate};
 
 /// Round trips of 20 to 300 ms.
 const LINKS: LinkConditions = LinkConditions {
@@ -72,11 +72,11 @@ fn cpu_time() -> Option<Duration> {
 }
 
 #[test]
-fn a_hundred_datacenters_of_five_idle_cheaply_and_agree_on_a_failure() {
-    const SIZE: usize = 500;
+fn many_datacenters_of_five_idle_cheaply_and_agree_on_a_failure() {
     const IDLE_SECONDS: u32 = 30;
+    let size = scaled(20, 100) * 5;
     simulate(async {
-        let mut pool = form(0, SIZE).await;
+        let mut pool = form(0, size).await;
         pool.wait("empty queues", || {
             pool.members.iter().all(|member| member.stats().intent_queue == 0)
         })
@@ -84,12 +84,12 @@ fn a_hundred_datacenters_of_five_idle_cheaply_and_agree_on_a_failure() {
 
         let (bytes, cpu) = (pool.net.delivered_bytes(), cpu_time());
         sleep(Duration::from_secs(IDLE_SECONDS.into())).await;
-        let member_seconds = u32::try_from(SIZE).unwrap() * IDLE_SECONDS;
+        let member_seconds = u32::try_from(size).unwrap() * IDLE_SECONDS;
         let bytes = (pool.net.delivered_bytes() - bytes) / u64::from(member_seconds);
         let cpu = cpu.zip(cpu_time()).map(|(before, after)| (after - before) / member_seconds);
         println!("at rest, per member and second: {bytes} bytes, {cpu:?} of CPU");
         assert!(bytes < 1000 && cpu.is_none_or(|cpu| cpu < Duration::from_millis(10)));
-        assert_eq!(pool.failures(0..SIZE), []);
+        assert_eq!(pool.failures(0..size), []);
 
         assert_agreement(fail_in_turn(&pool, 10).await, 90);
     });

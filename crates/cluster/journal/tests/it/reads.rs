@@ -97,14 +97,20 @@ async fn a_time_across_which_a_clock_went_backwards_is_ambiguous() {
     }
 }
 
+/// The two checks share their journal, which takes seconds to write.
 #[tokio::test(start_paused = true)]
-async fn a_name_is_found_among_many_without_reading_them() {
+async fn a_large_journal_is_read_in_small_parts() {
     let mut node = Node::start(1, Limits::default()).await;
     for number in 0..45_000 {
         node.put(&format!("key/{number}"), "");
     }
     node.delete_tree("key/");
     settle().await;
+    a_name_is_found_among_many_without_reading_them(&node);
+    a_page_of_a_large_record_reads_only_its_own_blocks(&node);
+}
+
+fn a_name_is_found_among_many_without_reading_them(node: &Node) {
     assert!(node.coverage().bytes > 8 << 20);
     for (name, versions) in [("key/0", 2), ("key/31234", 2), ("key/9999", 2), ("key/", 0), ("z", 0)]
     {
@@ -131,14 +137,7 @@ async fn a_reader_keeps_its_version_while_segments_are_removed() {
     assert!(collect(scan, Order::Ascending) == expected);
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_page_of_a_large_record_reads_only_its_own_blocks() {
-    let mut node = Node::start(1, Limits::default()).await;
-    for number in 0..45_000 {
-        node.put(&format!("key/{number}"), "");
-    }
-    node.delete_tree("key/");
-    settle().await;
+fn a_page_of_a_large_record_reads_only_its_own_blocks(node: &Node) {
     let (reader, index) = (node.reader(), node.expected.last().unwrap().0.index);
     let filter = ChangeFilter { prefix: "key/".into(), ..ChangeFilter::default() };
     let middle = Place { index, position: 20_000 };

@@ -105,7 +105,7 @@ mod tests {
 
     use super::*;
 
-    const BYTES_MAX: usize = 32 << 20;
+    const BYTES_MAX: usize = 1 << 20;
 
     fn token(rules: &str) -> Arc<AclToken> {
         Arc::new(AclToken {
@@ -176,7 +176,7 @@ mod tests {
     #[tokio::test]
     async fn the_cache_is_bounded_and_keeps_used_entries() {
         let policies = PolicyCache::new(BYTES_MAX);
-        let long = "#".repeat(1024 * 1024);
+        let long = "#".repeat(BYTES_MAX / 32);
         let used = token(r#"key "a" { policy = "read" }"#);
         for _ in 0..100 {
             policies.get(&token(&long), &deny()).await.unwrap();

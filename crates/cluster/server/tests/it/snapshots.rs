@@ -167,14 +167,18 @@ async fn an_upload_that_breaks_off_changes_nothing() {
     assert!(server.read(key("was-here")).await.response.is_some());
 }
 
-/// Keys in a generation, and bytes in each value.
-const MANY: usize = 200_000;
+/// The keys in a generation.
+fn many() -> usize {
+    testkit::size(40_000, 200_000)
+}
+
+/// The bytes in each value.
 const LENGTH: usize = 20;
 
 #[tokio::test]
 async fn no_reader_sees_a_mix_of_two_states() {
     let server = SingleServer::start(config("one")).await;
-    server.restore(&generation(0, MANY, LENGTH)).await.unwrap();
+    server.restore(&generation(0, many(), LENGTH)).await.unwrap();
     let done = Arc::new(AtomicBool::new(false));
     let readers: Vec<_> = [Consistency::Default, Consistency::Stale]
         .map(|consistency| {
@@ -188,7 +192,7 @@ async fn no_reader_sees_a_mix_of_two_states() {
         })
         .into();
     for number in [1, 2] {
-        server.restore(&generation(number, MANY, LENGTH)).await.unwrap();
+        server.restore(&generation(number, many(), LENGTH)).await.unwrap();
     }
     // A partial restore is atomic too.
     let part = RestorePart::new(
@@ -199,7 +203,7 @@ async fn no_reader_sees_a_mix_of_two_states() {
     );
     let options =
         rpc::RestoreOptions { part: Some(part.unwrap()), ..rpc::RestoreOptions::default() };
-    let archive = crate::setup::stream(generation(3, MANY, LENGTH));
+    let archive = crate::setup::stream(generation(3, many(), LENGTH));
     server.cluster.restore(options, archive).await.unwrap();
     done.store(true, Ordering::Relaxed);
     let last = server.read(key("gen/000000")).await;
@@ -235,7 +239,7 @@ async fn read_until(
             .filter(|value| !value.is_empty())
             .collect();
         assert_eq!(values.len(), 1, "a mix of generations");
-        assert!(found.response.len() >= MANY);
+        assert!(found.response.len() >= many());
         seen.extend(values.first().map(|value| value[0]));
         index = if index == 0 { found.meta.index } else { 0 };
     }

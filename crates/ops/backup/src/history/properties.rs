@@ -312,7 +312,7 @@ fn play(seed: u64, has_wrong_clocks: bool) -> Vec<(Option<Uuid>, String)> {
 
 #[test]
 fn latest_has_every_write_whatever_the_ids_and_file_times_say() {
-    for seed in 0..60 {
+    for seed in 0..testkit::size(10, 60) {
         for (wrong, right) in play(seed, true).into_iter().zip(play(seed, false)) {
             assert_eq!(wrong.0, right.0, "{}", wrong.1);
         }

@@ -1,6 +1,8 @@
 //! Round trips, all kinds of damage, and files that age itself wrote.
 
+use std::collections::BTreeSet;
 use std::io::{self, Read, Write};
+use std::ops::Range;
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, executor::block_on, stream};
@@ -111,19 +113,24 @@ fn the_right_identity_is_asked_for() {
     }
 }
 
-/// Flips every bit of a small file. In a large one it flips the bits of the header and the end, and samples in between.
+/// Returns the bits to flip in the byte at this place. Each try costs a key exchange, so the quick size has one.
+fn bits_at(place: usize) -> Range<usize> {
+    testkit::size(place % 8..place % 8 + 1, 0..8)
+}
+
+/// Changes every byte of a small file. In a large one it changes the header and the end, and samples in between.
 #[test]
 fn every_flipped_bit_is_refused() {
     let one = Identities::generate();
-    for (name, places) in [("empty.snap", usize::MAX), ("large-10k.snap", 400)] {
+    for (name, places) in [("empty.snap", usize::MAX), ("large-10k.snap", testkit::size(40, 400))] {
         let bytes = fixtures::snapshot(name);
         let sealed = seal(&bytes, &one.recipients());
         let step = (sealed.len() / places).max(1);
-        let edges = (0..400).chain(sealed.len() - 100..sealed.len());
+        let edges = (0..400).chain(sealed.len() - 100..sealed.len()).step_by(testkit::size(10, 1));
         let between = (0..sealed.len()).step_by(step);
-        for place in edges.chain(between).filter(|place| *place < sealed.len()) {
+        for place in BTreeSet::from_iter(edges.chain(between)) {
             // In a large file, each sampled byte has one of its bits flipped.
-            let bits = if step == 1 { 0..8 } else { place % 8..place % 8 + 1 };
+            let bits = if step == 1 { bits_at(place) } else { place % 8..place % 8 + 1 };
             for bit in bits {
                 let mut flipped = sealed.clone();
                 flipped[place] ^= 1 << bit;
@@ -146,29 +153,28 @@ fn bit_flips_in_armor_are_rejected_or_harmless() {
     let one = Identities::generate();
     let bytes = fixtures::snapshot("empty.snap");
     let text = armored(&seal(&bytes, &one.recipients()));
-    let mut refused = 0;
+    let mut harmless = 0;
     for place in 0..text.len() {
-        for bit in 0..8 {
+        for bit in bits_at(place) {
             let mut flipped = text.clone();
             flipped[place] ^= 1 << bit;
             match SnapshotReader::new(&flipped[..], Some(&one)) {
-                Err(_) => refused += 1,
+                Err(_) => {}
                 Ok(opened) if !opened.is_encrypted() => {
                     crate::verify_restore(opened).unwrap_err();
-                    refused += 1;
                 }
                 Ok(mut opened) => {
                     let mut plain = Vec::new();
-                    match opened.read_to_end(&mut plain) {
-                        Err(_) => refused += 1,
+                    if opened.read_to_end(&mut plain).is_ok() {
                         // Only the end of the last line isn't significant.
-                        Ok(_) => assert_eq!(plain, bytes, "{place} {bit}"),
+                        assert_eq!(plain, bytes, "{place} {bit}");
+                        harmless += 1;
                     }
                 }
             }
         }
     }
-    assert!(refused >= 8 * text.len() - 16, "{refused} of {}", 8 * text.len());
+    assert!(harmless <= 16, "{harmless}");
 }
 
 #[test]

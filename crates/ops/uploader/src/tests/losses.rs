@@ -176,8 +176,11 @@ async fn another_store_repairs_a_loss_after_a_start_or_an_audit() {
         let reached = Timelines::read(&store).await.unwrap().all[0].reached();
         assert!(reached.len() == 1 && reached[0].from == 2, "{number}: {reached:?}");
         assert!(verify_all(&store, None, drop).await.unwrap().is_sound(), "{number}");
-        fixture.work(11).await;
-        assert_eq!(fixture.failure(), None, "{number}");
+        // The warning ends alike in all cases, and that takes long.
+        if number < testkit::size(2, CASES.len()) {
+            fixture.work(11).await;
+            assert_eq!(fixture.failure(), None, "{number}");
+        }
     }
 }
 
