@@ -26,7 +26,8 @@ fn documentation() -> Result<()> {
 }
 
 /// Runs the checks that run no test.
-pub(crate) fn lint(arguments: Arguments) -> Result<()> {
+pub(crate) fn lint(mut arguments: Arguments) -> Result<()> {
+    let runs_clippy = !arguments.switch("--no-clippy");
     arguments.expect_no_operands()?;
     let mut steps = Steps::default();
     steps.run("format", || format(&["--check"]));
@@ -34,20 +35,16 @@ pub(crate) fn lint(arguments: Arguments) -> Result<()> {
     steps.run("licenses", licenses::check);
     steps.run("dependencies", dependencies);
     steps.run("shell scripts", shell_scripts);
-    steps.run("lints", || {
-        run(&mut cargo(&[
-            "clippy",
-            "--workspace",
-            "--all-targets",
-            "--locked",
-            "--quiet",
-            "--",
-            "-D",
-            "warnings",
-        ]))
-    });
+    if runs_clippy {
+        steps.run("lints", clippy);
+    }
     steps.run("fuzz targets", || check_fuzz_targets(&["--locked"]));
     steps.finish()
+}
+
+fn clippy() -> Result<()> {
+    let words = ["clippy", "--workspace", "--all-targets", "--locked", "--quiet"];
+    run(cargo(&words).args(["--", "-D", "warnings"]))
 }
 
 /// Applies automatic fixes of lints and format.
@@ -132,7 +129,7 @@ fn format(flags: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// Type-checks the fuzz targets. It reuses the dependencies that the lints have checked, and doesn't compile libFuzzer.
+/// Type-checks the fuzz targets. It reuses the dependencies that clippy may have checked, and doesn't compile libFuzzer.
 fn check_fuzz_targets(flags: &[&str]) -> Result<()> {
     let words = ["check", "--manifest-path", "fuzz/Cargo.toml", "--no-default-features", "--quiet"];
     run(cargo(&words).args(flags).arg("--target-dir").arg(target_dir()))

@@ -54,8 +54,8 @@ const COMMANDS: &[Command] = &[
     },
     Command {
         name: "lint",
-        operands: "",
-        about: "check format, lints, tidy rules and dependencies; change no file",
+        operands: "[--no-clippy]",
+        about: "check format, lints, tidy rules and dependencies; change no file; --no-clippy: leave out the lints, which CI gets from its build",
         run: check::lint,
     },
     Command {

@@ -5,6 +5,9 @@ import axe from "axe-core";
 import { TARGET } from "./agent.js";
 import { DESKTOP, isFirefox, PHONE } from "./browser.js";
 
+/** The pictures are for people, and nobody sees those of CI. */
+const TAKES_PICTURES = process.env.CI !== "true";
+
 /** Runs in the page. The dark scheme changes only colours, so only their rules are repeated. @param {boolean} isDark */
 async function findViolations(isDark) {
   /** @type {axe.AxeResults} */
@@ -33,7 +36,7 @@ export async function inspect(page, name) {
       // Firefox can't be told the system's scheme, so it gets the console's own setting.
       if (isFirefox) await page.evaluate((theme) => (document.documentElement.dataset.theme = theme), colorScheme);
       else await page.emulateMedia({ colorScheme });
-      if (viewport === DESKTOP || colorScheme === "light")
+      if (TAKES_PICTURES && (viewport === DESKTOP || colorScheme === "light"))
         await page.screenshot({ path: join(TARGET, "console", `${variant}.png`), caret: "initial" });
       findings.push(
         ...(await page.evaluate(findViolations, colorScheme === "dark")).map((text) => `${variant}: ${text}`),
