@@ -12,14 +12,16 @@ use std::str::Chars;
 type Rest<'a> = Peekable<Chars<'a>>;
 
 /// Returns the variables. Like systemd, it skips comments, lines without `=`, and invalid names.
+///
+/// A comment ends with its line, as it does since systemd 254. Before, a final backslash continued it.
 pub(super) fn parse(text: &str) -> BTreeMap<String, String> {
     let mut variables = BTreeMap::new();
     let mut rest = text.chars().peekable();
     loop {
         while rest.next_if(|next| is_blank(*next) || is_line_end(*next)).is_some() {}
-        let Some(first) = rest.peek() else { return variables };
+        let Some(first) = rest.next() else { return variables };
         let is_comment = matches!(first, '#' | ';');
-        let mut name = String::new();
+        let mut name = String::from(first);
         while let Some(next) = rest.next_if(|next| !is_line_end(*next)) {
             if next != '=' || is_comment {
                 name.push(next);
@@ -116,7 +118,7 @@ mod tests {
             ("A=\"a\\\nb\nc\"", "ab\nc"),
             ("A='a' \"b\" c", "abc"),
             ("A=first\nA=last", "last"),
-            ("# B='\n ; C=c\nD\nexport E=e\n1F=f\n=g\nA=a", "a"),
+            ("# B='\n ; C=c\nD\nexport E=e\n1F=f\n='\nA=a", "a"),
         ] {
             let expected = BTreeMap::from([("A".to_owned(), value.to_owned())]);
             assert_eq!(parse(text), expected, "{text:?}");
