@@ -7,6 +7,7 @@ pub(crate) mod mock_agent;
 use crate::command::Command;
 pub(crate) use crate::command::outline;
 use crate::console::Console;
+pub(crate) use crate::dispatch::dispatch;
 use crate::flags::Parsed;
 use crate::usage::strip_name;
 
@@ -75,7 +76,7 @@ fn run(
         input_keys: None,
         env: environment.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect(),
     };
-    let status = crate::dispatch::dispatch(&arguments, &mut console);
+    let status = dispatch(&arguments, &mut console);
     Output {
         status,
         stdout: String::from_utf8_lossy(&output).into_owned(),

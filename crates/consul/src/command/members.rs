@@ -173,7 +173,7 @@ mod tests {
                 input_keys: None,
                 env: std::collections::BTreeMap::new(),
             };
-            assert_eq!(crate::dispatch::dispatch(&arguments, &mut console), 2);
+            assert_eq!(crate::testing::dispatch(&arguments, &mut console), 2);
             drop(console);
             assert!(output.is_empty());
             assert_eq!(errors.starts_with(b"No member is visible."), stderr_is_terminal);

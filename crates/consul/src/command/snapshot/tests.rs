@@ -186,7 +186,7 @@ fn saves_to_standard_output_and_devices() {
         env: [("CONSUL_HTTP_ADDR".to_owned(), mock.address.clone())].into(),
     };
     let line = ["snapshot", "save", "-"].map(str::to_owned);
-    assert_eq!(crate::dispatch::dispatch(&line, &mut console), 0);
+    assert_eq!(crate::testing::dispatch(&line, &mut console), 0);
     assert_eq!(output, archive);
     assert_eq!(errors, b"Saved and verified snapshot to index 68\n");
 
