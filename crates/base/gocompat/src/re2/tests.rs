@@ -157,6 +157,31 @@ fn matches_like_re2() {
     }
 }
 
+/// The reason for our own parser. Each row has an expression, a text, and the first match of Go 1.27.
+#[test]
+fn the_regex_crate_refuses_or_misreads_forms_of_go() {
+    for (expression, text, in_go) in [
+        (r"[\w-.]+", "web-1.eu", "web-1.eu"),
+        (r"\Qa.b\E", "a.b", "a.b"),
+        ("{name}", "{name}", "{name}"),
+        ("a{,2}", "a{,2}", "a{,2}"),
+        ("a{1, 2}", "a{1, 2}", "a{1, 2}"),
+        ("a{02}", "a{02}", "a{02}"),
+        ("[[]", "[", "["),
+        ("[a[b]c]", "bc]", "bc]"),
+        ("[a&&b]", "&", "&"),
+        (r"\<a\>", "<a>", "<a>"),
+        ("(?P<1st>a)", "a", "a"),
+        ("(?P<n>a)|(?P<n>b)", "b", "b"),
+    ] {
+        assert_eq!(found(expression, text).as_deref(), Some(in_go), "{expression}");
+        if let Ok(untranslated) = Regex::new(expression) {
+            let in_crate = untranslated.find(text.as_bytes()).map(|found| found.as_bytes());
+            assert_ne!(in_crate, Some(in_go.as_bytes()), "{expression}");
+        }
+    }
+}
+
 /// Invalid expressions, and Consul 0.7.1's error.
 const REFUSED: &[(&str, &str)] = &[
     ("(", "missing closing ): `(`"),
