@@ -7,6 +7,7 @@ use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::server::ParsedCertificate;
 use rustls::{Error, RootCertStore};
 use rustls_pki_types::{CertificateDer, UnixTime};
+use wire::pem::PemError;
 
 use crate::rejection::RejectedCertificate;
 use crate::{Certificate, Purpose, provider};
@@ -168,7 +169,11 @@ fn read_cert_file() -> Option<Vec<CertificateDer<'static>>> {
     let path = env::var_os("SSL_CERT_FILE")?;
     // A pipe can be read only once.
     fs::metadata(&path).ok().filter(|it| it.is_file() && it.len() <= wire::pem::FILE_BYTES_MAX)?;
-    wire::pem::certificates(&fs::read(path).ok()?).ok()
+    let certificates = wire::pem::certificates(&fs::read(path).ok()?);
+    if let Err(error @ PemError::MisplacedBoundary(_)) = certificates {
+        tracing::warn!("certificates in SSL_CERT_FILE are skipped: {error}");
+    }
+    certificates.ok()
 }
 
 fn fingerprint(certificate: &[u8]) -> [u8; 32] {

@@ -1,7 +1,5 @@
 //! Reads certificates and keys from PEM files, for the members and for the client library.
 
-use std::borrow::Cow;
-
 use rustls_pki_types::pem::{Error, PemObject};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
@@ -26,6 +24,11 @@ pub enum PemError {
     /// A section has no end, or its content isn't base64.
     #[error("damaged PEM")]
     Damaged,
+    /// A boundary in this line doesn't stand alone, as RFC 7468, section 2, demands.
+    #[error(
+        "the PEM boundary in line {0} is indented, follows a byte-order mark, or shares its line; give each -----BEGIN and -----END a line of its own"
+    )]
+    MisplacedBoundary(usize),
     /// There is no PEM section, but a character that no text has.
     #[error(
         "no PEM in it, but zero bytes, as in DER or in UTF-16 without a byte-order mark; save it as PEM in UTF-8"
@@ -38,7 +41,8 @@ pub enum PemError {
 /// # Errors
 /// If the file has no certificate, or is damaged.
 pub fn certificates(bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, PemError> {
-    let text = separate_boundaries(&decode_lossy(bytes));
+    let text = decode_lossy(bytes);
+    check_boundaries(&text)?;
     let found: Vec<_> = CertificateDer::pem_slice_iter(text.as_bytes())
         .collect::<Result<_, _>>()
         .map_err(|_| PemError::Damaged)?;
@@ -53,7 +57,8 @@ pub fn certificates(bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, PemErr
 /// # Errors
 /// If the file has no key, or is damaged, or the key is encrypted.
 pub fn private_key(bytes: &[u8]) -> Result<PrivateKeyDer<'static>, PemError> {
-    let text = separate_boundaries(&decode_lossy(bytes));
+    let text = decode_lossy(bytes);
+    check_boundaries(&text)?;
     // The older form of an encrypted key has the label of a plain one, and a header for the encryption.
     if text.contains("-----BEGIN ENCRYPTED PRIVATE KEY") || text.contains("Proc-Type: 4,ENCRYPTED")
     {
@@ -66,24 +71,25 @@ pub fn private_key(bytes: &[u8]) -> Result<PrivateKeyDer<'static>, PemError> {
     })
 }
 
-/// Puts each boundary on a line of its own, as RFC 7468 has it.
+/// Refuses the boundaries that the library skips without an error, so that no certificate of a bundle is lost unnoticed.
 ///
-/// The library silently ignores any other. So files that were concatenated without a line end, or with a byte-order mark
-/// each, would lose certificates.
-fn separate_boundaries(text: &str) -> String {
-    let mut lines = Vec::new();
-    for line in text.split(['\n', '\r', '\u{feff}']).map(str::trim) {
-        // A boundary in a comment must stay without effect.
-        if !line.starts_with("-----") {
-            lines.push(Cow::Borrowed(line));
-            continue;
-        }
-        for part in line.split("-----") {
-            let is_label = part.starts_with("BEGIN ") || part.starts_with("END ");
-            lines.push(if is_label { format!("-----{part}-----").into() } else { part.into() });
-        }
+/// They come from files that were concatenated without a line end, or with a byte-order mark each, and from templates.
+fn check_boundaries(text: &str) -> Result<(), PemError> {
+    match text.lines().position(|line| line.split('\r').any(has_misplaced_boundary)) {
+        Some(index) => Err(PemError::MisplacedBoundary(index + 1)),
+        None => Ok(()),
     }
-    lines.join("\n")
+}
+
+fn has_misplaced_boundary(line: &str) -> bool {
+    const BOUNDARIES: [&str; 2] = ["-----BEGIN ", "-----END "];
+    let is_comment = !line.trim_start().starts_with("-----") && !line.contains('\u{feff}');
+    if is_comment {
+        return false;
+    }
+    let has_boundary_after_start =
+        |boundary: &str| line.rfind(boundary).is_some_and(|column| column > 0);
+    BOUNDARIES.into_iter().any(has_boundary_after_start)
 }
 
 #[cfg(test)]
@@ -133,34 +139,45 @@ mod tests {
         }
     }
 
-    /// Bundles may be concatenated, indented and converted without losing certificates.
+    const ONE: &str = "-----BEGIN CERTIFICATE-----\nAAEC\n-----END CERTIFICATE-----";
+    const TWO: &str = "-----BEGIN CERTIFICATE-----\nAwQF\n-----END CERTIFICATE-----";
+
     #[test]
-    fn no_certificate_of_a_bundle_is_lost() {
-        let section =
-            |text: &str| format!("-----BEGIN CERTIFICATE-----\n{text}\n-----END CERTIFICATE-----");
-        let (one, two) = (section("AAEC"), section("AwQF"));
+    fn bundles_are_read_as_people_save_them() {
         let bundles = [
-            format!("{one}\n{two}\n"),
-            format!("{one}{two}"),
-            format!("{one} {two}"),
-            format!("{one}\r{two}"),
-            format!("{one}\r\n\r\n{two}\r\n"),
-            format!("\u{feff}{one}\n\u{feff}{two}"),
-            format!("\u{feff}{one}\u{feff}{two}"),
-            format!("subject=Zürich\n{one}\nsee -----BEGIN CERTIFICATE----- below\n{two}"),
-            format!("{one}\n# {}\n{two}", one.replace('\n', "\n# ")),
-            format!("{one}\n{two}").replace('\n', "\n    "),
-            format!("{one}\n{two}").replace('\n', " "),
+            format!("{ONE}\n{TWO}\n"),
+            format!("{ONE}\n\n{TWO}\n").replace('\n', "\r\n"),
+            format!("{ONE}\n{TWO}").replace('\n', "\r"),
+            format!("{ONE}\n{TWO}\n").replace('\n', " \n"),
+            format!("subject=Zürich\n{ONE}\nsee -----BEGIN CERTIFICATE----- below\n{TWO}"),
+            format!("{ONE}\n# {}\n----------\n{TWO}", ONE.replace('\n', "\n# ")),
         ];
         let both = [vec![0, 1, 2].into(), vec![3, 4, 5].into()];
         for text in bundles {
-            assert_eq!(certificates(text.as_bytes()).unwrap(), both, "{text:?}");
             let marked = format!("\u{feff}{text}");
             let wide: Vec<u8> = marked.encode_utf16().flat_map(u16::to_be_bytes).collect();
-            assert_eq!(certificates(&wide).unwrap(), both, "{text:?} in UTF-16");
+            for bytes in [text.as_bytes(), marked.as_bytes(), &wide] {
+                assert_eq!(certificates(bytes).unwrap(), both, "{bytes:x?}");
+            }
         }
         // Remarks may be in a legacy code page.
-        let remark = [b"friendlyName: Z\xfcrich\n", one.as_bytes(), two.as_bytes()].concat();
+        let remark = [b"friendlyName: Z\xfcrich\n", ONE.as_bytes(), b"\n", TWO.as_bytes()].concat();
         assert_eq!(certificates(&remark).unwrap(), both);
+    }
+
+    #[test]
+    fn a_section_that_the_library_would_skip_is_an_error() {
+        for (text, line) in [
+            (format!("{ONE}{TWO}"), 3),
+            (format!("{ONE} {TWO}"), 3),
+            (format!("\u{feff}{ONE}\r\n\u{feff}{TWO}"), 4),
+            (format!("{ONE}\n{TWO}").replace('\n', "\n    "), 3),
+            (format!("{ONE}\n  {TWO}"), 4),
+            (format!("{}\n{TWO}", ONE.replace('\n', " ")), 1),
+        ] {
+            let expected = PemError::MisplacedBoundary(line);
+            assert_eq!(certificates(text.as_bytes()), Err(expected), "{text:?}");
+            assert_eq!(private_key(text.as_bytes()).unwrap_err(), expected, "{text:?}");
+        }
     }
 }

@@ -176,7 +176,7 @@ impl Binder {
 pub fn validate_rule(rule: &BindingRule, method: &AuthMethod) -> Result<(), Error> {
     let invalid = |cause: &dyn Display| Error::Invalid(format!("Invalid Binding Rule: {cause}"));
     let mut sample = Identity::default();
-    match Config::parse(method).map_err(|it| invalid(&it))? {
+    match Config::parse_stored(method).map_err(|it| invalid(&it))? {
         Config::Jwt(config) => {
             sample.values.extend(config.values.into_values().map(|name| (name, "a".into())))
         }

@@ -48,7 +48,7 @@ impl Cache {
         if let Some(prepared) = entry.prepared.as_ref().filter(|it| it.method == *method) {
             return Ok(Arc::clone(prepared));
         }
-        let config = Config::parse(method)?;
+        let config = Config::parse_stored(method)?;
         let written = (entry.written)
             .take_if(|(source, _)| matches!(&config, Config::Jwt(jwt) if jwt.source == *source));
         let prepared = Arc::new(Prepared {

@@ -140,6 +140,12 @@ impl Fields<'_> {
 }
 
 impl Config {
+    /// Parses the `Config` of a method in the state.
+    pub(crate) fn parse_stored(method: &AuthMethod) -> Result<Self, ConfigError> {
+        Self::parse(&crate::earlier::with_regular_pem(method))
+    }
+
+    /// Parses the `Config` of a method that is about to be written.
     pub(crate) fn parse(method: &AuthMethod) -> Result<Self, ConfigError> {
         let mut fields =
             Fields(method.config.iter().map(|entry| (entry.0.to_lowercase(), entry)).collect());

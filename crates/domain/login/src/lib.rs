@@ -7,6 +7,7 @@ mod binding;
 mod cache;
 mod claims;
 mod config;
+mod earlier;
 mod issuer;
 mod jwt;
 mod key_source;

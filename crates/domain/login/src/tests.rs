@@ -10,6 +10,7 @@ use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair};
 use serde_json::{Value, json};
 
+use crate::config::Config;
 use crate::{Fetch, FetchError, Identity, Request, Verifier, validate_rule};
 
 const NOW: i64 = 1_800_000_000;
@@ -245,6 +246,26 @@ async fn kubernetes_names_the_service_account() {
         }
     }
     assert_eq!(issuer.0.lock().1[1], "https://k8s:6443/api/v1/namespaces/shop/serviceaccounts/web");
+}
+
+#[tokio::test]
+async fn irregular_pem_works_in_a_stored_method_and_is_refused_in_a_new_one() {
+    let (verifier, issuer) = (Verifier::default(), Arc::new(Issuer::default()));
+    verifier.set_fetcher(issuer.clone());
+    let user = json!({"username": "system:serviceaccount:shop:web"});
+    issuer.0.lock().0 = Some(json!({"status": {"authenticated": true, "user": user}}));
+    let authority = rcgen::generate_simple_self_signed([]).unwrap().cert.pem();
+    let expected = wire::pem::certificates(authority.as_bytes()).unwrap();
+    for irregular in [authority.replace('\n', " "), authority.replace('\n', "\n  ")] {
+        let config = json!({"Host": "k8s", "CACert": irregular, "ServiceAccountJWT": "a.b.c"});
+        let method = method("kubernetes", &config);
+        let error = verifier.validate(&method).await.unwrap_err().to_string();
+        assert!(error.contains("Config.CACert: the PEM boundary in line"), "{error}");
+
+        verify(&verifier, &method, "token").await.unwrap();
+        let Ok(Config::Kubernetes(stored)) = Config::parse_stored(&method) else { panic!() };
+        assert_eq!(wire::pem::certificates(&stored.authorities).unwrap(), expected);
+    }
 }
 
 fn with_key_set(more: &Value) -> AuthMethod {
