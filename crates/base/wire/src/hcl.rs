@@ -79,31 +79,34 @@ pub enum Value {
     Object(Vec<Item>),
 }
 
-/// Parses `text`. As in Consul 0.7.1, input that starts with a brace is JSON.
-pub fn read(text: &[u8]) -> Result<Vec<Item>, Malformed> {
-    Reader::new(text, b"\n").document()
-}
-
-/// Like [`read`], with a limit on the number of blocks.
-pub fn read_configuration(text: &[u8]) -> Result<Vec<Item>, Malformed> {
-    Reader { size_max: Size::MAX, ..Reader::new(text, b"\n") }.document()
-}
-
-/// Finds the first comment that ends in a CR without LF, if such comments hide a part of valid HCL.
+/// Parses `text`. As in Consul 0.7.1, input that starts with a brace is JSON, and only LF ends a comment.
 ///
-/// As in Consul 0.7.1, only LF ends a comment, but many editors show the text after a CR as a line of its own.
-pub fn hidden_by_comment(text: &[u8]) -> Option<Malformed> {
-    if !text.windows(2).any(|two| two[0] == b'\r' && two[1] != b'\n') {
-        return None;
+/// Stored rules rely on that. New text must pass [`check_line_ends`] first.
+pub fn read(text: &[u8]) -> Result<Vec<Item>, Malformed> {
+    Reader::new(text).document()
+}
+
+/// Like [`read`], with the [check of line ends](check_line_ends) and a limit on the number of blocks.
+pub fn read_configuration(text: &[u8]) -> Result<Vec<Item>, Malformed> {
+    check_line_ends(text)?;
+    Reader { size_max: Size::MAX, ..Reader::new(text) }.document()
+}
+
+/// Refuses a CR that more text follows before the next LF.
+///
+/// Many editors show that text as a line of its own, but a comment before the CR would hide it from the parser.
+pub fn check_line_ends(text: &[u8]) -> Result<(), Malformed> {
+    let mut line_start = 0;
+    for line in without_byte_order_mark(text).split_inclusive(|byte| *byte == b'\n') {
+        let content = line.trim_ascii_end();
+        if let Some(column) = content.iter().position(|byte| *byte == b'\r') {
+            let what =
+                "a line ends in a carriage return (CR) alone; convert the line ends to LF or CRLF";
+            return Err(malformed(text, Offset(line_start + column), what));
+        }
+        line_start += line.len();
     }
-    let mut as_shown = Reader::new(text, b"\r\n");
-    let differs = as_shown.document().ok()? != read(text).ok()?;
-    let offset = as_shown.first_lone_cr.filter(|_| differs)?;
-    Some(malformed(
-        text,
-        offset,
-        "a comment hides the text after a CR; convert the line ends to LF",
-    ))
+    Ok(())
 }
 
 fn without_byte_order_mark(text: &[u8]) -> &[u8] {
@@ -132,21 +135,15 @@ fn count_work(_bytes: usize) {
 struct Reader<'a> {
     text: &'a [u8],
     at: usize,
-    /// The bytes that end a `#` or `//` comment.
-    comment_ends: &'static [u8],
-    /// The first CR without LF that has ended a comment.
-    first_lone_cr: Option<Offset>,
     size: Size,
     size_max: Size,
 }
 
 impl<'a> Reader<'a> {
-    fn new(text: &'a [u8], comment_ends: &'static [u8]) -> Self {
+    fn new(text: &'a [u8]) -> Self {
         Self {
             text: without_byte_order_mark(text),
             at: 0,
-            comment_ends,
-            first_lone_cr: None,
             size: Size::default(),
             size_max: Size { blocks: usize::MAX, ..Size::MAX },
         }
@@ -218,11 +215,8 @@ impl<'a> Reader<'a> {
             let rest = self.rest();
             if rest.starts_with(b"#") || rest.starts_with(b"//") {
                 let mut bytes = rest.iter().inspect(|_| count_work(1));
-                let line = bytes.position(|byte| self.comment_ends.contains(byte));
+                let line = bytes.position(|byte| *byte == b'\n');
                 self.at += line.unwrap_or(rest.len());
-                if self.peek() == Some(b'\r') && !self.rest().starts_with(b"\r\n") {
-                    self.first_lone_cr.get_or_insert(Offset(self.at));
-                }
             } else if rest.starts_with(b"/*") {
                 let end =
                     rest.windows(2).inspect(|_| count_work(1)).skip(2).position(|two| two == b"*/");
@@ -649,20 +643,18 @@ mod tests {
     }
 
     #[test]
-    fn only_comments_that_hide_items_are_reported() {
-        for (text, line) in [
-            ("# c\ra = 1\r\n", Some(1)),
-            ("\u{feff}# c\r\na = 1 // c\rb = 2\n", Some(2)),
-            ("a = [\n1, # c\r2,\n]", Some(2)),
+    fn a_carriage_return_within_a_line_is_refused() {
+        for (text, position) in [
+            ("# c\ra = 1\r", Some((1, 4))),
+            ("a = 1\rb = 2\r", Some((1, 6))),
+            ("\u{feff}# c\ra = 1\r\n", Some((1, 4))),
+            ("# c\r\na = 1 // c\rb = 2\n", Some((2, 11))),
             ("# c\r\na = 1\r\n", None),
-            ("# c\r\r\na = 1\rb = 2\n", None),
-            ("# c\r# d\na = 1", None),
-            ("# some\rmore words\na = 1", None),
-            ("a = \"#\rb = 2\"\n", None),
-            ("a = <<E\n# c\rb = 2\nE\n", None),
+            ("# c\r\r\na = 1\r", None),
+            ("a = \"\\r\"\n", None),
         ] {
-            assert!(read(text.as_bytes()).is_ok(), "{text:?}");
-            assert_eq!(hidden_by_comment(text.as_bytes()).map(|it| it.line), line, "{text:?}");
+            let error = read_configuration(text.as_bytes()).err();
+            assert_eq!(error.map(|error| (error.line, error.column)), position, "{text:?}");
         }
     }
 }

@@ -51,10 +51,5 @@ pub fn read(mut file: io::Take<impl Read>) -> io::Result<String> {
     Ok(decode(&bytes).map_err(io::Error::other)?.into_owned())
 }
 
-/// Converts the line ends of a text that has only CR to LF. Otherwise its first comment would hide all the rest.
-pub fn with_line_feeds(text: &str) -> String {
-    if text.contains('\n') { text.to_owned() } else { text.replace('\r', "\n") }
-}
-
 #[cfg(test)]
 mod tests;

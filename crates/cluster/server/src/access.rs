@@ -201,7 +201,7 @@ pub(crate) fn check_rules(text: &[u8]) -> Result<(), Error> {
 /// Rules that an existing token has are accepted, so that it can be renamed or cloned. A warning
 /// about them has already been logged.
 pub(crate) fn check_new_rules(text: &Text, view: &View) -> Result<(), Error> {
-    match legacy::without_effect(text).or_else(|| wire::hcl::hidden_by_comment(text)) {
+    match legacy::without_effect(text) {
         Some(reason) if !view.tokens().any(|row| row.rules == *text) => {
             Err(Error::Invalid(format!("ACL rule compilation failed: {reason}")))
         }

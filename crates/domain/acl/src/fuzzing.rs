@@ -10,7 +10,7 @@ use crate::{legacy, policy};
 /// If a compiled policy disagrees with its rules.
 pub fn read_rules(text: &[u8]) {
     legacy_rules(text);
-    assert!(wire::hcl::hidden_by_comment(text).is_none() || text.contains(&b'\r'));
+    assert!(wire::hcl::check_line_ends(text).is_ok() || text.contains(&b'\r'));
     if let Ok(parsed) = policy::parse(text) {
         let policy = Policy::merge(parsed.rules.clone(), Access::Write);
         let older = policy.as_prefixes();

@@ -25,16 +25,6 @@ pub fn parse(text: &[u8]) -> Result<Parsed, Malformed> {
     Ok(parser.parsed)
 }
 
-/// Returns rules whose lines end in CR with LF instead, if a comment could otherwise hide all that follows it.
-///
-/// The parser can't do this: stored rules must mean the same to servers of all releases.
-pub fn with_line_feeds(rules: &[u8]) -> Option<Text> {
-    let text =
-        std::str::from_utf8(rules).ok().filter(|it| it.contains('#') || it.contains("//"))?;
-    let converted = wire::text::with_line_feeds(text);
-    (converted != text).then(|| Text::from(converted))
-}
-
 struct Parser<'a> {
     text: &'a [u8],
     parsed: Parsed,
@@ -189,6 +179,24 @@ mod tests {
         ] {
             let parsed = parse(text.as_bytes()).unwrap();
             assert_eq!((&parsed.rules[..], parsed.unknown), (&expected[..], None), "{text}");
+        }
+    }
+
+    /// Servers of 0.7.0 read the same stored text, and a policy that fails to parse would lock its tokens out.
+    #[test]
+    fn stored_rules_with_carriage_returns_keep_their_meaning() {
+        let deny = r#"key "a" { policy = "deny" }"#;
+        let write = r#"key "b" { policy = "write" }"#;
+        for text in [
+            format!("\r{deny}\r"),
+            format!("# c\r# d\n{deny}"),
+            format!("# some\rmore words\n{deny}"),
+            format!("{deny}\r# c\r{write}\r"),
+        ] {
+            let rules = parse(text.as_bytes()).unwrap().rules;
+            assert_eq!(rules, [Rule::exact(Resource::Key, "a", Access::Deny)], "{text:?}");
+            let legacy = crate::legacy::read(text.as_bytes()).unwrap();
+            assert_eq!(legacy, [(Resource::Key, "a".into(), Access::Deny)], "{text:?}");
         }
     }
 

@@ -176,13 +176,13 @@ fn list(source: Source<'_>, warnings: &mut Vec<String>) -> Result<Vec<PathBuf>, 
 
 /// Returns whether HCL text has the snapshot agent's block. In text with an error, a line must begin with its name.
 fn has_section(text: &str) -> bool {
-    let text = wire::text::with_line_feeds(text);
-    match wire::hcl::read(text.as_bytes()) {
+    match wire::hcl::read_configuration(text.as_bytes()) {
         Ok(items) => {
             items.iter().any(|it| it.names.first().is_some_and(|it| **it == *ROOT.as_bytes()))
         }
         Err(_) => {
-            text.lines().any(|it| it.trim_start_matches([' ', '\t', '{', '"']).starts_with(ROOT))
+            let mut lines = text.split(['\n', '\r']);
+            lines.any(|line| line.trim_start_matches([' ', '\t', '{', '"']).starts_with(ROOT))
         }
     }
 }

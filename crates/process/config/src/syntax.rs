@@ -58,13 +58,18 @@ impl Parsed {
     /// Parses a file. A part that would have no effect, such as a repeated key of JSON, is an error.
     pub(super) fn new(bytes: &[u8], format: Format) -> Result<Self, DecodeError> {
         let parsed = Self::read(bytes, format)?;
-        parsed.ignored_part().map_or(Ok(parsed), |part| Err(DecodeError::Syntax(part)))
+        if !parsed.is_hcl()
+            && let Some(part) = wire::json::ignored_part(&parsed.text)
+        {
+            return Err(DecodeError::Syntax(part));
+        }
+        Ok(parsed)
     }
 
     fn read(bytes: &[u8], format: Format) -> Result<Self, DecodeError> {
         let text = wire::text::decode(bytes).map_err(syntax_error)?;
         // A script in a heredoc would fail with CRLF.
-        let text = wire::text::with_line_feeds(&text).replace("\r\n", "\n");
+        let text = text.replace("\r\n", "\n");
         let as_hcl = |text: &str| {
             let tree = hcl::parse(text).map_err(syntax_error)?;
             Ok(Self { root: tree.to_json(), text: text.to_owned(), hcl: Some(tree) })
@@ -90,17 +95,6 @@ impl Parsed {
         self.hcl.is_some()
     }
 
-    /// Describes the first part of the file that has no effect.
-    fn ignored_part(&self) -> Option<String> {
-        if !self.is_hcl() {
-            return wire::json::ignored_part(&self.text);
-        }
-        let line = wire::hcl::hidden_by_comment(self.text.as_bytes())?.line;
-        Some(format!(
-            "the comment in line {line} hides the text after a CR; convert the line ends to LF"
-        ))
-    }
-
     /// Returns the line, counted from 1, of the value at the end of `steps`.
     pub(super) fn line(&self, steps: &[Step]) -> Option<usize> {
         match &self.hcl {
@@ -121,7 +115,7 @@ mod tests {
     #[test]
     fn line_ends_and_the_case_of_the_extension_do_not_matter() {
         let dir = tempfile::tempdir().unwrap();
-        for (name, end) in [("a.hcl", "\r\n"), ("b.hcl", "\r"), ("C.HCL", "\n")] {
+        for (name, end) in [("a.hcl", "\r\n"), ("C.HCL", "\n")] {
             let path = dir.path().join(name);
             std::fs::write(&path, ["# a comment", "a = <<END", "x", "END"].join(end)).unwrap();
             let parsed = crate::sources::parse(&path, None).unwrap();
@@ -130,11 +124,14 @@ mod tests {
     }
 
     #[test]
-    fn a_setting_that_a_comment_hides_is_an_error() {
-        let parse = |text: &str| Parsed::new(text.as_bytes(), Format::Hcl);
-        parse("ui = true\r# TLS\rverify_incoming = true\r").unwrap();
-        let error = parse("ui = true\n# TLS\rverify_incoming = true\r").unwrap_err();
-        assert!(error.to_string().contains("line 2"), "{error}");
+    fn a_lone_carriage_return_is_an_error_in_hcl() {
+        for (text, line) in [("# TLS\rui = true\r", 1), ("ui = true\n# TLS\rserver = true\n", 2)] {
+            let error = Parsed::new(text.as_bytes(), Format::Hcl).unwrap_err().to_string();
+            let expected = format!("At {line}:6: a line ends in a carriage return");
+            assert!(error.contains(&expected), "{error}");
+        }
+        let parsed = Parsed::new(b"{\r\"ui\": true\r}\r", Format::Json).unwrap();
+        assert_eq!(parsed.root, serde_json::json!({"ui": true}));
     }
 
     #[test]

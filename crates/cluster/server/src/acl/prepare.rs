@@ -229,15 +229,12 @@ fn check_role(role: &AclRole) -> Result<(), Error> {
 
 async fn prepare_policy(local: &LocalServer, policy: &mut AclPolicy) -> Result<(), Error> {
     let stored = local.state.view().acl_definitions().policy(policy.id).cloned();
-    // Renaming a policy must not change what it allows.
-    let has_new_rules = stored.is_none_or(|it| it.rules != policy.rules);
-    if has_new_rules && let Some(rules) = acl::policy::with_line_feeds(&policy.rules) {
-        policy.rules = rules;
+    // Stored rules are accepted as they are, so that their policy can be renamed.
+    let has_new_rules = stored.is_none_or(|stored| stored.rules != policy.rules);
+    if has_new_rules && let Err(cause) = wire::hcl::check_line_ends(&policy.rules) {
+        return Err(Error::Invalid(format!("Failed to parse ACL rules: {cause}")));
     }
     check_policy(policy).await?;
-    if has_new_rules {
-        check_comments(policy.rules.clone()).await?;
-    }
     // The default isn't stored, so that equal policies have equal rows.
     if policy.is_enforced() && !is_unenforced(local, policy.id) {
         policy.enforce = None;
@@ -268,10 +265,4 @@ async fn check_policy(policy: &AclPolicy) -> Result<(), Error> {
         Some(cause) => Err(Error::Invalid(format!("Failed to parse ACL rules: {cause}"))),
         None => Ok(()),
     }
-}
-
-/// Rejects rules that a comment hides. Converting mixed line ends instead could enable a rule that the author never saw.
-async fn check_comments(rules: Text) -> Result<(), Error> {
-    let hidden = access::parsing(rules.len(), move || wire::hcl::hidden_by_comment(&rules)).await;
-    hidden.map_or(Ok(()), |it| Err(Error::Invalid(format!("Failed to parse ACL rules: {it}"))))
 }

@@ -200,11 +200,11 @@ async fn prepare_legacy_token(
 }
 
 fn complete_token(mut token: Box<AclToken>, view: &View) -> Result<Box<AclToken>, Error> {
-    // Renaming or cloning a token must not change what it may do.
-    if let Some(rules) = acl::policy::with_line_feeds(&token.rules)
+    // Stored rules are accepted as they are, so that their token can be renamed or cloned.
+    if let Err(cause) = wire::hcl::check_line_ends(&token.rules)
         && !view.tokens().any(|row| row.rules == token.rules)
     {
-        token.rules = rules;
+        return Err(Error::Invalid(format!("ACL rule compilation failed: {cause}")));
     }
     check_token(&mut token)?;
     check_new_rules(&token.rules, view)?;

@@ -183,7 +183,7 @@ pub(super) fn read_text(value: &str, console: &mut Console<'_>) -> Result<String
     if let Some(source) = source.filter(|_| text.trim().is_empty()) {
         bail!("{source} is empty, so nothing was changed");
     }
-    Ok(wire::text::with_line_feeds(&text))
+    Ok(text.into_owned())
 }
 
 async fn privilege(named: Privilege, value: &str, lookup: &Lookup<'_>) -> Result<Value> {

@@ -337,6 +337,8 @@ fn hcl_files_of_other_programs_are_passed_over() {
     assert_eq!(shown(&read().unwrap()), "datacenter=d\ntoken=b\n");
     fs::write(dir.path().join("b.hcl"), "snapshot_agent {").unwrap();
     assert!(read().unwrap_err().contains("b.hcl': At 1:17"));
+    fs::write(dir.path().join("b.hcl"), "# backups\rsnapshot_agent {}\r").unwrap();
+    assert!(read().unwrap_err().contains("b.hcl': At 1:10: a line ends in a carriage return"));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Compares the deserializer with that of `rmp_serde`, which earlier releases use.
+//! Compares the deserializer with that of `rmp_serde`, whose serializer writes our messages.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

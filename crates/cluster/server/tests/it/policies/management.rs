@@ -224,11 +224,9 @@ async fn the_tokens_of_consul_1_4_work_after_a_restore() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_comment_hides_no_rule_whatever_the_line_ends() {
+async fn a_comment_ends_at_a_line_end_of_unix_or_windows() {
     let (_server, root) = start(Acl { default_policy: DefaultPolicy::Allow, ..settings() }).await;
-    for (name, comment) in
-        [("p", "# c\r"), ("q", "// c\r"), ("r", "\u{feff}# c\r"), ("s", "# c\r\n")]
-    {
+    for (name, comment) in [("p", "# c\n"), ("q", "// c\r\n"), ("r", "\u{feff}# c\r\n")] {
         let rules = [comment, r#"key "a" { policy = "deny" }"#].concat();
         root.policy(policy(name, &rules)).await;
         let linked = root.token(create(linking(&[name]), None)).await;
@@ -243,14 +241,19 @@ async fn a_comment_hides_no_rule_whatever_the_line_ends() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn mixed_line_ends_that_hide_a_rule_are_refused() {
+async fn new_rules_with_a_lone_carriage_return_are_refused() {
     let (_server, root) = start(settings()).await;
-    let rules = "operator = \"read\"\n# c\rkey \"a\" { policy = \"deny\" }\n";
-    let expected = "At 2:4: a comment hides the text after a CR";
-    root.is_refused(AclOp::PolicyCreate(policy("p", rules)), expected).await;
-    let legacy = AclToken { rules: rules.into(), ..AclToken::default() };
-    let error = root.write(Command::AclSet(Box::new(legacy))).await.unwrap_err().to_string();
-    assert!(error.contains(expected), "{error}");
+    for (rules, position) in [
+        ("# c\rkey \"a\" { policy = \"deny\" }\r", "1:4"),
+        ("key \"a\" { # c\rpolicy = \"deny\"\r}\r", "1:14"),
+        ("operator = \"read\"\n# c\rkey \"a\" { policy = \"deny\" }\n", "2:4"),
+    ] {
+        let expected = format!("At {position}: a line ends in a carriage return");
+        root.is_refused(AclOp::PolicyCreate(policy("p", rules)), &expected).await;
+        let legacy = AclToken { rules: rules.into(), ..AclToken::default() };
+        let error = root.write(Command::AclSet(Box::new(legacy))).await.unwrap_err().to_string();
+        assert!(error.contains(&expected), "{error}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
