@@ -2,5 +2,5 @@
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|text: &str| {
-    let _ = fuzz::bounded("parsing", || cloud::kubernetes::yaml::parse(text));
+    fuzz::bounded("parsing", || cloud::kubernetes::fuzz(text));
 });

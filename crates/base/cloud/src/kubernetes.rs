@@ -6,10 +6,9 @@
 mod error;
 mod exec;
 mod kubeconfig;
-mod section;
 #[cfg(test)]
 mod tests;
-pub mod yaml;
+mod yaml;
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -21,8 +20,7 @@ use rustls::pki_types::ServerName;
 use serde_json::Value;
 use tls::{Authorities, ExpectedName, InsecureServerVerifier, ServerVerifier};
 
-use self::error::{AUTHORITY, SetupError};
-use self::section::read_text;
+use self::error::{AUTHORITY, FileProblem, SetupError};
 use crate::http::{ErrorDetails, client_builder};
 use crate::{Error, Secret, Variables, is_visible_ascii};
 
@@ -133,6 +131,21 @@ pub fn error_details(body: &[u8]) -> ErrorDetails {
     let body: Value = serde_json::from_slice(body).unwrap_or_default();
     let text = |name: &str| body[name].as_str().unwrap_or_default().to_owned();
     (text("reason"), text("message"))
+}
+
+/// Parses a kubeconfig file, for fuzzing.
+#[doc(hidden)]
+pub fn fuzz(text: &str) {
+    let _ = yaml::parse(text);
+}
+
+fn read_text(path: &Path) -> Result<String, SetupError> {
+    crate::read_file(path).map_err(|error| FileProblem::Io(error).at(path))
+}
+
+/// Resolves a path against the directory of the kubeconfig `file`.
+fn beside(file: &Path, path: &str) -> PathBuf {
+    file.parent().unwrap_or(file).join(path)
 }
 
 /// Returns the kubeconfig files, in the order of their precedence.

@@ -13,7 +13,7 @@ use self::site::Site;
 
 /// Returns the documents of a file in `packaging/`.
 fn documents(text: &str) -> Vec<Value> {
-    text.split("\n---\n").map(|it| cloud::kubernetes::yaml::parse(it).unwrap()).collect()
+    serde_saphyr::from_str_multiple::<Value, _>(text).unwrap()
 }
 
 /// Returns a manifest whose rebuild waits for no heartbeat, since the tests begin it right after the loss.

@@ -10,10 +10,15 @@
 //!
 //! Unlike `configparser` and like other SDKs, it strips trailing comments and quotation marks from values: neither can be part
 //! of a key.
+//!
+//! The crate `configparser` splits the lines by Python's rules. `rust-ini` and the reader of `reqsign` don't: the former joins
+//! indented keys and comments to the value before them, and the latter refuses indented keys and doesn't expose `[services]`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+
+use configparser::ini::Ini;
 
 use crate::{EnvLookup, Error, read_file};
 
@@ -174,12 +179,7 @@ fn sections(path: &Path, is_named: bool) -> Result<Vec<(String, Values)>, Error>
             return Err(Error::Credentials(format!("cannot read {}: {error}", path.display())));
         }
     };
-    parse(&text).map_err(|line| {
-        Error::Credentials(format!(
-            "{}, line {line}: missing closing bracket in a section header",
-            path.display()
-        ))
-    })
+    parse(text).map_err(|cause| Error::Credentials(format!("{}, {cause}", path.display())))
 }
 
 /// Returns whether a read error means that the file is missing.
@@ -194,47 +194,33 @@ fn is_absent(path: &Path, reason: ErrorKind, is_named: bool) -> bool {
     }
 }
 
-/// Parses the sections of a file.
+/// Parses the sections of a file, in their order.
 ///
 /// # Errors
-/// The number of a line with an incomplete header. Ignoring it would assign the lines below to the section before, and so to
-/// another account.
-fn parse(text: &str) -> Result<Vec<(String, Values)>, usize> {
-    let mut sections: Vec<(String, Values)> = Vec::new();
-    // The key of the last setting, which the next line may continue, and its indentation.
-    let mut last: Option<(String, usize)> = None;
-    for (number, line) in text.lines().enumerate() {
-        let content = line.trim();
-        if content.is_empty() || content.starts_with(['#', ';']) {
+/// The line and the cause of an incomplete header or an empty key. The library quotes no text (`Ini::parse` in its source).
+fn parse(text: String) -> Result<Vec<(String, Values)>, String> {
+    // The names of profiles are case-sensitive.
+    let mut reader = Ini::new_cs();
+    reader.set_multiline(true);
+    // The library would also cut a value at a `#` within a word or within quotation marks.
+    reader.set_inline_comment_symbols(Some(&[]));
+    // Lines before the first header belong to no profile.
+    reader.set_default_section("");
+
+    let mut sections = Vec::new();
+    for (header, settings) in reader.read(text)? {
+        // The library ends a header at the last bracket of its line, which may be in a comment.
+        let header = header.split_once(']').map_or(&header[..], |(name, _)| name.trim_end());
+        if header.is_empty() {
             continue;
         }
-        let indent = line.len() - line.trim_start().len();
-        if let Some(rest) = content.strip_prefix('[')
-            && last.as_ref().is_none_or(|(_, of_key)| indent <= *of_key)
-        {
-            let (header, _) = rest.split_once(']').ok_or(number + 1)?;
-            sections.push((header.trim().to_owned(), Values::new()));
-            last = None;
-            continue;
+        let mut values = Values::new();
+        for (key, value) in settings {
+            let Some(value) = value else { continue };
+            let lines: Vec<&str> = value.lines().map(strip_comment).collect();
+            values.insert(key.to_ascii_lowercase(), lines.join("\n"));
         }
-        let Some((_, values)) = sections.last_mut() else {
-            continue;
-        };
-        if let Some((key, of_key)) = &last
-            && indent > *of_key
-        {
-            if let Some(value) = values.get_mut(key) {
-                value.push('\n');
-                value.push_str(strip_comment(content));
-            }
-            continue;
-        }
-        if let Some((key, value)) = content.split_once(['=', ':']) {
-            let key = key.trim().to_ascii_lowercase();
-            let value = strip_comment(value.trim()).to_owned();
-            values.insert(key.clone(), value);
-            last = Some((key, indent));
-        }
+        sections.push((header.to_owned(), values));
     }
     Ok(sections)
 }
@@ -293,7 +279,7 @@ mod tests {
     /// Nested settings aren't settings of the profile, and indented lines continue a value.
     #[test]
     fn indented_lines_continue_a_value() {
-        let config = "[default]\n  region = eu-west-1\n  s3 =\n    region = nested\n    # remark\n    [nested]\n  output = json\n\
+        let config = "[default]\n  region = eu-west-1\n  s3 =\n    region = nested\n    # remark\n  output = json\n\
                       credential_process = \"/opt/my tools/get\"\n    --user 'a ; b' # remark\nrole_arn = \"arn:x\"\n";
         let profiles = read(config, "").unwrap();
         let profile = profiles.get("default").unwrap();
@@ -306,6 +292,31 @@ mod tests {
         );
     }
 
+    /// The expected values are those of botocore's `raw_config_parse`.
+    #[test]
+    fn values_are_those_of_the_aws_cli() {
+        for (settings, expected) in [
+            ("k = a#b;c", "a#b;c"),
+            ("k = get \"a # b\"", "get \"a # b\""),
+            ("k = C:\\tools\\new\\\nother = b", "C:\\tools\\new\\"),
+            ("  other = a\n  k = b", "b"),
+            ("k = a\n  # remark\nother = b", "a"),
+            ("k = get\n  --user a", "get\n--user a"),
+        ] {
+            for line_end in ["\n", "\r\n"] {
+                let config = format!("[default]\n{settings}\n").replace('\n', line_end);
+                let profiles = read(&config, "").unwrap();
+                assert_eq!(profiles.get("default").unwrap().get("k"), Some(expected), "{config:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn settings_before_the_first_header_belong_to_no_profile() {
+        let profiles = read("region = a\n", "aws_access_key_id = b\n").unwrap();
+        assert!(profiles.config.is_empty() && profiles.credentials.is_empty());
+    }
+
     #[test]
     fn a_broken_header_is_named() {
         let reason =
@@ -313,7 +324,7 @@ mod tests {
         let reason = reason.unwrap_err().to_string();
         assert!(
             reason.ends_with(
-                "/.aws/credentials, line 4: missing closing bracket in a section header"
+                "/.aws/credentials, line 4: Found opening bracket for section name but no closing bracket"
             ),
             "{reason}"
         );

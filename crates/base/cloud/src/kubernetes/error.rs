@@ -57,7 +57,7 @@ pub(super) enum FileProblem {
     #[error(transparent)]
     Yaml(YamlError),
     #[error("{0} is not set")]
-    Unset(String),
+    Unset(&'static str),
     #[error("there is no {kind} {name:?}")]
     NoEntry { kind: &'static str, name: String },
     #[error("{0} is not supported; use a token, a client certificate or exec")]

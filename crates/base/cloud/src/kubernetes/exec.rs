@@ -1,12 +1,13 @@
 //! Programs that print credentials for a cluster ("client-go credential plugins" in the reference of Kubernetes).
 
+use std::path::Path;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::error::SetupError;
-use super::section::Section;
-use super::{Cluster, User};
+use super::error::{FileProblem, SetupError};
+use super::yaml::ExecFields;
+use super::{Cluster, User, beside};
 use crate::{Secret, command};
 
 /// The timeout of a plugin. The plugins of clouds start an interpreter and make requests of their own.
@@ -22,21 +23,24 @@ pub(super) struct Plugin {
 }
 
 impl Plugin {
-    pub(super) fn read(section: Section<'_>) -> Result<Self, SetupError> {
-        let required = |field: &str| {
-            section.text(field).ok_or_else(|| section.unset(&format!("exec.{field}")))
-        };
-        let program = match required("command")? {
-            path if path.contains('/') => section.path(path).to_string_lossy().into_owned(),
+    /// Creates the plugin that these fields of the kubeconfig `file` describe.
+    pub(super) fn new(fields: &ExecFields, file: &Path) -> Result<Self, SetupError> {
+        let unset = |field| FileProblem::Unset(field).at(file);
+        let program = match fields.command.get().ok_or_else(|| unset("exec.command"))? {
+            path if path.contains('/') => beside(file, path).to_string_lossy().into_owned(),
             name => name.to_owned(),
         };
-        let list = |field: &str| section.value[field].as_array().into_iter().flatten();
-        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+        let api_version = fields.api_version.get().ok_or_else(|| unset("exec.apiVersion"))?;
+        let mut words = vec![program];
+        words.extend(fields.args.iter().map(|argument| argument.or_empty().to_owned()));
+        let variables = fields.env.iter().map(|variable| {
+            (variable.name.or_empty().to_owned(), variable.value.or_empty().to_owned())
+        });
         Ok(Self {
-            words: std::iter::once(program).chain(list("args").map(text)).collect(),
-            variables: list("env").map(|it| (text(&it["name"]), text(&it["value"]))).collect(),
-            api_version: required("apiVersion")?.to_owned(),
-            wants_cluster: section.is_true("provideClusterInfo"),
+            words,
+            variables: variables.collect(),
+            api_version: api_version.to_owned(),
+            wants_cluster: fields.provide_cluster_info == Some(true),
         })
     }
 

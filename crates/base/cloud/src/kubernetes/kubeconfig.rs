@@ -1,15 +1,12 @@
-//! The current context of kubeconfig files ("kubeconfig (v1)" in the reference of Kubernetes).
+//! The current context of kubeconfig files, with the content of the files that it names.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use super::error::{FileProblem, SetupError};
 use super::exec::Plugin;
-use super::section::{Section, read_text};
-use super::{Cluster, User, yaml};
+use super::yaml::{self, ClusterFields, Document, Entry, Field, UserFields};
+use super::{Cluster, User, beside, read_text};
 use crate::Secret;
-
-/// The fields of a user that are refused, because ignoring them would change who makes the request.
-const UNSUPPORTED: [&str; 3] = ["auth-provider", "as", "as-groups"];
 
 /// Returns the cluster and the user of the current context, and the plugin that provides the credentials, if any.
 ///
@@ -17,54 +14,103 @@ const UNSUPPORTED: [&str; 3] = ["auth-provider", "as", "as-groups"];
 pub(super) fn read(files: &[PathBuf]) -> Result<(Cluster, User, Option<Plugin>), SetupError> {
     let mut documents = Vec::new();
     for file in files.iter().filter(|file| files.len() == 1 || file.exists()) {
-        let document = yaml::parse(&read_text(file)?);
-        documents.push((document.map_err(|error| FileProblem::Yaml(error).at(file))?, file));
+        let text = read_text(file)?;
+        let document = yaml::parse(&text).map_err(|error| FileProblem::Yaml(error).at(file))?;
+        documents.push((document, file.as_path()));
     }
-    let roots = || documents.iter().map(|(value, file)| Section { value, file });
-    let first = roots().next().ok_or(SetupError::NoKubeconfig)?;
-    let current = roots().find_map(|root| root.text("current-context"));
-    let current = current.ok_or_else(|| first.unset("current-context"))?;
-    let find = |kind: &'static str, name: &str| {
-        let found = roots().find_map(|root| root.entry(kind, name));
-        found.ok_or_else(|| FileProblem::NoEntry { kind, name: name.to_owned() }.at(first.file))
+    let Some(&(_, first_file)) = documents.first() else { return Err(SetupError::NoKubeconfig) };
+    let current = documents.iter().find_map(|(document, _)| document.current_context.get());
+    let current = current.ok_or_else(|| FileProblem::Unset("current-context").at(first_file))?;
+    let find = |kind: &'static str, list: fn(&Document) -> &[Entry], name: &str| {
+        for (document, file) in &documents {
+            if let Some(entry) = list(document).iter().find(|entry| entry.name.or_empty() == name) {
+                return Ok((entry, *file));
+            }
+        }
+        Err(FileProblem::NoEntry { kind, name: name.to_owned() }.at(first_file))
     };
-    let context = find("context", current)?;
-    let cluster = cluster(find("cluster", context.text("cluster").unwrap_or_default())?)?;
-    let Some(name) = context.text("user") else { return Ok((cluster, User::default(), None)) };
-    let section = find("user", name)?;
-    let user = user(section)?;
+
+    let (entry, _) = find("context", |document| &document.contexts, current)?;
+    let context = &entry.context;
+    let (entry, file) = find("cluster", |document| &document.clusters, context.cluster.or_empty())?;
+    let cluster = cluster(&entry.cluster, file)?;
+    let Some(name) = context.user.get() else { return Ok((cluster, User::default(), None)) };
+    let (entry, file) = find("user", |document| &document.users, name)?;
+    let user = user(&entry.user, file)?;
     let has_credentials = user.token.is_some() || user.identity.is_some() || user.basic.is_some();
-    let exec = Section { value: &section.value["exec"], ..section };
-    let plugin = (!has_credentials && !exec.value.is_null()).then(|| Plugin::read(exec));
-    Ok((cluster, user, plugin.transpose()?))
+    let plugin = match &entry.user.exec {
+        Some(exec) if !has_credentials => Some(Plugin::new(exec, file)?),
+        Some(_) | None => None,
+    };
+    Ok((cluster, user, plugin))
 }
 
-fn cluster(section: Section<'_>) -> Result<Cluster, SetupError> {
-    let server = section.text("server").ok_or_else(|| section.unset("server"))?;
+fn cluster(fields: &ClusterFields, file: &Path) -> Result<Cluster, SetupError> {
+    let server = fields.server.get().ok_or_else(|| FileProblem::Unset("server").at(file))?;
+    let authorities = pem(
+        "certificate-authority",
+        &fields.certificate_authority_data,
+        &fields.certificate_authority,
+        file,
+    )?;
     Ok(Cluster {
         server: server.to_owned(),
-        authorities: section.pem("certificate-authority")?,
-        server_name: section.text("tls-server-name").map(str::to_owned),
-        skips_verification: section.is_true("insecure-skip-tls-verify"),
-        proxy_url: section.text("proxy-url").map(Secret::new),
+        authorities,
+        server_name: fields.tls_server_name.get().map(str::to_owned),
+        skips_verification: fields.insecure_skip_tls_verify == Some(true),
+        proxy_url: fields.proxy_url.get().map(Secret::new),
     })
 }
 
-fn user(section: Section<'_>) -> Result<User, SetupError> {
-    if let Some(field) = UNSUPPORTED.iter().find(|field| !section.value[**field].is_null()) {
-        return Err(FileProblem::Unsupported(field).at(section.file));
+fn user(fields: &UserFields, file: &Path) -> Result<User, SetupError> {
+    // Ignoring one of these would change who makes the request.
+    for (name, value) in [
+        ("auth-provider", fields.auth_provider),
+        ("as", fields.as_user),
+        ("as-groups", fields.as_groups),
+    ] {
+        if value.is_some() {
+            return Err(FileProblem::Unsupported(name).at(file));
+        }
     }
-    let identity = match (section.pem("client-certificate")?, section.pem("client-key")?) {
+    let certificate = pem(
+        "client-certificate",
+        &fields.client_certificate_data,
+        &fields.client_certificate,
+        file,
+    )?;
+    let key = pem("client-key", &fields.client_key_data, &fields.client_key, file)?;
+    let identity = match (certificate, key) {
         (Some(certificate), Some(key)) => Some((certificate, Secret::new(key))),
         (None, None) => None,
-        _ => return Err(FileProblem::IncompleteIdentity.at(section.file)),
+        _ => return Err(FileProblem::IncompleteIdentity.at(file)),
     };
-    let token = section.content("tokenFile")?;
-    let token = token.as_deref().or_else(|| section.text("token"));
-    let password = || Secret::new(section.text("password").unwrap_or_default());
+    let token = content(&fields.token_file, file)?;
+    let token = token.as_deref().or(fields.token.get());
+    let password = Secret::new(fields.password.or_empty());
     Ok(User {
         token: token.map(|token| Secret::new(token.trim())),
-        basic: section.text("username").map(|name| (name.to_owned(), password())),
+        basic: fields.username.get().map(|name| (name.to_owned(), password)),
         identity,
     })
+}
+
+/// Returns the Base64 data of the field `<name>-data`, or else the file of the field `name`.
+fn pem(
+    name: &'static str,
+    data: &Field,
+    path: &Field,
+    file: &Path,
+) -> Result<Option<String>, SetupError> {
+    let Some(data) = data.get() else { return content(path, file) };
+    let invalid = || FileProblem::InvalidData(name).at(file);
+    let bytes = base64_simd::forgiving_decode_to_vec(data.as_bytes()).map_err(|_| invalid())?;
+    let text = String::from_utf8(bytes).map_err(|_| invalid())?;
+    Ok(Some(text))
+}
+
+/// Reads the file that a field of the kubeconfig `file` names.
+fn content(path: &Field, file: &Path) -> Result<Option<String>, SetupError> {
+    let Some(path) = path.get() else { return Ok(None) };
+    read_text(&beside(file, path)).map(Some)
 }

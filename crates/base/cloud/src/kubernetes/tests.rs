@@ -1,7 +1,6 @@
 use std::fs;
 
-use serde_json::json;
-
+use super::yaml::YamlError;
 use super::*;
 
 /// A kubeconfig file as kubectl writes it, with these fields of the user.
@@ -82,6 +81,8 @@ async fn errors_name_the_cause_and_no_secret() {
         (String::new(), "a: current-context is not set), and this is no pod"),
         ("current-context: x".to_owned(), "there is no context \"x\""),
         (user("token: [hidden"), "a: invalid YAML in line"),
+        (user("token: {hidden: hidden}"), "or a value of the wrong type"),
+        (user("as: hidden"), "as is not supported"),
         (user("token: hidden token"), "has invalid characters"),
         (user("tokenFile: none"), "none: No such file"),
         (user("client-key-data: aGlkZGVu"), "must be set together"),
@@ -108,16 +109,42 @@ fn a_pod_uses_its_service_account() {
 }
 
 #[test]
-fn aliases_are_expanded_within_bounds() {
-    let parsed = yaml::parse("a: &x {b: 1, c: ~}\nd: {<<: *x, c: 'null'}");
-    assert_eq!(parsed, Ok(json!({"a": {"b": "1", "c": null}, "d": {"b": "1", "c": "null"}})));
+fn a_password_keeps_its_spelling_in_each_form_of_yaml() {
+    for (text, expected) in [
+        ("users: [{user: {password: 007}}]", Some("007")),
+        ("users: [{user: {password: 1.10}}]", Some("1.10")),
+        ("users: [{user: {password: no}}]", Some("no")),
+        ("users: [{user: {password: 'null'}}]", Some("null")),
+        ("users: [{user: {password: ~}}]", None),
+        ("users:\r\n- user:\r\n    password: a\r\n", Some("a")),
+        ("users: [{user: {password: a, password: b}}]", Some("b")),
+        ("x: &x {password: a}\nusers: [{user: {<<: *x}}]", Some("a")),
+        ("x: &x {password: a}\nusers: [{user: {password: b, <<: [*x]}}]", Some("b")),
+        ("x: [.inf, !tag 1, {1: 2, 1: 3}]\nusers: [{user: {password: a}}]", Some("a")),
+        ("users: [{user: {password: a}}]\n---\nusers: 1", Some("a")),
+        ("users: [{user: {password: ''}}]", None),
+        ("clusters: null\nusers: [{user: null}]", None),
+        ("users: [{user: {exec: {args: null, env: null}, as: null, password: a}}]", Some("a")),
+    ] {
+        let document = yaml::parse(text).unwrap_or_else(|error| panic!("{text}: {error}"));
+        assert_eq!(document.users[0].user.password.get(), expected, "{text}");
+    }
+}
+
+#[test]
+fn aliases_and_nesting_are_bounded() {
     let level = |n: usize| format!("- &a{} [{}]\n", n + 1, format!("*a{n},").repeat(9));
-    let growing = format!("- &a0 x\n{}", (0..12).map(level).collect::<String>());
-    assert_eq!(
-        yaml::parse(&growing).unwrap_err().to_string(),
-        "its aliases expand to too much data"
+    let many_values = format!("x:\n- &a0 x\n{}", (0..12).map(level).collect::<String>());
+    let long_texts = format!(
+        "x: &x {}\nusers: [{{user: {{exec: {{args: [{}]}}}}}}]",
+        "a".repeat(10_000),
+        "*x,".repeat(1000)
     );
-    assert!(
-        yaml::parse(&"- ".repeat(100)).unwrap_err().to_string().starts_with("nested more than")
-    );
+    let deep = format!("x:\n{}", "- ".repeat(100));
+    assert_eq!(yaml::parse(&many_values).err(), Some(YamlError::TooLarge));
+    assert_eq!(yaml::parse(&long_texts).err(), Some(YamlError::TooLarge));
+    assert_eq!(yaml::parse(&deep).err(), Some(YamlError::TooDeep));
+
+    let shared = format!("x: &x {{user: me}}\ncontexts:\n{}", "- context: *x\n".repeat(500));
+    assert_eq!(yaml::parse(&shared).unwrap().contexts.len(), 500);
 }

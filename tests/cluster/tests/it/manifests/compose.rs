@@ -24,7 +24,7 @@ impl Project {
     /// Creates the container of a service, which gets a new address unless it shares another's.
     fn up(&mut self, name: &str) {
         let service = &self.services[name];
-        let get = |key: &str| service.get(key).unwrap_or(&service["<<"][key]);
+        let get = |key: &str| &service[key];
         let interpolate = |value: &str| match value.strip_prefix("${RECIPIENT:?") {
             Some(_) => self.recipient.clone(),
             None => value.replace("$$", "$"),
@@ -42,7 +42,7 @@ impl Project {
             args,
             env: variables.map(|(name, it)| (name.clone(), interpolate(text(it)))).collect(),
             mounts: mounts.collect(),
-            is_read_only: get("read_only") == "true",
+            is_read_only: get("read_only") == true,
             always_restarts: get("restart") == "unless-stopped",
         };
         let shared = get("network_mode").as_str().and_then(|it| it.strip_prefix("service:"));

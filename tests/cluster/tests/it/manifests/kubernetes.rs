@@ -48,13 +48,13 @@ impl StatefulSet {
                 }
                 Some(_) | None => format!("{}-{}", text(&it["name"]), PODS[pod]),
             };
-            (volume, text(&it["mountPath"]).to_owned(), it["readOnly"] == "true")
+            (volume, text(&it["mountPath"]).to_owned(), it["readOnly"] == true)
         });
         let spec = Spec {
             args: list(&container["args"]).iter().map(|it| text(it).to_owned()).collect(),
             env: variables.chain(self.backup.clone()).collect(),
             mounts: mounts.collect(),
-            is_read_only: container["securityContext"]["readOnlyRootFilesystem"] == "true",
+            is_read_only: container["securityContext"]["readOnlyRootFilesystem"] == true,
             always_restarts: true,
         };
         self.site.start(PODS[pod], spec, self.addresses[pod]);
@@ -65,7 +65,7 @@ impl StatefulSet {
         for probe in ["startupProbe", "livenessProbe", "readinessProbe"] {
             let get = &self.container()[probe]["httpGet"];
             let mut ports = list(&self.container()["ports"]).iter();
-            let port = text(&ports.find(|it| it["name"] == get["port"]).unwrap()["containerPort"]);
+            let port = &ports.find(|it| it["name"] == get["port"]).unwrap()["containerPort"];
             let (scheme, path) = (text(&get["scheme"]), text(&get["path"]));
             let url = format!("{scheme}://{}:{port}{path}", self.addresses[pod]);
             self.curl(&["--insecure", &url]);

@@ -42,7 +42,7 @@ fn the_first_source_names_the_endpoint() {
 fn a_wrong_profile_never_leads_to_amazon() {
     for (config, expected) in [
         ("[profile b]\n", "profile \"a\" not found"),
-        ("[profile a\nendpoint_url = http://x\n", "missing closing bracket"),
+        ("[profile a\nendpoint_url = http://x\n", "no closing bracket"),
         ("[profile a]\nservices = gone\n", "no section [services gone]"),
         ("[profile a]\nservices = s\n[services s]\ns3 =\nendpoint_url = http://x\n", "misplaced"),
         ("[profile a]\ns3 =\n  endpoint_url = http://x\n", "misplaced"),
