@@ -150,15 +150,6 @@ impl Client {
         Ok((node, text("Datacenter").unwrap_or_default()))
     }
 
-    /// Returns the name of the agent's node and its datacenter.
-    ///
-    /// # Errors
-    /// If the request fails, or the response is not the expected one.
-    #[deprecated(note = "use agent_node_and_datacenter")]
-    pub async fn agent_place(&self) -> Result<(String, String), Error> {
-        self.agent_node_and_datacenter().await
-    }
-
     async fn agent_self(&self) -> Result<SelfResponse, Error> {
         let response = self.send_ok(ApiRequest::new(Method::GET, "/v1/agent/self")).await?;
         self.json(response).await

@@ -30,7 +30,7 @@
 //! | electing a leader | [`Lock`], [`Semaphore`], and the example `hold_lock` |
 //! | tokens that expire or are replaced | [`TokenSource`] |
 //! | failures | [`Error`]; [`LockError`] and [`Loss`] for locks; [`Failure`] for watches |
-//! | tests without an agent | [`Client::over`] and [`Transport`] |
+//! | tests without an agent | [`Client::with_transport`] and [`Transport`] |
 
 // The calls of each subject are in the file of that name. A new call is a method there that sends an `ApiRequest`.
 mod acl;
@@ -137,14 +137,6 @@ pub use webhook::{Webhook, WebhookConfig, WebhookResponse};
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/guides/rust-client.md")]
 struct ManualPage;
-
-/// The former name of [`Webhook`].
-#[deprecated(note = "use Webhook")]
-pub type Hook = Webhook;
-
-/// The former name of [`WebhookConfig`].
-#[deprecated(note = "use WebhookConfig")]
-pub type HookConfig = WebhookConfig;
 
 /// Deserializes `null` as the default value: Consul 0.7.1 writes empty lists and maps as `null`.
 fn null_is_default<'de, D, T>(deserializer: D) -> Result<T, D::Error>

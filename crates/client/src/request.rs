@@ -189,15 +189,6 @@ impl Client {
         Ok(client)
     }
 
-    /// Creates a client that sends requests through `transport`.
-    ///
-    /// # Errors
-    /// If the configuration is invalid.
-    #[deprecated(note = "use with_transport")]
-    pub fn over(transport: impl Transport + 'static, config: Config) -> Result<Self, Error> {
-        Self::with_transport(transport, config)
-    }
-
     /// Takes the token of requests that name none from `source`, instead of the configuration.
     ///
     /// A request that is denied is sent once more if the source has another token, unless its body is streamed.

@@ -57,7 +57,7 @@ impl Client {
     /// Finishes the upgrade, after which no server can return to the release before. It may be repeated.
     ///
     /// # Errors
-    /// If the request fails, as while a server has an older release.
+    /// If the request fails, as while a server still has the previous release.
     pub async fn finish_upgrade(&self, options: &WriteOptions) -> Result<(), Error> {
         let request = ApiRequest::new(Method::PUT, "/v1/operator/upgrade/finish")
             .parameters(datacenter_parameter(&options.datacenter))

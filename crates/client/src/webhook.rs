@@ -186,15 +186,6 @@ impl Webhook {
             body: String::from_utf8_lossy(&text).into_owned(),
         })
     }
-
-    /// Sends a new value with its index, and returns the beginning of the response's body.
-    ///
-    /// # Errors
-    /// If the request fails, or the status is not a success.
-    #[deprecated(note = "use send")]
-    pub async fn tell(&self, index: u64, body: String) -> Result<String, Error> {
-        self.send(index, body).await
-    }
 }
 
 /// The address that the URL leads to, as error messages show it.
