@@ -17,7 +17,8 @@ pub(crate) fn cluster_error(error: &Error) -> Response {
     }
 }
 
-/// Like [`cluster_error`], for a report that older servers can't make. A status of its own tells that from an outage.
+/// Like [`cluster_error`], for a report that HashiCorp's servers or those of release 0.7.0 can't make.
+/// A status of its own tells that from an outage.
 pub(crate) fn report_error(error: &Error) -> Response {
     if error.is_unsupported() {
         Response::text(StatusCode::NOT_IMPLEMENTED, error.kind().to_string())

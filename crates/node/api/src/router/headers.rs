@@ -15,8 +15,6 @@ const QUERY_BACKEND: &str = "X-Consul-Query-Backend";
 pub(super) fn response_headers(configured: &[(String, String)], agent: &Agent) -> Headers {
     let own = [
         ("X-Consul-Default-Acl-Policy", agent.settings().acl_default_policy.clone().into()),
-        // The release of Consul that responses follow. Clients choose by it what to expect.
-        ("X-Consul-Behavior-Version", HeaderValue::from("1.22")),
         (QUERY_BACKEND, HeaderValue::from("blocking-query")),
     ];
     let allowed = configured.iter().filter(|(name, _)| is_configurable(name));

@@ -48,6 +48,5 @@ async fn results_and_errors_name_the_default_policy_and_the_behavior() {
     for target in ["/v1/session/list", "/v1/session/list?index=x", "/v1/session/create"] {
         let response = get(target, &[5]).await;
         assert_eq!(header(&response, "X-Consul-Default-Acl-Policy").as_deref(), Some("allow"));
-        assert_eq!(header(&response, "X-Consul-Behavior-Version").as_deref(), Some("1.22"));
     }
 }

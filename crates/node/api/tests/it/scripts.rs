@@ -215,8 +215,7 @@ fn resolve(
 fn show(response: Response, out: &mut String) {
     writeln!(out, "< {}", response.status.as_u16()).unwrap();
     // These have the same value in each response that has them; `read_headers.rs` tests them.
-    let constant =
-        ["X-Consul-Query-Backend", "X-Consul-Default-Acl-Policy", "X-Consul-Behavior-Version"];
+    let constant = ["X-Consul-Query-Backend", "X-Consul-Default-Acl-Policy"];
     for (name, value) in response.headers().filter(|it| !constant.contains(&it.0)) {
         writeln!(out, "< {name}: {value}").unwrap();
     }
