@@ -466,10 +466,6 @@ impl Client {
             restore_index: u64,
             holders: Vec<String>,
             damaged: Option<String>,
-            #[serde(default)]
-            takes_coverage: bool,
-            #[serde(default)]
-            takes_reread: bool,
         }
         let role = match report.role {
             Role::Standby => "standby",
@@ -485,15 +481,8 @@ impl Client {
             "Destinations": Vec::from_iter(report.destinations.iter().map(destination)),
         });
         let request = request(Method::PUT, "/report", options).body(body.to_string());
-        let Received { restore_index, holders, damaged, takes_coverage, takes_reread } =
-            self.backup_call(request).await?;
-        Ok(Receipt {
-            restore_index,
-            holders,
-            damaged: damaged.as_deref().map(earlier::location),
-            takes_coverage,
-            takes_reread,
-        })
+        let Received { restore_index, holders, damaged } = self.backup_call(request).await?;
+        Ok(Receipt { restore_index, holders, damaged: damaged.as_deref().map(earlier::location) })
     }
 
     /// Waits some seconds for a sync with another number than this, and returns what the syncs wait for.

@@ -123,8 +123,7 @@ fn record_report(backups: &BackupTracker, report: &Report) -> Result<Receipt, Er
         Some(entry.location(key).clone())
     });
     let (restore_index, holders) = (view.restore_index(), backups.hear(report));
-    let takes_reread = view.has(protocol::Feature::RereadReports);
-    Ok(Receipt { restore_index, holders, damaged, takes_coverage: true, takes_reread })
+    Ok(Receipt { restore_index, holders, damaged })
 }
 
 /// Takes the positions that an engine has sent along with a read of history.

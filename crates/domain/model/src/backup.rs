@@ -239,12 +239,6 @@ pub struct Receipt {
     pub holders: Vec<String>,
     /// The destination that a rehearsal has found damaged since its newest snapshot.
     pub damaged: Option<StoreLocation>,
-    /// Asks for [`DestinationReport::coverage`], which agents of the previous release send only then.
-    #[serde(default, skip_serializing_if = "crate::is_default")]
-    pub takes_coverage: bool,
-    /// Asks for [`Coverage::reread`], which a leader of the previous release would refuse.
-    #[serde(default, skip_serializing_if = "crate::is_default")]
-    pub takes_reread: bool,
 }
 
 /// A rebuild from a store as a test.

@@ -20,8 +20,6 @@ pub enum Feature {
     RecordedBackupSettings,
     /// The log records the backup's retired keys, and when its keys were changed and rehearsed.
     RecordedBackupKeys,
-    /// The leader takes an uploader's report that it has read an object again.
-    RereadReports,
     /// The state keeps the ends of the timelines that a store still needs.
     StoredTimelineEnds,
     /// The state records which tokens were deleted, and which a restore has removed.
@@ -58,7 +56,6 @@ impl Feature {
             | Self::RecordedExports
             | Self::RecordedBackupSettings
             | Self::RecordedBackupKeys
-            | Self::RereadReports
             | Self::StoredTimelineEnds
             | Self::RemovedTokens
             | Self::RecentTemplates

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use client::{Client, Consistency, DeleteCondition, Error, QueryOptions, WriteOptions};
-use model::backup::{DestinationReport, Receipt, Report, Role};
+use model::backup::{Coverage, DestinationReport, Receipt, Report, Role};
 use tokio::time::{sleep, timeout};
 
 use super::continuous::Backup;
@@ -29,6 +29,12 @@ pub(super) struct Reporter<'a> {
     pub(super) clock: &'a Clock,
     pub(super) health: &'a SharedHealth,
     pub(super) instance: &'a str,
+}
+
+/// Returns what a destination can restore, with what the last rereading has found.
+fn coverage(place: &Destination) -> Option<Coverage> {
+    let listed = place.coverage.lock().clone()?;
+    Some(Coverage { reread: *place.reread.lock(), ..listed })
 }
 
 /// Returns the delay after a failed request.
@@ -85,7 +91,7 @@ impl Reporter<'_> {
             store: host.and_then(|it| it.stores.get(position)).cloned().unwrap_or_default(),
             newest: known.newest(position, now),
             contents: host.and(known.contents(position)),
-            coverage: place.coverage.lock().clone().filter(|_| with_coverage),
+            coverage: if with_coverage { coverage(place) } else { None },
             alarms: known.alarms(position),
             sentences: Vec::new(),
             needs_base: known.changes.get(position).is_some_and(|it| it.needs_base),
@@ -106,14 +112,11 @@ impl Reporter<'_> {
     }
 
     async fn keep_reporting(&self, backup: Option<&Backup<'_>>) -> ! {
-        let (mut has_failed, mut damaged, mut takes_reread) = (false, None, false);
+        let mut has_failed = false;
+        let mut damaged = None;
         loop {
             let (known, changed) = self.health.watch();
-            let mut report = self.report(&known, known.role != Role::Standby);
-            let parts = report.destinations.iter_mut().zip(&self.settings.destinations);
-            for (part, place) in parts.filter(|_| takes_reread) {
-                part.coverage.iter_mut().for_each(|it| it.reread = *place.reread.lock());
-            }
+            let report = self.report(&known, known.role != Role::Standby);
             let sent = async {
                 let receipt = self.send(&report).await?;
                 if known.role == Role::Standby && self.settings.server.is_none() {
@@ -123,7 +126,6 @@ impl Reporter<'_> {
             };
             match sent.await {
                 Ok(receipt) => {
-                    takes_reread = receipt.takes_reread;
                     let is_damaged =
                         |it: &Destination| Some(it.store.describe()) == receipt.damaged;
                     let found = self.settings.destinations.iter().position(is_damaged);

@@ -921,8 +921,6 @@ fn backup(kind: &str) -> OperationResponse {
             restore_index: 3,
             holders: vec!["a".to_owned()],
             damaged: None,
-            takes_coverage: true,
-            takes_reread: true,
         }),
         _ => Response::Status(Box::new(status)),
     }))

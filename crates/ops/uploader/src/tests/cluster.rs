@@ -352,7 +352,7 @@ impl Cluster {
         if route == "report" {
             let mut state = self.state();
             state.report = serde_json::from_slice(call.body).unwrap();
-            return json!({"RestoreIndex": state.restore_index, "Holders": state.holders, "Damaged": state.damaged, "TakesCoverage": true});
+            return json!({"RestoreIndex": state.restore_index, "Holders": state.holders, "Damaged": state.damaged});
         }
         let deadline = tokio::time::Instant::now() + Duration::from_secs(30);
         loop {

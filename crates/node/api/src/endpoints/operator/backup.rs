@@ -106,11 +106,7 @@ impl Encode for backup::Response {
             Self::Receipt(receipt) => object(out, |o| {
                 o.field("RestoreIndex", &receipt.restore_index)
                     .field("Holders", &receipt.holders)
-                    .field("Damaged", &receipt.damaged.as_ref().map(StoreLocation::name))
-                    .field("TakesCoverage", &receipt.takes_coverage);
-                if receipt.takes_reread {
-                    o.field("TakesReread", &true);
-                }
+                    .field("Damaged", &receipt.damaged.as_ref().map(StoreLocation::name));
             }),
             Self::Synced(synced) => object(out, |o| {
                 o.field("Index", &synced.index).field("Warnings", &synced.warnings);
