@@ -4,6 +4,7 @@ use std::fmt::{self, Display};
 
 use gocompat::GoDuration;
 use jiff::civil::{Date, DateTime, Time};
+use jiff::fmt::strtime::BrokenDownTime;
 use jiff::tz::Offset;
 use jiff::{Span, SpanRelativeTo};
 use model::history::Point;
@@ -112,33 +113,43 @@ fn output_of_date(text: &str) -> Option<(DateTime, &str)> {
     Some((DateTime::strptime("%a %b %d %H:%M:%S %Y", local).ok()?, zone))
 }
 
-/// Splits `2027-01-12 9:14 UTC` into the local time and its zone. The agent's log has slashes in its dates.
+/// Splits `2027-01-12 9:14 UTC` into the local time and its zone.
 fn date_and_time(text: &str) -> Result<(DateTime, &str), PointError> {
-    let (date, rest) = text.split_at_checked("2027-01-12".len()).unwrap_or((text, ""));
-    let Ok(date) = date.replace('/', "-").parse::<Date>() else {
+    let Some((date, rest)) = date(text) else {
         let lower = text.to_ascii_lowercase();
         let is_relative = ["today", "yesterday"].iter().any(|word| lower.starts_with(word));
-        let is_time_of_day = time_of_day(text).is_some() && matches!(text.find(':'), Some(1 | 2));
-        return Err(if is_relative || is_time_of_day {
-            PointError::NoDate
-        } else {
-            PointError::Invalid
-        });
+        if is_relative || time_of_day(text).is_some() {
+            return Err(PointError::NoDate);
+        }
+        return Err(PointError::Invalid);
     };
     let rest = rest.trim_start_matches(['T', 't', ',', ' ']);
-    if !rest.starts_with(|it: char| it.is_ascii_digit()) {
+    if !rest.starts_with(|first: char| first.is_ascii_digit()) {
         return Err(PointError::NoTimeOfDay);
     }
     let (time, zone) = time_of_day(rest).ok_or(PointError::Invalid)?;
-    Ok((date.to_datetime(time), zone))
+    Ok((date.to_datetime(time), zone.trim_start()))
 }
 
-/// Parses the time of day with which a text begins, and returns it with the rest.
+/// Parses the beginning of a text in the first format that fits, and returns the rest too.
+fn parse_start<'a>(formats: &[&str], text: &'a str) -> Option<(BrokenDownTime, &'a str)> {
+    let (parts, length) =
+        formats.iter().find_map(|format| BrokenDownTime::parse_prefix(format, text).ok())?;
+    Some((parts, text.get(length..)?))
+}
+
+/// Parses the date with which a text begins. The agent's log has slashes in its dates.
+fn date(text: &str) -> Option<(Date, &str)> {
+    let (parts, rest) = parse_start(&["%Y-%m-%d", "%Y/%m/%d"], text)?;
+    let date = parts.to_date().ok()?;
+    // `%Y` takes fewer digits too, but 12/01/27 is not in the year 12.
+    (date.year() >= 1000).then_some((date, rest))
+}
+
+/// Parses the time of day with which a text begins.
 fn time_of_day(text: &str) -> Option<(Time, &str)> {
-    let end = text.find(|it: char| !it.is_ascii_digit() && !":.,".contains(it));
-    let (time, rest) = text.split_at(end.unwrap_or(text.len()));
-    let padding = if time.find(':') == Some(1) { "0" } else { "" };
-    Some((format!("{padding}{time}").parse().ok()?, rest.trim_start()))
+    let (parts, rest) = parse_start(&["%H:%M:%S,%f", "%H:%M:%S%.f", "%H:%M"], text)?;
+    Some((parts.to_time().ok()?, rest))
 }
 
 /// Parses `Z`, `UTC`, `+01:00`, `+0100`, `UTC+1`, and Go's `+0100 CET`. Abbreviations alone name several zones.
@@ -150,26 +161,26 @@ fn offset(zone: &str) -> Result<Offset, PointError> {
     if ["Z", "UTC", "GMT"].contains(&zone.as_str()) {
         return Ok(Offset::UTC);
     }
-    let is_name =
-        |it: &str| !["AM", "PM"].contains(&it) && it.bytes().all(|it| it.is_ascii_uppercase());
-    let zone = zone.split_once(' ').filter(|(_, name)| is_name(name)).map_or(&*zone, |it| it.0);
-    let zone = zone.strip_prefix("UTC").or_else(|| zone.strip_prefix("GMT")).unwrap_or(zone);
-    signed_seconds(zone).and_then(|it| Offset::from_seconds(it).ok()).ok_or(PointError::UnknownZone)
+    let (number, name) = zone.split_once(' ').unwrap_or((&zone, ""));
+    if ["AM", "PM"].contains(&name) || !name.bytes().all(|byte| byte.is_ascii_uppercase()) {
+        return Err(PointError::UnknownZone);
+    }
+    let number =
+        number.strip_prefix("UTC").or_else(|| number.strip_prefix("GMT")).unwrap_or(number);
+    match numeric_offset(number) {
+        // jiff takes offsets of up to 26 hours.
+        Some(offset) if offset.seconds().abs() < 24 * 3600 => Ok(offset),
+        _ => Err(PointError::UnknownZone),
+    }
 }
 
-fn signed_seconds(offset: &str) -> Option<i32> {
-    let (sign, digits) = match offset.split_at_checked(1)? {
-        ("+", digits) => (1, digits),
-        ("-", digits) => (-1, digits),
-        _ => return None,
-    };
-    let (hours, minutes) = match digits.split_once(':') {
-        Some(parts) => parts,
-        None if digits.len() == 4 => digits.split_at_checked(2)?,
-        None => (digits, "0"),
-    };
-    let below = |text: &str, end| parse_u64(text.as_bytes()).filter(|it| *it < end);
-    Some(sign * i32::try_from(below(hours, 24)? * 3600 + below(minutes, 60)? * 60).ok()?)
+fn numeric_offset(text: &str) -> Option<Offset> {
+    if let Some((parts, "")) = parse_start(&["%z", "%:::z"], text) {
+        return parts.offset();
+    }
+    // jiff requires two digits for the hours.
+    let (sign, digits) = text.split_at_checked(1)?;
+    BrokenDownTime::parse("%:::z", format!("{sign}0{digits}")).ok()?.offset()
 }
 
 #[cfg(test)]
@@ -193,6 +204,9 @@ mod tests {
             ("2030-01-01 01:00:00.000 +0100 CET", NEW_YEAR),
             ("2029-12-31 20:30 -03:30", NEW_YEAR),
             ("2030-01-01 02:00 UTC+2", NEW_YEAR),
+            ("2030-01-01 05:30 GMT+5:30", NEW_YEAR),
+            ("2030-01-01, 02:00 +02", NEW_YEAR),
+            ("2030-01-01 00:00:00,120 UTC", Point::Time(1_893_456_000_120)),
             ("Tue Jan  1 00:00:00 UTC 2030", NEW_YEAR),
             ("@1893456000", NEW_YEAR),
             ("now", Point::Age(0)),
@@ -214,12 +228,16 @@ mod tests {
         let invalid = ["", "-", "-5", "+5", "--5m", "-1mo", "-1d ago", "2030-02-30 00:00Z", "é"];
         for (texts, expected) in [
             (&invalid[..], PointError::Invalid),
-            (&[too_large.as_str(), "2030-01-01 25:00Z", "@x"], PointError::Invalid),
+            (
+                &[too_large.as_str(), "2030-01-01 25:00Z", "12/01/27 09:14Z", "@x"],
+                PointError::Invalid,
+            ),
             (&["10m", "1d"], PointError::NoSign),
             (&["09:14", "9:14:00 UTC", "yesterday", "Today 09:14"], PointError::NoDate),
             (&["2030-01-01", "2030-01-01 UTC"], PointError::NoTimeOfDay),
             (&["2030-01-01T00:00:00", "2030/01/01 00:00"], PointError::NoZone),
             (&["2030-01-01 00:00 CST", "2030-01-01 9:14 PM UTC"], PointError::UnknownZone),
+            (&["2030-01-01 00:00 +100", "2030-01-01 9:14 +01 PM"], PointError::UnknownZone),
             (&["2030-01-01 00:00 +25", "Tue Jan 1 00:00:00 IST 2030"], PointError::UnknownZone),
         ] {
             for text in texts {
