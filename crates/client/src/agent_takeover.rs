@@ -2,27 +2,13 @@
 
 use std::io;
 
+use bodies::takeover::TakeoverDirectories;
 use bytes::Bytes;
 use futures::TryStream;
 use reqwest::Method;
-use serde::Deserialize;
 
 use crate::request::ApiRequest;
 use crate::{Client, Error};
-
-/// The directories that a server can put in place of its own.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-pub struct TakeoverDirectories {
-    /// The id of the takeover in which it has replaced one of HashiCorp's servers; empty if it hasn't.
-    pub ticket: String,
-    /// Whether it still has that server's directory.
-    pub has_kept: bool,
-    /// The Raft term of the staged directory; 0 if there is none.
-    pub staged_term: u64,
-    /// The index of the snapshot in the staged directory.
-    pub staged_index: u64,
-}
 
 /// The directory that a server leaves to HashiCorp's program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,15 +1,9 @@
 //! The cluster's certificate authority.
 
-use serde::Deserialize;
+use bodies::authority::Authority;
 
 use crate::request::ApiRequest;
 use crate::{Client, Error, Method, QueryOptions, WriteOptions};
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Authority {
-    first_root: Option<String>,
-}
 
 impl Client {
     /// Returns the SHA-256 hash of the authority's first root, in hexadecimal. No rotation changes it.

@@ -63,6 +63,9 @@ pub enum Error {
     /// The agent has no routes for history.
     #[error("the agent is one of HashiCorp's, which have no history; ask another agent")]
     NoHistory,
+    /// No budget can be set for the lane with this name.
+    #[error("the lane {0} can't have a budget")]
+    NoBudget(&'static str),
     /// The body of the response ended early or timed out.
     #[error("{0}")]
     Body(String),

@@ -23,28 +23,33 @@
 //! # }
 //! ```
 
-mod json;
 mod restores;
+mod status;
 #[cfg(test)]
 mod tests;
 
+use bodies::history::{HistoryConfig, HistoryStatus, Purge, RefusalBody};
 use model::Text;
 use reqwest::header::HeaderMap;
 use reqwest::{Method, StatusCode};
 use serde::de::DeserializeOwned;
-use serde_json::json;
 
 use crate::kv::key_path_below;
 use crate::request::ApiRequest;
 use crate::{Client, Error, KvPair, QueryOptions, Response, WriteOptions};
 
-pub use json::{Author, Change, Changes, KeyCount, LeftObject, Reverted, RevertedObject, Status};
+pub use bodies::history::{
+    Author, Change, Changes, KeptRestore, KeyCount, LeftObject, RestoreUndone, Reverted,
+    RevertedObject,
+};
+pub use bodies::snapshot::KindChanges;
 pub use model::history::{
     Archive, ArchivePosition, ChangeFilter, Configure, Cursor, Export, Gap, HistoryChanges,
     HistoryExport, HistoryKv, Kind, Missing, MissingReason, Origin, Point, Position, RecordId,
     Refusal, RestoreChoices, RevertRequest, RevertTarget, Timeline, UndoRequest, UndoScope,
 };
-pub use restores::{KeptRestore, KindChanges, Overview, RestoreUndone};
+pub use restores::Overview;
+pub use status::Status;
 
 /// The servers' answer to a valid and permitted request: its result, or why history can't serve it (409 and 410).
 pub type Outcome<T> = Result<T, Refusal>;
@@ -194,9 +199,10 @@ impl Client {
         is_prefix: bool,
         options: &WriteOptions,
     ) -> Result<Outcome<()>, Error> {
-        let field = if is_prefix { "Prefix" } else { "Name" };
-        let body = json!({"Kind": kind.name(), field: name}).to_string();
-        let request = write_request("/v1/history/purge", options).body(body);
+        let name = Some(name.to_owned());
+        let (name, prefix) = if is_prefix { (None, name) } else { (name, None) };
+        let body = Purge { kind: Some(kind.name().to_owned()), name, prefix };
+        let request = write_request("/v1/history/purge", options).json(&body);
         Ok(self.history_json::<bool>(request).await?.map(drop))
     }
 
@@ -231,12 +237,12 @@ impl Client {
     ) -> Result<Status, Error> {
         let prefixes = change.exclude_prefixes.as_ref();
         let prefixes = prefixes.map(|all| all.iter().map(utf8).collect::<Result<Vec<_>, _>>());
-        let body = json!({
-            "Enabled": change.enabled,
-            "ExcludePrefixes": prefixes.transpose()?,
-            "NewTimeline": change.new_timeline,
-        });
-        self.status_after(write_request("/v1/history/config", options).body(body.to_string())).await
+        let body = HistoryConfig {
+            enabled: change.enabled,
+            exclude_prefixes: prefixes.transpose()?,
+            new_timeline: change.new_timeline,
+        };
+        self.status_after(write_request("/v1/history/config", options).json(&body)).await
     }
 
     /// Returns records with all images and secrets, and reports what the caller has stored.
@@ -265,10 +271,10 @@ impl Client {
     }
 
     async fn status_after(&self, request: ApiRequest) -> Result<Status, Error> {
-        self.status_body(request).await?.into_status()
+        Status::parse(&self.status_body(request).await?)
     }
 
-    async fn status_body(&self, request: ApiRequest) -> Result<json::StatusBody, Error> {
+    async fn status_body(&self, request: ApiRequest) -> Result<HistoryStatus, Error> {
         match self.send_ok(request).await {
             Err(Error::Unexpected { code: 404, .. }) => Err(Error::NoHistory),
             response => self.json(response?).await,
@@ -300,7 +306,7 @@ impl Client {
             return Err(self.unexpected(response).await);
         }
         let body = self.bytes(response).await?;
-        json::refusal(&body).ok_or_else(|| match code {
+        RefusalBody::parse(&body).ok_or_else(|| match code {
             404 => Error::NoHistory,
             _ => Error::Unexpected { code, body: String::from_utf8_lossy(&body).into_owned() },
         })

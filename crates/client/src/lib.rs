@@ -27,6 +27,7 @@
 //! | metadata, weights and the other fields of a current Consul | [`InstanceDetails`], [`ServiceRegistration`] |
 //! | results that ACLs hide | [`AclNotices`] |
 //! | who changed what, earlier versions, undo | [`history`] |
+//! | the JSON of each endpoint that HashiCorp's Consul doesn't have | [`bodies`] |
 //! | electing a leader | [`Lock`], [`Semaphore`], and the example `hold_lock` |
 //! | tokens that expire or are replaced | [`TokenSource`] |
 //! | failures | [`Error`]; [`LockError`] and [`Loss`] for locks; [`Failure`] for watches |
@@ -86,18 +87,26 @@ pub use acl_notice::{AclNotice, AclNotices};
 pub use acl_replication::AclReplication;
 pub use address::Address;
 pub use agent::{AgentService, LogStream, Maintenance, Member};
-pub use agent_takeover::{TakeoverDirectories, TakeoverRelease};
+pub use agent_takeover::TakeoverRelease;
 pub use autopilot::{AutopilotConfiguration, AutopilotState};
-pub use backup::{
+pub use backup::Rehearsal;
+pub use bodies;
+pub use bodies::backup::{
     BackupContents, BackupDestination, BackupFailure, BackupReread, BackupSettings, BackupStatus,
-    BackupSynced, BackupTest, LastRehearsal, Rehearsal,
+    BackupSynced, BackupTest, LastRehearsal,
 };
-pub use capacity::{
+pub use bodies::capacity::{
     Capacity, CapacityLimit, CapacityWriter, KvUsage, KvUsageRest, KvUsageRow, ServerRoom,
 };
+pub use bodies::comparison::{ComparedServer, StateComparison};
+pub use bodies::health::{CheckName, FailingCheck, ServiceHealth, StatusSince, UnattendedChecks};
+pub use bodies::lanes::{LaneUsage, Limits, SourceUsage};
+pub use bodies::snapshot::{DeletedToken, RestoreReport, RestoreReview, Skipped};
+pub use bodies::takeover::{TakeoverDirectories, TakeoverStatus};
+pub use bodies::top::{Top, TopEndpoint, TopLoad, TopMachine, TopServer, TopToken};
+pub use bodies::upgrade::{UpgradeClients, UpgradeServer, UpgradeStatus};
 pub use catalog::{CatalogNode, CatalogServices};
 pub use catalog_filter::{CatalogFilter, NodeDetails};
-pub use comparison::{ComparedServer, StateComparison};
 pub use coordinate::{Coordinate, CoordinateEntry, DatacenterCoordinates};
 pub use details::{
     CheckDetails, InstanceDetails, Locality, ServiceAddress, ServiceDetails, ServicePort, Weights,
@@ -106,7 +115,6 @@ pub use error::{ConnectionFault, Error};
 pub use event::{NewEvent, UserEvent};
 pub use health::{HealthCheck, HealthService, ServiceEntry};
 pub use kv::{DeleteCondition, KvCas, KvPair, KvPut, PutCondition};
-pub use lanes::{LaneUsage, Limits, SourceUsage};
 pub use lock::{Cleanup, HeldLock, LOCK_FLAGS, Lock, LockOptions};
 pub use model::backup::{Change as BackupChange, Rules as BackupRules};
 pub use model::takeover::Phase as TakeoverPhase;
@@ -117,18 +125,12 @@ pub use registration::{CheckStatus, NewService, NewTtlCheck, ServiceRegistration
 pub use request::{Client, Config, Credentials};
 pub use reqwest::Method;
 pub use semaphore::{HeldSlot, SEMAPHORE_FLAGS, Semaphore, SemaphoreOptions};
-pub use service_health::{CheckName, FailingCheck, ServiceHealth, StatusSince, UnattendedChecks};
 pub use session::{NewSession, Session, SessionBehavior, SessionEnd, SessionEntry};
 pub use session_lock::{LockError, Loss};
-pub use snapshot::{
-    DeletedToken, RestoreOptions, RestoreReport, RestoreReview, Skipped, SnapshotDownload,
-};
-pub use takeover::TakeoverStatus;
+pub use snapshot::{RestoreOptions, SnapshotDownload};
 pub use tls::Tls;
 pub use token_source::{Denial, TokenSource};
-pub use top::{Top, TopEndpoint, TopLoad, TopMachine, TopServer, TopToken};
 pub use transport::{Body, Pieces, Request, Response, Transport};
-pub use upgrade::{UpgradeClients, UpgradeServer, UpgradeStatus};
 pub use usage::Usage;
 pub use watch::{Change, Failure, JsonChange, JsonWatch, Plan, PlanError, Source, Watch, Watched};
 pub use webhook::{Webhook, WebhookConfig, WebhookResponse};

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use bodies::generation::GenerationChoice;
 use reqwest::Method;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -181,16 +182,11 @@ impl Client {
         id: &str,
         options: &WriteOptions,
     ) -> Result<Vec<String>, Error> {
-        #[derive(serde::Deserialize)]
-        struct Choice {
-            #[serde(rename = "Fenced")]
-            fenced: Option<Vec<String>>,
-        }
         let request = ApiRequest::new(Method::PUT, "/v1/operator/generation/keep")
             .parameter("id", id)
             .token(&options.token);
-        let choice: Choice = self.json(self.send_ok(request).await?).await?;
-        Ok(choice.fenced.unwrap_or_default())
+        let choice: GenerationChoice = self.json(self.send_ok(request).await?).await?;
+        Ok(choice.fenced)
     }
 
     /// Returns the gossip encryption keys of each pool.

@@ -152,6 +152,10 @@ impl ApiRequest {
         self
     }
 
+    pub(crate) fn json(self, body: &impl serde::Serialize) -> Self {
+        self.body(serde_json::to_vec(body).expect("the keys of a body are strings"))
+    }
+
     /// Returns false for a streamed body, which can be sent only once.
     pub(crate) fn is_repeatable(&self) -> bool {
         matches!(self.body, Body::Whole(_))

@@ -1,99 +1,25 @@
 //! The health of all services at once, and since when checks fail.
 
+use bodies::health::{FailingCheck, ServiceHealth, UnattendedChecks};
 use reqwest::Method;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
 use crate::request::ApiRequest;
 use crate::{Answer, Client, Error, QueryOptions};
 
-/// The instances of a service, each counted by its worst check.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-#[non_exhaustive]
-pub struct ServiceHealth {
-    /// The name of the service.
-    pub name: String,
-    /// All instances.
-    pub instance_count: u64,
-    /// The instances that are passing or have a warning.
-    pub instances_healthy: u64,
-    /// The instances whose checks all pass.
-    pub instances_passing: u64,
-    /// The instances whose worst check is a warning.
-    pub instances_warning: u64,
-    /// The other instances.
-    pub instances_critical: u64,
-    /// The worst check; `None` if all pass.
-    pub failing_check: Option<FailingCheck>,
-}
-
-/// A check that does not pass.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-#[non_exhaustive]
-pub struct FailingCheck {
-    /// The name of the node.
-    pub node: String,
-    /// Its id, unique on the node.
-    #[serde(rename = "CheckID")]
-    pub check_id: String,
-    /// `warning` or `critical`.
-    pub status: String,
-    /// Notes for people, such as the reason of a maintenance.
-    pub notes: String,
-    /// The output of its last run.
-    pub output: String,
-    /// When it got this status; `None` if the server doesn't know.
-    pub status_since: Option<StatusSince>,
-}
-
 impl From<&crate::HealthCheck> for FailingCheck {
     fn from(check: &crate::HealthCheck) -> Self {
-        Self {
-            node: check.node.clone(),
-            check_id: check.check_id.clone(),
-            status: check.status.clone(),
-            notes: check.notes.clone(),
-            output: check.output.clone(),
-            status_since: None,
-        }
+        let mut failing = Self::default();
+        failing.node.clone_from(&check.node);
+        failing.check_id.clone_from(&check.check_id);
+        failing.name.clone_from(&check.name);
+        failing.status.clone_from(&check.status);
+        failing.notes.clone_from(&check.notes);
+        failing.output.clone_from(&check.output);
+        failing.service_id.clone_from(&check.service_id);
+        failing.service_name.clone_from(&check.service_name);
+        failing
     }
-}
-
-/// When a check got its status.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-#[non_exhaustive]
-pub struct StatusSince {
-    /// The time, in RFC 3339.
-    pub time: String,
-    /// Whether it happened then. Otherwise it happened at any time before.
-    pub exact: bool,
-}
-
-/// Checks of external nodes that no agent runs, so that their status may be outdated.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-#[non_exhaustive]
-pub struct UnattendedChecks {
-    /// `no_runner`, or `unsupported` for a kind of check that runners don't run.
-    pub reason: String,
-    /// How many there are.
-    pub count: usize,
-    /// The first of them.
-    pub checks: Vec<CheckName>,
-}
-
-/// Identifies a check.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-#[non_exhaustive]
-pub struct CheckName {
-    /// The name of the node.
-    pub node: String,
-    /// Its id, unique on the node.
-    #[serde(rename = "CheckID")]
-    pub check_id: String,
 }
 
 impl Client {

@@ -2,6 +2,7 @@
 
 use std::io;
 
+use bodies::snapshot::{RestoreReport, RestoreReview, Skipped};
 use bytes::Bytes;
 use futures::TryStream;
 use model::RestorePart;
@@ -19,65 +20,6 @@ pub struct SnapshotDownload {
     pub meta: Meta,
     client: Client,
     response: Response,
-}
-
-/// The number of records of one type that a restore skipped, on request.
-#[derive(Debug, Clone, PartialEq, Eq, serde::Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct Skipped {
-    /// The type of the records.
-    pub r#type: String,
-    /// The number of records.
-    pub count: u64,
-}
-
-/// The result of a restore.
-#[derive(Debug, Clone, Default, PartialEq, Eq, serde::Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct RestoreReport {
-    /// The records that were left out.
-    pub skipped: Vec<Skipped>,
-    /// The objects that were left out or behave differently, such as tokens that stay deleted.
-    #[serde(default)]
-    pub warnings: Vec<String>,
-    /// Its index; 0 if the cluster had no data, or the servers don't report it.
-    #[serde(default)]
-    pub index: u64,
-    /// The kinds of objects that it has changed, if it has an index.
-    #[serde(default)]
-    pub changes: Vec<crate::history::KindChanges>,
-    /// Whether [`Client::history_undo`] of its index takes it back.
-    #[serde(default)]
-    pub can_undo: bool,
-    /// The number of keys that stay as they are, because living sessions hold them.
-    #[serde(default)]
-    pub held_keys: u64,
-    /// The number of keys that are left out, because they were to be deleted with their sessions.
-    #[serde(default)]
-    pub ended_keys: u64,
-}
-
-/// What the servers have found in a snapshot that needs a decision.
-#[derive(Debug, Clone, Default, PartialEq, Eq, serde::Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-#[non_exhaustive]
-pub struct RestoreReview {
-    /// Why its restore needs [`RestoreOptions::foreign`].
-    pub objection: Option<String>,
-    /// The first of the tokens that need [`RestoreOptions::revive_deleted_tokens`].
-    pub deleted_tokens: Vec<DeletedToken>,
-}
-
-/// A token of a snapshot that the cluster has deleted.
-#[derive(Debug, Clone, PartialEq, Eq, serde::Deserialize)]
-#[non_exhaustive]
-pub struct DeletedToken {
-    /// Its accessor.
-    #[serde(rename = "AccessorID")]
-    pub accessor: String,
-    /// The beginning of its description.
-    #[serde(rename = "Description")]
-    pub description: String,
 }
 
 /// Options of a restore.

@@ -2,18 +2,11 @@
 
 use std::net::SocketAddr;
 
+use bodies::takeover::TrialOutcome;
 use reqwest::Method;
-use serde::Deserialize;
 
 use crate::request::ApiRequest;
 use crate::{Client, Error};
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Outcome {
-    connected: bool,
-    error: String,
-}
 
 impl Client {
     /// Makes a server try a connection of this kind, such as `gossip` or `tls`. Returns why that has failed, if it has.
@@ -35,7 +28,7 @@ impl Client {
         let given = parameters.into_iter().filter(|(_, value)| !value.is_empty());
         let request = ApiRequest::new(Method::POST, "/v1/agent/takeover/trial")
             .parameters(given.map(|(name, value)| (name, value.to_owned())).collect());
-        let Outcome { connected, error } = self.json(self.send_ok(request).await?).await?;
+        let TrialOutcome { connected, error } = self.json(self.send_ok(request).await?).await?;
         Ok((!connected).then_some(error))
     }
 }

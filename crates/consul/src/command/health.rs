@@ -99,7 +99,11 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, 
     });
     let report = report.context("Error querying the health of services")?;
     match &report {
-        Report::Services(it) => output::print(parsed, console, it, |to| print_services(it, to)),
+        Report::Services(services) => {
+            output::print(parsed, console, &services_json(services), |to| {
+                print_services(services, to)
+            })
+        }
         Report::Instances(_, it) => {
             output::print(parsed, console, it, |to| print_instances(it, to))
         }
@@ -318,6 +322,17 @@ async fn add_times(
         check.status_since = times.get(&key(check)).cloned().flatten();
     }
     Ok(())
+}
+
+/// Returns the JSON of services. Unlike the response, it has `FailingCheck` also where all checks pass.
+fn services_json(services: &[ServiceHealth]) -> Vec<serde_json::Value> {
+    let mut rows = Vec::new();
+    for service in services {
+        let mut row = serde_json::json!(service);
+        row["FailingCheck"] = serde_json::json!(service.failing_check);
+        rows.push(row);
+    }
+    rows
 }
 
 fn print_services(services: &[ServiceHealth], console: &mut Console<'_>) {

@@ -1,6 +1,7 @@
 //! `consul reload`.
 
 use anyhow::Context as _;
+use client::bodies::agent::{ReloadReport, UnregisteredDefinition};
 use serde::Deserialize;
 use serde_json::json;
 use wording::labeled;
@@ -22,25 +23,6 @@ pub(super) const SYNTAX: Syntax = Syntax {
     flags: &[output::FORMAT, http::AGENT, http::RPC],
 };
 
-/// The response of `PUT /v1/agent/reload?report`.
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Report {
-    complete: bool,
-    unregistered: Vec<Unregistered>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Unregistered {
-    kind: String,
-    #[serde(rename = "ID")]
-    id: String,
-    service_name: String,
-    error: Option<String>,
-    token_setting: Option<String>,
-}
-
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     let client = http::client_with_rpc_addr(parsed, console)?;
     let report = http::block_on(async {
@@ -48,7 +30,7 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, 
     })?;
     let json = json!({"Reloaded": true, "Registration": report});
     output::report(parsed, console, "Configuration reload triggered", &json);
-    let Some(report) = report.as_ref().and_then(|it| Report::deserialize(it).ok()) else {
+    let Some(report) = report.as_ref().and_then(|json| ReloadReport::deserialize(json).ok()) else {
         console
             .eprintln("The agent doesn't report which definitions are not registered; see its log");
         return Ok(OK);
@@ -62,8 +44,9 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, 
     Ok(OK)
 }
 
-fn list_unregistered(report: &Report, console: &mut Console<'_>) {
-    for Unregistered { kind, id, service_name, error, token_setting } in &report.unregistered {
+fn list_unregistered(report: &ReloadReport, console: &mut Console<'_>) {
+    for definition in &report.unregistered {
+        let UnregisteredDefinition { kind, id, service_name, error, token_setting } = definition;
         let reason =
             error.as_deref().unwrap_or("no server has taken it yet; the agent keeps trying");
         let label = if error.is_some() { "Error" } else { "Warning" };

@@ -4,21 +4,17 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use model::{Access, AclAction, PartlyEnforced, Resource, Rule, Text};
-use serde::{Serialize, Serializer};
 
 use crate::Action;
 
 /// A rule, and the policy or identity that has it.
-#[derive(Debug, Clone, Serialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Debug, Clone)]
 pub struct SourcedRule {
     /// The rule.
-    #[serde(serialize_with = "serialize_rule")]
     pub rule: Rule,
     /// Describes its policy or identity.
     pub source: String,
     /// Whether its policy is enforced.
-    #[serde(skip)]
     pub is_enforced: bool,
 }
 
@@ -26,10 +22,6 @@ impl fmt::Display for SourcedRule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} in {}", self.rule, self.source)
     }
-}
-
-fn serialize_rule<S: Serializer>(rule: &Rule, serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.collect_str(rule)
 }
 
 /// The rules of a token.
@@ -55,8 +47,7 @@ pub struct Defaults {
 }
 
 /// Whether an action is allowed, and why.
-#[derive(Debug, Default, Serialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Debug, Default)]
 pub struct Verdict {
     /// Whether the servers allow the action.
     pub allowed: bool,

@@ -6,6 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use agent::SharedToken;
+use bodies::agent::Finding;
+use bodies::summary::StatusReport;
 use futures::future::BoxFuture;
 use model::Text;
 
@@ -73,12 +75,12 @@ pub struct Config {
     pub tracer: Option<spans::Tracer>,
 }
 
-/// Returns the findings as JSON. The argument is the token with which to read the catalog.
-pub type Diagnose = Arc<dyn Fn(Text) -> BoxFuture<'static, String> + Send + Sync>;
+/// Returns the findings. The argument is the token with which to read the catalog.
+pub type Diagnose = Arc<dyn Fn(Text) -> BoxFuture<'static, Vec<Finding>> + Send + Sync>;
 
-/// Returns as JSON what `consul status` says to a token, or why nothing can be read.
+/// Returns what `consul status` says to a token, or why nothing can be read.
 pub type ReportStatus =
-    Arc<dyn Fn(Text) -> BoxFuture<'static, Result<String, String>> + Send + Sync>;
+    Arc<dyn Fn(Text) -> BoxFuture<'static, Result<StatusReport, String>> + Send + Sync>;
 
 /// Makes a connection, and closes it again.
 pub type TryConnection = Arc<

@@ -32,7 +32,7 @@ pub(crate) fn fuzz(bytes: &[u8]) {
     let _ = operator::lanes::decode_limits(bytes);
     operator::backup::fuzz(bytes);
     let _ = operator::takeover::decode_change(bytes, 0);
-    let _ = crate::json::decode(bytes, operator::authority::read_wanted);
+    operator::authority::fuzz(bytes);
     agent::definition::fuzz(bytes);
     agent::services::fuzz(bytes);
     history::fuzz(bytes);

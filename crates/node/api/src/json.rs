@@ -3,17 +3,23 @@
 //! Clients depend on details that `serde_json` doesn't have.
 //! Consul 0.7.1 escapes `<`, `>` and `&`, and replaces invalid UTF-8 by U+FFFD.
 //! It ignores the case of field names, decodes `null` as the default, and accepts numbers with a fraction as integers.
+//!
+//! The bodies of our own endpoints are in the crate `bodies`. `serialize` and `deserialize` give them the same behaviour.
 
 mod decode;
+mod deserialize;
 mod encode;
 mod indent;
 mod list;
+mod serialize;
 mod table;
 
 pub(crate) use decode::{DecodeError, Reader, decode};
+pub(crate) use deserialize::{deserialize, deserialize_bounded};
 pub(crate) use encode::{Base64, Encode, Lossy, Object, object};
 use indent::indent;
 pub(crate) use list::{Envelope, list_body, parts_body};
+pub(crate) use serialize::{Embedded, Serialized};
 pub(crate) use table::{Decode, DecodeFields, EncodeFields, ignore, omit, omit_empty, table};
 
 /// Encodes a value as compact or indented JSON.

@@ -1,7 +1,8 @@
 //! The HTTP API: all endpoints under `/v1`.
 //!
 //! This crate converts HTTP requests to the read requests and commands of `model`, sends them to the [`Cluster`], and encodes the results as JSON.
-//! Status codes and JSON are defined here and nowhere else. Domain rules, such as who may lock a key, belong to the servers.
+//! Status codes and the JSON of Consul's endpoints are defined here, and that of our own in `bodies`.
+//! Domain rules, such as who may lock a key, belong to the servers.
 //!
 //! Start with the table in `router/routes.rs`. The handlers of `/v1/<subject>` are in `endpoints/<subject>.rs` and below it.
 //! To add an endpoint, write its handler there, add its route to `ROUTES`, and describe it in `openapi/endpoints.txt`.
@@ -79,6 +80,7 @@ use rpc::Cluster;
 pub use config::{
     Config, Diagnose, KeepGeneration, Readiness, ReportStatus, TryConnection, UiFiles,
 };
+pub use endpoints::acl::why::verdict_body;
 pub use endpoints::agent::handover::{Directories, Handover, HandoverError, Successor};
 pub use endpoints::agent::trial::{Trial, TrialKind};
 pub use endpoints::history::{PointError, parse_point, render_change};

@@ -102,8 +102,7 @@ impl Examiner {
             async move {
                 let (examiner, permits) = &*shared;
                 let _permit = permits.acquire().await;
-                let findings = examiner.diagnose(token).await;
-                serde_json::to_string(&findings).expect("findings consist of strings")
+                examiner.diagnose(token).await
             }
             .boxed()
         })

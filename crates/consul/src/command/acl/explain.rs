@@ -7,7 +7,7 @@ use acl::{Action, Defaults, Verdict};
 use anyhow::{Context as _, Result, ensure};
 use client::{AclKind, AclObject, QueryOptions};
 use model::{ANONYMOUS, ANONYMOUS_ACCESSOR, Access, Resource, Text, Uuid};
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 use serde_json::Value;
 
 use self::sources::{Collector, has_legacy_rules, text};
@@ -24,8 +24,12 @@ struct Explanation {
     #[serde(rename = "AccessorID")]
     accessor: String,
     description: String,
-    #[serde(flatten)]
+    #[serde(flatten, serialize_with = "as_in_the_api")]
     verdict: Verdict,
+}
+
+fn as_in_the_api<S: Serializer>(verdict: &Verdict, serializer: S) -> Result<S::Ok, S::Error> {
+    api::verdict_body(verdict).serialize(serializer)
 }
 
 impl Explanation {

@@ -1,40 +1,36 @@
 //! What `consul services` says about a change that the agent has made, and the servers have not accepted.
 
 use anyhow::{Result, bail};
-use serde::Deserialize;
+use client::bodies::agent::ServiceReport;
 use serde_json::Value as Json;
 use telemetry::escape;
 
 use crate::console::Console;
 
-/// The response to `?report`. HashiCorp's agents send none.
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Report {
-    accepted: bool,
-    error: Option<String>,
+/// Decodes the response to `?report`. HashiCorp's agents send none.
+fn read(response: Option<Json>) -> Option<ServiceReport> {
+    serde_json::from_value(response?).ok()
 }
 
-impl Report {
-    fn read(response: Option<Json>) -> Option<Self> {
-        serde_json::from_value(response?).ok()
-    }
-
-    /// Fails if the servers have rejected the change, and warns if none has answered yet.
-    fn judge(&self, service: &str, change: &str, console: &mut Console<'_>) -> Result<()> {
-        match &self.error {
-            _ if self.accepted => {}
+/// Fails if the servers have rejected the change, and warns if none has answered yet.
+fn judge(
+    report: &ServiceReport,
+    service: &str,
+    change: &str,
+    console: &mut Console<'_>,
+) -> Result<()> {
+    match &report.error {
+            _ if report.accepted => {}
             Some(reason) => bail!(
                 "the servers have rejected it, so it is {change} only at the agent: {}",
                 escape::field(reason)
             ),
             None => console.eprintln(format_args!(
                 "Warning: service {service:?} is {change} at the agent, but not in the catalog: no server has taken it \
-                 yet; the agent keeps trying"
+             yet; the agent keeps trying"
             )),
         }
-        Ok(())
-    }
+    Ok(())
 }
 
 pub(super) fn of_registration(
@@ -43,8 +39,8 @@ pub(super) fn of_registration(
     has_check_flags: bool,
     console: &mut Console<'_>,
 ) -> Result<()> {
-    match Report::read(response) {
-        Some(report) => return report.judge(name, "registered", console),
+    match read(response) {
+        Some(report) => return judge(&report, name, "registered", console),
         None if has_check_flags => console.eprintln(
             "Warning: the agent can't reset a check. If this one had another target before, it keeps that status until its next result.",
         ),
@@ -58,7 +54,7 @@ pub(super) fn of_deregistration(
     id: &str,
     console: &mut Console<'_>,
 ) -> Result<()> {
-    Report::read(response).map_or(Ok(()), |report| report.judge(id, "deregistered", console))
+    read(response).map_or(Ok(()), |report| judge(&report, id, "deregistered", console))
 }
 
 #[cfg(test)]

@@ -127,7 +127,10 @@ pub fn sentences(problems: &[Problem]) -> Vec<String> {
 }
 
 /// Decodes the values of a message. Returns none if one is of a later release, so that its sentence is shown.
-pub(super) fn known_problems<'de, D: Deserializer<'de>>(
+///
+/// # Errors
+/// If the message is malformed.
+pub fn known_problems<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Vec<Problem>, D::Error> {
     #[derive(Deserialize)]

@@ -35,11 +35,6 @@ impl Lane {
         }
     }
 
-    /// Returns the lane with this name, if it can have a budget.
-    pub fn with_budget(name: &[u8]) -> Option<Self> {
-        Self::ALL.into_iter().find(|it| *it != Self::Consensus && it.name().as_bytes() == name)
-    }
-
     pub(crate) fn of_registration(it: &Registration) -> Self {
         if it.service.is_none() && !it.checks.is_empty() { Self::Health } else { Self::Catalog }
     }

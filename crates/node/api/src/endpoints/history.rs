@@ -4,11 +4,11 @@ mod body;
 mod parameters;
 mod point;
 mod refusal;
-pub(crate) mod restores;
-pub(crate) mod rows;
+mod rows;
 
 use std::time::Duration;
 
+use bodies::history::{KeyCount, Reverted};
 use http_server::{Response, StatusCode};
 use model::history::{
     HistoryKeyCount, HistoryKv, HistoryOp, HistoryStatus, Refusal, RestoreChoices, UndoRequest,
@@ -24,6 +24,7 @@ use crate::call::{Call, ResponseFuture, collect_json, decode_body, json, json_li
 use crate::endpoints::kv;
 use crate::endpoints::summary::INLINE_ROWS_MAX;
 use crate::error::{bad_request, history_error};
+use crate::json::Serialized;
 use parameters::Parameters;
 pub use point::{PointError, parse_point};
 pub use rows::render_change;
@@ -48,7 +49,9 @@ pub(crate) fn count(call: Call<'_>) -> Result<ResponseFuture, Response> {
         .ok_or_else(|| bad_request("Invalid index: expected /v1/history/count/INDEX"))?;
     let prefix = call.query.get("prefix").map(Text::from).unwrap_or_default();
     let pretty = call.pretty();
-    read(&call, HistoryKeyCount { index, prefix }, move |count| json(&count, pretty))
+    read(&call, HistoryKeyCount { index, prefix }, move |count| {
+        json(&Serialized(KeyCount::from(&count)), pretty)
+    })
 }
 
 /// Returns a key as it was at `?at`, or with `?recurse` all keys with a prefix.
@@ -153,7 +156,7 @@ pub(crate) fn acknowledge(call: Call<'_>) -> Result<ResponseFuture, Response> {
 pub(crate) fn status(call: Call<'_>) -> Result<ResponseFuture, Response> {
     Parameters::check(&call.query, &[])?;
     let pretty = call.pretty();
-    Ok(call.read(HistoryStatus, call.read_options()?, move |status| json(&status, pretty)))
+    Ok(call.read(HistoryStatus, call.read_options()?, move |status| status_json(&status, pretty)))
 }
 
 /// Changes the settings that the body names, and returns the status.
@@ -168,8 +171,12 @@ pub(crate) fn configure(call: Call<'_>) -> Result<ResponseFuture, Response> {
         let command = Command::History(Box::new(HistoryOp::Configure(change)));
         api.cluster.write(command, writing).await.map_err(|error| history_error(&error))?;
         let status = api.cluster.read(HistoryStatus, reading).await;
-        Ok(json(&status.map_err(|error| history_error(&error))?.response, pretty))
+        Ok(status_json(&status.map_err(|error| history_error(&error))?.response, pretty))
     }))
+}
+
+fn status_json(status: &model::history::Status, pretty: bool) -> Response {
+    json(&Serialized(bodies::history::HistoryStatus::from(status)), pretty)
 }
 
 /// Returns records in their binary form, with all secrets. It blocks like [`changes`].
@@ -232,7 +239,7 @@ fn reverse(
     Ok(ResponseFuture::new(async move {
         let result = cluster.operate(operation::Undo(Box::new(request)), options).await;
         Ok(match *result.map_err(|error| history_error(&error))? {
-            Ok(reverted) => json(&reverted, pretty),
+            Ok(reverted) => json(&Serialized(Reverted::from(&reverted)), pretty),
             Err(refused) => refusal::response(&refused, pretty),
         })
     }))

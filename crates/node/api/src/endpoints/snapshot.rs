@@ -1,8 +1,9 @@
 //! `/v1/snapshot`: saves and restores snapshots. Archives are streamed and never held in memory as a whole.
 
+use bodies::snapshot::{DeletedToken, RestoreReport, Skipped};
 use futures::StreamExt;
 use http_server::{Body, Response, StatusCode};
-use model::{DeletedToken, PartParams, RestorePart, Text};
+use model::{PartParams, RestorePart};
 use rpc::{
     ByteSender, Cluster, RestoreOptions, RestoreSummary, SaveOptions, SnapshotHistory, StreamError,
     byte_stream,
@@ -11,7 +12,7 @@ use rpc::{
 use crate::call::options::parse_u64;
 use crate::call::{Call, ResponseFuture, json, with_meta};
 use crate::error::{bad_request, cluster_error, internal_error};
-use crate::json::{Encode, object};
+use crate::json::Serialized;
 
 mod parameters;
 pub(crate) mod restore_preview;
@@ -111,7 +112,7 @@ fn restore_archive(
         if !has_body && restored == RestoreSummary::default() {
             return Ok(Response::new(StatusCode::OK));
         }
-        Ok(json(&Skipped(&restored), pretty))
+        Ok(json(&Serialized(report(restored)), pretty))
     }))
 }
 
@@ -161,45 +162,14 @@ pub(crate) async fn upload(
     outcome.map_err(|error| cluster_error(&error))
 }
 
-/// The body of the response to a restore: the number of skipped records by type, and any warnings.
-struct Skipped<'a>(&'a RestoreSummary);
-
-impl Encode for Skipped<'_> {
-    fn encode(&self, out: &mut Vec<u8>) {
-        let kinds = Vec::from_iter(self.0.skipped.iter().map(SkippedKind));
-        let warnings = Vec::from_iter(self.0.warnings.iter().map(|text| Text::from(text.as_str())));
-        object(out, |o| {
-            o.field("Skipped", &kinds);
-            if !self.0.deleted_tokens.is_empty() {
-                o.field("DeletedTokens", &self.0.deleted_tokens);
-            }
-            if !warnings.is_empty() {
-                o.field("Warnings", &warnings);
-            }
-            if let Some(restored) = &self.0.restored {
-                crate::endpoints::history::restores::write_restored(restored, o);
-            }
-        });
-    }
-}
-
-impl Encode for DeletedToken {
-    fn encode(&self, out: &mut Vec<u8>) {
-        object(out, |o| {
-            o.field("AccessorID", self.accessor.to_string().as_str())
-                .field("Description", self.description.as_str());
-        });
-    }
-}
-
-struct SkippedKind<'a>(&'a (String, u64));
-
-impl Encode for SkippedKind<'_> {
-    fn encode(&self, out: &mut Vec<u8>) {
-        let (kind, count) = self.0;
-        object(out, |o| {
-            o.field("Type", kind.as_str()).field("Count", count);
-        });
+/// Returns the body of the response to a restore.
+fn report(summary: RestoreSummary) -> RestoreReport {
+    let skipped = summary.skipped.into_iter().map(|(r#type, count)| Skipped { r#type, count });
+    RestoreReport {
+        skipped: skipped.collect(),
+        deleted_tokens: summary.deleted_tokens.iter().map(DeletedToken::from).collect(),
+        warnings: summary.warnings,
+        ..summary.restored.as_ref().map(RestoreReport::from).unwrap_or_default()
     }
 }
 

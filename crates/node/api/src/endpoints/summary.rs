@@ -14,11 +14,10 @@ use crate::call::options::parse_u64;
 use crate::call::{
     Call, ResponseFuture, json, json_list, json_rows, mark_filtered, read_error, with_meta,
 };
-use crate::endpoints::agent::identity::Encoded;
 use crate::endpoints::history;
 use crate::error::{bad_request, internal_error};
 use crate::gzip;
-use crate::json::{Encode, Envelope, Object, object};
+use crate::json::{Encode, Envelope, Serialized};
 
 mod rows;
 
@@ -98,9 +97,9 @@ pub(crate) fn node(call: Call<'_>) -> Result<ResponseFuture, Response> {
 /// Returns the number of nodes, and the checks that are not passing.
 pub(crate) fn problems(call: Call<'_>) -> Result<ResponseFuture, Response> {
     read(&call, FailingChecks, |summary, pretty| {
-        json_with_total(summary, pretty, |o, total, rows| {
-            o.field("NodeCount", &total).field("Checks", rows);
-        })
+        let body = bodies::summary::Problems { node_count: summary.total, checks: Vec::new() };
+        let envelope = Envelope::of_first_list(&Serialized(body));
+        json_rows(envelope, summary.rows, |check, out| check.encode(out), pretty)
     })
 }
 
@@ -115,7 +114,7 @@ pub(crate) fn status(call: Call<'_>) -> Result<ResponseFuture, Response> {
     };
     let (token, pretty) = (call.request_token(), call.pretty());
     Ok(ResponseFuture::new(async move {
-        Ok(json(&Encoded(report(token).await.map_err(internal_error)?), pretty))
+        Ok(json(&Serialized(report(token).await.map_err(internal_error)?), pretty))
     }))
 }
 
@@ -139,9 +138,11 @@ pub(crate) fn keys(call: Call<'_>) -> Result<ResponseFuture, Response> {
 }
 
 fn keys_json(summary: Summary<KeySummary>, pretty: bool) -> Response {
-    json_with_total(summary, pretty, |o, total, rows| {
-        o.field("Total", &total).field("Keys", rows);
-    })
+    let body = bodies::summary::KeySummaries { total: summary.total, keys: Vec::new() };
+    let write = |key: KeySummary, out: &mut Vec<u8>| {
+        Serialized(bodies::summary::KeySummary::from(&key)).encode(out);
+    };
+    json_rows(Envelope::of_first_list(&Serialized(body)), summary.rows, write, pretty)
 }
 
 /// Reads a summary and renders it with `show`. Without a leader it falls back to a stale read, as Consul 0.7.1 does.
@@ -193,15 +194,4 @@ where
 fn is_long(rows: &[impl SummaryRow]) -> bool {
     rows.len() > INLINE_ROWS_MAX
         || rows.iter().map(|row| 1 + row.nested_rows()).sum::<usize>() > INLINE_ROWS_MAX
-}
-
-/// A response with an object, into which `fields` writes the total and the rows.
-fn json_with_total<T: SummaryRow>(
-    summary: Summary<T>,
-    pretty: bool,
-    fields: fn(&mut Object<'_>, usize, &dyn Encode),
-) -> Response {
-    let envelope =
-        Envelope::nested(b"[]", |out, rows| object(out, |o| fields(o, summary.total, rows)));
-    json_rows(envelope, summary.rows, |row, out| row.encode(out), pretty)
 }

@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 
+use bodies::summary::SyntaxError;
 use http_server::Response;
 use model::{Access, Resource, Text};
 use saphyr_parser::{Event, Parser, ScanError};
@@ -9,7 +10,7 @@ use scheduler::Priority;
 
 use crate::call::{Call, ResponseFuture, json};
 use crate::error::{bad_request, body_error, cluster_error};
-use crate::json::{Encode, object};
+use crate::json::Serialized;
 
 /// Returns the first syntax error of the body, or `null`. It is for those who may write `?key`.
 pub(crate) fn check(call: Call<'_>) -> Result<ResponseFuture, Response> {
@@ -21,9 +22,10 @@ pub(crate) fn check(call: Call<'_>) -> Result<ResponseFuture, Response> {
         permission.map_err(|error| cluster_error(&error))?;
         let body = (call.body.collect(limit).await)
             .map_err(|error| body_error(error, || format!("Value exceeds {limit} byte limit")))?;
-        let parse = move || str::from_utf8(&body).map(|text| validate(text).err());
+        let parse = move || str::from_utf8(&body).map(|text| validate(text).err().map(describe));
         let error = scheduler::offload(Priority::Low, parse).await;
-        Ok(json(&error.map_err(|_| bad_request("The value is not UTF-8"))?, pretty))
+        let error = error.map_err(|_| bad_request("The value is not UTF-8"))?;
+        Ok(json(&Serialized(error), pretty))
     }))
 }
 
@@ -70,14 +72,9 @@ fn validate(text: &str) -> Result<(), ScanError> {
     Ok(())
 }
 
-impl Encode for ScanError {
-    fn encode(&self, out: &mut Vec<u8>) {
-        object(out, |o| {
-            o.field("Message", self.info())
-                .field("Line", &self.marker().line())
-                .field("Column", &(self.marker().col() + 1));
-        });
-    }
+fn describe(error: ScanError) -> SyntaxError {
+    let place = error.marker();
+    SyntaxError { message: error.info().to_owned(), line: place.line(), column: place.col() + 1 }
 }
 
 #[cfg(test)]

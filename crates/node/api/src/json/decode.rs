@@ -42,6 +42,8 @@ pub(crate) enum DecodeError {
     },
     /// A value is invalid.
     Value(String),
+    /// An object has another field than these.
+    UnknownField(&'static [&'static str]),
     /// An error in the field with this path.
     Field(String, Box<Self>),
 }
@@ -57,6 +59,10 @@ impl fmt::Display for DecodeError {
             Self::TooDeep => f.write_str("nested too deeply"),
             Self::Type { expected, found } => write!(f, "expected {expected}, found {found}"),
             Self::Value(what) => f.write_str(what),
+            Self::UnknownField([others @ .., last]) if !others.is_empty() => {
+                write!(f, "expected {} or {last}", others.join(", "))
+            }
+            Self::UnknownField(known) => write!(f, "expected {}", known.concat()),
             Self::Field(name, error) => write!(f, "field {name:?}: {error}"),
         }
     }
@@ -66,10 +72,12 @@ impl std::error::Error for DecodeError {}
 
 impl DecodeError {
     /// Adds the name of the field that has the error.
-    fn in_field(self, name: &str) -> Self {
+    pub(crate) fn in_field(self, name: &str) -> Self {
         match self {
             Self::Field(inner, error) => Self::Field(format!("{name}.{inner}"), error),
-            Self::Type { .. } | Self::Value(_) => Self::Field(name.to_owned(), Box::new(self)),
+            Self::Type { .. } | Self::Value(_) | Self::UnknownField(_) => {
+                Self::Field(name.to_owned(), Box::new(self))
+            }
             Self::Empty | Self::UnexpectedEof | Self::Syntax { .. } | Self::TooDeep => self,
         }
     }
@@ -221,16 +229,6 @@ impl<'a> Reader<'a> {
         }
         .ok_or_else(|| out_of_range(number))
         .map(Some)
-    }
-
-    /// Like [`u64`](Self::u64), but a fraction that would become 0 is an error.
-    pub(crate) fn limit(&mut self) -> Result<Option<u64>, DecodeError> {
-        let start = self.at;
-        if self.f64()?.is_some_and(|number| number != 0.0 && number.abs() < 1.0) {
-            return Err(DecodeError::Value("expected 0, or at least 1".to_owned()));
-        }
-        self.at = start;
-        self.u64()
     }
 
     /// Decodes a finite number.
@@ -413,7 +411,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Decodes an object. `each` gets the unchanged names of its fields.
-    fn members(
+    pub(super) fn members(
         &mut self,
         mut each: impl FnMut(&mut Self, &Cow<'a, str>) -> Result<(), DecodeError>,
     ) -> Result<bool, DecodeError> {

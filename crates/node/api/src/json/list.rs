@@ -43,6 +43,14 @@ impl Envelope {
         let after = before.split_off(placeholder.rows_at.get());
         Self { before, after }
     }
+
+    /// Returns the envelope of a document whose rows belong into its first list. That list is empty, and no text precedes it.
+    pub(crate) fn of_first_list(document: &impl Encode) -> Self {
+        let mut before = super::render(document, false);
+        let bracket = memchr::memchr(b'[', &before).expect("the document has a list");
+        let after = before.split_off(bracket + 1);
+        Self { before, after }
+    }
 }
 
 /// An empty list that records where it was encoded.

@@ -100,6 +100,7 @@ pub(crate) fn response(name: &str, meta: &Meta) -> FakeResponse {
         "comparison" => return FakeResponse::Operate(comparison()),
         "backup" => return FakeResponse::Operate(backup(rest)),
         "top" => return FakeResponse::Operate(top()),
+        "unattended" => return FakeResponse::Operate(unattended()),
         "upgrade" => return FakeResponse::Operate(upgrade()),
         "takeover" => return FakeResponse::Operate(takeover(rest)),
         "capacity" => return FakeResponse::Operate(capacity(rest)),
@@ -1015,4 +1016,26 @@ fn limits() -> OperationResponse {
         waiting: 2,
         sources,
     }])
+}
+
+fn unattended() -> OperationResponse {
+    let first = vec![("router".into(), "ping".into())];
+    let without_runner = model::external::CheckNames { first, total: 3 };
+    let checks = model::external::UnattendedChecks { without_runner, ..Default::default() };
+    OperationResponse::UnattendedChecks(checks)
+}
+
+/// Lets a ready agent report one finding, as its diagnosis and in its status.
+pub(crate) fn set_finding(config: &mut api::Config, message: &str) {
+    let mut finding = bodies::agent::Severity::Warning.finding("disk", message);
+    finding.remedy = "Enlarge it".to_owned();
+    finding.details = vec!["/var/lib/consul".to_owned()];
+    let report = bodies::summary::StatusReport {
+        summary: vec![["Leader".to_owned(), "s1".to_owned()]],
+        problems: vec![finding.clone()],
+        notes: vec!["an upgrade is not finished".to_owned()],
+    };
+    config.diagnose = Some(Arc::new(move |_| Box::pin(std::future::ready(vec![finding.clone()]))));
+    config.report_status = Some(Arc::new(move |_| Box::pin(std::future::ready(Ok(report.clone())))));
+    config.readiness = Some(Arc::new(|| Box::pin(std::future::ready(Ok(())))));
 }

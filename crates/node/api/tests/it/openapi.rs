@@ -1,6 +1,7 @@
 //! Generates the OpenAPI document and `docs/generated/endpoints.md`, and checks them against the code.
 
 mod document;
+pub(crate) mod own;
 mod page;
 mod schema;
 mod source;

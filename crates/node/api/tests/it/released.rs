@@ -1,7 +1,7 @@
 //! Tests that no released endpoint, parameter, header or JSON field disappears.
 //!
 //! The fields of responses come from the transcripts. A field that the code writes must therefore occur in a transcript.
-//! The fields and parameters of requests come from the source code.
+//! The fields and parameters of requests come from the source code, and from the types of `bodies`.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -11,6 +11,7 @@ use serde_json::Value;
 use testkit::released;
 
 use crate::agent_services::TestAgent;
+use crate::openapi::own;
 
 #[test]
 fn no_endpoint_is_gone() {
@@ -108,6 +109,9 @@ async fn no_field_of_an_answer_is_gone() {
             assert!(shown.contains(name), "{file} writes {name}, which no transcript shows");
         }
     }
+    for name in own::responses().iter().flat_map(own::field_names) {
+        assert!(shown.contains(name.as_str()), "`bodies` has {name}, which no transcript shows");
+    }
     released::assert_released("answers", fields);
 }
 
@@ -154,6 +158,11 @@ pub(crate) fn request_fields() -> BTreeSet<String> {
     let keys = service.slots().chain(check.slots()).flat_map(|(field, _)| field.keys);
     let keys = keys.flat_map(|key| [(*key).to_owned(), key.replace('_', "")]);
     let mut fields: BTreeSet<_> = keys.map(|key| format!("definition {key}")).collect();
+    for body in own::requests() {
+        for name in own::field_names(&body) {
+            fields.insert(format!("{} {}", body.subject, name.to_lowercase()));
+        }
+    }
     for (file, code) in released::code("api") {
         for key in table_keys(&code, "Decode", "read(ignore)") {
             fields.insert(format!("{} {}", subject(&file), key.to_lowercase()));

@@ -170,6 +170,7 @@ fn set(config: &mut Config, meta: &mut Meta, peers: &mut Peers, rest: &str) {
             meta.last_contact = std::time::Duration::from_micros(parts[2].parse().unwrap());
         }
         "handover" => config.handover = Some(std::sync::Arc::new(crate::handover::Staged)),
+        "finding" => fixtures::set_finding(config, value),
         "filtered" => meta.is_filtered = value == "on",
         "peers" => {
             peers.servers = value.split(' ').map(str::to_owned).collect();

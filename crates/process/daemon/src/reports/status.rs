@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use api::Router;
 use client::Client;
+use client::bodies::summary::StatusReport;
 use futures::FutureExt as _;
 use model::Text;
-use serde_json::json;
 
 use crate::loopback::Loopback;
 
@@ -20,13 +20,12 @@ pub(crate) fn endpoint(api: Router) -> api::ReportStatus {
 }
 
 /// Each request has the caller's token, so the report has only what that may read.
-async fn report(api: Router, token: Text) -> anyhow::Result<String> {
+async fn report(api: Router, token: Text) -> anyhow::Result<StatusReport> {
     let token = String::from_utf8_lossy(&token).into_owned();
     let config = client::Config { token, ..client::Config::default() };
     let client = Client::with_transport(Loopback(api), config)?;
     let mut report = Box::pin(status::collect(&client, |_| "")).await?;
     report.omit_services();
-    let body =
-        json!({"Summary": report.summary(), "Problems": report.problems, "Notes": report.notes});
-    Ok(body.to_string())
+    let summary = report.summary().map(|(label, text)| [label.to_owned(), text]).into();
+    Ok(StatusReport { summary, problems: report.problems, notes: report.notes })
 }

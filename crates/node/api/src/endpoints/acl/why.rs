@@ -16,7 +16,7 @@ use scheduler::Priority;
 use super::requests::parse_id;
 use crate::call::{Call, ResponseFuture, json};
 use crate::error::{acl_error, bad_request, not_found};
-use crate::json::{Encode, object, table};
+use crate::json::Serialized;
 use crate::state::Api;
 
 /// Explains the decision for the token with an accessor. The servers require `acl` read for each object.
@@ -33,7 +33,7 @@ pub(crate) fn why(call: Call<'_>) -> Result<ResponseFuture, Response> {
         let defaults = defaults(&api).await.map_err(|error| acl_error(&error))?;
         let decide = move || {
             let rules = holder.rules(Question { action: &action, datacenter: &datacenter });
-            Verdict::new(&action, rules, defaults)
+            Serialized(verdict_body(&Verdict::new(&action, rules, defaults)))
         };
         Ok(json(&scheduler::offload(Priority::Low, decide).await, pretty))
     }))
@@ -150,20 +150,20 @@ async fn is_listed(api: &Api, accessor: Uuid, options: &ReadOptions) -> Result<b
     Ok(tokens.iter().any(|token| token.details.accessor == accessor))
 }
 
-table!(Encode for Verdict {
-    allowed = "Allowed",
-    reason = "Reason",
-    overridden = "Overridden",
-    would_deny = "WouldDeny",
-    other_datacenters = "OtherDatacenters",
-    conflicts = "Conflicts",
-    proposed_policy = "ProposedPolicy",
-});
-
-impl Encode for SourcedRule {
-    fn encode(&self, out: &mut Vec<u8>) {
-        object(out, |o| {
-            o.field("Rule", &self.rule.to_string()).field("Source", &self.source);
-        });
+/// Returns a verdict in the form of its JSON.
+pub fn verdict_body(verdict: &Verdict) -> bodies::acl::Verdict {
+    let rule = |sourced: &SourcedRule| bodies::acl::SourcedRule {
+        rule: sourced.rule.to_string(),
+        source: sourced.source.clone(),
+    };
+    let rules = |rules: &[SourcedRule]| rules.iter().map(rule).collect();
+    bodies::acl::Verdict {
+        allowed: verdict.allowed,
+        reason: verdict.reason.clone(),
+        overridden: rules(&verdict.overridden),
+        would_deny: rules(&verdict.would_deny),
+        other_datacenters: rules(&verdict.other_datacenters),
+        conflicts: rules(&verdict.conflicts),
+        proposed_policy: verdict.proposed_policy.clone(),
     }
 }

@@ -4,8 +4,8 @@ use http_server::{Response, StatusCode};
 use model::Access;
 
 use crate::call::{Call, ResponseFuture, json};
-use crate::endpoints::agent::identity::Encoded;
 use crate::endpoints::agent::profile::{record, sample_duration};
+use crate::json::Serialized;
 
 /// Requires access to the agent, not the operator, so that the recovery token works during an outage.
 pub(crate) fn doctor(call: Call<'_>) -> Result<ResponseFuture, Response> {
@@ -17,6 +17,6 @@ pub(crate) fn doctor(call: Call<'_>) -> Result<ResponseFuture, Response> {
         };
         // The diagnosis reads the costs of watches and clients from the current recording.
         let _recording = if sample.is_zero() { None } else { record(sample).await };
-        Ok(json(&Encoded(diagnose(token).await), pretty))
+        Ok(json(&Serialized(diagnose(token).await), pretty))
     }))
 }

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use bodies::takeover::TakeoverDirectories;
 use futures::future::BoxFuture;
 use http_server::{Response, StatusCode};
 use rpc::{ByteStream, byte_stream};
@@ -10,7 +11,7 @@ use rpc::{ByteStream, byte_stream};
 use crate::call::{Call, ResponseFuture, json};
 use crate::endpoints::snapshot::forward_body;
 use crate::error::{bad_request, cluster_error, handover_error};
-use crate::json::{Encode, object};
+use crate::json::Serialized;
 
 /// The most servers in a staged directory.
 const SERVERS_MAX: usize = 64;
@@ -63,17 +64,6 @@ pub enum HandoverError {
     Failed(String),
 }
 
-impl Encode for Directories {
-    fn encode(&self, out: &mut Vec<u8>) {
-        let (term, index) = self.staged.unwrap_or_default();
-        object(out, |o| {
-            o.field("Ticket", self.ticket.as_deref().unwrap_or_default());
-            o.field("HasKept", &self.has_kept);
-            o.field("StagedTerm", &term).field("StagedIndex", &index);
-        });
-    }
-}
-
 /// Returns the server's handover, if the token is a management token. Unlike the agent's other rules, that holds without
 /// `acl_enforce_version_8` too.
 fn authorize(
@@ -92,7 +82,12 @@ fn authorize(
 pub(crate) fn directories(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let (handover, pretty) = (authorize(&call), call.pretty());
     Ok(ResponseFuture::new(async move {
-        Ok(json(&handover.await?.directories().map_err(handover_error)?, pretty))
+        let Directories { ticket, has_kept, staged } =
+            handover.await?.directories().map_err(handover_error)?;
+        let ticket = ticket.unwrap_or_default();
+        let (staged_term, staged_index) = staged.unwrap_or_default();
+        let body = TakeoverDirectories { ticket, has_kept, staged_term, staged_index };
+        Ok(json(&Serialized(body), pretty))
     }))
 }
 

@@ -44,7 +44,7 @@ pub(crate) fn host(call: Call<'_>) -> Result<ResponseFuture, Response> {
 }
 
 /// A value that is JSON already.
-pub(crate) struct Encoded(pub(crate) String);
+struct Encoded(String);
 
 impl Encode for Encoded {
     fn encode(&self, out: &mut Vec<u8>) {

@@ -1,12 +1,13 @@
 //! `/v1/agent/reload`.
 
 use agent::{Registrations, TokenSetting, Unregistered};
+use bodies::agent::{ReloadReport, UnregisteredDefinition};
 use http_server::{Response, StatusCode};
 use model::Access;
 
 use crate::call::{Call, ResponseFuture, json};
 use crate::error::internal_error;
-use crate::json::{Encode, object};
+use crate::json::Serialized;
 
 /// Reloads the configuration. With `?report`, it also waits for the registration of the definitions.
 pub(crate) fn reload(call: Call<'_>) -> Result<ResponseFuture, Response> {
@@ -17,30 +18,23 @@ pub(crate) fn reload(call: Call<'_>) -> Result<ResponseFuture, Response> {
         if !reports {
             return Ok(Response::new(StatusCode::OK));
         }
-        Ok(json(&agent.local().configured_registrations().await, pretty))
+        let Registrations { is_complete, unregistered } =
+            agent.local().configured_registrations().await;
+        let unregistered = unregistered.iter().map(describe).collect();
+        Ok(json(&Serialized(ReloadReport { complete: is_complete, unregistered }), pretty))
     }))
 }
 
-impl Encode for Registrations {
-    fn encode(&self, out: &mut Vec<u8>) {
-        object(out, |o| {
-            o.field("Complete", &self.is_complete).field("Unregistered", &self.unregistered);
-        });
-    }
-}
-
-impl Encode for Unregistered {
-    fn encode(&self, out: &mut Vec<u8>) {
-        let setting = self.token_setting.map(|setting| match setting {
-            TokenSetting::Definition => "token".to_owned(),
-            TokenSetting::Agent(kind) => format!("acl.tokens.{}", kind.as_str()),
-        });
-        object(out, |o| {
-            o.field("Kind", self.kind)
-                .field("ID", &self.id)
-                .field("ServiceName", &self.service)
-                .field("Error", &self.error.as_ref().map(ToString::to_string))
-                .field("TokenSetting", &setting);
-        });
+fn describe(definition: &Unregistered) -> UnregisteredDefinition {
+    let token_setting = definition.token_setting.map(|setting| match setting {
+        TokenSetting::Definition => "token".to_owned(),
+        TokenSetting::Agent(kind) => format!("acl.tokens.{}", kind.as_str()),
+    });
+    UnregisteredDefinition {
+        kind: definition.kind.to_owned(),
+        id: definition.id.to_string(),
+        service_name: definition.service.to_string(),
+        error: definition.error.as_ref().map(ToString::to_string),
+        token_setting,
     }
 }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use agent::checks::OUTPUT_BYTES_DEFAULT;
 use agent::definition::{Status, Timing};
 use agent::local::{LocalError, LocalState, RegisterOptions, Registrant, ServiceSync};
+use bodies::agent::ServiceReport;
 use http_server::{Response, StatusCode};
 use model::{Service, Text};
 
@@ -17,7 +18,7 @@ use crate::endpoints::agent::definition::{read_check, read_service};
 use crate::endpoints::agent::origin;
 use crate::endpoints::catalog::{EncodeRow, RowFormat};
 use crate::error::{bad_request, cluster_error, internal_error, not_found};
-use crate::json::{Decode, Encode, Object, decode, object, table};
+use crate::json::{Decode, Object, Serialized, decode, table};
 
 impl Call<'_> {
     /// The local state of the agent, with the permissions of the request's token, which is the author of changes.
@@ -129,20 +130,17 @@ pub(crate) fn register_service(call: Call<'_>) -> Result<ResponseFuture, Respons
         let Service { id, name, .. } = &service.service;
         let id = if id.is_empty() { name.clone() } else { id.clone() };
         let response = to_response(local.register_service_with(service, options).await)?;
-        Ok(if reports { json(&local.service_sync(&id), pretty) } else { response })
+        Ok(if reports { report(&local.service_sync(&id), pretty) } else { response })
     }))
 }
 
-impl Encode for ServiceSync {
-    fn encode(&self, out: &mut Vec<u8>) {
-        let error = match self {
-            Self::Rejected(error) => Some(error.to_string()),
-            Self::Accepted | Self::Pending => None,
-        };
-        object(out, |o| {
-            o.field("Accepted", &(*self == Self::Accepted)).field("Error", &error);
-        });
-    }
+/// Returns the response to a request with `?report`.
+fn report(sync: &ServiceSync, pretty: bool) -> Response {
+    let error = match sync {
+        ServiceSync::Rejected(error) => Some(error.to_string()),
+        ServiceSync::Accepted | ServiceSync::Pending => None,
+    };
+    json(&Serialized(ServiceReport { accepted: *sync == ServiceSync::Accepted, error }), pretty)
 }
 
 /// Registers a check, or replaces the definition of an existing one.
@@ -168,7 +166,7 @@ pub(crate) fn deregister_service(call: Call<'_>) -> Result<ResponseFuture, Respo
         let local = local.await?;
         local.require_service(&id).map_err(refusal)?;
         let response = to_response(local.deregister_service(id.clone()).await)?;
-        Ok(if reports { json(&local.service_sync(&id), pretty) } else { response })
+        Ok(if reports { report(&local.service_sync(&id), pretty) } else { response })
     }))
 }
 

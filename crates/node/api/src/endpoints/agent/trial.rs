@@ -2,12 +2,13 @@
 
 use std::net::SocketAddr;
 
+use bodies::takeover::TrialOutcome;
 use http_server::Response;
 use model::{Access, Resource};
 
 use crate::call::{Call, ResponseFuture, json};
 use crate::error::{bad_request, cluster_error};
-use crate::json::{Encode, object};
+use crate::json::Serialized;
 
 /// A connection that a server is to try.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -64,18 +65,10 @@ pub(crate) fn trial(call: Call<'_>) -> Result<ResponseFuture, Response> {
         permission.map_err(|error| cluster_error(&error))?;
         let connect = connect
             .ok_or_else(|| bad_request("This is a client agent; send the request to a server"))?;
-        Ok(json(&Outcome(connect(trial).await.err().map(|it| it.to_string())), pretty))
+        let outcome = match connect(trial).await {
+            Ok(()) => TrialOutcome { connected: true, error: String::new() },
+            Err(error) => TrialOutcome { connected: false, error: error.to_string() },
+        };
+        Ok(json(&Serialized(outcome), pretty))
     }))
-}
-
-/// The reason why the connection has failed, if it has.
-struct Outcome(Option<String>);
-
-impl Encode for Outcome {
-    fn encode(&self, out: &mut Vec<u8>) {
-        object(out, |o| {
-            o.field("Connected", &self.0.is_none())
-                .field("Error", self.0.as_deref().unwrap_or_default());
-        });
-    }
 }

@@ -11,7 +11,7 @@ use scheduler::Priority;
 use crate::call::{Call, ResponseFuture, json_list, mark_filtered, read_error, with_meta};
 use crate::error::bad_request;
 use crate::gzip;
-use crate::json::{Encode, object};
+use crate::json::{Embedded, Encode, Serialized};
 
 /// The most rows, tags and nodes that are encoded on the event loop.
 const INLINE_ROWS_MAX: usize = 512;
@@ -109,21 +109,11 @@ fn selectors(condition: filter::Condition<'_>) -> filter::Compiled<Row> {
 
 impl Encode for Row {
     fn encode(&self, out: &mut Vec<u8>) {
-        let ServiceHealth { name, tags, instances, failing_check } = &self.health;
-        object(out, |o| {
-            o.field("Name", name)
-                .field("Tags", tags)
-                .field("InstanceCount", &instances.total())
-                .field("InstancesHealthy", &instances.healthy())
-                .field("InstancesPassing", &instances.passing)
-                .field("InstancesWarning", &instances.warning)
-                .field("InstancesCritical", &instances.critical);
-            if let Some(check) = failing_check {
-                o.field("FailingCheck", check);
-            }
-            if let Some(nodes) = &self.nodes {
-                o.field("Nodes", &nodes.all).field("FailingNodes", &nodes.failing);
-            }
-        });
+        let failing_check = self.health.failing_check.as_ref().map(Embedded);
+        let mut body = bodies::health::ServiceHealth::new(&self.health, failing_check);
+        if let Some(nodes) = &self.nodes {
+            body.set_nodes(&nodes.all, &nodes.failing);
+        }
+        Serialized(body).encode(out);
     }
 }

@@ -7,9 +7,9 @@ use model::external::{CheckNames, UnattendedChecks};
 use model::{Error, HealthService, SERF_HEALTH, Text, operation};
 use rpc::{Cluster, OperateOptions, ReadOptions};
 
-use crate::call::{Call, ResponseFuture, json_list};
+use crate::call::{Call, ResponseFuture, json};
 use crate::error::report_error;
-use crate::json::{Encode, object};
+use crate::json::Serialized;
 
 /// The most checks that are named, of each kind.
 const NAMES_MAX: usize = 10;
@@ -26,9 +26,13 @@ pub(crate) fn unattended(call: Call<'_>) -> Result<ResponseFuture, Response> {
         };
         let UnattendedChecks { without_runner, unsupported } =
             found.map_err(|error| report_error(&error))?;
-        let kinds = [Kind("no_runner", without_runner), Kind("unsupported", unsupported)];
-        let kinds = Vec::from_iter(kinds.into_iter().filter(|it| it.1.total > 0));
-        Ok(json_list(kinds, pretty))
+        let mut reasons = Vec::new();
+        for (reason, names) in [("no_runner", without_runner), ("unsupported", unsupported)] {
+            if names.total > 0 {
+                reasons.push(bodies::health::UnattendedChecks::new(reason, &names));
+            }
+        }
+        Ok(json(&Serialized(reasons), pretty))
     }))
 }
 
@@ -73,29 +77,4 @@ async fn of_service(
         found.without_runner = CheckNames::default();
     }
     Ok(found)
-}
-
-/// A reason, and the checks that are not run for it.
-struct Kind(&'static str, CheckNames);
-
-impl Encode for Kind {
-    fn encode(&self, out: &mut Vec<u8>) {
-        let Self(reason, CheckNames { first, total }) = self;
-        let checks = Vec::from_iter(first.iter().map(Name));
-        object(out, |o| {
-            o.field("Reason", &Text::from(*reason)).field("Count", total).field("Checks", &checks);
-        });
-    }
-}
-
-/// The node and the id of a check.
-struct Name<'a>(&'a (Text, Text));
-
-impl Encode for Name<'_> {
-    fn encode(&self, out: &mut Vec<u8>) {
-        let (node, id) = self.0;
-        object(out, |o| {
-            o.field("Node", node).field("CheckID", id);
-        });
-    }
 }

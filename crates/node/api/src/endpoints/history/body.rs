@@ -1,52 +1,42 @@
-//! The bodies of a purge and of the settings. An unknown field is an error, because a misspelled one would do something
-//! else than the client asks for.
+//! The bodies of a purge and of the settings.
 
+use bodies::history::HistoryConfig;
+use model::Text;
 use model::history::{Configure, Kind, Purge};
 
 use super::parameters::expected_kinds;
-use crate::json::{DecodeError, Reader};
+use crate::json::{DecodeError, Reader, deserialize};
 
 /// Decodes `{"Kind":"kv","Name":"db/password"}`, or `Prefix` in place of `Name`.
 pub(super) fn read_purge(reader: &mut Reader<'_>) -> Result<Purge, DecodeError> {
-    let (mut kind, mut name, mut prefix) = (Kind::Kv, None, None);
-    reader.object(|reader, field| {
-        match field {
-            b"kind" => kind = read_kind(reader)?.unwrap_or(kind),
-            b"name" => name = reader.text()?,
-            b"prefix" => prefix = reader.text()?,
-            _ => return Err(invalid("expected Kind, Name or Prefix")),
+    let body: bodies::history::Purge = deserialize(reader)?;
+    let kind = match body.kind {
+        None => Kind::Kv,
+        Some(name) => {
+            Kind::from_name(&name).ok_or_else(|| invalid(expected_kinds()).in_field("Kind"))?
         }
-        Ok(())
-    })?;
-    let (name, is_prefix) = match (name, prefix) {
+    };
+    let (name, is_prefix) = match (body.name, body.prefix) {
         (Some(name), None) => (name, false),
         (None, Some(prefix)) => (prefix, true),
         _ => return Err(invalid("expected either Name or Prefix")),
     };
-    Ok(Purge { index: 0, kind, name, is_prefix })
+    Ok(Purge { index: 0, kind, name: name.into(), is_prefix })
 }
 
-fn read_kind(reader: &mut Reader<'_>) -> Result<Option<Kind>, DecodeError> {
-    match reader.string()?.map(|name| Kind::from_name(&name)) {
-        Some(None) => Err(invalid(expected_kinds())),
-        kind => Ok(kind.flatten()),
-    }
-}
-
-/// Decodes `Enabled`, `ExcludePrefixes` and `NewTimeline`. What is missing or `null` stays as it is.
+/// Decodes a change of the settings, which must name one.
 pub(super) fn read_config(reader: &mut Reader<'_>) -> Result<Configure, DecodeError> {
-    const EXPECTED: &str = "expected Enabled, ExcludePrefixes or NewTimeline";
-    let mut change = Configure::default();
-    reader.object(|reader, field| {
-        match field {
-            b"enabled" => change.enabled = reader.bool()?,
-            b"excludeprefixes" => change.exclude_prefixes = reader.texts()?,
-            b"newtimeline" => change.new_timeline = reader.bool()?.unwrap_or(false),
-            _ => return Err(invalid(EXPECTED)),
-        }
-        Ok(())
-    })?;
-    if change == Configure::default() { Err(invalid(EXPECTED)) } else { Ok(change) }
+    let body: HistoryConfig = deserialize(reader)?;
+    if body == HistoryConfig::default() {
+        return Err(invalid("expected Enabled, ExcludePrefixes or NewTimeline"));
+    }
+    let texts = |prefixes: Vec<String>| prefixes.into_iter().map(Text::from).collect();
+    Ok(Configure {
+        enabled: body.enabled,
+        exclude_prefixes: body.exclude_prefixes.map(texts),
+        new_timeline: body.new_timeline,
+        ..Configure::default()
+    })
 }
 
 fn invalid(text: impl Into<String>) -> DecodeError {

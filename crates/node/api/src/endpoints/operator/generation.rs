@@ -1,11 +1,12 @@
 //! `/v1/operator/generation/keep`: an operator's choice between clusters with different histories.
 
+use bodies::generation::GenerationChoice;
 use http_server::Response;
 use model::{Access, Resource};
 
 use crate::call::{Call, ResponseFuture, json};
 use crate::error::{bad_request, cluster_error};
-use crate::json::{Encode, object};
+use crate::json::Serialized;
 
 /// The agent answers it itself: the server that gets the request is of the side that stays.
 pub(crate) fn keep(call: Call<'_>) -> Result<ResponseFuture, Response> {
@@ -19,17 +20,7 @@ pub(crate) fn keep(call: Call<'_>) -> Result<ResponseFuture, Response> {
         let keep = keep.ok_or_else(|| {
             bad_request("This is a client agent; send the request to a server of the generation")
         })?;
-        Ok(json(&Kept(keep(id).await.map_err(bad_request)?), pretty))
+        let fenced = keep(id).await.map_err(bad_request)?;
+        Ok(json(&Serialized(GenerationChoice { fenced }), pretty))
     }))
-}
-
-/// The names of the servers that give up their history.
-struct Kept(Vec<String>);
-
-impl Encode for Kept {
-    fn encode(&self, out: &mut Vec<u8>) {
-        object(out, |o| {
-            o.field("Fenced", &self.0);
-        });
-    }
 }

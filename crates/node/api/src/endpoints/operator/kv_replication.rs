@@ -1,18 +1,22 @@
 //! `/v1/operator/replication`: the replication of keys from other datacenters.
 
+use bodies::kv_replication::KvReplication;
 use http_server::{Response, StatusCode};
 use model::{Command, KvReplicationOp, KvReplicationState, KvReplicationStatus, Text, operation};
 
 use crate::call::{Call, ResponseFuture, json};
 use crate::endpoints::operator::operate;
 use crate::error::{bad_request, cluster_error};
-use crate::json::{Encode, object};
+use crate::json::Serialized;
 use crate::percent::{self, Part};
 
 /// Returns the status of each replication.
 pub(crate) fn status(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let pretty = call.pretty();
-    Ok(operate(&call, operation::KvReplication, move |list| json(&list, pretty)))
+    Ok(operate(&call, operation::KvReplication, move |list| {
+        let bodies = list.iter().map(|status| KvReplication::new(status, advice(status)));
+        json(&Serialized(Vec::from_iter(bodies)), pretty)
+    }))
 }
 
 /// Deletes the copies whose deletion is held.
@@ -54,29 +58,4 @@ fn advice(status: &KvReplicationStatus) -> String {
     advice.push_str("?target_prefix=");
     percent::encode(&status.target_prefix, Part::Query, &mut advice);
     advice
-}
-
-impl Encode for KvReplicationStatus {
-    fn encode(&self, out: &mut Vec<u8>) {
-        let state = match self.state {
-            KvReplicationState::Copying => "copying",
-            KvReplicationState::Current => "current",
-            KvReplicationState::Failing => "failing",
-            KvReplicationState::Stopped => "stopped",
-        };
-        object(out, |o| {
-            o.field("SourceDatacenter", &self.source.datacenter)
-                .field("Prefix", &self.source.prefix)
-                .field("TargetPrefix", &self.target_prefix)
-                .field("Exclude", &self.source.exclude)
-                .field("State", &state)
-                .field("ReplicatedIndex", &self.replicated_index)
-                .field("LagSeconds", &self.lag.as_secs_f64())
-                .field("Keys", &self.keys)
-                .field("HeldDeletions", &self.held)
-                .field("HeldKeys", &self.held_keys)
-                .field("LastError", &self.last_error)
-                .field("Advice", &advice(self));
-        });
-    }
 }

@@ -1,19 +1,20 @@
 //! `/v1/operator/limits`: the budgets and the load of the lanes.
 
-use std::collections::BTreeMap;
-
+use bodies::lanes::{Limits, LimitsInput};
 use http_server::Response;
-use model::{Command, Lane, LaneUsage, SourceUsage, operation};
+use model::{Command, Lane, operation};
 
 use crate::call::{Call, ResponseFuture, collect_json, json};
 use crate::endpoints::operator::operate;
 use crate::error::{bad_request, cluster_error};
-use crate::json::{DecodeError, Encode, Reader, decode, object, table};
+use crate::json::{DecodeError, Serialized, decode, deserialize};
 
 /// Returns the budget and the load of each lane.
 pub(crate) fn limits(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let pretty = call.pretty();
-    Ok(operate(&call, operation::Limits, move |lanes| json(&Limits(lanes), pretty)))
+    Ok(operate(&call, operation::Limits, move |lanes| {
+        json(&Serialized(Limits::from(&lanes[..])), pretty)
+    }))
 }
 
 /// Changes the budgets of the lanes that the body names.
@@ -28,49 +29,7 @@ pub(crate) fn set_limits(call: Call<'_>) -> Result<ResponseFuture, Response> {
     }))
 }
 
-/// Decodes budgets. An unknown field is an error, because a misspelled lane would stay unlimited.
+/// Decodes the budgets of the lanes that a body names.
 pub(crate) fn decode_limits(body: &[u8]) -> Result<Vec<(Lane, u64)>, DecodeError> {
-    let unknown = || DecodeError::Value("expected Sessions, Health, Catalog or Keys".to_owned());
-    let mut limits = BTreeMap::new();
-    let field = |reader: &mut Reader<'_>, name: &[u8]| {
-        let lane = Lane::with_budget(name).ok_or_else(unknown)?;
-        // Truncating 0.5 would remove the budget.
-        limits.extend(reader.limit()?.map(|limit| (lane, limit)));
-        Ok(())
-    };
-    decode(body, |reader| reader.object(field))?;
-    Ok(limits.into_iter().collect())
+    decode(body, deserialize).map(LimitsInput::into_budgets)
 }
-
-struct Limits(Vec<LaneUsage>);
-
-impl Encode for Limits {
-    fn encode(&self, out: &mut Vec<u8>) {
-        object(out, |o| {
-            o.field("Lanes", &self.0);
-        });
-    }
-}
-
-impl Encode for LaneUsage {
-    fn encode(&self, out: &mut Vec<u8>) {
-        object(out, |o| {
-            o.field("Name", self.lane.name())
-                .field("Limit", &self.limit)
-                .field("Rate", &self.rate)
-                .field("Writes", &self.writes)
-                .field("Refused", &self.refused)
-                .field("InFlight", &self.in_flight)
-                .field("Waiting", &self.waiting)
-                .field("Sources", &self.sources);
-        });
-    }
-}
-
-table!(Encode for SourceUsage {
-    address = "Address",
-    rate = "Rate",
-    bytes = "Bytes",
-    refused = "Refused",
-    waiting = "Waiting",
-});

@@ -1,7 +1,8 @@
 //! `/v1/operator/takeover`: the phase and the plan of a takeover.
 
+use bodies::takeover::{TakeoverInput, TakeoverStatus};
 use http_server::Response;
-use model::takeover::{Change, Phase, Status};
+use model::takeover::{Change, Phase};
 use model::{Command, CommandResponse, Index, operation};
 use serde_json::Value;
 
@@ -9,12 +10,14 @@ use crate::call::options::parse_u64;
 use crate::call::{Call, ResponseFuture, collect_json, json};
 use crate::endpoints::operator::operate;
 use crate::error::{bad_request, cluster_error};
-use crate::json::{Encode, object};
+use crate::json::Serialized;
 
 /// Returns where the takeover stands.
 pub(crate) fn status(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let pretty = call.pretty();
-    Ok(operate(&call, operation::Takeover, move |status| json(&*status, pretty)))
+    Ok(operate(&call, operation::Takeover, move |status| {
+        json(&Serialized(TakeoverStatus::from(&*status)), pretty)
+    }))
 }
 
 /// Replaces the phase and the plan, if the entry has the index in `?cas`.
@@ -31,39 +34,15 @@ pub(crate) fn set(call: Call<'_>) -> Result<ResponseFuture, Response> {
     }))
 }
 
-/// Decodes the body. Both fields are required, so that a misspelled one doesn't erase the plan.
+/// Decodes the body. Unlike other requests, it must be one whole value with the exact names of the fields.
 pub(crate) fn decode_change(body: &[u8], cas: Index) -> Result<Change, Response> {
     let invalid = |cause: &str| bad_request(format!("Error parsing takeover: {cause}"));
-    let body: Value = serde_json::from_slice(body).map_err(|error| invalid(&error.to_string()))?;
-    let phase = Phase::ALL.into_iter().find(|phase| body["Phase"] == phase.name());
+    let body = serde_json::from_slice::<Value>(body).and_then(serde_json::from_value);
+    let body: TakeoverInput = body.map_err(|error| invalid(&error.to_string()))?;
+    let phase = Phase::ALL.into_iter().find(|phase| body.phase == phase.name());
     let phase = phase.ok_or_else(|| invalid("Phase must be awaiting, serving or handed-back"))?;
-    let plan = body.pointer("/Plan").ok_or_else(|| invalid("Plan is missing"))?.to_string();
+    let plan = body.plan.ok_or_else(|| invalid("Plan is missing"))?.to_string();
     let change = Change { phase, plan, cas };
     change.validate().map_err(|error| invalid(&error.to_string()))?;
     Ok(change)
-}
-
-impl Encode for Status {
-    fn encode(&self, out: &mut Vec<u8>) {
-        object(out, |o| {
-            o.field("Phase", self.entry.phase.name())
-                .field("RestoredIndex", &self.entry.restored)
-                .field("Plan", &Plan(&self.entry.plan))
-                .field("ModifyIndex", &self.entry.modify_index)
-                .field("Confirmed", &self.is_confirmed)
-                .field("ClientsServed", &self.has_served_clients);
-        });
-    }
-}
-
-/// A stored plan. One that isn't JSON, as from a damaged ticket, is shown as a string.
-struct Plan<'a>(&'a str);
-
-impl Encode for Plan<'_> {
-    fn encode(&self, out: &mut Vec<u8>) {
-        match serde_json::from_str::<Value>(self.0) {
-            Ok(plan) => out.extend_from_slice(plan.to_string().as_bytes()),
-            Err(_) => Some(self.0).filter(|text| !text.is_empty()).encode(out),
-        }
-    }
 }

@@ -1,18 +1,21 @@
 //! `/v1/operator/upgrade`: where an upgrade stands, and its last step.
 
+use bodies::upgrade::UpgradeStatus;
 use http_server::Response;
-use model::upgrade::{Clients, Finish, Server, Status};
+use model::upgrade::Finish;
 use model::{Command, operation};
 
 use crate::call::{Call, ResponseFuture, json};
 use crate::endpoints::operator::operate;
 use crate::error::cluster_error;
-use crate::json::{Encode, object};
+use crate::json::Serialized;
 
 /// Returns where the upgrade stands.
 pub(crate) fn status(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let pretty = call.pretty();
-    Ok(operate(&call, operation::Upgrade, move |status| json(&*status, pretty)))
+    Ok(operate(&call, operation::Upgrade, move |status| {
+        json(&Serialized(UpgradeStatus::from(&*status)), pretty)
+    }))
 }
 
 /// Finishes the upgrade, unless it is finished.
@@ -23,34 +26,4 @@ pub(crate) fn finish(call: Call<'_>) -> Result<ResponseFuture, Response> {
         let result = cluster.write(Command::FinishUpgrade(Finish::default()), options).await;
         result.map(|_| json(&true, pretty)).map_err(|error| cluster_error(&error))
     }))
-}
-
-impl Encode for Status {
-    fn encode(&self, out: &mut Vec<u8>) {
-        object(out, |o| {
-            o.field("Release", &self.release)
-                .field("Finished", &self.is_finished)
-                .field("Servers", &self.servers)
-                .field("Clients", &self.clients);
-        });
-    }
-}
-
-impl Encode for Server {
-    fn encode(&self, out: &mut Vec<u8>) {
-        object(out, |o| {
-            o.field("Name", &self.name)
-                .field("Release", &self.release)
-                .field("Alive", &self.is_alive)
-                .field("Refused", &self.is_refused);
-        });
-    }
-}
-
-impl Encode for Clients {
-    fn encode(&self, out: &mut Vec<u8>) {
-        object(out, |o| {
-            o.field("Release", &self.release).field("Count", &self.count);
-        });
-    }
 }

@@ -1,13 +1,13 @@
 //! The JSON of the rows of summaries.
 
-use jiff::Timestamp;
+use bodies::health::StatusSince;
 use model::{ChangeTime, CheckSummary, KeySummary, NodeSummary, ServiceSummary};
 
 use crate::endpoints::catalog::{ShortService, write_short_check};
-use crate::json::{Encode, object};
+use crate::json::{Encode, Serialized, object};
 
 /// A row of a summary.
-pub(super) trait SummaryRow: Encode + Send + 'static {
+pub(super) trait SummaryRow: Send + 'static {
     /// Returns the total length of the lists in the row.
     fn nested_rows(&self) -> usize {
         0
@@ -83,29 +83,8 @@ impl Encode for CheckSummary {
     }
 }
 
-impl Encode for KeySummary {
-    fn encode(&self, out: &mut Vec<u8>) {
-        object(out, |o| {
-            o.field("Key", &self.key);
-            let Some(key) = &self.metadata else {
-                o.field("Folder", &true);
-                return;
-            };
-            o.field("Size", &key.size).field("Flags", &key.flags);
-            if let Some(session) = &key.session {
-                o.field("Session", session);
-            }
-            o.field("ModifyIndex", &key.modified.index).field("Modified", &key.modified.time);
-        });
-    }
-}
-
 impl Encode for ChangeTime {
     fn encode(&self, out: &mut Vec<u8>) {
-        let time =
-            Timestamp::from_second(self.seconds.into()).expect("32 bits end in the year 2106");
-        object(out, |o| {
-            o.field("Time", &time.to_string()).field("Exact", &self.is_exact);
-        });
+        Serialized(StatusSince::from(*self)).encode(out);
     }
 }

@@ -3,6 +3,7 @@
 use http_server::StatusCode;
 use serde_json::{Map, Value, json};
 
+use super::own;
 use super::schema::{self, of_type, reference};
 use super::source::{self, ADDITION, Endpoint, Parameter, split};
 
@@ -18,6 +19,9 @@ pub(super) fn generate() -> Value {
     }
     // Objects that are only extended would become unused classes of a client.
     let mut objects = schema::objects();
+    for (name, object) in own::objects() {
+        assert!(objects.insert(name.clone(), object).is_none(), "{name} is defined twice");
+    }
     let text = json!([document, objects]).to_string();
     objects.retain(|name, _| text.contains(&format!("/schemas/{name}\"")));
     document["components"]["schemas"] = objects.into();

@@ -1,5 +1,7 @@
 //! Checks the responses in the transcripts against the document.
 
+use std::path::PathBuf;
+
 use serde_json::Value;
 
 use super::document;
@@ -7,18 +9,18 @@ use super::schema::{resolve, validate};
 use super::source::{self, Endpoint, split};
 
 /// A request of a transcript, with its response.
-struct Exchange<'a> {
+pub(super) struct Exchange<'a> {
     method: &'a str,
-    path: &'a str,
-    status: u16,
-    media_type: Option<&'a str>,
-    body: String,
+    pub(super) path: &'a str,
+    pub(super) status: u16,
+    pub(super) media_type: Option<&'a str>,
+    pub(super) body: String,
     /// Whether the transcript prepares a response of the cluster or agent, which may be any failure.
     is_prepared: bool,
 }
 
 impl<'a> Exchange<'a> {
-    fn parse(block: &'a str) -> Option<Self> {
+    pub(super) fn parse(block: &'a str) -> Option<Self> {
         let lines =
             |prefix: &'static str| block.lines().filter_map(move |line| line.strip_prefix(prefix));
         let (method, target) = split(lines("> ").next()?, " ");
@@ -30,6 +32,12 @@ impl<'a> Exchange<'a> {
             body: Vec::from_iter(lines("< | ")).join("\n"),
             is_prepared: lines("given ").next().is_some(),
         })
+    }
+
+    /// Returns the endpoint with the longest path that matches the request.
+    pub(super) fn endpoint<'e>(&self, endpoints: &'e [Endpoint]) -> Option<&'e Endpoint> {
+        let matches = endpoints.iter().filter(|endpoint| self.match_length(endpoint).is_some());
+        matches.max_by_key(|endpoint| self.match_length(endpoint))
     }
 
     /// The length of the literal parts of the endpoint's path, if this request matches it.
@@ -73,22 +81,30 @@ impl<'a> Exchange<'a> {
     }
 }
 
+/// Returns the path and the text of each transcript.
+pub(super) fn scripts() -> Vec<(PathBuf, String)> {
+    let mut scripts = Vec::new();
+    for entry in std::fs::read_dir(source::path("tests/it/scripts")).unwrap() {
+        let file = entry.unwrap().path();
+        let script = std::fs::read_to_string(&file).unwrap();
+        scripts.push((file, script));
+    }
+    scripts
+}
+
 #[test]
 fn the_document_allows_every_response() {
     let (document, endpoints) = (document::generate(), source::endpoints());
     let (mut checked, mut errors) = (0, Vec::new());
-    for entry in std::fs::read_dir(source::path("tests/it/scripts")).unwrap() {
-        let file = entry.unwrap().path();
-        let script = std::fs::read_to_string(&file).unwrap();
+    for (file, script) in scripts() {
         for exchange in script.split("\n\n").filter_map(Exchange::parse) {
             let Exchange { method, path, status, .. } = exchange;
             // The router answers it for all endpoints.
             if method == "OPTIONS" {
                 continue;
             }
-            let matches = endpoints.iter().filter_map(|it| Some((exchange.match_length(it)?, it)));
-            let result = match matches.max_by_key(|(length, _)| *length) {
-                Some((_, endpoint)) => exchange.check(&document, endpoint),
+            let result = match exchange.endpoint(&endpoints) {
+                Some(endpoint) => exchange.check(&document, endpoint),
                 // The router refuses or redirects the request.
                 None if status >= 300 || path == "/" => continue,
                 None => Err("no endpoint matches".to_owned()),
