@@ -146,7 +146,7 @@ impl<'a> Backup<'a> {
             positions.clone().map(|at| self.guard(at, move || losses::run(self, at).boxed())),
         );
         let audits = join_all(
-            positions.map(|at| self.guard(at, move || audit::serve_syncs(self, at).boxed())),
+            positions.map(|at| self.guard(at, move || audit::run_awaited(self, at).boxed())),
         );
         let heartbeats = heartbeat::run(self, clock).boxed();
         tokio::join!(biased; proof::run(self), upkeep, audits, losses, rereads, heartbeats).0

@@ -30,7 +30,8 @@ pub(super) struct ChangesHealth {
     pub(super) alarms: Vec<Problem>,
     /// Whether it has not begun to get changes.
     pub(super) is_catching_up: bool,
-    pub(super) needs_base: bool,
+    /// Whether an audit of this leader has seen that a snapshot leads to its last upload, and nothing has broken that since.
+    pub(super) is_restorable: bool,
     pub(super) audit: Audit,
 }
 
@@ -77,7 +78,7 @@ impl Health {
         self.role == Role::Saving
             && self.snapshots.values().all(is_sound)
             && self.changes.iter().all(|changes| {
-                changes.alarms.is_empty() && !changes.is_catching_up && !changes.needs_base
+                changes.alarms.is_empty() && !changes.is_catching_up && changes.is_restorable
             })
     }
 }

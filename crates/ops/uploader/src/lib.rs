@@ -90,6 +90,7 @@ use futures::future::{BoxFuture, OptionFuture, Shared};
 use tokio::time::{sleep, timeout};
 
 use continuous::Backup;
+use health::ChangesHealth;
 use leader::Leader;
 use leader_lock::LeaderLock;
 use observe::StandbyProbe;
@@ -261,6 +262,10 @@ async fn run_until(
     let backup = Backup::new(&client, &settings, &rng);
     let instance = format!("{}:{:016x}", settings.service, rng.instance_id());
     let reports = CheckReports::default();
+    if backup.is_some() {
+        // The first report may precede the loops of the changes, and must not call their stores restorable.
+        reports.health.set_changes(vec![ChangesHealth::default(); settings.destinations.len()]);
+    }
     let mut service = ServiceRegistration::new(&client, &settings, &reports, &rng, &instance);
     let taker = Taker::new(&client, &settings, &environment, backup.as_ref(), &rng);
     let leader = Leader::new(&taker, &reports, &instance);

@@ -111,9 +111,16 @@ mod tests {
             health.found(0, SnapshotHealth { id: Some(Some(1)), alarm: None, contents: None });
             assert_eq!(calls_within(150).await, 3);
             let alarms = vec![model::backup::Problem::LostWrites];
-            health.set_changes(vec![ChangesHealth { alarms, ..ChangesHealth::default() }]);
+            health.set_changes(vec![ChangesHealth {
+                alarms,
+                is_restorable: true,
+                ..ChangesHealth::default()
+            }]);
             assert_eq!(calls_within(600).await, 0);
-            health.set_changes(vec![ChangesHealth::default()]);
+            health.set_changes(vec![ChangesHealth {
+                is_restorable: true,
+                ..ChangesHealth::default()
+            }]);
             assert_eq!(calls_within(1).await, 1);
             health.found(
                 0,

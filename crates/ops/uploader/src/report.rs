@@ -94,7 +94,7 @@ impl Reporter<'_> {
             coverage: if with_coverage { coverage(place) } else { None },
             alarms: known.alarms(position),
             sentences: Vec::new(),
-            needs_base: known.changes.get(position).is_some_and(|it| it.needs_base),
+            needs_base: known.changes.get(position).is_some_and(|changes| !changes.is_restorable),
             audit: known.changes.get(position).map(|it| it.audit).unwrap_or_default(),
         };
         Report {

@@ -47,8 +47,10 @@ pub(super) async fn run(backup: &Backup<'_>, reports: &CheckReports) -> ! {
 }
 
 /// Returns what the last look at each store has found.
-fn findings(state: &State) -> Vec<(Audit, Vec<Problem>)> {
-    let found = |destination: &DestinationProgress| (destination.audit, destination.alarms.clone());
+fn findings(state: &State) -> Vec<(bool, Audit, Vec<Problem>)> {
+    let found = |destination: &DestinationProgress| {
+        (destination.is_audited, destination.audit, destination.alarms.clone())
+    };
     state.destinations.iter().map(found).collect()
 }
 
@@ -60,7 +62,7 @@ fn health(state: &State, now: Instant) -> Vec<ChangesHealth> {
         all.push(ChangesHealth {
             alarms,
             is_catching_up: destination.first.is_none(),
-            needs_base: destination.wants_base,
+            is_restorable: destination.is_audited && !destination.wants_base,
             audit: destination.audit,
         });
     }
@@ -112,6 +114,9 @@ fn judge(state: &State, places: &[StoreLocation], now: Instant) -> (CheckStatus,
     for (destination, place) in state.destinations.iter().zip(places) {
         if destination.first.is_none() {
             return (CheckStatus::Warning, format!("uploads to {place} have not begun"));
+        }
+        if !destination.is_audited {
+            return (CheckStatus::Warning, format!("{place} is not audited yet"));
         }
     }
     (CheckStatus::Passing, "every destination has the changes".to_owned())

@@ -61,13 +61,20 @@ impl Backup<'_> {
     }
 }
 
-/// Audits a destination for each sync, beside the upload. One audit serves all syncs that began before it.
-pub(super) async fn serve_syncs(backup: &Backup<'_>, position: usize) -> ! {
-    let (mut auditor, mut failures) = (Auditor::new(backup, position), 0_u32);
+/// Runs the audits that somebody waits for: the first of a new leader, and one for all syncs that began before it.
+///
+/// The verdict waits for the first. A server may have started from an older copy of its disk, and only the store shows that.
+pub(super) async fn run_awaited(backup: &Backup<'_>, position: usize) -> ! {
+    let mut auditor = Auditor::new(backup, position);
+    let mut failures = 0_u32;
     loop {
         let next = |state: &mut State| {
-            let (destination, sync) = (&state.destinations[position], state.wanted.number);
-            (destination.audit.sync != sync).then_some((sync, auditable(destination)?))
+            let destination = &state.destinations[position];
+            let sync = state.wanted.number;
+            if destination.is_audited && destination.audit.sync == sync {
+                return None;
+            }
+            Some((sync, auditable(destination)?))
         };
         let (sync, stored) = backup.progress.until(next).await;
         // After a repair it looks again.
@@ -76,8 +83,9 @@ pub(super) async fn serve_syncs(backup: &Backup<'_>, position: usize) -> ! {
             Some(is_contested) => {
                 failures = 0;
                 backup.progress.update(|state| {
-                    let audit = &mut state.destinations[position].audit;
-                    *audit = Audit { sync, is_contested, ..*audit };
+                    let destination = &mut state.destinations[position];
+                    destination.audit = Audit { sync, is_contested, ..destination.audit };
+                    destination.is_audited = true;
                 });
             }
             None => {

@@ -153,8 +153,10 @@ impl<'a, 's> Follower<'a, 's> {
         if run.refusal.is_some() || run.batch.is_full() {
             return Ok(());
         }
+        // The first read proves the position, and the audit waits for that.
+        let is_first = self.progress(|destination| destination.stored.is_none());
         let wait = match self.due(run) {
-            _ if is_last || run.batch.is_urgent() => Duration::ZERO,
+            _ if is_first || is_last || run.batch.is_urgent() => Duration::ZERO,
             Some(due) => due.saturating_duration_since(Instant::now()).min(WAIT),
             None => WAIT,
         };

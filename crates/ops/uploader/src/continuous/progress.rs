@@ -70,6 +70,8 @@ pub(super) struct DestinationProgress {
     /// Whether an audit has found a gap that the next upkeep has to take into account.
     pub(super) is_broken: bool,
     pub(super) audit: Audit,
+    /// Whether an audit has come to a result since this instance got the lock.
+    pub(super) is_audited: bool,
     /// The loose ends in the store that the journal doesn't contradict.
     pub(super) own_ends: Vec<Cursor>,
     /// The last questions whose answers have changed nothing.
@@ -130,6 +132,7 @@ impl SharedProgress {
                 (destination.wants_base, destination.upkeep, destination.due) = (false, None, None);
                 // Only the leader compares, and another one may repair the store meanwhile.
                 destination.loss = None;
+                destination.is_audited = false;
             }
         });
     }

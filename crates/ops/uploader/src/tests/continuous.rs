@@ -628,6 +628,37 @@ async fn a_divergence_starts_one_timeline() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_new_leader_reports_no_sound_store_before_its_audit() {
+    let store = MemoryStore::new("shelf");
+    let (fixture, agent) = Fixture::with_backup(continuous(&[&store])).await;
+    let is_reported_sound = || {
+        let report = fixture.cluster.last_report();
+        let destination = &report["Destinations"][0];
+        report["Role"] != "standby"
+            && destination["NeedsBase"] == false
+            && destination["Alarms"] == serde_json::json!([])
+    };
+    fixture.write_slowly(2).await;
+    assert!(is_reported_sound(), "{}", fixture.cluster.last_report());
+
+    // The server starts from a copy of its disk that is older than a restore. The store has all of that copy's records.
+    let copy = fixture.cluster.journal(|journal| journal.clone());
+    fixture.cluster.journal(|journal| journal.start_timeline(Origin::Restore));
+    sleep(MINUTE).await;
+    agent.stop().await;
+    fixture.cluster.set_history(Some(copy));
+    let _restarted = fixture.start(fixture.cluster.client("b"), 2, continuous(&[&store]));
+
+    let began = tokio::time::Instant::now();
+    sleep(MOMENT / 10).await;
+    while fixture.cluster.asked("PUT /v1/history/config") == 0 {
+        assert!(!is_reported_sound(), "{}", fixture.cluster.last_report());
+        assert!(began.elapsed() < 3 * SECOND, "the cluster stays in the timeline that it has left");
+        sleep(MOMENT / 10).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_end_of_a_recovered_log_replaces_no_object() {
     let store = MemoryStore::new("shelf");
     let (fixture, _agent) = Fixture::with_backup(continuous(&[&store])).await;

@@ -19,7 +19,7 @@ const PAGE: usize = 5;
 /// The response to an export: the status, the cursor, whether there is more, and the body.
 pub(super) type Exported = (u16, Cursor, bool, Vec<u8>);
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Journal {
     pub(super) origin: Origin,
     timeline: Arc<Timeline>,
