@@ -104,8 +104,6 @@ fn warnings(diagnostics: &Diagnostics) -> Vec<String> {
     ] {
         warnings.extend(keys.iter().map(|key| format!("{key} {effect}")));
     }
-    let conflicts = diagnostics.conflicts.iter().filter(|it| !it.stops_start);
-    warnings.extend(conflicts.map(|it| format!("changed by the upgrade: {}", it.text)));
     warnings
 }
 
@@ -179,23 +177,20 @@ mod tests {
     }
 
     #[test]
-    fn validate_names_the_conflicts_of_a_locked_directory_and_leaves_it_alone() {
+    fn a_version_of_the_behavior_is_ignored_and_stops_no_start() {
         let dir = tempfile::tempdir().unwrap();
         fs::create_dir(dir.path().join("services")).unwrap();
         let lock = fs::File::open(dir.path()).unwrap();
         lock.try_lock().unwrap();
         let data_dir = format!("-data-dir={}", dir.path().display());
         let deny = r#"-hcl=acl_datacenter = "dc1" acl_default_policy = "deny""#;
-        let line = ["validate", "-bind=10.0.0.1", &data_dir, deny];
 
-        let printed = consul(&line, b"", &[]);
-        assert_eq!(printed.status, 1, "{printed:?}");
-        for part in ["wakes no watch", "403", "acl_enforce_version_8 = false"] {
-            assert!(printed.stderr.contains(part), "{part}: {printed:?}");
+        for version in ["-hcl=behavior_version = 1.22", "-behavior-version=0.7"] {
+            let line = ["validate", "-bind=10.0.0.1", &data_dir, deny, version];
+            let printed = consul(&line, b"", &[]);
+            assert_eq!(printed.status, 0, "{printed:?}");
+            assert!(printed.stderr.contains("behavior_version is ignored"), "{printed:?}");
         }
-        let printed =
-            consul(&[&line[..], &["-hcl=acl_enforce_version_8 = true"]].concat(), b"", &[]);
-        assert!(printed.status == 0 && printed.stderr.contains("wakes no watch"), "{printed:?}");
         assert_eq!(dir.path().read_dir().unwrap().count(), 1);
     }
 

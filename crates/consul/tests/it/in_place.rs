@@ -21,7 +21,6 @@ fn a_server_takes_a_directory_with_a_ticket_and_hands_it_back() {
         plan: r#"{"step":1}"#.to_owned(),
         voters: vec![Voter { id: address.clone(), name: "one".into(), address: address.clone() }],
         token_sha256: Ticket::hash_token(b"root"),
-        behavior_version: "1.22".to_owned(),
     };
     fs::create_dir_all(data.join("raft")).unwrap();
     fs::write(data.join("raft/raft.db"), "theirs").unwrap();

@@ -30,8 +30,6 @@ pub struct Ticket {
     pub voters: Vec<Voter>,
     /// The result of [`Ticket::hash_token`] for the token that manages the server until the restore.
     pub token_sha256: String,
-    /// Always [`Ticket::BEHAVIOR`] in a new ticket. Release 0.6.0 requires the field, and follows it. No value is an error.
-    pub behavior_version: String,
 }
 
 /// A voter of the old cluster.
@@ -81,9 +79,6 @@ pub enum Defect {
 impl Ticket {
     /// The name of the file in the data directory. The agent's user must be able to read it.
     pub const FILE: &str = "takeover.json";
-
-    /// The value of `behavior_version` that names the behaviour of this program.
-    pub const BEHAVIOR: &str = "1.22";
 
     /// Returns the SHA-256 of a token in hexadecimal. The anonymous token has none, because it must manage nothing.
     pub fn hash_token(token: &[u8]) -> String {
@@ -170,7 +165,6 @@ mod tests {
             plan: "{\n}".to_owned(),
             voters: Vec::from([1, 2, 3].map(voter)),
             token_sha256: Ticket::hash_token(b"abc"),
-            behavior_version: Ticket::BEHAVIOR.to_owned(),
         }
     }
 
@@ -184,6 +178,12 @@ mod tests {
         // FIPS 180-2, appendix B.1.
         assert_eq!(loaded.token_hash().unwrap()[..4], [0xba, 0x78, 0x16, 0xbf]);
         assert_eq!(Ticket::hash_token(b""), "");
+    }
+
+    #[test]
+    fn the_behavior_in_a_ticket_of_0_7_0_is_skipped() {
+        let json = ticket().to_json().replacen('{', r#"{"behavior_version": "1.22","#, 1);
+        assert_eq!(Ticket::parse(json.as_bytes()).unwrap(), ticket());
     }
 
     #[test]

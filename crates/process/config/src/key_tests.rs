@@ -380,7 +380,6 @@ fn group(path: &str) -> &str {
 fn any_value(key: &Key) -> Value {
     let text = "10.0.0.9";
     match key.shape {
-        Shape::Text if key.path == "behavior_version" => json!("1.22"),
         Shape::Text => json!(text),
         Shape::Int | Shape::Uint => json!(7),
         Shape::Float => json!(0.5),

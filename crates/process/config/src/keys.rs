@@ -641,7 +641,7 @@ declare! {
         ignored("atlas_join", GONE),
         ignored("atlas_endpoint", GONE),
         ignored("reap", "belongs to other releases"),
-        Key::new("behavior_version", Text, NoOp, "there is one behaviour, and only `1.22` is valid").or_number(),
+        ignored("behavior_version", "belongs to other releases"),
     ]
 
     "Later releases" {} [

@@ -7,10 +7,8 @@
 //! A new key of the agent needs its declaration in `keys.rs`, its use in its part's file under `settings/`, and a sample
 //! value in `key_tests.rs`.
 
-mod conflicts;
 mod definitions;
 pub mod document;
-mod earlier;
 mod enrolled;
 pub mod field;
 mod hcl;
@@ -44,9 +42,7 @@ use model::Text;
 use serde_json::Value;
 use specs::definition::ServiceDefinition;
 
-pub use conflicts::Conflict;
 pub use document::{DecodeError, Document, decode, decode_as};
-pub use earlier::BEHAVIOR_FILE;
 pub use field::Field;
 pub use host::Host;
 pub use location::Problem;
@@ -137,7 +133,7 @@ pub fn load(arguments: Arguments, host: &Host) -> Result<Settings, ConfigError> 
         })?;
     enrolled::enforce(enrolled.as_ref(), &mut settings)?;
     settings.diagnostics.undefined_services = undefined_services(&document, &settings, &files);
-    settings.diagnostics.conflicts = conflicts::of_start(&document, &settings, host)?;
+    settings.diagnostics.warnings.extend(settings::unverified_ports(&document, &settings.tls));
     settings.diagnostics.redacted = redact::to_json(&document);
     let earlier = arguments.warnings.into_iter().chain(warnings);
     settings.diagnostics.warnings.splice(0..0, earlier);

@@ -2,6 +2,7 @@
 
 mod defaults;
 mod effect;
+mod old_consul;
 mod roles;
 #[cfg(test)]
 mod tests;
@@ -15,8 +16,8 @@ use super::location::{self, Step};
 use super::sources::{self, Loaded};
 use super::syntax::Parsed;
 use super::{
-    ConfigError, DecodeError, Document, Host, Problem, Settings, conflicts, definitions, document,
-    keys, settings,
+    ConfigError, DecodeError, Document, Host, Problem, Settings, definitions, document, keys,
+    settings,
 };
 
 /// The most invalid values that are reported. Each costs a validation of the whole configuration.
@@ -145,15 +146,15 @@ fn review_as(sources: &[PathBuf], host: &Host, is_server: bool) -> (Review, bool
     let reasons = effect::reasons(&loaded.document, settings.as_ref());
     review.defaults = defaults::differences(&written, settings.as_ref());
     if let Some(settings) = &settings {
-        let (errors, changes) = conflicts::of_migration(&written, settings);
-        review.errors.extend(errors);
+        // Up to Consul 1.11, either key turned the verification on.
+        review.errors.extend(settings::unverified_ports(&written, &settings.tls));
         review.errors.extend_from_slice(&settings.diagnostics.refusals);
         // The data directory may be on another machine, and a server that replaces another has none yet.
         if settings::loopback::confined(&loaded.document, host).is_some() {
             review.warnings.push(settings::loopback::NOTICE.to_owned());
         }
         review.errors.extend(crate::refuse_open_ports(settings).err().map(|it| it.to_string()));
-        review.defaults.extend(changes);
+        review.defaults.extend(old_consul::changes(&written, settings));
     }
     for (index, (parsed, (document, accepted))) in loaded.files.iter().zip(contents).enumerate() {
         let findings = &mut review.files[index].findings;

@@ -5,7 +5,6 @@
 mod acl;
 mod api;
 mod backup;
-mod behavior;
 mod client_addresses;
 mod dns;
 mod gossip;
@@ -45,7 +44,6 @@ pub use self::node::NodeConfig;
 pub use self::process::ProcessConfig;
 pub use self::server::ServerConfig;
 
-pub(crate) use self::network::ports_closed_to_ipv6;
 pub(crate) use self::overruled::switches as overruled_switches;
 pub(crate) use self::templates::look_up_recursors;
 pub(crate) use self::tls::{
@@ -55,7 +53,7 @@ pub(crate) use self::tls::{
 use super::key::Effect;
 use super::keys::{KEYS, Values};
 use super::watches::{self, WatchDefinition};
-use super::{Conflict, Document, Host, Problem, merge};
+use super::{Document, Host, Problem, merge};
 
 /// The agent's complete, validated configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -118,8 +116,6 @@ pub struct Diagnostics {
     pub no_effect: Vec<String>,
     /// Keys that are set but belong to other releases or discontinued services.
     pub ignored: Vec<String>,
-    /// What changes for an agent that ran with the behaviour or the defaults of an earlier release.
-    pub conflicts: Vec<Conflict>,
     /// The keys that files and flags set, as a JSON object without secrets.
     pub redacted: String,
 }
@@ -130,7 +126,6 @@ pub struct Diagnostics {
 /// The first problem.
 pub fn validate(document: &Document, dev: bool, host: &Host) -> Result<Settings, Problem> {
     let mut warnings = Vec::new();
-    behavior::check(document, &Values::new(&[document]))?;
     let document = templates::resolve(document, host, &mut warnings)?;
     let values = &Values::new(&[&document]);
 
@@ -168,7 +163,6 @@ pub fn validate(document: &Document, dev: bool, host: &Host) -> Result<Settings,
         warnings,
         no_effect: keys_with(&document, &[Effect::Unimplemented]),
         ignored: keys_with(&document, &[Effect::Ignored, Effect::Refused]),
-        conflicts: Vec::new(),
         redacted: "{}".to_owned(),
     };
     Ok(Settings {

@@ -77,11 +77,7 @@ pub async fn before_exit(server: Arc<Server>) {
 fn in_root(name: &str) -> Keep {
     match name {
         node_id::FILE | config::settings::loopback::FILE => Keep::Always,
-        "admin.env"
-        | "acl-tokens.json"
-        | "setup-restore"
-        | "takeover.json"
-        | config::BEHAVIOR_FILE => Keep::WithOthers,
+        "admin.env" | "acl-tokens.json" | "setup-restore" | "takeover.json" => Keep::WithOthers,
         _ => Keep::Never,
     }
 }

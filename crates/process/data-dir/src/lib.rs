@@ -2,7 +2,6 @@
 //!
 //! Start with [`open`] and [`layout`].
 
-mod behavior_file;
 pub mod datacenter_file;
 pub mod earlier;
 pub mod inspect;
@@ -43,7 +42,6 @@ pub fn acquire(settings: &Settings) -> anyhow::Result<Option<fs::File>> {
 
 /// Records in a directory that has passed its checks what later starts must know of these settings.
 pub fn mark(settings: &Settings) -> anyhow::Result<()> {
-    behavior_file::record(settings);
     match &settings.node.data_dir {
         Some(dir) if settings.server.enabled => {
             loopback_file::record(dir, !settings.is_reachable())
@@ -52,9 +50,8 @@ pub fn mark(settings: &Settings) -> anyhow::Result<()> {
     }
 }
 
-/// Fails if the settings would lose a protection, or turn one on only by half.
+/// Fails if the settings turn a protection on only by half.
 pub fn refuse_unsafe(settings: &Settings) -> anyhow::Result<()> {
-    behavior_file::refuse_conflicts(settings)?;
     let refusals = &settings.diagnostics.refusals;
     anyhow::ensure!(refusals.is_empty(), "{}", refusals.join("\n"));
     Ok(config::refuse_open_ports(settings)?)

@@ -182,7 +182,6 @@ pub(crate) mod tests {
             plan: "{}".to_owned(),
             voters: Vec::from([1, 2, 3].map(voter)),
             token_sha256: Ticket::hash_token(b"root"),
-            behavior_version: Ticket::BEHAVIOR.to_owned(),
         };
         fs::create_dir(root.path().join("raft")).unwrap();
         fs::write(root.path().join("raft/raft.db"), "theirs").unwrap();

@@ -396,7 +396,7 @@ fn in_place_the_leader_is_replaced_last_and_the_way_back_is_the_same() {
     expect(&printed, 0, &steps);
     assert_eq!(scene.events(), "restore serving");
     let ticket = Ticket::load(&scene.path("s1")).unwrap().unwrap();
-    assert_eq!((ticket.voters.len(), &*ticket.behavior_version), (3, "1.22"));
+    assert_eq!(ticket.voters.len(), 3);
     assert_eq!(ticket.token_sha256, Ticket::hash_token(b"secret"));
     assert!(!ticket.to_json().contains("secret"));
 

@@ -124,7 +124,6 @@ impl Driver<'_> {
             plan: json!(plan).to_string(),
             voters: voters(plan),
             token_sha256: Ticket::hash_token(self.sides.named.token().as_bytes()),
-            behavior_version: Ticket::BEHAVIOR.to_owned(),
         };
         let name = names([server]);
         if self.hosts.can_replace() {

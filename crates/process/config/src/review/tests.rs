@@ -37,7 +37,7 @@ fn keys_without_effect_are_not_supported() {
         (&[r#"{"server": true}"#, r#"{"server": false}"#], "server"),
         (&["ui = false ui_config { enabled = true }"], "ui_config.enabled"),
         (&["ports { server = 0 }"], "ports.server"),
-        (&["ports { dns = 0 } behavior_version = 1.22"], "behavior_version"),
+        (&["ports { dns = 0 }"], ""),
         (&["ports { dns = -1 } recursors = [\"10.0.0.2\"]"], "recursors"),
         (&["ports { https = 8501 }"], "ports.https"),
         (&["log_rotate_bytes = 9"], "log_rotate_bytes"),
@@ -115,11 +115,57 @@ fn a_definition_that_loses_a_field_is_invalid() {
 fn defaults_are_reported_unless_a_key_decides() {
     let has = |text, part: &str| review_of(&[text]).defaults.iter().any(|it| it.starts_with(part));
     for (setting, line) in [
-        ("behavior_version = \"1.22\"", "unlike with Consul 0.7, a write of the same value"),
         ("follow_redirects = true", "follow_redirects"),
         ("server = false", "server_rejoin_age_max"),
     ] {
         assert!(has("server = true", line) && !has(setting, line), "{line}");
+    }
+}
+
+#[test]
+fn changes_since_consul_0_7_are_named_where_they_apply() {
+    let data_dir = tempfile::tempdir().unwrap();
+    let checks = data_dir.path().join("checks");
+    fs::create_dir(&checks).unwrap();
+    let script = r#"{"Check": {"CheckID": "disk"}, "ChkType": {"Args": ["df"], "TTL": -1}}"#;
+    let ttl = r#"{"Check": {"CheckID": "beat"}, "ChkType": {"Script": "", "TTL": 1}}"#;
+    fs::write(checks.join("0a"), script).unwrap();
+    fs::write(checks.join("0b"), ttl).unwrap();
+    let used = &*format!("data_dir = {:?}", data_dir.path());
+    let acls = r#"acl_datacenter = "dc1""#;
+    let sink = r#"statsd_addr = "10.0.0.9:8125""#;
+    let in_file =
+        r#"enable_script_checks = false check { name = "c" args = ["df"] interval = "9s" }"#;
+    let cases: &[(&[&str], &str, bool)] = &[
+        (&[], "wakes no watch", true),
+        (&[], "403", false),
+        (&[acls], "403", true),
+        (&[acls], "acl_enforce_version_8", true),
+        (&[acls, "acl_enforce_version_8 = false"], "acl_enforce_version_8", false),
+        (&[sink], "single_prefix", true),
+        (&[sink, "telemetry { single_prefix = false }"], "single_prefix", false),
+        (&[in_file], "enable_local_script_checks", true),
+        (&[used], r#"has stored some ("disk")"#, true),
+        (&[used, "enable_script_checks = true"], "has stored some", false),
+    ];
+    for (texts, part, is_named) in cases {
+        let review = review_of(&[&["server = false"], *texts].concat());
+        let mut changes = review.defaults.iter().filter(|line| line.contains("Consul 0.7"));
+        assert_eq!(changes.any(|line| line.contains(part)), *is_named, "{texts:?}: {review:?}");
+    }
+}
+
+#[test]
+fn a_port_that_loses_its_verification_is_an_error() {
+    let https = r#"server = false ports { https = 8501 } cert_file = "/c" key_file = "/k""#;
+    let flat = "verify_incoming = true verify_incoming_https = false";
+    let in_group = "verify_incoming = true tls { https { verify_incoming = false } }";
+    for (texts, is_error) in
+        [([https, flat], true), (["server = false", flat], false), ([https, in_group], false)]
+    {
+        let errors = review_of(&texts).errors;
+        let is_named = errors.iter().any(|error| error.contains("= false overrides"));
+        assert_eq!(is_named, is_error, "{texts:?}: {errors:?}");
     }
 }
 

@@ -1,6 +1,6 @@
 //! Bind addresses, advertised addresses and ports.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use platform::sockets::Families;
@@ -75,18 +75,6 @@ impl NetworkConfig {
         });
         http.chain(&self.dns).copied()
     }
-}
-
-/// Returns the ports at which `0.0.0.0` would also listen on all of IPv6 with `dual_stack`, and now doesn't.
-pub(crate) fn ports_closed_to_ipv6(
-    Settings { network, gossip, server, .. }: &Settings,
-) -> BTreeSet<u16> {
-    let rpc = server.enabled.then_some(SocketAddr::new(network.bind_addr, network.ports.server));
-    let wan = (server.enabled && network.ports.serf_wan != 0).then_some(gossip.wan.bind);
-    let all = network.client_listeners().chain([gossip.lan.bind]).chain(rpc).chain(wan);
-    all.filter(|it| it.ip() == Ipv4Addr::UNSPECIFIED && network.families(*it) == Families::System)
-        .map(|it| it.port())
-        .collect()
 }
 
 /// The port numbers.

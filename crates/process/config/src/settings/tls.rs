@@ -130,24 +130,28 @@ fn port<'a>(
     })
 }
 
-/// Returns each port's `false` that turns off the verification which an overridden key asks for, with that key.
+/// Names each port's `false` that turns off the verification which an overridden key asks for.
 ///
 /// The general key beside a `false` in a port's group is left out, because every release has let the group win.
-pub(crate) fn unverified_ports(
-    values: &Values<'_>,
-    config: &tls::Config,
-) -> Vec<(&'static str, &'static str)> {
+pub(crate) fn unverified_ports(document: &crate::Document, config: &tls::Config) -> Vec<String> {
+    let values = Values::new(&[document]);
     let general = values.tls_defaults_verify_incoming.or(values.verify_incoming);
     let ports = [
         (config.server, values.tls_internal_rpc_verify_incoming, values.verify_incoming_rpc),
         (config.https, values.tls_https_verify_incoming, values.verify_incoming_https),
     ];
-    let unverified = ports.into_iter().filter_map(|(is_served, in_group, flat)| {
+    let mut messages = Vec::new();
+    for (is_served, in_group, flat) in ports {
         let (winner, loser) = if in_group.is_set() { (in_group, flat) } else { (flat, general) };
-        (is_served && winner.given() == Some(false) && loser.get())
-            .then_some((winner.path, loser.path))
-    });
-    unverified.collect()
+        if is_served && winner.given() == Some(false) && loser.get() {
+            messages.push(format!(
+                "{} = false overrides {} = true, so that port accepts clients without a certificate; remove one of \
+                 the two, and turn on verification for each port that needs it",
+                winner.path, loser.path
+            ));
+        }
+    }
+    messages
 }
 
 pub(crate) fn files_differ(old: &Settings, new: &Settings) -> bool {
