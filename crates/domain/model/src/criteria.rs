@@ -6,7 +6,7 @@ use crate::{Text, TextMap, TokenSelection};
 
 /// Tells a server which rows the caller will discard, so that it needn't read or send them.
 ///
-/// A server may send more, as those of 0.6.0 and HashiCorp's do, so the caller applies the criteria again. They change
+/// A server may send more, as HashiCorp's do, so the caller applies the criteria again. They change
 /// neither the indexes of a response, nor whether it counts as filtered by ACLs. Each field applies to the lists that it names.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
 #[serde(default)]

@@ -24,7 +24,6 @@ pub enum Consistency {
 
 /// Options of a read.
 #[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[serde(from = "SentReadOptions", into = "SentReadOptions")]
 pub struct ReadOptions {
     /// The ACL token; empty for the anonymous token.
     pub token: Text,
@@ -37,8 +36,10 @@ pub struct ReadOptions {
     /// The longest wait of a blocking query. The caller adds the jitter. Unused if `index` is 0.
     pub wait: Duration,
     /// Whether a list may be answered by its first [page](model::pages).
+    #[serde(rename = "pages", default, skip_serializing_if = "model::is_default")]
     pub accepts_pages: bool,
     /// The rows that the caller wants. They need no feature level, since the caller selects again.
+    #[serde(default, skip_serializing_if = "model::is_default")]
     pub criteria: Option<Arc<Criteria>>,
 }
 
@@ -53,81 +54,11 @@ impl ReadOptions {
 
 /// Options of a write.
 #[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[serde(from = "SentWriteOptions", into = "SentWriteOptions")]
 pub struct WriteOptions {
     /// The ACL token; empty for the anonymous token.
     pub token: Text,
     /// The target datacenter; empty for the local one.
     pub datacenter: Text,
-}
-
-/// A field of reads and writes that only a server of 0.6.0 heeds. Without it, that server answers as Consul 0.7 does.
-#[derive(Default, Serialize, Deserialize)]
-enum Behavior {
-    #[default]
-    V1_22,
-}
-
-/// [`ReadOptions`] on the wire.
-#[derive(Serialize, Deserialize)]
-struct SentReadOptions {
-    token: Text,
-    datacenter: Text,
-    consistency: Consistency,
-    index: Index,
-    wait: Duration,
-    #[serde(default)]
-    behavior: Behavior,
-    #[serde(rename = "pages", default, skip_serializing_if = "model::is_default")]
-    accepts_pages: bool,
-    #[serde(default, skip_serializing_if = "model::is_default")]
-    criteria: Option<Arc<Criteria>>,
-}
-
-impl From<ReadOptions> for SentReadOptions {
-    fn from(options: ReadOptions) -> Self {
-        let ReadOptions { token, datacenter, consistency, index, wait, accepts_pages, criteria } =
-            options;
-        let behavior = Behavior::V1_22;
-        Self { token, datacenter, consistency, index, wait, behavior, accepts_pages, criteria }
-    }
-}
-
-impl From<SentReadOptions> for ReadOptions {
-    fn from(sent: SentReadOptions) -> Self {
-        let SentReadOptions {
-            token,
-            datacenter,
-            consistency,
-            index,
-            wait,
-            accepts_pages,
-            criteria,
-            ..
-        } = sent;
-        Self { token, datacenter, consistency, index, wait, accepts_pages, criteria }
-    }
-}
-
-/// [`WriteOptions`] on the wire.
-#[derive(Serialize, Deserialize)]
-struct SentWriteOptions {
-    token: Text,
-    datacenter: Text,
-    #[serde(default)]
-    behavior: Behavior,
-}
-
-impl From<WriteOptions> for SentWriteOptions {
-    fn from(WriteOptions { token, datacenter }: WriteOptions) -> Self {
-        Self { token, datacenter, behavior: Behavior::V1_22 }
-    }
-}
-
-impl From<SentWriteOptions> for WriteOptions {
-    fn from(SentWriteOptions { token, datacenter, .. }: SentWriteOptions) -> Self {
-        Self { token, datacenter }
-    }
 }
 
 /// Options of saving a snapshot.
@@ -151,9 +82,6 @@ pub struct RestoreOptions {
     pub token: Text,
     /// The datacenter; empty for the local one.
     pub datacenter: Text,
-    /// Without effect. Servers of 0.6.0 require the field.
-    #[serde(default)]
-    pub skip_unknown: bool,
     /// The part to restore, and how; `None` restores everything.
     #[serde(default)]
     pub part: Option<RestorePart>,
@@ -169,13 +97,13 @@ pub struct RestoreOptions {
     /// Restore only while the cluster awaits a takeover whose entry has this index.
     #[serde(default, skip_serializing_if = "model::is_default")]
     pub takeover: Option<Index>,
-    /// Restore even a snapshot that is redacted, or of another cluster. A leader of 0.6.0 always does.
+    /// Restore even a snapshot that is redacted, or of another cluster.
     #[serde(default, skip_serializing_if = "model::is_default")]
     pub foreign: bool,
-    /// Restore the tokens that the cluster has deleted, too. A leader of 0.6.0 always does.
+    /// Restore the tokens that the cluster has deleted, too.
     #[serde(default, skip_serializing_if = "model::is_default")]
     pub revives_deleted_tokens: bool,
-    /// Don't keep the replaced state. A server of 0.6.0 never keeps it.
+    /// Don't keep the replaced state.
     #[serde(default, skip_serializing_if = "model::is_default")]
     pub no_undo: bool,
 }
@@ -257,6 +185,6 @@ shown_without_token! {
     ReadOptions { datacenter, consistency, index, wait, accepts_pages, criteria }
     WriteOptions { datacenter }
     SaveOptions { datacenter, stale; without source }
-    RestoreOptions { datacenter, skip_unknown, part, dry_run, keeps_deleted_tokens, takeover, foreign, revives_deleted_tokens, no_undo; without source }
+    RestoreOptions { datacenter, part, dry_run, keeps_deleted_tokens, takeover, foreign, revives_deleted_tokens, no_undo; without source }
     OperateOptions { datacenter, stale }
 }

@@ -16,7 +16,6 @@ use crate::{
 };
 
 mod backup;
-mod behavior;
 mod capacity;
 mod catalog;
 mod comparison;
@@ -24,6 +23,7 @@ mod envelope;
 mod external;
 mod history;
 mod identity;
+mod options;
 mod pages;
 pub(crate) mod subscription;
 mod takeover;
@@ -764,7 +764,6 @@ fn snapshots() -> Messages {
     let restore = RestoreOptions {
         token: "token".into(),
         datacenter: "dc1".into(),
-        skip_unknown: true,
         part: None,
         dry_run: false,
         source: None,
@@ -982,7 +981,7 @@ fn messages_match_their_recordings() {
             Capacity, Top,
         } of operated().into_iter().chain(identity::operated()).chain([backup::operated(), takeover::operated(), upgrade::operated(), capacity::operated(), top::operated()]).chain(external::operated()))),
         parts().concat(),
-        behavior::fields(),
+        options::fields(),
         catalog::fields(),
         kv_replication(),
         acl::parts(),

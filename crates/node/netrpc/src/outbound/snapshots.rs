@@ -42,7 +42,6 @@ pub(crate) async fn restore(
     let RestoreOptions {
         token,
         datacenter,
-        skip_unknown: _,
         part,
         dry_run,
         source: _,

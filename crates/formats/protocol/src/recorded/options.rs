@@ -32,15 +32,13 @@ pub(super) fn fields() -> Messages {
     let selecting = ReadOptions { criteria: Some(criteria.into()), ..ReadOptions::default() };
     vec![
         sample("ReadOptions.criteria", &selecting),
-        sample("ReadOptions.behavior", &ReadOptions::default()),
-        sample("WriteOptions.behavior", &WriteOptions::default()),
         sample("Session.lists", &Session { lists, ..session() }),
         sample("QuerySource.client", &QuerySource { client, ..QuerySource::default() }),
     ]
 }
 
 #[test]
-fn options_are_decoded_with_and_without_a_behavior() {
+fn the_behavior_that_0_7_0_sends_is_skipped() {
     let expected = WriteOptions { token: "t".into(), datacenter: "d".into() };
     for bytes in [
         &b"\x82\xa5token\xc4\x01t\xaadatacenter\xc4\x01d"[..],
