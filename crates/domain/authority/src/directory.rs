@@ -4,25 +4,16 @@ use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
-use locks::Mutex;
 use model::trust::{Authority, Membership, Roots, TrustChange};
 use model::{Text, TokenId};
 use platform::file::{Readers, create_parents, replace};
 use serde::{Deserialize, Serialize};
 
 pub use crate::barred::Barred;
-use crate::{PrivateKey, roots};
+use crate::{PrivateKey, earlier, roots};
 
 /// The most bytes that are read from a file.
 const FILE_BYTES_MAX: u64 = 4 << 20;
-
-/// What precedes the [`Identity`] on a server whose upgrade is finished. Older releases renew their certificate before they
-/// look at the log. They read this as an identity whose `founding` has a row of an unknown kind, and show that name.
-const FINISHED: &[u8] = b"\x97\x92\x90\x00\x90\xc0\x90\xc0\xc2\x93\x91\x93\xa0\xd9\x38\
-    the upgrade is finished, so start release 0.6.0 or later\xc0\x90\x90";
-
-/// Held while the file of the [`Identity`] is replaced, since that keeps a part of it.
-static SAVING: Mutex<()> = Mutex::new(());
 
 /// What an agent keeps beside its key and certificate.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -125,7 +116,7 @@ impl Directory {
     pub fn load(&self) -> io::Result<Option<Identity>> {
         let path = self.identity_file();
         let decode = |bytes: Vec<u8>| {
-            let bytes = bytes.strip_prefix(FINISHED).unwrap_or(&bytes);
+            let bytes = earlier::without_fence(&bytes);
             wire::compact::from_slice_skipping(bytes).map_err(|it| failed(&path, it))
         };
         read(&path)?.map(decode).transpose()
@@ -136,21 +127,9 @@ impl Directory {
     /// # Errors
     /// If the file can't be written. The text names it.
     pub fn save(&self, identity: &Identity) -> io::Result<()> {
-        let _saving = SAVING.lock();
-        let former = read(&self.identity_file()).ok().flatten().unwrap_or_default();
-        let mut bytes = if former.starts_with(FINISHED) { FINISHED.to_vec() } else { Vec::new() };
+        let mut bytes = Vec::new();
         wire::compact::write_tagged(&mut bytes, identity).map_err(io::Error::other)?;
         write(&self.identity_file(), &bytes)
-    }
-
-    /// Makes releases before 0.6.0 refuse the identity, if there is one.
-    ///
-    /// # Errors
-    /// If the file can't be read or written. The text names it.
-    pub fn refuse_older_releases(&self) -> io::Result<()> {
-        let _saving = SAVING.lock();
-        let bytes = read(&self.identity_file())?.filter(|it| !it.starts_with(FINISHED));
-        bytes.map_or(Ok(()), |it| write(&self.identity_file(), &[FINISHED, &it].concat()))
     }
 
     /// Returns the agent's key, which the first call makes.
@@ -261,15 +240,4 @@ fn write(path: &Path, content: &[u8]) -> io::Result<()> {
     create_parents(path)
         .and_then(|()| replace(path, content, Readers::Owner))
         .map_err(|it| failed(path, it))
-}
-
-#[cfg(test)]
-mod upgrade_tests {
-    use super::*;
-
-    #[test]
-    fn a_reader_that_doesnt_know_the_prefix_shows_what_to_do() {
-        let error = wire::compact::from_slice_skipping::<Identity>(FINISHED).unwrap_err();
-        assert!(error.to_string().contains("so start release 0.6.0 or later"), "{error}");
-    }
 }

@@ -8,6 +8,7 @@ pub mod application;
 mod barred;
 pub mod certificates;
 pub mod directory;
+mod earlier;
 pub mod gossip_keys;
 pub mod join_token;
 mod key;

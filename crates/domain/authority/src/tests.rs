@@ -408,23 +408,15 @@ fn a_directory_keeps_key_and_identity() {
 }
 
 #[test]
-fn after_a_finished_upgrade_older_releases_cannot_read_the_identity() {
+fn an_identity_of_a_finished_upgrade_to_0_7_0_is_read() {
     let data_dir = tempfile::tempdir().unwrap();
     let directory = Directory::of(data_dir.path());
-    directory.refuse_older_releases().unwrap();
-    assert_eq!(directory.load().unwrap(), None);
-    let older_reads = || {
-        let bytes = std::fs::read(data_dir.path().join("identity/state")).unwrap();
-        wire::compact::from_slice_skipping::<Identity>(&bytes).is_ok()
-    };
-    directory.save(&Identity::default()).unwrap();
-    assert!(older_reads());
-    for _ in 0..2 {
-        directory.refuse_older_releases().unwrap();
-    }
-    assert!(!older_reads());
-    directory.save(&directory.load().unwrap().unwrap()).unwrap();
-    assert!(!older_reads());
+    let identity = Identity { is_founder: true, ..Identity::default() };
+    directory.save(&identity).unwrap();
+    let file = data_dir.path().join("identity/state");
+    std::fs::write(&file, [crate::earlier::FENCE, &std::fs::read(&file).unwrap()].concat())
+        .unwrap();
+    assert_eq!(directory.load().unwrap(), Some(identity));
 }
 
 #[test]

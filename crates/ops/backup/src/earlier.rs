@@ -1,14 +1,13 @@
-//! What stores have because of earlier releases.
+//! Readers of what earlier releases have written to stores.
 //!
-//! Before 0.6.0, notes name no ends, so the graph gets those edges here. Those releases would also skip a name with marks, and
-//! build an older state. So a store with marks is written in a way that they refuse.
+//! Before 0.6.0, notes name no ends, so the graph gets those edges here.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::Index;
 use model::history::{Origin, TimelineEnd};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::Value;
 use uuid::Uuid;
 
 use crate::history::StoredTimeline;
@@ -94,26 +93,23 @@ fn link_to_owner(all: &mut [StoredTimeline], record: &OwnerRecord) {
     all[chosen].follows.extend(given_up.map(|(&timeline, &index)| TimelineEnd { timeline, index }));
 }
 
-/// An interval that 0.5.0 can't parse, and shows in its error. It then refuses `latest`, and removes nothing.
+/// The interval of a last entry with which 0.6.0 and 0.7.0 made 0.5.0 refuse an owner record. No release can parse it.
 pub(crate) const FENCE: &str = "this store needs release 0.6.0 or later";
-
-/// Appends an entry with the [`FENCE`] to an owner record.
-pub(crate) fn add_fence(record: &mut Value, generation: &str) {
-    let end = json!({"Snapshot": "0", "Index": 0});
-    let fence = json!({"Generation": generation, "Rules": {"Interval": FENCE}, "End": end});
-    if let Some(branches) = record["Branches"].as_array_mut() {
-        branches.push(fence);
-    }
-}
 
 /// Removes that entry, if there is one.
 pub(crate) fn remove_fence(record: &mut Value) {
     if let Some(branches) = record.get_mut("Branches").and_then(Value::as_array_mut) {
-        branches.pop_if(|it| it["Rules"]["Interval"] == FENCE);
+        branches.pop_if(|entry| entry["Rules"]["Interval"] == FENCE);
     }
 }
 
-/// Keeps 0.5.0 from building on the snapshot of a note. It compares digests as texts, so capitals never match.
-pub(crate) fn fence_digest(digest: &mut str) {
-    digest.make_ascii_uppercase();
+/// Lowers the capitals with which 0.6.0 and 0.7.0 made 0.5.0 refuse the digest in a note.
+pub(crate) fn lower_digest(digest: &mut str) {
+    digest.make_ascii_lowercase();
+}
+
+/// Returns the heads of a record from before 0.7.0, which has the newest timeline of each cluster that had not ended.
+pub(crate) fn heads(record: &OwnerRecord) -> Vec<Uuid> {
+    let running = record.branches.iter().filter(|entry| entry.end.is_none());
+    running.filter_map(|entry| entry.timeline).collect()
 }

@@ -145,7 +145,7 @@ struct NoteJson {
     /// A string, since many JSON parsers can't represent such large numbers.
     #[serde(rename = "ID")]
     id: String,
-    /// Empty if the content is unknown, since earlier releases require the fields.
+    /// Empty if the content is unknown, since 0.7.0 requires the fields.
     #[serde(flatten)]
     summary: Summary,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -303,14 +303,10 @@ impl Note {
 
     /// Encodes the note as JSON.
     pub fn encode(&self) -> Vec<u8> {
-        let mut summary = self.summary.clone().unwrap_or_default();
-        if self.history.is_some() {
-            crate::earlier::fence_digest(&mut summary.digest);
-        }
         let written = NoteJson {
             version: VERSION,
             id: self.id.to_string(),
-            summary,
+            summary: self.summary.clone().unwrap_or_default(),
             cluster: self.cluster.clone(),
             size: self.size,
             checked_at: self.checked_at.to_string(),
@@ -354,7 +350,7 @@ impl Note {
     pub fn decode(text: &[u8]) -> Result<Self, ParseNoteError> {
         let mut read: NoteJson =
             serde_json::from_slice(text).map_err(|error| ParseNoteError(error.to_string()))?;
-        read.summary.digest.make_ascii_lowercase();
+        crate::earlier::lower_digest(&mut read.summary.digest);
         let no_number = |_| ParseNoteError(format!("invalid id {:?}", read.id));
         let no_time = |_| ParseNoteError(format!("invalid time {:?}", read.checked_at));
         Ok(Self {

@@ -129,19 +129,6 @@ pub fn follow_server(
         let follow = admin_file::follow(settings.clone(), identity.clone(), Arc::clone(server));
         tasks.spawn(Box::pin(follow));
     }
-    if let Some(data_dir) = settings.node.data_dir.clone() {
-        tasks.spawn(follow_upgrade(data_dir, Arc::clone(server)));
-    }
-}
-
-/// Makes releases before 0.6.0 refuse the identity once the upgrade is finished. Never returns.
-async fn follow_upgrade(data_dir: std::path::PathBuf, server: Arc<Server>) {
-    server.finished_upgrade().await;
-    let refuse = move || Directory::of(&data_dir).refuse_older_releases();
-    if let Ok(Err(error)) = tokio::task::spawn_blocking(refuse).await {
-        tracing::warn!("cannot mark the identity as that of a finished upgrade: {error}");
-    }
-    std::future::pending().await
 }
 
 fn write_private(path: &Path, content: &[u8]) -> io::Result<()> {

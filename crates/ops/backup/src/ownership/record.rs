@@ -10,7 +10,7 @@ use std::str::FromStr;
 use model::Index;
 use model::history::TimelineEnd;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::Value;
 use uuid::Uuid;
 
 use crate::history::Timelines;
@@ -114,7 +114,7 @@ pub struct OwnerRecord {
     /// It is only carried over, until `settled` has its edges.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) choice: Option<earlier::Choice>,
-    /// The heads at that time, whose notes every reader needs; `None` in the record of an earlier release.
+    /// The heads at that time, whose notes every reader needs; `None` in a record from before 0.7.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) heads: Option<Vec<Uuid>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -180,14 +180,7 @@ impl Default for OwnerRecord {
 impl OwnerRecord {
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut text =
-            if self.settled.is_some() || self.heads.as_ref().is_some_and(|it| !it.is_empty()) {
-                let mut json = json!(self);
-                earlier::add_fence(&mut json, UNNAMED);
-                serde_json::to_vec_pretty(&json)
-            } else {
-                serde_json::to_vec_pretty(self)
-            }
-            .expect("numbers, texts and lists are always JSON");
+            serde_json::to_vec_pretty(self).expect("numbers, texts and lists are always JSON");
         text.push(b'\n');
         text
     }
@@ -210,10 +203,9 @@ impl OwnerRecord {
         self.branches.iter().find(|entry| entry.end.is_none())
     }
 
-    /// Returns the heads. An earlier release has recorded the newest timeline of each cluster that had not ended.
+    /// Returns the heads.
     pub(crate) fn heads(&self) -> Vec<Uuid> {
-        let running = self.branches.iter().filter(|it| it.end.is_none());
-        self.heads.clone().unwrap_or_else(|| running.filter_map(|it| it.timeline).collect())
+        self.heads.clone().unwrap_or_else(|| earlier::heads(self))
     }
 
     pub(super) fn set_heads(&mut self, heads: &[Uuid]) {
@@ -263,11 +255,19 @@ mod tests {
         let shown = format!("{}\n", manual::example(MANUAL, "json owner"));
         let record = OwnerRecord::decode(shown.as_bytes()).unwrap();
         assert_eq!(String::from_utf8(record.encode()).unwrap(), shown);
-        let fenced = OwnerRecord { heads: Some(record.heads()), ..record };
-        assert_eq!(OwnerRecord::decode(&fenced.encode()).unwrap(), fenced);
-        // As a reader without marks sees it.
-        let error = serde_json::from_slice::<OwnerRecord>(&fenced.encode()).unwrap_err();
-        assert!(error.to_string().contains(earlier::FENCE), "{error}");
+    }
+
+    #[test]
+    fn the_entry_that_stopped_0_5_0_is_skipped() {
+        let record = OwnerRecord::decode(manual::example(MANUAL, "json owner").as_bytes()).unwrap();
+        let mut fenced = serde_json::json!(record);
+        let fence = serde_json::json!({
+            "Generation": UNNAMED,
+            "Rules": {"Interval": earlier::FENCE},
+            "End": {"Snapshot": "0", "Index": 0},
+        });
+        fenced["Branches"].as_array_mut().unwrap().push(fence);
+        assert_eq!(OwnerRecord::decode(fenced.to_string().as_bytes()).unwrap(), record);
     }
 
     #[test]
