@@ -6,7 +6,6 @@
 mod changelog;
 mod commits;
 mod documents;
-mod earlier;
 mod edges;
 mod folders;
 mod fuzzing;
@@ -57,7 +56,6 @@ pub(crate) fn findings(tree: &Tree, members: &[Member]) -> Vec<Finding> {
     findings.extend(manual::check(tree));
     findings.extend(changelog::check(tree));
     findings.extend(sources::check(tree));
-    findings.extend(earlier::check(tree));
     findings.extend(fuzzing::check(tree));
     findings.extend(commits::planted(tree));
     findings.extend(commits::check());

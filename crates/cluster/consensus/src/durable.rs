@@ -27,7 +27,7 @@ pub(crate) const NEW_ID_FILE: &str = "new-id";
 /// File type and format version.
 pub(crate) const MAGIC: &[u8; 8] = b"consfil1";
 
-/// The newest version. All have one layout: the later ones only make older releases refuse the directory.
+/// The newest version. All have one layout: version 2 only makes 0.5.0 refuse the directory, 3 also 0.6.0, and 4 also 0.7.0.
 pub(crate) const MAGIC_NEWEST: &[u8; 8] = b"consfil4";
 
 /// Size of magic, checksum and length.

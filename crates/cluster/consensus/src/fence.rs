@@ -158,7 +158,7 @@ pub(crate) fn give_up_identity(disk: &dyn Disk) -> io::Result<()> {
     if !has(NEW_ID_FILE) {
         return Ok(());
     }
-    // Without the other marker, an older release or a recovery has dealt with the fence.
+    // Without the other marker, a recovery or a release before 0.5.0 has dealt with the fence.
     if let Some(cause) = durable::read_marker(disk, FENCED_FILE, "this server was fenced off")? {
         tracing::warn!(
             directory = disk.location(),

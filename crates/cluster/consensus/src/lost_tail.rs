@@ -112,7 +112,7 @@ impl LostTail {
         Ok(!matches!(durable::read(disk, NEEDS_LEADER_FILE)?, durable::Read::Missing))
     }
 
-    /// Removes the second marker file if a crash or an older release has left it alone.
+    /// Removes the second marker file if a crash has left it alone.
     pub(crate) fn remove_leftover(disk: &dyn Disk) -> io::Result<()> {
         if !Self::is_marked(disk)? && Self::needs_leader(disk)? {
             durable::remove(disk, NEEDS_LEADER_FILE)?;

@@ -69,7 +69,7 @@ impl Request {
 }
 
 impl Response {
-    /// Decodes a response. Anything else, such as the refusal of an older release, says nothing about the records.
+    /// Decodes a response. Anything else, such as that of a quarantined server, says nothing about the records.
     pub(crate) fn decode(message: &[u8]) -> Self {
         wire::compact::from_slice_skipping(message).unwrap_or(Self::Unavailable)
     }

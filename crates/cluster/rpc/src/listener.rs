@@ -47,7 +47,7 @@ pub struct ListenerConfig {
     pub partial_bytes_max: usize,
     /// How long a connection may take to send its preface; default 5 s, and again within TLS.
     pub preface_timeout: Duration,
-    /// The level at which it responds. Only a simulation of an older release has another than the newest.
+    /// The level at which it responds. Only a simulation of the previous release has another than the newest.
     pub level: FeatureLevel,
 }
 

@@ -42,7 +42,7 @@ pub struct PoolConfig {
     pub retry_delay_max: Duration,
     /// The address from which to connect, if the server can be reached from there; by default the system chooses.
     pub source: Option<std::net::IpAddr>,
-    /// The level at which it calls. Only a simulation of an older release has another than the newest.
+    /// The level at which it calls. Only a simulation of the previous release has another than the newest.
     pub level: FeatureLevel,
 }
 

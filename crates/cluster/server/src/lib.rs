@@ -27,7 +27,7 @@
 //! | `leadership` | who leads, the way to the leader, the consistency of reads |
 //! | `local` | this server's settings, and its handles to the log, the state and gossip |
 //! | `metrics` | the handles of metrics |
-//! | `earlier` | readers of what earlier releases have stored |
+//! | `earlier` | readers of what releases up to 0.7.0 have stored |
 
 mod access;
 mod acl;

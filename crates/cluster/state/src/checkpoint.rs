@@ -366,7 +366,7 @@ pub(crate) fn read(source: &mut dyn Read) -> Result<State, LoadError> {
     kept.finish(&mut state);
     // Later changes may remove the proof.
     state.acls.was_bootstrapped |= state.proves_bootstrap();
-    // An older release may have moved a value before its row.
+    // A release before 0.4.0 may have moved a value before its row.
     for value in &echoed {
         crate::earlier::restore_echoed(&mut state, value);
     }
@@ -554,7 +554,7 @@ mod tests {
         assert!(loaded.autopilot.as_ref().unwrap().disable_upgrade_migration);
         let bootstrapped = in_format_1(&[echoed(&Echoed::Bootstrapped)]);
         assert!(read(&mut &bootstrapped[..]).unwrap().acls.was_bootstrapped);
-        // A server that has applied the entries with an older release lacks the values.
+        // A server that has applied the entries with a release before 0.4.0 lacks the values.
         let older = read(&mut &in_format_1(&records[..4])[..]).unwrap();
         assert_eq!(View::new(0, loaded).digest(), View::new(0, older).digest());
     }
@@ -572,7 +572,7 @@ mod tests {
             store.apply(index, 1, LogEntry::new(1, command)).result.unwrap();
             let mut state = store.freeze().state().clone();
             assert_eq!(read(&mut &written(&state)[..]).unwrap().acls.was_bootstrapped, index > 1);
-            // An older release has written the checkpoint.
+            // A release before 0.5.0 has written the checkpoint.
             state.acls.was_bootstrapped = false;
             let older = read(&mut &written(&state)[..]).unwrap();
             assert_eq!(older.acls.was_bootstrapped, index > 1);

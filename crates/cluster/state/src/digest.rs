@@ -75,13 +75,13 @@ pub(crate) fn hash_tombstone(key: &[u8], index: u64) -> u64 {
     hash_numbers([rapidhash_v3(key), index])
 }
 
-/// Hashes a node without its modify index, which earlier releases have raised with every registration.
+/// Hashes a node without its modify index, which releases before 0.4.0 have raised with every registration.
 pub(crate) fn hash_node(node: &Node) -> u64 {
     let Node { name, address, tagged_addresses, id, meta, create_index, modify_index: _ } = node;
     hash_row(&(name, address, tagged_addresses, id, meta, create_index))
 }
 
-/// Hashes a check without a standard type, which earlier releases have dropped.
+/// Hashes a check without a standard type, which releases before 0.2.0 have dropped.
 pub(crate) fn hash_check(check: &Check) -> u64 {
     let Check {
         node,
@@ -101,7 +101,7 @@ pub(crate) fn hash_check(check: &Check) -> u64 {
     hash_row(&(texts, create_index, modify_index, details))
 }
 
-/// Hashes a token without the zone of its expiration time, which earlier releases have dropped.
+/// Hashes a token without the zone of its expiration time, which releases before 0.4.0 have dropped.
 pub(crate) fn hash_token(token: &AclToken) -> u64 {
     token.split_expiry_detail().map_or_else(|| hash_row(token), |(plain, _)| hash_row(&plain))
 }

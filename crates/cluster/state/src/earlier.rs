@@ -3,18 +3,19 @@
 use std::sync::Arc;
 
 use model::trust::{ClusterSettings, Enrollment, TrustRow};
-use model::{AclToken, Error, PreparedQuery};
+use model::{ANONYMOUS, AclToken, Error, PreparedQuery};
 use protocol::Feature;
 use protocol::earlier::Echoed;
 
 use crate::state::State;
+use crate::tables::Table;
 use crate::tables::acl_replica::plain_token;
 use crate::template::{check_template, has_recent_regexp};
 
 /// The field of a record of the authority in which 0.6.0 has a row with fields that 0.5.0 lacks. It replaces `Row`.
 pub(crate) const FULL_TRUST_ROW: &str = "Full";
 
-/// Gives a value back to its row, unless an older release has replaced the row.
+/// Gives a value back to its row, unless a release before 0.4.0 has replaced the row.
 pub(crate) fn restore_echoed(state: &mut State, value: &Echoed) {
     match *value {
         Echoed::Expiry { accessor, expires_ms, detail } => {
@@ -81,5 +82,23 @@ fn without_later_fields(row: &TrustRow) -> Option<TrustRow> {
             }))
         }
         _ => None,
+    }
+}
+
+impl State {
+    /// Returns whether rows and indexes alone prove a bootstrap, as they must in a checkpoint from before 0.5.0.
+    ///
+    /// Only a token that manages ACLs creates other tokens and policies, and deletes them after the creation of the anonymous
+    /// token. An authority and a restore raise the same index as a deletion, and prove nothing.
+    pub(crate) fn proves_bootstrap(&self) -> bool {
+        let Self { acls, acl_definitions, trust, indexes, restore_index, .. } = self;
+        let anonymous = acls.get(ANONYMOUS.as_bytes()).map_or(0, |it| it.modify_index);
+        let has_deleted =
+            trust.authority().is_none() && indexes.get(Table::Acls) > anonymous.max(*restore_index);
+        has_deleted
+            || acls.iter().any(|token| token.id != ANONYMOUS)
+            || trust.cluster().is_some()
+            || acl_definitions.policies.stored().next().is_some()
+            || acl_definitions.roles.stored().next().is_some()
     }
 }

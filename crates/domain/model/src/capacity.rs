@@ -104,7 +104,7 @@ impl Limit {
     }
 }
 
-/// What one server has reported. `None` means unknown, as for a server of an earlier release.
+/// What one server has reported. `None` means unknown, as for a server of 0.7.0.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServerRoom {
     /// Its node name.

@@ -54,7 +54,7 @@ pub enum Error {
         /// The budget or limit that is exhausted.
         cause: String,
     },
-    /// A server lacks what the request needs: it is HashiCorp's, or of an earlier release. Nothing was changed.
+    /// A server lacks what the request needs: it is HashiCorp's, or of the previous release. Nothing was changed.
     #[error("{0}")]
     Unsupported(Box<OlderServer>),
     /// The phase of a takeover refuses the request. Nothing was changed.

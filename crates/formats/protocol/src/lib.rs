@@ -1,6 +1,6 @@
 //! What members send to each other and what servers store: the messages, their feature levels, and their formats.
 //!
-//! Fields have tags, so that a receiver skips what it doesn't know. [`earlier`] reads what earlier releases have stored.
+//! Fields have tags, so that a receiver skips what it doesn't know. [`earlier`] reads what releases up to 0.6.0 have stored.
 //! This crate turns values into bytes and back; `rpc` has the connections, and `state` the checkpoint's records.
 //!
 //! Start with [`Call`] and [`Reply`]; `docs/internals/rpc.md` tells how to add a field, a request or a kind of error.

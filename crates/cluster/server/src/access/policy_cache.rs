@@ -82,7 +82,7 @@ fn compile(
 ) -> Result<Permissions, Error> {
     match legacy::compile(&row.rules, default_policy) {
         Ok(policy) => {
-            // Such a token can't be written any more, but older releases and snapshots have some.
+            // Such a token can't be written any more, but snapshots and data from before 0.3.2 have some.
             if let Some(reason) = legacy::without_effect(&row.rules) {
                 tracing::warn!("a rule of the token named {:?} has no effect: {reason}", row.name);
             }

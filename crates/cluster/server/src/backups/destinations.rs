@@ -302,7 +302,7 @@ impl Destinations {
         key: &StoreLocation,
         entry: &'a Destination,
     ) -> Option<&'a str> {
-        // An earlier release may have kept only the last rehearsal of all.
+        // A leader of 0.5.0 has kept only the last rehearsal of all.
         let last = self.rehearsal().filter(|last| last.store.is_same_place(entry.location(key)));
         let (time_ms, why) = match last {
             Some(last) if !last.has_wrong_key => (last.time_ms, last.failure.as_deref()?),

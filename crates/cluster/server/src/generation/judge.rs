@@ -72,7 +72,7 @@ pub(super) enum Relation {
 
 /// `is_refused` says that Raft's messages between the two show a recovery in which this server took no part.
 pub(super) fn relation(me: &Statement, other: &Statement, is_refused: bool) -> Relation {
-    // Raft knows of recoveries that no generation names: those by older releases.
+    // Raft knows of recoveries that no generation names: those by releases before 0.5.0.
     let unless_refused =
         |relation| if is_refused { Relation::Fences(FenceCause::Recovered) } else { relation };
     let Some(theirs) = &other.generation else { return unless_refused(Relation::Apart) };
@@ -117,7 +117,7 @@ pub(super) fn relation(me: &Statement, other: &Statement, is_refused: bool) -> R
 fn is_recovered_from(recovery: &Generation, me: &Statement) -> bool {
     match (&me.generation, &recovery.cause) {
         (Some(mine), _) if recovery.ancestors.contains(&mine.id) => true,
-        // The recovered server may not have known the first generation, or may have run an older release.
+        // The recovered server may not have known the first generation, or may have run a release before 0.5.0.
         (
             None | Some(Generation { cause: Cause::Founding, .. }),
             Cause::Recovery { former, .. },

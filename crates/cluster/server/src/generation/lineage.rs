@@ -116,7 +116,7 @@ impl Generation {
 
     /// Returns what two servers of one cluster agree on. The order of the arguments doesn't matter.
     pub(super) fn merge(self, other: Self) -> Self {
-        // A founding says least: a leader that has missed a recovery under an older release makes one.
+        // A founding says least: a leader that has missed a recovery under a release before 0.5.0 makes one.
         let weight =
             |it: &Self| (it.cause != Cause::Founding || !it.replaces.is_empty(), it.rank, it.id);
         let (mut kept, other) =

@@ -67,7 +67,7 @@ pub struct Config {
     /// The most rows that a read, or a slice of log entries, may visit on the event loop; default
     /// [`Config::STEP_ROWS_MAX`]. Longer work is offloaded.
     pub step_rows_max: usize,
-    /// The level that it announces. Only a simulation of an older release has another than the newest.
+    /// The level that it announces. Only a simulation of the previous release has another than the newest.
     pub level: FeatureLevel,
     /// Makes ids predictable, for simulations. Secrets of tokens are ids too, so production has none.
     pub seed: Option<u64>,

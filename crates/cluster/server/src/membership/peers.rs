@@ -157,7 +157,7 @@ impl PeerReconciler<'_> {
         let mut steps = if self.local.consensus.is_changing_voters() {
             vec![Step::Finish]
         } else {
-            // An older release may have added a revoked server again.
+            // The log of a release before 0.5.0 may have added a revoked server again.
             let barred = members.all().filter(|peer| revoked::is_barred(self.local, &peer.name));
             let gone = barred.map(|peer| peer.id).chain(self.reaped.iter().copied());
             plan(&members, &servers, &gone.collect())

@@ -1,4 +1,4 @@
-//! The last step of an upgrade: where it stands, what waits for it, and the file that keeps older releases out.
+//! The last step of an upgrade: where it stands, what waits for it, and the file that keeps the previous release out.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use crate::local::LocalServer;
 use crate::local::directory::{self, ServerInfo};
 use crate::proposer::{Prepared, Proposer};
 
-/// The name of the file in the directory of the log. Its format makes older releases refuse the directory.
+/// The name of the file in the directory of the log. Its format makes the previous release refuse the directory.
 pub(crate) const FILE: &str = "upgrade";
 
 /// The delay before the entry of a new leader is proposed again.
@@ -71,7 +71,7 @@ impl Marker {
         match self.file.replace_in_format(format, content(level).as_bytes()).await {
             Ok(()) => self.written = finished,
             Err(error) if !std::mem::replace(&mut self.has_warned, true) => tracing::warn!(
-                "cannot write raft/{FILE}, which makes older releases refuse this directory: {error}; retrying"
+                "cannot write raft/{FILE}, which makes the previous release refuse this directory: {error}; retrying"
             ),
             Err(_) => {}
         }

@@ -336,7 +336,7 @@ mod tests {
             reason.starts_with("ACL rule compilation failed: At 1:1: key_prefix rules"),
             "{reason}"
         );
-        // A token written by an older release can still be renamed and cloned.
+        // A token written by a release before 0.3.2 can still be renamed and cloned.
         let token = AclToken {
             id: Text::from("t"),
             kind: TokenKind::Client,

@@ -112,7 +112,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Registration, InvalidRecord> {
     decode_with(bytes, true)
 }
 
-/// Without `has_level_5`, it reads only the fields that earlier releases read.
+/// Without `has_level_5`, it reads only the fields that releases before 0.4.0 read, as the chunks in their logs need.
 fn decode_with(bytes: &[u8], has_level_5: bool) -> Result<Registration, InvalidRecord> {
     let mut registration = Registration::default();
     let Registration { node, service, checks, .. } = &mut registration;

@@ -36,7 +36,7 @@ pub(crate) struct Restores {
 }
 
 impl Restores {
-    /// Returns whether there is nothing, as in every cluster that an older release can serve.
+    /// Returns whether there is nothing, as in every state from before 0.7.0.
     pub(crate) fn is_empty(&self) -> bool {
         self.kept.is_empty() && self.losses.is_empty()
     }

@@ -15,7 +15,6 @@ use crate::digest::{RowSum, hash_token};
 use crate::history::RowKey;
 use crate::restore::deletes_missing;
 use crate::size::rows::token_bytes;
-use crate::state::State;
 use crate::tables::Table;
 use crate::tables::acl_accessor::accessor;
 use crate::tables::acl_links::TokensByLink;
@@ -39,7 +38,7 @@ pub(crate) struct Acls {
     pub(crate) sum: RowSum,
     /// The memory of the rows and their indexes.
     pub(crate) bytes: u64,
-    /// Whether it has ever had a token besides the anonymous one. The digest omits this, since older releases lack it.
+    /// Whether it has ever had a token besides the anonymous one. The digest omits this, since checkpoints from before 0.5.0 lack it.
     pub(crate) was_bootstrapped: bool,
 }
 
@@ -129,24 +128,6 @@ impl Acls {
     pub(crate) fn expiring(&self, is_local: bool) -> impl Iterator<Item = (u64, &Arc<AclToken>)> {
         let range = (is_local, 0_u64, [0_u8; 32])..=(is_local, u64::MAX, [u8::MAX; 32]);
         self.expiring.range(range).map(|((_, at_ms, _), token)| (*at_ms, token))
-    }
-}
-
-impl State {
-    /// Returns whether rows and indexes alone prove a bootstrap, as they must in the checkpoint of an older release.
-    ///
-    /// Only a token that manages ACLs creates other tokens and policies, and deletes them after the creation of the anonymous
-    /// token. An authority and a restore raise the same index as a deletion, and prove nothing.
-    pub(crate) fn proves_bootstrap(&self) -> bool {
-        let Self { acls, acl_definitions, trust, indexes, restore_index, .. } = self;
-        let anonymous = acls.get(ANONYMOUS.as_bytes()).map_or(0, |it| it.modify_index);
-        let has_deleted =
-            trust.authority().is_none() && indexes.get(Table::Acls) > anonymous.max(*restore_index);
-        has_deleted
-            || acls.iter().any(|token| token.id != ANONYMOUS)
-            || trust.cluster().is_some()
-            || acl_definitions.policies.stored().next().is_some()
-            || acl_definitions.roles.stored().next().is_some()
     }
 }
 

@@ -1,6 +1,6 @@
 //! The accessors of tokens.
 //!
-//! A legacy token stores no accessor, so that older releases can read it. Its accessor is a one-way hash of its secret
+//! A legacy token stores no accessor, as in HashiCorp's snapshots and in the data of release 0.0.0. Its accessor is a one-way hash of its secret
 //! instead. So it is the same in every datacenter and after every restore, and never moves to another token.
 
 use model::{ANONYMOUS, ANONYMOUS_ACCESSOR, AclToken, Uuid};
