@@ -29,7 +29,7 @@ mod writer;
 pub use builder::decode_segment;
 pub use handle::Journal;
 pub use limits::{HistoryConfig, Limits};
-pub use peer::{decode_message, is_request};
+pub use peer::decode_message;
 pub use place::{Order, Place};
 pub use reader::{Coverage, Hole, Reader, TimeError};
 pub use scan::{Item, Scan};

@@ -5,6 +5,7 @@
 use bytes::Bytes;
 use model::Index;
 use model::history::{ChangeFilter, Gap};
+use protocol::ServerCall;
 use serde::{Deserialize, Serialize};
 
 use crate::handle::Journal;
@@ -13,8 +14,8 @@ use crate::reader::{Reader, Source};
 use crate::scan::Item;
 use crate::task::blocking;
 
-/// The beginning of a request. A message of the log begins with its version, which is never 0.
-const REQUEST: &[u8] = b"\0history";
+/// The largest request that is decoded. A real one has less than 200 bytes.
+const REQUEST_BYTES_MAX: usize = 4 << 10;
 
 /// The size from which a response is complete.
 const PAGE_BYTES: usize = 256 << 10;
@@ -52,32 +53,27 @@ pub(crate) struct Page {
     pub(crate) purged: Index,
 }
 
-fn encode(prefix: &[u8], message: &impl Serialize) -> Bytes {
-    let mut bytes = prefix.to_vec();
-    wire::compact::write_tagged(&mut bytes, message).expect("a message has only plain fields");
-    bytes.into()
-}
-
 impl Request {
     pub(crate) fn encode(&self) -> Bytes {
-        encode(REQUEST, self)
+        ServerCall::History.encode(self).into()
     }
 
     fn decode(message: &[u8]) -> Option<Self> {
-        wire::compact::from_slice_skipping(message.strip_prefix(REQUEST)?).ok()
+        ServerCall::History.decode(message, REQUEST_BYTES_MAX)
     }
 }
 
 impl Response {
+    fn encode(&self) -> Bytes {
+        let mut bytes = Vec::new();
+        wire::compact::write_tagged(&mut bytes, self).expect("a response has only plain fields");
+        bytes.into()
+    }
+
     /// Decodes a response. Anything else, such as that of a quarantined server, says nothing about the records.
     pub(crate) fn decode(message: &[u8]) -> Self {
         wire::compact::from_slice_skipping(message).unwrap_or(Self::Unavailable)
     }
-}
-
-/// Returns whether a message on the connection of the log is for [`Journal::answer`].
-pub fn is_request(message: &[u8]) -> bool {
-    message.starts_with(REQUEST)
 }
 
 /// Decodes bytes as a request and as a response, and returns whether they are one; for fuzzing.
@@ -89,11 +85,11 @@ pub fn decode_message(message: &[u8]) -> bool {
 impl Journal {
     /// Answers another server's request for records.
     pub async fn answer(&self, message: &[u8]) -> Bytes {
-        let unavailable = || encode(&[], &Response::Unavailable);
+        let unavailable = || Response::Unavailable.encode();
         let reader = self.reader(&self.shared.store.view());
         match (Request::decode(message), reader, self.shared.answers.try_acquire()) {
             (Some(request), Some(reader), Ok(_permit)) if request.since == reader.state().since => {
-                let answer = move || encode(&[], &respond(&reader, request));
+                let answer = move || respond(&reader, request).encode();
                 blocking(&*self.shared.disk, answer).await.unwrap_or_else(|_| unavailable())
             }
             _ => unavailable(),

@@ -87,7 +87,6 @@ pub use protocol::{
     WriteOptions,
 };
 pub use remote::{RPC_HOLD_TIMEOUT, RemoteBackend};
-pub use revoked::GENERATION_REQUEST;
 pub use selection::{RowFilter, Selection, Selector};
 pub use server_list::ServerList;
 pub use server_name::{ServerNameCheck, ServerNameError};

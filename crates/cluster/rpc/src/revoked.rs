@@ -10,14 +10,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use model::Error;
+use protocol::ServerCall;
 
 use crate::{
     ByteStream, Hop, Request, Response, RestoreOptions, RestoreSummary, RpcHandler, SaveOptions,
     ServerError, SnapshotStream,
 };
-
-/// The message on the connection of the log that asks a server for its generation. The caller's own statement may follow.
-pub const GENERATION_REQUEST: &[u8] = b"\0generation";
 
 /// How long a revoked server keeps its connection.
 pub(crate) const LIFETIME: Duration = Duration::from_secs(2);
@@ -53,9 +51,9 @@ impl RpcHandler for OnlyGeneration {
     }
 
     fn raft_message(&self, message: Bytes) -> BoxFuture<'static, Bytes> {
-        if message.starts_with(GENERATION_REQUEST) {
+        if ServerCall::of(&message) == Some(ServerCall::Generation) {
             // Without the caller's statement, which could fence this server.
-            self.0.raft_message(Bytes::from_static(GENERATION_REQUEST))
+            self.0.raft_message(Bytes::from_static(ServerCall::Generation.prefix()))
         } else {
             Box::pin(pending())
         }
@@ -102,7 +100,10 @@ mod tests {
     fn only_the_bare_question_reaches_the_server() {
         let handler = OnlyGeneration(Arc::new(Echo));
         let passed = |message| handler.raft_message(Bytes::from_static(message)).now_or_never();
-        assert_eq!(passed(b"\0generation and a statement").unwrap(), GENERATION_REQUEST);
+        assert_eq!(
+            passed(b"\0generation and a statement").unwrap(),
+            ServerCall::Generation.prefix()
+        );
         assert_eq!(passed(b"\x01vote"), None);
         assert!(handler.handle(Hop::First, Request::Ping).now_or_never().unwrap().is_err());
     }

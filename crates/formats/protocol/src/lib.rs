@@ -27,6 +27,7 @@ mod pieces;
 #[cfg(test)]
 mod recorded;
 mod reply;
+mod server_call;
 mod snapshot;
 mod source;
 pub mod subscription;
@@ -42,6 +43,7 @@ pub use options::{
 };
 pub use pieces::Pieces;
 pub use reply::{Reply, ReplyValue};
+pub use server_call::ServerCall;
 pub use snapshot::{Saved, SnapshotHistory, SnapshotRequest};
 pub use source::Source;
 pub use wire::compact::{DecodeError, EncodeError};

@@ -5,20 +5,18 @@
 use bytes::Bytes;
 use doctor::Finding;
 use doctor::facts::{Agent, Observed, Peer, Report, Server};
-
-/// The beginning of the request. A Raft message begins with its version, which is never 0.
-const REQUEST: &[u8] = b"\0report";
+use protocol::ServerCall;
 
 const RESPONSE_BYTES_MAX: usize = 128 << 10;
 
 /// Encodes the request. It names its sender, whose ports the server probes.
 pub(super) fn request(sender: &str) -> Bytes {
-    [REQUEST, sender.as_bytes()].concat().into()
+    ServerCall::Report.with_text(sender).into()
 }
 
 /// Returns the name in a request, which may be empty; `None` for other messages.
 pub(super) fn requester(message: &[u8]) -> Option<&str> {
-    std::str::from_utf8(message.strip_prefix(REQUEST)?).ok()
+    std::str::from_utf8(ServerCall::Report.body(message)?).ok()
 }
 
 pub(super) fn encode(report: &Report) -> Bytes {
@@ -120,6 +118,6 @@ mod tests {
 
     #[test]
     fn the_request_is_no_raft_message() {
-        assert!(!consensus::decode_message(REQUEST));
+        assert!(!consensus::decode_message(ServerCall::Report.prefix()));
     }
 }

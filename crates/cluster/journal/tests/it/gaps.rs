@@ -15,7 +15,7 @@ struct Servers(Vec<Option<Journal>>);
 
 impl Transport for Servers {
     fn call(&self, peer: Peer, message: Bytes) -> TransportFuture {
-        assert!(journal::is_request(&message));
+        assert_eq!(protocol::ServerCall::of(&message), Some(protocol::ServerCall::History));
         let journal = self.0[usize::try_from(peer.id).unwrap()].clone();
         Box::pin(async move {
             Ok(journal.ok_or(TransportError::Unreachable(peer.name))?.answer(&message).await)

@@ -11,19 +11,13 @@ use bytes::Bytes;
 use consensus::NodeId;
 use futures::future::join_all;
 use model::backup::{Problem, Status, StoreTest};
+use protocol::ServerCall;
 use scheduler::Priority;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout};
 
 use super::{BackupTracker, destinations};
 use crate::local::config::BackupConfig;
-
-/// The beginning of all messages about backups. A message of the log begins with its version, which is never 0.
-const SUBJECT: &[u8] = b"\0backups";
-
-/// The beginning of this call and of its response.
-const PREFIX: &[u8] = b"\0backups?tests\0";
 
 /// The largest message that is decoded.
 const SIZE_MAX: usize = 1 << 20;
@@ -80,46 +74,34 @@ impl Tests {
     }
 }
 
-fn encode(value: &impl Serialize) -> Bytes {
-    let mut bytes = PREFIX.to_vec();
-    wire::compact::write_tagged(&mut bytes, value).expect("it has only plain fields");
-    bytes.into()
-}
-
-fn decode<T: DeserializeOwned>(message: &[u8]) -> Option<T> {
-    let encoded = message.strip_prefix(PREFIX).filter(|it| it.len() <= SIZE_MAX)?;
-    wire::compact::from_slice_skipping(encoded).ok()
-}
-
-/// Returns whether a message on the connection of the log is about backups.
-pub(crate) fn is_request(message: &[u8]) -> bool {
-    message.starts_with(SUBJECT)
-}
-
 /// Answers the call of this server's leader. A leader from before a recovery may still call its former peers.
 pub(crate) async fn answer(backups: &BackupTracker, message: &[u8]) -> Bytes {
     let leader = backups.leadership.leader().map(|it| it.id);
-    let Some(call) = decode::<Call>(message).filter(|it| Some(it.leader) == leader) else {
+    let call = ServerCall::StoreTests.decode::<Call>(message, SIZE_MAX);
+    let Some(call) = call.filter(|call| Some(call.leader) == leader) else {
         return Bytes::new();
     };
     *backups.told.lock() = Some((Instant::now(), call.verdict));
     backups.tests.lock().number = call.number;
     backups.notify();
     look_for_key(backups).await;
-    encode(&backups.tests.lock().own)
+    ServerCall::StoreTests.encode(&backups.tests.lock().own).into()
 }
 
 /// Asks each other server. The last answer of one that is silent stays.
 pub(super) async fn ask_all(backups: &BackupTracker) {
     look_for_key(backups).await;
     let (local, number) = (&*backups.local, backups.tests.lock().number);
-    let call =
-        encode(&Call { leader: local.consensus.id(), number, verdict: super::status(backups) });
+    let call = Call { leader: local.consensus.id(), number, verdict: super::status(backups) };
+    let call = Bytes::from(ServerCall::StoreTests.encode(&call));
     let ask = async |peer: consensus::Peer| {
         let id = peer.id;
         let response = timeout(TIMEOUT, local.transport.call(peer, call.clone())).await;
-        let response = response.ok()?.ok().filter(|it| is_request(it))?;
-        Some((id, decode(&response)))
+        let response = response.ok()?.ok()?;
+        if ServerCall::of(&response) != Some(ServerCall::StoreTests) {
+            return None;
+        }
+        Some((id, ServerCall::StoreTests.decode(&response, SIZE_MAX)))
     };
     let answers = join_all(local.peers().into_iter().map(ask)).await;
     backups.tests.lock().answers.extend(answers.into_iter().flatten());

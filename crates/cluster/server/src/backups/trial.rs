@@ -5,26 +5,19 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::join_all;
 use model::Error;
+use protocol::ServerCall;
 use tokio::time::timeout;
 
 use super::{BackupTracker, destinations};
 
-/// The beginning of a request and of its response. A message of the log begins with its version, which is never 0.
-const PREFIX: &[u8] = b"\0backups?trial\0";
-
 /// How long another server has to answer. It is longer than a [test](crate::local::config::CheckSetting::test).
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Returns whether a message on the connection of the log is such a request.
-pub(crate) fn is_request(message: &[u8]) -> bool {
-    message.starts_with(PREFIX)
-}
-
-/// Tries the store of a request. The response has the reason of a failure behind the prefix.
+/// Tries the store of a request. The response has the reason of a failure, or no text.
 pub(crate) async fn answer(backups: &BackupTracker, message: &[u8]) -> Bytes {
-    let store = String::from_utf8_lossy(message.strip_prefix(PREFIX).unwrap_or_default());
+    let store = String::from_utf8_lossy(ServerCall::StoreTrial.body(message).unwrap_or_default());
     let failure = try_here(backups, &store).await.unwrap_or_default();
-    [PREFIX, failure.as_bytes()].concat().into()
+    ServerCall::StoreTrial.with_text(&failure).into()
 }
 
 /// Fails if a server can't use one of these stores. A server that is down doesn't count: the verdict has its test once it is back.
@@ -39,12 +32,12 @@ pub(super) async fn try_stores(backups: &BackupTracker, stores: &[&String]) -> R
 /// Returns a sentence for each server that can't use the store.
 async fn try_everywhere(backups: &BackupTracker, store: &str) -> Vec<String> {
     let local = &*backups.local;
-    let request = Bytes::from([PREFIX, store.as_bytes()].concat());
+    let request = Bytes::from(ServerCall::StoreTrial.with_text(store));
     let ask = async |peer: consensus::Peer| {
         let name = peer.name.clone();
         let response = timeout(TIMEOUT, local.transport.call(peer, request.clone())).await;
         let response = response.ok()?.ok()?;
-        let why = response.strip_prefix(PREFIX).filter(|it| !it.is_empty())?;
+        let why = ServerCall::StoreTrial.body(&response).filter(|why| !why.is_empty())?;
         Some((name, destinations::sentence(&String::from_utf8_lossy(why))))
     };
     let others = join_all(local.peers().into_iter().map(ask));

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::{NodeId, Peer, Transport};
-use protocol::GenerationId;
+use protocol::{GenerationId, ServerCall};
 use serde::{Deserialize, Serialize};
 
 use super::Generations;
@@ -16,9 +16,6 @@ use super::lineage::Generation;
 use super::outages::{Outages, Presence};
 use crate::leadership::LeaderTracker;
 use crate::local::LocalServer;
-
-/// The beginning of a request and of its response. A message of the log begins with its version, which is never 0.
-const PREFIX: &[u8] = rpc::GENERATION_REQUEST;
 
 /// The largest statement that is decoded. A real one has less than 5 KiB.
 const SIZE_MAX: usize = 32 << 10;
@@ -44,18 +41,14 @@ pub(crate) struct Statement {
     pub(super) yields_to: Option<GenerationId>,
 }
 
-/// Returns whether a message on the connection of the log asks for a statement.
-pub(crate) fn is_request(message: &[u8]) -> bool {
-    message.starts_with(PREFIX)
-}
-
 /// Asks a server for its statement, and gives it this server's if that is running.
 pub(crate) async fn ask(
     transport: &dyn Transport,
     peer: Peer,
     own: Option<&Statement>,
 ) -> Option<Statement> {
-    let request = own.map_or(Bytes::from_static(PREFIX), Statement::encode);
+    let request =
+        own.map_or(Bytes::from_static(ServerCall::Generation.prefix()), Statement::encode);
     let response = tokio::time::timeout(TIMEOUT, transport.call(peer, request)).await.ok()?.ok()?;
     Statement::decode(&response)
 }
@@ -82,14 +75,11 @@ impl Statement {
     }
 
     pub(super) fn encode(&self) -> Bytes {
-        let mut bytes = PREFIX.to_vec();
-        wire::compact::write_tagged(&mut bytes, self).expect("a statement has only plain fields");
-        bytes.into()
+        ServerCall::Generation.encode(self).into()
     }
 
     pub(super) fn decode(message: &[u8]) -> Option<Self> {
-        let encoded = message.strip_prefix(PREFIX).filter(|it| it.len() <= SIZE_MAX)?;
-        let mut statement: Self = wire::compact::from_slice_skipping(encoded).ok()?;
+        let mut statement: Self = ServerCall::Generation.decode(message, SIZE_MAX)?;
         statement.outages.last_contact = statement.last_contact_ms;
         Some(statement)
     }

@@ -9,6 +9,7 @@ use model::takeover::Phase;
 use model::{
     Command, CommandResponse, Error, Operation, OperationResponse, ReadRequest, ReadResponse,
 };
+use protocol::ServerCall;
 use rpc::{
     Backend, ByteStream, Consistency, Hop, OperateOptions, ReadOptions, Request, Response,
     RestoreOptions, RestoreSummary, RpcHandler, SaveOptions, ServerError, SnapshotStream, WithMeta,
@@ -232,31 +233,31 @@ impl RpcHandler for MemberHandler {
 
     fn raft_message(&self, message: Bytes) -> BoxFuture<'static, Bytes> {
         let core = Arc::clone(&self.0);
-        if generation::statement::is_request(&message) {
-            let statement =
-                generation::answer(&core.local, &core.leadership, &core.generations, &message);
-            return Box::pin(std::future::ready(statement));
-        }
-        if backups::trial::is_request(&message) {
-            return Box::pin(async move { backups::trial::answer(&core.backups, &message).await });
-        }
-        if backups::store_tests::is_request(&message) {
-            return Box::pin(
-                async move { backups::store_tests::answer(&core.backups, &message).await },
-            );
-        }
-        if journal::is_request(&message) {
-            return Box::pin(async move {
+        match ServerCall::of(&message) {
+            Some(ServerCall::Generation) => {
+                let statement =
+                    generation::answer(&core.local, &core.leadership, &core.generations, &message);
+                Box::pin(std::future::ready(statement))
+            }
+            Some(ServerCall::StoreTrial) => {
+                Box::pin(async move { backups::trial::answer(&core.backups, &message).await })
+            }
+            Some(ServerCall::StoreTests) => {
+                Box::pin(async move { backups::store_tests::answer(&core.backups, &message).await })
+            }
+            Some(ServerCall::History) => Box::pin(async move {
                 // A wrong state makes wrong records.
                 if core.local.is_quarantined() {
                     return Bytes::new();
                 }
                 core.local.journal.answer(&message).await
-            });
+            }),
+            // The process around this server answers it, since the report is about the whole agent.
+            Some(ServerCall::Report) => Box::pin(std::future::ready(Bytes::new())),
+            None if core.local.too_old.has_sent(&message) => {
+                Box::pin(std::future::ready(Bytes::new()))
+            }
+            None => Box::pin(async move { core.local.consensus.handle(message).await }),
         }
-        if core.local.too_old.has_sent(&message) {
-            return Box::pin(std::future::ready(Bytes::new()));
-        }
-        Box::pin(async move { core.local.consensus.handle(message).await })
     }
 }
