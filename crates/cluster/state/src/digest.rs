@@ -75,7 +75,7 @@ pub(crate) fn hash_tombstone(key: &[u8], index: u64) -> u64 {
     hash_numbers([rapidhash_v3(key), index])
 }
 
-/// Hashes a node without its modify index, which releases before 0.4.0 have raised with every registration.
+/// Hashes a node without its modify index, which release 0.0.0 has raised with every registration.
 pub(crate) fn hash_node(node: &Node) -> u64 {
     let Node { name, address, tagged_addresses, id, meta, create_index, modify_index: _ } = node;
     hash_row(&(name, address, tagged_addresses, id, meta, create_index))

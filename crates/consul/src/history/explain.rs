@@ -8,6 +8,7 @@ use telemetry::escape;
 use wording::cause;
 
 use crate::http;
+use crate::outcome::hints;
 
 /// The permission that the past of keys needs.
 pub(crate) const NEEDS_KEYS: &str =
@@ -49,7 +50,7 @@ pub(crate) fn failure(error: client::Error, needs: &str) -> anyhow::Error {
     let client::Error::Unexpected { code: 400 | 403 | 409, body } = &error else {
         return anyhow!(error).context(http::QUERY_ERROR);
     };
-    let text = escape::field(body.trim_end().trim_start_matches("rpc error: "));
+    let text = hints::refusal(body.trim_end().trim_start_matches("rpc error: "));
     let message = if cause::is_permission_denied(&error) {
         format!("Error! {text}\nNote: {needs}; pass one with -token or CONSUL_HTTP_TOKEN.")
     } else {

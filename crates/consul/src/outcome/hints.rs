@@ -1,6 +1,8 @@
 //! Names a missing agent, token or certificate, or a wrong scheme, as the cause of a command's outcome.
 
 use client::{Client, ConnectionFault, Error};
+use model::NeededOption;
+use telemetry::escape;
 use wording::cause;
 
 use crate::console::Console;
@@ -14,6 +16,17 @@ pub(crate) const NO_AGENT: &str = "No agent listens there. Start one, for a tria
 /// What to do if the servers don't know the token.
 pub(crate) const UNKNOWN_TOKEN: &str = "The token is unknown: it may have expired or been deleted. Check -token, \
     -token-file or CONSUL_HTTP_TOKEN";
+
+/// Returns a refusal of the servers as printable text, with the flag that lifts it if there is one.
+pub(crate) fn refusal(text: &str) -> String {
+    let (condition, option) = NeededOption::of_refusal(text);
+    let advice = match option {
+        Some(NeededOption::Foreign) => "\nTo restore it anyway, add -foreign.",
+        Some(NeededOption::NoUndo) => "\nTo go on without an undo, add -no-undo.",
+        None => "",
+    };
+    format!("{}{advice}", escape::field(condition))
+}
 
 /// Returns whether a request has failed because the servers don't know its token.
 pub(crate) fn is_unknown_token(error: &anyhow::Error) -> bool {

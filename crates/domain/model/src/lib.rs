@@ -142,6 +142,7 @@ pub use query::{
     QueryTemplate, REDACTED_TOKEN, ResultDetail, THIS_AGENT, THIS_CLIENT,
 };
 pub use read::{ReadRequest, ReadResponse, TypedRead};
+pub use restore::needed_option::NeededOption;
 pub use restore::part::{
     PART_PREFIX_LEN_MAX, PART_PREFIXES_MAX, PartError, PartParams, RestoreMode, RestorePart,
     Section,

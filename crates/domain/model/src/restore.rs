@@ -3,6 +3,7 @@
 //! A restore is a `RestoreBegin`, any number of `RestoreChunk`s and a `RestoreCommit`, all in one leader's term.
 //! Only the commit changes the state. An entry of another term or another restore aborts the open restore on all servers.
 
+pub(crate) mod needed_option;
 pub(crate) mod part;
 pub(crate) mod preview;
 

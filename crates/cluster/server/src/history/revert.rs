@@ -74,7 +74,7 @@ async fn execute(
     }
     if !model::is_default(&request.restore) {
         return Err(Error::invalid(
-            "-revive-deleted-tokens and -no-undo are only for the undo of a whole restore whose replaced state is kept",
+            "only the undo of a whole restore whose replaced state is kept can revive deleted tokens, or be made final",
         ));
     }
     let mut attempts = 0;

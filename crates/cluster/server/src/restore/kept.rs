@@ -2,7 +2,7 @@
 
 use model::history::{KeptRestore, LockRule, Loss, RestoreTerms};
 use model::takeover::Phase;
-use model::{Error, Index};
+use model::{Error, Index, NeededOption};
 use protocol::Feature;
 use scheduler::{Priority, offload};
 use state::View;
@@ -61,7 +61,9 @@ pub(crate) async fn decide(
                 .await
         }
         Extent::Part => Decision { terms: Some(terms), warnings: Vec::new() },
-        Extent::WithoutUndo => without_undo(view, terms, "-no-undo was given").await,
+        Extent::WithoutUndo => {
+            without_undo(view, terms, "it was asked not to keep the replaced state").await
+        }
         Extent::Whole(incoming) => keep(local, terms, incoming, undone).await?,
     };
     if may_end_sessions {
@@ -80,25 +82,25 @@ fn spare_undos(view: &View, extent: Extent, terms: RestoreTerms) -> Result<(), E
         if view.guards_loss(loss.index) {
             let is_crowded_out = position == 1 && losses.len() >= KeptRestore::COUNT_MAX;
             if !terms.keeps_losses && (is_crowded_out || !loss.is_recent(terms.time_ms)) {
-                return Err(refusal(loss, &["finish the upgrade"]));
+                return Err(Error::Conflict(endangered_undo(loss, true)));
             }
         } else if loss.can_undo && !matches!(extent, Extent::Part) {
             // The undo of a part needs its record, which would be in another timeline.
-            return Err(refusal(loss, &[]));
+            return Err(Error::Conflict(endangered_undo(loss, false)));
         }
     }
     Ok(())
 }
 
-/// Returns the refusal of a restore that would give up the undo of a loss. `ways_on` are further remedies, as imperatives.
-fn refusal(loss: &Loss, ways_on: &[&str]) -> Error {
-    let others: String = ways_on.iter().flat_map(|way_on| [", or ", way_on]).collect();
-    Error::Conflict(format!(
+/// Explains that a restore would give up the undo of a loss. `waits_for_upgrade` says that a finished upgrade would spare it.
+fn endangered_undo(loss: &Loss, waits_for_upgrade: bool) -> String {
+    let or_finish = if waits_for_upgrade { ", or finish the upgrade" } else { "" };
+    format!(
         "{}, and this restore would give up the undo of that; nothing was changed. If that loss was meant, run \
-         `consul status -acknowledge`{others}. Otherwise take it back with: consul history undo {}",
+         `consul status -acknowledge`{or_finish}. Otherwise take it back with: consul history undo {}",
         loss.message(),
         loss.index
-    ))
+    )
 }
 
 async fn without_undo(view: View, terms: RestoreTerms, obstacle: &str) -> Decision {
@@ -127,8 +129,8 @@ async fn keep(
     let bytes = bytes.await.unwrap_or(0);
     let max_bytes = local.journal.configured_limits().max_bytes;
     let no_room = |why: String| {
-        Error::Conflict(format!(
-            "there is no room to keep the current state of {bytes} bytes for an undo: {why}, or add -no-undo; nothing was changed"
+        NeededOption::NoUndo.refusal(&format!(
+            "there is no room to keep the current state of {bytes} bytes for an undo: {why}, or restore without an undo; nothing was changed"
         ))
     };
     if bytes > max_bytes {
@@ -142,11 +144,8 @@ async fn keep(
     }
     let (surplus, fits) = candidates.surplus(max_bytes - bytes, KeptRestore::COUNT_MAX - 1);
     if !fits && let Some(loss) = guarded.first() {
-        let ways_on = ["add -no-undo", "finish the upgrade"];
-        return Err(refusal(
-            loss,
-            if candidates.can_skip_guards { &ways_on[..1] } else { &ways_on },
-        ));
+        let waits_for_upgrade = !candidates.can_skip_guards;
+        return Err(NeededOption::NoUndo.refusal(&endangered_undo(loss, waits_for_upgrade)));
     }
     let mut warnings = if bytes > 0 { excluded } else { Vec::new() };
     warnings.extend(surplus.into_iter().map(|index| room::warning(index, Cause::Limits)));

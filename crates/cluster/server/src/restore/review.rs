@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use model::takeover::Phase;
-use model::{Error, Index, Text};
+use model::{Error, Index, NeededOption, Text};
 use rpc::RestoreSummary;
 use scheduler::{Priority, offload};
 use state::archive::{Credentials, Provenance, Revision, TokenReview, TokenRule};
@@ -131,8 +131,8 @@ impl Reviser for Review {
         self.objection =
             self.datacenter.as_ref().and_then(|it| live.objection(it, &snapshot.provenance));
         if let Some(why) = self.objection.as_ref().filter(|_| !self.tolerates_objection) {
-            return Err(Error::Conflict(format!(
-                "{why}. Nothing was changed; if this is the right file and the right cluster, add -foreign (over HTTP, ?foreign)"
+            return Err(NeededOption::Foreign.refusal(&format!(
+                "{why}. Nothing was changed; check that this is the right file and the right cluster"
             )));
         }
         self.compare_tokens(snapshot, &live);

@@ -36,8 +36,7 @@ fn of_primary<'a>(
 ) -> Result<&'a ClusterSettings, Error> {
     if let Some(primary) = duty::primary(local, table) {
         return Err(Error::Invalid(format!(
-            "this token belongs to datacenter {primary}; replace it there, with -datacenter={}",
-            wire::shell::quote(primary)
+            "this token belongs to datacenter {primary}; replace it there"
         )));
     }
     table.cluster().filter(|_| local.config.trust.is_enrolled).ok_or_else(|| {

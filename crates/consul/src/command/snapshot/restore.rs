@@ -30,7 +30,7 @@ use crate::backups::{point, storage};
 use crate::console::Console;
 use crate::flags::{Argument, Parsed, Syntax, flags};
 use crate::history::restores;
-use crate::outcome::{Failure, OK, Status};
+use crate::outcome::{Failure, OK, Status, hints};
 use crate::output::progress::ProgressMeter;
 use crate::{http, output};
 
@@ -391,7 +391,7 @@ fn restore_from(
                 ))
             }
             Err(client::Error::Unexpected { code: 409, body }) => {
-                Err(anyhow!("Error restoring snapshot: {}", printable(&body)))
+                Err(anyhow!("Error restoring snapshot: {}", hints::refusal(&body)))
             }
             restored => restored.context("Error restoring snapshot"),
         }

@@ -1117,13 +1117,14 @@ fn a_stale_save_says_how_old_its_state_may_be() {
 fn consent_is_sent_as_parameters_and_a_refusal_is_printed() {
     let mock = MockAgent::tcp(|request| match request.line.contains("foreign") {
         true => MockResponse::ok(""),
-        false => MockResponse::status(409, "it is redacted"),
+        false => MockResponse::status(409, "it is redacted\nOption that permits it: foreign"),
     });
     let file = fixture("empty.snap");
     let restore = |flags: &[&str]| {
         run(&mock, &[&["restore"], flags, &[file.to_str().unwrap()]].concat(), b"").outcome()
     };
-    assert_eq!(restore(&[]), (1, "Error restoring snapshot: it is redacted\n".to_owned()));
+    let refusal = "Error restoring snapshot: it is redacted\nTo restore it anyway, add -foreign.\n";
+    assert_eq!(restore(&[]), (1, refusal.to_owned()));
     assert_eq!(restore(&["-foreign", "-revive-deleted-tokens"]).0, 0);
     assert_eq!(restore(&["-keep-deleted-tokens", "-revive-deleted-tokens"]).0, 1);
     assert_eq!(

@@ -59,7 +59,7 @@ fn validate_with(punctuation: &[u8], key: &[u8], value: &[u8]) -> Result<(), Str
     }
 }
 
-/// Validates the metadata of a service. Unlike Consul, it allows dots in keys, which registrations since 0.3.2 may have.
+/// Validates the metadata of a service. Unlike Consul, it allows dots in keys, as every release since 0.3.2 does.
 ///
 /// # Errors
 /// The first rule that it violates.

@@ -61,6 +61,15 @@ export const hasStatus = (error, status) => error instanceof ApiError && error.s
 /** @param {unknown} error */
 export const messageOf = (error) => (error instanceof Error ? error.message : String(error));
 
+/** The last line of a refusal that an option of the request would lift. A form offers that option itself. */
+const NEEDED_OPTION = /\nOption that permits it: ([a-z-]+)\s*$/;
+
+/** Returns the option that would lift a refusal, if there is one. @param {unknown} error */
+export const neededOption = (error) => NEEDED_OPTION.exec(messageOf(error))?.[1];
+
+/** Returns the message of an error without the line that names such an option. @param {unknown} error */
+export const conditionOf = (error) => messageOf(error).replace(NEEDED_OPTION, "");
+
 export const currentToken = () => tabStorage.get("token") || browserStorage.get("token");
 
 /** Escapes a name for a path of the API. @param {string} name */

@@ -240,12 +240,15 @@ async fn a_restore_without_room_needs_no_undo_and_says_when_it_is_final() {
     let limits = server.server.journal().configured_limits();
     server.server.journal().set_limits(journal::Limits { max_bytes: 50_000, ..limits });
     let refused = root.try_restore(&night, false).await.unwrap_err();
-    std::assert_matches!(refused.kind(), Error::Conflict(text) if text.contains("-no-undo"),
+    std::assert_matches!(refused.kind(), Error::Conflict(text) if text.ends_with(": no-undo"),
         "{refused}");
     assert_ne!(root.values(&["a"]).await, "old");
 
     let summary = root.try_restore(&night, true).await.unwrap();
-    assert_eq!(summary.warnings, ["this restore can't be undone, because -no-undo was given"]);
+    assert_eq!(
+        summary.warnings,
+        ["this restore can't be undone, because it was asked not to keep the replaced state"]
+    );
     let refused = root.undo_with(summary.restored.unwrap().index, RestoreChoices::default()).await;
     assert!(refused.unwrap_err().to_string().contains("the state before it is not kept"));
     root.write(configure(Some(false), None)).await.unwrap();

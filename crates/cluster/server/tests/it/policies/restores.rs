@@ -92,7 +92,7 @@ async fn a_cluster_with_data_refuses_the_snapshot_of_another() {
     let (own, before) = (save(&production).await, production.read(TokenList).await.unwrap());
 
     let refused = restore_with(&production, &archive, RestoreOptions::default()).await.unwrap_err();
-    std::assert_matches!(&refused, Error::Conflict(why) if why.contains("another cluster") && why.contains("-foreign"),
+    std::assert_matches!(&refused, Error::Conflict(why) if why.contains("another cluster") && why.ends_with(": foreign"),
         "{refused}");
     let dry_run = RestoreOptions { dry_run: true, ..RestoreOptions::default() };
     assert!(restore_with(&production, &archive, dry_run).await.unwrap().objection.is_some());

@@ -13,7 +13,7 @@
 import { command, download, notice } from "../../components/controls.js";
 import { openMessage } from "../../components/dialog.js";
 import { toast } from "../../components/toast.js";
-import { messageOf, request, send } from "../../lib/api.js";
+import { conditionOf, messageOf, request, send } from "../../lib/api.js";
 import { shellQuote, size } from "../../lib/format.js";
 
 const ARCHIVE_BYTES_MAX = 256e6;
@@ -31,7 +31,7 @@ class UseCommandError extends Error {
 
 /** @param {unknown} error */
 export const errorNotice = (error) => [
-  notice("critical", messageOf(error)),
+  notice("critical", conditionOf(error)),
   error instanceof UseCommandError && error.commands.map(command),
 ];
 

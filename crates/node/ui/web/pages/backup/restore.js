@@ -20,7 +20,7 @@ import {
 } from "../../components/controls.js";
 import { openForm } from "../../components/dialog.js";
 import { toast } from "../../components/toast.js";
-import { ApiError, currentToken, messageOf } from "../../lib/api.js";
+import { ApiError, currentToken, neededOption } from "../../lib/api.js";
 import { focus, h, redraw } from "../../lib/dom.js";
 import { number, plural, size } from "../../lib/format.js";
 import { requires } from "../../lib/permissions.js";
@@ -192,7 +192,7 @@ export class Restore {
       this.close();
     } catch (error) {
       [this.error, this.form.typed] = [error, ""];
-      if (messageOf(error).includes("add -no-undo")) this.noUndo ??= false;
+      if (neededOption(error) === "no-undo") this.noUndo ??= false;
       const status = error instanceof ApiError ? error.status : 0;
       const isRefused = (status >= 400 && status < 500) || status === 507;
       if (isRefused && backups.delete(page.dc) && earlier) backups.set(page.dc, earlier);

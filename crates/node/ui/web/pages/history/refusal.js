@@ -2,7 +2,7 @@
 
 import { command, emptyState } from "../../components/controls.js";
 import { signInActions } from "../../components/sign-in.js";
-import { DENIED, denialReason, hasStatus, messageOf } from "../../lib/api.js";
+import { DENIED, conditionOf, denialReason, hasStatus } from "../../lib/api.js";
 import { refusalOf } from "../../lib/feed.js";
 import { shellQuote } from "../../lib/format.js";
 import { identity } from "../../lib/identity.js";
@@ -31,7 +31,7 @@ export function explain(error) {
       return ["This time is ambiguous", "A server's clock went backwards across it. Choose an index."];
   }
   if (hasStatus(error, 403)) return [DENIED, denialReason(error)];
-  return ["The request failed", Message ?? messageOf(error)];
+  return ["The request failed", Message ?? conditionOf(error)];
 }
 
 /** @param {import("../../lib/page.js").Page} page */

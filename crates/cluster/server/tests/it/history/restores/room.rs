@@ -65,7 +65,8 @@ async fn start_small(max_state_bytes: u64) -> (SingleServer, Client, Arc<AtomicU
 #[track_caller]
 fn assert_spares(refused: &Error, loss: Index, way_on: &str) {
     let Error::Conflict(text) = refused.kind() else { panic!("{refused}") };
-    assert!(text.ends_with(&format!("consul history undo {loss}")), "{text}");
+    let (condition, _) = model::NeededOption::of_refusal(text);
+    assert!(condition.ends_with(&format!("consul history undo {loss}")), "{text}");
     assert!(text.contains("consul status -acknowledge") && text.contains(way_on), "{text}");
 }
 
@@ -93,7 +94,7 @@ async fn what_would_give_up_the_undo_of_a_loss_is_refused_until_that_is_acknowle
     server.server.journal().set_limits(journal::Limits { max_bytes: 150_000, ..limits });
     let (empty, loss) = root.lose(1000).await;
     root.put("large", &"x".repeat(60_000)).await;
-    assert_spares(&root.try_restore(&empty, false).await.unwrap_err(), loss, "-no-undo");
+    assert_spares(&root.try_restore(&empty, false).await.unwrap_err(), loss, ": no-undo");
     assert_spares(&root.write(configure(Some(false), None)).await.unwrap_err(), loss, "history");
     assert_eq!(root.kept().await, [loss]);
 
