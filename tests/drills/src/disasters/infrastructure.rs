@@ -85,6 +85,9 @@ impl Infrastructure {
         self.point_name(name, address)?;
         let home = self.scratch.path().join(format!("cluster-{disasters}/{name}"));
         std::fs::create_dir_all(home.join("config"))?;
+        let variables = super::terminal::variables(&home);
+        let lines = variables.map(|(name, value)| format!("{name}='{value}'\n"));
+        std::fs::write(home.join("config/consul.env"), lines.concat())?;
         let shared = self.path().join("servers.hcl");
         if name != "web1" && shared.exists() {
             std::fs::copy(shared, home.join("config/stores.hcl"))?;

@@ -2,6 +2,7 @@
 //!
 //! A machine is an agent of the harness, whose directory is the operator's home. The manual's commands configure it.
 
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
@@ -36,6 +37,17 @@ fn adapt(text: &str) -> String {
     REPLACEMENTS.iter().fold(text.to_owned(), |text, (from, to)| text.replace(from, to))
 }
 
+/// Returns the variables with which the operator and the service of a machine reach the bucket.
+pub(super) fn variables(home: &Path) -> [(&'static str, String); 4] {
+    let credentials = home.join("../../credentials");
+    [
+        ("AWS_S3_ENDPOINT", format!("http://{S3}")),
+        ("AWS_REGION", "us-east-1".to_owned()),
+        ("AWS_SHARED_CREDENTIALS_FILE", credentials.display().to_string()),
+        ("AWS_EC2_METADATA_DISABLED", "true".to_owned()),
+    ]
+}
+
 /// Returns a shell for lines of the manual.
 fn shell(machine: &Agent, code: &str) -> Result<Command> {
     let (name, code) = (&machine.spec.name, adapt(code));
@@ -47,9 +59,7 @@ fn shell(machine: &Agent, code: &str) -> Result<Command> {
     shell.arg(format!("{prepare}\n{code}")).current_dir(machine.directory()).env_clear();
     shell.env("HOME", machine.directory());
     shell.env("PATH", format!("{}:{}", bin.display(), std::env::var("PATH")?));
-    shell.env("AWS_S3_ENDPOINT", format!("http://{S3}")).env("AWS_REGION", "us-east-1");
-    shell.env("AWS_SHARED_CREDENTIALS_FILE", machine.directory().join("../../credentials"));
-    shell.env("AWS_EC2_METADATA_DISABLED", "true");
+    shell.envs(variables(machine.directory()));
     Ok(shell)
 }
 
