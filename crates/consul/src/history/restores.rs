@@ -12,18 +12,17 @@ use crate::http;
 
 /// Says what a restore has added, changed and removed in a cluster with data, and how to take it back.
 pub(crate) fn report(restored: &RestoreReport, datacenter: &str, console: &mut Console<'_>) {
-    let changes = restored.changes.as_deref().unwrap_or_default();
-    if restored.index > 0 && changes.is_empty() {
+    if restored.index > 0 && restored.changes.is_empty() {
         console.eprintln("No object was added, changed or removed.");
     }
-    for KindChanges { kind, added, changed, removed, .. } in changes {
+    for KindChanges { kind, added, changed, removed, .. } in &restored.changes {
         let noun = Kind::from_name(kind)
             .map_or_else(|| escape::line(kind).to_string(), |it| it.plural().to_owned());
         console
             .eprintln(format_args!("{noun}: {added} added, {changed} changed, {removed} removed"));
     }
     report_session_keys(session_keys(restored), console);
-    if restored.can_undo == Some(true) {
+    if restored.can_undo {
         print_way_back(restored.index, datacenter, console);
     }
 }

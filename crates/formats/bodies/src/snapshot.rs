@@ -24,11 +24,11 @@ pub struct RestoreReport {
     #[serde(default, skip_serializing_if = "is_default")]
     pub index: u64,
     /// The kinds of objects that it has changed, if it has an index.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub changes: Option<Vec<KindChanges>>,
-    /// Whether an undo of its index takes it back, if it has one.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub can_undo: Option<bool>,
+    #[serde(default)]
+    pub changes: Vec<KindChanges>,
+    /// Whether an undo of its index takes it back.
+    #[serde(default)]
+    pub can_undo: bool,
     /// The number of keys that stay as they are, because living sessions hold them.
     #[serde(default, skip_serializing_if = "is_default")]
     pub held_keys: u64,
@@ -42,8 +42,8 @@ impl From<&Restored> for RestoreReport {
     fn from(restored: &Restored) -> Self {
         Self {
             index: restored.index,
-            changes: Some(list(&restored.changes)),
-            can_undo: Some(restored.can_undo),
+            changes: list(&restored.changes),
+            can_undo: restored.can_undo,
             held_keys: restored.session_keys.held,
             ended_keys: restored.session_keys.ended,
             ..Self::default()
