@@ -128,8 +128,6 @@ pub struct Key {
     pub default: &'static str,
     /// Whether zero means what a negative number does. Otherwise it means the default.
     pub(crate) zero_disables: bool,
-    /// Whether a number is accepted in place of its text.
-    pub(crate) takes_number: bool,
     /// What the key does.
     pub text: &'static str,
     /// What the manual adds to a text that is also the help of a flag.
@@ -167,7 +165,6 @@ impl Key {
             effect,
             default: "",
             zero_disables: false,
-            takes_number: false,
             text: text.trim_ascii_start(),
             note: "",
             section: "",
@@ -203,10 +200,6 @@ impl Key {
     /// Whether this value is a zero that disables something, instead of meaning the default.
     pub(crate) fn is_disabled_by(&self, value: &Value) -> bool {
         self.zero_disables && value.as_i64() == Some(0)
-    }
-
-    pub(crate) const fn or_number(self) -> Self {
-        Self { takes_number: true, ..self }
     }
 
     pub(crate) const fn in_section(self, section: &'static str) -> Self {

@@ -138,9 +138,6 @@ impl Decoder {
         empty_null_elements(&mut value, key.shape);
         match (key.shape, &value) {
             (_, Value::Null) => return,
-            (Shape::Text, Value::Number(number)) if key.takes_number => {
-                value = number.to_string().into();
-            }
             (Shape::Any, _)
             | (Shape::Text, Value::String(_))
             | (Shape::Bool, Value::Bool(_))

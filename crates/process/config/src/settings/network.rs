@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use platform::sockets::Families;
 
 use super::client_addresses::{self, ClientAddr, Listener};
-use super::{Settings, tls};
+use super::tls;
 use crate::field::{Int, Text};
 use crate::keys::Values;
 use crate::location::Problem;
