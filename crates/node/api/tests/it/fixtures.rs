@@ -1036,6 +1036,7 @@ pub(crate) fn set_finding(config: &mut api::Config, message: &str) {
         notes: vec!["an upgrade is not finished".to_owned()],
     };
     config.diagnose = Some(Arc::new(move |_| Box::pin(std::future::ready(vec![finding.clone()]))));
-    config.report_status = Some(Arc::new(move |_| Box::pin(std::future::ready(Ok(report.clone())))));
+    config.report_status =
+        Some(Arc::new(move |_| Box::pin(std::future::ready(Ok(report.clone())))));
     config.readiness = Some(Arc::new(|| Box::pin(std::future::ready(Ok(())))));
 }
