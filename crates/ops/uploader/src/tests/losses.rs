@@ -249,7 +249,7 @@ impl Connection for Slow {
 #[tokio::test(start_paused = true)]
 async fn no_rotation_looks_like_a_loss() {
     let mut removals = 0;
-    for seed in 0..3 {
+    for seed in 0..4 {
         let mut rng = StdRng::seed_from_u64(seed);
         let fixture = Fixture::new();
         fixture.cluster.set_history(Some(Journal::finished(1)));
