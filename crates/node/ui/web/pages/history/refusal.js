@@ -2,7 +2,7 @@
 
 import { command, emptyState } from "../../components/controls.js";
 import { signInActions } from "../../components/sign-in.js";
-import { DENIED, conditionOf, denialReason, hasStatus } from "../../lib/api.js";
+import { conditionOf, DENIED, denialReason, hasStatus } from "../../lib/api.js";
 import { refusalOf } from "../../lib/feed.js";
 import { shellQuote } from "../../lib/format.js";
 import { identity } from "../../lib/identity.js";
