@@ -31,9 +31,11 @@ impl Tally {
         if before.sum == after.sum {
             return;
         }
-        for (one, other) in
-            pairs(before.iter(), after.iter(), |one, other| one.key().cmp(other.key()))
-        {
+        // The keys in shared leaves are unchanged, so they are only counted.
+        let mut shared = before.len() as u64;
+        let earlier = before.entries_beyond(after).inspect(|_| shared -= 1);
+        let later = after.entries_beyond(before);
+        for (one, other) in pairs(earlier, later, |one, other| one.key().cmp(other.key())) {
             let Some(entry) = one.or(other) else { continue };
             let is_same = one.zip(other).is_some_and(|(one, other)| {
                 one.session() == other.session() && has_same_value(one, other)
@@ -49,6 +51,7 @@ impl Tally {
                 preview.cover(Kind::Kv, &name, &[one.map(KvEntry::modify_index)]);
             }
         }
+        self.counts_of(Kind::Kv).before += shared;
     }
 
     /// Compares the other rows.
@@ -84,8 +87,7 @@ impl Tally {
         kind: Kind,
         (existed, exists, is_same): (bool, bool, bool),
     ) -> Option<Action> {
-        let none = KindChanges { kind, added: 0, changed: 0, removed: 0, before: 0 };
-        let counts = self.counts.entry(kind).or_insert(none);
+        let counts = self.counts_of(kind);
         counts.before += u64::from(existed);
         let (action, count) = match (existed, exists) {
             _ if is_same => return None,
@@ -95,6 +97,11 @@ impl Tally {
         };
         *count += 1;
         Some(action)
+    }
+
+    fn counts_of(&mut self, kind: Kind) -> &mut KindChanges {
+        let none = KindChanges { kind, added: 0, changed: 0, removed: 0, before: 0 };
+        self.counts.entry(kind).or_insert(none)
     }
 
     /// Returns the kinds that have changed.

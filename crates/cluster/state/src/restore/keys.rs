@@ -5,7 +5,7 @@ use model::{Index, KvEntry, KvParts};
 use super::changes::pairs;
 use crate::state::State;
 use crate::tables::Table;
-use crate::tables::kv::{Kv, SortedKeys};
+use crate::tables::kv::{Edits, Kv};
 use crate::tables::kv_replication::ReplicatedKey;
 use crate::tables::lock_delay::Delay;
 use crate::tables::session::lock_delay_ms;
@@ -20,7 +20,7 @@ impl State {
         let is_copy = |copy| modify_index(&self.kv, &copy) == Some(copy.index);
         let are_copies = Vec::from_iter(copies.map(is_copy));
         let loaded = std::mem::take(&mut self.kv).into_entries();
-        let (mut kv, mut sorted) = (Kv::default(), SortedKeys::default());
+        let mut edits = Edits::of(&live.kv);
         for (before, wanted) in
             pairs(live.kv.iter(), loaded, |one, other| one.key().cmp(other.key()))
         {
@@ -34,12 +34,9 @@ impl State {
                 let delay = Delay::Pending { log_index: self.log_index, duration_ms };
                 self.lock_delays.insert(&before.key().into(), delay);
             }
-            if let Some(entry) = entry {
-                sorted.push(&mut kv, entry);
-            }
+            edits.push(before, entry);
         }
-        sorted.flush(&mut kv);
-        self.kv = kv.with_leaves_of(&live.kv);
+        self.kv = edits.finish();
         self.follow_copies(&are_copies);
         self.indexes.raise(Table::Kvs, self.restore_index);
     }

@@ -2,7 +2,7 @@
 
 use model::{Index, KvEntry};
 
-use super::Kv;
+use super::{Kv, SortedKeys};
 use crate::restore::pairs;
 use crate::size::key_size;
 
@@ -66,29 +66,81 @@ impl Kv {
         (slots, bytes)
     }
 
+    /// Returns the entries of the leaves that `other` doesn't share, in order. All further entries are in both tables.
+    pub(crate) fn entries_beyond<'a>(
+        &'a self,
+        other: &'a Self,
+    ) -> impl Iterator<Item = &'a KvEntry> {
+        self.rows.leaves_beyond(&other.rows).flatten()
+    }
+
     /// Returns the same entries in a table that shares its leaves with `base`, if they have most entries in common.
     pub(crate) fn with_leaves_of(self, base: &Self) -> Self {
-        let differences = || {
-            let all = pairs(base.heads(), self.heads(), |one, other| one.key().cmp(other.key()));
-            all.filter(|pair| !matches!(pair, (Some(one), Some(other)) if is_shared(one, other)))
-        };
-        if differences().nth(self.len() / 4).is_some() {
-            return self;
+        let mut edits = Edits::of(base);
+        for (present, wanted) in
+            pairs(base.heads(), self.into_entries(), |one, other| one.key().cmp(other.key()))
+        {
+            edits.push(present, wanted);
         }
-        let mut kv = base.clone();
-        for (present, wanted) in differences() {
-            if let Some(entry) = wanted {
-                kv.insert(entry.clone());
-            } else if let Some(entry) = present {
-                kv.remove(entry.key());
-            }
-        }
-        kv
+        edits.finish()
     }
 
     /// Returns all entries in order, and frees the table meanwhile.
     pub(crate) fn into_entries(self) -> impl Iterator<Item = KvEntry> {
         self.rows.into_entries()
+    }
+}
+
+/// The differences between a table and its successor, in the order of their keys.
+pub(crate) struct Edits<'a> {
+    base: &'a Kv,
+    written: Vec<KvEntry>,
+    removed: Vec<&'a KvEntry>,
+}
+
+impl<'a> Edits<'a> {
+    pub(crate) fn of(base: &'a Kv) -> Self {
+        Self { base, written: Vec::new(), removed: Vec::new() }
+    }
+
+    /// Takes the next key: its entry in the base, and that in the successor.
+    pub(crate) fn push(&mut self, present: Option<&'a KvEntry>, wanted: Option<KvEntry>) {
+        match (present, wanted) {
+            (Some(present), Some(wanted)) if is_shared(present, &wanted) => {}
+            (_, Some(wanted)) => self.written.push(wanted),
+            (Some(present), None) => self.removed.push(present),
+            (None, None) => {}
+        }
+    }
+
+    /// Returns the successor. It shares the leaves of the base, unless so many keys differ that a new table is cheaper.
+    pub(crate) fn finish(self) -> Kv {
+        let Self { base, written, removed } = self;
+        if written.len() + removed.len() <= base.len() / 4 {
+            let mut kv = base.clone();
+            for entry in removed {
+                kv.remove(entry.key());
+            }
+            for entry in written {
+                kv.insert(entry);
+            }
+            return kv;
+        }
+
+        let mut removed = removed.into_iter().peekable();
+        let remaining =
+            base.heads().filter(|entry| removed.next_if(|gone| is_shared(gone, entry)).is_none());
+        let mut kv = Kv::default();
+        let mut sorted = SortedKeys::default();
+        for (present, wanted) in
+            pairs(remaining, written.into_iter(), |one, other| one.key().cmp(other.key()))
+        {
+            if let Some(entry) = wanted.or_else(|| present.cloned()) {
+                sorted.push(&mut kv, entry);
+            }
+        }
+        sorted.flush(&mut kv);
+        kv
     }
 }
 
