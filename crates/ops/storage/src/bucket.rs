@@ -2,6 +2,7 @@
 
 mod as_of;
 mod clock;
+mod conditional;
 mod download;
 mod earlier;
 mod listing;
@@ -32,7 +33,7 @@ use self::retry::Retries;
 pub(crate) use self::retry::no_retries;
 pub use self::versions::{Version, Versioned, Versioning};
 use crate::errors::is_immutable;
-use crate::{Content, Entry, KeyKind, Query, Storage, StoreError, Timeouts, Upload};
+use crate::{Content, Creation, Entry, KeyKind, Query, Storage, StoreError, Timeouts, Upload};
 
 /// The folder of the objects that test the right to write. Each has a new name, since an immutable bucket may replace none.
 const TESTS: &str = "access-tests";
@@ -108,16 +109,18 @@ impl Bucket {
         let put = || self.store.put(path, content.clone().into());
         let written = self.send(what, put).await.map(drop);
         // An immutable bucket refuses the retry of a request whose response was lost.
-        if written.as_ref().is_err_and(is_immutable) {
-            let is_there = || async {
-                let got = self.store.get(path).await?;
-                Ok(got.meta.size == content.len() as u64 && got.bytes().await? == content)
-            };
-            if self.send(what, is_there).await.unwrap_or(false) {
-                return Ok(());
-            }
+        if written.as_ref().is_err_and(is_immutable)
+            && self.send(what, || self.has_content(path, &content)).await.unwrap_or(false)
+        {
+            return Ok(());
         }
         written
+    }
+
+    /// Returns whether an object has exactly this content.
+    async fn has_content(&self, path: &Path, content: &Bytes) -> object_store::Result<bool> {
+        let got = self.store.get(path).await?;
+        Ok(got.meta.size == content.len() as u64 && got.bytes().await? == *content)
     }
 
     async fn remove(&self, path: &Path) -> Result<(), StoreError> {
@@ -171,6 +174,14 @@ impl Storage for Bucket {
             let path = self.path(&key)?;
             self.write(&path, content, &self.action(&format!("write {path}"))).await
         })
+    }
+
+    fn create_new(
+        &self,
+        key: String,
+        content: Bytes,
+    ) -> BoxFuture<'_, Result<Creation, StoreError>> {
+        Box::pin(async move { self.write_new(&self.path(&key)?, &content).await })
     }
 
     fn begin(

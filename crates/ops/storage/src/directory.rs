@@ -1,6 +1,7 @@
 //! A store in a directory, which may be a share that hangs, squashes root, or lacks hard links.
 
 mod clock;
+mod exclusive;
 mod files;
 mod owner;
 mod threads;
@@ -16,10 +17,10 @@ use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt};
 use model::backup::StoreLocation;
 
-use self::files::{UNFINISHED, Unfinished};
+use self::files::{Unfinished, hidden_name};
 pub use self::owner::as_owner;
 use self::threads::Remote;
-use crate::{Content, Entry, KeyKind, Query, Storage, StoreError, Timeouts, Upload};
+use crate::{Content, Creation, Entry, KeyKind, Query, Storage, StoreError, Timeouts, Upload};
 
 /// The size of a read or a write, in bytes.
 const PIECE: usize = 1 << 20;
@@ -44,6 +45,11 @@ impl Directory {
     pub async fn create(&self) -> Result<(), StoreError> {
         let create = |folder: &Path, _: &_| as_owner(folder, || std::fs::create_dir_all(folder));
         self.run(create).await.map_err(|error| self.failed("create", &error))
+    }
+
+    /// Returns a new key for a test. No listing shows its file, and a later write removes one that was left behind.
+    pub fn test_key() -> String {
+        hidden_name()
     }
 
     /// Returns the error for a backup that is gone from this directory.
@@ -155,6 +161,19 @@ impl Storage for Directory {
         })
     }
 
+    fn create_new(
+        &self,
+        key: String,
+        content: Bytes,
+    ) -> BoxFuture<'_, Result<Creation, StoreError>> {
+        Box::pin(async move {
+            let create = move |folder: &Path, _: &_| {
+                Unfinished::create(folder)?.write(&content)?.publish_new(&key, &content)
+            };
+            self.run(create).await.map_err(|error| self.failed("write to", &error))
+        })
+    }
+
     fn begin(
         &self,
         key: String,
@@ -179,7 +198,7 @@ impl Storage for Directory {
 
     fn test_write(&self) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(async move {
-            let key = format!("{UNFINISHED}{:016x}", rand::random::<u64>());
+            let key = hidden_name();
             self.put(key.clone(), Bytes::from_static(b"test\n")).await?;
             if let Err(error) = self.delete(key).await {
                 tracing::debug!("{error}");

@@ -147,14 +147,40 @@ pub(super) fn cause(error: &object_store::Error) -> Cause {
         };
     }
     let text = error_chain(error);
-    // A deletion inside an Azure batch has a status of its own.
-    let in_batch = || text.split_once("Bulk delete request failed")?.1.split_once("(code: ");
-    let status = text.split_once("non-2xx status code: ").or_else(in_batch);
-    match status.and_then(|(_, rest)| rest.get(..3)?.parse::<u16>().ok()) {
+    // S3 asks for a retry if another request to the key has interfered; see `If-None-Match` in
+    // <https://docs.aws.amazon.com/AmazonS3/latest/API/API_PutObject.html>.
+    if xml_element(&text, "Code") == Some("ConditionalRequestConflict") {
+        return Cause::Busy;
+    }
+    match http_status(&text) {
         Some(401) => Cause::Unauthenticated,
         Some(status @ (408 | 429 | 500..)) if !matches!(status, 501 | 505 | 507) => Cause::Busy,
         _ => Cause::Lasting,
     }
+}
+
+/// Returns the status of the response that the text of an error has.
+fn http_status(text: &str) -> Option<u16> {
+    // A deletion inside an Azure batch has a status of its own.
+    let in_batch = || text.split_once("Bulk delete request failed")?.1.split_once("(code: ");
+    let (_, rest) = text.split_once("non-2xx status code: ").or_else(in_batch)?;
+    rest.get(..3)?.parse().ok()
+}
+
+/// Returns whether the store lacks a feature that the request needs.
+pub(super) fn is_unimplemented(error: &object_store::Error) -> bool {
+    let text = error_chain(error);
+    http_status(&text) == Some(501) || xml_element(&text, "Code") == Some("NotImplemented")
+}
+
+/// Returns whether the store has refused a conditional create because the key has an object.
+pub(super) fn is_taken(error: &object_store::Error) -> bool {
+    // The library has this kind for the statuses 304 and 412, and for every 409.
+    if matches!(error, object_store::Error::AlreadyExists { .. }) {
+        return cause(error) == Cause::Lasting;
+    }
+    let text = error_chain(error);
+    hint(xml_element(&text, "Code").unwrap_or_default(), &text) == Some(IMMUTABLE_HINT)
 }
 
 /// Returns whether the store has answered the request for a range with the whole object.

@@ -56,6 +56,16 @@ pub trait Storage: Send + Sync + fmt::Debug + 'static {
     /// Creates or replaces a small object.
     fn put(&self, key: String, content: Bytes) -> BoxFuture<'_, Result<(), StoreError>>;
 
+    /// Creates a small object, unless its key is taken. Of several writers with different contents, one succeeds.
+    ///
+    /// The object may exist after an error, and a repeated call then finds it by its content.
+    /// Some services ignore the condition and replace the object. Only a second call with other content shows that.
+    fn create_new(
+        &self,
+        key: String,
+        content: Bytes,
+    ) -> BoxFuture<'_, Result<Creation, StoreError>>;
+
     /// Starts to upload an object of any size.
     fn begin(
         &self,
@@ -103,6 +113,17 @@ pub struct Entry {
     pub version: Option<String>,
     /// False for a link or a folder that has the name of an object. Only a query without a folder lists these.
     pub is_regular: bool,
+}
+
+/// The outcome of [`Storage::create_new`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Creation {
+    /// The object has this content, from this request or from an earlier one.
+    Stored,
+    /// The object has other content, which stays.
+    Taken,
+    /// The store has no conditional create, and nothing was written.
+    Unsupported,
 }
 
 /// What the key of an upload may have named before.

@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use model::backup::StoreLocation;
 use tokio::time::Instant;
 
-use crate::{Content, Entry, KeyKind, Query, Storage, StoreError, Upload};
+use crate::{Content, Creation, Entry, KeyKind, Query, Storage, StoreError, Upload};
 
 /// The least time for which an opened store is used, so that a run of refusals doesn't open it for each.
 const USE_MIN: Duration = Duration::from_secs(1);
@@ -95,6 +95,14 @@ impl Storage for Reopening {
 
     fn put(&self, key: String, content: Bytes) -> BoxFuture<'_, Result<(), StoreError>> {
         self.call(|it| it.put(key, content))
+    }
+
+    fn create_new(
+        &self,
+        key: String,
+        content: Bytes,
+    ) -> BoxFuture<'_, Result<Creation, StoreError>> {
+        self.call(|storage| storage.create_new(key, content))
     }
 
     fn begin(

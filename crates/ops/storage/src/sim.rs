@@ -24,7 +24,7 @@ use locks::{Mutex, MutexGuard};
 
 pub use self::objects::{Object, Objects};
 pub use self::request::{Fault, Operation, Request, Response};
-use crate::{Content, Entry, KeyKind, Query, Storage, StoreError, StoreLocation, Upload};
+use crate::{Content, Creation, Entry, KeyKind, Query, Storage, StoreError, StoreLocation, Upload};
 
 /// The key of the object that tests the right to write. Its folder keeps it out of a backup's listings.
 const TEST_KEY: &str = "access-tests/test";
@@ -45,11 +45,24 @@ impl Connection for Direct {
     }
 }
 
+/// What a bucket makes of the condition of [`Storage::create_new`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Condition {
+    /// It refuses to replace an object.
+    #[default]
+    Enforced,
+    /// It replaces the object, and reports a success.
+    Ignored,
+    /// It refuses every request that has one.
+    Unsupported,
+}
+
 /// The objects of a bucket, and its clock.
 pub struct MemoryBucket {
     location: StoreLocation,
     clock: Box<dyn Fn() -> SystemTime + Send + Sync>,
     objects: Mutex<Objects>,
+    condition: Mutex<Condition>,
     open_uploads: AtomicUsize,
 }
 
@@ -69,6 +82,7 @@ impl MemoryBucket {
             location,
             clock: Box::new(clock),
             objects: Mutex::default(),
+            condition: Mutex::default(),
             open_uploads: AtomicUsize::new(0),
         })
     }
@@ -92,6 +106,27 @@ impl MemoryBucket {
     pub fn insert(&self, key: &str, content: Bytes) {
         let now = (self.clock)();
         self.objects().insert(key, content, now);
+    }
+
+    /// Sets how it answers conditional creates from now on.
+    pub fn set_condition(&self, condition: Condition) {
+        *self.condition.lock() = condition;
+    }
+
+    fn insert_new(&self, key: &str, content: &Bytes) -> Creation {
+        let condition = *self.condition.lock();
+        let now = (self.clock)();
+        let mut objects = self.objects();
+        let is_same = objects.get(key).map(|object| object.content == *content);
+        match (condition, is_same) {
+            (Condition::Unsupported, _) => Creation::Unsupported,
+            (Condition::Enforced, Some(true)) => Creation::Stored,
+            (Condition::Enforced, Some(false)) => Creation::Taken,
+            (Condition::Enforced, None) | (Condition::Ignored, _) => {
+                objects.insert(key, content.clone(), now);
+                Creation::Stored
+            }
+        }
     }
 
     /// Returns the number of uploads that are neither published, aborted nor dropped.
@@ -131,6 +166,17 @@ impl Storage for Client {
 
     fn put(&self, key: String, content: Bytes) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(async move { self.send(key, Operation::Put(content)).await.map(drop) })
+    }
+
+    fn create_new(
+        &self,
+        key: String,
+        content: Bytes,
+    ) -> BoxFuture<'_, Result<Creation, StoreError>> {
+        Box::pin(async move {
+            let response = self.send(key, Operation::CreateNew(content)).await?;
+            Ok(response.creation.expect("the response to a conditional create has its outcome"))
+        })
     }
 
     fn begin(

@@ -14,7 +14,8 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use jiff::Timestamp;
 use storage::{
-    AsOf, Content, Entry, KeyKind, Query, Storage, StoreError, StoreLocation, Upload, Versioned,
+    AsOf, Content, Creation, Entry, KeyKind, Query, Storage, StoreError, StoreLocation, Upload,
+    Versioned,
 };
 use tokio::sync::OnceCell;
 
@@ -95,6 +96,14 @@ impl Storage for Past {
 
     fn put(&self, key: String, content: Bytes) -> BoxFuture<'_, Result<(), StoreError>> {
         self.current.put(key, content)
+    }
+
+    fn create_new(
+        &self,
+        key: String,
+        content: Bytes,
+    ) -> BoxFuture<'_, Result<Creation, StoreError>> {
+        self.current.create_new(key, content)
     }
 
     fn begin(

@@ -14,7 +14,7 @@ use locks::Mutex;
 use model::backup::StoreLocation;
 
 use super::{Version, Versioned};
-use crate::{Content, Entry, KeyKind, Query, Storage, StoreError, Upload};
+use crate::{Content, Creation, Entry, KeyKind, Query, Storage, StoreError, Upload};
 
 /// The most versions that are remembered. Reading another object takes a listing first.
 const LISTED_MAX: usize = 200_000;
@@ -111,6 +111,10 @@ impl Storage for AsOf {
     }
 
     fn put(&self, _: String, _: Bytes) -> BoxFuture<'_, Result<(), StoreError>> {
+        self.refuse_write()
+    }
+
+    fn create_new(&self, _: String, _: Bytes) -> BoxFuture<'_, Result<Creation, StoreError>> {
         self.refuse_write()
     }
 

@@ -22,6 +22,9 @@ const OBJECTS_MAX: usize = 1_000_000;
 /// How many keys in ascending order show that a service sorts them.
 const EVIDENCE: usize = 32;
 
+/// The size of the first page if only the first few objects are wanted. It has room for the [evidence](EVIDENCE).
+const SHORT_PAGE: usize = 100;
+
 const NO_LISTING: &str = "the store returned status 404; check the endpoint and the bucket's name";
 
 /// What the listings so far have shown.
@@ -53,7 +56,8 @@ impl Bucket {
         let prefix = format!("{root}{}", query.folder);
         let prefix = Some(prefix.as_str()).filter(|it| !it.is_empty());
         let delimiter = query.folder.is_empty().then_some("/".into());
-        let mut options = PaginatedListOptions { delimiter, ..Default::default() };
+        let max_keys = (query.after.is_empty() && query.limit < SHORT_PAGE).then_some(SHORT_PAGE);
+        let mut options = PaginatedListOptions { delimiter, max_keys, ..Default::default() };
         let (mut found, mut count) = (BTreeMap::new(), 0);
         // The last wanted key since the first page, and the number of such keys.
         let (mut last, mut seen) = (String::new(), 0);
@@ -98,6 +102,7 @@ impl Bucket {
             }
             *self.order.lock() = order;
             options.page_token = page_token.filter(|token| !token.is_empty());
+            options.max_keys = None;
             let is_done = match order {
                 Order::Other if options.offset.is_some() => false,
                 Order::Sorted if found.len() >= query.limit => true,

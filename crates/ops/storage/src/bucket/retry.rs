@@ -6,8 +6,8 @@
 //! responses that break off (`object_store` 0.14.2, `client::retry`).
 //!
 //! Every request may be repeated although it has taken effect. Reads, deletions and uploads of the same bytes are
-//! idempotent, and a second start of a multipart upload leaves an empty one. A store may refuse to replace or complete an
-//! object again, so the callers of those requests look for the object after an error.
+//! idempotent, and a second start of a multipart upload leaves an empty one. A store may refuse to create, replace or
+//! complete an object again, so the callers of those requests look for the object after an error.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -175,6 +175,12 @@ mod tests {
         object_store::Error::Generic { store: "S3", source }
     }
 
+    fn conflict(code: &str) -> object_store::Error {
+        let text =
+            format!("Server returned non-2xx status code: 409 Conflict: <Code>{code}</Code>");
+        object_store::Error::AlreadyExists { path: "key".to_owned(), source: text.into() }
+    }
+
     fn transport(kind: HttpErrorKind) -> object_store::Error {
         let source = Box::new(HttpError::new(kind, std::io::Error::other("cause")));
         object_store::Error::Generic { store: "S3", source }
@@ -212,7 +218,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_cause_decides_how_long_a_request_is_repeated() {
-        let cases: [(fn() -> _, _, _); 18] = [
+        let cases: [(fn() -> _, _, _); 20] = [
             (|| token_refused(400, "Throttling"), 60, true),
             (|| token_refused(503, ""), 60, true),
             (|| token_unreachable("STS"), 3, true),
@@ -223,6 +229,8 @@ mod tests {
             (|| status(500), 60, true),
             (|| status(429), 60, true),
             (|| status(408), 60, true),
+            (|| conflict("ConditionalRequestConflict"), 60, true),
+            (|| conflict("BlobImmutableDueToPolicy"), 0, false),
             (|| transport(HttpErrorKind::Timeout), 60, true),
             (|| transport(HttpErrorKind::Interrupted), 60, true),
             (|| transport(HttpErrorKind::Connect), 3, true),

@@ -9,7 +9,7 @@ use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::time::SystemTime;
 
-use super::files::UNFINISHED;
+use super::files::hidden_name;
 use super::owner::as_owner;
 
 /// The types of Linux's `statfs(2)` that only one kernel writes. On macOS none matches, and the clock is unknown.
@@ -62,7 +62,7 @@ fn kernel_time() -> io::Result<SystemTime> {
 }
 
 fn time_of_new_file(folder: &Path) -> io::Result<SystemTime> {
-    let path = folder.join(format!("{UNFINISHED}{:016x}", rand::random::<u64>()));
+    let path = folder.join(hidden_name());
     let created = File::create_new(&path)?.metadata();
     // A file that stays is removed by a later upload.
     let _ = fs::remove_file(&path);

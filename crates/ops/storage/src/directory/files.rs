@@ -9,14 +9,20 @@ use std::time::Duration;
 
 use platform::file::{Existing, close, rename, sync_directory};
 
+use super::exclusive;
 use super::owner::{as_owner, hand_over};
-use crate::{Entry, KeyKind, Query};
+use crate::{Creation, Entry, KeyKind, Query};
 
 /// The prefix of incomplete files. The leading dot hides them in listings.
-pub(super) const UNFINISHED: &str = ".consul-unfinished-";
+const UNFINISHED: &str = ".consul-unfinished-";
 
 /// The minimum age of a stale file: a younger one may not be locked yet.
 const STALE_AFTER: Duration = Duration::from_secs(3600);
+
+/// Returns a new name for an incomplete file.
+pub(super) fn hidden_name() -> String {
+    format!("{UNFINISHED}{:016x}", rand::random::<u64>())
+}
 
 /// A hidden file, which is removed unless it is published.
 #[derive(Debug)]
@@ -39,7 +45,7 @@ impl Drop for Hidden {
 
 impl Unfinished {
     pub(super) fn create(folder: &Path) -> io::Result<Self> {
-        let path = folder.join(format!("{UNFINISHED}{:016x}", rand::random::<u64>()));
+        let path = folder.join(hidden_name());
         let file = as_owner(folder, || {
             remove_stale(folder);
             // A snapshot contains all secrets of the cluster.
@@ -60,14 +66,28 @@ impl Unfinished {
 
     /// Gives the file its key, durably.
     pub(super) fn publish(self, key: &str, kind: KeyKind) -> io::Result<()> {
+        let existing = if kind == KeyKind::New { Existing::Keep } else { Existing::Replace };
+        self.finish(key, |path, target| rename(path, target, existing))
+    }
+
+    /// Like [`Self::publish`], unless another writer has the key. `content` is what the file has.
+    pub(super) fn publish_new(self, key: &str, content: &[u8]) -> io::Result<Creation> {
+        self.finish(key, |path, target| exclusive::publish(path, target, content))
+    }
+
+    /// Closes the file and creates the folders of its key. `give_name` gets its present path and its new one.
+    fn finish<T: Send>(
+        self,
+        key: &str,
+        give_name: impl Fn(&Path, &Path) -> io::Result<T> + Sync,
+    ) -> io::Result<T> {
         let Self { file, name } = self;
         close(file)?;
         let Hidden { folder, path } = &name;
         let target = folder.join(key);
-        let existing = if kind == KeyKind::New { Existing::Keep } else { Existing::Replace };
         as_owner(folder, || {
             create_below(folder, target.parent().unwrap_or(folder))?;
-            rename(path, &target, existing)
+            give_name(path, &target)
         })
     }
 }

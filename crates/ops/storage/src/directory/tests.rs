@@ -74,6 +74,20 @@ async fn files_are_private_and_never_overwritten() {
 }
 
 #[tokio::test]
+async fn one_of_many_writers_creates_a_file_and_none_leaves_another() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = open(folder.path());
+    let create = |writer: u8| store.create_new("a/b".to_owned(), vec![writer; 10_000].into());
+    let outcomes = futures::future::try_join_all((0..8).map(create)).await.unwrap();
+    let content = fs::read(folder.path().join("a/b")).unwrap();
+    assert_eq!(content, vec![content[0]; 10_000]);
+    let mut expected = [Creation::Taken; 8];
+    expected[usize::from(content[0])] = Creation::Stored;
+    assert_eq!(outcomes, expected);
+    assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
+}
+
+#[tokio::test]
 async fn a_write_never_creates_the_directory() {
     let folder = tempfile::tempdir().unwrap();
     let store = open(&folder.path().join("share/prod"));

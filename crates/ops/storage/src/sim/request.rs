@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::MemoryBucket;
 use super::objects::with_flipped_bit;
-use crate::{Entry, KeyKind, Query, StoreError};
+use crate::{Creation, Entry, KeyKind, Query, StoreError};
 
 /// The size of the pieces of a download, in bytes.
 const PIECE_BYTES: usize = 1000;
@@ -31,6 +31,8 @@ pub enum Operation {
     Get,
     /// Creates or replaces a small object.
     Put(Bytes),
+    /// Creates a small object, unless its key is taken.
+    CreateNew(Bytes),
     /// Starts an upload.
     Begin(KeyKind),
     /// Appends a part to an upload.
@@ -72,13 +74,15 @@ pub enum Fault {
     BrokenOff,
 }
 
-/// The answer to a request. Only a listing and a download have any content.
+/// The answer to a request. Only a listing, a download and a conditional create have any content.
 #[derive(Debug, Default)]
 pub struct Response {
     /// The objects of a listing.
     pub entries: Vec<Entry>,
     /// The pieces of a download.
     pub body: Vec<io::Result<Bytes>>,
+    /// The outcome of a conditional create.
+    pub creation: Option<Creation>,
 }
 
 impl Request {
@@ -124,6 +128,9 @@ impl Request {
                 response.body = download(content, fault);
             }
             Operation::Put(content) => self.bucket.insert(key, content.clone()),
+            Operation::CreateNew(content) => {
+                response.creation = Some(self.bucket.insert_new(key, content));
+            }
             Operation::Publish { kind, content } => {
                 let replaces_other = stored.is_some_and(|stored| stored != content);
                 assert!(!(*kind == KeyKind::New && replaces_other), "{key} isn't a new key");
@@ -141,7 +148,7 @@ impl Operation {
         match self {
             Self::List(_) => "list",
             Self::Get => "read",
-            Self::Put(_) | Self::Begin(_) | Self::Write { .. } => "write",
+            Self::Put(_) | Self::CreateNew(_) | Self::Begin(_) | Self::Write { .. } => "write",
             Self::Publish { .. } => "publish",
             Self::Abort => "abort",
             Self::Delete => "remove",

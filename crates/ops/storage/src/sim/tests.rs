@@ -78,3 +78,23 @@ async fn a_fault_decides_the_response_and_the_effect() {
         assert_eq!(bucket.objects().get("a").is_none(), is_removed, "{fault:?}");
     }
 }
+
+#[tokio::test]
+async fn a_conditional_create_finds_its_own_object_after_a_lost_response() {
+    for (condition, expected, kept) in [
+        (Condition::Enforced, [Creation::Stored, Creation::Taken], Some("own")),
+        (Condition::Ignored, [Creation::Stored; 2], Some("other")),
+        (Condition::Unsupported, [Creation::Unsupported; 2], None),
+    ] {
+        let bucket = bucket_with(&[]);
+        bucket.set_condition(condition);
+        let lossy = bucket.connect(Arc::new(Always(Fault::ResponseLost)));
+        lossy.create_new("a".to_owned(), "own".into()).await.unwrap_err();
+        let storage = bucket.open();
+        let repeated = storage.create_new("a".to_owned(), "own".into()).await.unwrap();
+        let rival = storage.create_new("a".to_owned(), "other".into()).await.unwrap();
+        assert_eq!([repeated, rival], expected, "{condition:?}");
+        let stored = bucket.objects().get("a").map(|object| object.content.clone());
+        assert_eq!(stored, kept.map(Bytes::from), "{condition:?}");
+    }
+}

@@ -93,6 +93,7 @@ impl SimStore {
             Operation::Delete => self.observe_delete(key, call),
             Operation::List(_)
             | Operation::Get
+            | Operation::CreateNew(_)
             | Operation::Begin(_)
             | Operation::Write { .. }
             | Operation::Abort => {}

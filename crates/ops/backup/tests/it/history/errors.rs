@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, stream};
 use model::history::ChangeFilter;
-use storage::{Entry, KeyKind, Storage};
+use storage::{Creation, Entry, KeyKind, Storage};
 
 use super::world::{Backup, History};
 
@@ -49,6 +49,14 @@ impl Storage for Failing {
 
     fn put(&self, key: String, content: Bytes) -> BoxFuture<'_, Result<(), StoreError>> {
         self.directory.put(key, content)
+    }
+
+    fn create_new(
+        &self,
+        key: String,
+        content: Bytes,
+    ) -> BoxFuture<'_, Result<Creation, StoreError>> {
+        self.directory.create_new(key, content)
     }
 
     fn begin(
