@@ -5,6 +5,7 @@
 //! backups, `storage` reaches directories and buckets, and `snapshots` reads the files.
 
 mod aging;
+pub mod attempts;
 mod checksum;
 mod earlier;
 mod encryption;

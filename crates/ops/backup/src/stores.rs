@@ -9,10 +9,12 @@
 //! | `changes/TIMELINE/…` | the records between two marks | `changes` |
 //! | `checksums/…` | the hashes of change objects, and the progress of rereading | `checksums` |
 //! | `heartbeats/…` | the sign that a cluster is still running | `heartbeats` |
+//! | `attempts/…` | the records that say who founds or recovers the cluster, and whether it still saves here | `attempts` |
 //!
 //! Objects with other keys belong to somebody else, so nothing here lists or removes them.
 //! There is one [`Store`]. The crate `storage` moves its bytes, and tests replace only that layer.
 
+mod attempts;
 mod cache;
 mod changes;
 mod checksums;
@@ -172,9 +174,18 @@ impl Store {
     ///
     /// Every write calls this first. It would otherwise land on the local disk below the mount point, and look like a success.
     async fn prepare_write(&self) -> Result<(), StoreError> {
-        let Some(directory) = &self.directory else { return Ok(()) };
-        if !self.expects_backup.load(Ordering::Relaxed) {
-            return directory.create().await;
+        match &self.directory {
+            Some(directory) if !self.expects_backup.load(Ordering::Relaxed) => {
+                directory.create().await
+            }
+            Some(_) | None => self.check_mounted().await,
+        }
+    }
+
+    /// Fails if the directory of a known store has vanished.
+    async fn check_mounted(&self) -> Result<(), StoreError> {
+        if self.directory.is_none() || !self.expects_backup.load(Ordering::Relaxed) {
+            return Ok(());
         }
         let any_object = self.list_top_level(1).await?;
         self.check_not_vanished(&any_object)

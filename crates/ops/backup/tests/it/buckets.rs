@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::sync::Arc;
 
+use backup::attempts::Entry;
 use backup::location::parse_store;
 use backup::stores::{Store, StoreError};
 use http::StatusCode;
@@ -12,7 +13,7 @@ use crate::emulations::{ACCOUNT, Container, KEY_TEXT, azure_server_with};
 use crate::server::{
     BUCKET, Fault, ID, Options, REGION, S3Server, SECRET, SeenRequest, Server, refusal, timeouts,
 };
-use crate::suite::{PART, changes, content, ids, named, read, write};
+use crate::suite::{PART, changes, claim, content, ids, named, read, write};
 
 /// Opens a URL with the keys of the servers, unless the variables have others.
 fn open(url: &str, variables: &[(&str, &str)]) -> Store {
@@ -287,4 +288,72 @@ async fn an_immutable_bucket_takes_new_objects_and_keeps_old_ones() {
         assert_eq!(store.read_note(named(1)).await.unwrap().unwrap(), "{}");
         assert_eq!(ids(&store).await, [1]);
     }
+}
+
+#[tokio::test]
+async fn a_record_whose_response_was_lost_is_known_by_its_content() {
+    for (scheme, is_immutable) in
+        [("s3", false), ("gs", false), ("gs", true), ("az", false), ("az", true)]
+    {
+        let cloud = Cloud::start(scheme, Options { is_immutable, ..Options::default() }).await;
+        let store = cloud.open("p", "");
+        let mut paths = BTreeSet::new();
+        cloud.server.fault(move |seen| {
+            (seen.method == "PUT" && paths.insert(seen.path.clone())).then_some(Fault::Lose)
+        });
+        assert!(store.append_attempt(1, &claim(1)).await.unwrap(), "{scheme}");
+        for _ in 0..2 {
+            assert!(store.has_conditional_create().await.unwrap(), "{scheme}");
+        }
+        if let Some(files) = &cloud.files {
+            assert_eq!(files.keys().len(), 2, "{scheme}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_conflict_of_conditional_requests_is_retried() {
+    let cloud = Cloud::start("s3", Options::default()).await;
+    let mut conflict = Some(refusal(409, "ConditionalRequestConflict", "Again."));
+    cloud.server.fault(move |seen| conflict.take_if(|_| seen.method == "PUT"));
+    assert!(cloud.open("p", "").append_attempt(1, &claim(1)).await.unwrap());
+    assert_eq!(cloud.server.count("PUT", ""), 2);
+}
+
+#[tokio::test]
+async fn a_service_without_the_condition_is_found_out_and_still_keeps_records() {
+    let ignoring =
+        Cloud::start("gs", Options { ignores_condition: true, ..Options::default() }).await;
+    let refusing = Cloud::start("s3", Options::default()).await;
+    refusing.server.fault(|seen| {
+        seen.header("if-none-match").map(|_| refusal(501, "NotImplemented", "No such header."))
+    });
+    for cloud in [ignoring, refusing] {
+        let store = cloud.open("p", "");
+        for _ in 0..2 {
+            assert!(!store.has_conditional_create().await.unwrap(), "{}", cloud.scheme);
+        }
+        assert!(store.append_attempt(1, &claim(1)).await.unwrap());
+        assert!(!store.append_attempt(1, &claim(2)).await.unwrap());
+        assert_eq!(
+            store.last_attempt().await.unwrap(),
+            Some(Entry { number: 1, record: claim(1) })
+        );
+    }
+}
+
+#[tokio::test]
+async fn the_last_record_is_found_without_a_listing_of_all() {
+    let cloud = Cloud::start("s3", Options::default()).await;
+    let folder = cloud.files.as_ref().unwrap().objects().join("attempts");
+    fs::create_dir_all(&folder).unwrap();
+    for number in 1..=1_100 {
+        fs::write(folder.join(format!("{}.json", u64::MAX - number)), r#"{"Kind":"added"}"#)
+            .unwrap();
+    }
+    let last = cloud.open("dc1/consul", "").last_attempt().await.unwrap().unwrap();
+    assert_eq!(last.number, 1_100);
+    // This server's first two pages have one key together, and its fourth would have the oldest.
+    assert_eq!((cloud.server.count("GET", "list-type"), cloud.server.seen().len()), (3, 4));
+    assert_eq!(cloud.server.seen()[0].parameter("max-keys").as_deref(), Some("100"));
 }

@@ -118,6 +118,11 @@ fn azure_answer(seen: &SeenRequest, body: Bytes, container: &mut Container) -> R
     if container.is_immutable && seen.method == "PUT" && container.blobs.contains_key(&blob) {
         return rules::refused(409, "BlobImmutableDueToPolicy", IMMUTABLE);
     }
+    // "Specifying conditional headers for Blob service operations", If-None-Match. The response is that of Azurite.
+    let is_create = seen.method == "PUT" && seen.header("if-none-match") == Some("*");
+    if is_create && container.blobs.contains_key(&blob) {
+        return refused(StatusCode::CONFLICT, "BlobAlreadyExists");
+    }
     let query = query(seen);
     let of = |name: &str| query.get(name).map_or("", |value| &value[..]);
     match (seen.method.as_str(), of("comp")) {

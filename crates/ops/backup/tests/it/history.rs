@@ -2,6 +2,7 @@
 
 mod errors;
 mod files;
+mod owner;
 mod verify;
 mod versioned_bucket;
 mod versions;

@@ -4,6 +4,7 @@
 
 #[macro_use]
 mod suite;
+mod attempts;
 mod azure_credentials;
 mod buckets;
 mod credentials;

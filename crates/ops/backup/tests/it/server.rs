@@ -264,6 +264,8 @@ pub(crate) struct Options {
     pub(crate) is_immutable: bool,
     /// Whether it lists keys in the order of their hashes.
     pub(crate) is_unsorted: bool,
+    /// Whether it ignores Google's precondition, as some emulators do.
+    pub(crate) ignores_condition: bool,
 }
 
 /// An S3 server with one bucket, which follows the [`rules`].
@@ -294,9 +296,14 @@ impl S3Server {
         }
         set(&mut builder);
         let service = builder.build();
+        // `s3s_fs` checks the condition before it writes the object, so conditional requests must not overlap.
+        let creating = Arc::new(tokio::sync::Mutex::new(()));
         let server = Server::start(Arc::new(move |seen, mut request| {
             let refusal = if options.is_google {
                 request.headers_mut().remove("authorization");
+                if rules::is_googles_create(&seen) && !options.ignores_condition {
+                    request.headers_mut().insert("if-none-match", "*".parse().unwrap());
+                }
                 rules::google(
                     &seen,
                     options.is_immutable && root.join(decoded(&seen.path[1..])).is_file(),
@@ -306,11 +313,16 @@ impl S3Server {
                 rules::amazon(&seen).filter(|_| seen.path != "/")
             };
             let service = service.clone();
+            let creating = Arc::clone(&creating);
+            let is_conditional = request.headers().contains_key("if-none-match");
             Box::pin(async move {
-                if let Some(refusal) = refusal {
+                let meets_another = is_conditional && creating.try_lock().is_err();
+                let conflict = (meets_another && !options.is_google).then(rules::conflict);
+                if let Some(refusal) = refusal.or(conflict) {
                     drop(all(request.into_body()).await);
                     return refusal;
                 }
+                let _only = if is_conditional { Some(creating.lock().await) } else { None };
                 match service.call(request).await {
                     Ok(answered) => rules::digest(&seen, answered.headers()).unwrap_or(answered),
                     Err(error) => answer(StatusCode::INTERNAL_SERVER_ERROR, format!("{error:?}")),

@@ -2,8 +2,9 @@
 
 use std::time::{Duration, SystemTime};
 
+use backup::attempts::{Entry, Record};
 use backup::history::{ChangeName, ChangeUpload};
-use backup::stores::{NOTE_SIZE_MAX, Store, StoreError};
+use backup::stores::{Inventory, NOTE_SIZE_MAX, Store, StoreError};
 use backup::{Branch, Fingerprint, Heartbeat, Name, RecordName, Retention, Rotator, Series};
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
@@ -34,6 +35,8 @@ macro_rules! promises {
             changes_are_listed_across_pages
             the_newest_owner_record_is_found
             heartbeats_are_kept_apart_and_a_bucket_tells_its_time
+            each_record_of_an_attempt_has_one_writer
+            attempts_are_no_backup
         );
     };
 }
@@ -311,4 +314,41 @@ pub(crate) async fn heartbeats_are_kept_apart_and_a_bucket_tells_its_time(store:
         let margin = Duration::from_secs(600);
         assert!((now - margin..now + margin).contains(&SystemTime::now()), "{now:?}");
     }
+}
+
+pub(crate) fn claim(attempt: u128) -> Record {
+    Record::Claim { attempt: uuid::Uuid::from_u128(attempt), node: "s1".to_owned() }
+}
+
+pub(crate) async fn each_record_of_an_attempt_has_one_writer(store: &Store) {
+    assert_eq!(store.last_attempt().await.unwrap(), None);
+    for tested in join_all([store.has_conditional_create(), store.has_conditional_create()]).await {
+        assert!(tested.unwrap());
+    }
+    let claims = [1, 2, 3].map(claim);
+    for number in 1..=2 {
+        let outcomes =
+            join_all(claims.iter().map(|claim| store.append_attempt(number, claim))).await;
+        let outcomes = Vec::from_iter(outcomes.into_iter().map(Result::unwrap));
+        let last = store.last_attempt().await.unwrap().unwrap();
+        assert_eq!(last.number, number);
+        for (claim, has_won) in claims.iter().zip(outcomes) {
+            assert_eq!(has_won, *claim == last.record);
+            assert_eq!(store.append_attempt(number, claim).await.unwrap(), has_won);
+        }
+    }
+    assert!(store.append_attempt(10, &Record::Added).await.unwrap());
+    assert!(!store.append_attempt(9, &claim(4)).await.unwrap());
+    assert_eq!(
+        store.last_attempt().await.unwrap(),
+        Some(Entry { number: 10, record: Record::Added })
+    );
+}
+
+pub(crate) async fn attempts_are_no_backup(store: &Store) {
+    assert!(store.append_attempt(1, &claim(1)).await.unwrap());
+    assert!(store.has_conditional_create().await.unwrap());
+    assert_eq!(store.inventory().await.unwrap(), Inventory::default());
+    assert_eq!(store.list_changes().await.unwrap(), []);
+    assert_eq!(store.list_heartbeats().await.unwrap(), []);
 }

@@ -26,6 +26,9 @@ fn respond(objects: &mut Objects, request: &Request) -> Response {
     let body = match &*request.method {
         "GET" if query.contains_key("list-type") => Some(list(objects, &query).into_bytes()),
         "GET" | "HEAD" => objects.get(&key).cloned(),
+        "PUT" if request.header("if-none-match") == "*" && objects.contains_key(&key) => {
+            return Response::status(412, "<Error><Code>PreconditionFailed</Code></Error>");
+        }
         "PUT" => {
             objects.insert(key, request.body.clone());
             Some(Vec::new())

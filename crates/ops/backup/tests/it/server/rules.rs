@@ -4,6 +4,7 @@
 //!
 //! - A wrong signature or `x-amz-content-sha256` ("Signature Calculations for the Authorization Header").
 //! - An object with a wrong `Content-MD5` ("PutObject", Data integrity with Content-MD5).
+//! - An upload with `If-None-Match: *` to a key that has an object ("PutObject", If-None-Match).
 //! - Parts out of order, or below 5 MiB unless it is the last ("CompleteMultipartUpload", Special errors).
 //!
 //! It also begins its response to `CompleteMultipartUpload` with status 200 before it has the result.
@@ -72,6 +73,10 @@ pub(super) fn amazon(seen: &SeenRequest) -> Option<Response<Body>> {
     if has("x-amz-server-side-encryption-aws-kms-key-id") && !is_kms {
         return Some(refused(400, "InvalidArgument", "A key requires aws:kms."));
     }
+    // API Reference, "PutObject", If-None-Match: it takes only the asterisk.
+    if seen.method == "PUT" && seen.header("if-none-match").is_some_and(|value| value != "*") {
+        return Some(refused(501, "NotImplemented", "An upload can't compare tags."));
+    }
     // API Reference, "CompleteMultipartUpload": it takes no form.
     if seen.header("content-type") == Some("application/x-www-form-urlencoded") {
         return Some(refused(400, "InvalidRequest", "The body is a form."));
@@ -81,6 +86,16 @@ pub(super) fn amazon(seen: &SeenRequest) -> Option<Response<Body>> {
         return Some(refused(501, "NotImplemented", "Objects are removed one by one."));
     }
     length(seen).or_else(|| part_number(seen))
+}
+
+/// Refuses a conditional upload during another one. API Reference, "PutObject", If-None-Match.
+pub(super) fn conflict() -> Response<Body> {
+    refused(409, "ConditionalRequestConflict", "Another request is in progress.")
+}
+
+/// Returns whether a request has Google's condition that no object exists. "Request preconditions", Precondition criteria.
+pub(super) fn is_googles_create(seen: &SeenRequest) -> bool {
+    seen.method == "PUT" && seen.header("x-goog-if-generation-match") == Some("0")
 }
 
 /// Names the bucket's region: the global endpoint in the body of a 400, and a regional one in a header of a 301.
@@ -123,6 +138,10 @@ pub(super) fn google(seen: &SeenRequest, is_retained: bool) -> Option<Response<B
             "RetentionPolicyNotMet",
             "The object is subject to a retention policy.",
         ));
+    }
+    // "Request preconditions", Precondition criteria: the header is for requests that retrieve data.
+    if seen.method == "PUT" && seen.header("if-none-match").is_some() {
+        return Some(refused(400, "InvalidArgument", "An upload takes no If-None-Match."));
     }
     // XML API, "Upload an object" and "Initiate a multipart upload", Request headers: no other request has this header.
     if seen.header("x-goog-encryption-kms-key-name").is_some() && !seen.begins_object() {
