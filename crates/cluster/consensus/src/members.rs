@@ -47,6 +47,13 @@ enum Quorum {
     Waived,
 }
 
+/// What becomes of the members whose vote a change ends.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum FormerVoters {
+    Removed,
+    Learners,
+}
+
 impl Consensus {
     /// Adds a learner, and returns when it holds all entries that were in the log at the time of the call. For an existing
     /// member, updates address and name.
@@ -93,6 +100,24 @@ impl Consensus {
     /// further writes.
     pub async fn change_voters(&self, voters: BTreeSet<NodeId>) -> Result<(), MembershipError> {
         self.change(|membership| self.plan_voters(membership, &voters, Quorum::Required)).await
+    }
+
+    /// Changes the voters from `before` to `after` in one change. The members that lose their vote stay as learners.
+    ///
+    /// Refused if another change has come first, or if no majority of the new voters is responsive.
+    pub async fn move_votes(
+        &self,
+        before: &BTreeSet<NodeId>,
+        after: &BTreeSet<NodeId>,
+    ) -> Result<(), MembershipError> {
+        self.change_with(FormerVoters::Learners, |membership| {
+            let voters = target_voters(membership);
+            if voters != *before && voters != *after {
+                return Step::Wait(String::from("the voters have changed meanwhile"));
+            }
+            self.plan_voters(membership, after, Quorum::Required)
+        })
+        .await
     }
 
     /// Removes a member. Does nothing if there is no such member.
@@ -223,15 +248,26 @@ impl Consensus {
 
     /// Makes the changes that `plan` asks for, until it asks for none.
     async fn change(&self, plan: impl Fn(&Membership) -> Step) -> Result<(), MembershipError> {
+        self.change_with(FormerVoters::Removed, plan).await
+    }
+
+    async fn change_with(
+        &self,
+        former: FormerVoters,
+        plan: impl Fn(&Membership) -> Step,
+    ) -> Result<(), MembershipError> {
         let limit = self.config().election_timeout_max * CHANGE_TIMEOUTS;
-        timeout(limit, self.change_unbounded(plan)).await.unwrap_or(Err(MembershipError::TimedOut))
+        let changed = timeout(limit, self.change_unbounded(former, plan)).await;
+        changed.unwrap_or(Err(MembershipError::TimedOut))
     }
 
     async fn change_unbounded(
         &self,
+        former: FormerVoters,
         plan: impl Fn(&Membership) -> Step,
     ) -> Result<(), MembershipError> {
         let started = Instant::now();
+        let retain = former == FormerVoters::Learners;
         loop {
             let seen = self.raft().with_raft_state(|state| {
                 let effective = state.membership_state.effective();
@@ -259,7 +295,7 @@ impl Consensus {
                     }
                 }
                 Step::Wait(_) => {}
-                Step::Change(change) => match self.raft().change_membership(change, false).await {
+                Step::Change(change) => match self.raft().change_membership(change, retain).await {
                     Ok(_) => return Ok(()),
                     Err(error) => may_retry(error)?,
                 },

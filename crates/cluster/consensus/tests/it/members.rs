@@ -125,6 +125,29 @@ fn run(life: impl AsyncFnOnce(TestCluster)) {
 }
 
 #[test]
+fn a_member_whose_vote_has_moved_follows_as_a_learner() {
+    run(async |world| {
+        let (servers, place) = world.cluster(3).await;
+        let (leader, demoted) = (&servers[place].consensus, &servers[(place + 1) % 3].consensus);
+        let _standby = world.place(4).await;
+        leader.add_learner(peer(4)).await.unwrap();
+        let before = BTreeSet::from([1, 2, 3]);
+        let after = BTreeSet::from_iter((1..=4).filter(|id| *id != demoted.id()));
+        leader.move_votes(&before, &after).await.unwrap();
+        leader.move_votes(&before, &after).await.unwrap();
+        let outdated = leader.move_votes(&before, &BTreeSet::from([1, 2, 3, 4])).await;
+        std::assert_matches!(outdated, Err(MembershipError::Refused(_)));
+
+        write(leader, 3).await;
+        // Returns when it has all entries.
+        leader.add_learner(peer(demoted.id())).await.unwrap();
+        let (voters, learners) = demoted.members().await.unwrap();
+        assert_eq!(ids(&voters), Vec::from_iter(after));
+        assert_eq!(ids(&learners), [demoted.id()]);
+    });
+}
+
+#[test]
 fn a_cluster_grows_to_three_and_shrinks_to_one() {
     run(async |world| {
         let (one, _) = world.start(1).await;
