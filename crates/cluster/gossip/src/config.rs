@@ -21,6 +21,9 @@ pub const LABEL_LENGTH_MAX: usize = 255;
 /// The maximum size of a member's tags on the wire, in bytes.
 pub const TAGS_SIZE_MAX: usize = 512;
 
+/// The tag with which a member replaces the others' [`Config::reconnect_timeout`] for itself, as one of Go's durations.
+pub const RECONNECT_TIMEOUT_TAG: &str = "rc_tm";
+
 /// Checks whether a member may join this pool. The error text is sent to the member that tried to
 /// join.
 pub type Admit = Arc<dyn Fn(&Member) -> Result<(), String> + Send + Sync>;

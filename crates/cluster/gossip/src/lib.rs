@@ -50,8 +50,8 @@ pub mod sim;
 
 pub use bans::{Ban, BanStatus, Bans};
 pub use config::{
-    Admit, Config, Encounter, Gate, LABEL_LENGTH_MAX, NAME_LENGTH_MAX, PoolKind, StartError,
-    TAGS_SIZE_MAX, TagsError, Timing,
+    Admit, Config, Encounter, Gate, LABEL_LENGTH_MAX, NAME_LENGTH_MAX, PoolKind,
+    RECONNECT_TIMEOUT_TAG, StartError, TAGS_SIZE_MAX, TagsError, Timing,
 };
 pub use coordinate::Coordinate;
 pub use error::DecodeError;

@@ -50,7 +50,7 @@ pub(crate) use self::sync::{Join, Purpose, Vetted};
 use self::tags::Record;
 use self::verdicts::{Outdating, PendingDeath};
 use crate::bans::Bans;
-use crate::config::{Config, Timing};
+use crate::config::{Config, RECONNECT_TIMEOUT_TAG, Timing};
 use crate::coordinate::{Client, Coordinate};
 use crate::event::{EventKey, UserEvent};
 use crate::handle::Stats;
@@ -393,7 +393,7 @@ impl Pool {
         }
     }
 
-    /// Returns how long a member is listed after it has failed or left. HashiCorp's clients may ask for less.
+    /// Returns how long a member is listed after it has failed or left. A client agent may ask for less.
     fn kept(&self, entry: &Entry) -> Duration {
         if entry.status == Status::Left {
             return self.config.tombstone_timeout;
@@ -402,7 +402,7 @@ impl Pool {
             .record
             .profile
             .tags
-            .get("rc_tm")
+            .get(RECONNECT_TIMEOUT_TAG)
             .and_then(|it| gocompat::GoDuration::parse(it).ok());
         own.map_or(self.config.reconnect_timeout, gocompat::GoDuration::to_std)
     }

@@ -143,6 +143,7 @@ fn samples() -> Vec<(&'static str, Value, Value)> {
         ("retry_join_gce.credentials_file", gce(), json!("/c.json")),
         alone("rejoin_after_leave", json!(true)),
         alone("reconnect_timeout", json!("8h")),
+        ("advertise_reconnect_timeout", json!({"server": false}), json!("5m")),
         alone("encrypt", json!("MDEyMzQ1Njc4OWFiY2RlZg==")),
         alone("ca_file", json!("/ca")),
         alone("cert_file", json!("/cert")),

@@ -381,6 +381,8 @@ declare! {
         reconnect_timeout: Duration = "72h" => restart!(gossip.lan.reconnect_timeout);
         /// like `reconnect_timeout`, for the WAN pool
         reconnect_timeout_wan: Duration = "72h" => restart!(gossip.wan.reconnect_timeout);
+        /// how long the others remember this client agent after it has failed, in place of their `reconnect_timeout`
+        advertise_reconnect_timeout: Duration => restart!(gossip.advertise_reconnect_timeout);
         /// first key of gossip, 16, 24 or 32 bytes in base64; an existing keyring takes precedence
         encrypt: Text => restart!(gossip.encrypt), secret;
         /// with a key, reject gossip that is not encrypted; `false` while a running cluster [gets its first key](by-hand.md#encrypt-a-running-cluster)
@@ -662,9 +664,8 @@ declare! {
         refused("serf_wan_allowed_cidrs", is_set, "restrict gossip with a firewall and a gossip key"),
         ignored("addresses.grpc", "there is no gRPC"),
         ignored("addresses.grpc_tls", "there is no gRPC"),
-        ignored("advertise_reconnect_timeout", "see `reconnect_timeout`"),
         ignored("autopilot.disable_upgrade_migration", "there are no upgrade migrations"),
-        ignored("autopilot.redundancy_zone_tag", "every server votes"),
+        ignored("autopilot.redundancy_zone_tag", "set `voters` and `locality.zone`"),
         ignored("autopilot.upgrade_version_tag", "upgrade the servers one by one"),
         ignored("cache", "the agent's subscriptions have no settings"),
         ignored("cloud", GONE),

@@ -221,6 +221,7 @@ fn harmless_settings_cause_a_warning_that_names_them() {
         ("disable_kv_key_validation = true", "disable_kv_key_validation"),
         (r#"tls_cipher_suites = "TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384""#, "tls_cipher_suites"),
         (r#"reconnect_timeout = "10m""#, "reconnect_timeout"),
+        (r#"advertise_reconnect_timeout = "10m""#, "advertise_reconnect_timeout"),
         ("retry_max_wan = 3", "retry_max_wan"),
         (r#"unix_sockets { group = "consul" }"#, "unix_sockets"),
         (r#"advertise_addr_wan = "{{ GetPublicIP }}""#, "advertise_addr_wan"),

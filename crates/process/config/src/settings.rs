@@ -147,7 +147,7 @@ pub fn validate(document: &Document, dev: bool, host: &Host) -> Result<Settings,
             .problem("watches need this agent's HTTP API, which is disabled"));
     }
     let local = local::read(values, &mut warnings)?;
-    let gossip = gossip::read(values, &network, &mut warnings)?;
+    let gossip = gossip::read(values, &network, server.enabled, &mut warnings)?;
     warnings.extend(gossip::unverified(&gossip));
     let api = api::read(values, dev, &mut warnings)?;
     let telemetry = telemetry::read(values, host, &mut warnings)?;

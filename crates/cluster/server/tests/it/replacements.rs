@@ -11,7 +11,7 @@ use rpc::{Consistency, Hop, Request, RpcClient as _, ServerAddress};
 use server::BootstrapMode;
 use tokio::time::sleep;
 
-use crate::servers::{TestServers, address, peer, server_config};
+use crate::servers::{TestServers, address, peer, pool_address, server_config};
 use crate::setup::set;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -238,4 +238,22 @@ async fn a_member_without_a_certificate_is_no_server() {
     start(&mut env, 4).await;
     env.voters(4).await;
     env.write(4, set("k", "v")).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_client_agent_is_forgotten_after_the_time_that_it_advertises() {
+    let mut env = TestServers::expecting(1).await;
+    let name = peer(9).name;
+    env.start_gossip(&server_config(9), 9).await;
+    let tags = [("role", "node"), ("dc", "dc1"), (gossip::RECONNECT_TIMEOUT_TAG, "1m0s")];
+    env.pool[&9].set_tags(tags.map(|(name, value)| (name.into(), value.into())).into()).unwrap();
+    env.join(9).await;
+    sleep(SECOND).await;
+    env.net.as_ref().unwrap().kill(pool_address(9));
+    for (seconds, is_known) in [(50, true), (60, false)] {
+        sleep(SECOND * seconds).await;
+        let request = CatalogNode { node: name.as_str().into() };
+        let node = env.read(1, request, Consistency::Default).await.unwrap().response;
+        assert_eq!((node.is_some(), env.pool[&1].member(&name).is_some()), (is_known, is_known));
+    }
 }

@@ -106,6 +106,7 @@ fn of_role(values: &Values<'_>, settings: &Settings) -> Vec<Condition> {
         ),
         (!is_server, ACL_SOURCE, SERVERS),
         (!is_server, WAN, SERVERS),
+        (is_server, "advertise_reconnect_timeout", "it acts only on client agents"),
         (settings.network.ports.serf_wan == 0, WAN, "the WAN pool is disabled"),
         (true, "retry_max_wan", "a WAN join is retried until it succeeds"),
         (!values.acl_enabled.get(), "primary_datacenter", "acl.enabled is not set"),

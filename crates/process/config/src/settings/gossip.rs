@@ -29,6 +29,8 @@ pub struct GossipConfig {
     pub discovery: Option<discover::Config>,
     /// Whether a restarted agent joins its cluster again although it had left. Default: no.
     pub rejoin_after_leave: bool,
+    /// How long the others remember this agent after its failure; `None` leaves that to them. Client agents only.
+    pub advertise_reconnect_timeout: Option<Duration>,
     /// The initial gossip key, used if no keyring exists yet.
     pub encrypt: Option<EncryptKey>,
     /// Whether an agent with a key rejects gossip that is not encrypted.
@@ -103,6 +105,7 @@ impl fmt::Debug for EncryptKey {
 pub(super) fn read(
     values: &Values<'_>,
     network: &NetworkConfig,
+    server: bool,
     warnings: &mut Vec<String>,
 ) -> Result<GossipConfig, Problem> {
     let NetworkConfig { bind_addr, advertise_addr, advertise_addr_wan, ports, .. } = *network;
@@ -125,6 +128,11 @@ pub(super) fn read(
             "retry_max_wan has no effect: a WAN join is retried until it succeeds".to_owned(),
         );
     }
+    // HashiCorp's server refuses the key (`validate` in agent/config/builder.go). Files that release 0.7.0 has accepted may have it.
+    let advertised_timeout = values.advertise_reconnect_timeout.non_zero().given();
+    if server && advertised_timeout.is_some() {
+        warnings.push("advertise_reconnect_timeout has no effect on a server".to_owned());
+    }
     Ok(GossipConfig {
         lan: pool(&lan, bind_addr, advertise_addr, ports.serf_lan)?,
         wan: pool(&wan, bind_addr, advertise_addr_wan, ports.serf_wan)?,
@@ -133,6 +141,7 @@ pub(super) fn read(
             || wan.bind.or(wan.advertise).or(values.advertise_addr_wan).is_set(),
         discovery: discovery(values)?,
         rejoin_after_leave: values.rejoin_after_leave.get(),
+        advertise_reconnect_timeout: advertised_timeout.filter(|_| !server),
         encrypt: values.encrypt.parse(EncryptKey::parse)?,
         verify_incoming: values.encrypt_verify_incoming.get(),
         verify_outgoing: values.encrypt_verify_outgoing.get(),

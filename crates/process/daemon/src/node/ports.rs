@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::{Context as _, Result};
 use authority::directory::Identity;
 use config::Settings;
+use gocompat::GoDuration;
 use identity::revocations;
 use pools::{BoundPool, copies};
 use rpc::{FeatureLevel, Listener};
@@ -57,6 +58,33 @@ fn tags(settings: &Settings, identity: Option<&Identity>) -> Result<BTreeMap<Str
     if !settings.server.enabled {
         tags.insert(FeatureLevel::TAG.to_owned(), FeatureLevel::NEWEST.number().to_string());
     }
+    if let Some(timeout) = settings.gossip.advertise_reconnect_timeout {
+        tags.insert(
+            gossip::RECONNECT_TIMEOUT_TAG.to_owned(),
+            GoDuration::from(timeout).to_string(),
+        );
+    }
     tags.extend(revocations::holder_tag(settings, identity)?);
     Ok(tags)
+}
+
+#[cfg(test)]
+mod tests {
+    use config::settings::validate;
+    use config::{Host, decode};
+
+    use super::*;
+
+    #[test]
+    fn only_a_client_agent_asks_to_be_forgotten_early() {
+        for (is_server, expected) in [(false, Some("1m30s")), (true, None)] {
+            let text = format!(
+                r#"{{"server": {is_server}, "node_name": "n", "data_dir": "/nonexistent/consul",
+                    "bind_addr": "127.0.0.1", "advertise_reconnect_timeout": "90s"}}"#
+            );
+            let document = decode(text.as_bytes()).unwrap();
+            let settings = validate(&document, false, &Host::default()).unwrap();
+            assert_eq!(tags(&settings, None).unwrap().get("rc_tm").map(String::as_str), expected);
+        }
+    }
 }
