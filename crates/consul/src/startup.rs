@@ -74,6 +74,8 @@ pub(crate) const ROLE: &[Flag] = key_flags! {
     "bootstrap": bool => "bootstrap",
     /// Number of servers to wait for before bootstrapping the cluster.
     "bootstrap-expect": i64 as "number" => "bootstrap_expect",
+    /// Number of servers that vote; further ones stand by. By default, all vote.
+    "voters": u64 as "number" => "voters",
 };
 
 /// The other flags with a key.

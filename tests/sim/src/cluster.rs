@@ -928,6 +928,8 @@ pub(crate) fn plain_config(slot: usize, name: &str, seed: u64) -> server::Config
         autopilot: model::AutopilotConfig::default(),
         level: FeatureLevel::NEWEST,
         is_cleanup_explicit: false,
+        voters: None,
+        zone: String::new(),
         awaited_takeover: None,
         compress_threads: 1,
         in_place: None,

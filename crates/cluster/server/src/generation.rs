@@ -20,7 +20,7 @@ use bytes::Bytes;
 use gossip::{Gossip, Member, Status};
 use locks::Mutex;
 use model::Error;
-use model::member_tags::MemberTags;
+use model::member_tags::{FORMER_SIZE, MemberTags};
 use protocol::{GenerationId, GenerationTag};
 use rpc::ServerError;
 use tokio::sync::Notify;
@@ -75,7 +75,8 @@ impl Generations {
         let mut record = files.read();
         let has_log = consensus.status().last_log_index > 0;
         if record.is_fenced && !has_log {
-            record = Record { is_fenced: true, ..Record::default() };
+            record =
+                Record { is_fenced: true, former_size: record.former_size, ..Record::default() };
         } else {
             record.is_fenced = false;
             record.outages.start(files.read_contact().max(consensus.contact_at_start()), now_ms);
@@ -120,6 +121,14 @@ impl Generations {
 
     pub(crate) fn publish(&self, gossip: &Gossip) {
         gossip.pin_tag(GenerationTag::NAME, Some(&self.tag()));
+        let former_size = self.record.lock().former_size;
+        let tag = (former_size > 0).then(|| former_size.to_string());
+        gossip.pin_tag(FORMER_SIZE, tag.as_deref());
+    }
+
+    /// Returns the number of members before the recovery that has started this server's generation; 0 without one.
+    pub(crate) fn size_before_recovery(&self) -> usize {
+        self.record.lock().generation.as_ref().map_or(0, Generation::size_before_recovery)
     }
 
     /// Merges what this server has learned or decided into its generation, and publishes the result.

@@ -11,6 +11,7 @@ pub(crate) mod recovery;
 pub(crate) mod restored_nodes;
 pub(crate) mod too_old;
 pub(crate) mod upgrade;
+mod votes;
 
 use std::collections::BTreeSet;
 use std::pin::pin;
@@ -36,7 +37,11 @@ const INTERVAL: Duration = Duration::from_secs(60);
 /// Reconciles the Raft configuration with gossip.
 pub(crate) async fn reconcile_peers(catalog: &Catalog<'_>, foreign_servers: &mut BTreeSet<NodeId>) {
     match &catalog.local.gossip {
-        Some(gossip) => peers::run(catalog, gossip, foreign_servers).await,
+        Some(gossip) => {
+            // Side by side, so that a new server that is slow to catch up delays no vote.
+            let votes = Box::pin(votes::run(catalog.local, catalog.autopilot, gossip));
+            tokio::join!(biased; peers::run(catalog, gossip, foreign_servers), votes);
+        }
         None => std::future::pending().await,
     }
 }

@@ -309,12 +309,12 @@ impl Server {
         }
     }
 
-    /// Succeeds if this server votes and has caught up.
+    /// Succeeds if this server has caught up, and votes or stands by.
     ///
     /// # Errors
     /// The reason why not.
     pub fn readiness(&self) -> Result<(), NotReady> {
-        readiness::check(&self.core.local, &self.core.leadership)
+        readiness::check(&self.core.local, &self.core.leadership, &self.core.generations)
     }
 
     /// Samples this server's gauges periodically. Never returns.

@@ -84,7 +84,11 @@ pub const ALL: &[Unsupported] = &[
         "the types of auth methods are jwt and kubernetes",
     ),
     flags(&["acl templated-policy preview"], &[text("file")], "use -name and -var"),
-    flags(AGENT, &[switch("read-replica"), switch("non-voting-server")], "every server votes"),
+    flags(
+        AGENT,
+        &[switch("read-replica"), switch("non-voting-server")],
+        "set -voters, and further servers stand by",
+    ),
     flags(AGENT, &[text("segment")], NO_SEGMENTS),
     flags(
         AGENT,

@@ -12,6 +12,15 @@ pub const DATACENTER: &str = "dc";
 /// The name of the tag with a server's RPC port, which is at the member's IP address.
 pub const PORT: &str = "port";
 
+/// The name of the tag with a server's setting `voters`.
+pub const VOTERS: &str = "_voters";
+
+/// The name of the tag with a server's zone.
+pub const ZONE: &str = "_zone";
+
+/// The name of the tag of a fenced server that has not voted since. Its value is the former number of voters.
+pub const FORMER_SIZE: &str = "_former";
+
 /// The [`ROLE`] of a server.
 pub const SERVER: &str = "consul";
 
@@ -36,6 +45,29 @@ pub struct MemberTags<'a> {
     pub datacenter: Option<&'a str>,
     /// The RPC port; it may be 0.
     pub port: Option<u16>,
+}
+
+/// What a server's tags say about its vote. A number is `None` if its tag is absent, malformed or zero.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct VoteTags<'a> {
+    /// Its setting `voters`.
+    pub voters: Option<usize>,
+    /// Its zone; empty for none.
+    pub zone: &'a str,
+    /// How many servers voted before its generation was given up.
+    pub former_size: Option<usize>,
+}
+
+impl<'a> VoteTags<'a> {
+    /// Parses the tags of a server.
+    pub fn parse(tags: &'a BTreeMap<String, String>) -> Self {
+        let number = |name: &str| tags.get(name)?.parse::<usize>().ok().filter(|count| *count > 0);
+        Self {
+            voters: number(VOTERS),
+            zone: tags.get(ZONE).map_or("", String::as_str),
+            former_size: number(FORMER_SIZE),
+        }
+    }
 }
 
 impl<'a> MemberTags<'a> {

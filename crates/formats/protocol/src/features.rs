@@ -40,6 +40,8 @@ pub enum Feature {
     IgnoredStores,
     /// The state before an unacknowledged loss stays, while later ones make room.
     KeptLosses,
+    /// The setting `voters` limits the servers that vote. A leader of the previous release would give each a vote again.
+    Standbys,
     /// Servers say how full the cluster is, and who fills it.
     Capacity,
     /// The state keeps the ends of hundreds of timelines, for a store that is set back to an old copy.
@@ -65,6 +67,7 @@ impl Feature {
             | Self::DefaultCleanup
             | Self::IgnoredStores
             | Self::KeptLosses
+            | Self::Standbys
             | Self::Capacity
             | Self::ManyTimelineEnds
             | Self::ProblemValues

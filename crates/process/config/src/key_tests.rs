@@ -15,6 +15,7 @@ fn samples() -> Vec<(&'static str, Value, Value)> {
     vec![
         alone("bootstrap", json!(true)),
         alone("bootstrap_expect", json!(3)),
+        alone("voters", json!(3)),
         alone("datacenter", json!("dc2")),
         alone("data_dir", json!("/nonexistent/other")),
         alone("node_name", json!("other")),

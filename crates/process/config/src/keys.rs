@@ -30,6 +30,8 @@ declare! {
         bootstrap: Bool = "false" => restart!(server.bootstrap);
         /// number of servers that must be present before the first election; 1 equals `bootstrap`; servers only
         bootstrap_expect: Int => restart!(server.bootstrap_expect);
+        /// number of servers that vote, 1 to 9; further ones [stand by](cluster.md#servers-that-stand-by); default: all; servers only
+        voters: Uint => restart!(server.voters);
         /// letters, digits, `_`, `-`, in lower case
         datacenter: Text = "dc1" => restart!(node.datacenter);
         /// directory for persistent data; required, except with `-dev`
@@ -43,7 +45,7 @@ declare! {
         node_meta: Map => Live(NodeMeta);
         /// the region in the node's `Locality` in the catalog
         locality_region "locality.region": Text => restart!(node.region);
-        /// the zone in the node's `Locality`
+        /// the zone in the node's `Locality`; with `voters`, the votes spread over the servers' zones
         locality_zone "locality.zone": Text => restart!(node.zone);
         /// DNS zone of the cluster, also used in servers' certificates ([tls.md](by-hand.md#tls))
         domain: Text = "consul." => restart!(dns.domain);
@@ -655,9 +657,9 @@ declare! {
         alias("ui_config.enabled", Bool, "ui"),
         refused("audit", is_enabled, "requests are not audited"),
         refused("auto_config", is_enabled, "give the agent a join token, from 'consul join-token create'"),
-        refused("non_voting_server", is_true, "every server votes"),
+        refused("non_voting_server", is_true, "set voters, and further servers stand by"),
         refused("partition", is_not_default, "there is only the default partition"),
-        refused("read_replica", is_true, "every server votes"),
+        refused("read_replica", is_true, "set voters, and further servers stand by"),
         refused("segment", is_set, "there are no network segments"),
         refused("segments", is_set, "there are no network segments"),
         refused("serf_lan_allowed_cidrs", is_set, "restrict gossip with a firewall and a gossip key"),

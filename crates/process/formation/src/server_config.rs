@@ -63,6 +63,8 @@ pub fn server_config(
         in_place: None,
         is_dev: settings.node.dev,
         is_cleanup_explicit: settings.server.is_cleanup_explicit,
+        voters: settings.server.voters,
+        zone: settings.node.zone.clone(),
         awaited_takeover: None,
         snapshot_execution: server::SnapshotExecution::OnAThread,
         step_rows_max: server::Config::STEP_ROWS_MAX,

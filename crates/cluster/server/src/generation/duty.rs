@@ -63,7 +63,26 @@ impl Duty<'_> {
                 self.generations.record.lock().outages.was_down_until(now_ms);
             } else {
                 self.record_contact();
+                self.forget_former_size();
             }
+        }
+    }
+
+    /// Makes a fenced server an ordinary one once it votes in its new cluster.
+    fn forget_former_size(&self) {
+        let (local, generations) = (self.local, self.generations);
+        let has_returned = {
+            let record = generations.record.lock();
+            record.former_size > 0 && !record.is_fenced
+        };
+        // A server that catches up passes the configurations from before a recovery, in which it voted.
+        if !has_returned || !local.has_state() {
+            return;
+        }
+        if local.consensus.status().voters.iter().any(|peer| peer.id == local.consensus.id()) {
+            generations.record.lock().former_size = 0;
+            generations.changed.notify_one();
+            generations.publish(self.gossip);
         }
     }
 
@@ -272,7 +291,12 @@ impl Duty<'_> {
     async fn fence(&self, cause: FenceCause) {
         let generations = self.generations;
         generations.is_held.store(true, Ordering::Relaxed);
-        generations.record.lock().is_fenced = true;
+        let voters = self.local.consensus.status().voters.len();
+        let former_size = voters.max(generations.size_before_recovery());
+        {
+            let mut record = generations.record.lock();
+            (record.is_fenced, record.former_size) = (true, former_size);
+        }
         if let Err(error) = generations.save().await {
             tracing::warn!("cannot record that this server's generation has ended: {error}");
         }

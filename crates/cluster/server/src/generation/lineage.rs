@@ -105,6 +105,14 @@ impl Generation {
         }
     }
 
+    /// Returns the number of members before its recovery; 0 if it has another cause.
+    pub(super) fn size_before_recovery(&self) -> usize {
+        match &self.cause {
+            Cause::Recovery { former, .. } => former.len(),
+            Cause::Founding | Cause::Rebuild => 0,
+        }
+    }
+
     /// Records an operator's choice for it. The new rank makes client agents leave the rivals, also those that are gone.
     pub(super) fn prevail(&mut self, rivals: impl Iterator<Item = GenerationTag>, now_ms: u64) {
         self.rank = self.rank.saturating_add(1).max(now_ms);

@@ -30,6 +30,9 @@ pub(super) struct Record {
     pub(super) outages: Outages,
     /// The term of the log's last entry at this server's last recovery.
     pub(super) recovered_log_term: Option<u64>,
+    /// How many servers voted in the history that it has given up. It is 0 again once this server votes.
+    #[serde(skip_serializing_if = "model::is_default")]
+    pub(super) former_size: usize,
 }
 
 impl Record {

@@ -47,6 +47,10 @@ pub struct Config {
     pub autopilot: AutopilotConfig,
     /// Whether the files set `cleanup_dead_servers`. As a default, true removes a voter only late, and false still replaces one.
     pub is_cleanup_explicit: bool,
+    /// How many servers are to vote; `None` for all.
+    pub voters: Option<usize>,
+    /// Its zone; empty for none.
+    pub zone: String,
     /// The plan of a takeover, as JSON, that this server awaits while the log has no entry of one.
     pub awaited_takeover: Option<String>,
     /// The shortest TTL that a session may have; default 10 s.

@@ -10,6 +10,7 @@
 //! | `bootstrap` | `1` in bootstrap mode |
 //! | `expect` | the value of `-bootstrap-expect` |
 //! | `_raft` | the Raft id: 16 hexadecimal digits, generated with the data directory |
+//! | `_voters`, `_zone`, `_former` | see [`VoteTags`](model::member_tags::VoteTags) |
 //! | `_level` | the newest supported [`FeatureLevel`]; the first level if absent |
 //! | `_roots` | the [`RootsVersion`] on the disk of a server that has a certificate of the cluster |
 //!
@@ -20,10 +21,11 @@ use std::sync::Arc;
 
 use consensus::{NodeId, Peer};
 use gossip::{Gossip, Member, PoolKind, Status, TagsError};
-use model::member_tags::{DATACENTER, MemberTags, PORT, ROLE, SERVER};
+use model::member_tags::{DATACENTER, MemberTags, PORT, ROLE, SERVER, VOTERS, ZONE};
 use model::trust::RootsVersion;
 use protocol::FeatureLevel;
 use rpc::ServerAddress;
+use sha2::{Digest as _, Sha256};
 
 use super::LocalServer;
 use super::config::{BootstrapMode, Config};
@@ -35,6 +37,9 @@ pub const RAFT: &str = "_raft";
 
 /// The largest plausible `expect` value.
 const EXPECT_MAX: usize = 64;
+
+/// The longest zone in a tag, in bytes. All tags of a member share 512.
+const ZONE_BYTES_MAX: usize = 28;
 
 /// A server as described by its gossip tags. `ServerInfo<&str>` borrows from the member.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -172,13 +177,18 @@ pub(crate) fn node_id(member: &Member) -> Option<&str> {
         .filter(|id| model::parse_uuid(id.as_bytes()).is_some())
 }
 
+/// Returns the server with this Raft id. A renamed one is listed twice for a while, and the alive name counts.
+pub(crate) fn member_with_id(members: &[Member], id: NodeId) -> Option<&Member> {
+    let has_id = |member: &&Member| {
+        ServerInfo::<&str>::parse(member).is_some_and(|server| server.id == Some(id))
+    };
+    members.iter().filter(has_id).min_by_key(|member| member.status != Status::Alive)
+}
+
 /// Returns the node id of a Raft member; empty if it has none.
 pub(crate) fn node_id_of_peer(local: &LocalServer, peer: &Peer) -> String {
     let members = local.gossip.as_ref().map(server_members).unwrap_or_default();
-    let is_peer =
-        |it: &&Member| ServerInfo::<&str>::parse(it).is_some_and(|it| it.id == Some(peer.id));
-    if let Some(member) = members.iter().filter(is_peer).min_by_key(|it| it.status != Status::Alive)
-    {
+    if let Some(member) = member_with_id(&members, peer.id) {
         return node_id(member).unwrap_or_default().to_owned();
     }
     // Gossip forgets failed members at a restart. The catalog has the id, unless a successor has taken the name.
@@ -212,6 +222,12 @@ pub(crate) fn announce(
     if !roots.all.is_empty() {
         set(RootsVersion::TAG, roots.version().to_tag());
     }
+    if let Some(voters) = config.voters {
+        set(VOTERS, voters.to_string());
+    }
+    if !config.zone.is_empty() {
+        set(ZONE, zone_tag(&config.zone));
+    }
     match start {
         BootstrapMode::Join => {}
         BootstrapMode::Bootstrap | BootstrapMode::BootstrapUnlessFound(_) => {
@@ -220,6 +236,17 @@ pub(crate) fn announce(
         BootstrapMode::Expect(count) => set(EXPECT, count.to_string()),
     }
     pool.update_tags(&tags)
+}
+
+/// Returns a zone as its tag has it. A hash replaces the end of a long name, so that different zones stay different.
+fn zone_tag(zone: &str) -> String {
+    if zone.len() <= ZONE_BYTES_MAX {
+        return zone.to_owned();
+    }
+    let hash = Sha256::digest(zone.as_bytes());
+    let suffix = format!("~{:08x}", u32::from_be_bytes([hash[0], hash[1], hash[2], hash[3]]));
+    let end = zone.floor_char_boundary(ZONE_BYTES_MAX - suffix.len());
+    format!("{}{suffix}", &zone[..end])
 }
 
 #[cfg(test)]
@@ -278,6 +305,13 @@ pub(crate) mod tests {
         assert_eq!(start("bootstrap", "0"), Some(BootstrapMode::Join));
         assert_eq!(start("expect", "3"), Some(BootstrapMode::Expect(3)));
         assert_eq!(with("_raft", None).unwrap().id, None);
+    }
+
+    #[test]
+    fn long_zones_fit_into_a_tag_and_stay_apart() {
+        assert_eq!(zone_tag("northamerica-northeast1-a"), "northamerica-northeast1-a");
+        let [one, other] = ["a", "b"].map(|end| zone_tag(&("é".repeat(300) + end)));
+        assert!(one != other && one.len() <= ZONE_BYTES_MAX && one.starts_with("éé"), "{one}");
     }
 
     #[test]

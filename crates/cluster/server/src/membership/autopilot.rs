@@ -13,6 +13,7 @@ use model::{AutopilotConfig, ClusterHealth, RaftServer, ServerHealth, StateLooku
 use tokio::time::Instant;
 
 use super::comparison::duty::Comparisons;
+use super::votes::choice::Condition;
 use crate::generation::{self, Generations};
 use crate::leadership::LeaderTracker;
 use crate::local::LocalServer;
@@ -24,6 +25,9 @@ const INTERVAL: Duration = Duration::from_secs(2);
 /// How long a Raft member that gossip doesn't know is silent before it counts as dead. Gossip forgets failed members when
 /// all agents restart, and would take about as long to declare a failure.
 pub(super) const UNKNOWN_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long a voter is silent before a standby takes its vote. Gossip needs longer for that in a large pool.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// How long a healthy server may lack committed entries without acknowledging any.
 const STALL_MAX: Duration = Duration::from_secs(5);
@@ -139,9 +143,7 @@ impl Autopilot {
         if is_responsive(self.local.consensus.progress(peer.id).overdue, &self.config()) {
             return false;
         }
-        // In a takeover in place, a voter runs HashiCorp's program until its turn comes.
-        if gossip.member(&peer.name).is_some_and(|it| it.is_hashicorp && it.status != Status::Left)
-        {
+        if awaits_takeover(gossip, peer) {
             return false;
         }
         // A server that is starting has neither its id in gossip nor shown its certificate.
@@ -254,6 +256,37 @@ impl Autopilot {
         self.evaluate();
         self.changes().get(&id).is_some_and(|it| it.healthy && it.at.elapsed() >= duration)
     }
+
+    /// Returns how fit a member is for a vote, by its health at the last [evaluation](Self::evaluate).
+    pub(super) fn condition(&self, gossip: &Gossip, peer: &Peer) -> Condition {
+        if peer.id == self.local.consensus.id() {
+            let is_leaving = gossip.local().status != Status::Alive;
+            return if is_leaving { Condition::Lost } else { Condition::Stable };
+        }
+        let is_absent = self.absence(gossip, peer) >= SILENCE_MAX && !awaits_takeover(gossip, peer);
+        if is_absent || self.is_dead(peer) {
+            return Condition::Lost;
+        }
+        let rules = self.config();
+        if !is_responsive(self.local.consensus.progress(peer.id).overdue, &rules) {
+            return Condition::Silent;
+        }
+        let change = self.changes().get(&peer.id).copied();
+        let Some(change) = change.filter(|change| change.healthy) else {
+            return Condition::Unhealthy;
+        };
+        if change.at.elapsed() >= rules.server_stabilization_time {
+            Condition::Stable
+        } else {
+            Condition::Healthy
+        }
+    }
+}
+
+/// Whether a member still runs HashiCorp's program, as it does in a takeover in place until its turn comes.
+fn awaits_takeover(gossip: &Gossip, peer: &Peer) -> bool {
+    let member = gossip.member(&peer.name);
+    member.is_some_and(|member| member.is_hashicorp && member.status != Status::Left)
 }
 
 /// Forces a server of this datacenter to leave both pools.

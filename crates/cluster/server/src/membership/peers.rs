@@ -4,6 +4,7 @@
 //! returns under its old name or address with a new id, and replaces the old id in a single change.
 //! A server that left or was revoked is removed. A failed voter stays, because it may return with
 //! its log, until a new server takes its vote (`promotion.rs`) or autopilot cleans up.
+//! With the setting `voters`, a server only becomes a learner here, and `votes.rs` gives the votes.
 //!
 //! The plan depends only on the current state, so it can be recomputed after any failure.
 //! `consensus` executes it and refuses changes that would leave no responsive quorum.
@@ -19,6 +20,7 @@ use rpc::{CallError, Hop, OperateOptions, Request, Response};
 use super::autopilot::Autopilot;
 use super::promotion::{self, PromotionError};
 use super::reconcile::Catalog;
+use super::votes::quota::{self, Prospect, Quota};
 use super::{INTERVAL, RETRY};
 use crate::local::config::BootstrapMode;
 use crate::local::directory::{self, ServerInfo};
@@ -162,6 +164,11 @@ impl PeerReconciler<'_> {
             let gone = barred.map(|peer| peer.id).chain(self.reaped.iter().copied());
             plan(&members, &servers, &gone.collect())
         };
+        // A learner that gets no vote here needs a step only for a new name or address.
+        steps.retain(|step| {
+            let Step::Promote(peer) = step else { return true };
+            self.promotes(peer.id) || !status.learners.contains(peer)
+        });
         // Steps that wait for a server to catch up come last.
         steps.sort_by_key(|step| match step {
             Step::Finish | Step::Remove(_) | Step::UpdateAddress(_) | Step::Refuse(..) => 0,
@@ -195,7 +202,7 @@ impl PeerReconciler<'_> {
         members: &Members<'_>,
         step: &Step,
     ) -> Result<(), StepError> {
-        let (consensus, autopilot) = (&self.local.consensus, self.autopilot);
+        let consensus = &self.local.consensus;
         match step {
             Step::Finish => consensus.finish_change().await?,
             Step::UpdateAddress(peer) => {
@@ -213,12 +220,10 @@ impl PeerReconciler<'_> {
                 self.check_new_server(members, server).await?;
                 tracing::info!("adding server '{}' at {}", server.name, server.address);
                 if let Some(peer) = server.peer() {
-                    promotion::promote(consensus, autopilot, gossip, peer).await?;
+                    self.admit(gossip, peer).await?;
                 }
             }
-            Step::Promote(peer) => {
-                promotion::promote(consensus, autopilot, gossip, peer.clone()).await?
-            }
+            Step::Promote(peer) => self.admit(gossip, peer.clone()).await?,
             Step::Replace(old, server) => {
                 if members.learners.iter().all(|learner| Some(learner.id) != server.id) {
                     self.check_new_server(members, server).await?;
@@ -229,7 +234,7 @@ impl PeerReconciler<'_> {
                     );
                 }
                 if let Some(peer) = server.peer() {
-                    consensus.replace(*old, peer).await?;
+                    self.replace(members, *old, peer).await?;
                 }
             }
             Step::Remove(peer) => {
@@ -245,6 +250,44 @@ impl PeerReconciler<'_> {
             Step::Refuse(_, reason) => return Err(StepError::Refused(reason.clone())),
         }
         Ok(())
+    }
+
+    /// Whether a pass gives the server with this id an additional vote. Each promotion may change that for the next server.
+    fn promotes(&self, id: NodeId) -> bool {
+        quota::prospect(self.local, self.catalog.generations, id) == Prospect::Promotion
+    }
+
+    /// Makes a server a learner, and a voter unless it stands by or the votes have a quota.
+    async fn admit(&self, gossip: &Gossip, peer: Peer) -> Result<(), StepError> {
+        let consensus = &self.local.consensus;
+        // A joint configuration lists too many voters for that decision. The next pass makes it.
+        if !consensus.is_changing_voters() && self.promotes(peer.id) {
+            promotion::promote(consensus, self.autopilot, gossip, peer).await?;
+        } else {
+            consensus.add_learner(peer).await?;
+        }
+        Ok(())
+    }
+
+    /// Puts a server in the place of its former id.
+    async fn replace(
+        &self,
+        members: &Members<'_>,
+        old: NodeId,
+        new: Peer,
+    ) -> Result<(), MembershipError> {
+        let consensus = &self.local.consensus;
+        let has_voted = members.voters.iter().any(|voter| voter.id == old);
+        let has_quota =
+            quota::of_cluster(self.local, &consensus.status(), Some(new.id)) != Quota::All;
+        if has_voted && !has_quota {
+            return consensus.replace(old, new).await;
+        }
+        if !has_voted {
+            consensus.remove(old).await?;
+        }
+        // With a quota, an old voter is lost like any other, and a standby takes its vote.
+        consensus.add_learner(new).await
     }
 
     /// Fails if `server` lacks a server's certificate, or belongs to another cluster, whose log would conflict with ours.
@@ -351,9 +394,9 @@ enum Step {
     Finish,
     /// Record this member's current address and name.
     UpdateAddress(Peer),
-    /// Add this server as a voter.
+    /// Add this server, as a voter unless it stands by.
     Add(ServerInfo),
-    /// Give this member a vote as soon as it has caught up.
+    /// Give this member a vote as soon as it has caught up, unless it stands by.
     Promote(Peer),
     /// Replace the old id of a server that lost its disk.
     Replace(NodeId, ServerInfo),

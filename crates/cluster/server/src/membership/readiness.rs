@@ -1,9 +1,11 @@
-//! Whether a server counts towards the quorum, so that another one may be stopped.
+//! Whether a server counts towards the quorum or stands by for it, so that another one may be stopped.
 
 use std::time::Duration;
 
 use gossip::Status;
 
+use super::votes::quota::{self, Prospect};
+use crate::generation::Generations;
 use crate::leadership::LeaderTracker;
 use crate::local::LocalServer;
 
@@ -30,15 +32,23 @@ pub enum NotReady {
     Repairing,
 }
 
-/// Succeeds if this server votes and has caught up. It asks no other server.
-pub(crate) fn check(local: &LocalServer, leadership: &LeaderTracker) -> Result<(), NotReady> {
+/// Succeeds if this server has caught up, and votes or stands by. It asks no other server.
+pub(crate) fn check(
+    local: &LocalServer,
+    leadership: &LeaderTracker,
+    generations: &Generations,
+) -> Result<(), NotReady> {
     // This comes before the status: the log of a server that is behind may list it as a voter long after its removal.
     let is_current = if leadership.is_elected() {
         leadership.leads()
     } else {
         local.has_state() && local.consensus.state_age().is_some_and(|age| age <= STATE_AGE_MAX)
     };
-    let status = leadership.log_status();
+    let (status, id) = (leadership.log_status(), local.consensus.id());
+    let stands_by = || {
+        status.learners.iter().any(|peer| peer.id == id)
+            && quota::prospect(local, generations, id) == Prospect::Standby
+    };
     if local.gossip.as_ref().is_some_and(|pool| pool.local().status != Status::Alive) {
         Err(NotReady::Leaving)
     } else if local.consensus.lost_files().is_some() {
@@ -52,7 +62,7 @@ pub(crate) fn check(local: &LocalServer, leadership: &LeaderTracker) -> Result<(
     } else if local.consensus.vote_and_stall().1 > STATE_AGE_MAX {
         // It applies what the others have committed, but acknowledges nothing.
         Err(NotReady::DiskHangs)
-    } else if status.voters.iter().all(|peer| peer.id != local.consensus.id()) {
+    } else if status.voters.iter().all(|peer| peer.id != id) && !stands_by() {
         Err(NotReady::NoVote)
     } else {
         Ok(())

@@ -100,7 +100,7 @@ impl TestServers {
         Ok(String::from_utf8_lossy(read.response.unwrap().value()).into_owned())
     }
 
-    /// Starts fenced servers again, and checks that all then have one generation with this history.
+    /// Starts fenced servers again, and checks that all then have one generation with this history, and three vote.
     async fn assert_one_history(&mut self, fenced: &[NodeId], history: &str) {
         assert_eq!(self.fenced(), fenced);
         for id in fenced {
@@ -113,7 +113,11 @@ impl TestServers {
             assert_eq!(self.servers[id].consensus().id(), kept);
             self.join(*id).await;
         }
-        self.voters(self.servers.len() as u64).await;
+        let is_complete = |server: &server::Server| {
+            let status = server.consensus().status();
+            (status.voters.len(), status.learners.len()) == (3, self.servers.len() - 3)
+        };
+        self.wait_until("three servers vote", || self.servers.values().all(is_complete)).await;
         sleep(SETTLE).await;
         for id in self.servers.keys() {
             assert_eq!(self.history(*id).await.unwrap(), history);
@@ -190,6 +194,19 @@ async fn old_servers_yield_to_a_rebuild_one_by_one() {
     env.join(3).await;
     sleep(SETTLE).await;
     env.assert_one_history(&[3], "rebuilt").await;
+
+    // The cluster has its former size, so the last one has no vote, even after a restart.
+    env.kill(3).await;
+    env.run(3).await;
+    env.join(3).await;
+    sleep(3 * SETTLE).await;
+    let learners = |env: &TestServers| env.servers[&4].consensus().status().learners;
+    assert_eq!(Vec::from_iter(learners(&env).iter().map(|peer| peer.id)), [env.id(3)]);
+    assert_eq!(env.servers[&3].readiness(), Ok(()));
+    env.servers[&1].leave().await;
+    env.kill(1).await;
+    env.wait_until("it gets the vacant vote", || learners(&env).is_empty()).await;
+    env.voters(3).await;
 }
 
 #[tokio::test(start_paused = true)]

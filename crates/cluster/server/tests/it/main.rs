@@ -53,6 +53,7 @@ mod summary;
 mod takeover;
 mod traces;
 mod upgrade;
+mod voters;
 mod wan_pool;
 mod who;
 mod without_state;

@@ -34,6 +34,8 @@ pub(crate) fn config(node: &str) -> Config {
         kv_replication: Vec::new(),
         autopilot: model::AutopilotConfig::default(),
         is_cleanup_explicit: false,
+        voters: None,
+        zone: String::new(),
         awaited_takeover: None,
         compress_threads: 1,
         in_place: None,

@@ -83,6 +83,8 @@ impl Subject {
             kv_replication: Vec::new(),
             autopilot: Default::default(),
             is_cleanup_explicit: false,
+            voters: None,
+            zone: String::new(),
             awaited_takeover: None,
             session_ttl_min: Duration::from_secs(10),
             rpc_hold_timeout: server::Config::RPC_HOLD_TIMEOUT,

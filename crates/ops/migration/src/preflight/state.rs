@@ -78,7 +78,9 @@ impl State {
         report.types.extend(report.skipped.extract_if(.., |it| moves(&it.name)));
         let mut section = cluster::section(report);
         for name in rules.into_iter().flat_map(autopilot::left_out) {
-            section.changes.push(format!("{name} of autopilot is left out: every server votes"));
+            section.changes.push(format!(
+                "{name} of autopilot is left out: every server votes, unless voters is set"
+            ));
         }
         section.changes.extend(vault_advice(&self.census.vault_prefixes));
         section

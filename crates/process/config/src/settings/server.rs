@@ -18,6 +18,8 @@ pub struct ServerConfig {
     pub bootstrap: bool,
     /// The number of servers to wait for before the first election, at least 2.
     pub bootstrap_expect: Option<u32>,
+    /// The number of servers that vote, from 1 to 9; `None` for all. Servers only.
+    pub voters: Option<usize>,
     /// The factor for Raft's timeouts, from 1 to 10. Default: 5; 1 in development mode.
     pub raft_multiplier: u32,
     /// Whether a leader is replaced before Raft's timeouts, because no multiplier is set.
@@ -48,6 +50,7 @@ pub(super) fn read(
         enabled,
         bootstrap,
         bootstrap_expect,
+        voters: voters(values, enabled, bootstrap_expect)?,
         raft_multiplier: raft_multiplier(values, dev)?,
         fast_failover: !dev && !values.performance_raft_multiplier.is_set(),
         session_ttl_min: values.session_ttl_min.get(),
@@ -105,6 +108,32 @@ fn bootstrap(
         warnings.push("Bootstrap mode enabled! Do not enable unless necessary".to_owned());
     }
     Ok((bootstrap, expect))
+}
+
+/// Nine voters survive the loss of four. More would only slow the writes down.
+const VOTERS_MAX: u64 = 9;
+
+fn voters(
+    values: &Values<'_>,
+    server: bool,
+    bootstrap_expect: Option<u32>,
+) -> Result<Option<usize>, Problem> {
+    let setting = values.voters;
+    let Some(voters) = setting.given() else { return Ok(None) };
+    if !server {
+        return Err(setting.problem("voters is a setting of servers; remove it, or set server"));
+    }
+    if !(1..=VOTERS_MAX).contains(&voters) {
+        return Err(setting.problem(format!("voters must be between 1 and {VOTERS_MAX}")));
+    }
+    if let Some(expected) = bootstrap_expect
+        && u64::from(expected) > voters
+    {
+        return Err(setting.problem(format!(
+            "voters is {voters}, but bootstrap_expect would begin the cluster with {expected} voters; set both to the same number"
+        )));
+    }
+    Ok(usize::try_from(voters).ok())
 }
 
 fn raft_multiplier(values: &Values<'_>, dev: bool) -> Result<u32, Problem> {

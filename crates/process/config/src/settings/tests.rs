@@ -142,6 +142,26 @@ fn pools() {
     assert_eq!(settings.gossip.lan.reconnect_timeout, Duration::from_secs(8 * 3600));
 }
 
+#[test]
+fn voters_is_a_small_number_on_servers() {
+    for (text, expected) in [
+        ("{}", Ok(None)),
+        (r#"{"voters": 1}"#, Ok(Some(1))),
+        (r#"{"voters": 3, "bootstrap_expect": 3}"#, Ok(Some(3))),
+        (r#"{"voters": 9, "bootstrap_expect": 3}"#, Ok(Some(9))),
+        (r#"{"voters": 0}"#, Err("voters must be between 1 and 9")),
+        (r#"{"voters": 10}"#, Err("voters must be between 1 and 9")),
+        (r#"{"voters": 3, "bootstrap_expect": 5}"#, Err("voters is 3, but bootstrap_expect")),
+        (r#"{"voters": 3, "server": false}"#, Err("voters is a setting of servers")),
+    ] {
+        let found = server(text).map(|settings| settings.server.voters);
+        match expected {
+            Ok(voters) => assert_eq!(found, Ok(voters), "{text}"),
+            Err(start) => assert!(found.unwrap_err().starts_with(start), "{text}"),
+        }
+    }
+}
+
 /// An empty string, typically from an unset template variable, leaves any key at its default.
 #[test]
 fn empty_strings_count_as_unset() {
